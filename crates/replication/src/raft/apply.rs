@@ -10,13 +10,14 @@ use kvorum_commands::Deletions;
 use kvorum_core::{Change, Hlc, Refused, Store};
 use raft::eraftpb::Entry;
 
+use crate::Context;
 use crate::raft::admission::entry_bytes;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::expiry::Sweep;
 use crate::raft::history::History;
 use crate::raft::legacy::Legacy;
-use crate::raft::log::{LogKeys, Payload, Position, State};
+use crate::raft::log::{Log, LogKeys, Payload, Position};
 use crate::raft::options::Options;
 use crate::raft::snapshot::SnapshotSender;
 
@@ -35,10 +36,12 @@ pub(crate) struct Applier {
     applied: Vec<Position>,
     deletions: Deletions,
     legacy: Option<Box<Legacy>>,
+    /// The end of the log when the replica started.
+    recovered_index: u64,
 }
 
 impl Applier {
-    pub(crate) fn new(state: &State, options: &Options) -> Applier {
+    pub(crate) fn new(log: &Log, options: &Options) -> Applier {
         Applier {
             entries: VecDeque::new(),
             changes: Vec::new(),
@@ -46,8 +49,9 @@ impl Applier {
             history: None,
             pending: Vec::new(),
             applied: Vec::new(),
-            deletions: Deletions::new(state.clock, options.limits.deletions, options.seed),
+            deletions: Deletions::new(log.state().clock, options.limits.deletions, options.seed),
             legacy: None,
+            recovered_index: log.last(),
         }
     }
 
@@ -60,22 +64,31 @@ impl Applier {
         self.history.as_ref()
     }
 
-    /// Queues the removal of old history, and keeps its floor from exceeding `cap`. Returns whether
-    /// more is due.
+    /// Whether the history waits for an entry that takes the log clock to its floor.
+    pub(crate) fn awaits_floor(&self, log: &Log) -> bool {
+        let clock = log.state().clock;
+        self.history.as_ref().is_some_and(|history| history.floor(clock) > clock)
+    }
+
+    /// Queues the removal of old history, and takes back a floor that lies in the future. Returns
+    /// whether more is due.
     pub(crate) fn trim_history(
         &mut self,
-        time_ms: u64,
-        cap: Option<Hlc>,
+        log: &Log,
         sender: &mut SnapshotSender,
         options: &Options,
-        store: &dyn Store,
+        ctx: &Context<'_>,
     ) -> bool {
         let is_done = self.is_done();
         let Some(history) = self.history.as_mut().filter(|_| is_done) else { return false };
-        if let Some(cap) = cap {
-            history.cap_floor(cap, &mut self.history_changes);
+        let time_ms = log.clock_ms(ctx);
+        // After a crash, the floor may be that of an entry which has yet to be applied again.
+        let has_replayed = log.state().applied >= self.recovered_index.min(log.last());
+        if ctx.clock_synchronized && has_replayed {
+            let now = Hlc::from_wall_ms(time_ms).max(log.state().clock.next());
+            history.cap_floor(now, &mut self.history_changes);
         }
-        let has_more = history.trim(time_ms, options, store, &mut self.history_changes);
+        let has_more = history.trim(time_ms, options, ctx.store, &mut self.history_changes);
         sender.record_history(&self.history_changes, options);
         has_more
     }

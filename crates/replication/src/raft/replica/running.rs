@@ -74,8 +74,6 @@ pub(crate) struct Running {
     expired_ancestors: usize,
     /// Old history is removed at the end of this turn.
     trims_history: bool,
-    /// The end of the log when the replica started.
-    recovered_index: u64,
     stuck: bool,
     /// The last turn spent half of [`MAX_PASSES`] on something other than committed entries.
     was_turn_cut_short: bool,
@@ -102,8 +100,7 @@ impl Running {
         let tail_guard = TailGuard::new(log.state(), options, ctx).filter(|_| !is_new);
         let mut random = SplitMix::new(options.seed);
         let membership = Membership::new(ctx.me, log.state());
-        let recovered_index = log.last();
-        let applier = Applier::new(log.state(), options);
+        let applier = Applier::new(&log, options);
         let reads = Reads::new(&log, options, ctx.now.mono);
         let mut consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
         if !options.forgets_implied_commit() {
@@ -143,7 +140,6 @@ impl Running {
             kept_log: ctx.pace.kept_logs.group(),
             expired_ancestors: 0,
             trims_history: false,
-            recovered_index,
             stuck: false,
             was_turn_cut_short: false,
         })
@@ -647,7 +643,7 @@ impl Running {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
-        self.applier = Applier::new(log.state(), options);
+        self.applier = Applier::new(&log, options);
         self.consensus =
             Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
         self.consensus.commit_implied();
@@ -727,10 +723,7 @@ impl Running {
     /// waits for the log to reach its floor.
     fn needs_time_entry(&self, ctx: &Context<'_>) -> bool {
         let log = self.consensus.log();
-        let clock = log.state().clock;
-        let awaits_time =
-            self.applier.history().is_some_and(|history| history.floor(clock) > clock);
-        log.clock().needs_entry() || awaits_time && ctx.clock_synchronized
+        log.clock().needs_entry() || self.applier.awaits_floor(log) && ctx.clock_synchronized
     }
 
     /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.
@@ -739,13 +732,7 @@ impl Running {
         let is_sealed = self.consensus.log().state().is_sealed();
         if std::mem::take(&mut self.trims_history) && !self.is_incomplete() && !is_sealed {
             let log = self.consensus.log();
-            let time_ms = log.clock_ms(ctx);
-            // After a crash, the floor may be that of an entry which has yet to be applied again.
-            let has_replayed = log.state().applied >= self.recovered_index.min(log.last());
-            let cap = (ctx.clock_synchronized && has_replayed)
-                .then(|| Hlc::from_wall_ms(time_ms).max(log.state().clock.next()));
-            self.trims_history =
-                self.applier.trim_history(time_ms, cap, &mut self.sender, options, ctx.store);
+            self.trims_history = self.applier.trim_history(log, &mut self.sender, options, ctx);
             if self.trims_history {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
             }
