@@ -157,6 +157,12 @@ impl Metadata {
         self.version() >> EPOCH_SHIFT
     }
 
+    /// The epoch whose mark new log entries get: 0 while a leader may be of an older release.
+    #[must_use]
+    pub fn stamp_epoch(&self) -> u64 {
+        if self.feature_level >= format::FEED_FENCE_LEVEL { self.epoch() } else { 0 }
+    }
+
     /// The time up to which the newest backup holds every write, in milliseconds since 1970.
     #[must_use]
     pub fn last_backup_ms(&self) -> Option<u64> {

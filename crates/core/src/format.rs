@@ -84,7 +84,8 @@ pub const FEED_LEVEL: u16 = 4;
 /// The feature level of sealed partitions and of segment version 9.
 pub const SEALING_LEVEL: u16 = 5;
 
-/// From this feature level on, a read of the change feed carries the reader's layout version.
+/// From this feature level on, a read of the change feed carries the reader's layout version,
+/// and the stamps of a recovered cluster carry its recovery epoch.
 pub const FEED_FENCE_LEVEL: u16 = 5;
 
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].

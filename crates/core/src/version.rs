@@ -12,6 +12,13 @@ use crate::NodeId;
 /// Milliseconds from 1970-01-01 to 2020-01-01 UTC, the epoch of [`Hlc`].
 const EPOCH_MS: u64 = 1_577_836_800_000;
 const COUNTER_BITS: u32 = 16;
+/// The upper bits of the counter, which hold the mark of a recovery epoch.
+const MARK_MASK: u64 = 0xfc00;
+/// The first bit of every mark. A plain counter gets there only after 32,768 readings in 1 ms.
+const MARKED: u64 = 0x8000;
+/// A marked counter carries here. The readings above are left to log entries without a stamp of
+/// their own, which add one to the previous entry's.
+const MARKED_COUNTER_LIMIT: u64 = 0x200;
 
 /// A hybrid logical clock reading: 48 bits of milliseconds since 2020-01-01 UTC, then a 16-bit
 /// counter that carries into the milliseconds when it overflows.
@@ -36,6 +43,32 @@ impl Hlc {
     pub const fn next(self) -> Hlc {
         Hlc(self.0.saturating_add(1))
     }
+
+    /// The first reading from this one on that has the mark of a recovery epoch. It differs from
+    /// the stamps that the recovery lost, whatever their time. Epoch 0 has no mark.
+    #[must_use]
+    pub fn with_mark(self, epoch: u64) -> Hlc {
+        if epoch == 0 {
+            return self;
+        }
+        let first = (self.0 >> COUNTER_BITS << COUNTER_BITS) | mark(epoch);
+        if self.0 < first + MARKED_COUNTER_LIMIT {
+            Hlc(self.0.max(first))
+        } else {
+            Hlc(first.saturating_add(1 << COUNTER_BITS))
+        }
+    }
+
+    /// Whether a partition that knows this recovery epoch may have stamped the reading.
+    #[must_use]
+    pub const fn has_mark(self, epoch: u64) -> bool {
+        epoch == 0 || self.0 & MARK_MASK == mark(epoch)
+    }
+}
+
+/// The counter bits of a recovery epoch, which repeat after 32 recoveries.
+const fn mark(epoch: u64) -> u64 {
+    MARKED | ((epoch << MARK_MASK.trailing_zeros()) & MARK_MASK)
 }
 
 /// The origin of a version: a node's short id (20 bits) and its start number (12 bits).
@@ -112,6 +145,24 @@ mod tests {
         assert!(older.to_string() < newer.to_string());
         assert_eq!(newer.to_string().parse(), Ok(newer));
         assert_eq!("+00000000000001-00000000".parse::<Version>(), Err(InvalidVersion));
+    }
+
+    #[test]
+    fn marked_readings_increase_and_belong_to_one_epoch() {
+        let start = Hlc::from_wall_ms(1_700_000_000_000);
+        assert_eq!(start.with_mark(0), start);
+        for epoch in 1..70 {
+            let mut previous = start.with_mark(epoch - 1);
+            assert!(!previous.has_mark(epoch));
+            for _ in 0..2000 {
+                let stamp = previous.next().with_mark(epoch);
+                assert!(stamp > previous);
+                assert!(stamp.has_mark(epoch) && !stamp.has_mark(epoch + 1));
+                assert!(Hlc(stamp.0 + 500).has_mark(epoch));
+                previous = stamp;
+            }
+            assert!(previous.wall_ms() <= start.wall_ms() + 4);
+        }
     }
 
     #[test]

@@ -200,6 +200,11 @@ pub trait Peers {
         kvorum_core::format::FEATURE_LEVELS.1
     }
 
+    /// The recovery epoch whose [mark](Hlc::with_mark) new entries get, as far as this node knows.
+    fn stamp_epoch(&self) -> u64 {
+        0
+    }
+
     /// Whether Redis keyspace notifications are on, so that entries must name their events.
     fn notifies(&self) -> bool {
         false

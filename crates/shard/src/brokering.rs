@@ -106,6 +106,10 @@ impl Peers for PeerView<'_> {
         self.control.map_or(0, Control::feature_level)
     }
 
+    fn stamp_epoch(&self) -> u64 {
+        self.control.map_or(0, Control::stamp_epoch)
+    }
+
     fn notifies(&self) -> bool {
         self.control.is_some_and(Control::notifies)
     }

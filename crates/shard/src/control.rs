@@ -121,6 +121,10 @@ impl Control {
         self.copy.running().feature_level
     }
 
+    pub(crate) fn stamp_epoch(&self) -> u64 {
+        self.copy.running().stamp_epoch()
+    }
+
     /// Whether Redis keyspace notifications are enabled.
     pub(crate) fn notifies(&self) -> bool {
         self.copy.running().settings.contains_key(kvorum_core::NotifyFlags::SETTING)

@@ -182,7 +182,7 @@ impl Evaluator {
     pub(crate) fn begin(&mut self, index: u64, time_ms: u64, options: &Options, ctx: &Context<'_>) {
         // Each membership change in between advances the clock by one.
         let least = Hlc(self.next.stamp.0 + index.saturating_sub(self.next.index));
-        let stamp = least.max(Hlc::from_wall_ms(time_ms));
+        let stamp = least.max(Hlc::from_wall_ms(time_ms)).with_mark(ctx.peers.stamp_epoch());
         self.next = CommandPosition { index, stamp, ordinal: 0 };
         self.intent = None;
         if options.ignores_overlay() {
@@ -423,7 +423,8 @@ impl Evaluator {
             if !entry.options.is_staging {
                 return Err(Error::invalid("only a staging keyspace can be loaded").into());
             }
-            self.next.stamp = self.next.stamp.max(load.floor.next());
+            let floor = load.floor.next().with_mark(ctx.peers.stamp_epoch());
+            self.next.stamp = self.next.stamp.max(floor);
         }
         let savepoint = self.overlay.savepoint();
         let peers = ctx.peers;

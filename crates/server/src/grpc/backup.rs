@@ -55,19 +55,21 @@ impl BackupService {
         let (_, keyspace) = data.published(KeyspaceId(request.keyspace_id))?;
         data.enable_feed().await?;
         let (after, wait) = (request.after.map(Hlc), Duration::from_millis(request.wait_ms.into()));
-        let epoch = data.local_state()?.metadata.epoch();
-        // Older releases ignore `recoveries`. A position past the end of the log is a lost entry's.
-        if epoch > 0 && after.is_some() {
-            let head = data.read_feed(keyspace.id, FeedRead::head(slot)).await?;
-            if after > Some(head.through) {
-                return Err(Error::Compacted);
-            }
+        let state = data.local_state()?;
+        let epoch = state.metadata.epoch();
+        let stamp_epoch = state.metadata.stamp_epoch();
+        // Older releases ignore `recoveries`, so the position must show that no recovery followed it.
+        if after.is_some_and(|after| !after.has_mark(stamp_epoch)) {
+            return Err(Error::Compacted);
         }
         let page = data.read_feed(keyspace.id, FeedRead { after, wait, ..FeedRead::head(slot) });
         let page = page.await?;
         let metadata = &data.local_state()?.metadata;
         if metadata.epoch() != epoch {
             return Err(Error::Compacted);
+        }
+        if after.is_none() && !page.through.has_mark(stamp_epoch) {
+            return Err(Error::NotServing("waiting for the partition to log its position".into()));
         }
         let changes = page.entries.into_iter().map(|entry| v1::ChangeSet {
             stamp: entry.stamp.0,

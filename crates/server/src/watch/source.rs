@@ -86,9 +86,9 @@ impl Source {
         self.origin
     }
 
-    /// Whether the cluster has ever been recovered from a lost majority.
-    pub fn was_recovered(&self) -> bool {
-        self.origin.epoch > Some(0)
+    /// Whether a version is from before the last recovery, which may have lost its write.
+    pub fn precedes_recovery(&self, version: Version) -> Outcome<bool> {
+        Ok(!version.hlc.has_mark(self.data.local_state()?.metadata.stamp_epoch()))
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -182,23 +182,6 @@ impl Source {
             return Err(Error::invalid(format!("version {version} lies in the future")));
         }
         Ok(())
-    }
-
-    /// Whether the history of these slots has the entry that wrote a version.
-    pub async fn has_entry(&self, slots: &Slots, version: Version) -> Outcome<bool> {
-        let before = Hlc(version.hlc.0.saturating_sub(1));
-        let mut missing = self.partitions(slots);
-        while let Some(slots) = missing.pop() {
-            let page = match self.read_after(&slots, before).await {
-                Err(Error::Compacted) => return Ok(false),
-                page => page?,
-            };
-            if page.entries.first().is_some_and(|entry| entry.stamp == version.hlc) {
-                return Ok(true);
-            }
-            missing.extend(divide(&slots, &page.slots).1);
-        }
-        Ok(false)
     }
 
     /// Whether a partition is known to have compacted past a cursor. One that is down is not.

@@ -125,6 +125,8 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         await_writes(cluster.node(3));
         let enable = ["CONFIG", "SET", "notify-keyspace-events", "KA"];
         assert!(cluster.node(3).resp().say(&enable).is_ok());
+        // A survivor that has not learnt the cluster's id yet recovers it under a new one.
+        cluster.cli(3, &["cluster", "wait"]);
         cluster.node_mut(3).stop();
         for id in [1, 2] {
             cluster.node_mut(id).stop();
@@ -169,14 +171,16 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
         let near = Version { hlc: Hlc::from_wall_ms(kept.hlc.wall_ms() + 30_000), ..kept };
         node.rpc().put("k", "last").unwrap();
         let refusal = |watch| Watching::try_at(node, watch).err().map(|e| e.code().to_owned());
-        let refusals = [near, lost].map(|version| {
+        // One that the survivor's time has passed, in the same millisecond as a new write.
+        let passed = Version { hlc: Hlc::from_wall_ms(kept.hlc.wall_ms()), ..kept };
+        let refusals = [passed, near, lost].map(|version| {
             [
                 refusal(Watch::key("k").after_version(version)),
                 refusal(Watch::prefix("").after_version(version)),
                 read_changes(node, "k", version.hlc).err().map(|error| error.code().to_owned()),
             ]
         });
-        assert_eq!(refusals.as_flattened(), vec![Some("COMPACTED".to_owned()); 6]);
+        assert_eq!(refusals.as_flattened(), vec![Some("COMPACTED".to_owned()); 9]);
         for watch in [Watch::key("k"), Watch::prefix("k")] {
             assert_eq!(Watching::at(node, watch.after_version(kept)).lines(), ["k=last"]);
         }

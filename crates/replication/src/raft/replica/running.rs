@@ -719,11 +719,14 @@ impl Running {
         }
     }
 
-    /// Whether an entry is due just to record the time: for the log's offset, or because the history
-    /// waits for the log to reach its floor.
+    /// Whether an entry is due just to record the time: for the log's offset, because the history
+    /// waits for the log to reach its floor, or to give readers a position with the epoch's mark.
     fn needs_time_entry(&self, ctx: &Context<'_>) -> bool {
         let log = self.consensus.log();
-        log.clock().needs_entry() || self.applier.awaits_floor(log) && ctx.clock_synchronized
+        let lacks_mark = !log.state().clock.has_mark(ctx.peers.stamp_epoch());
+        log.clock().needs_entry()
+            || self.applier.awaits_floor(log) && ctx.clock_synchronized
+            || lacks_mark && self.applier.history().is_some()
     }
 
     /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.

@@ -32,6 +32,7 @@ pub(super) struct Cluster {
     pub(super) snapshots: usize,
     pub(super) limits: Limits,
     pub(super) feature_level: u16,
+    pub(super) stamp_epoch: u64,
     pub(super) clock_synchronized: bool,
     /// How far all clocks are ahead.
     pub(super) skew_ms: u64,
@@ -54,6 +55,7 @@ pub(super) struct Host {
 struct Reachable {
     nodes: Vec<u32>,
     feature_level: u16,
+    stamp_epoch: u64,
 }
 
 impl Peers for Reachable {
@@ -63,6 +65,10 @@ impl Peers for Reachable {
 
     fn feature_level(&self) -> u16 {
         self.feature_level
+    }
+
+    fn stamp_epoch(&self) -> u64 {
+        self.stamp_epoch
     }
 
     fn has_room(&self, _: NodeId) -> bool {
@@ -104,6 +110,7 @@ impl Cluster {
             snapshots: 0,
             limits,
             feature_level: FEATURE_LEVELS.1,
+            stamp_epoch: 0,
             clock_synchronized: true,
             skew_ms: 0,
             mutation,
@@ -362,7 +369,8 @@ impl Cluster {
     fn turn(&mut self, id: u32) -> Vec<(PartitionId, Effect)> {
         let me = node(id);
         let nodes = (1..=6).filter(|to| self.reaches(id, *to)).collect();
-        let peers = &Reachable { nodes, feature_level: self.feature_level };
+        let peers =
+            &Reachable { nodes, feature_level: self.feature_level, stamp_epoch: self.stamp_epoch };
         let host = self.hosts.get_mut(&id).unwrap();
         let adopts = host.layout.version() < self.layout.version() && !self.stale.contains(&id);
         if adopts {

@@ -312,6 +312,33 @@ fn a_recovered_partition_refuses_a_reader_that_does_not_know_of_the_recovery() {
 }
 
 #[test]
+fn a_partition_marks_its_stamps_once_it_knows_of_a_recovery() {
+    let position =
+        |cluster: &mut Cluster| read(cluster, FeedRead::head(Slot::default())).unwrap().through;
+    for is_synchronized in [true, false] {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        let mut cursor = head(&mut cluster);
+        cluster.clock_synchronized = is_synchronized;
+        for epoch in [1, 2] {
+            assert!(!position(&mut cluster).has_mark(epoch));
+            cluster.stamp_epoch = epoch;
+            cluster.run(1000);
+            assert!(position(&mut cluster).has_mark(epoch), "an idle partition logs an entry");
+        }
+        cluster.clock_synchronized = true;
+        cluster.write("b", "1").unwrap();
+        assert!(position(&mut cluster).has_mark(2));
+        cluster.move_to(PARTITION, &[5]);
+        assert!(position(&mut cluster).has_mark(2));
+        cluster.split();
+        cluster.run(1000);
+        cluster.write("b", "2").unwrap();
+        assert!(position(&mut cluster).has_mark(2));
+        assert_eq!(lines(&follow(&mut cluster, &mut cursor).unwrap()), ["b=1", "b=2"]);
+    }
+}
+
+#[test]
 fn a_floor_from_a_fast_clock_is_corrected_under_steady_writes() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.crash(1);
