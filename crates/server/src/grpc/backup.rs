@@ -62,6 +62,13 @@ impl BackupService {
         if after.is_some_and(|after| !after.has_mark(stamp_epoch)) {
             return Err(Error::Compacted);
         }
+        // Also without marks, a position past the end of the log is a lost entry's.
+        if epoch > 0 && after.is_some() {
+            let head = data.read_feed(keyspace.id, FeedRead::head(slot)).await?;
+            if after > Some(head.through) {
+                return Err(Error::Compacted);
+            }
+        }
         let page = data.read_feed(keyspace.id, FeedRead { after, wait, ..FeedRead::head(slot) });
         let page = page.await?;
         let metadata = &data.local_state()?.metadata;

@@ -86,11 +86,6 @@ impl Source {
         self.origin
     }
 
-    /// Whether a version is from before the last recovery, which may have lost its write.
-    pub fn precedes_recovery(&self, version: Version) -> Outcome<bool> {
-        Ok(!version.hlc.has_mark(self.data.local_state()?.metadata.stamp_epoch()))
-    }
-
     pub fn is_stopping(&self) -> bool {
         self.readers.0.is_closed()
     }
@@ -182,6 +177,33 @@ impl Source {
             return Err(Error::invalid(format!("version {version} lies in the future")));
         }
         Ok(())
+    }
+
+    /// Whether a recovery from a lost majority may have lost the write of a version.
+    pub async fn may_be_lost(&self, slots: &Slots, version: Version) -> Outcome<bool> {
+        let stamp_epoch = self.data.local_state()?.metadata.stamp_epoch();
+        match stamp_epoch {
+            // Stamps have no mark yet, so only the history can vouch for the write.
+            0 if self.origin.epoch > Some(0) => Ok(!self.has_entry(slots, version).await?),
+            epoch => Ok(!version.hlc.has_mark(epoch)),
+        }
+    }
+
+    /// Whether the history of these slots has the entry that wrote a version.
+    async fn has_entry(&self, slots: &Slots, version: Version) -> Outcome<bool> {
+        let before = Hlc(version.hlc.0.saturating_sub(1));
+        let mut missing = self.partitions(slots);
+        while let Some(slots) = missing.pop() {
+            let page = match self.read_after(&slots, before).await {
+                Err(Error::Compacted) => return Ok(false),
+                page => page?,
+            };
+            if page.entries.first().is_some_and(|entry| entry.stamp == version.hlc) {
+                return Ok(true);
+            }
+            missing.extend(divide(&slots, &page.slots).1);
+        }
+        Ok(false)
     }
 
     /// Whether a partition is known to have compacted past a cursor. One that is down is not.

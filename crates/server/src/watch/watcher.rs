@@ -85,11 +85,15 @@ impl Watcher {
     ) -> Outcome<Watcher> {
         let (slots, origin) = (target.slots(), source.origin());
         let version = if let Start::After(version) = start { Some(version) } else { None };
-        // A write that a recovery lost can have any time, also one in the future.
-        let may_be_lost = version.map_or(Ok(false), |version| source.precedes_recovery(version))?;
-        if let Some(version) = version.filter(|_| !may_be_lost) {
-            source.check_version(&slots, version).await?;
-        }
+        let may_be_lost = match version {
+            // A write that a recovery lost can have any time, also one in the future.
+            Some(version) if source.may_be_lost(&slots, version).await? => true,
+            Some(version) => {
+                source.check_version(&slots, version).await?;
+                false
+            }
+            None => false,
+        };
         let is_resumable = !matches!(start, Start::InitialState);
         let is_in_the_past = matches!(start, Start::After(_) | Start::Cursor(_));
         let mut cursor = match start {

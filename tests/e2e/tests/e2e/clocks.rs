@@ -189,7 +189,7 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
 }
 
 /// Reads the feed of a key's partition as a backup does, and counts the entries.
-fn read_changes(node: &Node, key: &str, after: Hlc) -> Result<usize, Error> {
+pub fn read_changes(node: &Node, key: &str, after: Hlc) -> Result<usize, Error> {
     let request = ChangesRequest {
         keyspace_id: KeyspaceId::DEFAULT.0,
         slot: Slot::of(key.as_bytes()).get().into(),

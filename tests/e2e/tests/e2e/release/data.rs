@@ -8,10 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kvorum_client::Watch;
+use kvorum_core::{Hlc, Version};
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Node, Plan, http, oldest_segment, until};
 use serde_json::{Value, json};
 
+use crate::clocks::read_changes;
+use crate::membership::force_recovery;
 use crate::permissions::{authorization, cluster_status, log_in, require_login};
 use crate::watch::Watching;
 
@@ -157,6 +160,38 @@ fn data_of_a4e0787_stays_whole_when_the_feature_level_rises() {
         cluster.start_all();
         assert_whole(&cluster, &manifest);
     }
+}
+
+#[test]
+fn a_recovery_refuses_lost_positions_before_the_feature_level_rises() {
+    let (mut cluster, _) = unpack("a4e0787/data/log");
+    cluster.start_all();
+    cluster.cli(3, &["cluster", "wait"]);
+    cluster.kill_all();
+    for id in [1, 2] {
+        cluster.node(id).wipe();
+    }
+    force_recovery(&mut cluster);
+    let node = cluster.node(3);
+    let refusals = |version: Version| {
+        let watch = Watch::prefix("k").after_version(version);
+        let errors =
+            [Watching::try_at(node, watch).err(), read_changes(node, "k", version.hlc).err()];
+        errors.map(|error| error.map(|error| error.code().to_owned()))
+    };
+    let compacted = [Some("COMPACTED".to_owned()), Some("COMPACTED".to_owned())];
+    Watching::at(node, Watch::key("k"));
+    let kept = node.rpc().put("k", "kept").unwrap().version;
+    let lost = Version { hlc: Hlc::from_wall_ms(kept.hlc.wall_ms() + 50_000), ..kept };
+    assert_eq!(refusals(kept), [None, None]);
+    assert_eq!(refusals(lost), compacted);
+
+    cluster.cli(3, &["cluster", "upgrade", "--yes"]);
+    let marked = until("the leader knows the feature level", || {
+        Some(node.rpc().put("k", "marked").unwrap().version).filter(|new| new.hlc.has_mark(1))
+    });
+    assert_eq!(refusals(marked), [None, None]);
+    assert_eq!(refusals(lost), compacted);
 }
 
 #[test]
