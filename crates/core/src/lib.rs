@@ -27,6 +27,7 @@ mod keyspace;
 pub mod layout;
 pub mod limits;
 pub mod mirror;
+mod mutation;
 mod node;
 mod notification;
 mod op;

@@ -43,9 +43,9 @@ pub struct Options {
     /// How often the other nodes' clocks are sampled; zero to trust this node's system clock.
     pub clock_sync_interval: Duration,
     /// A deliberate fault of the groups, to prove that tests notice it; nothing in a server.
-    pub mutation: Option<leaderless::Mutation>,
+    pub leaderless_mutation: Option<leaderless::Mutation>,
     /// A deliberate fault of the shard itself; nothing in a server.
-    pub shard_mutation: Option<Mutation>,
+    pub mutation: Option<Mutation>,
     /// How much the node does without being asked by a client.
     pub background: BackgroundLimits,
     /// How long replicas of eventual keyspaces wait and what they keep.
@@ -76,8 +76,8 @@ impl Options {
             seed: 0,
             anti_entropy_interval: Duration::from_secs(30),
             clock_sync_interval: Duration::from_secs(2),
+            leaderless_mutation: None,
             mutation: None,
-            shard_mutation: None,
             background: BackgroundLimits::SERVER,
             leaderless: leaderless::Limits::SERVER,
             raft: raft::Limits::SERVER,

@@ -16,6 +16,7 @@ use kvorum_control::{ClusterState, Command, Metadata, NodeState, Plan, Policy, R
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Error, Keyspace, KeyspaceId, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply, Request, Slot,
+    mutated,
 };
 use kvorum_replication::{Input, Message, Ticket, WriteKind};
 
@@ -28,7 +29,7 @@ use self::updates::{Update, Updates};
 use crate::pending::Origin;
 use crate::shard::{Shard, Turn};
 use crate::wire::ControlMessage;
-use crate::{ControlOptions, Out};
+use crate::{ControlOptions, Mutation, Out};
 
 /// The ticket of the request to the metadata group.
 pub(crate) const CONTROL_TICKET: Ticket = Ticket(u64::MAX);
@@ -382,12 +383,14 @@ impl Shard {
     /// Whether the replicas of a keyspace take no request.
     pub(crate) fn is_sealed(&self, keyspace: KeyspaceId) -> bool {
         self.control.as_ref().is_some_and(|control| control.seals.contains(keyspace))
-            && !self.options.ignores_seals()
+            && !mutated!(self.options, Mutation::IgnoreSeals)
     }
 
     /// Whether a seal keeps a peer's message from its replica.
     pub(crate) fn is_fenced(&self, partition: PartitionId, message: &Message, now: Mono) -> bool {
-        let Some(control) = self.control.as_ref().filter(|_| !self.options.ignores_seals()) else {
+        let Some(control) =
+            self.control.as_ref().filter(|_| !mutated!(self.options, Mutation::IgnoreSeals))
+        else {
             return false;
         };
         // A retired keyspace has drained under its seal, so only a node that is behind writes to it.
@@ -478,7 +481,7 @@ impl Shard {
         control.schedule(now);
         if let Some(mut request) = request {
             if let Op::Txn(txn) = &mut request.op
-                && self.options.writes_metadata_blindly()
+                && mutated!(self.options, Mutation::BlindMetadataWrite)
             {
                 txn.compare.clear();
             }

@@ -7,11 +7,11 @@ mod strong;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-use kvorum_core::{Change, Hlc, Layout, Mode, Mono, NodeId, PartitionId, Store};
+use kvorum_core::{Change, Hlc, Layout, Mode, Mono, NodeId, PartitionId, Store, mutated};
 use kvorum_replication::{Group, Leadership, Root};
 
 pub(crate) use self::hosted::Hosted;
-use crate::{Options, Shard};
+use crate::{Mutation, Options, Shard};
 
 /// Makes the group of a partition that `layout` gives to this node.
 pub(crate) type Factory = fn(&Options, &Layout, PartitionId) -> Option<Box<dyn Group + Send>>;
@@ -284,7 +284,7 @@ pub(crate) fn teardown(
             Mode::Strong => strong::teardown(options, old, layout, store),
             Mode::Eventual => eventual::teardown(options, old, layout, store),
         });
-        if !options.keeps_moved_data() {
+        if !mutated!(options, Mutation::KeepMovedData) {
             changes.extend(old.clear_unhosted(layout, options.me));
         }
     }

@@ -19,12 +19,13 @@ use std::time::Duration;
 use kvorum_core::layout::Assignment;
 use kvorum_core::{
     Error, Executed, Hlc, Layout, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId,
-    Version,
+    Version, mutated,
 };
 use kvorum_replication::{Input, LeaderPreference, Peers};
 
 use self::session::Session;
 use self::unblocked::Unblocked;
+use crate::Mutation;
 use crate::pending::{Origin, Pending, Stage};
 use crate::relay::Path;
 use crate::shard::{Shard, Turn};
@@ -181,8 +182,9 @@ impl Shard {
             Origin::Client(_) | Origin::Peer { .. } => return,
         };
         let first = session.first_incomplete(partition);
-        let first_incomplete =
-            first.filter(|_| !self.options.acknowledges_incomplete()).unwrap_or(seq);
+        let first_incomplete = first
+            .filter(|_| !mutated!(self.options, Mutation::AcknowledgeIncomplete))
+            .unwrap_or(seq);
         let (epoch, since) = (session.epoch(), pending.attempt.and_then(|attempt| attempt.since));
         let session = self.options.seed ^ u64::from(self.clock.writer().0);
         pending.attempt = Some(RequestId { session, seq, since, first_incomplete, epoch });
@@ -200,7 +202,11 @@ impl Shard {
         outcome: &Outcome<Reply>,
     ) {
         let unknown = outcome.as_ref().is_err_and(|error| error.executed() == Executed::Unknown);
-        self.leaders.session.complete(partition, seq, unknown && !self.options.keeps_epoch());
+        self.leaders.session.complete(
+            partition,
+            seq,
+            unknown && !mutated!(self.options, Mutation::KeepEpoch),
+        );
     }
 
     /// Learns from an answer the leader behind a relay, and the clock of a log that is not here.

@@ -13,13 +13,13 @@ mod reorder;
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::{Lsn, NodeId};
+use kvorum_core::{Lsn, NodeId, mutated};
 use kvorum_replication::{LeaderPreference, Peers};
 
 use self::reorder::ReorderBuffer;
 use crate::frame::{self, HEADER, Header};
 use crate::wire::Envelope;
-use crate::{Class, Options, Out};
+use crate::{Class, Mutation, Options, Out};
 
 /// A receiver with nothing else to send acknowledges after this many frames at the latest.
 const ACK_FRAMES: usize = 64;
@@ -120,14 +120,14 @@ impl Links {
             max_peer_bytes: options.max_peer_bytes,
             frame_bytes: options.frame_bytes,
             bulk_bytes: options.bulk_bytes,
-            envelopes: if options.overfills_frames() { 0 } else { u16::MAX },
+            envelopes: if mutated!(options, Mutation::OverfillFrames) { 0 } else { u16::MAX },
             stamp: SenderState {
                 layout,
                 durable: Lsn(0),
                 leader_preference: LeaderPreference::Willing,
             },
             incarnations: 0,
-            appends_on_data_lane: options.appends_on_data_lane(),
+            appends_on_data_lane: mutated!(options, Mutation::AppendsOnDataLane),
             left: None,
             links: Vec::new(),
         }

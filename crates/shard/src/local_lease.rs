@@ -9,8 +9,9 @@
 use std::collections::BTreeMap;
 
 use kvorum_control::LOCAL_LEASE;
-use kvorum_core::{Consistency, Error, NodeId, Now};
+use kvorum_core::{Consistency, Error, NodeId, Now, mutated};
 
+use crate::Mutation;
 use crate::admission::Route;
 use crate::shard::Shard;
 
@@ -64,7 +65,9 @@ impl Shard {
     /// # Errors
     /// It would be the whole local quorum, and has no lease; nothing was executed.
     pub(crate) fn check_local_lease(&self, route: Route) -> Result<(), Error> {
-        if route.level != Consistency::LocalQuorum || self.options.ignores_local_lease() {
+        if route.level != Consistency::LocalQuorum
+            || mutated!(self.options, Mutation::IgnoreLocalLease)
+        {
             return Ok(());
         }
         let me = self.options.me;

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Error, Executed, Mono, NodeId, PREFETCHED, PartitionId, Store, Want, limits};
+use kvorum_core::{
+    Error, Executed, Mono, NodeId, PREFETCHED, PartitionId, Store, Want, limits, mutated,
+};
 use kvorum_replication::{Event, Found, Input, Message, Status};
 
-use crate::Out;
 use crate::links::Received;
 use crate::pending::{Origin, Stage};
 use crate::shard::{Shard, Turn};
 use crate::wire::{Envelope, queue};
+use crate::{Mutation, Out};
 
 /// Whether this node accepts a peer's requests.
 enum Capacity {
@@ -46,7 +48,7 @@ impl Shard {
         arrived: Mono,
         turn: &mut Turn<'_>,
     ) {
-        let waited = match self.options.ignores_waiting() {
+        let waited = match mutated!(self.options, Mutation::IgnoreWaiting) {
             false => turn.now.mono.since(arrived),
             true => Duration::ZERO,
         };
@@ -205,7 +207,7 @@ impl Shard {
             let left = self.links.has_left(node, place);
             if pending.seeks.is_some() {
                 if let Origin::Session { ticket, .. } = pending.origin
-                    && self.options.resends_as_new()
+                    && mutated!(self.options, Mutation::ResendAsNew)
                 {
                     pending.origin = Origin::Client(ticket);
                 } else if left {

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Mono, NodeId, Op, Request, RequestId};
+use kvorum_core::{Error, Executed, Mono, NodeId, Op, Request, RequestId, mutated};
 use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
+use crate::Mutation;
 use crate::admission;
 use crate::pending::{Origin, Pending, Stage};
 use crate::shard::{Shard, Turn};
@@ -40,7 +41,7 @@ impl Shard {
             return (target != self.options.me)
                 .then_some(Path { next_hop: target, relay_to: None });
         }
-        if self.options.never_relays() {
+        if mutated!(self.options, Mutation::NoRelay) {
             return None;
         }
         let relays = self.layout().nodes().iter().copied().filter(|&node| {
@@ -113,10 +114,11 @@ impl Shard {
         let weight = admission::weight(&request, route, self.layout(), turn.store);
         self.check_pending_limits(weight)?;
         let pending = Pending {
-            is_write: request.op.is_write() && !self.options.refuses_lost_relays(),
+            is_write: request.op.is_write()
+                && !mutated!(self.options, Mutation::RelayLossAsRefusal),
             is_feed: matches!(request.op, Op::Feed(_)),
             need: route.need,
-            attempt: attempt.filter(|_| !self.options.relays_without_id()),
+            attempt: attempt.filter(|_| !mutated!(self.options, Mutation::RelayWithoutId)),
             ..Pending::new(origin, Stage::Resting { until: turn.now.mono }, weight)
         };
         self.send_along(Path { next_hop: target, relay_to: None }, pending, request, turn);

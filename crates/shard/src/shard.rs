@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kvorum_control::Metadata;
 use kvorum_core::{
     Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Op,
-    Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror,
+    Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror, mutated,
 };
 use kvorum_replication::pace::Pace;
 use kvorum_replication::queue::TO_REPLICA;
@@ -27,7 +27,7 @@ use crate::rounds::Rounds;
 use crate::shedding::Shedding;
 use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
 use crate::wire::{Envelope, queue};
-use crate::{Broker, ControlOptions, GroupStats, In, Options, Out, Stats};
+use crate::{Broker, ControlOptions, GroupStats, In, Mutation, Options, Out, Stats};
 
 /// How often a step or the end of a turn goes through the work that groups cause themselves. Time
 /// stands still meanwhile, so a group that waited for it in a loop would never end the turn.
@@ -501,7 +501,7 @@ impl Shard {
     }
 
     pub(crate) const fn must_not_stamp(&self) -> bool {
-        self.time.is_ahead() && !self.options.trusts_suspect_clock()
+        self.time.is_ahead() && !mutated!(self.options, Mutation::TrustSuspectClock)
     }
 
     /// Whether no request is pending that a stopping node waits for. Readers of the change feed

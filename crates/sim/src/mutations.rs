@@ -111,9 +111,9 @@ impl Settings {
     pub fn leave_out(&mut self, mutation: Option<Mutation>) {
         match mutation {
             Some(Mutation::Storage(mutation)) => self.storage.mutation = Some(mutation),
-            Some(Mutation::Leaderless(mutation)) => self.shard.mutation = Some(mutation),
+            Some(Mutation::Leaderless(mutation)) => self.shard.leaderless_mutation = Some(mutation),
             Some(Mutation::Raft(mutation)) => self.shard.raft_mutation = Some(mutation),
-            Some(Mutation::Shard(mutation)) => self.shard.shard_mutation = Some(mutation),
+            Some(Mutation::Shard(mutation)) => self.shard.mutation = Some(mutation),
             None => {}
         }
     }

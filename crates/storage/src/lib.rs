@@ -103,8 +103,6 @@ pub use disk::{DirectoryLock, Disk, DiskFile, MemDisk, RealDisk, SimDisk, Surviv
 pub use encryption::{KeyId, MasterKey};
 pub use engine::{Batch, Engine, EngineKind, Fill, OpenEngine, Visit};
 pub use error::{Fatal, OpenError};
-#[cfg(any(test, feature = "mutations"))]
-pub use options::Mutation;
-pub use options::Options;
+pub use options::{Mutation, Options};
 pub use parallel::Parallel;
 pub use store::{KeyStatus, Recovery, Seed, Stats, Store, SyncDone, SyncJob, Work, WorkDone};

@@ -53,7 +53,6 @@ pub struct Options {
     /// With these the store is encrypted: the first one wraps its keyring, each one opens it.
     pub master_keys: Vec<MasterKey>,
     /// Leaves out one rule, to prove that the tests would notice.
-    #[cfg(any(test, feature = "mutations"))]
     pub mutation: Option<Mutation>,
 }
 
@@ -74,7 +73,6 @@ impl Default for Options {
             compaction_turn_bytes: 64 << 10,
             scrub_bytes_per_second: 4 << 20,
             master_keys: Vec::new(),
-            #[cfg(any(test, feature = "mutations"))]
             mutation: None,
         }
     }
@@ -144,31 +142,9 @@ impl Options {
         let bytes = (frame + frame / 16 + 5 * block).max(self.min_segment_bytes);
         bytes.min(self.segment_bytes).next_multiple_of(block)
     }
-
-    /// Whether a rule is left out; always false in the product.
-    #[cfg(any(test, feature = "mutations"))]
-    pub(crate) fn lacks(&self, rule: Mutation) -> bool {
-        self.mutation == Some(rule)
-    }
 }
-
-/// Asks whether a rule is left out; compiles to `false` in the product.
-macro_rules! lacks {
-    ($options:expr, $rule:ident) => {{
-        #[cfg(any(test, feature = "mutations"))]
-        let lacking = $options.lacks($crate::options::Mutation::$rule);
-        #[cfg(not(any(test, feature = "mutations")))]
-        let lacking = {
-            let _ = &$options;
-            false
-        };
-        lacking
-    }};
-}
-pub(crate) use lacks;
 
 /// A rule that can be left out, to prove that the tests would notice.
-#[cfg(any(test, feature = "mutations"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     /// A frame counts as durable without a sync.
@@ -236,7 +212,6 @@ pub enum Mutation {
     ClearCovered,
 }
 
-#[cfg(any(test, feature = "mutations"))]
 impl Mutation {
     /// Every mutation.
     pub const ALL: [Mutation; 31] = [

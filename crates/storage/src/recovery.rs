@@ -11,7 +11,7 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_core::{Header, Hlc, Lsn, PREFETCHED};
+use kvorum_core::{Header, Hlc, Lsn, PREFETCHED, mutated};
 
 use crate::checkpoint::Base;
 use crate::corruption::{Cause, Corruption};
@@ -23,7 +23,7 @@ use crate::log::frame::{self, Frame, Item, PrevEnd};
 use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::{self, Segment};
 use crate::log::{MAX_LSN, batch};
-use crate::options::{Options, lacks};
+use crate::options::{Mutation, Options};
 use chain::Link;
 
 /// The state recovered from a data directory.
@@ -181,7 +181,11 @@ impl<'a> Replay<'a> {
 
     /// The frames of a segment that may end in a torn write.
     fn scan_newest(&mut self, blocks: &mut Blocks, found: &Found) -> Vec<Frame> {
-        let proved = if lacks!(self.options, KeepTornValues) { MAX_LSN } else { self.base.max() };
+        let proved = if mutated!(self.options, Mutation::KeepTornValues) {
+            MAX_LSN
+        } else {
+            self.base.max()
+        };
         let (frames, synced) = frame::scan_with_proof(blocks, &found.incarnation, proved);
         self.synced = synced;
         frames
@@ -261,7 +265,7 @@ impl<'a> Replay<'a> {
         }
         // Behind corruption LSNs go on above every one that was seen; such a jump is said here.
         self.expected = Some(first_lsn);
-        if !lacks!(self.options, ForgetMarker) {
+        if !mutated!(self.options, Mutation::ForgetMarker) {
             self.out.marker = opening.marker;
             self.marker_start = opening.start;
         }
@@ -293,7 +297,8 @@ impl<'a> Replay<'a> {
         let tear = |expected: Option<Lsn>, frame: &Frame, proved: Lsn| {
             expected.is_some_and(|expected| frame.summary.first != expected && proved < expected)
         };
-        let proved = if lacks!(self.options, HolesAreTails) { Lsn(0) } else { self.synced };
+        let proved =
+            if mutated!(self.options, Mutation::HolesAreTails) { Lsn(0) } else { self.synced };
         for at in 0..frames.len() {
             let Some(frame) = frames.get(at) else { break };
             if tear(self.expected, frame, proved) {
@@ -316,7 +321,7 @@ impl<'a> Replay<'a> {
         let payload: usize = frames.iter().map(Frame::payload).sum();
         let first = frames.first().map_or(Lsn(0), |frame| frame.summary.first);
         let opens = frames.first().is_some_and(|frame| frame.opening.is_some());
-        if lacks!(self.options, TrustUnproved) {
+        if mutated!(self.options, Mutation::TrustUnproved) {
             return frames.len();
         }
         if whole && opens && payload <= self.options.frame_bytes() && first > self.base.max() {
@@ -349,7 +354,9 @@ impl<'a> Replay<'a> {
         let start = address(new.header.number, segment::DATA + self.out.carried.len());
         self.relocated.insert(address(number, frame.records_at()), start);
         for mut item in frame.items(blocks) {
-            if item.record.kind == Kind::Applied && !lacks!(self.options, KeepStagedAddress) {
+            if item.record.kind == Kind::Applied
+                && !mutated!(self.options, Mutation::KeepStagedAddress)
+            {
                 let members = self.relocate(batch::members_of(&item.record));
                 item.record = batch::applied(item.record.slot, members, item.record.value);
             }
@@ -403,14 +410,14 @@ impl<'a> Replay<'a> {
         if !record.keyspace.is_local() {
             self.out.highest = self.out.highest.max(record.version.hlc);
         }
-        if record.kind == Kind::Removed && lacks!(self.options, ForgetRemovals) {
+        if record.kind == Kind::Removed && mutated!(self.options, Mutation::ForgetRemovals) {
             return;
         }
         if record.kind == Kind::Rebuilt && record.tag >= self.marker_start {
             self.out.marker = None;
         }
         if lsn > self.base.covers(record.keyspace, record.slot) {
-            let creates = lacks!(self.options, MovedCreates);
+            let creates = mutated!(self.options, Mutation::MovedCreates);
             self.out.index.replay(record, header, address, creates);
             if self.base.store_id.is_none() {
                 self.out.index.relieve(self.options.index_limit_bytes / 2);
@@ -422,7 +429,9 @@ impl<'a> Replay<'a> {
     fn clear(&mut self, lsn: Lsn, record: &RecordRef<'_>) {
         let index = &mut self.out.index;
         for slot in record.cleared_slots() {
-            if lsn > self.base.covers(record.keyspace, slot) || lacks!(self.options, ClearCovered) {
+            if lsn > self.base.covers(record.keyspace, slot)
+                || mutated!(self.options, Mutation::ClearCovered)
+            {
                 index.clear((record.keyspace, slot));
             }
         }

@@ -1,10 +1,11 @@
 //! Replica responses to a quorum read.
 
 use bytes::Bytes;
-use kvorum_core::{Header, Hlc, Mono, NodeId, Version};
+use kvorum_core::{Header, Hlc, Mono, NodeId, Version, mutated};
 
 use super::Options;
 use crate::Found;
+use crate::leaderless::Mutation;
 use crate::quorum::MemberSet;
 
 /// The responses to one read, per member.
@@ -197,7 +198,7 @@ impl Answers {
         let Some(seat) = self.seat(node) else { return };
         match seat {
             MemberState::Free => {}
-            MemberState::Told { .. } if options.counts_the_lost() => {}
+            MemberState::Told { .. } if mutated!(options, Mutation::CountLostMembers) => {}
             MemberState::Asked(_) | MemberState::Told { .. } | MemberState::Out => {
                 *seat = MemberState::Out;
             }

@@ -56,13 +56,14 @@ mod session;
 mod transfer;
 mod walk;
 
-use kvorum_core::{Hlc, Lsn, Mono, NodeId, Refused, Store};
+use kvorum_core::{Hlc, Lsn, Mono, NodeId, Refused, Store, mutated};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Options;
 use super::hint::Hints;
 use super::horizon::Horizon;
 use super::pending::OpIds;
+use crate::leaderless::Mutation;
 use crate::{Context, Message, OpId, Report, Root, Status};
 use peer::{ENGAGED, Peer};
 use session::Flow;
@@ -91,7 +92,9 @@ impl SyncContext<'_, '_> {
     /// The newest reading at which records are no writes in flight any more.
     fn settled(&self) -> Hlc {
         // A hybrid clock that is ahead stands still, and its versions would never grow old.
-        if self.options.repairs_the_young() || self.ctx.clock.is_ahead(self.ctx.now.wall_ms) {
+        if mutated!(self.options, Mutation::SkipSettle)
+            || self.ctx.clock.is_ahead(self.ctx.now.wall_ms)
+        {
             return Hlc(u64::MAX);
         }
         let now = self.ctx.now.wall_ms.max(self.ctx.clock.latest().wall_ms());

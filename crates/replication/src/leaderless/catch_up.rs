@@ -23,7 +23,7 @@ mod serve;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kvorum_core::{Hlc, Mono, NodeId, Slot};
+use kvorum_core::{Hlc, Mono, NodeId, Slot, mutated};
 
 pub use self::message::{CatchUpMessage, Difference, SlotSpan};
 use self::pass::Pass;
@@ -33,6 +33,7 @@ use super::horizon::Horizon;
 use super::ingest::Stop;
 use super::pending::OpIds;
 use super::{HorizonMessage, Options};
+use crate::leaderless::Mutation;
 use crate::pace::Grant;
 use crate::{Context, Message, OpId};
 
@@ -267,13 +268,13 @@ impl CatchUp {
                 ctx.peers,
                 |node| source(node).map_or(self.plan.complete, Source::is_read),
                 |node| source(node).is_none_or(|source| !source.complete),
-            ) || options.catches_up_without_region()
+            ) || mutated!(options, Mutation::CatchUpIgnoresRegion)
         };
         self.plan.covers.iter().all(is_covered)
             && self.plan.local_covers.iter().all(covers_region)
             && self.sources.iter().all(|source| source.pass.is_over() || is_skipped(source))
             || self.stale && self.sources.iter().all(Source::has_answered)
-            || options.catches_up_from_one() && read().next().is_some()
+            || mutated!(options, Mutation::CatchUpFromOneSource) && read().next().is_some()
     }
 }
 

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use kvorum_core::{
     Consistency, Error, Executed, Expiry, Hlc, KeyspaceId, Outcome, Record, Slot, ValueType,
-    Version,
+    Version, mutated,
 };
 
 use super::coordinator::{Client, Coordinator};
 use super::write::Write;
+use crate::leaderless::Mutation;
 
 /// An unversioned client write.
 pub(super) struct Change {
@@ -33,7 +34,7 @@ impl Change {
             return Err(Error::ClockSkew { executed: Executed::No });
         }
         let mut version = self.stamp(at, slot, fence);
-        if at.options.stamps_with_wall_clock() {
+        if mutated!(at.options, Mutation::StampWithWallClock) {
             version.hlc = Hlc::from_wall_ms(at.ctx.now.wall_ms);
         }
         let record = self.record(slot, version, at.ctx.now.wall_ms);

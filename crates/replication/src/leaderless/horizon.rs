@@ -24,7 +24,7 @@ pub(super) mod watermarks;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::{Hlc, Lsn, Mono, NodeId, Version, limits};
+use kvorum_core::{Hlc, Lsn, Mono, NodeId, Version, limits, mutated};
 
 pub use self::message::HorizonMessage;
 use self::round::{Round, Step};
@@ -32,6 +32,7 @@ use self::watermarks::Watermarks;
 use super::Options;
 use super::pending::OpIds;
 use super::pressure::early_horizon;
+use crate::leaderless::Mutation;
 use crate::{Context, Message, OpId, Report};
 
 /// The timeout for members to raise their write fence.
@@ -313,7 +314,9 @@ impl Horizon {
     /// Answers a request to drain once the `oldest` pending operation is younger than the request.
     pub(super) fn drain(&mut self, options: &Options, ctx: &mut Context<'_>, oldest: Option<OpId>) {
         let Some(drain) = &mut self.draining else { return };
-        if oldest.is_some_and(|id| id < drain.barrier) && !options.fences_without_draining() {
+        if oldest.is_some_and(|id| id < drain.barrier)
+            && !mutated!(options, Mutation::FenceWithoutDrain)
+        {
             drain.wake = ctx.now.mono + PAUSE;
             return;
         }
@@ -356,8 +359,8 @@ impl Horizon {
         horizon: Hlc,
         incarnations: &[(NodeId, Version)],
     ) {
-        let mine =
-            incarnations.contains(&(me, self.wanted.incarnation)) || options.ignores_incarnations();
+        let mine = incarnations.contains(&(me, self.wanted.incarnation))
+            || mutated!(options, Mutation::CommitIgnoresIncarnation);
         if mine && horizon <= self.wanted.fence && !self.wanted.incomplete {
             self.wanted.horizon = self.wanted.horizon.max(horizon);
         }
@@ -426,7 +429,7 @@ impl Horizon {
     fn propose(&mut self, options: &Options, ctx: &mut Context<'_>, ids: &mut OpIds, early: bool) {
         let up = |node: &&NodeId| ctx.peers.is_up(**node);
         let first = options.members.iter().find(up) == Some(&ctx.me);
-        let members: Vec<NodeId> = match options.ignores_the_down() {
+        let members: Vec<NodeId> = match mutated!(options, Mutation::IgnoreDownInRound) {
             true => options.members.iter().filter(up).copied().collect(),
             false => options.members.clone(),
         };

@@ -1,9 +1,11 @@
 //! Stores the pages received during a rebuild or catch-up.
 
-use kvorum_core::{Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Record, Refused, Version};
+use kvorum_core::{
+    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Record, Refused, Version, mutated,
+};
 
-use crate::leaderless::Options;
 use crate::leaderless::leftovers::take_out;
+use crate::leaderless::{Mutation, Options};
 use crate::{Context, PageItem};
 
 /// The reason the rest of a page was not stored.
@@ -36,7 +38,7 @@ pub(super) fn copy(
         let here = ctx.store.header(keyspace, slot, &key);
         let over = |version: Version| version > header.version && version.hlc <= settled;
         if let Some(leftover) = here.filter(|stored| over(stored.header.version))
-            && !options.keeps_leftovers()
+            && !mutated!(options, Mutation::KeepLeftovers)
         {
             let place = Cursor { slot, key: key.clone() };
             if take_out(options, ctx, keyspace, &place, leftover, settled).is_err() {

@@ -8,10 +8,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Lsn, Refused, ScanLimit, Slot, Stored, Want};
+use kvorum_core::{
+    Change, Cursor, Hlc, KeyspaceId, Lsn, Refused, ScanLimit, Slot, Stored, Want, mutated,
+};
 
 use super::Options;
 use super::quarantine::{self, Cause, Entry};
+use crate::leaderless::Mutation;
 use crate::{Context, Report};
 
 /// How much is looked at in one step.
@@ -48,7 +51,10 @@ impl KeyRange {
                 return true;
             }
             let held = self.held.contains(&(place.slot, place.key.clone()));
-            if held || stored.header.version.hlc > horizon || options.keeps_leftovers() {
+            if held
+                || stored.header.version.hlc > horizon
+                || mutated!(options, Mutation::KeepLeftovers)
+            {
                 continue;
             }
             match take_out(options, ctx, self.keyspace, &place, stored, horizon) {

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use kvorum_core::layout::{Assignment, MoveStage};
 use kvorum_core::{
     Consistency, Error, Hlc, KeyspaceId, Layout, NodeId, Outcome, PartitionId, SLOTS, Slot, Store,
+    mutated,
 };
 
 use super::{Limits, Mutation};
@@ -80,8 +81,12 @@ impl Options {
     /// replaces this one, or rely on a fence that is not here yet.
     pub(super) fn admits(&self, epoch: u64) -> bool {
         let unfenced = match self.assignment.stage {
-            MoveStage::Joint | MoveStage::CatchUp | MoveStage::Swap => self.ignores_joint_fence(),
-            MoveStage::Fenced | MoveStage::Cleanup | MoveStage::Stable => self.ignores_swap_fence(),
+            MoveStage::Joint | MoveStage::CatchUp | MoveStage::Swap => {
+                mutated!(self, Mutation::NoJointFence)
+            }
+            MoveStage::Fenced | MoveStage::Cleanup | MoveStage::Stable => {
+                mutated!(self, Mutation::NoSwapFence)
+            }
         };
         (epoch >= self.assignment.fence || unfenced) && epoch <= self.epoch()
     }
@@ -106,7 +111,7 @@ impl Options {
 
     /// The quorum of a write, and of a read that must be monotonic.
     pub(super) fn quorum(&self, consistency: Consistency) -> Rule {
-        self.rule(consistency, !self.ignores_next_set())
+        self.rule(consistency, !mutated!(self, Mutation::NoJointQuorum))
     }
 
     /// The quorum of a read that does not wait for repairs, so that only complete replicas help.
@@ -117,14 +122,16 @@ impl Options {
     fn rule(&self, consistency: Consistency, joint: bool) -> Rule {
         // A write can outlast the last replica of its region. It then needs the global quorum.
         let local = self.sets.map(|set| set.intersection(self.local));
-        let is_local = consistency.is_local() && !local[0].is_empty() && !self.ignores_locality();
-        if is_local && self.counts_remote_replicas() {
+        let is_local = consistency.is_local()
+            && !local[0].is_empty()
+            && !mutated!(self, Mutation::LocalLevelsAreGlobal);
+        if is_local && mutated!(self, Mutation::CountRemoteReplicas) {
             return Rule::new(self.sets, |_| consistency.required(local[0].len()));
         }
         let [current, mut next] = if is_local { local } else { self.sets };
         // A region that keeps no replica cannot tell when writes begin to go to the next set alone.
         let may_have_ended = self.assignment.stage >= MoveStage::Swap && !consistency.is_one();
-        if next.is_empty() && may_have_ended && !self.serves_dropped_region() {
+        if next.is_empty() && may_have_ended && !mutated!(self, Mutation::ServeDroppedRegion) {
             [_, next] = self.sets;
         }
         // Until survivors have merged, an acknowledged write may be on only one of them.

@@ -8,11 +8,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::{Change, Cursor, Header, Hlc, KeyspaceId, Mono, Now, Page, Record, limits};
+use kvorum_core::{
+    Change, Cursor, Header, Hlc, KeyspaceId, Mono, Now, Page, Record, limits, mutated,
+};
 
 use super::Options;
 use super::purge::{PAGE_ITEMS, candidates, has_room_for, is_full};
 use crate::Context;
+use crate::leaderless::Mutation;
 
 /// The pause between samples, between passes, and between requests for an early round.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +70,7 @@ impl Probe {
         // Aligned, so that one turn serves all partitions.
         self.next = now.next_multiple(INTERVAL);
         self.idle = !paused && !options.holds_purgeable(ctx.store);
-        if paused || self.idle || options.ignores_pressure() {
+        if paused || self.idle || mutated!(options, Mutation::IgnorePressure) {
             return false;
         }
         let found = if ctx.store.is_under_pressure() {
@@ -149,7 +152,7 @@ pub(super) fn early_horizon(now: Now) -> Hlc {
 
 /// Whether a replica under pressure stores this record without its value.
 pub(super) fn may_drop_value(options: &Options, ctx: &Context<'_>, header: &Header) -> bool {
-    let time_ms = match options.drops_values_by_own_clock() {
+    let time_ms = match mutated!(options, Mutation::DropValuesByOwnClock) {
         true => ctx.now.wall_ms,
         false if ctx.clock_suspect => return false,
         false => early_horizon(ctx.now).wall_ms(),

@@ -9,9 +9,12 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Change, Cursor, Hlc, Intent, KeyspaceId, Mono, Page, ScanLimit, Store, Want};
+use kvorum_core::{
+    Change, Cursor, Hlc, Intent, KeyspaceId, Mono, Page, ScanLimit, Store, Want, mutated,
+};
 
 use super::Options;
+use crate::leaderless::Mutation;
 use crate::{Context, Report};
 
 /// How many records are examined in one step ...
@@ -68,7 +71,7 @@ impl Purge {
         };
         let page = candidates(options, ctx.store, keyspace, &from, PAGE_ITEMS);
         let over = page.items.iter().filter(|(_, stored)| {
-            let early = options.purges_too_early() && stored.header.tombstone;
+            let early = mutated!(options, Mutation::PurgeAboveHorizon) && stored.header.tombstone;
             stored.header.may_be_purged(horizon) || early
         });
         let over: Vec<Change> = over

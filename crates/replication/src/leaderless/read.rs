@@ -14,12 +14,13 @@
 use bytes::Bytes;
 use kvorum_core::{
     Consistency, Error, Executed, Header, Item, KeyspaceId, Mono, NodeId, Outcome, Reply, Slot,
-    Version, Want,
+    Version, Want, mutated,
 };
 
 use super::answers::{Answers, Fetch, MemberState};
 use super::coordinator::{Client, Coordinator, Progress};
 use super::repair::{self, Repair};
+use crate::leaderless::Mutation;
 use crate::quorum::{MemberSet, Rule};
 use crate::{Event, Found, Message, Status};
 
@@ -231,7 +232,7 @@ impl Read {
             at.options.set(told.filter(|(_, held)| held.shows(&header)).map(|(node, _)| node));
         let waits = !self.question.consistency.is_one()
             && !at.options.quorum(self.question.consistency.majority()).is_met(holders)
-            && !at.options.repairs_without_waiting();
+            && !mutated!(at.options, Mutation::NonBlockingRepair);
         if !waits {
             let timeout = self.client.deadline.since(at.ctx.now.mono);
             repair::push_and_forget(at, &self.answers, &record, timeout);

@@ -29,7 +29,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Cursor, Hlc, Lsn, Mono, NodeId, Want};
+use kvorum_core::{Cursor, Hlc, Lsn, Mono, NodeId, Want, mutated};
 
 use super::horizon::Horizon;
 use super::ingest::{Stop, copy};
@@ -37,6 +37,7 @@ use super::leftovers::KeyRange;
 use super::pending::OpIds;
 use super::serve::PAGE;
 use super::{HorizonMessage, Options};
+use crate::leaderless::Mutation;
 use crate::pace::Grant;
 use crate::{Context, Message, OpId, PageItem, ScannedPage};
 
@@ -111,7 +112,7 @@ impl Rebuild {
         Rebuild {
             sources,
             cover: options.members.len().div_ceil(2),
-            knows: options.rebuilds_without_horizon(),
+            knows: mutated!(options, Mutation::RebuildWithoutHorizon),
             last: None,
             wake: None,
         }
@@ -191,7 +192,7 @@ impl Rebuild {
         let Some(&(keyspace, ..)) = options.keyspaces.get(source.keyspace) else { return };
         let settled = horizon.refused();
         match page.horizon.cmp(&settled) {
-            _ if options.rebuilds_without_horizon() => {}
+            _ if mutated!(options, Mutation::RebuildWithoutHorizon) => {}
             Ordering::Equal => horizon.learn(page.horizon, page.fence),
             Ordering::Less => {
                 source.state = pause;
@@ -265,7 +266,7 @@ impl Rebuild {
             ctx.peers,
             |node| source(node).is_some_and(|source| source.state == State::Done),
             |node| source(node).is_none_or(|source| !source.complete),
-        ) || options.rebuilds_without_region();
+        ) || mutated!(options, Mutation::RebuildIgnoresRegion);
         if done >= self.cover && covers_region && looking.is_none() {
             // The replica may have to ask again.
             self.wake = Some(now + PAUSE);

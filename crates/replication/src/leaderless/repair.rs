@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Header, NodeId, Record};
+use kvorum_core::{Header, NodeId, Record, mutated};
 
 use super::Options;
 use super::answers::Answers;
 use super::coordinator::Coordinator;
 use super::read::Query;
+use crate::leaderless::Mutation;
 use crate::quorum::MemberSet;
 use crate::{Message, OpId, Status, WriteKind};
 
@@ -70,7 +71,7 @@ impl Repair {
 
     /// Notes that a member is lost, and with it perhaps its disk.
     pub(super) fn on_lost(&mut self, options: &Options, node: NodeId) {
-        if !options.counts_the_lost() {
+        if !mutated!(options, Mutation::CountLostMembers) {
             self.held.remove(&options.members, node);
         }
         self.outstanding.remove(&options.members, node);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kvorum_core::layout::ReplicaProgress;
 use kvorum_core::{
     Error, Executed, Expiry, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, Reply,
-    Request, Store,
+    Request, Store, mutated,
 };
 
 use super::anti_entropy::{self, AntiEntropy, SyncContext, SyncMessage};
@@ -26,6 +26,7 @@ use super::rebuild::{Rebuild, Rebuilding};
 use super::scan::{Range, Scan};
 use super::serve::{PageRequest, Server};
 use super::{HorizonMessage, Options};
+use crate::leaderless::Mutation;
 use crate::value_repair::ValueRepair;
 use crate::{
     Context, Event, Found, Group, Input, Message, OpId, Root, ScannedPage, SentWrite, Status,
@@ -179,7 +180,7 @@ impl Replica {
             Message::Write { timeout, .. }
             | Message::Read { timeout, .. }
             | Message::Scan { timeout, .. }
-                if timeout.is_zero() && !self.options.serves_too_late() =>
+                if timeout.is_zero() && !mutated!(self.options, Mutation::ServeTooLate) =>
             {
                 ctx.out.count(Event::Expired);
             }

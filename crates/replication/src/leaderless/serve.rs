@@ -4,13 +4,14 @@ use bytes::Bytes;
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, NodeId, ReadError, Record, Refused, ScanLimit,
-    Slot, Stored, Want, limits,
+    Slot, Stored, Want, limits, mutated,
 };
 
 use super::Options;
 use super::horizon::Horizon;
 use super::pressure::may_drop_value;
 use super::quarantine::{self, Cause, Entry};
+use crate::leaderless::Mutation;
 use crate::{
     Context, Event, Found, Message, OpId, PageItem, Report, ScannedPage, Status, WriteKind,
 };
@@ -44,7 +45,7 @@ impl Server<'_, '_> {
         let (status, after) = self.apply(record, kind);
         let status = match status {
             Status::Applied { .. } | Status::Superseded(_)
-                if self.rebuilding && !self.options.acknowledges_while_rebuilding() =>
+                if self.rebuilding && !mutated!(self.options, Mutation::AckWhileRebuilding) =>
             {
                 Status::Rebuilding
             }
@@ -81,7 +82,7 @@ impl Server<'_, '_> {
                 let fence = self.horizon.refused_to_clients();
                 if kind == WriteKind::Client
                     && header.version.hlc <= fence
-                    && !self.options.takes_late_writes()
+                    && !mutated!(self.options, Mutation::NoFenceRefusal)
                 {
                     // A repair may have brought it after the write fence: acknowledged now, it
                     // would lie below the GC horizon without any comparison having seen it. A whole
@@ -96,7 +97,7 @@ impl Server<'_, '_> {
         if let Some(late) = self.refuse_late(&record, kind, stored) {
             return (late, None);
         }
-        let trusts = self.options.accepts_the_future();
+        let trusts = mutated!(self.options, Mutation::AcceptTheFuture);
         if kind == WriteKind::Client && !trusts && self.is_from_the_future(&record) {
             return (Status::ClockSkew, None);
         }
@@ -164,12 +165,12 @@ impl Server<'_, '_> {
         stored: Option<Stored>,
     ) -> Option<Status> {
         let hlc = record.version.hlc;
-        let horizon = match self.options.takes_what_is_settled() {
+        let horizon = match mutated!(self.options, Mutation::NoHorizonRefusal) {
             true => Hlc::default(),
             false => self.horizon.refused(),
         };
         let limit = match kind {
-            WriteKind::Client if !self.options.takes_late_writes() => {
+            WriteKind::Client if !mutated!(self.options, Mutation::NoFenceRefusal) => {
                 horizon.max(self.horizon.refused_to_clients())
             }
             _ => horizon,
@@ -282,7 +283,7 @@ impl Server<'_, '_> {
     }
 
     fn answer(&mut self, to: NodeId, message: Message, after: Option<Lsn>) {
-        let after = after.filter(|_| !self.options.reveals_before_durable());
+        let after = after.filter(|_| !mutated!(self.options, Mutation::RevealBeforeDurable));
         self.ctx.out.send_after(after, to, message);
     }
 }

@@ -26,11 +26,14 @@
 //! deadline passes, to learn which members need a hint.
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Record, Reply, Want};
+use kvorum_core::{
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Record, Reply, Want, mutated,
+};
 
 use super::Options;
 use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::Missed;
+use crate::leaderless::Mutation;
 use crate::pace::Lingering;
 use crate::quorum::{MemberSet, Quorum};
 use crate::{Event, Found, Message, PriorState, Status, Ticket, WriteKind};
@@ -287,7 +290,7 @@ impl Write {
         if self.may_hold.contains(members, node) {
             self.prior.may_hold(node);
         }
-        if at.options.counts_the_lost() {
+        if mutated!(at.options, Mutation::CountLostMembers) {
             self.votes.give_up(members, node);
         } else {
             self.votes.lose(members, node);
@@ -312,7 +315,7 @@ impl Write {
         let missing = |node: &NodeId| {
             let not_sent = self.not_sent.contains(&options.members, *node);
             !self.settled.contains(&options.members, *node)
-                && (not_sent || !options.hints_only_who_was_not_sent())
+                && (not_sent || !mutated!(options, Mutation::HintOnlyWhoWasNotSent))
         };
         let members: Vec<NodeId> = options.members.iter().copied().filter(missing).collect();
         let Record { keyspace, slot, version, .. } = self.record;
@@ -341,7 +344,7 @@ impl Write {
     fn superseded_counts(&self, options: &Options) -> bool {
         self.attempt == Attempt::Second
             || self.consistency.is_one()
-            || options.counts_superseded_at_once()
+            || mutated!(options, Mutation::CountSupersededInFirstAttempt)
     }
 
     fn decide(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
@@ -360,7 +363,8 @@ impl Write {
             // Only the answers of a majority contain the newest version a majority acknowledged. At
             // consistency ONE only write fences can be in the way. A write at ALL must also get above
             // local quorums, which a majority may miss.
-            let regional = at.options.spans_regions() && !at.options.restamps_all_after_majority();
+            let regional = at.options.spans_regions()
+                && !mutated!(at.options, Mutation::RestampAllAfterMajority);
             let enough = match self.consistency {
                 Consistency::All if !regional => Consistency::Quorum,
                 level => level,

@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kvorum_commands::Deletions;
-use kvorum_core::{Change, Hlc, Refused, Store};
+use kvorum_core::{Change, Hlc, Refused, Store, mutated};
 use raft::eraftpb::Entry;
 
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::admission::entry_bytes;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
@@ -175,7 +176,7 @@ impl Applier {
                     self.legacy = None;
                     sweep.record(&batch);
                     sender.record(&batch, options);
-                    if !options.forgets_deletions() {
+                    if !mutated!(options, Mutation::ForgetDeletions) {
                         self.deletions.record(&batch);
                     }
                     effects = Some(batch.clone());

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use kvorum_commands::CommandError;
-use kvorum_core::{Error, Executed, Outcome, Reply, Slot, WaiterId};
+use kvorum_core::{Error, Executed, Outcome, Reply, Slot, WaiterId, mutated};
 
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::evaluator::{Attempt, EntryContext, Evaluator, blocked_args};
 use crate::raft::waiters::{Arrival, QueuedWrite};
 
@@ -37,7 +38,7 @@ pub(crate) fn arrive(
     entry.attempt = match arrival {
         Arrival::New => Attempt::First,
         Arrival::Returning => Attempt::Renewal,
-        Arrival::Over if entry.options.executes_unblocked() => Attempt::Renewal,
+        Arrival::Over if mutated!(entry.options, Mutation::ExecuteUnblocked) => Attempt::Renewal,
         Arrival::HeldUp | Arrival::Over => Attempt::Withheld,
     };
     if let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() {

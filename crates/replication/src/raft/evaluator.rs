@@ -13,8 +13,10 @@ use kvorum_commands::{
 use kvorum_core::{
     Action, Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc,
     IdempotencyKey, Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store,
+    mutated,
 };
 
+use crate::raft::Mutation;
 use crate::raft::admission::{
     InFlight, admit_effects, batch_bytes, check_size, draining_intent, entry_bytes, mark_entry,
     reply_room,
@@ -99,7 +101,7 @@ impl Evaluator {
             sessions: Sessions::default(),
             clients: Clients::new(options.limits.client_sessions),
             inherited: Inherited::new(state, options),
-            loading: (!options.forgets_sessions())
+            loading: (!mutated!(options, Mutation::ForgetSessions))
                 .then(|| DedupScan::new(LogKeys::of(options), state.applied)),
             unreadable: Vec::new(),
             repair_deadline: None,
@@ -185,7 +187,7 @@ impl Evaluator {
         let stamp = least.max(Hlc::from_wall_ms(time_ms)).with_mark(ctx.peers.stamp_epoch());
         self.next = CommandPosition { index, stamp, ordinal: 0 };
         self.intent = None;
-        if options.ignores_overlay() {
+        if mutated!(options, Mutation::IgnoreOverlay) {
             self.overlay = Overlay::default();
         }
         self.overlay.record_notifications(ctx.peers.notifies().then_some(*options.slots.start()));
@@ -246,8 +248,10 @@ impl Evaluator {
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
         // A waiter has passed this check, and any other attempt would have replaced it.
         let cached = entry.attempt.signalled().is_none().then(|| self.cached(*id, key, entry, ctx));
-        if let Some(mut outcome) = cached.flatten().filter(|_| !options.applies_twice()) {
-            if options.rereads_on_retry()
+        if let Some(mut outcome) =
+            cached.flatten().filter(|_| !mutated!(options, Mutation::ApplyTwice))
+        {
+            if mutated!(options, Mutation::RereadOnRetry)
                 && let (Op::Batch(ops), Ok(Reply::Batch(replies))) = (&request.op, &mut outcome)
             {
                 for (op, reply) in ops.iter().zip(replies).filter(|(op, _)| !op.is_write()) {
@@ -257,7 +261,7 @@ impl Evaluator {
             return Ok(Some(outcome));
         }
         if id.is_some_and(|id| self.sessions.is_fenced(&id) || self.inherited.is_fenced(&id))
-            && !options.ignores_epoch()
+            && !mutated!(options, Mutation::IgnoreEpoch)
         {
             // A node that still waits for it retries with its current epoch.
             return Err(Error::NotLeader { leader: Some(ctx.me) }.into());
@@ -286,7 +290,7 @@ impl Evaluator {
                 before_ms: at.stamp.wall_ms().min(ctx.now.wall_ms).saturating_sub(1),
             });
         }
-        if options.forgets_no_op_replies() && self.overlay.weight() == before {
+        if mutated!(options, Mutation::ForgetNoOpReplies) && self.overlay.weight() == before {
             return Ok(Some(Ok(reply)));
         }
         if let Some((key, print)) = key {
@@ -314,7 +318,7 @@ impl Evaluator {
         let output = Output::Command(Box::new(reply));
         let done = Done { existed: false, previous: None, version: None, output };
         let reply = Reply::Txn(Answer { held: true, steps: vec![done] });
-        if !options.forgets_timeouts() {
+        if !mutated!(options, Mutation::ForgetTimeouts) {
             self.remember(write, &reply, store);
         }
         reply
@@ -409,7 +413,10 @@ impl Evaluator {
         entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) -> Result<Reply, CommandError> {
-        if ctx.clock_suspect && op.sets_expiry() && !entry.options.grants_ttl_while_behind() {
+        if ctx.clock_suspect
+            && op.sets_expiry()
+            && !mutated!(entry.options, Mutation::GrantTtlWhileBehind)
+        {
             // Log time may be far behind, and the value would expire when it catches up.
             let error = match ctx.clock_synchronized {
                 // The confirmation is one round trip away, so the requesting node retries.

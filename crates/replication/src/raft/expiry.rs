@@ -11,9 +11,11 @@ use bytes::Bytes;
 use kvorum_commands::{FullKey, GARBAGE, pages_of_garbage};
 use kvorum_core::{
     BatchOpKind, Cursor, Intent, KeyspaceId, Mono, ScanLimit, Slot, Store, Want, WriteBatch,
+    mutated,
 };
 
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
 use crate::raft::orphans::{Audit, Progress};
@@ -212,7 +214,7 @@ impl Sweep {
                 }
                 if let Some(prefix) =
                     pages_of_garbage(&record.key).filter(|_| keyspace.holds_pages())
-                    && !options.leaks_pages()
+                    && !mutated!(options, Mutation::LeakPages)
                 {
                     self.due.push_back(Scan { keyspace, from: Cursor::start_of(slot), prefix });
                 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, FeedEntry, FeedPage, FeedRead, Mono, Op, Reply};
+use kvorum_core::{Error, Executed, FeedEntry, FeedPage, FeedRead, Mono, Op, Reply, mutated};
 
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::history::{History, Unreadable};
 use crate::raft::log::Log;
 use crate::raft::options::Options;
@@ -122,7 +123,7 @@ fn read_page(
     let after = read.after.unwrap_or(state.clock);
     // The group that had the slot just after the position.
     let ancestor = state.lineage.ancestors.iter().rfind(|ancestor| ancestor.sealed > after);
-    let ancestor = ancestor.filter(|_| !options.feed_ignores_split());
+    let ancestor = ancestor.filter(|_| !mutated!(options, Mutation::FeedIgnoresSplit));
     let (slots, end) =
         ancestor.map_or((&options.slots, state.clock), |one| (&one.slots, one.sealed));
     let mut page = FeedPage {
@@ -135,7 +136,10 @@ fn read_page(
     if page.redirect {
         return Ok(Some(page));
     }
-    if after < history.floor(state.clock) && after != end && !options.ignores_history_floor() {
+    if after < history.floor(state.clock)
+        && after != end
+        && !mutated!(options, Mutation::IgnoresHistoryFloor)
+    {
         return Err(Failure::Refused(Error::Compacted));
     }
     let mut bytes = 0;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use kvorum_core::layout::Assignment;
 use kvorum_core::{Keyspace, KeyspaceId, Layout, NodeId, PartitionId, SLOTS, ScanLimit, Slot};
 
-use crate::questions::questions;
 use crate::raft::mutation::Mutation;
 
 /// The configuration of one replica.
@@ -192,67 +191,4 @@ impl Limits {
             ..self
         }
     }
-}
-
-questions! {
-    promises_before_durable asks PromiseBeforeDurable;
-    reads_without_round asks ReadWithoutRound;
-    keeps_identity asks KeepIdentity;
-    skips_hold_down asks NoHoldDown;
-    expires_by_own_clock asks ExpireByOwnClock;
-    freezes_log_time asks FreezeLogTime;
-    keeps_time_offset asks KeepTimeOffset;
-    grants_ttl_while_behind asks GrantTtlWhileBehind;
-    refuses_proposed asks RefuseProposed;
-    leases_by_wall_clock asks LeaseByWallClock;
-    keeps_released_lease asks LeaseAfterTransfer;
-    does_not_wait_for_leases asks NoWaitForLease;
-    keeps_reads_of_followers asks FollowerReadSurvivesTerm;
-    follows_without_asking asks FollowerReadWithoutIndex;
-    forgets_how_old asks StaleWithoutBound;
-    commits_by_count asks CommitOlderByCount;
-    applies_twice asks ApplyTwice;
-    forgets_sessions asks ForgetSessions;
-    loses_sessions_in_snapshot asks LoseSessionsInCopy;
-    fetches_no_values asks FetchNoValues;
-    repairs_with_any_version asks RepairWithAnyVersion;
-    skips_damaged_entries asks SkipDamagedEntries;
-    trusts_tail asks TrustTail;
-    omits_lost_values asks OmitLostValues;
-    erases_intact_values asks EraseIntactValues;
-    evaluates_before_catch_up asks EvaluateBeforeCatchUp;
-    ignores_overlay asks IgnoreOverlay;
-    keeps_overlay asks KeepOverlay;
-    keeps_dropped_effects asks KeepDroppedEffects;
-    replies_before_commit asks ReplyBeforeCommit;
-    forgets_no_op_replies asks ForgetNoOpReplies;
-    dedups_only_applied asks DedupOnlyApplied;
-    executes_completed asks ExecuteCompleted;
-    ignores_epoch asks IgnoreEpoch;
-    rereads_on_retry asks RereadOnRetry;
-    forgets_deletions asks ForgetDeletions;
-    forgets_implied_commit asks ForgetImpliedCommit;
-    skips_snapshot_effects asks SkipSnapshotEffects;
-    follows_stale_layout asks FollowStaleLayout;
-    promotes_early asks PromoteEarly;
-    admits_former_replicas asks AdmitFormerReplica;
-    invents_voters asks InventVoters;
-    forces_again asks ForceAgain;
-    forces_with_old_id asks ForceWithOldId;
-    reads_after_split asks ReadAfterSplit;
-    ignores_parent_lease asks NoWaitForParentLease;
-    forgets_parent_sessions asks ForgetParentSessions;
-    snapshots_after_split asks SnapshotAfterSplit;
-    ignores_sealed_replicas asks IgnoreSealedReplicas;
-    drops_entries_after_snapshot asks DropEntriesAfterSnapshot;
-    queues_urgent_snapshots asks QueueUrgentSnapshots;
-    executes_foreign_slots asks ExecuteForeignSlots;
-    forgets_timeouts asks ForgetTimeouts;
-    executes_unblocked asks ExecuteUnblocked;
-    leaks_pages asks LeakPages;
-    requeues_throttled_reads asks RequeueThrottledReads;
-    confirms_in_every_pass asks ConfirmInEveryPass;
-    omits_history_effects asks SnapshotOmitsHistoryEffects;
-    ignores_history_floor asks IgnoresHistoryFloor;
-    feed_ignores_split asks FeedIgnoresSplit;
 }

@@ -3,8 +3,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey};
-use kvorum_core::{Change, Error, Executed, Mono, NodeId, Op, Outcome, Reply, Request, RequestId};
+use kvorum_core::{
+    Change, Error, Executed, Mono, NodeId, Op, Outcome, Reply, Request, RequestId, mutated,
+};
 
+use crate::raft::Mutation;
 use crate::raft::admission::{InFlight, entry_bytes};
 use crate::raft::apply::Applier;
 use crate::raft::blocking::{self, Evaluated};
@@ -184,7 +187,7 @@ impl Proposals {
             }
             return Ok(());
         }
-        let drops = options.keeps_dropped_effects() && consensus.leads();
+        let drops = mutated!(options, Mutation::KeepDroppedEffects) && consensus.leads();
         if !consensus.takes_proposals() && !drops {
             for ticket in self.take_queued() {
                 ctx.out.reply(ticket, Err(Error::NotLeader { leader: consensus.leader() }));
@@ -195,7 +198,7 @@ impl Proposals {
         let caught_up = applier.is_done() && state.applied == consensus.last_and_committed().0;
         let mut evaluator = match self.evaluator.take() {
             Some(evaluator) => evaluator,
-            None if caught_up || options.evaluates_before_catch_up() => {
+            None if caught_up || mutated!(options, Mutation::EvaluateBeforeCatchUp) => {
                 Box::new(Evaluator::new(state, options))
             }
             None => return Ok(()),
@@ -286,7 +289,10 @@ impl Proposals {
         {
             let QueuedWrite { ticket, request, id, .. } = write;
             match outcome {
-                Ok(outcome) if options.replies_before_commit() && !evaluator.has_effects() => {
+                Ok(outcome)
+                    if mutated!(options, Mutation::ReplyBeforeCommit)
+                        && !evaluator.has_effects() =>
+                {
                     ctx.out.reply(ticket, outcome);
                     self.renews = true;
                 }
@@ -427,13 +433,13 @@ impl Proposals {
 
     /// Handles a change of leader or term. Proposed entries may still commit, so they stay pending.
     pub(crate) fn deposed(&mut self, options: &Options, leader: Option<NodeId>, out: &mut Outbox) {
-        if !options.keeps_overlay() {
+        if !mutated!(options, Mutation::KeepOverlay) {
             self.evaluator = None;
         }
         for ticket in self.waiters.take_all() {
             out.reply(ticket, Err(Error::NotLeader { leader }));
         }
-        if options.refuses_proposed() {
+        if mutated!(options, Mutation::RefuseProposed) {
             for (ticket, _) in self.take_all() {
                 out.reply(ticket, Err(Error::NotLeader { leader }));
             }

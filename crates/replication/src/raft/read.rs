@@ -17,11 +17,12 @@ mod queue;
 use std::collections::BTreeMap;
 
 use kvorum_commands::{CorruptValue, Deletions, Environment, ReadError, Reader};
-use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want};
+use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want, mutated};
 
 use self::lease::Lease;
 pub(crate) use self::queue::PendingRead;
 use self::queue::{FollowerRequests, ReadQueue, is_safe};
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::log::Log;
@@ -51,7 +52,8 @@ impl Reads {
             queue: ReadQueue::new((first as u64) << 24),
             // A child's log starts after one entry, so it waits out its parent's lease.
             lease: Lease::new(
-                log.last() > 0 && !(options.is_child && options.ignores_parent_lease()),
+                log.last() > 0
+                    && !(options.is_child && mutated!(options, Mutation::NoWaitForParentLease)),
                 now,
             ),
             withheld: BTreeMap::new(),
@@ -81,7 +83,7 @@ impl Reads {
 
     /// Grants the bounded-staleness reads for which the last read index is recent enough.
     pub(crate) fn grant_stale(&mut self, options: &Options, now: Now) {
-        self.queue.grant_known(now, options.forgets_how_old());
+        self.queue.grant_known(now, mutated!(options, Mutation::StaleWithoutBound));
     }
 
     /// Takes the reads whose read index is applied.
@@ -159,7 +161,7 @@ impl Reads {
         if let Some(round) = self.queue.begin_round(now) {
             consensus.confirm(round);
             ctx.out.count(Event::ReadRound);
-            if options.reads_without_round() {
+            if mutated!(options, Mutation::ReadWithoutRound) {
                 self.confirmed(consensus, ctx, round, 0);
             }
         }
@@ -253,7 +255,7 @@ impl Reads {
         };
         if let Some(number) = self.queue.begin_round(ctx.system_now()) {
             ctx.out.send(leader, Message::Raft(RaftMessage::ReadIndexRequest(number).encode()));
-            if options.follows_without_asking() {
+            if mutated!(options, Mutation::FollowerReadWithoutIndex) {
                 self.queue.confirmed(number, 0);
             }
         }
@@ -337,11 +339,13 @@ pub(crate) fn serve_reads(
     mut defer: impl FnMut(PendingRead),
 ) -> Vec<Blocked> {
     let mut blocked = Vec::new();
-    let own_clock = options.expires_by_own_clock().then(|| Hlc::from_wall_ms(ctx.system_ms));
+    let own_clock =
+        mutated!(options, Mutation::ExpireByOwnClock).then(|| Hlc::from_wall_ms(ctx.system_ms));
     let clock = own_clock.unwrap_or(consensus.log().state().clock);
     let leader = consensus.leader();
     let (now_ms, offset) = (consensus.log().clock_ms(ctx), consensus.log().clock().offset());
-    let sealed = consensus.log().state().is_sealed() && !options.reads_after_split();
+    let sealed =
+        consensus.log().state().is_sealed() && !mutated!(options, Mutation::ReadAfterSplit);
     let mut rest = std::mem::take(reads).into_iter();
     for position in 0.. {
         if position % PREFETCHED == 0 {

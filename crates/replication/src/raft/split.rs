@@ -8,9 +8,10 @@
 use std::ops::RangeInclusive;
 
 use kvorum_core::{
-    Change, Error, KeyspaceId, Layout, NodeId, Op, Outcome, PartitionId, Slot, Store,
+    Change, Error, KeyspaceId, Layout, NodeId, Op, Outcome, PartitionId, Slot, Store, mutated,
 };
 
+use crate::raft::Mutation;
 use crate::raft::dedup::dedup_removal;
 use crate::raft::log::{Ancestor, Lineage, Log, LogKeys, State};
 use crate::raft::options::Options;
@@ -93,7 +94,7 @@ pub(crate) fn child_state(
 /// span several children.
 pub(crate) fn own_prefix<'a>(op: &'a Op, options: &Options) -> Outcome<&'a [Op]> {
     let ops = op.parts();
-    if options.is_child && !options.executes_foreign_slots() {
+    if options.is_child && !mutated!(options, Mutation::ExecuteForeignSlots) {
         for (at, op) in ops.iter().enumerate() {
             if let Err(error) = check_slots(op, &options.slots) {
                 return ops.get(..at).filter(|_| at > 0).ok_or(error);

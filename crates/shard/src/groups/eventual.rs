@@ -17,7 +17,7 @@ pub(super) fn create(
         partition,
         options.me,
         options.leaderless,
-        options.mutation,
+        options.leaderless_mutation,
     )?;
     Some(Box::new(leaderless::Replica::new(options)))
 }

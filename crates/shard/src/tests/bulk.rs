@@ -43,7 +43,7 @@ fn deliver_only(world: &mut World, class: Class, millis: u64) -> usize {
 }
 
 pub(super) fn keeps_the_data_stream_free(broken: Option<Mutation>) -> bool {
-    let (mut world, tickets) = proposed(&[LARGE; 3], |options| options.shard_mutation = broken);
+    let (mut world, tickets) = proposed(&[LARGE; 3], |options| options.mutation = broken);
     let bytes = deliver_only(&mut world, Class::Data, 4000);
     world.live(Duration::from_millis(100));
     assert!(tickets.iter().all(|ticket| matches!(world.answer(*ticket), Some(Ok(_)))));

@@ -16,7 +16,7 @@ use crate::{ControlOptions, In, Mutation, Out, Shard};
 
 /// Four nodes, of which the first three vote in the metadata group.
 fn cluster(broken: Option<Mutation>) -> World {
-    with_control(World::strong(4, |options| options.shard_mutation = broken))
+    with_control(World::strong(4, |options| options.mutation = broken))
 }
 
 fn with_control(mut world: World) -> World {

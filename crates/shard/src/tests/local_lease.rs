@@ -13,7 +13,7 @@ const REFUSED: Outcome<Reply> = Err(Error::Unavailable { need: 2, live: 1 });
 fn start(broken: Option<Mutation>) -> World {
     let mut world = World::in_regions(&["eu", "us", "ap", "eu"], |options| {
         options.clock_sync_interval = Options::new(options.me).clock_sync_interval;
-        options.shard_mutation = broken;
+        options.mutation = broken;
     });
     world.live(LOCAL_LEASE);
     world

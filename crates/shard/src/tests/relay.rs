@@ -39,7 +39,7 @@ fn serves(
 }
 
 fn strong(nodes: usize, broken: Option<Mutation>) -> World {
-    let mut world = World::strong(nodes, |options| options.shard_mutation = broken);
+    let mut world = World::strong(nodes, |options| options.mutation = broken);
     world.live(SECOND);
     world
 }

@@ -50,7 +50,7 @@ fn every_mutation_is_noticed() {
 }
 
 fn executes_nothing_twice(broken: Option<Mutation>) -> bool {
-    let mut world = World::strong(4, |options| options.shard_mutation = broken);
+    let mut world = World::strong(4, |options| options.mutation = broken);
     let key = key_in(0);
     let ask = |world: &mut World, op| {
         let ticket = world.ask(id(4), op);
@@ -78,7 +78,7 @@ fn seals_frames_its_header_can_count(broken: Option<Mutation>) -> bool {
     let large = |me| Options {
         frame_bytes: 64 << 20,
         max_peer_bytes: 64 << 20,
-        shard_mutation: broken,
+        mutation: broken,
         ..Options::new(id(me))
     };
     let (mut from, mut to) = (Links::new(&large(1), 1), Links::new(&large(2), 1));
@@ -103,7 +103,7 @@ fn seals_frames_its_header_can_count(broken: Option<Mutation>) -> bool {
 }
 
 fn does_nothing_that_waited_too_long(broken: Option<Mutation>) -> bool {
-    let mut world = World::new(3, |options| options.shard_mutation = broken);
+    let mut world = World::new(3, |options| options.mutation = broken);
     let write = world.ask(id(1), put("k", "v"));
     world.end_turn(id(1));
     let frame = world.streams.get_mut(&(id(1), id(2), Class::Data)).unwrap().pop_front().unwrap();

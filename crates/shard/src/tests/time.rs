@@ -18,7 +18,7 @@ const SKEW: Outcome<Reply> = Err(Error::ClockSkew { executed: Executed::No });
 fn start(mode: Mode, skews_ms: &[i64], broken: Option<Mutation>) -> World {
     World::with_clocks(mode, skews_ms, |options| {
         options.clock_sync_interval = Options::new(options.me).clock_sync_interval;
-        options.shard_mutation = broken;
+        options.mutation = broken;
     })
 }
 

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kvorum_core::{Hlc, Mono, NodeId, Now, limits};
+use kvorum_core::{Hlc, Mono, NodeId, Now, limits, mutated};
 
 use super::message::{ClockMessage, Reading};
-use crate::Options;
+use crate::{Mutation, Options};
 
 /// Clocks this close agree.
 const AGREEMENT_MS: i64 = limits::MAX_SKEW_MS.cast_signed();
@@ -114,7 +114,9 @@ struct Interval {
 impl ClusterClock {
     pub(crate) fn new(options: &Options, nodes: &[NodeId]) -> ClusterClock {
         let interval = options.clock_sync_interval;
-        let local = nodes == [options.me] || interval.is_zero() || options.follows_own_clock();
+        let local = nodes == [options.me]
+            || interval.is_zero()
+            || mutated!(options, Mutation::FollowOwnClock);
         ClusterClock {
             state: if local { State::Local } else { State::New },
             nodes: nodes.to_vec(),
@@ -239,7 +241,7 @@ impl ClusterClock {
         round.started = now;
         round.awaited = peers.iter().copied().collect();
         round.timeout = Some(now + ROUND_TIMEOUT);
-        if !options.keeps_clock_readings() {
+        if !mutated!(options, Mutation::KeepClockReadings) {
             round.samples.clear();
         }
         // Aligned with the heartbeats, so that an idle node wakes no more often.
@@ -309,7 +311,7 @@ impl ClusterClock {
         let (now, base) = (self.system.mono, base_of(self.system.wall_ms, self.system.mono));
         match self.state {
             State::Local => return,
-            State::New if options.trusts_clock_at_start() => {
+            State::New if mutated!(options, Mutation::TrustClockAtStart) => {
                 (self.state, self.base) = (State::Confirmed, base);
             }
             State::New => {

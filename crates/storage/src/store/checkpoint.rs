@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_core::{KeyspaceId, Lsn, Mono, Slot};
+use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 
 use super::Store;
 use super::maintain::RETRY;
@@ -17,7 +17,7 @@ use crate::checkpoint::{
 use crate::encryption::{Incarnation, KeyId};
 use crate::index::SlotId;
 use crate::log::segment::Segment;
-use crate::options::lacks;
+use crate::options::Mutation;
 
 /// What the seed is used for besides: the epochs of checkpoints.
 const EPOCH: u64 = 1 << 48;
@@ -219,7 +219,7 @@ impl Store {
         let offset = run.offset + header.as_ref().map_or(0, Vec::len) as u64;
         let bytes = block.finish(first, lsn, &run.incarnation);
         run.offset = offset + bytes.len() as u64;
-        let removes = lacks!(self.options, DropCheckpointFirst) && header.is_some();
+        let removes = mutated!(self.options, Mutation::DropCheckpointFirst) && header.is_some();
         let remove_first = self.maintenance.checkpoints.newest().filter(|_| removes);
         let incarnation = run.incarnation.clone();
         Task::CheckpointPart(CheckpointPart { header, bytes, offset, incarnation, remove_first })
@@ -228,7 +228,7 @@ impl Store {
     /// The end of the checkpoint, as soon as the log is durable up to it: a checkpoint never
     /// knows what the log may still lose.
     fn checkpoint_end(&self, run: &mut Run) -> Option<Task> {
-        if run.max > self.tail.durable && !lacks!(self.options, CheckpointAheadOfLog) {
+        if run.max > self.tail.durable && !mutated!(self.options, Mutation::CheckpointAheadOfLog) {
             return None;
         }
         let footer =
@@ -240,9 +240,9 @@ impl Store {
         if parity {
             run.offset = len_with_parity(run.offset);
         }
-        let removed_already = lacks!(self.options, DropCheckpointFirst);
+        let removed_already = mutated!(self.options, Mutation::DropCheckpointFirst);
         let old = self.maintenance.checkpoints.newest().filter(|_| !removed_already);
-        let keep_cache = lacks!(self.options, ReadBackCache);
+        let keep_cache = mutated!(self.options, Mutation::ReadBackCache);
         Some(Task::CheckpointEnd(CheckpointEnd {
             bytes,
             offset,

@@ -5,13 +5,14 @@
 
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, PREFETCHED, Record, Refused, Slot, WriteBatch,
+    mutated,
 };
 
 use super::Store;
 use crate::index::Entry;
 use crate::log::record::{Kind, Layout, RecordRef};
 use crate::log::{Address, RECORD_HEADER, batch};
-use crate::options::lacks;
+use crate::options::Mutation;
 
 /// How many keys of a table one turn removes at most.
 const MOST_REMOVED: usize = 4096;
@@ -30,7 +31,7 @@ impl Store {
             return Err(Refused::TooLarge);
         }
         self.remove_ahead(changes)?;
-        if !changes.is_empty() && !lacks!(self.options, CommitInPart) {
+        if !changes.is_empty() && !mutated!(self.options, Mutation::CommitInPart) {
             self.open_frame(bytes)?;
         }
         for change in changes {
@@ -165,8 +166,11 @@ impl Store {
             Kind::Removed | Kind::Deleted => {
                 let Store { index, segments, options, tail, .. } = self;
                 // A segment that becomes empty here is free when the removal is durable.
-                let left_at =
-                    if lacks!(options, FreeBeforeRemovals) { Lsn(0) } else { tail.last() };
+                let left_at = if mutated!(options, Mutation::FreeBeforeRemovals) {
+                    Lsn(0)
+                } else {
+                    tail.last()
+                };
                 index.remove(record, |key_len, entry| {
                     if let Some(segment) = segments.get_mut(&entry.address().segment) {
                         segment.leave(entry.stored_len(key_len), left_at);

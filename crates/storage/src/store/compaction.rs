@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, PREFETCHED, Slot, Store as _};
+use kvorum_core::{KeyspaceId, PREFETCHED, Slot, Store as _, mutated};
 
 use super::Store;
 use super::space::{LOG_PER_DELETES, Tier};
@@ -15,7 +15,7 @@ use super::work::{Chunk, Extent, Purpose, Task};
 use crate::index::{Address, Entry, Search, Table};
 use crate::log::record::{Kind, Layout, RecordRef};
 use crate::log::segment::{self, Segment, SegmentHeader};
-use crate::options::lacks;
+use crate::options::Mutation;
 
 /// A segment is not worth copying if less than one part of it in this many would be won, unless
 /// deletes have no room.
@@ -154,7 +154,7 @@ impl Store {
         let Some(entry) = self.index.get(keyspace, slot, key) else {
             return Progress::Skipped;
         };
-        if entry.address() != address && !lacks!(self.options, CopyDead) {
+        if entry.address() != address && !mutated!(self.options, Mutation::CopyDead) {
             return Progress::Skipped;
         }
         if record.layout == Layout::Staged {
@@ -232,7 +232,7 @@ impl Store {
             return Some(Task::Read(Purpose::Compaction, extent));
         }
         match &compaction.leftovers {
-            None if segment.live > 0 && !lacks!(self.options, DropCorrupt) => {
+            None if segment.live > 0 && !mutated!(self.options, Mutation::DropCorrupt) => {
                 let begin = |table: &Table| table.search(compaction.victim);
                 let search = compaction.search.take().or_else(|| self.index.table().map(begin));
                 if search.is_none() {
@@ -247,7 +247,7 @@ impl Store {
                     // A search sees recently applied batches only after the next transaction.
                     self.maintenance.checkpoints.want();
                 }
-                if lacks!(self.options, DropCorrupt) {
+                if mutated!(self.options, Mutation::DropCorrupt) {
                     self.forget_live(compaction.victim);
                 }
             }
@@ -423,7 +423,7 @@ impl Store {
     /// The segments that nothing in the index points to and that replay needs no more.
     pub(super) fn emptied(&self) -> impl Iterator<Item = &Segment> {
         let covered = self.maintenance.checkpoints.covered();
-        let below_checkpoint = !lacks!(self.options, FreeAboveCheckpoint);
+        let below_checkpoint = !mutated!(self.options, Mutation::FreeAboveCheckpoint);
         let closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);
         closed.filter(move |segment| {
             segment.live == 0 && (segment.last <= covered || !below_checkpoint)
@@ -435,7 +435,7 @@ impl Store {
         if self.maintenance.checkpoints.unjournaled {
             return None;
         }
-        let copies_first = !lacks!(self.options, FreeBeforeCopies);
+        let copies_first = !mutated!(self.options, Mutation::FreeBeforeCopies);
         let durable = self.tail.durable;
         // The log ends in a segment until the first frame of the next one is durable.
         let end = self.tail.durable_end.segment;

@@ -6,8 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use kvorum_core::Mono;
 use kvorum_core::format::{self, UnknownFormat};
+use kvorum_core::{Mono, mutated};
 
 use super::maintain::RETRY;
 use super::work::Task;
@@ -17,7 +17,7 @@ use crate::encryption::{KEYRING, KeyId, Keyring, KeyringError, MasterKey, UNFINI
 use crate::error::OpenError;
 use crate::log::BLOCK;
 use crate::log::segment::Segment;
-use crate::options::{Options, lacks};
+use crate::options::{Mutation, Options};
 
 /// What the seed is used for besides: the salts of keyrings, and data keys.
 const SALT: u64 = 2 << 48;
@@ -131,7 +131,7 @@ impl Keys {
     /// Whether a file that was encrypted with `key` may become another one. What was not encrypted
     /// would stay readable in it until it is written over.
     pub(super) fn may_recycle(&self, key: KeyId, options: &Options) -> bool {
-        key != KeyId::NONE || !self.ring.encrypts() || lacks!(options, RecyclePlain)
+        key != KeyId::NONE || !self.ring.encrypts() || mutated!(options, Mutation::RecyclePlain)
     }
 
     /// Notes whether the freeing of a file has failed.
@@ -244,7 +244,8 @@ impl Store {
         if keys.rotate {
             next = next.with_new_key(&self.seed.secret(DATA_KEY + keys.writes + 1));
         } else if next.has_former() && !keys.left_behind {
-            next = next.reduced(|key| self.needs(key) && !lacks!(self.options, DropKeysEarly));
+            next = next
+                .reduced(|key| self.needs(key) && !mutated!(self.options, Mutation::DropKeysEarly));
         }
         if !keys.is_unwritten() && next.same_keys(&keys.ring) {
             return None;
@@ -254,7 +255,7 @@ impl Store {
             self.keys.written(false, now);
             return None;
         };
-        if lacks!(self.options, UseKeysEarly) {
+        if mutated!(self.options, Mutation::UseKeysEarly) {
             self.keys.ring = Arc::new(next.clone());
         }
         self.keys.next = Some((next, master));

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use kvorum_core::format::{BASE_SEGMENT_VERSION, INDEX_TABLE};
-use kvorum_core::{KeyspaceId, Slot};
+use kvorum_core::{KeyspaceId, Slot, mutated};
 
 use super::Seed;
 use super::checkpoint::Checkpoints;
@@ -18,7 +18,7 @@ use crate::error::OpenError;
 use crate::index::{Head, Index, Journal, Table, UNFINISHED};
 use crate::inventory::{Inventory, checkpoint_name};
 use crate::log::segment::{Segment, SegmentHeader};
-use crate::options::{Options, lacks};
+use crate::options::{Mutation, Options};
 use crate::parallel::Parallel;
 use crate::recovery::{self, Recovered};
 
@@ -87,7 +87,7 @@ impl Loaded {
         let known = inventory.store_id.or(base.store_id);
         let starts = inventory.segments.values().map(|found| found.header.start);
         let last_start = starts.max().unwrap_or(0).max(base.start);
-        let start = if lacks!(options, RepeatStart) { 1 } else { last_start + 1 };
+        let start = if mutated!(options, Mutation::RepeatStart) { 1 } else { last_start + 1 };
         let number = inventory.highest() + 1;
         let versions = inventory.segments.values().map(|found| found.header.version);
         let header = SegmentHeader {

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{KeyspaceId, Lsn, Mono, Slot};
+use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 
 use super::Store;
 use super::checkpoint::Checkpoints;
@@ -14,7 +14,7 @@ use super::scrub::Scrub;
 use super::work::{Outcome, Purpose, Task, Work, WorkDone};
 use crate::index::Frozen;
 use crate::log::record::RecordRef;
-use crate::options::lacks;
+use crate::options::Mutation;
 
 /// After a failure, how long to wait before another attempt; and the pause between two spares.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
@@ -237,7 +237,7 @@ impl Store {
             Outcome::Searched(searched) => self.compaction_searched(searched),
             Outcome::CheckpointRead(verified) => {
                 let failed = !verified.unwrap_or(false);
-                if failed && !lacks!(self.options, KeepBadCheckpoint) {
+                if failed && !mutated!(self.options, Mutation::KeepBadCheckpoint) {
                     self.maintenance.checkpoints.want();
                 }
                 failed
@@ -276,7 +276,7 @@ impl Store {
             return;
         }
         let needed = self.maintenance.checkpoints.covered() < self.maintenance.opened_at;
-        if needed && !lacks!(self.options, VoidMarkerEarly) {
+        if needed && !mutated!(self.options, Mutation::VoidMarkerEarly) {
             self.maintenance.checkpoints.want();
         } else if self.append(&RecordRef::rebuilt(self.start)).is_ok() {
             self.maintenance.rebuilt = false;

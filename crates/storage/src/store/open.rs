@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use kvorum_core::Lsn;
+use kvorum_core::{Lsn, mutated};
 
 use super::keys::Keys;
 use super::load::Loaded;
@@ -23,7 +23,7 @@ use crate::index::{Address, MemoryIndex, Table};
 use crate::inventory::{Found, Inventory, checkpoint_name};
 use crate::log::frame::{self, Preamble, Summary};
 use crate::log::segment::{self, Segment, SegmentHeader};
-use crate::options::{Options, lacks};
+use crate::options::{Mutation, Options};
 use crate::recovery::Recovered;
 
 /// What the seed is used for besides epochs, whose purposes are segment numbers.
@@ -124,7 +124,8 @@ impl Start {
             Some(found) => Some(Corruption::merge(recovered.marker, found)),
             None => recovered.marker,
         };
-        let unchanged = marker == recovered.marker || lacks!(self.options, ForgetMarker);
+        let unchanged =
+            marker == recovered.marker || mutated!(self.options, Mutation::ForgetMarker);
         (recovered.log_id.filter(|_| unchanged).unwrap_or(fresh), marker)
     }
 
@@ -155,7 +156,7 @@ impl Start {
         frame::finish(&mut buffer, summary, Some(&opening), offset, &self.incarnation);
         let written = initialized.file.write_at(&buffer, u64::from(offset));
         written.map_err(OpenError::io("write the first frame of a segment"))?;
-        if !lacks!(self.options, SkipSync) {
+        if !mutated!(self.options, Mutation::SkipSync) {
             initialized.file.sync().map_err(OpenError::io("sync the first frame of a segment"))?;
         }
         let end = offset + u32::try_from(buffer.len()).unwrap_or(u32::MAX);
@@ -203,7 +204,8 @@ impl Start {
     /// there, so they are deleted. So are copy-on-write ones: on a full disk, the first segment
     /// needs their space.
     fn spares(&self) -> Result<Vec<String>, OpenError> {
-        let are_plain = self.keys.ring().is_converting() && !lacks!(self.options, RecyclePlain);
+        let are_plain =
+            self.keys.ring().is_converting() && !mutated!(self.options, Mutation::RecyclePlain);
         let spares = self.inventory.spares.iter().cloned();
         let (kept, deleted): (Vec<_>, Vec<_>) =
             spares.partition(|name| !are_plain && self.disk.is_recyclable(name));
@@ -224,7 +226,7 @@ impl Start {
             incarnation: self.incarnation.clone(),
             create: spare.is_none().then(|| space.spare_name()),
             spare,
-            skip_directory_sync: lacks!(self.options, SkipDirectorySync),
+            skip_directory_sync: mutated!(self.options, Mutation::SkipDirectorySync),
         };
         init.run().map_err(|source| match source.kind() {
             io::ErrorKind::StorageFull => {

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use kvorum_core::{
     Change, Cursor, Intent, KeyspaceId, Lookups, Lsn, Page, ReadError, Record, Refused, ScanLimit,
-    Slot, Stored, Want, digest,
+    Slot, Stored, Want, digest, mutated,
 };
 
 use super::Store;
@@ -18,7 +18,7 @@ use crate::log::record::{Layout, RecordRef};
 use crate::log::repair::repaired_frame;
 use crate::log::segment::{DATA, Segment};
 use crate::log::{self, Address, batch};
-use crate::options::lacks;
+use crate::options::Mutation;
 
 impl kvorum_core::Store for Store {
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
@@ -175,7 +175,7 @@ impl Store {
     /// is called nothing is hashed. Nothing happens if the seed is the one there was.
     pub fn seed_digests(&mut self, seed: digest::Seed) {
         if self.index.digest_seed() != Some(seed) {
-            self.index.seed_digests(seed, lacks!(self.options, KeepReplaced));
+            self.index.seed_digests(seed, mutated!(self.options, Mutation::KeepReplaced));
         }
     }
 
@@ -219,7 +219,7 @@ impl Store {
     }
 
     fn stored(&self, entry: &Entry) -> Stored {
-        let hidden = entry.copied() || lacks!(self.options, RevealPending);
+        let hidden = entry.copied() || mutated!(self.options, Mutation::RevealPending);
         let pending = if hidden { None } else { self.tail.pending(entry.address()) };
         Stored { header: entry.header(), pending, corrupt: entry.corrupt() }
     }
@@ -300,7 +300,9 @@ impl Store {
     ) -> Option<Bytes> {
         let address = entry.address();
         let mut bytes = fetch(address, entry.stored_len(key.len()))?;
-        if !lacks!(self.options, TrustValues) && !log::verify(&mut bytes, &segment.incarnation) {
+        if !mutated!(self.options, Mutation::TrustValues)
+            && !log::verify(&mut bytes, &segment.incarnation)
+        {
             return None;
         }
         let bytes = Bytes::from(bytes);

@@ -21,14 +21,14 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Intent, Mono, Record, Refused};
+use kvorum_core::{Intent, Mono, Record, Refused, mutated};
 
 use super::Store;
 use super::compaction::Compaction;
 use super::work::Task;
 use crate::log::segment::{self, Segment};
 use crate::log::{BLOCK, RECORD_HEADER, frame};
-use crate::options::lacks;
+use crate::options::Mutation;
 use crate::store::sync::SegmentInit;
 use crate::{checkpoint, parity};
 
@@ -207,7 +207,7 @@ impl Store {
 
     /// Whether records of a tier are taken.
     pub(super) fn has_room(&self, tier: Tier) -> bool {
-        if !self.space.full || lacks!(self.options, IgnoreSpace) {
+        if !self.space.full || mutated!(self.options, Mutation::IgnoreSpace) {
             return true;
         }
         self.room_of(tier) >= self.left_alone(tier)
@@ -220,7 +220,7 @@ impl Store {
         let allocatable = |segments: u64| {
             !self.space.full && self.may_allocate(segments.saturating_mul(self.segment_bytes()))
         };
-        missing == 0 || allocatable(missing) || lacks!(self.options, IgnoreSpace)
+        missing == 0 || allocatable(missing) || mutated!(self.options, Mutation::IgnoreSpace)
     }
 
     /// What counts as room for records of a tier, in bytes.
@@ -273,7 +273,8 @@ impl Store {
     /// How many spare segments values leave alone.
     fn reserved(&self) -> u64 {
         let for_deletes = FOR_DELETES.max(self.segments.len() as u64 / LOG_PER_DELETES);
-        let for_deletes = if lacks!(self.options, NoRoomForDeletes) { 0 } else { for_deletes };
+        let for_deletes =
+            if mutated!(self.options, Mutation::NoRoomForDeletes) { 0 } else { for_deletes };
         FOR_START + FOR_COMPACTION + for_deletes
     }
 
@@ -421,7 +422,7 @@ impl Store {
             incarnation,
             create,
             spare,
-            skip_directory_sync: lacks!(self.options, SkipDirectorySync),
+            skip_directory_sync: mutated!(self.options, Mutation::SkipDirectorySync),
         })
     }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kvorum_core::Lsn;
+use kvorum_core::{Lsn, mutated};
 
 use super::turn::InFlight;
 use super::{Seed, Store};
@@ -14,7 +14,7 @@ use crate::error::Fatal;
 use crate::index::Address;
 use crate::log::frame::{self, Summary};
 use crate::log::segment::{self, SegmentHeader};
-use crate::options::{Options, lacks};
+use crate::options::{Mutation, Options};
 
 /// A frame's buffer up to this length is used again.
 const KEPT_BUFFER: usize = 1 << 20;
@@ -151,7 +151,7 @@ impl Store {
             count: summary.count,
             opens: open.opens,
         });
-        let skip_sync = lacks!(self.options, SkipSync);
+        let skip_sync = mutated!(self.options, Mutation::SkipSync);
         let lock = Arc::clone(&self.lock);
         Some(SyncJob { target, buffer, offset, skip_sync, lock })
     }
@@ -248,7 +248,7 @@ impl Store {
 impl Seed {
     /// The epoch of a segment that this process begins.
     pub(super) fn epoch(&self, number: u32, options: &Options) -> u128 {
-        if lacks!(options, ConstantEpoch) {
+        if mutated!(options, Mutation::ConstantEpoch) {
             return 0;
         }
         self.derive(u64::from(number))

@@ -8,13 +8,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::Mono;
+use kvorum_core::{Mono, mutated};
 
 use super::work::Task;
 use super::{Store, checkpoint};
 use crate::disk::Disk;
 use crate::index::{Frozen, Head, Index, Journal, Verified};
-use crate::options::lacks;
+use crate::options::Mutation;
 
 /// How long the last quarter of the memory for changes lasts at least, in milliseconds.
 const LAST_QUARTER_MS: u64 = 10_000;
@@ -52,8 +52,8 @@ impl Store {
             table.freeze(self.tail.last());
         }
         let changes = Arc::clone(table.frozen()?);
-        let is_durable =
-            changes.lsn() <= self.tail.durable || lacks!(self.options, CheckpointAheadOfLog);
+        let is_durable = changes.lsn() <= self.tail.durable
+            || mutated!(self.options, Mutation::CheckpointAheadOfLog);
         if !is_durable || !checkpoints.may_begin(now) {
             return None;
         }

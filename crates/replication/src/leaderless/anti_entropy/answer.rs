@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Cursor, KeyspaceId, Record, Slot, Stored, digest};
+use kvorum_core::{Cursor, KeyspaceId, Record, Slot, Stored, digest, mutated};
 
 use super::diff::{self, View};
 use super::message::{
     Decline, FAN_OUT, Listing, Opening, Ranges, SyncMessage, Unequal, record_weight,
 };
 use super::newest;
-use crate::leaderless::Options;
 use crate::leaderless::horizon::Horizon;
 use crate::leaderless::serve::PAGE;
+use crate::leaderless::{Mutation, Options};
 use crate::pace::Grant;
 use crate::{Context, Event};
 
@@ -81,7 +81,7 @@ impl Responder<'_, '_> {
         if !buckets.iter().all(|bucket| self.options.holds(keyspace, bucket.slot)) {
             return SyncMessage::Declined(Decline::NotReplica);
         }
-        let shows_corrupt = self.options.shows_corrupt();
+        let shows_corrupt = mutated!(self.options, Mutation::IgnoreCorrupt);
         let view = View { keyspace, upper, horizon: self.horizon.horizon(), shows_corrupt };
         let (range, most) = ((from, to.as_ref()), self.options.limits.session_records);
         let listed = diff::list(self.ctx.store, view, buckets, range, most);
@@ -109,7 +109,11 @@ impl Responder<'_, '_> {
 
     /// What must be durable before anybody is told.
     pub(super) fn after(&mut self) -> Result<Option<kvorum_core::Lsn>, kvorum_core::Refused> {
-        if self.options.reveals_before_durable() { Ok(None) } else { newest(self.ctx).map(Some) }
+        if mutated!(self.options, Mutation::RevealBeforeDurable) {
+            Ok(None)
+        } else {
+            newest(self.ctx).map(Some)
+        }
     }
 }
 

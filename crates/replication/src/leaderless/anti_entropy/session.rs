@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_core::{Cursor, Hlc, KeyspaceId, Mono, NodeId, Slot};
+use kvorum_core::{Cursor, Hlc, KeyspaceId, Mono, NodeId, Slot, mutated};
 
 use super::SyncContext;
 use super::answer::{SUMS, opening};
@@ -10,6 +10,7 @@ use super::diff::{self, Listed, View};
 use super::message::{Item, Opening, Ranges, SyncMessage, SyncResult, Unequal, Unmatched};
 use super::transfer::{Tally, Transfer, may_send};
 use super::walk::{self, Position, Walk};
+use crate::leaderless::Mutation;
 use crate::pace::Permit;
 use crate::{Message, OpId, Report, Status};
 
@@ -260,7 +261,7 @@ impl Session {
     }
 
     fn view(&self, at: &SyncContext<'_, '_>, keyspace: KeyspaceId) -> View {
-        let shows_corrupt = at.options.shows_corrupt();
+        let shows_corrupt = mutated!(at.options, Mutation::IgnoreCorrupt);
         View { keyspace, upper: self.upper(), horizon: at.horizon.horizon(), shows_corrupt }
     }
 
@@ -331,7 +332,8 @@ impl Session {
         let keyspace = walk.place.keyspace;
         self.walk = walk.go_on(answer.until.iter().chain(&listed.next).min().cloned());
         let settled = at.settled();
-        let difference = diff::difference(listed, answer, at.options.sends_older());
+        let difference =
+            diff::difference(listed, answer, mutated!(at.options, Mutation::SendOlder));
         if let Some(hlc) = difference.stuck {
             self.transfer.tally.lacks(hlc);
         }
@@ -387,7 +389,7 @@ impl Session {
         let Ok(after) = super::newest(at.ctx) else {
             return Flow::Failed("this replica is overloaded");
         };
-        let after = Some(after).filter(|_| !at.options.cleans_before_durable());
+        let after = Some(after).filter(|_| !mutated!(at.options, Mutation::CleanBeforeDurable));
         self.step += 1;
         let (session, step, body) = (self.id, self.step, SyncMessage::Close(result));
         at.ctx.out.send_after(after, at.ctx.me, Message::Sync { session, step, body });

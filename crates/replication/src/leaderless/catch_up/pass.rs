@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_core::{Cursor, Hlc, KeyspaceId, NodeId, Slot};
+use kvorum_core::{Cursor, Hlc, KeyspaceId, NodeId, Slot, mutated};
 
 use super::listing::{Listed, list};
 use super::message::{CatchUpMessage, Difference, SlotSpan};
 use crate::Context;
-use crate::leaderless::Options;
 use crate::leaderless::ingest::{Stop, copy};
 use crate::leaderless::leftovers::take_out;
+use crate::leaderless::{Mutation, Options};
 
 /// How many slots one request compares.
 const RANGE: u16 = 1024;
@@ -88,7 +88,7 @@ impl Pass {
                     .store
                     .header(keyspace, place.slot, &place.key)
                     .is_some_and(|now| now.header == stored.header)
-                && !options.keeps_leftovers()
+                && !mutated!(options, Mutation::KeepLeftovers)
             {
                 take_out(options, ctx, keyspace, &place, stored, settled)
                     .map_err(|_| Stop::FrameFull(place))?;

@@ -1,9 +1,9 @@
 //! The sources that a replica must read in each stage of a move.
 
-use kvorum_core::NodeId;
 use kvorum_core::layout::{Assignment, MoveStage};
+use kvorum_core::{NodeId, mutated};
 
-use crate::leaderless::Options;
+use crate::leaderless::{Mutation, Options};
 
 /// The sources of a catch-up.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl Plan {
             (MoveStage::CatchUp, false) if next.contains(&me) => {
                 (others(current), vec![cover(current)], false)
             }
-            (MoveStage::Cleanup, false) if !options.skips_hand_over() => {
+            (MoveStage::Cleanup, false) if !mutated!(options, Mutation::SkipHandOver) => {
                 (leaving.clone(), Vec::new(), true)
             }
             (_, false) => return None,

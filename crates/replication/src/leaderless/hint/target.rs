@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, Mono, NodeId, Record, Slot, Stored};
+use kvorum_core::{KeyspaceId, Mono, NodeId, Record, Slot, Stored, mutated};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::Options;
 use super::super::pending::OpIds;
 use super::dirty::DirtySlots;
+use crate::leaderless::Mutation;
 use crate::pace::{Grant, HintShare};
 use crate::{Context, Event, Message, OpId, Report, Status, WriteKind};
 
@@ -133,7 +134,7 @@ impl Target {
         let now = ctx.now.mono;
         let (weight, limits) = (key.weight(), &options.limits);
         let room = self.share.has_room(weight, limits.hint_keys, limits.hint_bytes)
-            || options.keeps_hints_without_bounds();
+            || mutated!(options, Mutation::UnboundedHints);
         if !room || (!ctx.peers.is_up(self.node) && self.is_away_for_long(options, now)) {
             // What is remembered stays.
             if !self.waiting.contains(&key) {
@@ -248,7 +249,7 @@ impl Target {
     /// Does what it is time for.
     pub(super) fn advance(&mut self, replay: &mut Replay<'_, '_>) {
         let now = replay.ctx.now.mono;
-        if replay.options.forgets_dirty_slots() {
+        if mutated!(replay.options, Mutation::ForgetDirtySlots) {
             self.dirty.forget_to_save();
         }
         self.dirty.save(replay.ctx.store, now);
@@ -379,7 +380,7 @@ impl Target {
             timeout: TIMEOUT,
         };
         ctx.out.send_after(pending, self.node, message);
-        if replay.options.drops_hints_when_sent() {
+        if mutated!(replay.options, Mutation::DropHintWhenSent) {
             return self.forget(&key, ctx);
         }
         self.in_flight.insert(op, Flight { key, until: ctx.now.mono + TIMEOUT });

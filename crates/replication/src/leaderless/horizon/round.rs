@@ -21,11 +21,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kvorum_core::{Hlc, Mono, NodeId, Version};
+use kvorum_core::{Hlc, Mono, NodeId, Version, mutated};
 
 use super::HorizonMessage;
 use crate::OpId;
-use crate::leaderless::Options;
+use crate::leaderless::{Mutation, Options};
 
 /// How often members are polled in one `gc_interval`.
 const POLLS: u32 = 16;
@@ -146,15 +146,17 @@ impl Round {
                 Kind::Clean | Kind::Confirm,
                 HorizonMessage::Clean { epoch, incarnation, fence, with },
             ) => {
-                if epoch != options.epoch() && !options.collects_across_epochs() {
+                if epoch != options.epoch() && !mutated!(options, Mutation::CollectAcrossEpochs) {
                     return Step::End;
                 }
                 let same =
                     self.incarnations.get(&from) == Some(&incarnation) && fence >= self.horizon;
-                if !same && !options.ignores_incarnations() {
+                if !same && !mutated!(options, Mutation::CommitIgnoresIncarnation) {
                     return Step::End;
                 }
-                let enough = |through: Hlc| through >= self.horizon || options.counts_early_clean();
+                let enough = |through: Hlc| {
+                    through >= self.horizon || mutated!(options, Mutation::CleanBeforeFence)
+                };
                 let clean = with.into_iter().filter(|(_, through)| enough(*through));
                 self.clean.extend(clean.map(|(other, _)| (from.min(other), from.max(other))));
             }
@@ -204,7 +206,7 @@ impl Round {
 
     /// Whether every pair of members is clean up to the GC horizon.
     fn is_clean(&self, options: &Options) -> bool {
-        if options.commits_after_one_session() && !self.clean.is_empty() {
+        if mutated!(options, Mutation::OneSessionEnough) && !self.clean.is_empty() {
             return true;
         }
         let clean = |one: NodeId, other: NodeId| one >= other || self.clean.contains(&(one, other));

@@ -3,11 +3,12 @@
 //! Copying it to every child would multiply its size. Instead the sealed parent's records stay where
 //! they are, and the children on a node share them until the last idempotency key has expired.
 
-use kvorum_core::{Error, IdempotencyKey, KeyspaceId, Outcome, Reply, RequestId, Store};
+use kvorum_core::{Error, IdempotencyKey, KeyspaceId, Outcome, Reply, RequestId, Store, mutated};
 
 use super::clients::{KEPT_MS, Session, session_key};
 use super::records::DedupScan;
 use super::sessions::Sessions;
+use crate::raft::Mutation;
 use crate::raft::log::{Ancestor, PAGE, State};
 use crate::raft::options::Options;
 use crate::wire::WireError;
@@ -27,10 +28,9 @@ struct Table {
 
 impl Inherited {
     pub(crate) fn new(state: &State, options: &Options) -> Inherited {
-        let ancestors =
-            state.lineage.ancestors.iter().filter(|one| {
-                !has_expired(one, state.time_ms()) && !options.forgets_parent_sessions()
-            });
+        let ancestors = state.lineage.ancestors.iter().filter(|one| {
+            !has_expired(one, state.time_ms()) && !mutated!(options, Mutation::ForgetParentSessions)
+        });
         let table = |one: &Ancestor| Table {
             ancestor: one.clone(),
             sessions: Sessions::default(),

@@ -18,9 +18,10 @@ use kvorum_commands::{Overlay, command_version};
 use kvorum_core::codec::{get_slice, get_varint, put_varint, set_u32};
 use kvorum_core::format::RAFT_SESSIONS;
 use kvorum_core::limits::MAX_DEADLINE;
-use kvorum_core::{BatchOpKind, Error, Hlc, Outcome, Reply, RequestId};
+use kvorum_core::{BatchOpKind, Error, Hlc, Outcome, Reply, RequestId, mutated};
 
 use super::records::{delete_record, kind, put_record, suffix};
+use crate::raft::Mutation;
 use crate::raft::log::LogKeys;
 use crate::raft::options::Options;
 use crate::wire::WireError;
@@ -87,15 +88,16 @@ impl Sessions {
     ) -> Option<Outcome<Reply>> {
         let session = self.sessions.get(&id.session);
         if session.is_some_and(|session| id.seq <= session.highest) {
-            let visible =
-                |entry: &&EntryReplies| !options.dedups_only_applied() || entry.index <= applied;
+            let visible = |entry: &&EntryReplies| {
+                !mutated!(options, Mutation::DedupOnlyApplied) || entry.index <= applied
+            };
             let mut entries = self.entries.iter().chain([&self.open]).rev().filter(visible);
             if let Some(mut reply) = entries.find_map(|entry| entry.find(id)) {
                 return Some(get_reply(&mut reply).map_err(|_| Error::SessionLost));
             }
         }
         let completed = session.is_some_and(|session| id.seq < session.first_incomplete)
-            && !options.executes_completed();
+            && !mutated!(options, Mutation::ExecuteCompleted);
         let untraceable = id.since.is_some_and(|since| since < self.evicted);
         (completed || untraceable).then_some(Err(Error::SessionLost))
     }

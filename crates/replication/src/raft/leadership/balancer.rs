@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_core::{Error, Mono, NodeId};
+use kvorum_core::{Error, Mono, NodeId, mutated};
 use raft::eraftpb::{Message, MessageType};
 
 use super::damping::Stability;
 use super::transfer::transfer_leadership;
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
 use crate::{Context, Event, LeaderPreference};
@@ -245,7 +246,7 @@ impl Balancer {
         options.members.iter().copied().take(count).find(|&node| {
             ctx.peers.is_up(node)
                 && ctx.peers.leader_preference(node) == LeaderPreference::Willing
-                && (self.is_stable(node, ctx.now.mono) || options.skips_hold_down())
+                && (self.is_stable(node, ctx.now.mono) || mutated!(options, Mutation::NoHoldDown))
         })
     }
 

@@ -3,10 +3,11 @@
 //! **Invariant:** log time outruns the monotonic clock only to catch up with cluster time.
 
 use kvorum_commands::TimeOffset;
-use kvorum_core::Mono;
 use kvorum_core::limits::MAX_SKEW_MS;
+use kvorum_core::{Mono, mutated};
 
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::options::Options;
 
 /// While there is an offset, the leader logs its time this often. A restart resumes from there.
@@ -39,7 +40,7 @@ impl LogClock {
         let has_jumped = applied_ms > self.time_ms(ctx.now.mono).max(ctx.now.wall_ms) + MAX_SKEW_MS;
         let resets = applied_ms != self.applied_ms
             && (!is_source || has_jumped)
-            && !(options.keeps_time_offset() && applied_ms < self.time_ms);
+            && !(mutated!(options, Mutation::KeepTimeOffset) && applied_ms < self.time_ms);
         self.time_ms = if resets { applied_ms } else { self.time_ms(ctx.now.mono) };
         (self.updated, self.applied_ms) = (ctx.now.mono, applied_ms);
         if !ctx.clock_synchronized {
@@ -48,7 +49,7 @@ impl LogClock {
         // Small corrections leave the offset alone, so that absolute times read back exactly.
         let ahead_ms = self.time_ms.saturating_sub(ctx.now.wall_ms);
         if resets || ahead_ms.abs_diff(self.offset.0) > MAX_SKEW_MS {
-            let is_ahead = ahead_ms > MAX_SKEW_MS && !options.freezes_log_time();
+            let is_ahead = ahead_ms > MAX_SKEW_MS && !mutated!(options, Mutation::FreezeLogTime);
             self.offset = TimeOffset(if is_ahead { ahead_ms } else { 0 });
         }
         self.time_ms = ctx.now.wall_ms.saturating_add(self.offset.0);

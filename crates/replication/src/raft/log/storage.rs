@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_varint, put_varint};
-use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror};
+use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror, mutated};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
@@ -16,6 +16,7 @@ use super::lineage::Milestone;
 use super::payload::Payload;
 use super::state::State;
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::error::Corrupted;
 use crate::raft::options::Options;
 
@@ -309,7 +310,7 @@ impl Log {
     /// ones stay, since this replica may have acknowledged them.
     pub(crate) fn replace(&mut self, state: State, options: &Options, out: &mut Vec<Change>) {
         let keeps_suffix = self.term(state.compacted) == Ok(state.compacted_term)
-            && !options.drops_entries_after_snapshot();
+            && !mutated!(options, Mutation::DropEntriesAfterSnapshot);
         let end = if keeps_suffix { state.compacted } else { self.last() };
         out.push(self.keys.remove(self.state.compacted + 1, end + 1));
         while let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= end) {

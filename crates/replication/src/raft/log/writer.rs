@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use kvorum_core::{Change, Lsn, NodeId, Refused, Store};
+use kvorum_core::{Change, Lsn, NodeId, Refused, Store, mutated};
 
+use crate::raft::Mutation;
 use crate::raft::options::Options;
 use crate::{Context, Message};
 
@@ -97,7 +98,7 @@ impl LogWriter {
         ctx: &mut Context<'_>,
     ) -> Result<(), Refused> {
         while let Some(task) = self.queue.pop_front() {
-            let after = self.written.filter(|_| !options.promises_before_durable());
+            let after = self.written.filter(|_| !mutated!(options, Mutation::PromiseBeforeDurable));
             match task {
                 Task::Write(changes) => match ctx.store.commit(&changes) {
                     Ok(lsn) => self.written = Some(lsn),

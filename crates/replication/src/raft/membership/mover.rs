@@ -12,11 +12,12 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_core::NodeId;
 use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::{NodeId, mutated};
 use raft::ProgressState;
 use raft::eraftpb::ConfChangeType::{self, AddLearnerNode, AddNode, RemoveNode};
 
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::id::ReplicaId;
 use crate::raft::leadership::transfer_leadership;
@@ -65,7 +66,8 @@ impl Mover {
     ) {
         let assignment = &options.assignment;
         if !assignment.is_on(node)
-            || assignment.since(node) != join.since && !options.admits_former_replicas()
+            || assignment.since(node) != join.since
+                && !mutated!(options, Mutation::AdmitFormerReplica)
         {
             return;
         }
@@ -124,7 +126,7 @@ impl Mover {
         if !changes.is_empty() {
             let is_safe =
                 has_active_quorum(consensus) && self.keeps_quorum(consensus, &changes, ctx);
-            if is_safe || options.promotes_early() {
+            if is_safe || mutated!(options, Mutation::PromoteEarly) {
                 consensus.propose_members(&changes, Milestone::Step(version));
             }
         } else if ready && target.contains(&ctx.me) {
@@ -206,7 +208,8 @@ impl Mover {
         // Of two replicas on a node, only the one that runs may end up with the vote.
         let runs = predecessor(consensus, id)
             .is_none_or(|old| consensus.is_active(id) && !consensus.is_active(old));
-        complete && runs && self.is_caught_up(consensus, id) || options.promotes_early()
+        complete && runs && self.is_caught_up(consensus, id)
+            || mutated!(options, Mutation::PromoteEarly)
     }
 
     fn is_caught_up(&self, consensus: &Consensus, id: u64) -> bool {
@@ -224,7 +227,8 @@ fn may_act(consensus: &Consensus, options: &Options) -> bool {
     consensus.may_change_members()
         && options.children.is_none()
         && !state.is_sealed()
-        && (state.lineage.version <= options.assignment.version || options.follows_stale_layout())
+        && (state.lineage.version <= options.assignment.version
+            || mutated!(options, Mutation::FollowStaleLayout))
 }
 
 /// The voter that a learner is to replace.

@@ -30,8 +30,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use kvorum_core::{Mono, Now};
+use kvorum_core::{Mono, Now, mutated};
 
+use crate::raft::Mutation;
 use crate::raft::options::Options;
 
 /// A new leader waits an extra 1/100 of a lease, to allow for clock drift.
@@ -90,7 +91,8 @@ impl Lease {
     pub(crate) fn begin(&mut self, options: &Options, term: u64, now: Mono) {
         self.end();
         self.term = Some(term);
-        if options.does_not_wait_for_leases() || self.released.is_some_and(|last| last + 1 == term)
+        if mutated!(options, Mutation::NoWaitForLease)
+            || self.released.is_some_and(|last| last + 1 == term)
         {
             return;
         }
@@ -108,7 +110,7 @@ impl Lease {
 
     /// It asks another replica to lead: it has no lease again in this term.
     pub(crate) fn release(&mut self, options: &Options) {
-        if !options.keeps_released_lease() {
+        if !mutated!(options, Mutation::LeaseAfterTransfer) {
             self.end();
         }
     }
@@ -153,7 +155,8 @@ impl Lease {
         let Some(created) = self.newest.filter(|_| self.term.is_some()) else { return false };
         let span = options.limits.lease;
         let by_wall = Duration::from_millis(now.wall_ms.saturating_sub(created.wall_ms));
-        let young = now.mono.since(created.mono) < span || options.leases_by_wall_clock();
+        let young =
+            now.mono.since(created.mono) < span || mutated!(options, Mutation::LeaseByWallClock);
         young && by_wall < span && !clock_suspect && !self.is_silent(now.mono)
     }
 

@@ -10,10 +10,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kvorum_core::{Mono, NodeId};
+use kvorum_core::{Mono, NodeId, mutated};
 use raft::eraftpb::{Message, MessageType};
 
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::id::ReplicaId;
 use crate::raft::log::{Position, State};
@@ -55,7 +56,7 @@ impl TailGuard {
         let in_doubt = ctx.now.mono < until
             && !peers.is_empty()
             && ctx.store.has_ambiguous_tail()
-            && !options.trusts_tail();
+            && !mutated!(options, Mutation::TrustTail);
         in_doubt.then(|| TailGuard {
             until,
             needed: peers.len() + 1 - (voters / 2).max(1),

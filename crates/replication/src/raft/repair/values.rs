@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use kvorum_commands::FullKey;
 use kvorum_core::{
-    Change, Error, Executed, KeyspaceId, Mono, NodeId, ReadError, Request, RequestId, Slot,
+    Change, Error, Executed, KeyspaceId, Mono, NodeId, ReadError, Request, RequestId, Slot, mutated,
 };
 
+use crate::raft::Mutation;
 use crate::raft::dedup::is_dedup_record;
 use crate::raft::log::{Lineage, LogKeys};
 use crate::raft::options::Options;
@@ -38,8 +39,12 @@ pub(crate) struct Blocked {
 
 impl ValueFetcher {
     pub(crate) fn new(options: &Options) -> ValueFetcher {
-        let peers = if options.fetches_no_values() { &[] } else { options.members.as_slice() };
-        let repair = ValueRepair::new(peers, options.repairs_with_any_version());
+        let peers = if mutated!(options, Mutation::FetchNoValues) {
+            &[]
+        } else {
+            options.members.as_slice()
+        };
+        let repair = ValueRepair::new(peers, mutated!(options, Mutation::RepairWithAnyVersion));
         ValueFetcher { repair, held: Vec::new(), held_bytes: 0, suspects: BTreeSet::new() }
     }
 

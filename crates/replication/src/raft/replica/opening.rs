@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Change, Lsn, Mono, NodeId, Store};
+use kvorum_core::{Change, Lsn, Mono, NodeId, Store, mutated};
 use raft::eraftpb::ConfState;
 
 use super::recovery::{self, Salvage};
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
 use crate::raft::legacy::recover_applied;
@@ -203,7 +204,10 @@ impl Opening {
         let mut random =
             SplitMix::new(options.seed ^ ctx.now.mono.0 ^ self.incarnation.rotate_right(8));
         let generation = u32::try_from(random.between(1, u32::MAX as usize)).unwrap_or(1);
-        ReplicaId::new(ctx.me, if options.keeps_identity() { 0 } else { generation })
+        ReplicaId::new(
+            ctx.me,
+            if mutated!(options, Mutation::KeepIdentity) { 0 } else { generation },
+        )
     }
 }
 
@@ -222,7 +226,8 @@ pub(crate) fn recover(
 /// the initial voters, so the member keeps its vote but needs a snapshot.
 fn initial_state(options: &Options) -> State {
     let (assignment, mut state) = (&options.assignment, State::default());
-    state.incomplete = assignment.fence.max(assignment.forced) > 0 && !options.invents_voters();
+    state.incomplete =
+        assignment.fence.max(assignment.forced) > 0 && !mutated!(options, Mutation::InventVoters);
     if !state.incomplete {
         let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
         state.conf.voters = assignment.current.iter().map(initial).collect();

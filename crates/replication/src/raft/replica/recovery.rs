@@ -6,11 +6,12 @@
 
 mod salvage;
 
-use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, NodeId, Store, Want};
+use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, NodeId, Store, Want, mutated};
 use raft::eraftpb::{ConfState, Entry};
 
 pub(super) use self::salvage::Salvage;
 use crate::Context;
+use crate::raft::Mutation;
 use crate::raft::dedup::kind;
 use crate::raft::history::{History, history_removal};
 use crate::raft::id::ReplicaId;
@@ -26,7 +27,8 @@ const INDEX_GAP: u64 = 1 << 32;
 /// Whether the layout names this node as the survivor of a recovery that has not ended.
 pub(super) fn is_survivor(options: &Options, me: NodeId) -> bool {
     let assignment = &options.assignment;
-    (assignment.fence < assignment.forced || assignment.forced > 0 && options.forces_again())
+    (assignment.fence < assignment.forced
+        || assignment.forced > 0 && mutated!(options, Mutation::ForceAgain))
         && assignment.current == [me]
 }
 
@@ -40,7 +42,7 @@ pub(super) fn is_due(state: &State, mover: &Mover, options: &Options, me: NodeId
     }
     // It may have forgotten that it has recovered the group already. Then the others have its data.
     options.assignment.target().iter().all(|&node| node == me || mover.is_empty(node))
-        || options.forces_again()
+        || mutated!(options, Mutation::ForceAgain)
 }
 
 /// The atomic changes that make `me` the only voter, with whatever the store holds.
@@ -52,7 +54,7 @@ pub(super) fn force(
 ) -> Vec<Change> {
     let (keys, mut state, mut changes) = (LogKeys::of(options), log.state().clone(), Vec::new());
     let mut term = log.current_term().max(state.replaced.0) + TERM_GAP;
-    if options.forces_with_old_id() {
+    if mutated!(options, Mutation::ForceWithOldId) {
         (me, term) = (ReplicaId::new(me.node(), state.generation), log.current_term() + 1);
     }
     if log.last() == 0 {

@@ -6,11 +6,12 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId, Want,
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId, Want, mutated,
 };
 use raft::eraftpb::Entry;
 
 use crate::pace::KeptLog;
+use crate::raft::Mutation;
 use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
 use crate::raft::dedup::{dedup_removal, has_expired};
@@ -92,7 +93,7 @@ impl Running {
         if !changes.is_empty() {
             writer.write_atomic(changes);
         }
-        if options.skips_damaged_entries() {
+        if mutated!(options, Mutation::SkipDamagedEntries) {
             log.ignore_damage();
         }
         // A joiner's new id has never voted.
@@ -103,7 +104,7 @@ impl Running {
         let applier = Applier::new(&log, options);
         let reads = Reads::new(&log, options, ctx.now.mono);
         let mut consensus = Consensus::new(membership.id(), log, &options.limits, random.fork())?;
-        if !options.forgets_implied_commit() {
+        if !mutated!(options, Mutation::ForgetImpliedCommit) {
             consensus.commit_implied();
         }
         consensus.hold_back(tail_guard.is_some());
@@ -258,7 +259,7 @@ impl Running {
     ) {
         let reads = !request.op.is_write();
         let is_split = options.children.is_some() || self.consensus.log().state().is_sealed();
-        if is_split && !(reads && options.reads_after_split()) {
+        if is_split && !(reads && mutated!(options, Mutation::ReadAfterSplit)) {
             return ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
         }
         match request.op {
@@ -319,7 +320,8 @@ impl Running {
                 Ok(())
             }
             Ok(RaftMessage::Raft(message))
-                if options.ignores_sealed_replicas() && RaftMessage::is_marked_sealed(&message) =>
+                if mutated!(options, Mutation::IgnoreSealedReplicas)
+                    && RaftMessage::is_marked_sealed(&message) =>
             {
                 Ok(())
             }
@@ -461,7 +463,7 @@ impl Running {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
-        if options.commits_by_count() {
+        if mutated!(options, Mutation::CommitOlderByCount) {
             self.consensus.commit_by_count();
         }
         self.update_clock(options, ctx);
@@ -501,7 +503,7 @@ impl Running {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
                 break;
             }
-            if options.confirms_in_every_pass() {
+            if mutated!(options, Mutation::ConfirmInEveryPass) {
                 self.consensus.confirm(0);
             }
             // To apply a change of members may append an entry, which leaves with what is next.
@@ -563,7 +565,7 @@ impl Running {
         }
         self.reads.observe_leader(&self.consensus, changed, options, ctx.now.mono);
         let interrupted = changed || leader.is_none() || self.is_incomplete();
-        if interrupted && (leads || !options.keeps_reads_of_followers()) {
+        if interrupted && (leads || !mutated!(options, Mutation::FollowerReadSurvivesTerm)) {
             self.reads.redirect(&self.consensus, ctx);
             for read in self.proposals.take_reads() {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
@@ -625,7 +627,7 @@ impl Running {
         if !ready.is_empty() {
             let resume = self.read_throttle.wait(&ctx.pace.runtime, ctx.now.mono);
             self.retry = self.retry.into_iter().chain(resume).min();
-            if options.requeues_throttled_reads() {
+            if mutated!(options, Mutation::RequeueThrottledReads) {
                 ready.into_iter().for_each(|read| self.reads.push(read));
             } else {
                 self.reads.put_back(ready);

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use kvorum_commands::FullKey;
 use kvorum_core::{
-    Change, Cursor, KeyspaceId, Record, ScanLimit, Slot, Store, Stored, Want, limits,
+    Change, Cursor, KeyspaceId, Record, ScanLimit, Slot, Store, Stored, Want, limits, mutated,
 };
 
+use crate::raft::Mutation;
 use crate::raft::message::{RangeDigest, RangeHasher, full_key};
 use crate::raft::options::Options;
 
@@ -79,13 +80,14 @@ impl KeyRange {
         options: &Options,
         store: &mut dyn Store,
     ) -> Vec<Change> {
-        if options.omits_lost_values() {
+        if mutated!(options, Mutation::OmitLostValues) {
             records.retain(|record| !record.value_type.is_lost());
         }
         let mut changes = Vec::new();
         if self.is_held(options, store) {
-            let keeps =
-                |record: &mut Record| !options.erases_intact_values() && is_intact(record, store);
+            let keeps = |record: &mut Record| {
+                !mutated!(options, Mutation::EraseIntactValues) && is_intact(record, store)
+            };
             let kept: BTreeSet<FullKey> =
                 records.extract_if(.., keeps).map(|record| full_key(&record)).collect();
             let after =

@@ -6,10 +6,12 @@ use bytes::Bytes;
 use kvorum_commands::FullKey;
 use kvorum_core::{
     BatchOpKind, Change, Header, Intent, KeyspaceId, Mono, NodeId, Record, Store, WriteBatch,
+    mutated,
 };
 
 use super::range::KeyRange;
 use super::sender::TIMEOUT;
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{dedup_removal, is_dedup_record};
 use crate::raft::history::history_removal;
@@ -96,7 +98,7 @@ impl SnapshotReceiver {
         }
         let meta = meta.clone();
         if let Content::Records(records) = &mut chunk.content
-            && !options.erases_intact_values()
+            && !mutated!(options, Mutation::EraseIntactValues)
         {
             fill_placeholders(records, consensus.log());
         }

@@ -8,12 +8,13 @@ use kvorum_commands::FullKey;
 use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Stored,
-    Want, WriteBatch,
+    Want, WriteBatch, mutated,
 };
 
 use super::range::KeyRange;
 use super::size::ChunkSize;
 use crate::pace::{Grant, Permit};
+use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{DedupScan, has_expired};
 use crate::raft::id::ReplicaId;
@@ -70,11 +71,9 @@ impl SnapshotSender {
     /// Queues the effects of an entry that is being applied for the next chunk.
     pub(crate) fn record(&mut self, batch: &WriteBatch, options: &Options) {
         // The receiver of the last chunk resumes from the log.
-        let Some(stream) = self
-            .stream
-            .as_mut()
-            .filter(|stream| stream.cursor.is_some() && !options.skips_snapshot_effects())
-        else {
+        let Some(stream) = self.stream.as_mut().filter(|stream| {
+            stream.cursor.is_some() && !mutated!(options, Mutation::SkipSnapshotEffects)
+        }) else {
             return;
         };
         stream.backlog_bytes += batch.weight();
@@ -92,7 +91,8 @@ impl SnapshotSender {
     /// removes old records by itself.
     pub(crate) fn record_history(&mut self, changes: &[Change], options: &Options) {
         let cursor = self.stream.as_ref().and_then(|stream| stream.cursor.as_ref());
-        if !cursor.is_some_and(|cursor| cursor.0.holds_history()) || options.omits_history_effects()
+        if !cursor.is_some_and(|cursor| cursor.0.holds_history())
+            || mutated!(options, Mutation::SnapshotOmitsHistoryEffects)
         {
             return;
         }
@@ -245,7 +245,7 @@ impl SnapshotSender {
         let lacks_quorum = [&state.conf.voters, &state.conf.voters_outgoing]
             .iter()
             .any(|set| !set.is_empty() && set.iter().filter(follows).count() <= set.len() / 2);
-        (lacks_quorum && !options.queues_urgent_snapshots()).then_some(voter)
+        (lacks_quorum && !mutated!(options, Mutation::QueueUrgentSnapshots)).then_some(voter)
     }
 
     fn start(
@@ -256,7 +256,9 @@ impl SnapshotSender {
         ctx: &mut Context<'_>,
     ) {
         let state = consensus.log().state();
-        if let Some(clock) = state.lineage.sealed.filter(|_| !options.snapshots_after_split()) {
+        if let Some(clock) =
+            state.lineage.sealed.filter(|_| !mutated!(options, Mutation::SnapshotAfterSplit))
+        {
             for to in std::mem::take(&mut self.behind) {
                 // One that has caught up meanwhile may hold the only other copy of the split entry.
                 if consensus.awaits_snapshot(to) {
@@ -292,7 +294,7 @@ impl SnapshotSender {
             size: ChunkSize::BASE,
             current: None,
             digest_only: true,
-            dedup: scans.filter(|_| !options.loses_sessions_in_snapshot()).collect(),
+            dedup: scans.filter(|_| !mutated!(options, Mutation::LoseSessionsInCopy)).collect(),
             cursor: Some(KeyRange::beginning(options)),
             backlog: VecDeque::new(),
             backlog_bytes: 0,
