@@ -12,6 +12,8 @@ use std::time::{Duration, SystemTime};
 
 use kvorum_core::{Consistency, KeyspaceId};
 use metrics::{Counter, counter, describe_counter};
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use tokio::sync::mpsc;
 
 /// How many bytes of spans may wait to be sent on.
@@ -189,14 +191,11 @@ impl Tracer {
         }
     }
 
-    /// A number that is not zero and that nobody has drawn before: SplitMix64 (Steele, Lea and Flood,
-    /// "Fast Splittable Pseudorandom Number Generators", 2014), which many threads can draw from.
+    /// A random id that is not zero. Ids do not repeat, since a generator's first output is a
+    /// bijection of its seed.
     fn draw(&self) -> u64 {
-        const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-        let state = self.0.ids.fetch_add(GAMMA, Ordering::Relaxed).wrapping_add(GAMMA);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)).max(1)
+        let seed = self.0.ids.fetch_add(1, Ordering::Relaxed);
+        SplitMix64::seed_from_u64(seed).next_u64().max(1)
     }
 }
 

@@ -9,6 +9,8 @@
 use std::time::Duration;
 
 use kvorum_core::Mono;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 /// What share of requests is refused first, in 64ths; it doubles with every interval of overload
 /// and is halved by every interval without.
@@ -25,7 +27,7 @@ pub(crate) struct Shedding {
     share: u8,
     /// The interval in flight; none while there are no requests.
     interval_in_flight: Option<Watch>,
-    rng: Rng,
+    rng: SplitMix64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,8 +40,14 @@ struct Watch {
 
 impl Shedding {
     /// Nothing is refused yet. `seed` decides which requests will be.
-    pub(crate) const fn new(target: Duration, interval: Duration, seed: u64) -> Shedding {
-        Shedding { target, interval, share: 0, interval_in_flight: None, rng: Rng(seed) }
+    pub(crate) fn new(target: Duration, interval: Duration, seed: u64) -> Shedding {
+        Shedding {
+            target,
+            interval,
+            share: 0,
+            interval_in_flight: None,
+            rng: SplitMix64::seed_from_u64(seed),
+        }
     }
 
     /// The requests of a turn have waited for up to `waited`.
@@ -70,22 +78,7 @@ impl Shedding {
 
     /// Whether the next request is refused.
     pub(crate) fn sheds(&mut self) -> bool {
-        self.share > 0 && self.rng.roll() % 64 < u64::from(self.share)
-    }
-}
-
-/// A deterministic random number generator (`SplitMix64`; Steele, Lea and Flood, *Fast Splittable
-/// Pseudorandom Number Generators*, 2014).
-#[derive(Debug)]
-struct Rng(u64);
-
-impl Rng {
-    const fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.share > 0 && self.rng.next_u64() % 64 < u64::from(self.share)
     }
 }
 

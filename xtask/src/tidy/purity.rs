@@ -12,6 +12,7 @@ struct PureCrate {
     libraries: &'static [&'static str],
 }
 
+/// `rand_xoshiro` has no source of entropy: its generators take a seed.
 const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-core",
@@ -27,6 +28,7 @@ const PURE_CRATES: &[PureCrate] = &[
             "bytes",
             "crc32c",
             "foldhash",
+            "rand_xoshiro",
             "rustix",
             "thiserror",
             "xxhash-rust",
@@ -55,7 +57,15 @@ const PURE_CRATES: &[PureCrate] = &[
         folder: "crates/replication",
         // The library `raft` draws its election timeouts itself; the module that contains it
         // replaces them.
-        libraries: &["bytes", "protobuf", "raft", "slog", "thiserror", "xxhash-rust"],
+        libraries: &[
+            "bytes",
+            "protobuf",
+            "raft",
+            "rand_xoshiro",
+            "slog",
+            "thiserror",
+            "xxhash-rust",
+        ],
     },
     PureCrate {
         package: "kvorum-cluster",
@@ -77,7 +87,7 @@ const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-shard",
         folder: "crates/shard",
-        libraries: &["bytes", "crc32c", "thiserror"],
+        libraries: &["bytes", "crc32c", "rand_xoshiro", "thiserror"],
     },
     PureCrate {
         package: "kvorum-rdb",

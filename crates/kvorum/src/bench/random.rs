@@ -1,28 +1,30 @@
 //! Random numbers for load: fast and repeatable, not secret.
 
-/// SplitMix64 (Steele, Lea, Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
+/// A seeded generator.
 #[derive(Clone, Debug)]
-pub struct Random {
-    state: u64,
-}
+pub struct Random(SplitMix64);
 
 impl Random {
     /// A sequence of its own for each pair of seed and stream.
     #[must_use]
-    pub const fn new(seed: u64, stream: u64) -> Random {
-        Random { state: mix(seed) ^ mix(stream.wrapping_add(0x5851_F42D_4C95_7F2D)) }
+    pub fn new(seed: u64, stream: u64) -> Random {
+        Random(SplitMix64::seed_from_u64(
+            mix(seed) ^ mix(stream.wrapping_add(0x5851_F42D_4C95_7F2D)),
+        ))
     }
 
     /// The next number.
-    pub const fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        mix(self.state)
+    pub fn next(&mut self) -> u64 {
+        self.0.next_u64()
     }
 
     /// A number below `bound`, zero if that is zero. The bias of at most `bound / 2^64` does not
     /// show in a measurement.
-    pub const fn below(&mut self, bound: u64) -> u64 {
-        ((self.next() as u128 * bound as u128) >> 64) as u64
+    pub fn below(&mut self, bound: u64) -> u64 {
+        ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }
 
     /// A number in 0.0..1.0.
@@ -31,12 +33,10 @@ impl Random {
     }
 }
 
-/// The finalizer of SplitMix64: every bit of the input changes about half of the output.
+/// A bijection in which every bit of the input changes about half of the output.
 #[must_use]
-pub const fn mix(mut z: u64) -> u64 {
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
+pub fn mix(number: u64) -> u64 {
+    SplitMix64::seed_from_u64(number).next_u64()
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ pub struct Generator {
 impl Generator {
     /// The operations of client number `client`.
     #[must_use]
-    pub const fn new(mix: Mix, keys: KeyChooser, seed: u64, client: u64) -> Generator {
+    pub fn new(mix: Mix, keys: KeyChooser, seed: u64, client: u64) -> Generator {
         Generator { mix, keys, random: Random::new(seed, client) }
     }
 
@@ -155,7 +155,7 @@ impl Generator {
         Operation { kind, key: key(number), scan_length }
     }
 
-    const fn kind(&mut self) -> Kind {
+    fn kind(&mut self) -> Kind {
         if self.random.below(100) < self.mix.share { self.mix.first } else { self.mix.second }
     }
 }

@@ -18,7 +18,7 @@ use crate::raft::id::ReplicaId;
 use crate::raft::log::{Log, Milestone, Position};
 use crate::raft::message::{RaftMessage, Suffix, encode_all};
 use crate::raft::options::Limits;
-use crate::raft::random::SplitMix;
+use crate::raft::random::Random;
 
 /// Raft's number for "nobody".
 const NOBODY: u64 = 0;
@@ -54,7 +54,7 @@ pub(crate) struct Ready {
 /// One replica's Raft node.
 pub(crate) struct Consensus {
     node: RawNode<Log>,
-    random: SplitMix,
+    random: Random,
     election_ticks: usize,
     /// Term and role at the last draw of an election timeout.
     drawn: (u64, StateRole),
@@ -78,7 +78,7 @@ impl Consensus {
         me: ReplicaId,
         log: Log,
         limits: &Limits,
-        random: SplitMix,
+        random: Random,
     ) -> Result<Consensus, Corrupted> {
         let config = Config {
             id: me.raft(),

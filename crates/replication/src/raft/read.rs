@@ -28,7 +28,7 @@ use crate::raft::error::Corrupted;
 use crate::raft::log::Log;
 use crate::raft::message::{RaftMessage, ReadIndex, ReadIndexResponse};
 use crate::raft::options::Options;
-use crate::raft::random::SplitMix;
+use crate::raft::random::Random;
 use crate::raft::repair::Blocked;
 use crate::raft::throttle::Throttle;
 use crate::{Context, Event, Message};
@@ -47,7 +47,7 @@ pub(crate) struct Reads {
 impl Reads {
     pub(crate) fn new(log: &Log, options: &Options, now: Mono) -> Reads {
         // The seed is new at every start, so these round numbers have not been used before.
-        let first = SplitMix::new(options.seed ^ now.0).between(1, 1 << 31);
+        let first = Random::new(options.seed ^ now.0).between(1, 1 << 31);
         Reads {
             queue: ReadQueue::new((first as u64) << 24),
             // A child's log starts after one entry, so it waits out its parent's lease.

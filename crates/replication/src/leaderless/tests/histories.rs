@@ -32,6 +32,8 @@ use kvorum_core::{
     Consistency, Executed, Intent, Item, KeyspaceId, NodeId, Op, Outcome, Reply, Slot, Store as _,
     Version, Want,
 };
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use super::world::{Flight, World, delete, expiring, get, put, scan};
 use crate::leaderless::{Limits, Mutation};
@@ -223,7 +225,7 @@ type Checked = Result<(), String>;
 
 impl History {
     fn new(seed: u64, mutation: Option<Mutation>) -> History {
-        let mut dice = Dice(seed);
+        let mut dice = Dice(SplitMix64::seed_from_u64(seed));
         let faults = Faults::of(&mut dice);
         let nodes = [3, 3, 3, 3, 3, 3, 2, 5][dice.below(8)];
         let hint_keys = if seed.is_multiple_of(4) { 1 } else { 1000 };
@@ -688,16 +690,12 @@ impl Faults {
     }
 }
 
-/// A small deterministic generator (SplitMix64, Steele et al. 2014).
-struct Dice(u64);
+/// Seeded choices.
+struct Dice(SplitMix64);
 
 impl Dice {
     fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     fn below(&mut self, limit: usize) -> usize {

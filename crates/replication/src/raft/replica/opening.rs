@@ -13,7 +13,7 @@ use crate::raft::id::ReplicaId;
 use crate::raft::legacy::recover_applied;
 use crate::raft::log::{Log, LogKeys, LogWriter, State};
 use crate::raft::options::{Options, Parent};
-use crate::raft::random::SplitMix;
+use crate::raft::random::Random;
 use crate::raft::split::child_state;
 
 /// How long a replica waits for room in the store's frame.
@@ -202,7 +202,7 @@ impl Opening {
     fn new_id(&self, options: &Options, ctx: &Context<'_>) -> ReplicaId {
         // The seed is new at every start, so this generation has not been there before.
         let mut random =
-            SplitMix::new(options.seed ^ ctx.now.mono.0 ^ self.incarnation.rotate_right(8));
+            Random::new(options.seed ^ ctx.now.mono.0 ^ self.incarnation.rotate_right(8));
         let generation = u32::try_from(random.between(1, u32::MAX as usize)).unwrap_or(1);
         ReplicaId::new(
             ctx.me,

@@ -26,7 +26,7 @@ use crate::raft::membership::{Membership, Mover};
 use crate::raft::message::{RaftMessage, RepairMessage};
 use crate::raft::options::Options;
 use crate::raft::proposals::Proposals;
-use crate::raft::random::SplitMix;
+use crate::raft::random::Random;
 use crate::raft::read::{PendingRead, Reads, serve_reads};
 use crate::raft::repair::{
     Blocked, EntryRepair, TailGuard, ValueFetcher, answer_fetch, offer_suffix,
@@ -62,7 +62,7 @@ pub(crate) struct Running {
     sweep: Sweep,
     space: SpaceReporter,
     follower_space: FollowerSpace,
-    random: SplitMix,
+    random: Random,
     /// Term and leader at the end of the last turn.
     followed: (u64, Option<NodeId>),
     /// The time to resume work that did not fit into this turn.
@@ -99,7 +99,7 @@ impl Running {
         // A joiner's new id has never voted.
         let is_new = writer.written().is_some() && log.state().incomplete;
         let tail_guard = TailGuard::new(log.state(), options, ctx).filter(|_| !is_new);
-        let mut random = SplitMix::new(options.seed);
+        let mut random = Random::new(options.seed);
         let membership = Membership::new(ctx.me, log.state());
         let applier = Applier::new(&log, options);
         let reads = Reads::new(&log, options, ctx.now.mono);

@@ -9,7 +9,7 @@ use super::world::PARTITION;
 use crate::pace::{BackgroundLimits, Pace};
 use crate::raft::Mutation;
 use crate::raft::log::{Log, LogKeys, State};
-use crate::raft::random::SplitMix;
+use crate::raft::random::Random;
 
 fn keys() -> LogKeys {
     LogKeys { slot: Slot::default(), partition: PARTITION }
@@ -174,7 +174,7 @@ fn a_split_ends_although_the_successor_of_its_leader_dies_too() {
 
 /// Kills leaders and other nodes at random while replicas lag, then leaves a bare majority running.
 fn serves_after_deaths(seed: u64) -> bool {
-    let mut random = SplitMix::new(seed);
+    let mut random = Random::new(seed);
     let members: Vec<u32> = (1..=3 + 2 * u32::from(seed % 4 > 1)).collect();
     let mut cluster = Cluster::filled(&members, None);
     cluster.limits.kept_log_bytes = 0;

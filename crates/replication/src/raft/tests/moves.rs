@@ -12,7 +12,7 @@ use crate::pace::{BackgroundLimits, Pace};
 use crate::raft::Mutation;
 use crate::raft::log::{Log, LogKeys};
 use crate::raft::message::RaftMessage;
-use crate::raft::random::SplitMix;
+use crate::raft::random::Random;
 use crate::{Event, Group};
 
 fn throttle(cluster: &mut Cluster, id: u32, rate: u64) {
@@ -225,7 +225,7 @@ fn a_group_created_at_run_time_takes_a_write_before_its_first_tick() {
 fn moves_that_are_redirected_amid_faults_end_and_lose_nothing() {
     let seeds = std::env::var("RAFT_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     for seed in 0..seeds.unwrap_or(20) {
-        let (mut cluster, mut random) = (Cluster::filled(&[1, 2, 3], None), SplitMix::new(seed));
+        let (mut cluster, mut random) = (Cluster::filled(&[1, 2, 3], None), Random::new(seed));
         let mut pick = |end: u32| u32::try_from(random.between(0, end as usize)).unwrap();
         for round in 0..4 {
             cluster.write("k0", &round.to_string()).unwrap();

@@ -14,7 +14,7 @@ use raft::{GetEntriesContext, Storage};
 
 use super::super::log::{LogKeys, State};
 use super::super::message::RaftMessage;
-use super::super::random::SplitMix;
+use super::super::random::Random;
 use super::super::replica::recover;
 use super::super::{Limits, Mutation, Options, Replica};
 use crate::memory_store::MemoryStore;
@@ -43,7 +43,7 @@ pub(super) struct Node {
 /// The world.
 pub(super) struct World {
     pub(super) now: Mono,
-    pub(super) random: SplitMix,
+    pub(super) random: Random,
     seed: u64,
     mutation: Option<Mutation>,
     pub(super) limits: Limits,
@@ -134,7 +134,7 @@ impl World {
         let members: Vec<NodeId> = (1..=replicas).filter_map(NodeId::new).collect();
         let mut world = World {
             now: Mono(0),
-            random: SplitMix::new(seed),
+            random: Random::new(seed),
             seed,
             mutation,
             limits: Limits::SERVER,

@@ -1,33 +1,28 @@
 //! Seeded choice of the writes that survive a power failure.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
 use super::Survival;
 use super::state::SECTOR;
 
-/// Decides what survives: SplitMix64 (Steele, Lea and Flood, "Fast Splittable Pseudorandom Number
-/// Generators", 2014), or one answer for everything.
+/// Decides what survives: at random, or with one answer for everything.
 pub(super) struct Rng {
     survival: Survival,
-    state: u64,
+    random: SplitMix64,
 }
 
 impl Rng {
     pub(super) fn new(survival: Survival) -> Rng {
-        let state = if let Survival::Random(seed) = survival { seed } else { 0 };
-        Rng { survival, state }
-    }
-
-    fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        let seed = if let Survival::Random(seed) = survival { seed } else { 0 };
+        Rng { survival, random: SplitMix64::seed_from_u64(seed) }
     }
 
     pub(super) fn survives(&mut self) -> bool {
         match self.survival {
             Survival::Nothing => false,
             Survival::Everything => true,
-            Survival::Random(_) => self.next() & 1 == 1,
+            Survival::Random(_) => self.random.next_u64() & 1 == 1,
         }
     }
 
@@ -36,7 +31,7 @@ impl Rng {
         match self.survival {
             Survival::Nothing => 0,
             Survival::Everything => len,
-            Survival::Random(_) => match self.next() % (2 * len as u64 + 2) {
+            Survival::Random(_) => match self.random.next_u64() % (2 * len as u64 + 2) {
                 part if part > len as u64 => len,
                 part => usize::try_from(part).unwrap_or(len) / SECTOR * SECTOR,
             },

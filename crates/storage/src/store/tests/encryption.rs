@@ -62,7 +62,7 @@ fn no_file_of_an_encrypted_store_holds_a_key_or_a_value() {
 /// no key of a file encrypts two blocks with one nonce.
 pub(super) fn nonces_are_used_once(options: &Options, number: u64) -> Checked {
     let (disk, written) = (SimDisk::new(), Arc::<Mutex<Written>>::default());
-    let mut rng = Rng(number);
+    let mut rng = Rng::new(number);
     let mut image = disk.snapshot();
     for incarnation in 0..12 {
         let watched = WriteOnce { disk: disk.clone(), written: Arc::clone(&written) };

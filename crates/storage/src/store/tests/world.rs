@@ -10,6 +10,8 @@ use kvorum_core::{
     BatchOp, BatchOpKind, Change, Cursor, Hlc, KeyspaceId, Lsn, Mono, Record, Refused, ScanLimit,
     Slot, Store as _, Stored, ValueType, Version, Want, WriteBatch, Writer, digest,
 };
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use super::rig::{KEYSPACE, put_op, seed};
 use super::write_once::{WriteOnce, Written};
@@ -29,16 +31,17 @@ macro_rules! check {
 }
 pub(super) use check;
 
-/// Random numbers for one run: SplitMix64.
+/// Random numbers for one run.
 #[derive(Clone, Debug)]
-pub(super) struct Rng(pub(super) u64);
+pub(super) struct Rng(SplitMix64);
 
 impl Rng {
+    pub(super) fn new(seed: u64) -> Rng {
+        Rng(SplitMix64::seed_from_u64(seed))
+    }
+
     pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     pub(super) fn below(&mut self, n: u64) -> u64 {
@@ -110,7 +113,7 @@ impl World {
             upgrades_at: [u64::MAX, 1, u64::MAX, 3][number as usize % 4],
             version: 0,
             now: Mono(1),
-            rng: Rng(number),
+            rng: Rng::new(number),
             faulty: false,
             flipped: false,
             recovery: None,
@@ -492,7 +495,7 @@ impl World {
     pub(super) fn reopen(&mut self) -> Checked {
         loop {
             self.opens += 1;
-            let number = self.rng.0 ^ self.opens;
+            let number = self.rng.clone().next() ^ self.opens;
             let (disk, written) = (self.disk.clone(), Arc::clone(&self.written));
             let disk = Arc::new(WriteOnce { disk, written });
             match Store::open(disk, self.options.clone(), seed(number)) {
