@@ -19,6 +19,7 @@ use bytes::BytesMut;
 use kvorum_control::{ClusterState, Command};
 use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request};
 use kvorum_shard::Broker;
+use slotmap::SlotMap;
 use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -30,8 +31,9 @@ use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use crate::client_tls::{ClientTls, Decrypted};
 use crate::handle::Node;
 use crate::inbox::{Arrival, Inbox};
-use crate::protocol::{CallId, Flow, NodeView, OffloadedTask, PendingPlan, Port, Session};
-use crate::slab::Slab;
+use crate::protocol::{
+    CallId, ConnectionId, Flow, NodeView, OffloadedTask, PendingPlan, Port, Session,
+};
 use crate::status::Status;
 
 /// A client that leaves more bytes than this unread is disconnected.
@@ -41,9 +43,9 @@ const OUTPUT_BYTES: usize = 64 << 20;
 pub(crate) struct Connections {
     view: View,
     inbox: Rc<Inbox>,
-    open: RefCell<Slab<Rc<Connection>>>,
+    open: RefCell<SlotMap<ConnectionId, Rc<Connection>>>,
     /// Connections with output to be written at the end of this turn.
-    dirty: RefCell<Vec<u64>>,
+    dirty: RefCell<Vec<ConnectionId>>,
     /// Scratch space for the calls a session submits.
     calls: RefCell<Vec<(CallId, Request)>>,
 }
@@ -113,7 +115,7 @@ impl Connections {
         Connections {
             view: View { now: Cell::new(node.now()), node, budget, broker },
             inbox,
-            open: RefCell::new(Slab::new()),
+            open: RefCell::new(SlotMap::with_key()),
             dirty: RefCell::default(),
             calls: RefCell::default(),
         }
@@ -150,10 +152,10 @@ impl Connections {
             closing: false,
             broken: false,
         };
-        let connection =
-            Rc::new(Connection { id: Cell::new(0), writer, wake, state: RefCell::new(state) });
-        let id = self.open.borrow_mut().insert(Rc::clone(&connection));
-        connection.id.set(id);
+        let id = self.open.borrow_mut().insert_with_key(|id| {
+            Rc::new(Connection { id, writer, wake, state: RefCell::new(state) })
+        });
+        let Some(connection) = self.open.borrow().get(id).cloned() else { return };
         self.drive(&connection, &mut reader).await;
         self.disconnect(&connection);
         self.open.borrow_mut().remove(id);
@@ -300,12 +302,12 @@ impl Connections {
             self.write(connection);
         } else if !state.dirty && state.has_output() {
             state.dirty = true;
-            self.dirty.borrow_mut().push(connection.id.get());
+            self.dirty.borrow_mut().push(connection.id);
         }
     }
 
     /// Hands a session the answer to one of its calls. The output is written by [`Self::flush`].
-    pub(crate) fn complete(&self, id: u64, call: CallId, outcome: Outcome<Reply>) {
+    pub(crate) fn complete(&self, id: ConnectionId, call: CallId, outcome: Outcome<Reply>) {
         let open = self.open.borrow();
         let Some(connection) = open.get(id) else { return };
         self.enter(connection, |session, port| session.complete(call, outcome, port));
@@ -347,7 +349,7 @@ impl Connections {
             state.offloaded_task = offloaded_task;
             connection.wake.task.notify_one();
         }
-        let connection = connection.id.get();
+        let connection = connection.id;
         for (call, request) in calls.drain(..) {
             self.inbox.push(Arrival::Call { connection, call, request });
         }
@@ -395,12 +397,12 @@ impl Connections {
 
     /// Whether there are no connections.
     pub(crate) fn is_empty(&self) -> bool {
-        self.open.borrow().iter().next().is_none()
+        self.open.borrow().is_empty()
     }
 
     /// Closes the connections whose sessions wait for nothing; the others follow.
     pub(crate) fn close_all(&self) {
-        for connection in self.open.borrow().iter() {
+        for connection in self.open.borrow().values() {
             connection.state.borrow_mut().ended = true;
             connection.wake.task.notify_one();
         }

@@ -58,8 +58,8 @@ use crate::host::Host;
 use crate::inbox::{Control, Inbox, TICK};
 use crate::options::{Convergence, Options};
 use crate::peer::Links;
-use crate::slab::Slab;
 use crate::start_error::StartError;
+use crate::tickets::Tickets;
 
 /// The most administrative commands in flight. The largest has half a mebibyte.
 const MAX_COMMANDS: usize = 128;
@@ -76,7 +76,7 @@ pub(crate) struct Controller {
     shard_options: kvorum_shard::Options,
     policy: Policy,
     /// The callers of administrative commands, by ticket.
-    commands: Slab<oneshot::Sender<Outcome<Plan>>>,
+    commands: Tickets<oneshot::Sender<Outcome<Plan>>>,
     /// The metadata version that links and gossip follow.
     followed: u64,
     /// The replicas of `default` besides the leader.
@@ -124,7 +124,7 @@ impl Controller {
                 evict_after: options.evict_after,
                 replication_factor: options.replication_factor,
             },
-            commands: Slab::new(),
+            commands: Tickets::new(),
             followed: 0,
             followers: 0,
             restoring: false,
@@ -370,17 +370,14 @@ impl Controller {
             let what = "the queue of administrative commands";
             let _ = answer.send(Err(Error::Overloaded { what, executed: Executed::No }));
         } else {
-            host.step(
-                now,
-                In::Admin { ticket: Ticket(self.commands.insert(answer)), command, dry_run },
-            );
+            host.step(now, In::Admin { ticket: self.commands.insert(answer), command, dry_run });
         }
     }
 
     /// Answers an administrative command, once the status shows its result.
     pub(crate) fn administered(&mut self, host: &mut Host, ticket: Ticket, outcome: Outcome<Plan>) {
         self.publish_readiness(host);
-        if let Some(answer) = self.commands.remove(ticket.0) {
+        if let Some(answer) = self.commands.remove(ticket) {
             let _ = answer.send(outcome);
         }
     }

@@ -16,7 +16,7 @@ use tokio::time::sleep_until;
 
 use crate::announcement::Announcement;
 use crate::clock::Clock;
-use crate::protocol::CallId;
+use crate::protocol::{CallId, ConnectionId};
 use crate::quarantine::Quarantine;
 use crate::traces::SpanContext;
 
@@ -46,7 +46,7 @@ pub(crate) fn weight(request: &Request) -> usize {
 /// An input of the shard loop.
 pub(crate) enum Arrival {
     /// A call of a session.
-    Call { connection: u64, call: CallId, request: Request },
+    Call { connection: ConnectionId, call: CallId, request: Request },
     /// Requests of a `Node` handle, which weigh `bytes`, and the span they belong to.
     Batch {
         requests: Vec<Request>,
@@ -250,7 +250,7 @@ mod tests {
             key: None,
             deadline: kvorum_core::Mono(0),
         };
-        let call = Arrival::Call { connection: 1, call: CallId(1), request };
+        let call = Arrival::Call { connection: ConnectionId::default(), call: CallId(1), request };
         assert!(call.weight() >= size_of::<Arrival>(), "{}", size_of::<Arrival>());
     }
 

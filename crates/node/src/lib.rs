@@ -46,12 +46,12 @@ mod recorder;
 mod removal;
 mod repair;
 mod shard_loop;
-mod slab;
 mod socket;
 mod start;
 mod start_error;
 mod status;
 mod telemetry;
+mod tickets;
 mod traces;
 
 pub use activity::{Activity, HotKey, SlowRequest};

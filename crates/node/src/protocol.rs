@@ -120,6 +120,11 @@ pub enum Flow {
     Abort,
 }
 
+slotmap::new_key_type! {
+    /// An open client connection. The id of a closed one never resolves to a new one.
+    pub(crate) struct ConnectionId;
+}
+
 /// Identifies a call within its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);

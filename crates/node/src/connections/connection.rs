@@ -1,6 +1,6 @@
 //! The state of one client connection: when it reads, writes and ends.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,14 +13,14 @@ use tokio::sync::Notify;
 use super::budget::{Budget, Share};
 use super::input::Input;
 use crate::client_tls::{ClientTls, Decrypted};
-use crate::protocol::{OffloadedTask, Session};
+use crate::protocol::{ConnectionId, OffloadedTask, Session};
 use crate::socket::write_now;
 
 /// Reading stops while requests of more bytes than this wait for answers.
 const PENDING_BYTES: usize = 1 << 20;
 
 pub(super) struct Connection {
-    pub(super) id: Cell<u64>,
+    pub(super) id: ConnectionId,
     pub(super) writer: OwnedWriteHalf,
     pub(super) wake: Arc<Signal>,
     pub(super) state: RefCell<State>,

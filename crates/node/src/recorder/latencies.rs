@@ -1,31 +1,35 @@
-//! A logarithmic latency histogram for percentiles.
+//! Percentiles of the recent latencies.
 
 use std::time::Duration;
 
-/// Buckets per power of two microseconds (as in HdrHistogram): the error is at most a sixteenth.
-const STEPS: u32 = 8;
-/// Enough for latencies of half an hour.
-const BUCKETS: usize = 32 * STEPS as usize;
+use hdrhistogram::Histogram;
+
+/// Longer latencies count as this one, which is an hour.
+const LONGEST_US: u64 = 3_600_000_000;
+/// The significant decimal digits of a latency.
+const DIGITS: u8 = 2;
 /// After so many seconds counts are forgotten at the latest, and after half of that at the earliest.
 const WINDOW: u32 = 6;
 
-/// The latencies of the last seconds.
+/// The latencies of the last seconds, in microseconds.
 pub(super) struct Latencies {
-    /// Since the window was moved last, and in the half before.
-    counts: [[u32; BUCKETS]; 2],
+    /// The current half of the window.
+    newest: Histogram<u32>,
+    /// The half before it.
+    before: Histogram<u32>,
     seconds: u32,
 }
 
 impl Latencies {
-    pub(super) const fn new() -> Latencies {
-        Latencies { counts: [[0; BUCKETS]; 2], seconds: 0 }
+    pub(super) fn new() -> Latencies {
+        let Ok(empty) = Histogram::new_with_max(LONGEST_US, DIGITS) else {
+            unreachable!("the bounds of the histogram are valid");
+        };
+        Latencies { newest: empty.clone(), before: empty, seconds: 0 }
     }
 
     pub(super) fn add(&mut self, took: Duration) {
-        let [newest, _] = &mut self.counts;
-        if let Some(count) = newest.get_mut(bucket(took)) {
-            *count = count.saturating_add(1);
-        }
+        self.newest.saturating_record(u64::try_from(took.as_micros()).unwrap_or(LONGEST_US));
     }
 
     /// A second is over.
@@ -33,46 +37,15 @@ impl Latencies {
         self.seconds += 1;
         if self.seconds >= WINDOW / 2 {
             self.seconds = 0;
-            let [newest, before] = &mut self.counts;
-            std::mem::swap(newest, before);
-            newest.fill(0);
+            std::mem::swap(&mut self.newest, &mut self.before);
+            self.newest.reset();
         }
     }
 
     /// How many microseconds `percent` of the requests took at most; zero if there were none.
-    pub(super) fn at_most(&self, percent: u64) -> u64 {
-        let [newest, before] = &self.counts;
-        let counts = || newest.iter().zip(before).map(|(a, b)| u64::from(*a) + u64::from(*b));
-        let wanted = (counts().sum::<u64>() * percent).div_ceil(100);
-        let mut seen = 0;
-        let found = counts().position(|count| {
-            seen += count;
-            seen >= wanted && count > 0
-        });
-        found.map_or(0, middle)
+    pub(super) fn at_most(&self, percent: u8) -> u64 {
+        (self.newest.clone() + &self.before).value_at_percentile(percent.into())
     }
-}
-
-/// The bucket of a latency: its highest bit, and the three behind it.
-fn bucket(took: Duration) -> usize {
-    let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
-    if micros < STEPS {
-        return micros as usize;
-    }
-    let magnitude = micros.ilog2();
-    let step = (micros >> (magnitude - STEPS.ilog2())) - STEPS;
-    ((magnitude - STEPS.ilog2() + 1) * STEPS + step) as usize
-}
-
-/// The midpoint of a bucket, in microseconds.
-fn middle(bucket: usize) -> u64 {
-    let steps = u64::from(STEPS);
-    let (magnitude, step) = (bucket as u64 / steps, bucket as u64 % steps);
-    if magnitude == 0 {
-        return step;
-    }
-    let width = 1 << (magnitude - 1);
-    (steps + step) * width + width / 2
 }
 
 #[cfg(test)]
@@ -80,13 +53,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_latency_is_told_to_within_a_sixteenth() {
-        let mut micros = 1;
-        while micros < u64::from(u32::MAX) {
-            let bucket = bucket(Duration::from_micros(micros));
-            assert!(bucket < BUCKETS, "{micros}");
-            assert!(middle(bucket).abs_diff(micros) <= micros / 16 + 1, "{micros}");
-            micros += micros / 7 + 1;
+    fn a_latency_is_kept_within_one_percent() {
+        for micros in [0, 1, 999, 123_456, 60_000_000, LONGEST_US] {
+            let mut latencies = Latencies::new();
+            latencies.add(Duration::from_micros(micros));
+            assert!(latencies.at_most(50).abs_diff(micros) <= micros / 100, "{micros}");
         }
     }
 

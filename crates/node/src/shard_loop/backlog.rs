@@ -175,7 +175,7 @@ mod tests {
     use kvorum_core::{Identity, KeyspaceId, Op};
 
     use super::*;
-    use crate::protocol::CallId;
+    use crate::protocol::{CallId, ConnectionId};
 
     fn request(op: Op) -> Request {
         Request {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     fn caller() -> Caller {
-        Caller::Session { connection: 1, call: CallId(1) }
+        Caller::Session { connection: ConnectionId::default(), call: CallId(1) }
     }
 
     fn frame(bytes: usize) -> ReceivedFrame {

@@ -2,20 +2,26 @@
 
 use kvorum_core::{Error, Outcome, Reply};
 use kvorum_replication::Ticket;
+use slotmap::SlotMap;
 use tokio::sync::oneshot;
 
-use crate::protocol::CallId;
+use crate::protocol::{CallId, ConnectionId};
 use crate::recorder::RequestSummary;
-use crate::slab::Slab;
+use crate::tickets::Tickets;
 use crate::traces::SpanContext;
+
+slotmap::new_key_type! {
+    /// A batch that has unanswered requests.
+    pub(crate) struct BatchId;
+}
 
 /// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     /// A session.
-    Session { connection: u64, call: CallId },
+    Session { connection: ConnectionId, call: CallId },
     /// One place of a batch that came through a handle.
-    Batch { batch: u64, position: usize },
+    Batch { batch: BatchId, position: usize },
 }
 
 /// A batch whose answers are collected.
@@ -31,23 +37,23 @@ struct Batch {
 /// The requests the shard has not answered yet.
 #[derive(Debug)]
 pub(crate) struct Callers {
-    waiting: Slab<(Caller, RequestSummary)>,
-    batches: Slab<Batch>,
+    waiting: Tickets<(Caller, RequestSummary)>,
+    batches: SlotMap<BatchId, Batch>,
 }
 
 impl Callers {
-    pub(crate) const fn new() -> Callers {
-        Callers { waiting: Slab::new(), batches: Slab::new() }
+    pub(crate) fn new() -> Callers {
+        Callers { waiting: Tickets::new(), batches: SlotMap::with_key() }
     }
 
     /// A ticket for a new request.
     pub(crate) fn enter(&mut self, caller: Caller, asked: RequestSummary) -> Ticket {
-        Ticket(self.waiting.insert((caller, asked)))
+        self.waiting.insert((caller, asked))
     }
 
     /// Removes a ticket and returns its caller and request; a ticket is answered once.
     pub(crate) fn leave(&mut self, ticket: Ticket) -> Option<(Caller, RequestSummary)> {
-        self.waiting.remove(ticket.0)
+        self.waiting.remove(ticket)
     }
 
     /// A new batch of `len` requests, at least one.
@@ -56,17 +62,17 @@ impl Callers {
         len: usize,
         span: Option<SpanContext>,
         answer: oneshot::Sender<Vec<Outcome<Reply>>>,
-    ) -> u64 {
+    ) -> BatchId {
         self.batches.insert(Batch { answers: vec![None; len], missing: len, span, answer })
     }
 
     /// The span that a batch belongs to, if it is traced.
-    pub(crate) fn span(&self, batch: u64) -> Option<SpanContext> {
+    pub(crate) fn span(&self, batch: BatchId) -> Option<SpanContext> {
         self.batches.get(batch)?.span
     }
 
     /// Notes one answer of a batch and sends the whole once it is complete.
-    pub(crate) fn collect(&mut self, batch: u64, position: usize, outcome: Outcome<Reply>) {
+    pub(crate) fn collect(&mut self, batch: BatchId, position: usize, outcome: Outcome<Reply>) {
         let Some(open) = self.batches.get_mut(batch) else { return };
         if let Some(place @ None) = open.answers.get_mut(position) {
             *place = Some(outcome);
@@ -85,6 +91,6 @@ impl Callers {
 
     /// Whether no request is waiting, other than reads of the change feed.
     pub(crate) fn is_drained(&self) -> bool {
-        self.waiting.iter().all(|(_, request)| request.reads_feed())
+        self.waiting.values().all(|(_, request)| request.reads_feed())
     }
 }
