@@ -113,7 +113,7 @@ pub(crate) fn start(
     } else {
         job.start_round(Duration::ZERO, &mut call.calls);
     }
-    Ok(Step::Standalone(Box::new(job)))
+    Ok(Step::Barrier(Box::new(job)))
 }
 
 /// Counting up from the time keeps numbers unique across restarts.

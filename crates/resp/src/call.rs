@@ -46,10 +46,10 @@ pub(crate) enum Step {
     /// One call was submitted.
     One(Render),
     /// All calls of the command were submitted.
-    MultiKey(Box<dyn Job>),
+    Job(Box<dyn Job>),
     /// Calls were submitted, and the commands behind this one wait until it is done. A job that
     /// submits more calls later must be of this kind, or those commands would overtake them.
-    Standalone(Box<dyn Job>),
+    Barrier(Box<dyn Job>),
     /// The reply depends on the commands before.
     Late(Late),
     /// The job makes no calls, and replies once the commands before it have.

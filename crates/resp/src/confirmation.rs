@@ -51,7 +51,7 @@ fn after(
             signal.0.notified().await;
         }
     }));
-    Step::Standalone(Box::new(Deferred(reply)))
+    Step::Barrier(Box::new(Deferred(reply)))
 }
 
 /// Runs `reply` once the earlier commands have replied.

@@ -23,7 +23,7 @@ pub(crate) fn dbsize(call: &mut Call<'_, '_>) -> Handled {
         call.reply.count(0);
         return Ok(Step::Replied);
     }
-    Ok(Step::Standalone(Box::new(size)))
+    Ok(Step::Barrier(Box::new(size)))
 }
 
 struct Size {

@@ -76,7 +76,7 @@ fn start(
     if flush.open == 0 {
         return call.simple("OK");
     }
-    Ok(Step::Standalone(flush_log::logged(call, action, keyspaces, Box::new(flush))))
+    Ok(Step::Barrier(flush_log::logged(call, action, keyspaces, Box::new(flush))))
 }
 
 /// Keys that remain to be deleted.

@@ -142,7 +142,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
         // Nobody else fills the place.
         let _ = place.set(authenticator.verify_password_or_token(*unverified, DEFAULT_USER).await);
     }));
-    Ok(Step::Standalone(Box::new(PendingLogin { found, generation, keyspace, answer })))
+    Ok(Step::Barrier(Box::new(PendingLogin { found, generation, keyspace, answer })))
 }
 
 /// Selects the keyspace that a login names.

@@ -90,9 +90,9 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         false
     };
     Ok(if barrier || keys > WINDOW {
-        Step::Standalone(Box::new(many))
+        Step::Barrier(Box::new(many))
     } else {
-        Step::MultiKey(Box::new(many))
+        Step::Job(Box::new(many))
     })
 }
 

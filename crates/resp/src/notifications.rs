@@ -42,7 +42,7 @@ pub(crate) fn set(
         let result = plan.await.map(drop);
         outcome.get_or_init(|| result);
     }));
-    Ok(Step::Standalone(Box::new(job)))
+    Ok(Step::Barrier(Box::new(job)))
 }
 
 /// While notifications are enabled, refuses a subscription to those of an eventual keyspace.

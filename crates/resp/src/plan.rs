@@ -33,8 +33,8 @@ pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
         _ => Op::Txn(txn),
     };
     call.calls.submit(call.client.aim(call.calls.node()), op, 0);
-    let job = Box::new(Standalone { render, written, outcome: None });
-    Ok(Step::MultiKey(flush_log::logged_if(call, flush, job)))
+    let job = Box::new(PlannedCommand { render, written, outcome: None });
+    Ok(Step::Job(flush_log::logged_if(call, flush, job)))
 }
 
 /// Takes the arguments of a command and plans it.
@@ -65,14 +65,14 @@ fn remove_own_database(args: &mut Vec<Bytes>, database: i64) {
 }
 
 /// A planned command outside MULTI.
-struct Standalone {
+struct PlannedCommand {
     render: Render,
     /// The slot that it may change.
     written: Option<Slot>,
     outcome: Option<Outcome<Reply>>,
 }
 
-impl Job for Standalone {
+impl Job for PlannedCommand {
     fn answer(&mut self, _: u32, outcome: Outcome<Reply>, _: &mut Calls<'_, '_>) -> bool {
         self.outcome = Some(outcome);
         true

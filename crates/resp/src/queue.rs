@@ -98,7 +98,7 @@ pub(crate) enum Work {
     /// The answer to one call.
     One(Render, Option<Outcome<Reply>>),
     /// Several answers; the flag tells that all are there.
-    MultiKey(Box<dyn Job>, bool),
+    Job(Box<dyn Job>, bool),
 }
 
 /// A pending command.
@@ -124,7 +124,7 @@ impl Entry {
         match &self.work {
             Work::Ready(_) | Work::Late(_) => true,
             Work::One(_, outcome) => outcome.is_some(),
-            Work::MultiKey(_, done) => *done,
+            Work::Job(_, done) => *done,
         }
     }
 }
@@ -387,7 +387,7 @@ impl Queue {
         match &mut entry.work {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
-            Work::MultiKey(job, done) => {
+            Work::Job(job, done) => {
                 let (scheduler, control) = (&mut self.scheduler, &mut self.control);
                 let now = port.node().now();
                 let mut calls = Calls {
@@ -409,8 +409,7 @@ impl Queue {
 
     /// Marks the last command as done: it waited for an offloaded task, and let no other run beside it.
     pub(crate) fn offloaded_task_done(&mut self) {
-        if let Some(Work::MultiKey(_, done)) = self.entries.back_mut().map(|entry| &mut entry.work)
-        {
+        if let Some(Work::Job(_, done)) = self.entries.back_mut().map(|entry| &mut entry.work) {
             *done = true;
         }
     }

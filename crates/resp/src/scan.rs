@@ -127,7 +127,7 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Opt
         scan.render(call.server, call.reply)?;
         return Ok(Step::Replied);
     }
-    Ok(Step::Standalone(Box::new(scan)))
+    Ok(Step::Barrier(Box::new(scan)))
 }
 
 /// The place that the cursor at index 1 stands for.

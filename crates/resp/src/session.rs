@@ -389,10 +389,10 @@ impl Session {
         match handled {
             Ok(Step::Silent | Step::NeedsCollections) => {}
             Ok(Step::One(render)) => self.push(Work::One(render, None), false, reception),
-            Ok(Step::MultiKey(job)) => self.push(Work::MultiKey(job, false), false, reception),
-            Ok(Step::Standalone(job)) => self.push(Work::MultiKey(job, false), true, reception),
+            Ok(Step::Job(job)) => self.push(Work::Job(job, false), false, reception),
+            Ok(Step::Barrier(job)) => self.push(Work::Job(job, false), true, reception),
             Ok(Step::Late(late)) => self.reply_in_turn(Work::Late(late), reception, port),
-            Ok(Step::InTurn(job)) => self.reply_in_turn(Work::MultiKey(job, true), reception, port),
+            Ok(Step::InTurn(job)) => self.reply_in_turn(Work::Job(job, true), reception, port),
             Ok(Step::Replied) => self.reply_written(reception),
             Ok(Step::Quit) => {
                 self.reply_written(reception);
@@ -474,7 +474,7 @@ impl Session {
             Work::One(render, Some(Ok(reply))) => render(&reply, &mut finish),
             Work::One(_, Some(Err(error))) => Err(ErrorReply::from(&error)),
             Work::One(_, None) => Ok(()),
-            Work::MultiKey(job, _) => job.reply(&mut finish),
+            Work::Job(job, _) => job.reply(&mut finish),
         };
         if let Err(mut error) = written {
             if server.cluster && error.code == "UNAVAILABLE" {

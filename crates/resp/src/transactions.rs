@@ -289,7 +289,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let flush = flush_log::action_of(&txn, call);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
     let job = Box::new(Exec { parts, written, outcome: None });
-    Ok(Step::MultiKey(flush_log::logged_if(call, flush, job)))
+    Ok(Step::Job(flush_log::logged_if(call, flush, job)))
 }
 
 /// Makes the permission checks of EXEC, and leaves the transaction open.
@@ -435,7 +435,7 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         call.calls.submit(aim, Op::Txn(txn), part);
     }
     let open = keys.len();
-    Ok(Step::Standalone(Box::new(Watch {
+    Ok(Step::Barrier(Box::new(Watch {
         keyspace: aim.keyspace,
         keys,
         unchanged: Vec::new(),

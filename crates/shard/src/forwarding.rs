@@ -31,7 +31,7 @@ impl Shard {
             return Err(refusal(Error::STALE_LAYOUT));
         }
         let Some(path) = self.coordinator(route, pending.hops, turn.now.mono) else {
-            return Err(if self.is_crowded(partition, turn.now.mono) {
+            return Err(if self.is_congested(partition, turn.now.mono) {
                 Error::Overloaded { what: queue::PEER, executed: Executed::No }
             } else {
                 refusal(Error::Unavailable { need, live: self.connected_replicas(route).count() })
@@ -76,8 +76,8 @@ impl Shard {
             })
     }
 
-    /// Whether another replica may do what this one did not.
-    pub(crate) fn may_go_elsewhere(pending: &Pending, error: &Error) -> bool {
+    /// Whether another replica may succeed where a forwarded request was not executed.
+    pub(crate) fn may_try_next_replica(pending: &Pending, error: &Error) -> bool {
         let cannot = matches!(
             error,
             Error::NotServing(_)
@@ -87,13 +87,17 @@ impl Shard {
         );
         cannot
             && matches!(pending.stage, Stage::Forwarded { .. })
-            && pending.seeks.is_none()
+            && pending.strong_partition.is_none()
             && pending.request.is_some()
     }
 
-    /// Asks another replica, because of what came of asking one. If all had their turn, that is the
-    /// answer.
-    pub(crate) fn go_elsewhere(&mut self, mut pending: Pending, error: Error, turn: &mut Turn<'_>) {
+    /// Forwards a refused request to the next replica. After the last one, `error` is the answer.
+    pub(crate) fn try_next_replica(
+        &mut self,
+        mut pending: Pending,
+        error: Error,
+        turn: &mut Turn<'_>,
+    ) {
         pending.hop();
         self.forward_again(pending, Some(error), turn);
     }

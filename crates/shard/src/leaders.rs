@@ -31,12 +31,12 @@ use crate::relay::Path;
 use crate::shard::{Shard, Turn};
 use crate::wire::queue;
 
-/// How long a request rests when nobody is known to lead.
-const REST: Duration = Duration::from_millis(20);
-/// How long most replicas have been out of reach when nobody waits for a leader any more.
-const HOPE: Duration = Duration::from_secs(1);
-/// How often a request follows what replicas say before it rests.
-const HOPS: u8 = 3;
+/// The pause before a retry while no leader is known.
+const LEADER_BACKOFF: Duration = Duration::from_millis(20);
+/// Requests fail at once when a majority of the replicas has been unreachable for this long.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
+/// The redirects that a request follows between two backoffs.
+const REDIRECTS_PER_BACKOFF: u8 = 3;
 
 /// The cache of known leaders of strong partitions.
 #[derive(Debug, Default)]
@@ -74,9 +74,14 @@ impl Leaders {
 }
 
 impl Shard {
-    /// Takes a request for a strong partition.
-    pub(crate) fn seek(&mut self, mut pending: Pending, mut request: Request, turn: &mut Turn<'_>) {
-        let Some(partition) = pending.seeks else { return };
+    /// Hands a request to the local replica of its partition, or forwards it towards the leader.
+    pub(crate) fn route_to_leader(
+        &mut self,
+        mut pending: Pending,
+        mut request: Request,
+        turn: &mut Turn<'_>,
+    ) {
+        let Some(partition) = pending.strong_partition else { return };
         if matches!(pending.origin, Origin::Client(_))
             && self.leaders.unblocked.note(&request.op, turn.now.mono)
         {
@@ -97,7 +102,7 @@ impl Shard {
                 Some(leader)
                     if self.links.leader_preference(leader) == LeaderPreference::Leaving =>
                 {
-                    pending.hops.is_multiple_of(HOPS)
+                    pending.hops.is_multiple_of(REDIRECTS_PER_BACKOFF)
                 }
                 Some(leader) => leader == self.me(),
                 None => pending.hops == 0 || !self.may_miss_leader(partition),
@@ -112,7 +117,7 @@ impl Shard {
                     self.yield_to_command(turn.now.mono);
                 }
                 pending.stage = Stage::Group(group);
-                pending.request = Shard::kept(&pending, &request);
+                pending.request = Shard::copy_for_retry(&pending, &request);
                 let attempt = pending.attempt;
                 let ticket = self.requests.insert(pending);
                 self.local.push_back((group, Input::Request { ticket, request, attempt }));
@@ -148,7 +153,7 @@ impl Shard {
         // If the leader's window is full, wait: the other replicas would only redirect.
         match nearest.flatten().or_else(|| path(leader?)).or_else(next).filter(has_room) {
             Some(path) => self.send_along(path, pending, request, turn),
-            None => self.rest(pending, request, turn),
+            None => self.back_off(pending, request, turn),
         }
     }
 
@@ -210,8 +215,8 @@ impl Shard {
     }
 
     /// Learns from an answer the leader behind a relay, and the clock of a log that is not here.
-    pub(crate) fn learn_place(&mut self, pending: &Pending, outcome: &Outcome<Reply>) {
-        let Some(partition) = pending.seeks else { return };
+    pub(crate) fn learn_from_reply(&mut self, pending: &Pending, outcome: &Outcome<Reply>) {
+        let Some(partition) = pending.strong_partition else { return };
         if let (Stage::Forwarded { relay_to: Some(target), .. }, Ok(_)) = (pending.stage, outcome) {
             self.leaders.leaders.entry(partition).or_insert(target);
         }
@@ -223,18 +228,25 @@ impl Shard {
         }
     }
 
-    /// Takes a replica's answer that it did not do it, or cannot say whether it did. The next one is
-    /// asked, unless the request is a peer's, which does that itself.
-    pub(crate) fn not_led(&mut self, mut pending: Pending, error: Error, turn: &mut Turn<'_>) {
+    /// Retries a request that a replica has refused, or whose outcome is unknown. A peer that has
+    /// forwarded the request retries by itself, and gets the error.
+    pub(crate) fn retry_at_leader(
+        &mut self,
+        mut pending: Pending,
+        error: Error,
+        turn: &mut Turn<'_>,
+    ) {
         if error.executed() == Executed::Unknown {
-            pending.may_be_done();
+            pending.mark_maybe_executed();
         }
         let mut leader = None;
-        if let (Error::NotLeader { leader: told }, Some(partition)) = (&error, pending.seeks) {
+        if let (Error::NotLeader { leader: told }, Some(partition)) =
+            (&error, pending.strong_partition)
+        {
             // A replica that knows no leader may only be cut off from it.
             let asked = match pending.stage {
                 Stage::Forwarded { to, relay_to, .. } => relay_to.unwrap_or(to),
-                Stage::Group(_) | Stage::Resting { .. } => self.me(),
+                Stage::Group(_) | Stage::Backoff { .. } => self.me(),
             };
             let cached = self.leaders.leaders.get(&partition).copied();
             leader = told
@@ -249,26 +261,26 @@ impl Shard {
         pending.hop();
         let stale = pending.attempt.is_some_and(|id| id.epoch < self.leaders.session.epoch());
         let follow = leader.is_some_and(|leader| leader != self.me() || stale)
-            && !pending.hops.is_multiple_of(HOPS);
+            && !pending.hops.is_multiple_of(REDIRECTS_PER_BACKOFF);
         if follow {
             self.reroute(pending, *request, turn);
         } else {
-            self.rest(pending, *request, turn);
+            self.back_off(pending, *request, turn);
         }
     }
 
-    /// Goes on with a request that has rested.
-    pub(crate) fn rested(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
+    /// Routes a request again whose backoff is over.
+    pub(crate) fn retry_after_backoff(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
         if let Some(request) = pending.request.take() {
             self.reroute(pending, *request, turn);
         }
     }
 
     /// Whether an answer means that the request has to be sent again.
-    pub(crate) fn must_seek(pending: &Pending, error: &Error) -> bool {
+    pub(crate) fn is_retryable(pending: &Pending, error: &Error) -> bool {
         let named = pending.attempt.is_some() && pending.request.is_some();
         match error {
-            _ if pending.seeks.is_none() => false,
+            _ if pending.strong_partition.is_none() => false,
             Error::NotLeader { .. } => true,
             Error::CoordinatorLost { executed: Executed::Unknown } => named,
             // The relay has lost its connection, or its send window is full.
@@ -281,33 +293,34 @@ impl Shard {
             }
             Error::Timeout { .. } | Error::KeyReused | Error::CrossSlot => false,
             // This attempt did nothing, which says nothing of the one before.
-            error => named && pending.is_unsure() && error.executed() == Executed::No,
+            error => named && pending.is_maybe_executed() && error.executed() == Executed::No,
         }
     }
 
-    /// Lets a request wait until somebody may lead, if there is hope that somebody will.
-    fn rest(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
-        let too_late = request.deadline <= turn.now.mono + REST;
+    /// Delays the next attempt, or fails the request if no leader can be reached before its deadline.
+    fn back_off(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
+        let too_late = request.deadline <= turn.now.mono + LEADER_BACKOFF;
         if too_late || matches!(pending.origin, Origin::Peer { .. }) {
-            let error = pending.as_a_whole(self.not_found(&pending, turn.now.mono));
+            let error = pending.overall_error(self.timeout_error(&pending, turn.now.mono));
             self.answer(pending.origin, Err(error), turn);
             return;
         }
-        // Of a write that may be done, whoever leads next can say whether it is.
-        let hopeless = pending.seeks.filter(|_| !pending.is_unsure());
-        if let Some(error) = hopeless.and_then(|partition| self.cut_off(partition, turn.now.mono)) {
+        // A write that may have been executed keeps waiting: the next leader knows its outcome.
+        let not_executed = pending.strong_partition.filter(|_| !pending.is_maybe_executed());
+        if let Some(error) =
+            not_executed.and_then(|partition| self.unavailable_error(partition, turn.now.mono))
+        {
             self.answer(pending.origin, Err(error), turn);
             return;
         }
-        pending.stage = Stage::Resting { until: turn.now.mono + REST };
+        pending.stage = Stage::Backoff { until: turn.now.mono + LEADER_BACKOFF };
         pending.request = Some(Box::new(request));
         self.requests.insert(pending);
     }
 
-    /// Why a request has not come to a leader in time: a node that could be it takes nothing more at
-    /// present, or nobody is known to lead.
-    fn not_found(&self, pending: &Pending, now: Mono) -> Error {
-        if pending.seeks.is_some_and(|partition| self.is_crowded(partition, now)) {
+    /// The error of a request that has not reached a leader in time.
+    fn timeout_error(&self, pending: &Pending, now: Mono) -> Error {
+        if pending.strong_partition.is_some_and(|partition| self.is_congested(partition, now)) {
             Error::Overloaded { what: queue::PEER, executed: Executed::No }
         } else {
             Error::NotLeader { leader: None }
@@ -315,18 +328,18 @@ impl Shard {
     }
 
     /// Whether the send window on the way to some replica is full.
-    pub(crate) fn is_crowded(&self, partition: PartitionId, now: Mono) -> bool {
+    pub(crate) fn is_congested(&self, partition: PartitionId, now: Mono) -> bool {
         let replicas = self.layout().replicas(partition).iter();
         replicas
             .filter_map(|node| self.path_to(*node, now))
             .any(|path| !self.links.has_room(path.next_hop))
     }
 
-    /// Why no leader of a partition will be found from here: most replicas have been out of reach for
-    /// long. Other nodes may reach them, so the client is told at once.
-    fn cut_off(&mut self, partition: PartitionId, now: Mono) -> Option<Error> {
-        // One that has no room at present may lead.
-        if self.is_crowded(partition, now) {
+    /// The error for a partition whose majority has been unreachable from this node for a
+    /// while. Other nodes may reach them, so the client is told at once.
+    fn unavailable_error(&mut self, partition: PartitionId, now: Mono) -> Option<Error> {
+        // A replica behind a full send window may be the leader.
+        if self.is_congested(partition, now) {
             return None;
         }
         let layout = Arc::clone(self.layout());
@@ -335,14 +348,16 @@ impl Shard {
         let mut live = replicas.len();
         for &node in replicas.iter().filter(|node| !self.links.is_up(**node)) {
             let since = *self.leaders.missed.entry(node).or_insert(now);
-            live -= usize::from(now.since(since) >= HOPE && self.path_to(node, now).is_none());
+            live -= usize::from(
+                now.since(since) >= UNREACHABLE_AFTER && self.path_to(node, now).is_none(),
+            );
         }
         let need = replicas.len() / 2 + 1;
         (live < need).then_some(Error::Unavailable { need, live })
     }
 
-    /// What is kept of a request, to ask again: nothing of a peer's.
-    fn kept(pending: &Pending, request: &Request) -> Option<Box<Request>> {
+    /// A copy of the request for retries, unless a peer has forwarded it.
+    fn copy_for_retry(pending: &Pending, request: &Request) -> Option<Box<Request>> {
         (!matches!(pending.origin, Origin::Peer { .. })).then(|| Box::new(request.clone()))
     }
 

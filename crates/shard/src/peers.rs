@@ -205,13 +205,13 @@ impl Shard {
             let Some(mut pending) = self.requests.take(ticket) else { continue };
             let Stage::Forwarded { place, .. } = pending.stage else { continue };
             let left = self.links.has_left(node, place);
-            if pending.seeks.is_some() {
+            if pending.strong_partition.is_some() {
                 if let Origin::Session { ticket, .. } = pending.origin
                     && mutated!(self.options, Mutation::ResendAsNew)
                 {
                     pending.origin = Origin::Client(ticket);
                 } else if left {
-                    pending.may_be_done();
+                    pending.mark_maybe_executed();
                 }
                 seeking.push(pending);
                 continue;
@@ -221,7 +221,7 @@ impl Shard {
             } else {
                 Error::Unavailable { need: pending.need, live: 0 }
             };
-            match Shard::may_go_elsewhere(&pending, &error) {
+            match Shard::may_try_next_replica(&pending, &error) {
                 true => elsewhere.push((pending, error)),
                 false => failed.push((pending.origin, error)),
             }
@@ -233,10 +233,10 @@ impl Shard {
         self.pace.forget(node);
         self.deferred.forget(node);
         for pending in seeking {
-            self.not_led(pending, Error::NotLeader { leader: None }, turn);
+            self.retry_at_leader(pending, Error::NotLeader { leader: None }, turn);
         }
         for (pending, error) in elsewhere {
-            self.go_elsewhere(pending, error, turn);
+            self.try_next_replica(pending, error, turn);
         }
         for (origin, error) in failed {
             self.answer(origin, Err(error), turn);

@@ -30,7 +30,7 @@ pub(crate) struct Pending {
     /// How many replicas it needs.
     pub(crate) need: usize,
     /// The partition whose leader it must find, if the keyspace is a strong one.
-    pub(crate) seeks: Option<PartitionId>,
+    pub(crate) strong_partition: Option<PartitionId>,
     /// The request itself, if it may have to be sent again.
     pub(crate) request: Option<Box<Request>>,
     /// How often it was sent on.
@@ -48,7 +48,7 @@ pub(crate) struct Pending {
 impl Pending {
     /// A read that any replica can answer.
     pub(crate) const fn new(origin: Origin, stage: Stage, weight: usize) -> Pending {
-        let (is_write, need, seeks, request) = (false, 1, None, None);
+        let (is_write, need, strong_partition, request) = (false, 1, None, None);
         let (hops, attempt, known) = (0, None, Hlc(0));
         Pending {
             origin,
@@ -57,7 +57,7 @@ impl Pending {
             is_write,
             is_feed: false,
             need,
-            seeks,
+            strong_partition,
             request,
             hops,
             window_waits: 0,
@@ -73,15 +73,15 @@ impl Pending {
     }
 
     /// Whether an earlier attempt may have taken effect.
-    pub(crate) fn is_unsure(&self) -> bool {
+    pub(crate) fn is_maybe_executed(&self) -> bool {
         self.stamped.is_some() || self.attempt.is_some_and(|attempt| attempt.since.is_some())
     }
 
     /// What the error of the last attempt means for all attempts together.
-    pub(crate) fn as_a_whole(&self, error: Error) -> Error {
+    pub(crate) fn overall_error(&self, error: Error) -> Error {
         let executed = Executed::Unknown;
         match error {
-            error if !self.is_unsure() || error.executed() == executed => error,
+            error if !self.is_maybe_executed() || error.executed() == executed => error,
             // Whoever says so has looked for the earlier attempts too.
             Error::KeyReused | Error::CrossSlot => error,
             Error::Timeout { need, acked, .. } => Error::Timeout { need, acked, executed },
@@ -109,7 +109,7 @@ impl Pending {
     }
 
     /// An attempt may have taken effect; whatever is sent from now on says so.
-    pub(crate) fn may_be_done(&mut self) {
+    pub(crate) fn mark_maybe_executed(&mut self) {
         let known = self.known;
         if let Some(attempt) = &mut self.attempt {
             attempt.since.get_or_insert(known);
@@ -158,9 +158,9 @@ pub(crate) enum Stage {
         /// When this node stops waiting.
         deadline: Mono,
     },
-    /// Nobody, until somebody may lead.
-    Resting {
-        /// When it goes on.
+    /// Waiting for its next attempt.
+    Backoff {
+        /// The end of the backoff.
         until: Mono,
     },
 }
@@ -170,7 +170,7 @@ impl Stage {
     const fn due(&self) -> Option<Mono> {
         match self {
             Stage::Group(_) => None,
-            Stage::Forwarded { deadline: due, .. } | Stage::Resting { until: due } => Some(*due),
+            Stage::Forwarded { deadline: due, .. } | Stage::Backoff { until: due } => Some(*due),
         }
     }
 }
@@ -180,7 +180,7 @@ impl Stage {
 pub(crate) struct Requests {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    /// When what was forwarded or rests is due; groups watch the deadlines of the rest.
+    /// When forwarded requests time out and backoffs end; groups watch the other deadlines.
     deadlines: BTreeSet<(Mono, Ticket)>,
     count: usize,
     bytes: usize,
@@ -251,12 +251,12 @@ impl Requests {
         slots.map(|(index, slot)| ticket(index, slot.generation)).collect()
     }
 
-    /// The forwarded or resting request that has been due longest, if any is due.
+    /// The forwarded or delayed request that has been due longest, if any is due.
     pub(crate) fn overdue(&self, now: Mono) -> Option<Ticket> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, ticket)| *ticket)
     }
 
-    /// When the next forwarded or resting request is due.
+    /// When the next forwarded or delayed request is due.
     pub(crate) fn next_deadline(&self) -> Option<Mono> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
@@ -317,22 +317,22 @@ mod tests {
             key: Some(Box::new(IdempotencyKey { client: 1, seq: 1 })),
             deadline: Mono(1),
         };
-        let seeks = Some(PartitionId { placement: 0, number: 0 });
-        Pending { attempt, seeks, request: Some(Box::new(request)), ..client(1) }
+        let strong_partition = Some(PartitionId { placement: 0, number: 0 });
+        Pending { attempt, strong_partition, request: Some(Box::new(request)), ..client(1) }
     }
 
     #[test]
-    fn a_name_that_is_taken_is_told_at_once_also_when_an_earlier_attempt_is_open() {
+    fn a_reused_idempotency_key_is_never_retried() {
         let pending = unsure();
-        assert!(!Shard::must_seek(&pending, &Error::KeyReused));
-        assert_eq!(pending.as_a_whole(Error::KeyReused), Error::KeyReused);
+        assert!(!Shard::is_retryable(&pending, &Error::KeyReused));
+        assert_eq!(pending.overall_error(Error::KeyReused), Error::KeyReused);
         let full = Error::Overloaded { what: "queue", executed: Executed::No };
-        assert!(Shard::must_seek(&pending, &full));
-        assert_eq!(pending.as_a_whole(full).executed(), Executed::Unknown);
+        assert!(Shard::is_retryable(&pending, &full));
+        assert_eq!(pending.overall_error(full).executed(), Executed::Unknown);
     }
 
     #[test]
-    fn a_request_that_is_sent_on_for_long_goes_on_asking_one_after_the_other() {
+    fn the_hop_counter_wraps_past_zero() {
         let mut pending = client(1);
         for _ in 0..1000 {
             let before = pending.hops;

@@ -55,8 +55,8 @@ impl Shard {
         let lost = Error::CoordinatorLost { executed: Executed::Unknown };
         if !pending.is_write {
             self.retry_stale(pending, turn);
-        } else if pending.seeks.is_some() {
-            self.not_led(pending, lost, turn);
+        } else if pending.strong_partition.is_some() {
+            self.retry_at_leader(pending, lost, turn);
         } else if let Some(request) = pending.request.take().filter(|request| {
             let route = admission::route(request, None, self.layout(), turn.now.mono);
             route.is_ok_and(|route| {
@@ -73,8 +73,8 @@ impl Shard {
 
     /// Retries a request that was refused with [`Error::STALE_LAYOUT`].
     pub(crate) fn retry_stale(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
-        if pending.seeks.is_some() && !matches!(pending.origin, Origin::Peer { .. }) {
-            return self.not_led(pending, Error::NotLeader { leader: None }, turn);
+        if pending.strong_partition.is_some() && !matches!(pending.origin, Origin::Peer { .. }) {
+            return self.retry_at_leader(pending, Error::NotLeader { leader: None }, turn);
         }
         let Some(request) = pending.request.take() else {
             return self.answer(pending.origin, Err(Error::STALE_LAYOUT), turn);
@@ -91,7 +91,7 @@ impl Shard {
     }
 
     pub(crate) fn await_layout(&mut self, mut pending: Pending, request: Request, turn: &Turn<'_>) {
-        pending.stage = Stage::Resting { until: turn.now.mono + LAYOUT_DELAY };
+        pending.stage = Stage::Backoff { until: turn.now.mono + LAYOUT_DELAY };
         (pending.hops, pending.request) = (0, Some(Box::new(request)));
         self.requests.insert(pending);
     }
@@ -99,8 +99,9 @@ impl Shard {
     /// Sends a request again, by the current layout.
     pub(crate) fn reroute(&mut self, pending: Pending, request: Request, turn: &mut Turn<'_>) {
         let placement = self.layout().keyspace(request.keyspace).map(|keyspace| keyspace.placement);
-        if pending.seeks.is_some_and(|partition| Some(partition.placement) == placement) {
-            return self.seek(pending, request, turn);
+        if pending.strong_partition.is_some_and(|partition| Some(partition.placement) == placement)
+        {
+            return self.route_to_leader(pending, request, turn);
         }
         // The client's retry finds out whether another keyspace has taken the name.
         let route = match placement {
@@ -110,7 +111,7 @@ impl Shard {
         if let Err(error) =
             route.and_then(|route| self.dispatch(pending.clone(), route, request, turn))
         {
-            self.answer(pending.origin, Err(pending.as_a_whole(error)), turn);
+            self.answer(pending.origin, Err(pending.overall_error(error)), turn);
         }
     }
 }

@@ -72,7 +72,7 @@ impl Shard {
         let (id, attempt) = (self.requests.next_ticket(), pending.attempt);
         let envelope = Envelope::Forward { id, timeout, attempt, relay_to, request };
         let Some(place) = self.links.push(to, &envelope, turn.out) else {
-            let error = pending.as_a_whole(Error::Unavailable { need: pending.need, live: 0 });
+            let error = pending.overall_error(Error::Unavailable { need: pending.need, live: 0 });
             return self.answer(pending.origin, Err(error), turn);
         };
         if let Envelope::Forward { request, .. } = envelope
@@ -119,7 +119,7 @@ impl Shard {
             is_feed: matches!(request.op, Op::Feed(_)),
             need: route.need,
             attempt: attempt.filter(|_| !mutated!(self.options, Mutation::RelayWithoutId)),
-            ..Pending::new(origin, Stage::Resting { until: turn.now.mono }, weight)
+            ..Pending::new(origin, Stage::Backoff { until: turn.now.mono }, weight)
         };
         self.send_along(Path { next_hop: target, relay_to: None }, pending, request, turn);
         Ok(())
@@ -133,7 +133,9 @@ impl Shard {
         };
         self.relays.failed.insert((from, target), turn.now.mono);
         match self.requests.take(id) {
-            Some(pending) if pending.seeks.is_some() => self.rested(pending, turn),
+            Some(pending) if pending.strong_partition.is_some() => {
+                self.retry_after_backoff(pending, turn);
+            }
             Some(pending) => self.forward_again(pending, None, turn),
             None => {}
         }

@@ -445,7 +445,7 @@ impl Shard {
         let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
         self.check_pending_limits(replied + weight)?;
         // Whoever takes it says where it stands.
-        let stage = Stage::Resting { until: turn.now.mono };
+        let stage = Stage::Backoff { until: turn.now.mono };
         let pending = Pending {
             is_write: request.op.is_write(),
             is_feed: matches!(request.op, Op::Feed(_)),
@@ -468,11 +468,12 @@ impl Shard {
         if !is_forwarded {
             self.localize(&mut route, &mut request)?;
         }
-        (pending.need, pending.seeks) = (route.need, route.strong.then_some(route.partition));
+        (pending.need, pending.strong_partition) =
+            (route.need, route.strong.then_some(route.partition));
         if route.strong {
             // Groups of strong partitions know no defaults.
             request.consistency = Some(route.level);
-            self.seek(pending, request, turn);
+            self.route_to_leader(pending, request, turn);
             return Ok(());
         }
         if !self.layout.replicas(route.partition).contains(&self.options.me)
@@ -534,13 +535,15 @@ impl Shard {
             {
                 self.await_window(pending, turn);
             }
-            Err(error) if Shard::must_seek(&pending, &error) => self.not_led(pending, error, turn),
-            Err(error) if Shard::may_go_elsewhere(&pending, &error) => {
-                self.go_elsewhere(pending, error, turn);
+            Err(error) if Shard::is_retryable(&pending, &error) => {
+                self.retry_at_leader(pending, error, turn);
+            }
+            Err(error) if Shard::may_try_next_replica(&pending, &error) => {
+                self.try_next_replica(pending, error, turn);
             }
             outcome => {
-                self.learn_place(&pending, &outcome);
-                let mut outcome = outcome.map_err(|error| pending.as_a_whole(error));
+                self.learn_from_reply(&pending, &outcome);
+                let mut outcome = outcome.map_err(|error| pending.overall_error(error));
                 if let Some(first) = pending.stamped {
                     self.orphans.correct(first, &mut outcome);
                 }
@@ -552,7 +555,7 @@ impl Shard {
     /// Lets an eventual request wait for room in the send windows. One large frame can fill a window,
     /// and its acknowledgement empties it.
     fn await_window(&mut self, mut pending: Pending, turn: &Turn<'_>) {
-        pending.stage = Stage::Resting { until: turn.now.mono + pending.window_backoff() };
+        pending.stage = Stage::Backoff { until: turn.now.mono + pending.window_backoff() };
         pending.window_waits = pending.window_waits.saturating_add(1);
         self.requests.insert(pending);
     }
@@ -589,8 +592,8 @@ impl Shard {
         for _ in 0..self.requests.count() {
             let Some(ticket) = self.requests.overdue(turn.now.mono) else { break };
             let Some(pending) = self.requests.take(ticket) else { break };
-            if matches!(pending.stage, Stage::Resting { .. }) {
-                self.rested(pending, turn);
+            if matches!(pending.stage, Stage::Backoff { .. }) {
+                self.retry_after_backoff(pending, turn);
                 continue;
             }
             let (need, executed) = (pending.need, pending.executed_if_lost());

@@ -40,8 +40,8 @@ impl Shard {
             if route.strong { Consistency::Stale { max_ms: u32::MAX } } else { Consistency::One };
         request.consistency = Some(alone);
         let weight = admission::weight(&request, route, self.layout(), turn.store);
-        // Whoever takes it says where it stands. It seeks no leader, so a refusal is the answer.
-        let pending = Pending::new(origin, Stage::Resting { until: turn.now.mono }, weight);
+        // The request is not routed to a leader, so a refusal is final. Its receiver sets the stage.
+        let pending = Pending::new(origin, Stage::Backoff { until: turn.now.mono }, weight);
         if node == self.options.me {
             let nobody = || Error::NotServing("it does not know its partitions yet".into());
             let group = self.groups.index(route.partition).ok_or_else(nobody)?;

@@ -276,7 +276,7 @@ impl Node {
         self.change(In::PeerDown(peer));
     }
 
-    /// The process `nonce` of a connected node gave a sign of incarnation.
+    /// A heartbeat has arrived from the process `nonce` of a connected node.
     pub fn heard(&mut self, peer: NodeId, nonce: u64, now: Now) {
         let told = self.shard.as_ref().and_then(|shard| shard.durable_of(peer));
         if let Some(durable) = told {

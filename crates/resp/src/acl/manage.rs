@@ -112,7 +112,7 @@ where
         let changed = changed.await.unwrap_or_else(|_| Err(failure(UsersError::Lost)));
         outcome.get_or_init(|| changed);
     }));
-    Ok(Step::Standalone(Box::new(job)))
+    Ok(Step::Barrier(Box::new(job)))
 }
 
 /// A command that waits for its change.
