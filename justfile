@@ -7,9 +7,13 @@ _:
 dev *ARGS:
     cargo run --release -- dev {{ARGS}}
 
-# Everything a change must pass.
-ci:
-    .ci/run
+# Everything a change must pass, or some of its steps.
+ci *STEPS:
+    .ci/run {{STEPS}}
+
+# Run every slow suite, or the named ones, and print one line for each (hours; some need root).
+nightly *SUITES:
+    scripts/nightly.sh {{SUITES}}
 
 # What to run while writing: format, lints, tests.
 check:
@@ -28,6 +32,10 @@ sim SEEDS="200" *ARGS:
 # Leave out one rule after the other: the checkers of the simulation have to notice each (ten minutes).
 mutations:
     cargo run --release --package kvorum-sim -- --mutations --seeds 1000
+
+# Damage one bit or block of a simulated cluster's disks in each trial.
+corruption-sweep TRIALS="1000":
+    KVORUM_TRIALS={{TRIALS}} cargo test --package kvorum-sim --test corruption
 
 # Run all tests and tell how much of the product they reach (needs cargo-llvm-cov).
 coverage:
