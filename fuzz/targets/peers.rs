@@ -74,7 +74,8 @@ impl Node {
         // Scripts would rarely answer clock probes, and requests would wait for that.
         let options = Options { clock_sync_interval: Duration::ZERO, ..Options::new(id(1)) };
         let shard = Shard::new(options, Arc::new(layout(mode)), clock);
-        let (sent, answers) = (BTreeMap::new(), BTreeMap::new());
+        let sent = BTreeMap::new();
+        let answers = BTreeMap::new();
         let mut node = Node { now: Mono(1), shard, store, sent, asked: 0, answers };
         node.turn(In::PeerUp(id(2)));
         node.turn(In::PeerUp(id(3)));

@@ -24,9 +24,12 @@ fn contains(input: &[u8], word: &str) -> bool {
 /// What a client is told that sends these pieces.
 fn converse(pieces: &[&[u8]]) -> Vec<u8> {
     let mut protocol = kvorum_resp::protocol(6379, Authenticator::open());
-    let (world, mut session) = (World::default(), protocol.open(([127, 0, 0, 1], 1).into(), None));
-    let (mut input, mut output) = (BytesMut::new(), Vec::new());
-    let (mut next_call, mut calls) = (0, Vec::new());
+    let world = World::default();
+    let mut session = protocol.open(([127, 0, 0, 1], 1).into(), None);
+    let mut input = BytesMut::new();
+    let mut output = Vec::new();
+    let mut next_call = 0;
+    let mut calls = Vec::new();
     for piece in pieces {
         input.extend_from_slice(piece);
         let flow = session.receive(&mut input, &mut Port::new(&world, &mut next_call, &mut calls));

@@ -18,7 +18,8 @@ thread_local! {
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let end = input.windows(2).position(|pair| pair == b"\n\n").unwrap_or(input.len());
-    let (head, body) = (&input[..end], input.get(end + 2..).unwrap_or_default());
+    let head = &input[..end];
+    let body = input.get(end + 2..).unwrap_or_default();
     let Ok(head) = std::str::from_utf8(head) else { return };
     let mut lines = head.lines();
     let Some((method, uri)) = lines.next().and_then(|line| line.split_once(' ')) else { return };

@@ -73,7 +73,8 @@ fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Resul
     let suite = fetch::suite(scratch)?;
     fs::write(suite.join("tests/hooks.tcl"), include_str!("redis_suite/hooks.tcl"))?;
     let cluster = Server::cluster(root, &scratch.join("cluster"), &FLAGS)?;
-    let (mut reports, mut is_as_listed) = (Vec::new(), true);
+    let mut reports = Vec::new();
+    let mut is_as_listed = true;
     for (unit, denied) in UNITS.iter().filter(|(unit, _)| only.is_empty() || only.contains(unit)) {
         let output = Command::new("./runtest")
             .args(["--host", "127.0.0.1", "--port", &cluster.port.to_string(), "--singledb"])
@@ -85,7 +86,8 @@ fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Resul
         let report = Report::read(unit, &String::from_utf8_lossy(&output.stdout));
         let surprises = report.surprises(listed);
         let mut out = std::io::stdout().lock();
-        let (passed, failed) = (report.count(Outcome::Passed), report.count(Outcome::Failed));
+        let passed = report.count(Outcome::Passed);
+        let failed = report.count(Outcome::Failed);
         writeln!(out, "{unit}: {passed} passed, {failed} failed")?;
         for surprise in &surprises {
             writeln!(out, "  {surprise}")?;

@@ -348,7 +348,8 @@ impl Access {
         let baselines =
             input.list(|input| Ok(Arc::new(Baseline::from_iter(input.list(Reader::u64)?))))?;
         let files = input.list(|input| {
-            let (node, id) = (input.node()?, input.u64()?);
+            let node = input.node()?;
+            let id = input.u64()?;
             let baseline =
                 baselines.get(get_size(&mut input.0)?).ok_or(DecodeError("unknown baseline"))?;
             Ok((node, (id, Arc::clone(baseline))))

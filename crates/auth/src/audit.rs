@@ -163,7 +163,8 @@ struct Writer {
 impl Writer {
     /// Writes until the log is closed. It syncs, and counts events anew, after each `period`.
     fn run(mut self, events: &Receiver<Event>, period: Duration) {
-        let (mut begun, mut cheap) = (Instant::now(), 0_u32);
+        let mut begun = Instant::now();
+        let mut cheap = 0_u32;
         loop {
             let event = events.recv_timeout(period.saturating_sub(begun.elapsed()));
             if let Ok(event) = &event {

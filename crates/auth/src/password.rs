@@ -75,7 +75,9 @@ impl Hash {
     /// those of others.
     #[must_use]
     pub fn of_nobody() -> Hash {
-        let (memory_kib, passes, lanes) = (MEMORY_KIB, PASSES, 1);
+        let memory_kib = MEMORY_KIB;
+        let passes = PASSES;
+        let lanes = 1;
         Hash { memory_kib, passes, lanes, salt: vec![0; SALT_BYTES], output: vec![0; HASH_BYTES] }
     }
 
@@ -110,7 +112,8 @@ impl Hash {
 impl fmt::Display for Hash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Hash { memory_kib, passes, lanes, salt, output } = self;
-        let (salt, output) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(output));
+        let salt = STANDARD_NO_PAD.encode(salt);
+        let output = STANDARD_NO_PAD.encode(output);
         write!(f, "$argon2id$v=19$m={memory_kib},t={passes},p={lanes}${salt}${output}")
     }
 }
@@ -135,7 +138,9 @@ fn read(text: &str) -> Option<Hash> {
     let (salt, output) = rest.split_once('$')?;
     let mut costs = costs.split(',');
     let mut cost = |name: &str| costs.next()?.strip_prefix(name)?.parse::<u32>().ok();
-    let (memory_kib, passes, lanes) = (cost("m=")?, cost("t=")?, cost("p=")?);
+    let memory_kib = cost("m=")?;
+    let passes = cost("t=")?;
+    let lanes = cost("p=")?;
     let decode = |text| STANDARD_NO_PAD.decode(text).ok();
     let hash = Hash { memory_kib, passes, lanes, salt: decode(salt)?, output: decode(output)? };
     let affordable = memory_kib <= MOST_MEMORY_KIB && passes <= MOST_PASSES;
@@ -248,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_password_is_remembered_for_a_minute_and_for_one_hash_only() {
-        let (memory, now) = (PasswordCache::new(), Instant::now());
+        let memory = PasswordCache::new();
+        let now = Instant::now();
         let hash = Hash::of_nobody();
         assert!(!memory.knows(&hash, b"x", now));
         memory.remember(&hash, b"x", now);

@@ -53,7 +53,8 @@ impl RateLimit {
     #[must_use]
     pub fn new(operations: Option<u64>, bytes: Option<u64>, connections: Option<u64>) -> RateLimit {
         let rate = |per_second: u64| Rate { per_second, paid_ns: AtomicU64::new(0) };
-        let (operations, bytes) = (operations.map(rate), bytes.map(rate));
+        let operations = operations.map(rate);
+        let bytes = bytes.map(rate);
         RateLimit { operations, bytes, connections, connected: AtomicU64::new(0) }
     }
 
@@ -133,7 +134,8 @@ mod tests {
     #[test]
     fn a_place_is_free_again_when_its_connection_ends() {
         let rate_limit = Arc::new(RateLimit::new(None, None, Some(2)));
-        let (one, _two) = (rate_limit.connect(), rate_limit.connect());
+        let one = rate_limit.connect();
+        let _two = rate_limit.connect();
         assert!(one.is_some() && rate_limit.connect().is_none());
         drop(one);
         assert!(rate_limit.connect().is_some());

@@ -36,9 +36,12 @@ impl Block {
     /// Takes the first block off a body.
     pub(crate) fn decode(body: &mut Bytes) -> Result<Block, DecodeError> {
         let mut input = Reader::new(body);
-        let (keyspace, first, last) = (input.u32()?, input.u16()?, input.u16()?);
+        let keyspace = input.u32()?;
+        let first = input.u16()?;
+        let last = input.u16()?;
         let slots = slots(first.into(), last.into())?;
-        let (time_ms, len) = (input.u64()?, input.u32()?);
+        let time_ms = input.u64()?;
+        let len = input.u32()?;
         let batch = WriteBatch::decode(body.slice_ref(input.bytes(len as usize)?))?;
         *body = body.slice_ref(input.0);
         Ok(Block { keyspace, slots, time_ms, batch })

@@ -86,7 +86,8 @@ impl<'a> Creator<'a> {
         options: &'a CreateOptions,
         observer: Observer<'a>,
     ) -> Creator<'a> {
-        let (unfinished, cluster_id) = (Cell::new(None), OnceCell::new());
+        let unfinished = Cell::new(None);
+        let cluster_id = OnceCell::new();
         let reads = Rc::new(Reads::new());
         let queued = QueuedBytes::default();
         Creator { client, location, options, observer, unfinished, cluster_id, reads, queued }
@@ -94,7 +95,8 @@ impl<'a> Creator<'a> {
 
     /// Writes a backup. With `follows`, the caller continues its tail.
     pub(crate) async fn create(&self, follows: bool) -> Result<Created<'a>, Error> {
-        let (service, location) = (self.client.backup(), self.location);
+        let service = self.client.backup();
+        let location = self.location;
         feature_level::check(self.client, self.options.raise_feature_level).await?;
         let catalog = service.catalog().await?;
         check_cluster(

@@ -62,11 +62,13 @@ impl Dump<'_> {
         keyspace: &mut Keyspace,
         summary: &mut Summary,
     ) -> Result<(), Error> {
-        let (mut cursor, mut body) = (Bytes::new(), Vec::new());
+        let mut cursor = Bytes::new();
+        let mut body = Vec::new();
         loop {
             let began = Instant::now();
             let page = self.service.dump(DumpRequest { keyspace_id: keyspace.id, cursor }).await?;
-            let (bytes, is_last) = (page.records.len(), page.cursor.is_empty());
+            let bytes = page.records.len();
+            let is_last = page.cursor.is_empty();
             let batch = WriteBatch::decode(page.records)
                 .map_err(|error| Error::malformed("the cluster's dump", error))?;
             let block = Block { keyspace: keyspace.id, slots: Slot::ALL, time_ms: 0, batch };

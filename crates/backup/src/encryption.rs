@@ -70,7 +70,8 @@ impl Cipher {
         let mut message = Vec::with_capacity(NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
         message.extend_from_slice(&nonce);
         message.extend_from_slice(plain);
-        let (nonce, associated) = (Nonce::assume_unique_for_key(nonce), Aad::from(associated));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let associated = Aad::from(associated);
         let (_, content) = message.split_at_mut(NONCE_LEN);
         let tag = self.0.seal_in_place_separate_tag(nonce, associated, content);
         message.extend_from_slice(tag.map_err(|_| failure())?.as_ref());
@@ -79,7 +80,8 @@ impl Cipher {
 
     pub(crate) fn decrypt(&self, associated: &[u8], message: &[u8]) -> Option<Vec<u8>> {
         let (nonce, content) = message.split_first_chunk()?;
-        let (nonce, mut content) = (Nonce::assume_unique_for_key(*nonce), content.to_vec());
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let mut content = content.to_vec();
         let len = self.0.open_in_place(nonce, Aad::from(associated), &mut content).ok()?.len();
         content.truncate(len);
         Some(content)

@@ -109,7 +109,8 @@ impl File {
         if header.len() > MAX_HEADER {
             return Err(Error::malformed(&path, "its header is too long"));
         }
-        let (header, body) = (content.slice_ref(header), content.slice_ref(input.0));
+        let header = content.slice_ref(header);
+        let body = content.slice_ref(input.0);
         let head = content.slice(..content.len() - body.len());
         Ok(File { path, bytes, head, header, body })
     }

@@ -74,7 +74,8 @@ impl Listing {
     /// The times that it can be restored to; `None` if it has not followed the feed.
     #[must_use]
     pub fn window(&self) -> Option<RangeInclusive<u64>> {
-        let (from, to) = (self.summary.as_ref()?.consistent_ms, self.complete_ms()?);
+        let from = self.summary.as_ref()?.consistent_ms;
+        let to = self.complete_ms()?;
         (from < to).then_some(from..=to)
     }
 
@@ -168,7 +169,8 @@ impl Listing {
                 location.read(&self.id, Name::Chunk(number)).await?;
             }
         }
-        let (mut present, mut outcome) = (0, Ok(()));
+        let mut present = 0;
+        let mut outcome = Ok(());
         while present < needed.max(1) || sizes.range(Name::Segment(present)..).next().is_some() {
             if !sizes.contains_key(&Name::Segment(present))
                 && let Err(error) = location.read(&self.id, Name::Segment(present)).await

@@ -106,7 +106,8 @@ impl Location {
 
     /// Writes a file atomically and durably.
     pub(crate) async fn write(&self, file: &File) -> Result<(), Error> {
-        let (path, bytes) = (&file.path, file.bytes.clone());
+        let path = &file.path;
+        let bytes = file.bytes.clone();
         let written = match &self.store {
             Store::Directory(directory) => {
                 directory.write(path, &names::temporary(path)?, bytes).await

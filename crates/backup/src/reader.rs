@@ -67,7 +67,8 @@ impl<'a> Reader<'a> {
         }
         let users = STANDARD.decode(&manifest.users);
         let users = users.map_err(|error| Error::malformed(&file.path, error))?.into();
-        let (segments, files_read) = (listing.segments.max(summary.segments), Cell::new(0));
+        let segments = listing.segments.max(summary.segments);
+        let files_read = Cell::new(0);
         Ok(Reader { location, observer, codec, summary, manifest, users, segments, files_read })
     }
 
@@ -106,11 +107,13 @@ impl<'a> Reader<'a> {
             stream::try_unfold(start, move |(mut files, number, previous, done)| async move {
                 let file = if done { None } else { files.try_next().await? };
                 let Some(file) = file else { return Ok::<_, Error>(None) };
-                let (header, digest) = (file.header::<SegmentHeader>()?, file.digest());
+                let header = file.header::<SegmentHeader>()?;
+                let digest = file.digest();
                 if header.previous != previous {
                     return Err(Error::file(&file.path, "does not continue the segment before it"));
                 }
-                let (read, needed) = (number + 1, self.summary.segments);
+                let read = number + 1;
+                let needed = self.summary.segments;
                 if read == needed && digest != self.manifest.last_segment {
                     return Err(not_listed(&file));
                 }

@@ -95,7 +95,8 @@ impl<'a> Restore<'a> {
         observer: Observer<'a>,
     ) -> Result<Restore<'a>, Error> {
         let (listing, reader) = selection::select(location, options, observer).await?;
-        let (mut keyspaces, mut users) = (reader.keyspaces().to_vec(), reader.users().clone());
+        let mut keyspaces = reader.keyspaces().to_vec();
+        let mut users = reader.users().clone();
         if let Some(name) = &options.keyspace {
             keyspaces.retain(|one| one.name == *name);
             users.clear();
@@ -232,7 +233,8 @@ impl<'a> Restore<'a> {
     fn result(&self, mut notes: Vec<String>) -> Restored {
         let started_ms = self.listing.summary.as_ref().map_or(0, |summary| summary.started_ms);
         notes.extend(self.keyspaces.iter().filter(|one| !one.is_strong()).map(|one| {
-            let (name, time) = (&one.name, format_time(started_ms));
+            let name = &one.name;
+            let time = format_time(started_ms);
             format!("eventual keyspace {name} has no change feed; it is as of the dump at {time}")
         }));
         Restored {
@@ -256,10 +258,12 @@ impl<'a> Restore<'a> {
         // Not interruptible: the name of a staging keyspace is known only from the response.
         for keyspace in &self.keyspaces {
             let archived = if keyspace.is_strong() { self.listing.end.newest } else { 0 };
-            let (definition, newest) = (Some(keyspace.definition()), keyspace.newest.max(archived));
+            let definition = Some(keyspace.definition());
+            let newest = keyspace.newest.max(archived);
             let begun =
                 self.service.begin_restore(BeginRestoreRequest { definition, newest }).await?;
-            let (name, database) = (keyspace.name.clone(), keyspace.database);
+            let name = keyspace.name.clone();
+            let database = keyspace.database;
             staged.insert(keyspace.id, RestoredKeyspace { staging: begun.staging, name, database });
             notes.extend(begun.notes);
         }
@@ -268,7 +272,8 @@ impl<'a> Restore<'a> {
             () = stop => return Err(Error::Interrupted),
             loaded = self.load(staged) => loaded?,
         }
-        let (keyspaces, users) = (staged.values().cloned().collect(), self.users.clone());
+        let keyspaces = staged.values().cloned().collect();
+        let users = self.users.clone();
         let RestoreOptions { replace, accept_data_loss, replace_users, .. } = *self.options;
         let request =
             CommitRestoreRequest { keyspaces, users, replace, accept_data_loss, replace_users };
@@ -291,7 +296,8 @@ impl<'a> Restore<'a> {
         }
         // One call at a time keeps the order; the node spreads each over the partitions.
         let mut changes = pin!(self.reader.changes(self.options.at_ms));
-        let (mut merged, mut bytes) = (BTreeMap::<u32, BytesMut>::new(), 0);
+        let mut merged = BTreeMap::<u32, BytesMut>::new();
+        let mut bytes = 0;
         loop {
             let block = changes.try_next().await?;
             if block.as_ref().is_none_or(|block| bytes + block.batch.bytes().len() > LOAD_BYTES) {

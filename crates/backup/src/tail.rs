@@ -96,7 +96,8 @@ impl<'a> Tail<'a> {
         let mut due: Vec<usize> = (0..self.feed.ranges.len()).collect();
         let mut reads = FuturesUnordered::new();
         // The time up to which each range is complete, and those that no read is queued for.
-        let (mut complete, mut idle) = (BTreeMap::new(), Vec::new());
+        let mut complete = BTreeMap::new();
+        let mut idle = Vec::new();
         let mut next_poll = Instant::now() + POLL_INTERVAL;
         while complete.len() < self.feed.ranges.len() {
             if self.feed.body.len() >= FULL_BODY {
@@ -265,7 +266,8 @@ impl Feed {
             return Err(FOREIGN);
         }
         let blocks = response.changes.into_iter().map(|change| {
-            let (batch, time_ms) = (WriteBatch::decode(change.records)?, change.time_ms);
+            let batch = WriteBatch::decode(change.records)?;
+            let time_ms = change.time_ms;
             Ok(Block { keyspace: range.keyspace, slots: slots.clone(), time_ms, batch })
         });
         for block in blocks.collect::<Result<Vec<_>, DecodeError>>()? {

@@ -30,7 +30,8 @@ struct Fixture {
 impl Fixture {
     async fn copy(kind: &str) -> Fixture {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1").join(kind);
-        let (folder, root) = (files(&source).remove(0), TempDir::new().unwrap());
+        let folder = files(&source).remove(0);
+        let root = TempDir::new().unwrap();
         let id = name(&folder).to_owned();
         fs::create_dir(root.path().join(&id)).unwrap();
         for file in files(&folder) {
@@ -107,7 +108,8 @@ async fn format_1_stays_readable() {
     for kind in ["plain", "encrypted"] {
         let fixture = Fixture::copy(kind).await;
         fixture.verify().await.unwrap();
-        let (listing, keys) = (fixture.listing().await, fixture.keys.as_ref());
+        let listing = fixture.listing().await;
+        let keys = fixture.keys.as_ref();
         assert_eq!(listing.state, State::Complete);
         let reader = Reader::open(&fixture.location, &listing, keys, &|_| ()).await.unwrap();
         let mut dumps = Vec::new();
@@ -180,7 +182,8 @@ async fn the_times_before_a_missing_segment_stay_covered() {
     let fixture = Fixture::copy("plain").await;
     let whole = fixture.listing().await;
     fs::remove_file(fixture.path(Name::Segment(whole.segments - 2))).unwrap();
-    let (before, after) = (whole.window().unwrap(), fixture.listing().await.window().unwrap());
+    let before = whole.window().unwrap();
+    let after = fixture.listing().await.window().unwrap();
     assert!(after.start() == before.start() && after.end() < before.end());
 }
 
@@ -188,7 +191,8 @@ async fn the_times_before_a_missing_segment_stay_covered() {
 async fn a_forgery_with_a_valid_checksum_is_refused() {
     let fixture = Fixture::copy("encrypted").await;
     for file in fixture.files() {
-        let (bytes, mut content) = (fs::read(&file).unwrap(), without_checksum(&file));
+        let bytes = fs::read(&file).unwrap();
+        let mut content = without_checksum(&file);
         *content.last_mut().unwrap() ^= 1;
         fixture.forge(&file, content);
         fixture.assert_refused(&file).await;
@@ -202,7 +206,8 @@ async fn a_forgery_with_a_valid_checksum_is_refused() {
 
 #[tokio::test]
 async fn only_a_key_file_with_the_right_key_decrypts() {
-    let (mut fixture, other) = (Fixture::copy("encrypted").await, "ab".repeat(32));
+    let mut fixture = Fixture::copy("encrypted").await;
+    let other = "ab".repeat(32);
     for keys in [None, Keys::parse(&other)] {
         fixture.keys = keys;
         fixture.assert_refused(&fixture.path(Name::Manifest)).await;

@@ -25,7 +25,8 @@ impl Client {
             answer = self.send_batch(operations).await?;
         }
         if answer.results.len() != operations.len() {
-            let (got, asked) = (answer.results.len(), operations.len());
+            let got = answer.results.len();
+            let asked = operations.len();
             return Err(Error::Unknown {
                 code: "BROKEN".into(),
                 message: format!("{got} results for {asked} operations; the outcome is unknown"),

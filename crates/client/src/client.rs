@@ -217,7 +217,8 @@ impl Client {
         value: impl Into<Bytes>,
         options: PutOptions,
     ) -> Result<Written, Error> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         let answer = self
             .run_routed(self.route(&key, Effect::Writes), Effect::Writes, |attempt| {
                 let timeout = attempt.timeout_ms();
@@ -416,7 +417,8 @@ impl Client {
         let repeatable = effect == Effect::Reads || request_id.is_some();
         let elsewhere = repeatable && endpoints.has_alternatives();
         let limit = if elsewhere { remaining / 2 } else { remaining };
-        let (channel, authorization) = (choice.channel.clone(), self.shared.authorization.clone());
+        let channel = choice.channel.clone();
+        let authorization = self.shared.authorization.clone();
         let attempt = Attempt { channel, authorization, remaining: limit, request_id };
         let (result, failed) = match tokio::time::timeout(limit + PATIENCE, call(attempt)).await {
             Ok(Ok(answer)) => (Ok(answer.into_inner()), false),

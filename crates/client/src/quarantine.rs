@@ -90,7 +90,8 @@ impl Client {
         replace: bool,
     ) -> Result<Option<(Version, u32)>, Error> {
         let answer = self.run(Effect::WritesOnce, |attempt| {
-            let (version, timeout_ms) = (version.to_string(), attempt.timeout_ms());
+            let version = version.to_string();
+            let timeout_ms = attempt.timeout_ms();
             let request = v1::RestoreQuarantinedRequest { version, replace, timeout_ms };
             async move { attempt.admin().restore_quarantined(request).await }
         });

@@ -65,7 +65,8 @@ impl Client {
     pub async fn put_records(&self, records: &[Record]) -> Result<Vec<Result<(), Error>>, Error> {
         let route = records.first().and_then(|first| self.route(&first.key, Effect::WritesOnce));
         let results = self.batch_of(route, Effect::WritesOnce, records, |record, timeout_ms| {
-            let (key, value) = (record.key.clone(), record.value.clone());
+            let key = record.key.clone();
+            let value = record.value.clone();
             operation::Kind::Put(v1::PutRequest {
                 expiry: record.expires_at_ms.map(v1::put_request::Expiry::ExpiresAtMs),
                 tag: record.tag,

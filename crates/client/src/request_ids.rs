@@ -93,7 +93,8 @@ mod tests {
     fn writes_under_way_together_have_sessions_of_their_own_that_are_used_again() {
         let request_ids = RequestIds::default();
         let text = |id: &RequestId<'_>| id.metadata().unwrap().to_str().unwrap().to_owned();
-        let (one, two) = (request_ids.take().unwrap(), request_ids.take().unwrap());
+        let one = request_ids.take().unwrap();
+        let two = request_ids.take().unwrap();
         assert_ne!(one.session.id, two.session.id);
         assert_eq!(text(&one), format!("\"{:032x}\"; seq=0", one.session.id));
         let first = one.session.id;

@@ -80,11 +80,13 @@ impl Router {
         };
         let mut calls = JoinSet::new();
 
-        let (mut rpc, keyspace) = (admin(source), self.keyspace.clone());
+        let mut rpc = admin(source);
+        let keyspace = self.keyspace.clone();
         let call = async move { rpc.layout(v1::LayoutRequest { keyspace }).await };
         self.spawn(&mut calls, call, |table, layout| table.set_partitions(layout.partitions));
 
-        let (mut rpc, keyspace) = (admin(source), self.keyspace.clone());
+        let mut rpc = admin(source);
+        let keyspace = self.keyspace.clone();
         let call = async move { rpc.list_keyspaces(v1::ListKeyspacesRequest {}).await };
         self.spawn(&mut calls, call, move |table, list| {
             table.set_keyspace(list.keyspaces.iter().find(|one| one.name == keyspace));
@@ -260,7 +262,8 @@ mod tests {
 
     #[test]
     fn a_refresh_is_due_at_the_second_request_by_age_and_sooner_after_a_failure() {
-        let (mut table, now) = (Table::default(), Instant::now());
+        let mut table = Table::default();
+        let now = Instant::now();
         assert_eq!([now; 3].map(|now| table.start_refresh(now)), [false, true, false]);
         assert!(!table.start_refresh(now + MIN_AGE));
         table.note_failure(0);

@@ -168,7 +168,8 @@ impl Client {
         txn: &v1::TxnRequest,
     ) -> Result<v1::TxnResponse, Error> {
         self.run_routed(first_key(txn).map(Route::to_leader), effect, |attempt| {
-            let (keyspace, timeout_ms) = (self.options().keyspace.clone(), attempt.timeout_ms());
+            let keyspace = self.options().keyspace.clone();
+            let timeout_ms = attempt.timeout_ms();
             let request = v1::TxnRequest { keyspace, timeout_ms, ..txn.clone() };
             async move { attempt.kv().txn(attempt.request(request)).await }
         })
@@ -200,7 +201,8 @@ impl Client {
         value: impl Into<Bytes>,
         options: PutOptions,
     ) -> Result<Result<Version, Option<Version>>, Error> {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         let put = Step::Put { key: key.clone(), value, options };
         match self.single(Some((key, condition)), put).await? {
             StepOutcome::Stored { version, .. } => Ok(Ok(version)),

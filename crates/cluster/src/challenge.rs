@@ -142,8 +142,9 @@ mod tests {
 
     #[test]
     fn nodes_that_share_a_secret_know_each_other_also_while_it_changes() {
-        let (before, between, after) =
-            (secrets(OLD, None), secrets(NEW, Some(OLD)), secrets(NEW, None));
+        let before = secrets(OLD, None);
+        let between = secrets(NEW, Some(OLD));
+        let after = secrets(NEW, None);
         for (dials, answers, known) in [
             (&before, &before, true),
             (&before, &between, true),

@@ -205,7 +205,8 @@ pub(crate) fn copy(
     let version = evaluation.version;
     let mut copy =
         Collection::decode(from.clone(), Value::new(version, ValueType::STRING, metadata))?;
-    let (source, id) = (copy.pages.id().page_prefix(), CollectionId::next(evaluation));
+    let source = copy.pages.id().page_prefix();
+    let id = CollectionId::next(evaluation);
     let weight = evaluation.overlay.weight().saturating_add(copy.pages.stored_bytes() as usize);
     budget.meter(evaluation).check_effects(weight)?;
     copy.pages.rename(id);

@@ -70,7 +70,8 @@ impl<'a> Db<'_, 'a> {
     /// Runs a command of a script, with the script's slot and publications.
     pub(crate) fn nested(&mut self, command: &Command) -> Result<Frame, CommandError> {
         let Db { keyspace, slot, .. } = *self;
-        let (evaluation, budget): (&mut Evaluation<'a>, _) = (self.evaluation, &mut *self.budget);
+        let evaluation: &mut Evaluation<'a> = self.evaluation;
+        let budget = &mut *self.budget;
         let mut db = Db {
             evaluation,
             budget,

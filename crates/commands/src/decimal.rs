@@ -48,7 +48,8 @@ fn double(number: Number) -> f64 {
 
 fn text(units: i128) -> String {
     let sign = if units < 0 { "-" } else { "" };
-    let (whole, rest) = (units.unsigned_abs() / ONE, units.unsigned_abs() % ONE);
+    let whole = units.unsigned_abs() / ONE;
+    let rest = units.unsigned_abs() % ONE;
     let rest = format!("{rest:0DIGITS$}");
     match rest.trim_end_matches('0') {
         "" => format!("{sign}{whole}"),

@@ -38,7 +38,8 @@ impl Meter {
 
     /// The same time limit, for the Lua interpreter.
     pub(crate) fn overdue(&self) -> Option<Overdue> {
-        let (read, deadline) = (self.stopwatch?, self.started + MAX_EVALUATION);
+        let read = self.stopwatch?;
+        let deadline = self.started + MAX_EVALUATION;
         Some(Box::new(move || read() > deadline))
     }
 

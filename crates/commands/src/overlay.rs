@@ -385,8 +385,9 @@ impl Overlay {
 
     /// As [`Overlay::put`], but logged only if the entry does not write the key again.
     pub(crate) fn put_deferred(&mut self, key: FullKey, value: Value, intent: Intent, wakes: bool) {
-        let (version, len, overhead) =
-            (value.header.version, value.bytes.len(), 2 * key.2.len() + Change::OVERHEAD + 1);
+        let version = value.header.version;
+        let len = value.bytes.len();
+        let overhead = 2 * key.2.len() + Change::OVERHEAD + 1;
         let write = Write {
             value: Some(value),
             stamp: version.hlc,
@@ -427,7 +428,8 @@ impl Overlay {
     }
 
     pub(crate) fn delete(&mut self, key: FullKey, old: &Header, deletion: Version) {
-        let (stamp, version) = (deletion.hlc, old.version);
+        let stamp = deletion.hlc;
+        let version = old.version;
         let expired = !old.live_at(stamp.wall_ms());
         // WATCH must not take the removal of an expired value for a change.
         let logged = if expired { version } else { deletion };

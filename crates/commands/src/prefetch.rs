@@ -20,7 +20,8 @@ impl<'a> Prefetcher<'a> {
     /// The next operation, and the slot of its key if it is a get, put or delete.
     #[inline]
     pub fn next(&mut self, store: &dyn Store) -> Option<(&'a Op, Option<Slot>)> {
-        let (op, in_group) = (self.ops.get(self.position)?, self.position % PREFETCHED);
+        let op = self.ops.get(self.position)?;
+        let in_group = self.position % PREFETCHED;
         if in_group == 0 {
             self.prefetch(store);
         }
@@ -29,7 +30,8 @@ impl<'a> Prefetcher<'a> {
     }
 
     fn prefetch(&mut self, store: &dyn Store) {
-        let (mut ops, mut wanted) = (self.ops.iter().skip(self.position), Want::Header);
+        let mut ops = self.ops.iter().skip(self.position);
+        let mut wanted = Want::Header;
         self.keys = std::array::from_fn(|_| {
             let op = ops.next()?;
             if matches!(op, Op::Get { want: Want::Value, .. }) {

@@ -58,7 +58,8 @@ impl Reader<'_> {
                 self.scan(keyspace, from, prefix, *limit, *want)
             }
             Op::Count { .. } => {
-                let (first, last) = (*self.slots.start(), *self.slots.end());
+                let first = *self.slots.start();
+                let last = *self.slots.end();
                 Ok(Ok(Reply::Count(self.store.live(keyspace, first, last))))
             }
             Op::Txn(txn) => self.txn(keyspace, txn),
@@ -95,7 +96,8 @@ impl Reader<'_> {
 
     /// Answers reads up to the reply limit, or to the first that cannot be answered now.
     fn batch(&mut self, keyspace: KeyspaceId, ops: &[Op]) -> Result<Outcome<Reply>, ReadError> {
-        let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
+        let mut replies = Vec::with_capacity(ops.len());
+        let mut bytes = 0;
         let mut prefetcher = Prefetcher::new(keyspace, ops);
         while let Some((op, slot)) = prefetcher.next(self.store) {
             let answer = match (op, slot) {
@@ -165,7 +167,8 @@ impl Reader<'_> {
                 continue;
             }
             if stored.corrupt && want == Want::Value {
-                let (key, version) = ((keyspace, record.slot, record.key), record.version);
+                let key = (keyspace, record.slot, record.key);
+                let version = record.version;
                 return Err(ReadError::Corrupted(CorruptValue { key, version }));
             }
             let bytes = record.value.unwrap_or_default();

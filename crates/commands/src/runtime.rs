@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_slow_command_is_followed_by_a_pause() {
-        let (mut runtime, ms) = (Runtime::default(), |ms| Mono(0) + Duration::from_millis(ms));
+        let mut runtime = Runtime::default();
+        let ms = |ms| Mono(0) + Duration::from_millis(ms);
         runtime.charge(ms(1000), Duration::from_millis(20));
         assert_eq!(runtime.throttled_until(ms(1000)), None);
         runtime.charge(ms(1000), Duration::from_millis(300));

@@ -62,7 +62,8 @@ impl Client {
 
     /// Ends the entry, and returns its bytes.
     pub(crate) fn apply(&mut self) -> usize {
-        let (weight, mut effects) = (self.overlay.weight(), Vec::new());
+        let weight = self.overlay.weight();
+        let mut effects = Vec::new();
         self.overlay.take_effects(&mut effects);
         let batch = WriteBatch::decode(effects.into()).unwrap();
         assert!(batch.weight() <= weight, "the overlay's weight is an upper bound");
@@ -83,7 +84,8 @@ impl Client {
         if !spec.takes(args.len()) {
             return Err(ErrorReply::arity(spec.name));
         }
-        let (now_ms, max_value) = (self.now_ms, limits::DEFAULT_MAX_VALUE);
+        let now_ms = self.now_ms;
+        let max_value = limits::DEFAULT_MAX_VALUE;
         let mut plan = spec.plan(Invocation { args, now_ms, max_value })?;
         for step in &mut plan.txn.then {
             if let Action::Command(command) = &mut step.action {

@@ -54,7 +54,9 @@ pub fn markdown() -> String {
             words if words.contains(' ') => words.to_owned(),
             value => format!("`{value}`"),
         };
-        let (name, names, help) = (setting.name, names.join(", "), setting.help);
+        let name = setting.name;
+        let names = names.join(", ");
+        let help = setting.help;
         text += &format!("| `{name}` | {names} | {default} | {help} |\n");
     }
     text
@@ -72,7 +74,8 @@ pub fn example() -> String {
         for line in wrapped(setting.help) {
             text += &format!("# {line}\n");
         }
-        let (name, default) = (setting.name, setting.default);
+        let name = setting.name;
+        let default = setting.default;
         let bare = default.parse::<u64>().is_ok() || default.parse::<bool>().is_ok();
         if bare {
             text += &format!("#{name} = {default}\n");

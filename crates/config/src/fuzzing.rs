@@ -27,7 +27,8 @@ pub fn settings(input: &[u8]) {
     assert!(config.report().lines().count() >= 3 * all().len());
     let _ = config.node_options();
     for setting in all().iter().filter(|setting| !setting.is_secret()) {
-        let (name, shown) = (setting.name, (setting.show)(&config));
+        let name = setting.name;
+        let shown = (setting.show)(&config);
         if !shown.is_empty() && !READING.contains(&name) {
             let mut other = Config::defaults();
             assert_eq!((setting.apply)(&mut other, &shown), Ok(()), "{name}: {shown:?}");

@@ -169,7 +169,8 @@ pub fn server(text: &str) -> Parsed<Uri> {
 /// A number of bytes, with a unit or without one.
 pub fn bytes(text: &str, least: u64, most: u64) -> Parsed<u64> {
     size(text).filter(|size| (least..=most).contains(size)).ok_or_else(|| {
-        let (least, most) = (in_units(least), in_units(most));
+        let least = in_units(least);
+        let most = in_units(most);
         format!("a size from {least} to {most}, such as 64MiB, is needed")
     })
 }

@@ -8,7 +8,9 @@ impl Config {
     pub fn report(&self) -> String {
         let mut report = String::new();
         for (setting, source) in settings().iter().zip(&self.sources) {
-            let (name, value, help) = (setting.name, (setting.show)(self), setting.help);
+            let name = setting.name;
+            let value = (setting.show)(self);
+            let help = setting.help;
             let value = if value.is_empty() { "(none)" } else { &value };
             report += &format!("{name} = {value}\n    from: {source}\n    {help}\n");
         }

@@ -179,7 +179,8 @@ pub(crate) static SETTINGS: [Setting; 46] = [
         default: "",
         switch: false,
         apply: |config, text| {
-            let (secret, path) = (parse::secret_in(text)?, parse::path(text)?);
+            let secret = parse::secret_in(text)?;
+            let path = parse::path(text)?;
             if config.cluster_secret.is_some() {
                 return Err("cluster_secret is set as well".to_owned());
             }

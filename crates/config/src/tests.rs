@@ -429,6 +429,7 @@ fn only_a_busy_default_port_of_a_node_with_a_local_peer_moves() {
     };
     assert_eq!(chosen("db2:50052,localhost:50051", "").0, busy);
     assert_eq!(chosen("localhost:50052", "3").0, busy);
-    let (first, second) = (chosen("localhost:50052", ""), chosen("127.0.0.1:50052", ""));
+    let first = chosen("localhost:50052", "");
+    let second = chosen("127.0.0.1:50052", "");
     assert!(first.0 > busy && second.0 > busy && first.0 != second.0, "{first:?} {second:?}");
 }

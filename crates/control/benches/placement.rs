@@ -23,15 +23,17 @@ fn main() -> Result<(), Box<dyn Error>> {
         ("new zones", 5, 1, Command::Rebalance),
     ] {
         let reports = nodes.iter().map(|&node| {
-            let (zone, weight) = ((node.get() % zones).to_string(), 1 + node.get() % weights);
+            let zone = (node.get() % zones).to_string();
+            let weight = 1 + node.get() % weights;
             let info = NodeInfo { zone, weight, ..NodeInfo::default() };
             (node, Arc::new(NodeReport { info, ..NodeReport::default() }))
         });
         let view = ClusterView { reports: reports.collect() };
         let start = Instant::now();
         let plan = apply(&metadata, &view, &Policy::SERVER, &command)?;
-        let (took, moves, bytes) =
-            (start.elapsed(), plan.moves.len(), plan.metadata.encode().len());
+        let took = start.elapsed();
+        let moves = plan.moves.len();
+        let bytes = plan.metadata.encode().len();
         writeln!(stdout(), "{what}: {took:.0?}, {moves} moves, {bytes} bytes of metadata")?;
         metadata = plan.metadata;
     }

@@ -54,7 +54,8 @@ impl PartitionHealth {
         awaits_snapshot: impl Fn(PartitionId, NodeId) -> bool,
         has_leader: impl Fn(PartitionId) -> bool,
     ) -> PartitionHealth {
-        let (mut health, mut placements) = (PartitionHealth::default(), BTreeSet::new());
+        let mut health = PartitionHealth::default();
+        let mut placements = BTreeSet::new();
         for keyspace in layout.keyspaces().iter().filter(|one| placements.insert(one.placement)) {
             // The children of a running split wait for their parent, and have lost nothing.
             let own = layout.placement(keyspace.placement);
@@ -72,7 +73,8 @@ impl PartitionHealth {
                     }
                 }
                 if keyspace.read.is_local() || keyspace.write.is_local() {
-                    let (regions, all) = (layout.regions(), layout.replicas(partition));
+                    let regions = layout.regions();
+                    let all = layout.replicas(partition);
                     let reached = all.iter().filter(|node| is_reachable(**node));
                     let names: BTreeSet<&str> = reached.map(|node| regions.of(*node)).collect();
                     let votes =
@@ -92,7 +94,8 @@ impl PartitionHealth {
     fn add(&mut self, keyspace: &Keyspace, members: usize, replicas: Replicas, has_leader: bool) {
         let serves = [keyspace.read, keyspace.write].map(|level| replicas.serve(level, members));
         let Replicas { voters, awaiting_snapshot, rebuilding, .. } = replicas;
-        let (majority, survivors) = (members / 2 + 1, members - rebuilding.len());
+        let majority = members / 2 + 1;
+        let survivors = members - rebuilding.len();
         let commits = |quorum| has_leader && voters - awaiting_snapshot >= quorum;
         self.total += 1;
         if voters == members {

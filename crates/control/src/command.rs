@@ -120,7 +120,8 @@ pub fn apply(
     }
     let mut draft = Draft::new(metadata);
     let size_before = draft.peak_bytes();
-    let (mut node, mut losses) = (None, Vec::new());
+    let mut node = None;
+    let mut losses = Vec::new();
     let places = !matches!(
         command,
         Command::Join(..)

@@ -57,7 +57,8 @@ impl Draft {
     }
 
     pub(crate) fn is_changed(&self, base: &Metadata) -> bool {
-        let (new, old) = (&self.layout, &base.layout);
+        let new = &self.layout;
+        let old = &base.layout;
         self.metadata != *base
             || new.keyspaces.iter().any(|one| old.keyspace(one.id) != Some(one))
             || new.placements.iter().any(|(id, one)| old.placement(*id) != Some(one))

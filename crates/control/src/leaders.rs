@@ -145,7 +145,8 @@ fn best_transfer(
     for (partition, assignment, leader, load) in partitions() {
         let health = Health::new(view, partition, assignment);
         for follower in candidates(draft, partition) {
-            let (high, gap) = (total(leader), total(leader).saturating_sub(total(follower)));
+            let high = total(leader);
+            let gap = total(leader).saturating_sub(total(follower));
             let substantial = high >= MIN_LOAD && gap > high / 3 && load >= high / 100;
             // The margin keeps noise from sending the partition back.
             let narrows = load <= gap / 4 * 3;

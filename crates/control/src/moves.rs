@@ -25,7 +25,8 @@ pub(crate) fn advance(
     abandoned: &BTreeSet<NodeId>,
     leases: &LocalLeases,
 ) -> BTreeSet<u16> {
-    let (mut ended, regions) = (BTreeSet::new(), draft.metadata.regions());
+    let mut ended = BTreeSet::new();
+    let regions = draft.metadata.regions();
     for (partition, old) in running(draft) {
         let health = Health::new(view, partition, &old);
         let is_target = |node| health.added(&old.next).any(|target| target == node);
@@ -82,11 +83,13 @@ pub(crate) fn redirect(draft: &mut Draft, view: &ClusterView) {
 /// Starts as many queued moves as the throttle admits, the least replicated partitions first.
 pub(crate) fn start(draft: &mut Draft, view: &ClusterView) {
     let mut throttle = Throttle::default();
-    let (mut queue, regions) = (Vec::new(), draft.metadata.regions());
+    let mut queue = Vec::new();
+    let regions = draft.metadata.regions();
     for (&partition, target) in &draft.metadata.targets {
         let Some(assignment) = draft.assignment(partition) else { continue };
         let health = Health::new(view, partition, assignment);
-        let (placement, mode) = (partition.placement, draft.mode(partition.placement));
+        let placement = partition.placement;
+        let mode = draft.mode(partition.placement);
         let is_possible = |target| {
             health.obstacle(mode, target).is_none()
                 && regions::awaited(&regions, view, mode, assignment, target).is_none()
@@ -115,7 +118,8 @@ pub(crate) fn start(draft: &mut Draft, view: &ClusterView) {
     let mut started = Vec::new();
     for (_, partition, assignment, target) in queue {
         let health = Health::new(view, partition, assignment);
-        let (ends, bytes) = (throttle.ends(health, target), health.bytes());
+        let ends = throttle.ends(health, target);
+        let bytes = health.bytes();
         if partition == PartitionId::METADATA || throttle.admits(&ends, bytes) {
             throttle.charge(&ends, bytes);
             started.push((partition, towards(assignment, target, draft.version())));

@@ -70,7 +70,8 @@ pub(crate) fn planned_moves(
         let placement = metadata.layout.placement(partition.placement);
         let size = placement.map_or(0, |own| health.estimated_bytes(before, own));
         let bytes = size.saturating_mul(health.added(&to).count() as u64);
-        let (keyspace, from) = (keyspace.name.clone(), assignment.current.clone());
+        let keyspace = keyspace.name.clone();
+        let from = assignment.current.clone();
         moves.push(PlannedMove { keyspace, partition, from, to, bytes });
     }
     moves
@@ -84,7 +85,8 @@ pub(crate) fn split_advice(metadata: &Metadata) -> Vec<String> {
         let replication = usize::from(layout.placement(keyspace.placement)?.replication);
         let sharded =
             layout.is_sharded(keyspace.id) || metadata.splits.contains_key(&keyspace.placement);
-        let (name, count) = (&keyspace.name, split::recommended_partitions(keyspace.mode, nodes));
+        let name = &keyspace.name;
+        let count = split::recommended_partitions(keyspace.mode, nodes);
         (!sharded && replication < nodes && !keyspace.is_staging()).then(|| {
             format!(
                 "keyspace {name} is unsharded and uses {replication} of {nodes} nodes; to spread \

@@ -31,8 +31,8 @@ pub(crate) fn recommended_partitions(mode: Mode, nodes: usize) -> u16 {
 pub(crate) fn request_for_growth(draft: &mut Draft, view: &ClusterView) {
     let nodes = draft.active_nodes();
     let coarse = draft.keyspaces().filter_map(|(keyspace, placement)| {
-        let (count, wanted) =
-            (placement.partitions.len(), recommended_partitions(keyspace.mode, nodes));
+        let count = placement.partitions.len();
+        let wanted = recommended_partitions(keyspace.mode, nodes);
         let outgrown = count > 1 && count * 3 < nodes * 4 && count < wanted.into();
         (outgrown && nodes > placement.replication.into()).then_some((keyspace.placement, wanted))
     });
@@ -59,7 +59,8 @@ pub(crate) fn start_pending(draft: &mut Draft, view: &ClusterView) -> bool {
 }
 
 fn is_ready(draft: &Draft, view: &ClusterView, placement: u16) -> bool {
-    let (mode, regions) = (draft.mode(placement), draft.metadata.regions());
+    let mode = draft.mode(placement);
+    let regions = draft.metadata.regions();
     draft.parent(placement).is_none()
         && draft.assignments(placement).all(|(partition, assignment)| {
             let health = Health::new(view, partition, assignment);
@@ -114,7 +115,8 @@ impl Retirement {
         let splits = draft.layout.placements.keys().filter_map(|&id| Some((id, draft.parent(id)?)));
         let mut ended = Vec::new();
         for (id, parent) in splits.collect::<Vec<_>>() {
-            let (mut serving, mut complete) = (true, true);
+            let mut serving = true;
+            let mut complete = true;
             for (partition, child) in draft.assignments(id) {
                 let health = Health::new(view, partition, child);
                 serving &= health.leader().is_some() && health.has_majority(&child.current);

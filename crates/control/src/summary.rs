@@ -155,8 +155,8 @@ impl ClusterState {
                     _ => majority(set),
                 };
                 if left < need {
-                    let (what, left) =
-                        (describe(keyspace, partition), counted(left, "healthy replica"));
+                    let what = describe(keyspace, partition);
+                    let left = counted(left, "healthy replica");
                     return Err(format!(
                         "without node {node}, {what} has {left}; its quorum is {need}"
                     ));
@@ -166,8 +166,8 @@ impl ClusterState {
                     let region = regions.of(node);
                     let left = others().filter(|&other| regions.of(other) == region).count();
                     if left < need {
-                        let (what, left) =
-                            (describe(keyspace, partition), counted(left, "healthy replica"));
+                        let what = describe(keyspace, partition);
+                        let left = counted(left, "healthy replica");
                         return Err(format!(
                             "without node {node}, {what} has {left} in region {region}; its \
                              local quorum is {need}"
@@ -280,7 +280,8 @@ impl ClusterState {
     }
 
     fn move_status(&self, planned: PlannedMove) -> Option<MoveStatus> {
-        let (layout, partition) = (&self.metadata.layout, planned.partition);
+        let layout = &self.metadata.layout;
+        let partition = planned.partition;
         let assignment = layout.assignment(partition)?;
         let mode = layout.keyspaces_on(partition.placement).next()?.mode;
         let health = Health::new(&self.view, partition, assignment);

@@ -81,12 +81,17 @@ impl<'a> BatchOp<'a> {
 
     #[inline]
     fn decode(input: &mut Reader<&'a [u8]>) -> Result<BatchOp<'a>, DecodeError> {
-        let (kind, keyspace, slot) = (input.u8()?, KeyspaceId(input.u32()?), get_slot(input)?);
+        let kind = input.u8()?;
+        let keyspace = KeyspaceId(input.u32()?);
+        let slot = get_slot(input)?;
         let kind = match kind {
             1 => {
-                let (version, value_type) = (get_version(input)?, ValueType(input.u8()?));
-                let (tag, expire_ms) = (input.u32()?, input.u64()?);
-                let (key, value_len) = (get_key(input)?, input.u32()?);
+                let version = get_version(input)?;
+                let value_type = ValueType(input.u8()?);
+                let tag = input.u32()?;
+                let expire_ms = input.u64()?;
+                let key = get_key(input)?;
+                let value_len = input.u32()?;
                 let header =
                     Header { version, tombstone: false, value_type, tag, expire_ms, value_len };
                 BatchOpKind::Put { key, header, value: input.bytes(value_len as usize)? }
@@ -162,7 +167,8 @@ impl WriteBatch {
     /// # Errors
     /// [`DecodeError`] if an operation is truncated or invalid.
     pub fn decode(bytes: Bytes) -> Result<WriteBatch, DecodeError> {
-        let (mut input, mut weight) = (Reader::new(&bytes), 0);
+        let mut input = Reader::new(&bytes);
+        let mut weight = 0;
         while !input.0.is_empty() {
             weight += BatchOp::decode(&mut input)?.weight();
         }
@@ -185,7 +191,8 @@ impl WriteBatch {
     pub fn select(&self, keeps: impl Fn(&BatchOp<'_>) -> bool, out: &mut BytesMut) {
         let mut input = Reader::new(&self.bytes);
         // Consecutive operations are copied at once.
-        let (mut run, mut len) = (input.0, 0);
+        let mut run = input.0;
+        let mut len = 0;
         while let Ok(op) = BatchOp::decode(&mut input) {
             if keeps(&op) {
                 len = run.len() - input.0.len();
@@ -206,7 +213,8 @@ impl WriteBatch {
 
 impl<'a> FromIterator<BatchOp<'a>> for WriteBatch {
     fn from_iter<I: IntoIterator<Item = BatchOp<'a>>>(ops: I) -> WriteBatch {
-        let (mut out, mut weight) = (BytesMut::new(), 0);
+        let mut out = BytesMut::new();
+        let mut weight = 0;
         for op in ops {
             op.encode(&mut out);
             weight += op.weight();

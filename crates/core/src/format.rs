@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn a_format_change_locks_out_older_releases() {
-        let (replicated, local) = (REPLICATED.map(|f| f.current), LOCAL.map(|f| f.current));
+        let replicated = REPLICATED.map(|f| f.current);
+        let local = LOCAL.map(|f| f.current);
         let current = (SEGMENT.current, PEER_PROTOCOL, &replicated[..], &local[..]);
         assert_eq!(GENERATIONS.last(), Some(&current), "append a generation and add a fixture");
         for (old, new) in GENERATIONS.iter().zip(&GENERATIONS[1..]) {

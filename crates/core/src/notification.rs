@@ -48,7 +48,8 @@ impl Notification {
         stamp: Hlc,
         out: &mut BytesMut,
     ) {
-        let (mut value, mut previous) = (BytesMut::new(), None);
+        let mut value = BytesMut::new();
+        let mut previous = None;
         value.put_u8(NOTIFICATIONS.current);
         for one in notifications {
             value.put_u8(one.event as u8);
@@ -248,7 +249,8 @@ mod tests {
             drawn in prop::collection::vec((prop::sample::select(EVENTS), "[ab]|c{200}"), 0..20),
         ) {
             let all = drawn.into_iter().map(|(event, key)| Notification { event, key: key.into() });
-            let (all, mut out) = (Vec::from_iter(all), BytesMut::new());
+            let all = Vec::from_iter(all);
+            let mut out = BytesMut::new();
             Notification::encode_record(&all, (KeyspaceId(7), Slot::default()), Hlc(1), &mut out);
             let batch = WriteBatch::decode(out.freeze()).unwrap();
             let weights = all.iter().enumerate().map(|(at, one)| one.weight(all[..at].last()));

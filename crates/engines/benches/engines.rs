@@ -117,7 +117,8 @@ fn measure(kind: EngineKind, limit: u64) -> Outcome<()> {
     let begun = Instant::now();
     get(&mut store)?;
     let gets = GETS as f64 / begun.elapsed().as_secs_f64();
-    let (memory, disk) = (resident() >> 20, taken(directory.path())? >> 20);
+    let memory = resident() >> 20;
+    let disk = taken(directory.path())? >> 20;
     drop(store);
     let begun = Instant::now();
     drop(open(2)?);

@@ -27,7 +27,8 @@ impl OpenEngine for Fjall {
 
     fn open(&self, disk: &Arc<dyn Disk>, anew: bool) -> io::Result<Arc<dyn Engine>> {
         directory::prepare(&self.path, anew)?;
-        let (path, cache_bytes) = (self.path.clone(), self.cache_bytes);
+        let path = self.path.clone();
+        let cache_bytes = self.cache_bytes;
         Ok(Arc::new(Rows(Reopened::new(disk, move || Opened::new(&path, cache_bytes))?)))
     }
 }

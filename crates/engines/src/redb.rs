@@ -31,7 +31,8 @@ impl OpenEngine for Redb {
             disk.create(FILE, 0)?;
             disk.sync_dir()?;
         }
-        let (files, cache_bytes) = (Arc::clone(disk), self.cache_bytes);
+        let files = Arc::clone(disk);
+        let cache_bytes = self.cache_bytes;
         let open = move || Opened::new(files.open(FILE)?, cache_bytes);
         Ok(Arc::new(Rows(Reopened::new(disk, open)?)))
     }

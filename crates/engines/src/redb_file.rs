@@ -62,7 +62,8 @@ impl RedbFile {
         let has_failed = self.failed().is_some();
         if !has_failed {
             let Err(error) = change() else { return Ok(()) };
-            let (len, written) = (self.file.size()?, Vec::new());
+            let len = self.file.size()?;
+            let written = Vec::new();
             self.failed().get_or_insert(Failed { error, len, written });
         }
         self.failed().as_mut().map(keep);

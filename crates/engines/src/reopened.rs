@@ -30,7 +30,8 @@ impl<D> Reopened<D> {
         disk: &Arc<dyn Disk>,
         open: impl Fn() -> io::Result<D> + Send + Sync + 'static,
     ) -> io::Result<Reopened<D>> {
-        let (disk, open) = (Arc::clone(disk), Box::new(open));
+        let disk = Arc::clone(disk);
+        let open = Box::new(open);
         let reopened = Reopened { disk, open, database: RwLock::new(None) };
         let database = reopened.open()?;
         reopened.keep_room();

@@ -32,7 +32,8 @@ impl OpenEngine for Sqlite {
 
     fn open(&self, disk: &Arc<dyn Disk>, anew: bool) -> io::Result<Arc<dyn Engine>> {
         directory::prepare(&self.path, anew)?;
-        let (path, cache_bytes) = (self.path.clone(), self.cache_bytes);
+        let path = self.path.clone();
+        let cache_bytes = self.cache_bytes;
         let opened = Reopened::new(disk, move || Opened::new(&path, cache_bytes))?;
         Ok(Arc::new(Rows { path: self.path.clone(), opened }))
     }
@@ -93,7 +94,8 @@ impl Engine for Rows {
             let mut statement = reader.prepare_cached(READ)?;
             let mut rows = statement.query([after])?;
             while let Some(row) = rows.next()? {
-                let (key, value) = (row.get_ref(0)?.as_blob()?, row.get_ref(1)?.as_blob()?);
+                let key = row.get_ref(0)?.as_blob()?;
+                let value = row.get_ref(1)?.as_blob()?;
                 if visit(key, value) == ControlFlow::Break(()) {
                     break;
                 }

@@ -207,8 +207,8 @@ fn a_flipped_bit_in_the_files_of_a_library_loses_nothing() {
         file.write_all_at(&[bytes[at] ^ (1 << (trial % 7))], at as u64).unwrap();
         let mut store = open(&disk, engine, 2);
         let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
-        let (from, last) =
-            (Cursor::start_of(Slot::default()), Slot::new(kvorum_core::SLOTS - 1).unwrap());
+        let from = Cursor::start_of(Slot::default());
+        let last = Slot::new(kvorum_core::SLOTS - 1).unwrap();
         store.page(KeyspaceId::DEFAULT, &from, last, b"", limit, Want::Header);
         if store.check_reads().is_err() {
             drop(store);
@@ -242,7 +242,8 @@ fn a_long_read_keeps_nobody_from_reading() {
         engine.write(&mut |batch| (0..9).try_for_each(|n| put(n, batch))).unwrap();
         let mut read = None;
         let visit = &mut |_: &[u8], _: &[u8]| {
-            let (engine, (tx, rx)) = (Arc::clone(&engine), mpsc::channel());
+            let engine = Arc::clone(&engine);
+            let (tx, rx) = mpsc::channel();
             thread::spawn(move || tx.send(rows(&*engine, &[], 99).len()));
             read = rx.recv_timeout(Duration::from_secs(20)).ok();
             ControlFlow::Break(())
@@ -290,7 +291,8 @@ fn a_transaction_of_fjall_is_not_held_in_memory() {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
     let opener = Fjall { path: directory.path().join("fjall"), cache_bytes: CACHE as u64 };
     let engine = opener.open(&disk, false).unwrap();
-    let (before, mut held) = (resident(), 0);
+    let before = resident();
+    let mut held = 0;
     engine
         .write(&mut |batch| {
             (0..4000_u32).try_for_each(|n| batch.put(&n.to_be_bytes(), &vec![n as u8; 50_000]))?;

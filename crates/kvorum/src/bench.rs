@@ -184,7 +184,8 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
         runtime.block_on(load(options, &endpoints))?;
     }
     let (recorder, deliveries, took) = measure(&runtime, options, &endpoints)?;
-    let (addresses, deliveries) = (&endpoints.addresses, deliveries.all_percentiles());
+    let addresses = &endpoints.addresses;
+    let deliveries = deliveries.all_percentiles();
     let report = Report { options, addresses, took, recorder: &recorder, deliveries };
     match options.target.output {
         Format::Text => output::line(&report.text())?,
@@ -226,7 +227,9 @@ async fn load(options: &Options, endpoints: &Destination) -> anyhow::Result<()> 
     for client in 0..options.clients.min(16) {
         let connect = options.connect(endpoints, client).context("no address")?;
         let value = workload::value(options.value_size, options.seed);
-        let (next, keys, bar) = (Arc::clone(&next), options.keys, bar.clone());
+        let next = Arc::clone(&next);
+        let keys = options.keys;
+        let bar = bar.clone();
         tasks.spawn(async move { load_share(&connect, &value, keys, &next, &bar).await });
     }
     while let Some(result) = tasks.join_next().await {
@@ -310,7 +313,8 @@ fn measure(
             let mix = options.workload.mix(options.read_share);
             let generator = Generator::new(mix, keys.clone(), options.seed, u64::from(client));
             let value = workload::value(options.value_size, options.seed);
-            let (run_state, pipeline) = (Arc::clone(&run_state), options.pipeline as usize);
+            let run_state = Arc::clone(&run_state);
+            let pipeline = options.pipeline as usize;
             tasks.spawn(async move {
                 client::run(&connect, generator, &value, pipeline, &run_state).await
             });

@@ -51,8 +51,8 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let mut report = Report::new("exported", connection.target.output, None, !is_file);
     let prefix = prefix.clone().unwrap_or_default().into_vec().into();
     let outcome = runtime.block_on(async {
-        let (out, events) =
-            (BufWriter::new(&mut destination), &mut |event: Event<'_>| report.note(event));
+        let out = BufWriter::new(&mut destination);
+        let events = &mut |event: Event<'_>| report.note(event);
         tokio::select! {
             outcome = export(&cluster, &scope.keyspace, &prefix, out, events) => outcome,
             // Returning deletes the temporary file.

@@ -40,7 +40,8 @@ impl Connection {
         let (consistency, locality) = level.map(Consistency::with_locality).unzip();
         let options = kvorum_client::Options { consistency, ..client.options().clone() };
         let cluster = runtime.block_on(async {
-            let (client, addresses) = (Client::new(options)?, self.resp_endpoint.clone());
+            let client = Client::new(options)?;
+            let addresses = self.resp_endpoint.clone();
             Cluster::connect(client, locality.unwrap_or_default(), addresses, tls).await
         });
         Ok((cluster.map_err(classify)?, runtime))

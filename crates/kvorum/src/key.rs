@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_new_key_is_one_that_a_node_takes_and_another_each_time() {
-        let (one, other) = (new().unwrap(), new().unwrap());
+        let one = new().unwrap();
+        let other = new().unwrap();
         assert_ne!(one, other);
         let environment = vec![("KVORUM_MASTER_KEY".to_owned(), one)];
         let given = Inputs { environment, ..Inputs::default() };

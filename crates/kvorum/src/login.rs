@@ -97,7 +97,8 @@ fn ask(what: &str) -> anyhow::Result<String> {
 
 fn read_line(terminal: &mut std::fs::File, what: &str) -> anyhow::Result<String> {
     terminal.write_all(what.as_bytes())?;
-    let (mut line, mut byte) = (Vec::new(), [0]);
+    let mut line = Vec::new();
+    let mut byte = [0];
     while terminal.read(&mut byte)? > 0 && byte != *b"\n" {
         line.extend(byte);
     }

@@ -207,7 +207,8 @@ fn text(rows: &[Row], problems: &[Problem]) -> String {
         "node", "name", "grpc", "state", "keys", "disk", "index"
     )];
     for row in rows {
-        let (Row { node, status, .. }, state) = (row, row.state());
+        let Row { node, status, .. } = row;
+        let state = row.state();
         let figures = |s: &NodeStatus| [s.keys.to_string(), size(s.disk_bytes), index(s), leads(s)];
         let unknown = || std::array::from_fn(|_| "-".to_owned());
         let [keys, disk, index, leads] = status.as_ref().map_or_else(unknown, figures);

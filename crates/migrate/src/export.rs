@@ -101,7 +101,8 @@ impl<W: Write> Sink for Exporter<'_, W> {
 
 fn copy_lines(mut spool: File, out: &mut impl Write) -> io::Result<()> {
     spool.rewind()?;
-    let (mut spool, mut line) = (BufReader::new(spool), Vec::new());
+    let mut spool = BufReader::new(spool);
+    let mut line = Vec::new();
     while spool.read_until(b'\n', &mut line)? > 0 {
         out.write_all(&line)?;
         line.clear();

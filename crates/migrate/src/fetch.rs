@@ -42,9 +42,11 @@ impl<S: Server> Fetcher<S> {
     pub(crate) async fn copy(&mut self, keys: &[Bytes], sink: &mut impl Sink) -> Result<()> {
         let probes: Vec<Cmd> = keys.iter().flat_map(|key| probe(key)).collect();
         let mut replies = self.server.pipeline(&probes).await?.into_iter();
-        let (mut small, mut bytes) = (Vec::new(), 0);
+        let mut small = Vec::new();
+        let mut bytes = 0;
         for key in keys {
-            let (name, size) = (next(&mut replies), next(&mut replies));
+            let name = next(&mut replies);
+            let size = next(&mut replies);
             let size = size.parse().unwrap_or(ASSUMED_BYTES);
             match name.bytes().ok().and_then(|name| ValueType::named(&name)) {
                 Some(value_type) if value_type != ValueType::STREAM && size <= PAGE_BYTES => {
@@ -69,9 +71,11 @@ impl<S: Server> Fetcher<S> {
     ) -> Result<()> {
         let pages = |&(key, value_type)| Pages::new(key, value_type, Count(MAX_COUNT));
         let reads = keys.iter().flat_map(|one| [pages(one).command(MAX_COUNT), self.expiry(one.0)]);
-        let (reads, sent_ms) = (reads.collect::<Vec<_>>(), self.clock.now_ms());
+        let reads = reads.collect::<Vec<_>>();
+        let sent_ms = self.clock.now_ms();
         let mut replies = self.server.pipeline(&reads).await?.into_iter();
-        let (mut records, mut others) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut others = Vec::new();
         for one in keys {
             let mut pages = pages(one);
             match (pages.accept(next(&mut replies)), self.expires_at(next(&mut replies), sent_ms)) {
@@ -99,7 +103,8 @@ impl<S: Server> Fetcher<S> {
     }
 
     async fn copy_alone(&mut self, key: &Bytes, sink: &mut impl Sink) -> Result<()> {
-        let (mut list_count, mut attempts) = (Count::CAUTIOUS, 0);
+        let mut list_count = Count::CAUTIOUS;
+        let mut attempts = 0;
         while let Err(error) = self.attempt(key, &mut list_count, sink).await {
             sink.abandon().await;
             attempts += 1;
@@ -139,7 +144,8 @@ impl<S: Server> Fetcher<S> {
         };
         let Some(value) = last else { return Ok(()) };
         // A key that is deleted between pages only seems to end there.
-        let (check, sent_ms) = ([command(&[b"TYPE", key]), self.expiry(key)], self.clock.now_ms());
+        let check = [command(&[b"TYPE", key]), self.expiry(key)];
+        let sent_ms = self.clock.now_ms();
         let [name_now, expiry] = self.server.call(check).await?;
         if name_now.bytes()? != name {
             return Err(Error::Changed);
@@ -158,7 +164,8 @@ impl<S: Server> Fetcher<S> {
         let is_list = value_type == ValueType::LIST;
         let mut pages =
             Pages::new(key, value_type, if is_list { *list_count } else { Count::CAUTIOUS });
-        let (mut last, mut digest) = (None, ListDigest::default());
+        let mut last = None;
+        let mut digest = ListDigest::default();
         while let Some(page) = pages.next(&mut self.server).await? {
             digest.add(&page);
             if page.is_void() {
@@ -176,8 +183,8 @@ impl<S: Server> Fetcher<S> {
         }
         // A push or pop between pages shifts the indexes, which repeats or drops elements.
         if is_list && digest.pages > 1 {
-            let (mut pages, mut again) =
-                (Pages::new(key, value_type, *list_count), ListDigest::default());
+            let mut pages = Pages::new(key, value_type, *list_count);
+            let mut again = ListDigest::default();
             while let Some(page) = pages.next(&mut self.server).await? {
                 again.add(&page);
             }

@@ -9,7 +9,9 @@ use crate::jsonl::{self, Reader};
 /// # Panics
 /// If not.
 pub fn lines(input: &[u8]) {
-    let (mut reader, mut records, mut written) = (Reader::new(input), Vec::new(), Vec::new());
+    let mut reader = Reader::new(input);
+    let mut records = Vec::new();
+    let mut written = Vec::new();
     loop {
         match reader.next() {
             Ok(Some(record)) => records.push(record),

@@ -51,7 +51,8 @@ pub async fn import_lines(
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<(), Error> {
     let mut importer = Importer::new(cluster.keyspace(keyspace)?, existing, events);
-    let (mut reader, mut is_wanted) = (Reader::new(input), true);
+    let mut reader = Reader::new(input);
+    let mut is_wanted = true;
     let end = loop {
         let record = match reader.next() {
             Ok(Some(record)) => record,
@@ -124,7 +125,9 @@ impl<'a> Importer<'a> {
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let records = std::mem::take(&mut self.batch).records;
         let kept = self.are_kept(records.iter().map(|record| record.key.clone()).collect());
-        let (mut strings, mut collections, mut existing) = (Vec::new(), Vec::new(), Vec::new());
+        let mut strings = Vec::new();
+        let mut collections = Vec::new();
+        let mut existing = Vec::new();
         for (is_kept, record) in kept.await?.into_iter().zip(records) {
             match record {
                 _ if is_kept.is_err() => self.report(&record.key, is_kept.map(drop))?,
@@ -229,7 +232,8 @@ impl<'a> Importer<'a> {
         if records.is_empty() {
             return Ok(());
         }
-        let (mut pipeline, mut lengths) = (Vec::new(), Vec::new());
+        let mut pipeline = Vec::new();
+        let mut lengths = Vec::new();
         for Record { key, value, expires_at_ms, .. } in records {
             let writes = Builder::new(key.clone()).commands(value);
             let expiry = expires_at_ms.map(|ms| expire_at(key, ms));

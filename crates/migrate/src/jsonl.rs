@@ -22,7 +22,8 @@ use lines::Lines;
 /// # Errors
 /// [`Error::Line`] for the first bad line, or [`Error::Io`].
 pub(crate) fn check_lines(input: impl BufRead) -> Result<u64, Error> {
-    let (mut reader, mut keys) = (Reader::new(input), 0);
+    let mut reader = Reader::new(input);
+    let mut keys = 0;
     while let Some(record) = reader.next()? {
         keys += u64::from(!record.more);
     }

@@ -175,7 +175,8 @@ impl Reply {
 
     /// An array of alternating names and values.
     pub(crate) fn pairs(self) -> Result<Vec<(Bytes, Reply)>> {
-        let (mut list, mut pairs) = (self.list()?.into_iter(), Vec::new());
+        let mut list = self.list()?.into_iter();
+        let mut pairs = Vec::new();
         while let (Some(name), Some(value)) = (list.next(), list.next()) {
             pairs.push((name.bytes()?, value));
         }

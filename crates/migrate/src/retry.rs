@@ -10,7 +10,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs an idempotent request until it succeeds, fails for good, or time is up.
 pub(crate) async fn retry<T>(mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
+    let began = Instant::now();
+    let mut pause = FIRST_PAUSE;
     loop {
         match request().await {
             Err(error) if error.is_transient() && began.elapsed() < GIVE_UP_AFTER => {

@@ -37,7 +37,8 @@ pub async fn import_redis(
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<(), Error> {
     let masters = topology::masters(source).await?;
-    let (mut databases, mut libraries) = (BTreeSet::new(), BTreeSet::new());
+    let mut databases = BTreeSet::new();
+    let mut libraries = BTreeSet::new();
     for master in masters.keys() {
         let mut link = source.connect(master).await?;
         if source.database.is_none() {
@@ -57,7 +58,8 @@ pub async fn import_redis(
     }
     for (database, name) in destinations {
         let keyspace = cluster.keyspace(&name)?;
-        let (clock, mut importer) = (keyspace.clock, Importer::new(keyspace, existing, events));
+        let clock = keyspace.clock;
+        let mut importer = Importer::new(keyspace, existing, events);
         for master in masters.keys() {
             copy_database(source.connect(master).await?, database, clock, &mut importer).await?;
         }
@@ -89,7 +91,8 @@ async fn copy_database(
     let absolute_expiry = clocks_agree && expiry.error().is_none();
     let field_ttls = !matches!(field_ttl.error(), Some(Error::Reply { code, .. }) if code == "ERR");
     let mut fetcher = Fetcher { server: link, clock, absolute_expiry, field_ttls };
-    let (mut cursor, mut recent) = (Bytes::from("0"), RecentKeys::default());
+    let mut cursor = Bytes::from("0");
+    let mut recent = RecentKeys::default();
     loop {
         let (next, mut keys) = topology::scan(&mut fetcher.server, &cursor).await?;
         keys.retain(|key| recent.insert(key));
@@ -145,8 +148,8 @@ mod tests {
 
     #[test]
     fn repeated_keys_are_recognised_in_bounded_memory() {
-        let (mut recent, key) =
-            (RecentKeys::default(), |n: usize| Bytes::from(format!("{n:4000}")));
+        let mut recent = RecentKeys::default();
+        let key = |n: usize| Bytes::from(format!("{n:4000}"));
         for n in 0..10_000 {
             assert!(recent.insert(&key(n)));
             assert!(!recent.insert(&key(n.saturating_sub(500))));

@@ -173,7 +173,8 @@ impl Connections {
     }
 
     async fn drive(&self, connection: &Connection, reader: &mut OwnedReadHalf) {
-        let (begun, mut offloaded_task) = (Instant::now(), None);
+        let begun = Instant::now();
+        let mut offloaded_task = None;
         let mut input = Input::default();
         let mut chunk = *READ_BYTES.start();
         if connection.is_sealed() {

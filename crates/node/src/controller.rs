@@ -599,7 +599,8 @@ impl Controller {
     /// Logs when this node's system clock leaves or rejoins the majority.
     fn check_clock(&mut self, host: &Host) {
         let Some(shard) = host.shard() else { return };
-        let (ahead, suspect) = (shard.clock_offset_ms(), shard.is_clock_skewed());
+        let ahead = shard.clock_offset_ms();
+        let suspect = shard.is_clock_skewed();
         if suspect == self.clock_suspect {
             return;
         }
@@ -674,7 +675,8 @@ impl Controller {
     pub(crate) fn publish_status(&mut self, host: &mut Host) {
         let mut stats = host.shard().map(Shard::stats).unwrap_or_default();
         stats.rebuilding = host.shard().map_or(0, replicas::left_to_rebuild);
-        let (me, leaving) = (self.links.node().me, self.shutdown.is_leaving());
+        let me = self.links.node().me;
+        let leaving = self.shutdown.is_leaving();
         let condition = Condition {
             serving: self.readiness.assess(me, host.shard(), &stats, leaving, self.clock.mono()),
             leaving,

@@ -325,7 +325,8 @@ mod tests {
             let current = kvorum_cluster::membership::Secret::new(text.into()).unwrap();
             Guard::Secret(Arc::new(Secrets { current, former: None }))
         };
-        let (ours, theirs) = (secrets("the secret of nodes"), secrets("another one of them"));
+        let ours = secrets("the secret of nodes");
+        let theirs = secrets("another one of them");
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let accept = async |listener_kind| {

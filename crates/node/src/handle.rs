@@ -214,7 +214,8 @@ impl Node {
     /// [`NotServing`](kvorum_core::Error::NotServing) if the node does not know its cluster, or
     /// stops; [`Overloaded`](kvorum_core::Error::Overloaded). Some may have been dropped.
     pub async fn discard(&self, versions: RangeInclusive<Version>) -> Outcome<u64> {
-        let (mut total, mut rest) = (0, Some(versions));
+        let mut total = 0;
+        let mut rest = Some(versions);
         while let Some(versions) = rest {
             let last = *versions.end();
             let (answer, answered) = oneshot::channel();

@@ -221,7 +221,8 @@ impl Incoming {
                     if knocks.is_none() && !self.guard.greets(self.listener_kind) {
                         return Poll::Ready((connection, client));
                     }
-                    let (guard, listener_kind) = (self.guard.clone(), self.listener_kind);
+                    let guard = self.guard.clone();
+                    let listener_kind = self.listener_kind;
                     self.greetings.spawn(async move {
                         (greet(&guard, listener_kind, knocks, connection).await, client)
                     });
@@ -254,7 +255,8 @@ impl Incoming {
     fn admit(&mut self, stream: TcpStream, client: IpAddr) -> Option<Connection> {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             if !std::mem::replace(&mut self.full, true) {
-                let (protocol, limit) = (self.name, self.limit);
+                let protocol = self.name;
+                let limit = self.limit;
                 tracing::warn!(protocol, "connections are refused: {limit} are open");
             }
             self.refuse(stream);
@@ -268,7 +270,8 @@ impl Incoming {
         // Without it small answers would wait for the client's acknowledgements.
         let set = stream.set_nodelay(true).and_then(|()| crate::socket::enable_keepalive(&stream));
         self.open.increment(1.0);
-        let (open, addresses) = (self.open.clone(), Arc::clone(&self.addresses));
+        let open = self.open.clone();
+        let addresses = Arc::clone(&self.addresses);
         let permit = Permit { _permit: permit, open, addresses, client: network_of(client) };
         set.ok()?;
         let remote = Remote::new(stream.connect_info());

@@ -66,7 +66,8 @@ pub(crate) async fn run(
     request: JoinRequest,
     waiting: impl Fn(String),
 ) -> Result<Option<Joined>, StartError> {
-    let (is_member, guard) = (request.bootstrapped.is_some(), Guard::of(options));
+    let is_member = request.bootstrapped.is_some();
+    let guard = Guard::of(options);
     let has_joined = request
         .bootstrapped
         .as_ref()

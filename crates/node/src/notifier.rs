@@ -38,7 +38,8 @@ pub(crate) async fn run(node: Node, broker: Broker) {
     let mut changes = node.metadata_changes();
     let mut tasks = JoinSet::new();
     let mut followed: BTreeMap<Database, AbortHandle> = BTreeMap::new();
-    let (mut databases, mut was_enabled) = (Vec::new(), false);
+    let mut databases = Vec::new();
+    let mut was_enabled = false;
     let mut epoch = 0;
     loop {
         let preparation = tokio::select! {
@@ -182,7 +183,8 @@ impl Follower {
         reader: Reader,
         delay: Option<Duration>,
     ) -> impl Future<Output = (Reader, Outcome<FeedPage>)> + use<> {
-        let (node, keyspace) = (self.node.clone(), self.database.id);
+        let node = self.node.clone();
+        let keyspace = self.database.id;
         let mut read = match reader.position {
             Position::Head(_) | Position::Since(_) | Position::Interrupted => {
                 FeedRead::head(*reader.slots.start())

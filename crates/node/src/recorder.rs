@@ -75,7 +75,8 @@ impl Recorder {
         span: Option<SpanContext>,
     ) -> RequestSummary {
         if let Op::Batch(_) = request.op {
-            let (consistency, spent) = (request.consistency, self.times.spent(taken));
+            let consistency = request.consistency;
+            let spent = self.times.spent(taken);
             let batch = Some(Box::new(Batch { op: request.op.clone(), consistency, spent }));
             return RequestSummary { batch, ..RequestSummary::new(request, arrived, taken) };
         }
@@ -93,7 +94,8 @@ impl Recorder {
         if let Some(batch) = &asked.batch {
             return self.batch_answered(asked, batch, outcome, now);
         }
-        let (error, took) = (outcome.as_ref().err(), now.mono.since(asked.arrived));
+        let error = outcome.as_ref().err();
+        let took = now.mono.since(asked.arrived);
         self.count(asked.kind, asked.is_write, error, (!asked.blocks).then_some(took));
         if !asked.blocks && self.slow.is_slow(took) {
             self.slow.add(asked, took, error.map(Error::code), now.wall_ms);
@@ -153,9 +155,11 @@ impl Recorder {
             Err(error) if error.is_specific_to_op() => 0,
             _ => usize::MAX,
         };
-        let (error, took) = (outcome.as_ref().err(), now.mono.since(asked.arrived));
+        let error = outcome.as_ref().err();
+        let took = now.mono.since(asked.arrived);
         for op in batch.op.parts().iter().take(covered) {
-            let (key, is_write) = (key_of(op), op.is_write());
+            let key = key_of(op);
+            let is_write = op.is_write();
             if !key.is_empty() {
                 self.hot_keys.asked(asked.keyspace, key);
             }
@@ -190,7 +194,8 @@ impl Recorder {
     }
 
     fn trace(&self, context: SpanContext, request: &Request, taken: Mono) -> Box<Traced> {
-        let (consistency, spent) = (request.consistency, self.times.spent(taken));
+        let consistency = request.consistency;
+        let spent = self.times.spent(taken);
         Box::new(Traced { context, consistency, spent })
     }
 

@@ -164,7 +164,8 @@ impl ShardLoop {
     async fn wait(&self) {
         let deadline = self.host.shard().and_then(Shard::next_deadline);
         // The backlog stalls while the index engine is behind.
-        let (next, held) = (self.next_cost(), self.held_until());
+        let next = self.next_cost();
+        let held = self.held_until();
         let held = held.filter(|_| next.is_some());
         let deadline = deadline.into_iter().chain(held).min();
         let filled = self.inbox.filled();
@@ -235,8 +236,10 @@ impl ShardLoop {
     /// Feeds the backlog to the shard while the open log frame has capacity and the index engine
     /// keeps up; the rest waits. The oldest input of the turn came at `oldest`.
     fn drain_backlog(&mut self, now: Now, oldest: Mono) {
-        let (mut released, mut requests) = (0, false);
-        let (mut first_connection, mut lone) = (None, true);
+        let mut released = 0;
+        let mut requests = false;
+        let mut first_connection = None;
+        let mut lone = true;
         while self.held_until().is_none_or(|until| until <= now.mono)
             && let Some(Cost { total, .. }) = self.next_cost()
             && let Some((next, weight)) = self.backlog.next()

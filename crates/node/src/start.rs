@@ -142,7 +142,9 @@ async fn prepare(
     // A node that waits for its seeds needs its master key too, and `key status` must say so.
     shared.publish(Status { encryption: store.key_status(), ..Status::clone(&shared.status()) });
     shared.metadata.send_replace(local::metadata(&mut store).unwrap_or_default());
-    let (node, clock, guard) = (Node::new(Arc::clone(&shared)), shared.clock, shared.guard.clone());
+    let node = Node::new(Arc::clone(&shared));
+    let clock = shared.clock;
+    let guard = shared.guard.clone();
     let listeners = bind_all(protocols, &options, &node).await?;
     let mut joined = None;
     if !options.gateway && !options.join.is_empty() {
@@ -419,7 +421,8 @@ async fn bind_all(
     let mut listeners = Vec::new();
     for (address, protocol) in protocols {
         let listener = bind(protocol.name(), address).await?;
-        let (name, refusal) = (protocol.name(), protocol.refusal());
+        let name = protocol.name();
+        let refusal = protocol.refusal();
         let incoming = Incoming::new(name, listener, options.max_connections, refusal);
         let incoming = incoming.per_address(options.max_connections_per_address);
         let incoming = incoming.guarded(node.guard(), ListenerKind::Redis);

@@ -97,7 +97,9 @@ fn holder(locked: &Path) -> Option<u32> {
 fn holder_in(locks: &str, file: &str) -> Option<u32> {
     locks.lines().find_map(|line| {
         let mut words = line.split_whitespace().skip(1);
-        let (kind, process, locked) = (words.next()?, words.nth(2)?, words.next()?);
+        let kind = words.next()?;
+        let process = words.nth(2)?;
+        let locked = words.next()?;
         (kind == "FLOCK" && locked == file).then(|| process.parse().ok())?
     })
 }

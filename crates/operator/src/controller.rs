@@ -40,7 +40,8 @@ pub async fn run(client: Client, namespaces: &[String], identity: String) {
     let context = Arc::new(Context { client, recorder, locks: Mutex::default() });
     let scopes = namespaces.iter().map(|name| Some(name.as_str()));
     let controllers = scopes.chain(namespaces.is_empty().then_some(None)).flat_map(|scope| {
-        let (all, ours) = (watcher::Config::default, || watcher::Config::default().labels(CLUSTER));
+        let all = watcher::Config::default;
+        let ours = || watcher::Config::default().labels(CLUSTER);
         let clusters = Controller::new(context.scoped(scope), all())
             .watches(context.scoped::<PartialObjectMeta<Pod>>(scope), ours(), cluster_of)
             .watches(

@@ -55,7 +55,8 @@ async fn converge(
     resource: &KvorumKeyspace,
     status: &mut Status,
 ) -> Result<Option<String>> {
-    let (name, client) = (name_of(resource), connect(objects).await?);
+    let name = name_of(resource);
+    let client = connect(objects).await?;
     let cluster = client.cluster_status(true).await?;
     // A resource that was created again must not adopt a keyspace that is about to be dropped.
     drops::execute(objects, &client).await?;

@@ -93,7 +93,8 @@ impl Objects {
     pub async fn apply(&self, manifest: Value) -> Result<()> {
         let hash = hash(&manifest);
         let mut object: DynamicObject = serde_json::from_value(manifest.clone())?;
-        let (name, types) = (object.name_any(), object.types.clone().unwrap_or_default());
+        let name = object.name_any();
+        let types = object.types.clone().unwrap_or_default();
         let (group, version) =
             types.api_version.split_once('/').unwrap_or(("", &types.api_version));
         let api = self.dynamic(&ApiResource::from_gvk(&GroupVersionKind::gvk(

@@ -122,7 +122,8 @@ mod tests {
     use super::*;
 
     fn cluster_with_node_4(state: &str, vacant: bool) -> ClusterStatus {
-        let (mut cluster, mut member) = (ClusterStatus::default(), Member::default());
+        let mut cluster = ClusterStatus::default();
+        let mut member = Member::default();
         (member.id, member.state, member.vacant) = (4, state.to_owned(), vacant);
         cluster.nodes.push(member);
         cluster

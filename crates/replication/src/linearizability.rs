@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn what_has_no_answer_may_happen_late_or_never() {
-        let (before, after) = (answered(2, 3, Read(None)), answered(4, 5, Read(Some(1))));
+        let before = answered(2, 3, Read(None));
+        let after = answered(4, 5, Read(Some(1)));
         assert!(holds(&[unanswered(1, Write(1)), before.clone(), after.clone()]));
         assert!(holds(&[unanswered(1, Write(1)), before]));
         assert!(!holds(&[unanswered(1, Write(1)), after, answered(6, 7, Read(None))]));

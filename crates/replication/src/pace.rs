@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn distance_grows_the_steps_of_a_transfer_and_one_slow_sample_does_not() {
-        let (mut pace, nearby) = (Pace::default(), ScanLimit { items: 1, bytes: 10 });
+        let mut pace = Pace::default();
+        let nearby = ScanLimit { items: 1, bytes: 10 };
         for millis in [1, 900] {
             pace.measured(node(2), Duration::from_millis(millis));
         }

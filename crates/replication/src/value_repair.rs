@@ -211,7 +211,8 @@ impl Fetch {
         if self.resend <= now {
             self.resend = (now + RESEND.max(now.since(self.started))).min(self.started + TIMEOUT);
             for &node in self.candidates.iter().filter(|node| ctx.peers.is_up(**node)) {
-                let ((keyspace, slot, key), want) = (self.key.clone(), Want::Value);
+                let (keyspace, slot, key) = self.key.clone();
+                let want = Want::Value;
                 ctx.out.send(
                     node,
                     Message::Read {

@@ -68,7 +68,9 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     if !call.args.len().is_multiple_of(2) {
         return Err(ErrorReply::syntax());
     }
-    let (known, mut changes, mut flags) = (parameters(call), Vec::new(), None);
+    let known = parameters(call);
+    let mut changes = Vec::new();
+    let mut flags = None;
     for pair in call.args_from(2).chunks(2) {
         let [name, value] = pair else { return Err(ErrorReply::syntax()) };
         let text = name.text();

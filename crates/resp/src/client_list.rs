@@ -76,7 +76,8 @@ pub(crate) fn unblock(call: &mut Call<'_, '_>) -> Handled {
 
 /// The conditions of CLIENT KILL, and whether it spares the caller.
 fn filters(options: &[Arg], call: &Call<'_, '_>) -> Result<(Vec<Filter>, bool), ErrorReply> {
-    let (mut filters, mut skip_me) = (Vec::<Filter>::new(), true);
+    let mut filters = Vec::<Filter>::new();
+    let mut skip_me = true;
     for pair in options.chunks(2) {
         let [word, value] = pair else { return Err(ErrorReply::syntax()) };
         let text = value.text();
@@ -131,7 +132,8 @@ fn connections(call: &Call<'_, '_>) -> Vec<Arc<Entry>> {
 
 fn describe(call: &mut Call<'_, '_>, entries: &[Arc<Entry>]) -> Handled {
     call.client.note_activity(|_| {});
-    let (wall_ms, mut text) = (call.calls.now().wall_ms, String::new());
+    let wall_ms = call.calls.now().wall_ms;
+    let mut text = String::new();
     entries.iter().for_each(|entry| entry.describe(wall_ms, &mut text));
     call.reply.text(&text);
     Ok(Step::Replied)

@@ -128,7 +128,8 @@ impl Entry {
     /// Adds its line, in the form of redis-server, to `text`. Figures that do not exist here are 0,
     /// and `fd` is -1.
     pub(crate) fn describe(&self, wall_ms: u64, text: &mut String) {
-        let (profile, activity) = (self.profile(), *self.activity());
+        let profile = self.profile();
+        let activity = *self.activity();
         let Activity { subscriptions, input_bytes, output_bytes, .. } = activity;
         let since = |then: &AtomicU64| {
             let then = then.load(Ordering::Relaxed);

@@ -19,7 +19,8 @@ pub(crate) fn asking(call: &mut Call<'_, '_>) -> Handled {
 /// `CLUSTER INFO`
 pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
     let topology = call.topology()?;
-    let (known, size) = (topology.members().count(), topology.masters().count());
+    let known = topology.members().count();
+    let size = topology.masters().count();
     let epoch = topology.epoch();
     call.reply.text(&format!(
         "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
@@ -66,7 +67,8 @@ pub(crate) fn get_keys(call: &mut Call<'_, '_>) -> Handled {
 
 /// `CLUSTER SLOTS`
 pub(crate) fn slots(call: &mut Call<'_, '_>) -> Handled {
-    let (topology, out) = (call.topology()?, &mut *call.reply);
+    let topology = call.topology()?;
+    let out = &mut *call.reply;
     let mut ranges: Vec<_> = topology
         .masters()
         .flat_map(|master| master.slots.ranges().iter().map(move |range| (range, master)))
@@ -92,7 +94,8 @@ pub(crate) fn slots(call: &mut Call<'_, '_>) -> Handled {
 /// `CLUSTER SHARDS`
 pub(crate) fn shards(call: &mut Call<'_, '_>) -> Handled {
     let tls = call.calls.node().status().certificate_until_s.is_some();
-    let (topology, out) = (call.topology()?, &mut *call.reply);
+    let topology = call.topology()?;
+    let out = &mut *call.reply;
     out.array(topology.masters().count());
     for master in topology.masters() {
         out.map(2);
@@ -172,6 +175,7 @@ fn line(member: &Member, topology: &Topology) -> String {
     let master = member.replica_of.map_or_else(|| "-".to_owned(), redis_id);
     let ranges = member.slots.ranges().iter();
     let slots: String = ranges.map(|range| format!(" {}-{}", range.start(), range.end())).collect();
-    let (id, epoch) = (redis_id(*id), topology.epoch());
+    let id = redis_id(*id);
+    let epoch = topology.epoch();
     format!("{id} {host}:{port}@0 {flags} {master} 0 0 {epoch} {link}{slots}")
 }

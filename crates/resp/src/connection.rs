@@ -90,7 +90,8 @@ pub(crate) fn consistency(call: &mut Call<'_, '_>) -> Handled {
     if call.args.len() == 1 {
         return tell_consistency(call);
     }
-    let (mut read, mut write) = (call.client.read, call.client.write);
+    let mut read = call.client.read;
+    let mut write = call.client.write;
     for pair in call.args_from(1).chunks(2) {
         let [word, level] = pair else { return Err(ErrorReply::syntax()) };
         let place = match word {
@@ -177,7 +178,8 @@ pub(crate) fn client_setinfo(call: &mut Call<'_, '_>) -> Handled {
         let text = format!("{what} cannot contain spaces, newlines or special characters.");
         return Err(ErrorReply::err(text));
     }
-    let (name, value) = (attribute.is("LIB-NAME"), value.clone());
+    let name = attribute.is("LIB-NAME");
+    let value = value.clone();
     call.client.entry.edit(|profile| {
         *(if name { &mut profile.library } else { &mut profile.library_version }) = value;
     });

@@ -108,7 +108,8 @@ impl ControlPlane {
 
     /// Releases what waited for the task, with the task's outcome.
     pub(crate) fn finish(&mut self) -> Option<(Waiting, Outcome<()>)> {
-        let (outcome, waiting) = (self.outcome.get()?.clone(), self.waiting.take()?);
+        let outcome = self.outcome.get()?.clone();
+        let waiting = self.waiting.take()?;
         match waiting {
             Waiting::Command(_) => self.failure = outcome.clone().err(),
             Waiting::Level(_) => self.collections = Some(outcome.clone()),
@@ -119,7 +120,8 @@ impl ControlPlane {
 
     fn start(&mut self, command: Command, waiting: Waiting, node: &dyn NodeView) {
         (self.waiting, self.outcome) = (Some(waiting), Arc::default());
-        let (plan, outcome) = (node.administer(command, false), Arc::clone(&self.outcome));
+        let plan = node.administer(command, false);
+        let outcome = Arc::clone(&self.outcome);
         self.task = Some(Box::pin(async move {
             // Whatever became of the request, the client's command has not run.
             let result = plan.await.map(drop).map_err(|error| error.for_read());

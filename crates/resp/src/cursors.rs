@@ -67,7 +67,8 @@ impl Cursors {
             }
         };
         let place = after.map_or(Cursor::start_of(slot), |key| Cursor::after(slot, key));
-        let (number, point) = (start | id, (place, slots.clone()));
+        let number = start | id;
+        let point = (place, slots.clone());
         self.bytes += weight(&point);
         match self.points.insert((keyspace, number), point) {
             Some(replaced) => self.bytes -= weight(&replaced),

@@ -17,7 +17,8 @@ const WINDOW: usize = 256;
 /// `DBSIZE`
 pub(crate) fn dbsize(call: &mut Call<'_, '_>) -> Handled {
     let layout = call.calls.node().layout().ok_or_else(layout_unknown)?;
-    let (aim, slots) = (call.client.aim(call.calls.node()), call.slots(true)?);
+    let aim = call.client.aim(call.calls.node());
+    let slots = call.slots(true)?;
     let size = Size::start(aim, layout, slots, &mut call.calls);
     if size.open == 0 {
         call.reply.count(0);

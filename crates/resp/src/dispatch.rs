@@ -41,7 +41,8 @@ pub(crate) fn lookup(args: &[Arg]) -> Found {
         (Run::Subcommands(subcommands), Some(word)) if !word.is("HELP") => {
             let own = subcommands.iter().find(|own| word.is(own.short_name()));
             own.ok_or_else(|| {
-                let (word, parent) = (excerpt(word.as_slice()), command.name.to_ascii_uppercase());
+                let word = excerpt(word.as_slice());
+                let parent = command.name.to_ascii_uppercase();
                 ErrorReply::err(format!("unknown subcommand '{word}'. Try {parent} HELP."))
             })
         }

@@ -145,7 +145,8 @@ impl Flush {
         }
         self.rest.extend(self.lanes.get_mut(lane).and_then(|own| Some(own.sent.take()?.1)));
         let Some((partition, range)) = self.next_partition() else { return };
-        let (keyspace, from) = (range.keyspace, range.from.clone());
+        let keyspace = range.keyspace;
+        let from = range.from.clone();
         if let Some(own) = self.lanes.get_mut(lane) {
             (own.keyspace, own.sent) = (keyspace, Some((partition, range)));
         }

@@ -29,8 +29,10 @@ pub fn commands(input: &[u8]) {
 
 /// The arguments of each command and whether it was rejected; and whether the connection is at its end.
 fn parse(pieces: &[&[u8]], max_value: usize) -> (Vec<(Vec<Arg>, bool)>, bool) {
-    let (mut parser, mut input) = (Parser::new(), BytesMut::new());
-    let (mut commands, mut sent) = (Vec::new(), 0);
+    let mut parser = Parser::new();
+    let mut input = BytesMut::new();
+    let mut commands = Vec::new();
+    let mut sent = 0;
     for piece in pieces {
         input.put_slice(piece);
         sent += piece.len();

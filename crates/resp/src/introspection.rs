@@ -199,7 +199,8 @@ pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str
 
 /// The first key, the last key and the step, and whether there are keys beyond them.
 fn key_range(specs: &[KeySpec]) -> ([i64; 3], bool) {
-    let (mut range, mut movable) = ([0; 3], false);
+    let mut range = [0; 3];
+    let mut movable = false;
     for spec in specs {
         let (BeginSearch::Index(first), FindKeys::Range { last, step, .. }) =
             (spec.begin, spec.find)
@@ -207,7 +208,9 @@ fn key_range(specs: &[KeySpec]) -> ([i64; 3], bool) {
             movable = true;
             continue;
         };
-        let (first, last, step) = (first as i64, last as i64, step as i64);
+        let first = first as i64;
+        let last = last as i64;
+        let step = step as i64;
         let last = if last < 0 { last } else { first + last };
         match range {
             [0, ..] => range = [first, last, step],

@@ -64,7 +64,8 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
             return Err(ErrorReply::err("Protocol version is not an integer or out of range"));
         }
     };
-    let (mut name, mut login) = (None, None);
+    let mut name = None;
+    let mut login = None;
     let mut at = 2;
     while let Some(word) = call.args.get(at) {
         match call.args_from(at + 1) {

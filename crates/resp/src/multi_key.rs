@@ -149,7 +149,8 @@ impl MultiKey {
                 Kind::Exists => TxnStep::new(key, Action::Read),
                 Kind::Delete => TxnStep::new(key, Action::Delete),
                 Kind::Set => {
-                    let (value, expiry) = (args.get(1)?.clone(), Some(Expiry::Never));
+                    let value = args.get(1)?.clone();
+                    let expiry = Some(Expiry::Never);
                     TxnStep::new(key, Action::Put { value, expiry, tag: 0 })
                 }
             })
@@ -236,7 +237,8 @@ impl MultiKey {
 
     /// The error of the whole command. Unless it is atomic, it names how much was done.
     fn error(&self, failure: &Failure) -> ErrorReply {
-        let (done, keys) = (self.succeeded, self.keys);
+        let done = self.succeeded;
+        let keys = self.keys;
         match failure {
             Failure::Unexpected(reply) => reply.clone(),
             Failure::Reply => ErrorReply::err(format!(

@@ -34,7 +34,8 @@ pub(crate) fn set(
         return Err(not_strong("no strong keyspace has a database number"));
     }
     let command = Command::Set { name: NotifyFlags::SETTING.to_owned(), value: new.to_string() };
-    let (plan, outcome) = (node.administer(command, false), Arc::new(OnceLock::new()));
+    let plan = node.administer(command, false);
+    let outcome = Arc::new(OnceLock::new());
     let job = Change { outcome: Arc::clone(&outcome), also };
     let principal = &mut *call.calls.principal;
     principal.note_administration(&format!("set {} to '{new}'", NotifyFlags::SETTING));

@@ -93,7 +93,8 @@ pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
 
 /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]` and `SUNSUBSCRIBE`
 pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
-    let (command, kind) = (call.command.name, kind(call.command));
+    let command = call.command.name;
+    let kind = kind(call.command);
     let broker = broker(call.calls.node())?;
     let mut topics = topics(call, 1);
     let subscriptions = &mut call.client.subscriptions;
@@ -124,7 +125,8 @@ pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
         message: call.value(2)?,
         sharded: kind(call.command) == TopicKind::Shard,
     };
-    let (sender, pending) = (broker.clone(), call.client.subscriptions.begin_publish());
+    let sender = broker.clone();
+    let pending = call.client.subscriptions.begin_publish();
     let send = move |finish: &mut Finish<'_>| {
         let receivers =
             finish.server.time_budget.charge(finish.node, || sender.publish(&publication));
@@ -163,7 +165,8 @@ pub(crate) fn channels(call: &mut Call<'_, '_>) -> Handled {
 
 /// `PUBSUB NUMSUB [channel …]` and `PUBSUB SHARDNUMSUB [channel …]`
 pub(crate) fn numsub(call: &mut Call<'_, '_>) -> Handled {
-    let (broker, topics) = (broker(call.calls.node())?, topics(call, 2));
+    let broker = broker(call.calls.node())?;
+    let topics = topics(call, 2);
     call.reply.array(2 * topics.len());
     for topic in &topics {
         call.reply.bulk(&topic.name);

@@ -388,7 +388,8 @@ impl Queue {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),
             Work::Job(job, done) => {
-                let (scheduler, control) = (&mut self.scheduler, &mut self.control);
+                let scheduler = &mut self.scheduler;
+                let control = &mut self.control;
                 let now = port.node().now();
                 let mut calls = Calls {
                     principal,

@@ -6,7 +6,9 @@ use crate::error::ErrorReply;
 
 /// `SCRIPT LOAD source`
 pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
-    let (broker, source, now) = (broker(call.calls.node())?, call.value(2)?, call.calls.now());
+    let broker = broker(call.calls.node())?;
+    let source = call.value(2)?;
+    let now = call.calls.now();
     call.calls.principal.charge(|| source.len(), now)?;
     let sha = kvorum_script::sha1(&source);
     if broker.script(sha.as_bytes()).is_none() {

@@ -190,7 +190,8 @@ impl Session {
         port: &mut Port<'_>,
     ) {
         if !self.closing {
-            let (now, max_value) = (port.node().now(), port.node().max_value());
+            let now = port.node().now();
+            let max_value = port.node().max_value();
             self.run(command, Arrival { now, max_value, followed: true, confirmed, counted }, port);
         }
     }
@@ -200,7 +201,8 @@ impl Session {
         self.principal.renew();
         self.follow_layout(port.node());
         let first = self.queue.next();
-        let (now, max_value) = (port.node().now(), port.node().max_value());
+        let now = port.node().now();
+        let max_value = port.node().max_value();
         loop {
             // Messages precede the replies to later commands.
             self.deliver(port.node());
@@ -210,8 +212,8 @@ impl Session {
             let longest = if self.principal.is_stranger() { STRANGER_ARGUMENT } else { max_value };
             match self.parser.next(input, longest) {
                 Ok(Some(command)) => {
-                    let (followed, confirmed) =
-                        (!input.is_empty(), self.queue.control.is_confirmed());
+                    let followed = !input.is_empty();
+                    let confirmed = self.queue.control.is_confirmed();
                     self.run(
                         command,
                         Arrival { now, max_value, followed, confirmed, counted: false },
@@ -243,7 +245,8 @@ impl Session {
             return;
         }
         self.out.version = self.version;
-        let (limit, node_is_full) = (self.budget.output_limit(), node.client_buffers_are_full());
+        let limit = self.budget.output_limit();
+        let node_is_full = node.client_buffers_are_full();
         let subscriptions = &mut self.client.subscriptions;
         let delivered =
             subscriptions.deliver(&mut self.out, limit, &mut self.principal, node_is_full);
@@ -355,7 +358,9 @@ impl Session {
             }
             (Ok(command), None) => {
                 let calls = self.queue.calls(port, now, &mut self.principal);
-                let (args, client, server) = (&mut *parsed.args, &mut self.client, &*self.server);
+                let args = &mut *parsed.args;
+                let client = &mut self.client;
+                let server = &*self.server;
                 handle(&mut Call {
                     command,
                     args,
@@ -460,7 +465,9 @@ impl Session {
         let out = if entry.mute { &mut self.aside } else { &mut self.out };
         out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
         out.version = entry.version;
-        let (server, client, principal) = (&*self.server, &mut self.client, &mut self.principal);
+        let server = &*self.server;
+        let client = &mut self.client;
+        let principal = &mut self.principal;
         let mut finish = Finish { out, node, server, client, principal };
         let written = match entry.work {
             Work::Ready(reply) => {

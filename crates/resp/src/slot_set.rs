@@ -24,7 +24,8 @@ impl SlotSet {
 
     /// Adds slots above all present ones.
     pub(crate) fn push(&mut self, slots: RangeInclusive<Slot>) {
-        let (first, last) = (slots.start().get(), slots.end().get());
+        let first = slots.start().get();
+        let last = slots.end().get();
         let ranges = Arc::make_mut(&mut self.0);
         let adjacent = ranges.pop_if(|range| range.end() + 1 == first);
         ranges.push(adjacent.map_or(first, |range| *range.start())..=last);

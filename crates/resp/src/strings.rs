@@ -81,7 +81,8 @@ pub(crate) fn psetex(call: &mut Call<'_, '_>) -> Handled {
 }
 
 fn put(call: &mut Call<'_, '_>, value: usize, expiry: Expiry) -> Handled {
-    let (key, value) = (call.key(1)?, call.value(value)?);
+    let key = call.key(1)?;
+    let value = call.value(value)?;
     call.one(Op::Put { key, value, expiry, tag: 0 }, |reply, finish| match reply {
         Reply::Written { acked, .. } => {
             finish.client.last_acked = *acked;

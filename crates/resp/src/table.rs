@@ -114,7 +114,10 @@ const fn row(
     run: Run,
     summary: &'static str,
 ) -> Command {
-    let (spec, waits, uses_broker, changes_subscriptions) = (None, false, false, false);
+    let spec = None;
+    let waits = false;
+    let uses_broker = false;
+    let changes_subscriptions = false;
     Command {
         name,
         arity,

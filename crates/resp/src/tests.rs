@@ -272,7 +272,8 @@ fn in_a_strong_keyspace_reads_and_writes_do_not_overtake_each_other() {
         rounds.push(kinds.collect::<Vec<_>>());
         connection.answer(&world);
     }
-    let (read, write) = (false, true);
+    let read = false;
+    let write = true;
     let expected: [&[bool]; 2] = [&[write, write, read, read, read], &[write, read, read, write]];
     assert_eq!(rounds, expected);
     let replies = connection.session.output().split().escape_ascii().to_string();

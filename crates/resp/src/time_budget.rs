@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn work_beyond_the_burst_is_paid_with_a_bounded_pause() {
-        let (budget, at) = (TimeBudget::default(), |ms| Mono(0) + Duration::from_millis(ms));
+        let budget = TimeBudget::default();
+        let at = |ms| Mono(0) + Duration::from_millis(ms);
         let pause_ms = |ms| budget.pause(at(ms)).map(|pause| pause.as_millis());
         budget.add(at(0), at(90));
         assert_eq!(pause_ms(90), None);

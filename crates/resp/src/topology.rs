@@ -81,7 +81,8 @@ impl Topology {
     /// version, to an earlier replica. An eventual keyspace keeps its clients in this node's region.
     fn choose_master(&self, partition: PartitionId) -> (NodeId, bool) {
         let ClusterState { metadata, view } = &*self.cluster;
-        let (layout, leader) = (&metadata.layout, view.leader(partition));
+        let layout = &metadata.layout;
+        let leader = view.leader(partition);
         let replicas = layout.replicas(partition);
         let eventual = layout.keyspace(self.keyspace).is_some_and(|one| one.mode == Mode::Eventual);
         let region = self.members.get(&self.me).filter(|_| eventual).map(|me| &me.region);
@@ -184,7 +185,8 @@ impl Topologies {
         keyspace: KeyspaceId,
         node: &dyn NodeView,
     ) -> Option<Arc<Topology>> {
-        let (cluster, status) = (node.cluster()?, node.status());
+        let cluster = node.cluster()?;
+        let status = node.status();
         let source = self.source.as_ref();
         if !source.is_some_and(|old| Arc::ptr_eq(&old.0, &cluster) && Arc::ptr_eq(&old.1, &status))
         {

@@ -112,7 +112,8 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
     let is_interpreted = call.command.is_interpreted() && !is_said_at_once(call.command);
     let need = if is_interpreted { need_of_interpreted(call) } else { LevelNeed::None };
-    let (queued, sharded) = (understood(call), call.is_sharded());
+    let queued = understood(call);
+    let sharded = call.is_sharded();
     let Some(transaction) = &mut call.client.transaction else {
         return Err(ErrorReply::incomplete());
     };
@@ -377,7 +378,8 @@ impl Job for Exec {
             return Ok(());
         }
         note_write(self.written, finish);
-        let (mut steps, now_ms) = (steps.into_iter(), finish.node.now().wall_ms);
+        let mut steps = steps.into_iter();
+        let now_ms = finish.node.now().wall_ms;
         finish.out.array(self.parts.len());
         for part in self.parts {
             let rendered = match part {

@@ -159,7 +159,8 @@ impl Meter {
 
     /// Collects all garbage, unless Lua's stack is too full for the call. It then stays due.
     pub fn collect(&self, lua: &Lua) {
-        let (heap, collected) = (lua.used_memory(), lua.gc_collect());
+        let heap = lua.used_memory();
+        let collected = lua.gc_collect();
         lua.gc_stop();
         if collected.is_err() {
             return;

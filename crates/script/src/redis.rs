@@ -34,7 +34,8 @@ pub struct Redis {
 impl Redis {
     /// Adds all that needs no host.
     pub fn install(library: &Library<'_>) -> Result<Redis> {
-        let (table, resp3) = (library.table().clone(), Arc::new(AtomicBool::new(false)));
+        let table = library.table().clone();
+        let resp3 = Arc::new(AtomicBool::new(false));
         CONSTANTS.into_iter().try_for_each(|(name, value)| table.raw_set(name, value))?;
         table.raw_set("REDIS_VERSION", "7.0.15")?;
         library.add("sha1hex", sha1hex)?;
@@ -97,7 +98,8 @@ fn arguments(call: &Call<'_>) -> Result<std::result::Result<Vec<Bytes>, &'static
     if call.count() == 0 {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
-    let (mut args, mut size) = (Vec::with_capacity(call.count()), 0);
+    let mut args = Vec::with_capacity(call.count());
+    let mut size = 0;
     for at in 1..=call.count() {
         args.push(match (call.arg(at), number(call.arg(at))) {
             (Value::String(text), _) => {

@@ -232,7 +232,8 @@ impl Conversion<'_> {
             (Field::Verbatim, Value::Table(verbatim)) => {
                 let parts = (verbatim.raw_get("format")?, verbatim.raw_get("string")?);
                 let (Value::String(format), Value::String(text)) = parts else { return Ok(None) };
-                let (format, text) = (format.as_bytes(), text.as_bytes());
+                let format = format.as_bytes();
+                let text = text.as_bytes();
                 self.add(4 + text.len())?;
                 let format = format.iter().chain(b"   ").take(3);
                 Frame::Verbatim(format.chain(b":").chain(text.iter()).copied().collect())

@@ -54,9 +54,11 @@ impl Sandbox {
 
         let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);
         let (environment, xpcall) = prelude.call((globals.table(), native.table()))?;
-        let (globals, uncaught) = (globals.table().clone(), message_handler(&lua, &meter)?);
+        let globals = globals.table().clone();
+        let uncaught = message_handler(&lua, &meter)?;
         lua.set_globals(environment)?;
-        let (cache, fields) = (lua.create_table()?, Fields::new(&lua)?);
+        let cache = lua.create_table()?;
+        let fields = Fields::new(&lua)?;
         Ok(Sandbox {
             meter,
             compiler,
@@ -103,7 +105,8 @@ impl Sandbox {
     }
 
     fn execute(&self, script: Script<'_>, host: &mut dyn Host) -> Result<Frame> {
-        let (lua, meter) = (&self.lua, &self.meter);
+        let lua = &self.lua;
+        let meter = &self.meter;
         let call = Call::new(lua, meter, "eval", MultiValue::new());
         let sha = call.string(script.sha)?;
         let function = match self.cache.raw_get(&sha)? {

@@ -50,7 +50,8 @@ impl Session {
         args: &[Bytes],
         overdue: Option<Overdue>,
     ) -> Result<Frame, Aborted> {
-        let (source, sha) = (source.as_bytes(), sha1(source.as_bytes()));
+        let source = source.as_bytes();
+        let sha = sha1(source);
         let script = Script { sha: sha.as_bytes(), source, keys: &["key".into()], args };
         self.interpreter.run(script, &mut self.database, overdue)
     }

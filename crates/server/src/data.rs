@@ -83,7 +83,9 @@ pub struct Call {
 impl Call {
     /// An operation with the defaults of its keyspace.
     pub fn new(keyspace: impl Into<String>, op: Op) -> Call {
-        let (keyspace, consistency, min_version) = (keyspace.into(), None, None);
+        let keyspace = keyspace.into();
+        let consistency = None;
+        let min_version = None;
         Call { keyspace, op, consistency, min_version, timeout: None, key: None }
     }
 }
@@ -349,7 +351,8 @@ fn checked_timeout(timeout: Option<Duration>) -> Outcome<Duration> {
     if timeout <= limits::MAX_DEADLINE {
         return Ok(timeout);
     }
-    let (asked, limit) = (timeout.as_millis(), limits::MAX_DEADLINE.as_millis());
+    let asked = timeout.as_millis();
+    let limit = limits::MAX_DEADLINE.as_millis();
     Err(Error::invalid(format!("the timeout is {asked} ms; the limit is {limit} ms")))
 }
 

@@ -88,8 +88,8 @@ impl Rest {
             let Ok(response) = self.router.clone().oneshot(request).await;
             let (head, body) = response.into_parts();
             let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-            let (status, content_type) =
-                (head.status.as_u16(), content_type.unwrap_or_default().to_owned());
+            let status = head.status.as_u16();
+            let content_type = content_type.unwrap_or_default().to_owned();
             let body = axum::body::to_bytes(body, usize::MAX).await.expect("it is in memory");
             if content_type.ends_with("json") {
                 let document = serde_json::from_slice::<serde_json::Value>(&body);

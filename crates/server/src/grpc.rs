@@ -156,7 +156,8 @@ impl Grpc {
             .add_service(reflection().build_v1()?.accept_compressed(Gzip))
             .add_service(reflection().build_v1alpha()?.accept_compressed(Gzip))
             .add_service(health_service.accept_compressed(Gzip));
-        let (others, methods) = (routes.prepare().into_axum_router(), measure::Methods::new()?);
+        let others = routes.prepare().into_axum_router();
+        let methods = measure::Methods::new()?;
         let router = Dispatcher::new(kv, others, authenticator.clone(), methods);
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }

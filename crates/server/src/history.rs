@@ -72,7 +72,8 @@ mod tests {
         let memory = Memory::new();
         memory.change_status(|status| status.nodes[2].standing = MemberState::Suspect);
         let backend: &dyn Backend = &*memory;
-        let (history, status) = (History::default(), backend.status());
+        let history = History::default();
+        let status = backend.status();
         for second in 1..=400 {
             history.add(&status, second * 1000);
         }

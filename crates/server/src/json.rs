@@ -60,7 +60,8 @@ impl Json {
 
     /// Serves until `stop` resolves.
     pub async fn serve(self, mut incoming: Incoming, stop: impl Future<Output = ()>) {
-        let (mut open, mut stop) = (JoinSet::new(), pin!(stop));
+        let mut open = JoinSet::new();
+        let mut stop = pin!(stop);
         let mut counts = tokio::time::interval(COUNT);
         loop {
             tokio::select! {
@@ -84,7 +85,8 @@ impl Json {
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         client: IpAddr,
     ) -> std::io::Result<()> {
-        let (mut input, mut scanner) = (BytesMut::new(), Scanner::default());
+        let mut input = BytesMut::new();
+        let mut scanner = Scanner::default();
         let mut held = None;
         let longest = 2 * self.data.max_value() + OVERHEAD;
         loop {

@@ -134,7 +134,8 @@ pub fn run(
 
 async fn serve(config: Config, announce: fn(Endpoints)) -> Result<(), ServerError> {
     let mut server = Server::start(&config).await?;
-    let (data, endpoints) = (server.data.clone(), server.endpoints);
+    let data = server.data.clone();
+    let endpoints = server.endpoints;
     let authenticator = server.authenticator.clone();
     let ended = {
         let ended = server.ended();
@@ -211,15 +212,16 @@ impl Server {
         });
         if let Some((listener, secret)) = bound.json {
             let json = Json::new(data.clone(), authenticator.clone(), secret);
-            let (listener, stopped) =
-                (incoming("json", listener, b"", ListenerKind::Redis), told(stopping.clone()));
+            let listener = incoming("json", listener, b"", ListenerKind::Redis);
+            let stopped = told(stopping.clone());
             tasks.spawn(async move {
                 json.serve(listener, stopped).await;
                 Ok(())
             });
         }
         if let Some(traces) = traces {
-            let (data, stopping) = (data.clone(), stopping.clone());
+            let data = data.clone();
+            let stopping = stopping.clone();
             tasks.spawn(async move {
                 traces.export(data, || told(stopping.clone())).await;
                 Ok(())

@@ -121,7 +121,8 @@ struct MetadataStore(Node);
 
 impl MetadataStore {
     fn execute(&self, command: Command) -> PendingSnapshot {
-        let (node, plan) = (self.0.clone(), NodeView::administer(&self.0, command, false));
+        let node = self.0.clone();
+        let plan = NodeView::administer(&self.0, command, false);
         Box::pin(async move { Ok(snapshot(&node, &plan.await?.metadata)) })
     }
 

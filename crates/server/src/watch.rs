@@ -78,7 +78,8 @@ impl Watches {
         credentials: Credentials,
         request: WatchRequest,
     ) -> Outcome<Watcher> {
-        let (target, start) = (request.target()?, request.start()?);
+        let target = request.target()?;
+        let start = request.start()?;
         let name = if request.keyspace.is_empty() { DEFAULT_KEYSPACE } else { &request.keyspace };
         self.data.require_strong(name, "a watch")?;
         let authenticator = self.authenticator.clone();
@@ -109,7 +110,8 @@ impl Watches {
 
 impl WatchRequest {
     fn target(&self) -> Outcome<Target> {
-        let (length, limit) = (self.prefix.len(), limits::MAX_KEY);
+        let length = self.prefix.len();
+        let limit = limits::MAX_KEY;
         match &self.key {
             Some(_) if length > 0 => {
                 Err(Error::invalid("a watch takes a key or a prefix, not both"))

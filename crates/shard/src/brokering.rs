@@ -50,7 +50,8 @@ impl Shard {
     }
 
     pub(crate) fn start_broker(&self) {
-        let (me, process) = (self.options.me, self.options.seed);
+        let me = self.options.me;
+        let process = self.options.seed;
         self.broker.start(me, process, self.is_member(me), self.links.connected());
     }
 

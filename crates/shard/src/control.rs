@@ -269,7 +269,8 @@ impl Control {
     }
 
     fn release_answers(&mut self, turn: &mut Turn<'_>) {
-        let (here, everywhere) = (self.copy.running().version(), self.exchange.oldest_version());
+        let here = self.copy.running().version();
+        let everywhere = self.exchange.oldest_version();
         let ready = |answer: &mut Answer| {
             let version = answer.plan.metadata.version();
             version <= here && (version <= everywhere || answer.timeout <= turn.now.mono)
@@ -457,7 +458,8 @@ impl Shard {
 
     /// Does the control plane's work of this turn, if there is any.
     pub(crate) fn run_control(&mut self, turn: &mut Turn<'_>) {
-        let (me, now) = (self.options.me, turn.now.mono);
+        let me = self.options.me;
+        let now = turn.now.mono;
         let Some(control) = self.control.as_mut().filter(|control| control.deadline <= now) else {
             return;
         };
@@ -497,7 +499,8 @@ impl Shard {
         if control.copy.is_gateway() || !control.copy.is_current() {
             return;
         }
-        let (me, now) = (self.options.me, turn.now.mono);
+        let me = self.options.me;
+        let now = turn.now.mono;
         let is_durable = |lsn| held.must_wait(Some(lsn)).is_none();
         if control.reporter.deadline().is_some_and(|at| at <= now) {
             control.reporter.poll(me, layout, groups, links, turn.store, now);

@@ -54,10 +54,11 @@ impl Shard {
         turn: &mut Turn<'_>,
         act: impl FnOnce(&mut dyn Group, &mut Context<'_>),
     ) {
-        let (clock_suspect, leader_preference) =
-            (!self.time.is_confirmed(), self.leader_preference());
+        let clock_suspect = !self.time.is_confirmed();
+        let leader_preference = self.leader_preference();
         let Some(entry) = self.groups.get_mut(group) else { return };
-        let (partition, number) = (entry.partition, entry.rebuild);
+        let partition = entry.partition;
+        let number = entry.rebuild;
         let mut context = Context {
             now: turn.now,
             me: self.options.me,

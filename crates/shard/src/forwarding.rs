@@ -64,8 +64,10 @@ impl Shard {
     /// the second covers those behind a relay.
     fn coordinator(&self, route: Route, hops: u8, now: Mono) -> Option<Path> {
         let replicas = self.counted_replicas(route);
-        let (count, hops) = (replicas.clone().count(), usize::from(hops));
-        let (lap, turns) = (hops.checked_div(count)?, hops % count);
+        let count = replicas.clone().count();
+        let hops = usize::from(hops);
+        let lap = hops.checked_div(count)?;
+        let turns = hops % count;
         let around = replicas.clone().skip(turns).chain(replicas.take(turns));
         around
             .filter_map(|node| self.path_to(node, now))

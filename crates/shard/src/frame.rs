@@ -173,7 +173,9 @@ mod tests {
             Envelope::Forwarded { id: Ticket(id), outcome }.encode(&mut buffer);
         }
         let seq = u64::from(count > 0) * 7;
-        let (class, durable, leader_preference) = (Class::Bulk, Lsn(9), LeaderPreference::Leaving);
+        let class = Class::Bulk;
+        let durable = Lsn(9);
+        let leader_preference = LeaderPreference::Leaving;
         let header =
             Header { class, count, layout: 3, seq, acks: [5, 6], durable, leader_preference };
         (header, seal(&header, &mut buffer))

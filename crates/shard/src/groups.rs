@@ -52,8 +52,10 @@ pub(crate) struct Entry {
 impl Groups {
     /// No groups yet.
     pub(crate) fn new(factory: Factory) -> Groups {
-        let (indices, entries) = (BTreeMap::new(), Vec::new());
-        let (wakeups, gathering) = (BTreeSet::new(), VecDeque::new());
+        let indices = BTreeMap::new();
+        let entries = Vec::new();
+        let wakeups = BTreeSet::new();
+        let gathering = VecDeque::new();
         Groups { factory, indices, entries, wakeups, rebuilds: 0, gathering }
     }
 
@@ -295,7 +297,8 @@ impl Shard {
     /// The partitions whose replica on this node lost data and does not count in quorums yet.
     #[must_use]
     pub fn rebuilding(&self) -> BTreeSet<PartitionId> {
-        let (layout, me) = (self.layout(), self.options.me);
+        let layout = self.layout();
+        let me = self.options.me;
         let has_lost_data = |entry: &&Entry| {
             let Some(assignment) = layout.assignment(entry.partition) else { return false };
             // A move or a split adds and removes replicas that have lost nothing.

@@ -190,7 +190,8 @@ impl Shard {
         let first_incomplete = first
             .filter(|_| !mutated!(self.options, Mutation::AcknowledgeIncomplete))
             .unwrap_or(seq);
-        let (epoch, since) = (session.epoch(), pending.attempt.and_then(|attempt| attempt.since));
+        let epoch = session.epoch();
+        let since = pending.attempt.and_then(|attempt| attempt.since);
         let session = self.options.seed ^ u64::from(self.clock.writer().0);
         pending.attempt = Some(RequestId { session, seq, since, first_incomplete, epoch });
         if since.is_none() {

@@ -228,7 +228,9 @@ impl Links {
         weight: usize,
         out: &mut Vec<Out>,
     ) -> Option<FramePosition> {
-        let (frame_bytes, stamp, envelopes) = (self.frame_bytes, self.stamp, self.envelopes);
+        let frame_bytes = self.frame_bytes;
+        let stamp = self.stamp;
+        let envelopes = self.envelopes;
         let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
         if link.lane(class).open.len() + weight > frame_bytes {
             link.close(class, stamp, out);
@@ -267,7 +269,8 @@ impl Links {
 
     /// Closes the open frames, and acknowledges where much is owed and nothing else is sent.
     pub(crate) fn flush(&mut self, out: &mut Vec<Out>) {
-        let (stamp, share) = (self.stamp, self.max_peer_bytes / ACK_SHARE);
+        let stamp = self.stamp;
+        let share = self.max_peer_bytes / ACK_SHARE;
         for link in self.links.iter_mut().filter(|link| link.incarnation.is_some()) {
             link.close(Class::Data, stamp, out);
             link.close(Class::Bulk, stamp, out);
@@ -395,7 +398,8 @@ impl Link {
         let to = self.node;
         let lane = self.lane_mut(class);
         let SenderState { layout, durable, leader_preference } = stamp;
-        let (count, seq) = (lane.count, lane.next_seq);
+        let count = lane.count;
+        let seq = lane.next_seq;
         let header = Header { class, count, layout, seq, acks, durable, leader_preference };
         let frame = frame::seal(&header, &mut lane.open);
         lane.unacknowledged.push_back((lane.next_seq, frame.len()));
@@ -408,7 +412,10 @@ impl Link {
     /// Sends a frame that only acknowledges.
     fn acknowledge(&mut self, stamp: SenderState, out: &mut Vec<Out>) {
         let SenderState { layout, durable, leader_preference } = stamp;
-        let (class, count, seq, acks) = (Class::Data, 0, 0, self.acks());
+        let class = Class::Data;
+        let count = 0;
+        let seq = 0;
+        let acks = self.acks();
         let header = Header { class, count, layout, seq, acks, durable, leader_preference };
         let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER));
         out.push(Out::Send { to: self.node, class, frame });

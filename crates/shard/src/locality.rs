@@ -42,7 +42,8 @@ impl Shard {
             );
             return Err(Error::NotServing(text.into()));
         }
-        let (level, global) = (route.level, route.level.global());
+        let level = route.level;
+        let global = route.level.global();
         Err(Error::invalid(match self.region.as_str() {
             "" => format!("{level} needs a node with a region; set --region, or use {global}"),
             region => format!(
@@ -54,7 +55,8 @@ impl Shard {
 
     /// The replicas that count for a request of this node's clients, those of its region first.
     pub(crate) fn counted_replicas(&self, route: Route) -> impl Iterator<Item = NodeId> + Clone {
-        let (regions, all) = (self.layout.regions(), self.layout.replicas(route.partition));
+        let regions = self.layout.regions();
+        let all = self.layout.replicas(route.partition);
         let remote = if route.level.is_local() || !regions.in_use() { &[] } else { all };
         let near = move |node: &NodeId| match regions.in_use() {
             true => regions.of(*node) == self.region,

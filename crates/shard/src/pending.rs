@@ -48,8 +48,13 @@ pub(crate) struct Pending {
 impl Pending {
     /// A read that any replica can answer.
     pub(crate) const fn new(origin: Origin, stage: Stage, weight: usize) -> Pending {
-        let (is_write, need, strong_partition, request) = (false, 1, None, None);
-        let (hops, attempt, known) = (0, None, Hlc(0));
+        let is_write = false;
+        let need = 1;
+        let strong_partition = None;
+        let request = None;
+        let hops = 0;
+        let attempt = None;
+        let known = Hlc(0);
         Pending {
             origin,
             stage,

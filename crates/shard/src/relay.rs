@@ -69,7 +69,8 @@ impl Shard {
         let Path { next_hop: to, relay_to } = path;
         let deadline = request.deadline;
         let timeout = deadline.since(turn.now.mono);
-        let (id, attempt) = (self.requests.next_ticket(), pending.attempt);
+        let id = self.requests.next_ticket();
+        let attempt = pending.attempt;
         let envelope = Envelope::Forward { id, timeout, attempt, relay_to, request };
         let Some(place) = self.links.push(to, &envelope, turn.out) else {
             let error = pending.overall_error(Error::Unavailable { need: pending.need, live: 0 });

@@ -266,7 +266,8 @@ impl Shard {
             let (partition, root) = asked?;
             Some((partition, equal.then_some(root.fence)))
         });
-        let (epoch, taken) = (self.rounds.epoch, peer.began);
+        let epoch = self.rounds.epoch;
+        let taken = peer.began;
         let result = PendingResult { epoch, taken, equal: equal.collect() };
         self.tell_compared(from, result, turn);
     }

@@ -322,7 +322,8 @@ impl Shard {
     /// once the turn has ended.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        let (groups, requests) = (self.groups.next_wakeup(), self.requests.next_deadline());
+        let groups = self.groups.next_wakeup();
+        let requests = self.requests.next_deadline();
         let deadlines = [
             groups,
             requests,
@@ -596,7 +597,8 @@ impl Shard {
                 self.retry_after_backoff(pending, turn);
                 continue;
             }
-            let (need, executed) = (pending.need, pending.executed_if_lost());
+            let need = pending.need;
+            let executed = pending.executed_if_lost();
             let error = Error::Timeout { need, acked: 0, executed };
             self.answer(pending.origin, Err(error), turn);
         }

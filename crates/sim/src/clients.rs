@@ -238,7 +238,8 @@ impl Clients {
         host: usize,
         now: Mono,
     ) -> (Ticket, Request) {
-        let (want, consistency) = (Want::Value, Some(consistency));
+        let want = Want::Value;
+        let consistency = Some(consistency);
         let question = KeyRequest { key, kind, want, consistency, min_version: None };
         self.submit(OBEDIENT, host, now, question)
     }

@@ -19,7 +19,8 @@ impl Coverage {
             let was = |id| old.nodes.get(id).map_or(Joining, |node| node.state);
             new.nodes.iter().filter(|(id, node)| was(id) == from && node.state == to).count()
         };
-        let (before, after) = (&*old.layout, &*new.layout);
+        let before = &*old.layout;
+        let after = &*new.layout;
         let kept =
             || after.keyspaces().iter().filter_map(|now| Some((before.keyspace(now.id)?, now)));
         let of = |mode| kept().filter(move |(_, now)| now.mode == mode);

@@ -55,7 +55,8 @@ impl Gateway {
         bootstrap: &Arc<Layout>,
         mut rng: Rng,
     ) -> anyhow::Result<Gateway> {
-        let (disk, seed) = (Arc::new(SimDisk::new()), Seed { bytes: rng.bytes() });
+        let disk = Arc::new(SimDisk::new());
+        let seed = Seed { bytes: rng.bytes() };
         let (store, _) = Store::open(disk, settings.storage.clone(), seed)?;
         let options = Options { me: ID, seed: rng.any(), ..settings.shard.clone() };
         let control = ControlOptions {
@@ -77,8 +78,8 @@ impl World {
     /// Runs a turn of the gateway.
     pub(crate) fn step_gateway(&mut self, input: In) {
         let Some(Gateway { shard, store, deadline, .. }) = &mut self.gateway else { return };
-        let (now, mut out) =
-            (Now { mono: self.now, wall_ms: EPOCH_MS + self.now.0 / 1000 }, Vec::new());
+        let now = Now { mono: self.now, wall_ms: EPOCH_MS + self.now.0 / 1000 };
+        let mut out = Vec::new();
         shard.step(now, input, store, &mut out);
         shard.end_of_turn(now, store, &mut out);
         deadline.take_if(|due| *due <= now.mono);
@@ -112,7 +113,8 @@ impl World {
         let Some(Gateway { connections, rng, .. }) = &mut self.gateway else { return };
         let Some(Connection { opened, arrival, .. }) = connections.get_mut(&host) else { return };
         *arrival = Mono(self.now.0 + rng.between(100, 5_000)).max(*arrival);
-        let (at, frame) = (*arrival, Frame { host, opened: *opened, to_gateway, body });
+        let at = *arrival;
+        let frame = Frame { host, opened: *opened, to_gateway, body };
         self.at(at, Event::GatewayFrame(frame));
     }
 

@@ -179,7 +179,8 @@ impl History {
     /// run if there was none.
     #[must_use]
     pub fn epochs(&self, key: usize, region: Option<usize>) -> Vec<RangeInclusive<Mono>> {
-        let (mut from, last) = (Mono(0), Mono(u64::MAX));
+        let mut from = Mono(0);
+        let last = Mono(u64::MAX);
         let rollbacks = self.rollbacks.range((key, from)..=(key, last)).map(|(_, at)| (*at, *at));
         let mut gaps: Vec<_> =
             rollbacks.chain(self.periods(key, region, Excuse::Exposed)).collect();

@@ -164,7 +164,8 @@ impl Host {
         let mut options = settings.shard.clone();
         options.me = self.id;
         options.seed = self.rng.any();
-        let (now, nonce) = (self.now(mono), self.rng.any());
+        let now = self.now(mono);
+        let nonce = self.rng.any();
         let info = NodeInfo {
             name: format!("node-{}", self.id),
             address: format!("node-{}:7100", self.id),

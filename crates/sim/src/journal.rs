@@ -47,7 +47,8 @@ impl Journal {
         slots: &'a RangeInclusive<Slot>,
         (after, through): (Hlc, Hlc),
     ) -> impl DoubleEndedIterator<Item = &'a Entry> {
-        let (from, to) = ((keyspace, after), (keyspace, through.max(after)));
+        let from = (keyspace, after);
+        let to = (keyspace, through.max(after));
         let all = self.applied.range((Bound::Excluded(from), Bound::Included(to)));
         all.flat_map(|(_, entries)| entries).filter(move |entry| {
             entry.batch.ops().any(|op| op.keyspace.owner() == keyspace && touches(&op, slots))

@@ -130,7 +130,8 @@ impl Nemesis {
     /// Whether the next start of a node is interrupted: after how many calls of its disk, and
     /// whether by a loss of power.
     pub fn interruption(&mut self, settings: &Settings) -> Option<(u64, bool)> {
-        let (kills, power) = (settings.faults.kills, settings.faults.power);
+        let kills = settings.faults.kills;
+        let power = settings.faults.power;
         if self.stopped || !(kills || power) || !self.rng.permille(150) {
             return None;
         }

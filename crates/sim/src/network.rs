@@ -77,7 +77,9 @@ impl Network {
         let low = rng.between(20, 500);
         let high = low + rng.between(100, 20_000);
         let stragglers = if rng.permille(300) { rng.between(5, 150) } else { 5 };
-        let (links, sites, delay) = (BTreeMap::new(), BTreeMap::new(), (low, high));
+        let links = BTreeMap::new();
+        let sites = BTreeMap::new();
+        let delay = (low, high);
         Network { links, regions, sites, rng, delay, stragglers, bandwidth: None, sent_bytes: 0 }
     }
 

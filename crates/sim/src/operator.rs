@@ -114,7 +114,8 @@ impl World {
             .filter_map(|host| Some((host.id, host.node.as_ref()?.join_request()?)))
             .collect();
         for (id, info) in requests {
-            let (host, via) = (self.host_of(id), self.any_server());
+            let host = self.host_of(id);
+            let via = self.any_server();
             let known = self.hosts.get(via).and_then(|via| via.metadata.clone());
             match known.filter(|metadata| metadata.nodes.contains_key(&id)) {
                 Some(metadata) => self.admit(host, metadata),

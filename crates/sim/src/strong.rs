@@ -294,8 +294,8 @@ impl Strong {
         if self.kind(object) == Kind::Collections && self.rng.permille(200) {
             // Hosts have consecutive ids.
             let node = u32::try_from(host + 1).ok().and_then(NodeId::new).unwrap_or(NodeId::FIRST);
-            let (waiter, since_ms) =
-                (WaiterId { node, number: self.tickets }, EPOCH_MS + now.0 / 1000);
+            let waiter = WaiterId { node, number: self.tickets };
+            let since_ms = EPOCH_MS + now.0 / 1000;
             let wait = Wait { waiter, since_ms, duration: Duration::ZERO, renews: false };
             return self.round(client, Waiter { host, object, wait }, true, now);
         }

@@ -44,7 +44,8 @@ impl Probe {
 
 /// The write of a value.
 pub(crate) fn put(key: Bytes, written: Written) -> Op {
-    let (value, expiry) = (whole(written), expiry(written));
+    let value = whole(written);
+    let expiry = expiry(written);
     Op::Put { key, value, expiry, tag: tag(written.number) }
 }
 
@@ -90,7 +91,8 @@ pub(crate) fn number(value: &[u8]) -> Option<u64> {
 /// Steele and Vigna, "Computationally easy, spectrally good multipliers" (2021).
 pub(crate) fn generate(number: u64, len: usize) -> Vec<u8> {
     let mut words = vec![[0; 8]; len.div_ceil(8)];
-    let (mut next, mut state) = (number, number.wrapping_mul(2) + 1);
+    let mut next = number;
+    let mut state = number.wrapping_mul(2) + 1;
     for word in &mut words {
         *word = next.to_le_bytes();
         state = state.wrapping_mul(0xd134_2543_de82_ef95);

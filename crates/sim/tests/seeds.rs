@@ -23,7 +23,8 @@ fn no_seed_violates_a_property() {
 #[test]
 fn the_same_seed_takes_the_same_course_twice() {
     for seed in [3, 4, 5] {
-        let (first, second) = (run(seed, 15, None).unwrap(), run(seed, 15, None).unwrap());
+        let first = run(seed, 15, None).unwrap();
+        let second = run(seed, 15, None).unwrap();
         assert_eq!(first.trace, second.trace, "seed {seed}");
         assert_eq!(first.operations, second.operations, "seed {seed}");
     }

@@ -110,27 +110,32 @@ fn records(portion: u64, first_version: u64) -> Outcome<Vec<Record>> {
 
 fn main() -> Outcome<()> {
     // Of two stores that do not hash, the second comes out some nanoseconds cheaper.
-    let (mut hashing, mut plain) = (open(true)?, open(false)?);
+    let mut hashing = open(true)?;
+    let mut plain = open(false)?;
     let mut version = 1;
     for name in ["a new key", "a value replaced"] {
-        let (mut without, mut more) = (Vec::new(), Vec::new());
+        let mut without = Vec::new();
+        let mut more = Vec::new();
         for round in 0..ROUNDS {
             let mut next = |half| {
                 version += PORTION;
                 records(2 * round + half, version)
             };
             // Who comes second finds the records in the caches, so each comes second once.
-            let (one, two) = (next(0)?, next(1)?);
+            let one = next(0)?;
+            let two = next(1)?;
             let first = puts(&mut plain, &one)?;
             let hashed = puts(&mut hashing, &one)? + puts(&mut hashing, &two)?;
             let second = puts(&mut plain, &two)?;
             without.push((first + second) / 2.0);
             more.push((hashed - first - second) / 2.0);
         }
-        let (without, more) = (median(without), median(more));
+        let without = median(without);
+        let more = median(more);
         writeln!(std::io::stdout(), "{name}\t{without:.1}\t{:.1}", without + more)?;
     }
-    let (first, last) = (Slot::default(), Slot::new(SLOTS - 1).ok_or("a slot")?);
+    let first = Slot::default();
+    let last = Slot::new(SLOTS - 1).ok_or("a slot")?;
     let sum = |store: &Store| store.sum(KeyspaceId::DEFAULT, first, last);
     if sum(&hashing) == 0 || sum(&plain) != 0 {
         return Err("the wrong store hashes".into());

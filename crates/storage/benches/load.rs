@@ -74,7 +74,8 @@ impl Rig {
         let (did, done) = channel();
         // It ends with the rig, whose end of the channel is the only one.
         thread::spawn(move || to_do.iter().try_for_each(|work| did.send(work.run())));
-        let (turns, begun) = (Vec::new(), Instant::now());
+        let turns = Vec::new();
+        let begun = Instant::now();
         Rig { store, works, done, keys, begun, turns, most_disk: 0, most_replay: 0 }
     }
 
@@ -128,7 +129,8 @@ impl Rig {
         for turn in 0..count / TURN {
             self.turn(first + turn * TURN)?;
             if (turn + 1).is_multiple_of(tenth) {
-                let (keys, did) = (self.keys, (turn + 1) * TURN);
+                let keys = self.keys;
+                let did = (turn + 1) * TURN;
                 writeln!(std::io::stderr(), "store of {keys} keys: {did} of {count} puts")?;
             }
         }

@@ -59,7 +59,8 @@ impl ValueCache {
         let max_sets =
             (bytes / INDEX_SHARE / size_of::<Set>()).checked_ilog2().map_or(0, |n| 1 << n);
         let capacity = if max_sets == 0 { 0 } else { bytes - max_sets * size_of::<Set>() };
-        let (ring, sets) = (Vec::new(), Vec::new());
+        let ring = Vec::new();
+        let sets = Vec::new();
         ValueCache { ring, capacity, head: capacity as u64, sets, max_sets, inserted: 0 }
     }
 
@@ -181,7 +182,9 @@ mod tests {
     #[test]
     fn a_hit_is_the_right_value_and_memory_stays_within_the_limit() {
         for limit in [0, 100, 512, 7000, 100_000] {
-            let (mut cache, mut random, mut hits) = (ValueCache::new(limit), limit, 0);
+            let mut cache = ValueCache::new(limit);
+            let mut random = limit;
+            let mut hits = 0;
             for _ in 0..50_000 {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 hits += u32::from(read(&mut cache, (random >> 33) as u32 % 1500));

@@ -81,7 +81,8 @@ impl Base {
     ) -> io::Result<Option<Base>> {
         let mut base = Base { bytes: file.size()?, ..Base::default() };
         let Some(reader) = CheckpointReader::open(file, number, keyring)? else { return Ok(None) };
-        let (mut blocks, mut index) = (Blocks::new(reader), MemoryIndex::new(parallel));
+        let mut blocks = Blocks::new(reader);
+        let mut index = MemoryIndex::new(parallel);
         for (range, slots) in parallel.map(&mut blocks, |(range, it)| (range, it.decode())) {
             let Some(slots) = slots? else { return Ok(None) };
             base.ranges.push(range);

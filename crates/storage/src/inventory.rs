@@ -89,7 +89,8 @@ impl Inventory {
         keyring: &Keyring,
     ) -> Result<Inventory, OpenError> {
         let mut inventory = Inventory::default();
-        let (mut stranger, mut spares) = (None, Vec::new());
+        let mut stranger = None;
+        let mut spares = Vec::new();
         for name in disk.list().map_err(OpenError::io("list the data directory"))? {
             if let Some(number) = segment::number(&name) {
                 inventory.add_segment(disk, number, &name, keyring)?;

@@ -92,7 +92,8 @@ impl Options {
             ));
         }
         if self.max_value > limits::HARD_MAX_VALUE {
-            let (value, limit) = (self.max_value, limits::HARD_MAX_VALUE);
+            let value = self.max_value;
+            let limit = limits::HARD_MAX_VALUE;
             return refuse(format!("max_value is {value}; the limit is {limit}"));
         }
         if self.max_value + limits::MAX_KEY + RECORD_HEADER > self.frame_bytes() {
@@ -138,7 +139,8 @@ impl Options {
 
     /// The length of a new store's segments: the largest frame, encryption overhead and headers.
     pub(crate) fn initial_segment_bytes(&self) -> u32 {
-        let (frame, block) = (self.segment_bytes / 4, BLOCK as u32);
+        let frame = self.segment_bytes / 4;
+        let block = BLOCK as u32;
         let bytes = (frame + frame / 16 + 5 * block).max(self.min_segment_bytes);
         bytes.min(self.segment_bytes).next_multiple_of(block)
     }

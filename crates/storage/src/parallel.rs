@@ -20,7 +20,8 @@ impl Parallel {
         items: impl Iterator<Item = T> + Send,
         map: impl Fn(T) -> R + Sync,
     ) -> Vec<R> {
-        let (items, results) = (Mutex::new(items.fuse().enumerate()), Mutex::new(Vec::new()));
+        let items = Mutex::new(items.fuse().enumerate());
+        let results = Mutex::new(Vec::new());
         let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
         (self.0)(&|| {
             let own = std::iter::from_fn(&next).map(|(position, item)| (position, map(item)));

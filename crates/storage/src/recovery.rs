@@ -494,7 +494,8 @@ impl<'a> Replay<'a> {
         let mut segment = new.clone();
         segment.end = u32::try_from(segment::DATA + self.out.carried.len()).unwrap_or(u32::MAX);
         self.out.segments.insert(new.header.number, segment);
-        let (covered, known) = (self.base.max(), &self.base.segments);
+        let covered = self.base.max();
+        let known = &self.base.segments;
         if let Some(segment) = self.out.index.settle(&mut self.out.segments, known, covered) {
             self.note(Cause::Address, segment, Lsn(0), covered);
         }

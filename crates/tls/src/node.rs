@@ -200,7 +200,8 @@ impl Current {
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
             Arc::new(config)
         };
-        let (grpc, http) = (speaking(&["h2"]), speaking(&["h2", "http/1.1"]));
+        let grpc = speaking(&["h2"]);
+        let http = speaking(&["h2", "http/1.1"]);
 
         let mut peers = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
@@ -221,7 +222,9 @@ impl Current {
         dialling.resumption = Resumption::disabled();
         dialling.alpn_protocols = vec![b"h2".to_vec()];
         peers.alpn_protocols = vec![b"h2".to_vec()];
-        let (clients, peers, dialling) = (Arc::new(clients), Arc::new(peers), Arc::new(dialling));
+        let clients = Arc::new(clients);
+        let peers = Arc::new(peers);
+        let dialling = Arc::new(dialling);
         Ok(Current { contents, verified, clients, grpc, http, peers, dialling, until })
     }
 }

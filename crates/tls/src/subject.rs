@@ -37,7 +37,9 @@ impl Subject {
     #[must_use]
     pub fn of_uri(uri: &str) -> Option<Subject> {
         let mut parts = uri.strip_prefix("spiffe://")?.split('/');
-        let (cluster, role, name) = (parts.next()?, parts.next()?, parts.next()?);
+        let cluster = parts.next()?;
+        let role = parts.next()?;
+        let name = parts.next()?;
         let role = [Role::Node, Role::User].into_iter().find(|known| known.word() == role)?;
         let whole = parts.next().is_none() && !cluster.is_empty() && !name.is_empty();
         whole.then(|| Subject { cluster: cluster.into(), role, name: name.into() })

@@ -123,7 +123,8 @@ fn time(cluster: &Cluster, case: &Case, errors: &mut usize) -> Vec<Duration> {
     assert!(answer.is_ok(), "{answer:?}");
     let value = "v".repeat(100);
     let request = |number| {
-        let (key, began) = (format!("key{number}"), Instant::now());
+        let key = format!("key{number}");
+        let began = Instant::now();
         let succeeded = if writes {
             client.say(&["SET", &key, &value]).is_ok()
         } else {

@@ -193,7 +193,8 @@ impl Cluster {
     pub fn gateway(&self, number: u32) -> Node {
         let place = u32::try_from(self.nodes.len()).expect("few nodes") + number;
         let name = format!("gateway{number}");
-        let (data_dir, log) = (self.scratch().join(&name), self.scratch().join("gateways.log"));
+        let data_dir = self.scratch().join(&name);
+        let log = self.scratch().join("gateways.log");
         let mut gateway = Node::new(place, self.ports.of(place), &self.peers(), data_dir, log);
         gateway.set_flag("weight", "0");
         gateway.set_flag("name", &name);

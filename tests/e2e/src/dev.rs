@@ -88,7 +88,8 @@ impl Dev {
             .stdout(Stdio::piped())
             .stderr(File::create(path.join("stderr")).expect("a file"));
         let mut process = Process::start(&mut command);
-        let (stdin, stdout) = (process.take_stdin(), process.take_stdout());
+        let stdin = process.take_stdin();
+        let stdout = process.take_stdout();
         let (sender, events) = mpsc::channel();
         // Ends with the process, whose death closes the pipe.
         thread::spawn(move || {

@@ -33,7 +33,8 @@ impl Layout {
 pub fn on_both_layouts(test: impl Fn(Layout) + Sync) {
     thread::scope(|scope| {
         for layout in Layout::BOTH {
-            let (named, test) = (thread::Builder::new().name(format!("{layout:?}")), &test);
+            let named = thread::Builder::new().name(format!("{layout:?}"));
+            let test = &test;
             named.spawn_scoped(scope, move || test(layout)).expect("a thread");
         }
     });

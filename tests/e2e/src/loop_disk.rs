@@ -39,7 +39,8 @@ impl LoopDisk {
 
     fn formatted_by(mkfs: &[&str], size: u64) -> Option<LoopDisk> {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (image, place) = (directory.path().join("image"), directory.path().join("disk"));
+        let image = directory.path().join("image");
+        let place = directory.path().join("disk");
         fs::create_dir(&place).expect("a directory can be made");
         File::create(&image).and_then(|file| file.set_len(size)).expect("a file can be created");
         let made = Command::new(mkfs[0]).args(&mkfs[1..]).arg(&image).output();

@@ -82,7 +82,8 @@ impl Network {
         let clients = hub.host(nodes + 1)?;
         let home = File::open("/proc/thread-self/ns/net").expect("this thread has a network");
         clients.feed("nft", &["-f", "-"], NO_NODES);
-        let (regions, delay_line) = (Vec::new(), None);
+        let regions = Vec::new();
+        let delay_line = None;
         let network =
             Network { hub, hosts, clients, regions, delay_line, home, _stays: PhantomData };
         network.clients.enter();
@@ -156,7 +157,8 @@ impl Network {
 
     /// Puts a node on the host with its id, and forwards its ports from the clients' loopback.
     fn attach(&self, node: &mut Node) {
-        let (index, to) = (node.id() as usize - 1, address(node.id()));
+        let index = node.id() as usize - 1;
+        let to = address(node.id());
         node.start_with(&[
             "nsenter",
             "--net",
@@ -306,7 +308,8 @@ impl Space {
     /// A host on the bridge that is in here.
     fn host(&self, number: u32) -> Option<Space> {
         let host = Space::new()?;
-        let (name, holder) = (format!("host{number}"), host.holder.id());
+        let name = format!("host{number}");
+        let holder = host.holder.id();
         let cable = format!("link add {name} type veth peer name eth0 netns {holder}\n");
         let plug = format!("link set {name} master bridge up\n");
         self.feed("ip", &["-batch", "-"], &(cable + &plug));

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn two_blocks_share_no_port() {
-        let (one, two) = (PortBlock::take(), PortBlock::take());
+        let one = PortBlock::take();
+        let two = PortBlock::take();
         assert!(one.first.abs_diff(two.first) >= BLOCK);
     }
 

@@ -172,7 +172,8 @@ impl<'a> Client<'a> {
 
     /// Increments once, and again while nothing was executed.
     fn increment(&mut self) {
-        let (begun, (mut pause, longest)) = (Instant::now(), BACK_OFF);
+        let begun = Instant::now();
+        let (mut pause, longest) = BACK_OFF;
         loop {
             match self.attempt() {
                 Attempt::Done => {

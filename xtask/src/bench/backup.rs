@@ -60,7 +60,8 @@ pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
 }
 
 fn row(root: &Path, folder: &Path, keys: u32) -> Result<String> {
-    let (binary, location) = (server::binary(root)?, folder.join("backup"));
+    let binary = server::binary(root)?;
+    let location = folder.join("backup");
     let source = Server::cluster(root, &folder.join("source"), &FLAGS)?;
     let began = Instant::now();
     Client::connect(source.port)?.fill_random(0..keys)?;
@@ -91,7 +92,8 @@ fn relative_throughput(binary: &Path, cluster: &Server, keys: u32, location: &Pa
         let generator = Generator::new(binary, Protocol::Redis(0), &cluster.ports);
         Ok(generator.without_preload().with("keys", keys).duration(WINDOW).run()?.per_second)
     };
-    let (mut before, mut sum) = (load()?, 0.0);
+    let mut before = load()?;
+    let mut sum = 0.0;
     for _ in 0..WINDOWS {
         let during = thread::scope(|scope| {
             let clients = scope.spawn(load);
@@ -118,7 +120,8 @@ fn backup(
     let mut command = Command::new(binary);
     command.arg("backup").args(args).arg(location);
     command.arg(format!("--endpoint={}", server::local(cluster.grpc_port(1)?)));
-    let (began, mut peak_mib) = (Instant::now(), 0.0);
+    let began = Instant::now();
+    let mut peak_mib = 0.0;
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?;
     loop {
         peak_mib = peak_rss_mib(child.id()).unwrap_or(peak_mib);

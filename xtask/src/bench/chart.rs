@@ -15,7 +15,8 @@ const LINE_HEIGHT: usize = 20;
 /// Two panels side by side, each scaled to its longest bar.
 pub(super) fn render(Compared { resp, replicated, grpc, .. }: &Compared) -> Result<String> {
     let groups = [(resp, CASES.len(), ""), (replicated, 2, ", three copies"), (grpc, 2, "")];
-    let (mut panels, mut top) = (String::new(), 2 * LINE_HEIGHT);
+    let mut panels = String::new();
+    let mut top = 2 * LINE_HEIGHT;
     for (table, count, note) in groups {
         for pair in table.rows.get(..count).unwrap_or_default().chunks(2) {
             for (column, row) in pair.iter().enumerate() {
@@ -45,13 +46,15 @@ fn panel(table: &Table, row: &Row, note: &str, out: &mut String) -> Result<()> {
     let most = (0..table.systems.len()).map(rate).fold(1.0, f64::max);
     writeln!(out, r#"<text y="13" font-weight="bold">{}{note}</text>"#, row.work)?;
     for (system, name) in table.systems.iter().enumerate() {
-        let (top, width) = ((system + 1) * LINE_HEIGHT, rate(system) / most * BAR_WIDTH);
+        let top = (system + 1) * LINE_HEIGHT;
+        let width = rate(system) / most * BAR_WIDTH;
         let color = match *name {
             "kvorum" => "#1f5fbf",
             "through a follower" => "#8fb3e6",
             _ => "#9a9a9a",
         };
-        let (baseline, end) = (top + 13, LABEL_WIDTH + width as usize + 6);
+        let baseline = top + 13;
+        let end = LABEL_WIDTH + width as usize + 6;
         writeln!(
             out,
             r#"<text y="{baseline}">{name}</text><rect x="{LABEL_WIDTH}" y="{top}" width="{width:.0}" height="16" fill="{color}"/><text x="{end}" y="{baseline}">{}</text>"#,

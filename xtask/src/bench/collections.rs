@@ -59,7 +59,8 @@ fn measure(server: &Server, command: &str, options: &Options) -> Result<Vec<[f64
     for first in (0..large).step_by(SMALL as usize) {
         clients.send(1, [add(command, "large", first..first + SMALL)])?;
     }
-    let (mut next, mut rows) = (large, Vec::new());
+    let mut next = large;
+    let mut rows = Vec::new();
     for depth in DEPTHS {
         let mut rounds = Vec::new();
         for _ in 0..options.rounds {

@@ -130,8 +130,8 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
 }
 
 fn resp(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Result<Table> {
-    let (redis, valkey) =
-        (Server::redis(&scratch.join("redis"))?, Server::valkey(&scratch.join("valkey"))?);
+    let redis = Server::redis(&scratch.join("redis"))?;
+    let valkey = Server::valkey(&scratch.join("valkey"))?;
     let targets = [
         Target::Node(nodes, leader),
         Target::Node(nodes, (leader + 1) % NODES),
@@ -146,7 +146,8 @@ fn resp(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Resu
         table.measure(&work(case), options.rounds, &[&a, &b, &c, &d])?;
     }
     let alternate = |port| {
-        let (mut client, begun) = (Client::connect(port)?, Instant::now());
+        let mut client = Client::connect(port)?;
+        let begun = Instant::now();
         (0..PIPELINES).try_for_each(|_| client.alternate(ALTERNATING))?;
         Ok(f64::from(ALTERNATING * PIPELINES) / begun.elapsed().as_secs_f64())
     };
@@ -158,8 +159,8 @@ fn resp(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Resu
 }
 
 fn replicated(root: &Path, leader: Target<'_>, scratch: &Path, options: &Options) -> Result<Table> {
-    let (binary, redis) =
-        (server::binary(root)?, Server::replicated_redis(&scratch.join("replicated"))?);
+    let binary = server::binary(root)?;
+    let redis = Server::replicated_redis(&scratch.join("replicated"))?;
     let mut table = Table::new(&["kvorum", "Redis with WAIT"]);
     for case in CASES.iter().filter(|case| case.command == "set") {
         let requests = options.scaled(case.requests / 2);
@@ -181,7 +182,8 @@ fn replicated(root: &Path, leader: Target<'_>, scratch: &Path, options: &Options
 }
 
 fn grpc(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Result<Table> {
-    let (etcd, body) = (Server::etcd(&scratch.join("etcd"))?, scratch.join("body"));
+    let etcd = Server::etcd(&scratch.join("etcd"))?;
+    let body = scratch.join("body");
     let etcd_leader = etcd.etcd_leader()?;
     let mut table = Table::new(&["kvorum", "through a follower", "etcd"]);
     for (api, name) in [(Api::Grpc, "gRPC"), (Api::Rest, "REST")] {
@@ -194,7 +196,8 @@ fn grpc(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Resu
                 let port = if api == Api::Grpc { nodes.grpc(node) } else { nodes.http(node) }?;
                 run(Target::Node(nodes, node), api, port, 25_000)
             };
-            let (direct, forwarded) = (|| ours(leader), || ours((leader + 1) % NODES));
+            let direct = || ours(leader);
+            let forwarded = || ours((leader + 1) % NODES);
             let theirs = || run(Target::Other(&etcd), Api::Etcd, etcd_leader, 8000);
             let work = format!("{name} {verb}");
             match api {

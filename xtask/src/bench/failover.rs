@@ -70,7 +70,8 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
         let clients: Vec<_> = keys
             .iter()
             .map(|key| {
-                let (key, stop) = (key.clone(), Arc::clone(&stop));
+                let key = key.clone();
+                let stop = Arc::clone(&stop);
                 thread::spawn(move || write_all_the_time(port, &key, &stop))
             })
             .collect();
@@ -113,7 +114,8 @@ fn write_all_the_time(port: u16, key: &str, stop: &AtomicBool) -> Result<Writes>
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT))?;
     let mut stream = BufReader::new(stream);
-    let (mut writes, mut line) = (Writes::new(), String::new());
+    let mut writes = Writes::new();
+    let mut line = String::new();
     while !stop.load(Ordering::Relaxed) {
         let began = Instant::now();
         stream.get_mut().write_all(format!("SET {key} value\r\n").as_bytes())?;
@@ -174,7 +176,9 @@ fn render(Measured { mut led, mut others }: Measured) -> Result<String> {
     others.sort_unstable();
     let row = |name: &str, sorted: &[Duration]| -> Result<String> {
         let at = |share| percentile(sorted, share).context("something was measured");
-        let (p50, p99, max) = (at(0.5)?, at(0.99)?, at(1.0)?);
+        let p50 = at(0.5)?;
+        let p99 = at(0.99)?;
+        let max = at(1.0)?;
         let ms = Duration::as_millis;
         Ok(format!("| {name} | {} | {} | {} |\n", ms(&p50), ms(&p99), ms(&max)))
     };

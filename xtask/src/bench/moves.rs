@@ -100,7 +100,8 @@ fn join_under_load(root: &Path, folder: &Path, mode: &str) -> Result<String> {
     nodes.await_ready(NODES)?;
     // All of the new node's memory is growth.
     baseline.push(0.0);
-    let (mut windows, mut growth) = (Vec::new(), 0.0_f64);
+    let mut windows = Vec::new();
+    let mut growth = 0.0_f64;
     let took = thread::scope(|scope| {
         let settled = scope.spawn(|| nodes.await_settled().map(|()| began.elapsed()));
         while !settled.is_finished() {

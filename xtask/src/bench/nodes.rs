@@ -93,7 +93,8 @@ impl Nodes {
 
     /// Starts a node, unless it runs.
     pub(super) fn start(&mut self, node: usize) -> Result<()> {
-        let (ports, seed) = (self.ports(node)?, self.endpoint()?);
+        let ports = self.ports(node)?;
+        let seed = self.endpoint()?;
         let place = self.children.get_mut(node).context("there is such a node")?;
         if place.is_some() {
             return Ok(());

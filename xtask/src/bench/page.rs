@@ -28,7 +28,8 @@ pub(super) fn render(
     let replicated = compared.replicated.render(&[cpu("CPU ratio", 1), rate("rate ratio", 1)])?;
     let grpc = compared.grpc.render(&[rate("rate, times etcd", 2)])?;
     let modes = compared.modes.render(&[cpu("CPU ratio", 1)])?;
-    let (ceiling, valkey) = (ceiling(&compared.resp, &compared.grpc)?, version("valkey-server")?);
+    let ceiling = ceiling(&compared.resp, &compared.grpc)?;
+    let valkey = version("valkey-server")?;
     Ok(format!(
         "# Benchmarks
 
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn the_ceiling_follows_from_the_shard_thread_alone() {
-        let (mut resp, grpc) = (Table::new(&["kvorum"]), Table::new(&["kvorum"]));
+        let mut resp = Table::new(&["kvorum"]);
+        let grpc = Table::new(&["kvorum"]);
         let run = || Ok(Sample { per_second: 1000.0, cpu: 9.0, shard_cpu: 4.0 });
         resp.measure("SET", 1, &[&run]).unwrap();
         assert_eq!(ceiling(&resp, &grpc).unwrap().lines().last(), Some("| SET | 4.0 | 250k |"));

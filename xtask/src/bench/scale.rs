@@ -43,7 +43,8 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
         Some(binary) => load("baseline", Some(binary), MANY)?.row,
         None => String::new(),
     };
-    let (few, many) = (load("kvorum", None, FEW)?, load("kvorum", None, MANY)?);
+    let few = load("kvorum", None, FEW)?;
+    let many = load("kvorum", None, MANY)?;
     writeln!(text, "{}{}{baseline}", few.row, many.row)?;
     let mut table = Table::new(&["fewer keys", "more keys"]);
     let leaders = [few.nodes.leader()?, many.nodes.leader()?];
@@ -82,7 +83,8 @@ fn load(name: &str, mut nodes: Nodes, keys: u32, rounds: usize) -> Result<Loaded
         Ok(begun.elapsed().as_secs_f64())
     };
     let restarts = (0..rounds).map(|round| restart(round % NODES)).collect::<Result<_>>()?;
-    let (restart, mib) = (median(restarts).context("no rounds")?, idle / f64::from(1 << 20));
+    let restart = median(restarts).context("no rounds")?;
+    let mib = idle / f64::from(1 << 20);
     let row =
         format!("| {name} | {keys} | {idle_cpu:.1} | {mib:.0} | {per_key:.0} | {restart:.2} |\n");
     write!(std::io::stdout(), "{row}")?;

@@ -120,7 +120,8 @@ impl Client {
     ) -> Result<usize> {
         const BATCHES_PER_SECOND: u32 = 100;
         let began = Instant::now();
-        let (mut batches, mut done) = (0, 0);
+        let mut batches = 0;
+        let mut done = 0;
         while began.elapsed() < span {
             let acts: Vec<_> = (0..per_second / BATCHES_PER_SECOND).map(|_| next()).collect();
             done += self.run(&acts)?;

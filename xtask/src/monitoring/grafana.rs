@@ -28,7 +28,8 @@ const HEIGHT: usize = 8;
 
 /// The dashboard with these rows.
 pub(super) fn document(rows: &[Row]) -> Value {
-    let (mut panels, mut top) = (Vec::new(), 0);
+    let mut panels = Vec::new();
+    let mut top = 0;
     for row in rows {
         panels.push(json!({
             "type": "row",

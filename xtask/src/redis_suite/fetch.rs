@@ -22,7 +22,8 @@ const ARCHIVE: &str = "redis_7.0.15.orig.tar.gz";
 pub(super) fn suite(scratch: &Path) -> Result<PathBuf> {
     let sources = scratch.join("sources.list");
     fs::write(&sources, SOURCES)?;
-    let (state, cache) = (scratch.join("apt/state"), scratch.join("apt/cache"));
+    let state = scratch.join("apt/state");
+    let cache = scratch.join("apt/cache");
     for folder in [state.join("lists/partial"), cache.join("archives/partial")] {
         fs::create_dir_all(folder)?;
     }

@@ -27,7 +27,8 @@ fn run(script: &str) -> Access {
     let mut access = Access::default();
     for line in script.lines() {
         let mut words = line.trim().splitn(3, ' ');
-        let (verb, node) = (words.next().unwrap(), words.next().unwrap().parse().unwrap_or(0));
+        let verb = words.next().unwrap();
+        let node = words.next().unwrap().parse().unwrap_or(0);
         let entries = users(words.next().unwrap_or_default());
         match verb {
             "api" => access.replace(entries, None),

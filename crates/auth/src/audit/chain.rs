@@ -51,7 +51,8 @@ pub fn verify(path: &Path) -> Result<Verified, ChainError> {
         Verified { lines: 0, previous: BEGINNING.to_owned(), last: BEGINNING.to_owned() };
     let mut reader = BufReader::new(File::open(path)?);
     while let Some(line) = reader.by_ref().take(MAX_LINE_BYTES as u64 + 1).lines().next() {
-        let (line, number) = (line?, seen.lines + 1);
+        let line = line?;
+        let number = seen.lines + 1;
         if line.len() > MAX_LINE_BYTES {
             return Err(ChainError::TooLong(number));
         }
@@ -94,7 +95,9 @@ fn hash(body: &str) -> String {
 /// How long a log is without a line that was cut off, and its last hash.
 pub(super) fn end_of(path: &Path) -> io::Result<(u64, String)> {
     let mut reader = BufReader::new(File::open(path)?);
-    let (mut whole, mut last, mut line) = (0, BEGINNING.to_owned(), Vec::new());
+    let mut whole = 0;
+    let mut last = BEGINNING.to_owned();
+    let mut line = Vec::new();
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
         whole += line.len() as u64;
         let text = String::from_utf8_lossy(&line);

@@ -91,7 +91,8 @@ impl Authenticator {
     /// [`Error::NotServing`] if it cannot be decoded.
     pub fn adopt(&self, snapshot: AccessSnapshot) -> Outcome<()> {
         let mut directory = self.directory();
-        let (version, before) = (snapshot.version, directory.effective().entries().clone());
+        let version = snapshot.version;
+        let before = directory.effective().entries().clone();
         let unreadable =
             |why| Error::NotServing(format!("the cluster's users are unreadable: {why}").into());
         if !directory.adopt(snapshot).map_err(unreadable)? {

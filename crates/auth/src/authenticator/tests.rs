@@ -81,7 +81,8 @@ async fn whoever_guesses_passwords_is_not_listened_to_any_more() {
     let world = World::new();
     let from = Some(IpAddr::from([10, 0, 0, 1]));
     let guess = async |password: &str, from| {
-        let (user, password) = ("ann".to_owned(), password.as_bytes().to_vec());
+        let user = "ann".to_owned();
+        let password = password.as_bytes().to_vec();
         world.authenticator.identify(Credentials::Password { user, password }, from).await
     };
     for _ in 0..10 {
@@ -222,7 +223,8 @@ async fn keys_come_from_a_server_and_a_new_one_is_fetched_when_a_token_names_it(
 
 #[tokio::test(start_paused = true)]
 async fn a_login_during_startup_is_checked_against_the_users_of_the_cluster() {
-    let (running, starting) = (World::new(), World::new());
+    let running = World::new();
+    let starting = World::new();
     let author = Author { identity: Identity::named("admin"), from: None };
     let remove = |editor: &mut Editor| editor.remove_user("ann");
     running.authenticator.change_users(author, String::new(), remove).await.unwrap();
@@ -233,7 +235,8 @@ async fn a_login_during_startup_is_checked_against_the_users_of_the_cluster() {
         starting.authenticator.adopt(running.authenticator.directory().snapshot().clone()).unwrap();
         starting.authenticator.resume();
     };
-    let (ann, admin) = (format!("Bearer {}", token(|_| {})), basic("admin", "password"));
+    let ann = format!("Bearer {}", token(|_| {}));
+    let admin = basic("admin", "password");
     let login = |value| admitted(&starting, value, Privilege::User);
     let (ann, admin, ()) = tokio::join!(login(&ann), login(&admin), load);
     assert_eq!((ann.unwrap_err().code(), admin), ("NOAUTH", Ok(Some("admin".to_owned()))));

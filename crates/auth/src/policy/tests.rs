@@ -51,7 +51,8 @@ fn a_user_may_do_what_its_roles_allow_together() {
 fn the_roles_of_every_cluster_are_there_and_the_operator_sees_no_data() {
     let text = "[users.op]\nroles = [\"operator\"]\n[users.root]\nroles = [\"admin\"]\n";
     let policy = Policy::parse(text).unwrap();
-    let (operator, admin) = (policy.log_in("op").unwrap(), policy.log_in("root").unwrap());
+    let operator = policy.log_in("op").unwrap();
+    let admin = policy.log_in("root").unwrap();
     assert!(operator.identity.permissions().unwrap().all_of("*", Verbs::ADMIN.and(Verbs::METRICS)));
     assert!(!reads(&operator, "default", "k") && reads(&admin, "default", "k"));
 }

@@ -65,7 +65,8 @@ impl Directory {
     /// Runs on another thread, so that a slow sync of the dump does not hold up the change feed.
     pub(super) async fn write(&self, path: &str, temporary: &str, bytes: Bytes) -> io::Result<()> {
         let root = std::path::absolute(&self.0)?;
-        let (path, temporary) = (root.join(path), root.join(temporary));
+        let path = root.join(path);
+        let temporary = root.join(temporary);
         let write = move || {
             let folder = path.parent().unwrap_or(&root);
             create_folder(folder)?;

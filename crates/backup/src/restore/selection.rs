@@ -57,7 +57,8 @@ pub(super) async fn select<'a>(
             && reader.keyspaces().iter().all(|one| one.name != *name)
         {
             let names: Vec<_> = reader.keyspaces().iter().map(|one| one.name.as_str()).collect();
-            let (id, names) = (&listing.id, names.join(", "));
+            let id = &listing.id;
+            let names = names.join(", ");
             lacking.get_or_insert(format!("backup {id} has no keyspace {name:?}, only {names}"));
             continue;
         }
@@ -205,7 +206,8 @@ fn uncovered(at_ms: u64, listings: &[Listing]) -> String {
     let mut lines = Vec::new();
     for listing in listings {
         if let Some(window) = listing.window() {
-            let (from, to) = (format_time(*window.start()), format_time(*window.end()));
+            let from = format_time(*window.start());
+            let to = format_time(*window.end());
             lines.push(format!("\n  {} covers {from} to {to}", listing.id));
         }
         if let Some(error) = listing.problem() {

@@ -15,9 +15,11 @@ impl Bootstrap {
     /// Refuses a node of another cluster, an excluded one, and one with this node's id.
     pub(super) fn check_sender(&self, hello: &Hello) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (me, other) = (&self.me, hello.node);
+        let me = &self.me;
+        let other = hello.node;
         if hello.cluster != me.cluster {
-            let (ours, theirs) = (&me.cluster, &hello.cluster);
+            let ours = &me.cluster;
+            let theirs = &hello.cluster;
             let reason = format!(
                 "node {other} belongs to the cluster {theirs:?} and node {} to {ours:?}",
                 me.node
@@ -60,7 +62,8 @@ impl Bootstrap {
 
     /// Adopts the sender's metadata if it is newer.
     pub(super) fn catch_up(&mut self, hello: &Hello) -> Result<(), Refusal> {
-        let (me, is_member) = (self.me.node, self.membership.is_some());
+        let me = self.me.node;
+        let is_member = self.membership.is_some();
         let behind = |reason| Err(Refusal { kind: RefusalKind::Behind, reason });
         let theirs = match (&hello.bootstrapped, &hello.metadata) {
             _ if hello.version <= self.version() => return Ok(()),
@@ -90,7 +93,8 @@ impl Bootstrap {
     /// The sender must be a member, and two blank nodes must agree on the cluster to bootstrap.
     pub(super) fn check_member(&self, hello: &Hello) -> Result<(), Refusal> {
         let refuse = |kind, reason| Err(Refusal { kind, reason });
-        let (me, other) = (self.me.node, hello.node);
+        let me = self.me.node;
+        let other = hello.node;
         if !self.nodes().contains(&other) {
             let reason = format!(
                 "node {other} is not in the list of peers of node {me}; add a node to a running cluster \
@@ -127,7 +131,8 @@ impl Bootstrap {
             return refuse(RefusalKind::Behind, format!("node {me} has no cluster yet"));
         };
         if request.cluster != self.me.cluster {
-            let (ours, theirs) = (&self.me.cluster, &request.cluster);
+            let ours = &self.me.cluster;
+            let theirs = &request.cluster;
             return refuse(
                 RefusalKind::OtherCluster,
                 format!("node {me} belongs to the cluster {ours:?}, not to {theirs:?}"),
@@ -194,9 +199,11 @@ impl Bootstrap {
     /// # Errors
     /// [`Refusal`]: it looks for another cluster, or has drawn the id of a node.
     pub fn admit(&self, registration: &Registration) -> Result<Option<Admission>, Refusal> {
-        let (me, nonce) = (self.me.node, self.me.nonce);
+        let me = self.me.node;
+        let nonce = self.me.nonce;
         if registration.cluster != self.me.cluster {
-            let (ours, theirs) = (&self.me.cluster, &registration.cluster);
+            let ours = &self.me.cluster;
+            let theirs = &registration.cluster;
             let reason = format!(
                 "node {me} belongs to the cluster {ours:?}; the gateway looks for {theirs:?}"
             );

@@ -120,7 +120,8 @@ impl World {
 
     /// One node asks another; the answer may get lost.
     fn introduce(&mut self, from: usize, to: usize, answered: bool) {
-        let (durable, clock) = (self.disks[from].durable, Hlc(0));
+        let durable = self.disks[from].durable;
+        let clock = Hlc(0);
         let asking = self.processes[from].as_ref().unwrap();
         let hello = asking.hello(Some(id(to as u32 + 1)), durable, clock);
         let durable = self.disks[to].durable;
@@ -175,7 +176,8 @@ impl World {
     fn scramble(&mut self, steps: &[(u8, u8, u8)], restarts: impl Fn(usize) -> bool) {
         let count = self.disks.len();
         for &(kind, a, b) in steps {
-            let (a, b) = (usize::from(a) % count, usize::from(b) % count);
+            let a = usize::from(a) % count;
+            let b = usize::from(b) % count;
             self.now.0 += 100_000;
             match kind % 8 {
                 0 if restarts(a) => self.start(a),
@@ -330,7 +332,8 @@ fn cluster() -> Vec<Bootstrap> {
 
 #[test]
 fn a_member_of_another_cluster_of_the_same_name_and_nodes_harms_nobody() {
-    let (mut ours, mut theirs) = (World::new(3), World::new(3));
+    let mut ours = World::new(3);
+    let mut theirs = World::new(3);
     (0..3).for_each(|at| theirs.wipe(at));
     for world in [&mut ours, &mut theirs] {
         world.everybody_meets();
@@ -365,7 +368,8 @@ fn a_node_alone_bootstraps_at_once() {
 
 #[test]
 fn nothing_is_told_of_a_bootstrap_that_is_not_durable() {
-    let (mut a, b) = (bootstrap(1, 2), bootstrap(2, 2));
+    let mut a = bootstrap(1, 2);
+    let b = bootstrap(2, 2);
     assert!(matches!(a.decide(Mono(0)), Decision::Wait { missing, .. } if missing == [id(2)]));
     a.receive(&hello(&b, 1), Mono(0)).unwrap();
     assert!(matches!(a.decide(Mono(0)), Decision::Persist(_)));

@@ -37,12 +37,15 @@ fn id(number: u32) -> NodeId {
 
 #[test]
 fn the_corpus_of_greetings_holds() {
-    let (cluster, nodes) = ("kvorum".to_owned(), vec![id(1), id(2)]);
+    let cluster = "kvorum".to_owned();
+    let nodes = vec![id(1), id(2)];
     let placement = Placement::new(vec![nodes.clone(); 4]).unwrap();
     let layout = Layout::new(1, nodes, Vec::new(), vec![placement]).unwrap();
     let metadata = Arc::new(Metadata::genesis(&layout));
     let bootstrapped = BootstrapRecord::new(vec![(id(1), 7), (id(2), 8)], layout);
-    let (node, gateway, nonce) = (id(1), id(1 << 19), 5);
+    let node = id(1);
+    let gateway = id(1 << 19);
+    let nonce = 5;
     let refusal = Refusal { kind: RefusalKind::Busy, reason: "wait".to_owned() };
     for (name, greeting) in [
         ("name", Greeting::Name(Name { cluster: cluster.clone(), node, nonce })),

@@ -97,7 +97,8 @@ fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
 
 #[test]
 fn a_gateway_avoids_nodes_from_before_a_recovery() {
-    let (mut gateway, mut recovered) = (gateway(), admission(1, 3));
+    let mut gateway = gateway();
+    let mut recovered = admission(1, 3);
     let mut parts = recovered.metadata.layout.to_parts();
     parts.version += 1 << 40;
     Arc::make_mut(&mut recovered.metadata).layout = Arc::new(Layout::from_parts(parts).unwrap());

@@ -60,7 +60,8 @@ impl Gossip {
     pub fn new(mut options: Options, now: Mono) -> Gossip {
         options.nodes.sort_unstable();
         options.interval = options.interval.min(LONGEST_INTERVAL);
-        let (me, nodes) = (options.me, options.nodes.clone());
+        let me = options.me;
+        let nodes = options.nodes.clone();
         let others = nodes.iter().filter(|node| **node != me);
         let peers: BTreeMap<NodeId, Peer> = others.map(|node| (*node, Peer::new(now))).collect();
         let table: Rc<RefCell<ReportTable>> = Rc::default();
@@ -216,7 +217,8 @@ impl Gossip {
         let asked = self.peers.get_mut(&node).and_then(|peer| peer.answered(token, path, at));
         // The answer to a question that was forgotten, or never asked, tells nothing.
         if let Some(asked) = asked {
-            let (process, round_trip) = (header.process, at.since(asked));
+            let process = header.process;
+            let round_trip = at.since(asked);
             self.effects.push(Effect::Answered { node, process, round_trip });
         }
         true

@@ -142,7 +142,8 @@ impl foca::Codec<Id> for Codec {
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Id>, DecodeError> {
         let buf = &mut buf;
-        let (id, refuted) = (self.id(buf)?, u16(buf)?);
+        let id = self.id(buf)?;
+        let refuted = u16(buf)?;
         let state = match u8(buf)? {
             1 => State::Alive,
             2 => State::Suspect,

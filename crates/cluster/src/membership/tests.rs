@@ -223,7 +223,8 @@ fn a_process_that_repeats_a_start_number_is_heard() {
 #[test]
 fn removed_nodes_do_not_count_towards_the_majority_that_calls_a_node_down() {
     for seed in 0..SEEDS {
-        let (mut world, members) = (settled(5, seed), [1, 2, 3].map(id));
+        let mut world = settled(5, seed);
+        let members = [1, 2, 3].map(id);
         for node in [3, 4, 5] {
             world.kill(id(node));
         }

@@ -114,8 +114,8 @@ fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an
     assert_eq!(keyspaces(None, false), std::slice::from_ref(&strong));
     let eventual = named("eventual", Mode::Eventual, 1, 256);
     assert_eq!(keyspaces(Some(Mode::Strong), true), [strong, eventual]);
-    let (default, other) =
-        (named("default", Mode::Eventual, 0, 256), named("eventual", Mode::Eventual, 0, 256));
+    let default = named("default", Mode::Eventual, 0, 256);
+    let other = named("eventual", Mode::Eventual, 0, 256);
     assert_eq!(keyspaces(Some(Mode::Eventual), false), std::slice::from_ref(&default));
     assert_eq!(keyspaces(Some(Mode::Eventual), true), [default, other]);
 }

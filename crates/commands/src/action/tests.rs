@@ -88,7 +88,8 @@ fn sums_of_what_is_no_integer_or_too_large_are_refused() {
 #[test]
 fn no_value_grows_longer_than_there_is_room() {
     let old = value("0123456789", 0);
-    let (long, huge) = (bytes(&"x".repeat(91)), u64::MAX);
+    let long = bytes(&"x".repeat(91));
+    let huge = u64::MAX;
     for action in [
         Action::Append(long.clone()),
         set_range(100, "x"),
@@ -144,7 +145,8 @@ fn a_put_decides_the_expiry_by_the_time_of_the_log() {
 #[test]
 fn an_expiry_is_changed_if_all_that_is_asked_of_the_present_one_holds() {
     let in_ms = |ms| Expiry::At(NOW_MS + ms);
-    let (expiring, immortal) = (value("v", NOW_MS + 50), value("v", 0));
+    let expiring = value("v", NOW_MS + 50);
+    let immortal = value("v", 0);
     for (only, expiry, of_expiring, of_immortal) in [
         (vec![], in_ms(10), true, true),
         (vec![], Expiry::Never, true, true),

@@ -45,14 +45,16 @@ pub(super) fn entries(page: &[u8]) -> impl Iterator<Item = Entry<'_>> + Clone {
     let mut rest = page;
     std::iter::from_fn(move || {
         let start = page.len() - rest.len();
-        let (key, value) = (Cell::take(&mut rest)?, Cell::take(&mut rest)?);
+        let key = Cell::take(&mut rest)?;
+        let value = Cell::take(&mut rest)?;
         Some(Entry { key, value, span: start..page.len() - rest.len() })
     })
 }
 
 /// A copy of a page with a span replaced.
 pub(super) fn spliced(page: &[u8], span: Range<usize>, with: &[u8]) -> Bytes {
-    let (before, after) = (page.get(..span.start), page.get(span.end..));
+    let before = page.get(..span.start);
+    let after = page.get(span.end..);
     [before.unwrap_or_default(), with, after.unwrap_or_default()].concat().into()
 }
 

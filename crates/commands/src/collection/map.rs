@@ -103,7 +103,8 @@ impl MapRoot {
     /// The bucket of a hash, and how many of its low bits select that bucket.
     fn bucket(&self, hash: u32) -> (u64, u32) {
         let Some(level) = self.buckets.checked_ilog2() else { return (0, 0) };
-        let (round, hash) = (1 << level, u64::from(hash));
+        let round = 1 << level;
+        let hash = u64::from(hash);
         let is_split = hash % round < self.buckets - round;
         if is_split { (hash % (2 * round), level + 1) } else { (hash % round, level) }
     }
@@ -166,7 +167,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     pub(crate) fn scan(&mut self, cursor: u64, count: u64) -> Result<(Vec<Element>, u64)> {
         let mark = if self.root.is_packed() { PACKED_CURSOR } else { 0 };
         let mut position = if cursor & PACKED_CURSOR == mark { cursor as u32 } else { 0 };
-        let (mut elements, mut bytes) = (Vec::new(), 0);
+        let mut elements = Vec::new();
+        let mut bytes = 0;
         let size = |entry: &Entry<'_>| entry.key.len() + entry.value.len();
         loop {
             let (bucket, bits) = self.root.bucket(position.reverse_bits());
@@ -209,7 +211,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     /// Random elements as SRANDMEMBER picks them: up to `count` different ones, or for a negative
     /// count exactly so many with repetitions.
     pub(crate) fn sample(&mut self, count: i64) -> Result<Vec<Element>> {
-        let (wanted, len) = (count.unsigned_abs(), self.root.len);
+        let wanted = count.unsigned_abs();
+        let len = self.root.len;
         if len == 0 || count >= 0 && wanted >= len {
             return self.all();
         }
@@ -233,7 +236,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
 
     /// Rejection sampling over buckets of a nominal capacity, which few exceed.
     fn random(&mut self) -> Result<Element> {
-        let (len, buckets) = (self.root.len, self.root.buckets.max(1));
+        let len = self.root.len;
+        let buckets = self.root.buckets.max(1);
         let capacity = len.min(3 * len / buckets + 8);
         loop {
             let bucket = self.pager.db.random(buckets);
@@ -302,7 +306,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
         let old = buddy(new);
         let page = self.read(old)?;
         self.root.buckets += 1;
-        let (mut stays, mut moves) = (Vec::new(), Vec::new());
+        let mut stays = Vec::new();
+        let mut moves = Vec::new();
         for entry in entries(&page) {
             let hash = entry.key.with(&mut self.pager, |key| self.root.hash(key))?;
             let half = if self.root.bucket(hash).0 == new { &mut moves } else { &mut stays };

@@ -72,7 +72,8 @@ impl Pages {
     pub(super) fn decode(key: &FullKey, input: &mut Bytes) -> Result<Pages, DecodeError> {
         let mut id = [0; ID_BYTES];
         input.try_copy_to_slice(&mut id)?;
-        let (next, stored_bytes) = (get_varint(input)?, get_varint(input)?);
+        let next = get_varint(input)?;
+        let stored_bytes = get_varint(input)?;
         Ok(Pages { next, stored_bytes, ..Pages::new(key, CollectionId(id)) })
     }
 
@@ -104,7 +105,8 @@ impl Pages {
             if !dirty || bytes.is_empty() && !stored {
                 continue;
             }
-            let (key, value) = (self.key(number), Value::new(version, ValueType::STRING, bytes));
+            let key = self.key(number);
+            let value = Value::new(version, ValueType::STRING, bytes);
             if value.bytes.is_empty() {
                 overlay.delete(key, &value.header, version);
             } else {

@@ -68,11 +68,13 @@ proptest! {
 
     #[test]
     fn a_list_behaves_like_a_vector(steps in steps()) {
-        let (mut client, mut model) = (Client::default(), Vec::<String>::new());
+        let mut client = Client::default();
+        let mut model = Vec::<String>::new();
         for (kind, at, count, gathers) in steps {
             client.gathers = gathers;
             let words: Vec<String> = (at..at + count).map(word).collect();
-            let (index, count) = (at as usize % model.len().max(1), (count as usize).min(model.len()));
+            let index = at as usize % model.len().max(1);
+            let count = (count as usize).min(model.len());
             match kind {
                 0 | 1 => {
                     client.run(&format!("RPUSH l {}", words.join(" ")));
@@ -114,8 +116,10 @@ proptest! {
 
     #[test]
     fn a_hash_behaves_like_a_map_and_a_scan_misses_nothing_that_stays(steps in steps()) {
-        let (mut client, mut model) = (Client::default(), BTreeMap::new());
-        let (mut cursor, mut unseen) = ("0".to_owned(), BTreeSet::new());
+        let mut client = Client::default();
+        let mut model = BTreeMap::new();
+        let mut cursor = "0".to_owned();
+        let mut unseen = BTreeSet::new();
         for (kind, at, count, gathers) in steps {
             client.gathers = gathers;
             if kind < 3 {
@@ -175,7 +179,8 @@ fn one_element_costs_a_few_pages_whatever_the_size() {
     ] {
         client.store.reads = 0;
         assert!(!client.run(line).starts_with('-'), "{line}");
-        let (reads, written) = (client.store.reads, client.apply());
+        let reads = client.store.reads;
+        let written = client.apply();
         assert!(reads <= 8 && written <= 6 << 10, "{line}: {reads} reads, {written} bytes");
     }
 }
@@ -235,7 +240,8 @@ fn a_copy_is_independent_and_a_rename_within_a_slot_moves_no_page() {
     let mut client = Client::default();
     client.now_ms = 1_800_000_000_000;
     fill(&mut client, "RPUSH {a}1", 1000, word);
-    let (all, before) = (client.run("LRANGE {a}1 0 -1"), pages(&client));
+    let all = client.run("LRANGE {a}1 0 -1");
+    let before = pages(&client);
     client.check(&[
         ("EXPIRE {a}1 100", "1"),
         ("RENAME {a}1 {a}2", "OK"),

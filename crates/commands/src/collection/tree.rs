@@ -138,7 +138,8 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
 
     /// The number of leading elements whose key `is_before`, which must hold for a prefix of them.
     pub(crate) fn partition_point(&mut self, is_before: impl Fn(&[u8]) -> bool) -> Result<u64> {
-        let (mut page, mut position) = (self.root.page.clone(), 0);
+        let mut page = self.root.page.clone();
+        let mut position = 0;
         for _ in 0..self.root.height {
             let children: Vec<_> = children(&page).collect();
             let before = self.search(&children, |child| child.entry.key, &is_before)?;
@@ -288,8 +289,11 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         } else {
             content.len().div_ceil(PAGE_BYTES * 3 / 4)
         };
-        let (target, mut old) = (content.len() / pages, old.iter().map(|child| child.page));
-        let (mut inner, mut first, mut count) = (Vec::new(), None, 0);
+        let target = content.len() / pages;
+        let mut old = old.iter().map(|child| child.page);
+        let mut inner = Vec::new();
+        let mut first = None;
+        let mut count = 0;
         for entry in entries(content) {
             let (key, start) = *first.get_or_insert((entry.key, entry.span.start));
             count += if height == 0 { 1 } else { link(&entry).0 };

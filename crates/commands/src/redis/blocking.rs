@@ -35,7 +35,8 @@ pub fn blocking_timeout(spec: &Spec, args: &[Bytes]) -> Option<BlockingTimeout> 
 
 /// The argument of the last BLOCK option of XREAD or XREADGROUP.
 pub(super) fn block_option(args: &[Bytes]) -> Option<&Bytes> {
-    let (mut words, mut found) = (args.iter().skip(1), None);
+    let mut words = args.iter().skip(1);
+    let mut found = None;
     while let Some(word) = words.next().filter(|word| !is(word, "STREAMS")) {
         if is(word, "BLOCK") {
             found = words.next();

@@ -45,7 +45,8 @@ fn hmset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn set_fields(db: &mut Db<'_, '_>, args: Args<'_>, name: &str) -> Result<i64> {
     let (pairs, []) = args.rest(2).as_chunks() else { return Err(ErrorReply::arity(name).into()) };
-    let (mut hash, mut added) = (db.open_or_create(args.at(1), ValueType::HASH)?, 0);
+    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
+    let mut added = 0;
     for [field, value] in pairs {
         added += i64::from(hash.map(db).insert(field, value)?);
     }

@@ -44,8 +44,10 @@ fn check(db: &Db<'_, '_>, verbs: Verbs) -> Result<()> {
 fn walk(db: &mut Db<'_, '_>, first: Slot, options: &Options<'_>) -> Result<(Vec<Bytes>, u16)> {
     check(db, Verbs::NONE)?;
     let prefix = glob::literal_prefix(options.pattern.map_or(&[], |pattern| pattern));
-    let (mut next, mut found) = (Some(Cursor::start_of(first)), Vec::new());
-    let (mut examined, mut last) = (0, first);
+    let mut next = Some(Cursor::start_of(first));
+    let mut found = Vec::new();
+    let mut examined = 0;
+    let mut last = first;
     while let Some(from) = next {
         let keys;
         (keys, next) = db.list(&from, prefix)?;

@@ -152,7 +152,8 @@ fn lindex(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn lrange(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (start, end) = (args.integer(2)?, args.integer(3)?);
+    let start = args.integer(2)?;
+    let end = args.integer(3)?;
     let mut list = db.open_or_create(args.at(1), ValueType::LIST)?;
     let positions = index_range(start, end, list.len());
     list.tree(db).range(positions).map(values)
@@ -166,7 +167,8 @@ fn search(
     (right, within): (bool, u64),
     most: u64,
 ) -> Result<Vec<u64>> {
-    let (len, mut found) = (list.len(), Vec::new());
+    let len = list.len();
+    let mut found = Vec::new();
     let positions = if right { len.saturating_sub(within)..len } else { 0..within };
     list.tree(db).visit(positions, right, |position, element| {
         found.extend((element.value == wanted).then_some(position));
@@ -181,7 +183,9 @@ const fn limit(number: u64) -> u64 {
 }
 
 fn lpos(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (mut rank, mut count, mut within) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut within = 0;
     for option in args.rest(3).chunks(2) {
         match option {
             [word, value] if is(word, "RANK") => {
@@ -202,8 +206,8 @@ fn lpos(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
             _ => return syntax(),
         }
     }
-    let (mut list, skipped) =
-        (db.open_or_create(args.at(1), ValueType::LIST)?, rank.unsigned_abs() - 1);
+    let mut list = db.open_or_create(args.at(1), ValueType::LIST)?;
+    let skipped = rank.unsigned_abs() - 1;
     let most = skipped.saturating_add(count.map_or(1, limit));
     let found = search(db, &mut list, args.at(2), (rank < 0, limit(within)), most)?;
     let mut found = found.into_iter().skip(skipped as usize).map(Frame::count);
@@ -255,7 +259,8 @@ fn lrem(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn ltrim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (start, end) = (args.integer(2)?, args.integer(3)?);
+    let start = args.integer(2)?;
+    let end = args.integer(3)?;
     let Some(mut list) = db.open(args.at(1), ValueType::LIST)? else { return Ok(Frame::OK) };
     let kept = index_range(start, end, list.len());
     if kept.is_empty() {

@@ -55,7 +55,8 @@ pub(super) fn scan_map(
 ) -> Result<Frame> {
     /// A larger COUNT could exceed the limits of a reply.
     const MAX_COUNT: u64 = 10_000;
-    let (cursor, mut items) = (cursor(args.at(2))?, Vec::new());
+    let cursor = cursor(args.at(2))?;
+    let mut items = Vec::new();
     let Some(mut collection) = db.open(args.at(1), value_type)? else { return Ok(reply(0, items)) };
     let options = Options::parse(args.rest(3), false)?;
     let (elements, next) = collection.map(db).scan(cursor, options.count.min(MAX_COUNT))?;

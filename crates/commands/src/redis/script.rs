@@ -40,7 +40,8 @@ fn eval(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn evalsha(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (sha, scripts) = (args.at(1), &mut db.budget.scripts);
+    let sha = args.at(1);
+    let scripts = &mut db.budget.scripts;
     scripts.extend(db.command.script.clone().map(|source| (sha.clone(), source)));
     let source = scripts.iter().rfind(|(known, _)| known == sha).map(|(_, source)| source.clone());
     run(db, args, sha, source.as_ref())
@@ -131,8 +132,8 @@ impl Caller<'_, '_, '_> {
         if !self.writes && spec.writes() {
             return Err(ErrorReply::err("Write commands are not allowed from read-only scripts."));
         }
-        let (now_ms, max_value) =
-            (self.db.now_ms(), self.db.evaluation.environment.runtime.max_value);
+        let now_ms = self.db.now_ms();
+        let max_value = self.db.evaluation.environment.runtime.max_value;
         let plan = spec.plan(Invocation { args, now_ms, max_value })?;
         if let Some(Access { keyspace, permissions, .. }) = self.db.command.access.as_deref() {
             let denied = |denial| ErrorReply::denied(&denial, true);

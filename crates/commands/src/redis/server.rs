@@ -37,7 +37,8 @@ fn time(db: &mut Db<'_, '_>, _: Args<'_>) -> Result<Frame> {
 
 /// The message leaves with the reply, so only once the writes beside it are committed.
 fn publish<const SHARDED: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (channel, message) = (args.at(1).clone(), args.at(2).clone());
+    let channel = args.at(1).clone();
+    let message = args.at(2).clone();
     db.authorize(|permissions, _| permissions.check_key(CHANNELS, &channel, Verbs::WRITE))?;
     // The count matches every pattern in the cluster, so the time is checked each time.
     db.work(usize::MAX)?;

@@ -172,7 +172,8 @@ fn sscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
             items.push(Frame::Bulk(member.key));
         });
     };
-    let (options, mut items) = (scan::Options::parse(args.rest(3), false)?, Vec::new());
+    let options = scan::Options::parse(args.rest(3), false)?;
+    let mut items = Vec::new();
     for member in integers {
         if options.matches(db, &member)? {
             items.push(Frame::Bulk(member));
@@ -213,7 +214,8 @@ fn operands(db: &mut Db<'_, '_>, keys: &[Bytes]) -> Result<Vec<Operand>> {
 
 /// Adds members and saves the set if any is new. Returns how many are.
 fn add(db: &mut Db<'_, '_>, mut set: Collection, members: &[Bytes]) -> Result<i64> {
-    let (mut map, mut added) = (set.map(db), 0);
+    let mut map = set.map(db);
+    let mut added = 0;
     for member in members {
         // Inserting a present member would rewrite its page, which matters only if another is new.
         if members.len() == 1 || !map.contains(member)? {
@@ -256,7 +258,8 @@ fn contains(db: &mut Db<'_, '_>, set: &mut Option<Collection>, member: &[u8]) ->
 fn intset(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Option<Vec<Bytes>>> {
     let set = db.open(key, ValueType::SET)?.filter(|set| set.len() <= MAX_INTSET as u64);
     let Some(mut set) = set else { return Ok(None) };
-    let (mut integers, mut cursor) = (Vec::new(), 0);
+    let mut integers = Vec::new();
+    let mut cursor = 0;
     loop {
         let elements;
         (elements, cursor) = set.map(db).scan(cursor, 1)?;

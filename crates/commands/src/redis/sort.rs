@@ -146,7 +146,8 @@ fn number(text: &[u8]) -> Result<f64> {
 
 /// The index of the key after the last STORE; it skips arguments as [`Options::parse`] does.
 fn destination(words: &[&[u8]]) -> Option<usize> {
-    let (mut index, mut found) = (2, None);
+    let mut index = 2;
+    let mut found = None;
     while let Some([word, _, ..]) = words.get(index..) {
         if is(word, "STORE") {
             found = Some(index + 1);

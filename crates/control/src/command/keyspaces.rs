@@ -113,7 +113,8 @@ pub(super) fn create_database(draft: &mut Draft, view: &ClusterView, number: u16
     if draft.layout.keyspaces.iter().any(|keyspace| keyspace.database == Some(number)) {
         return Ok(());
     }
-    let (mut name, mut suffix) = (format!("db{number}"), 1);
+    let mut name = format!("db{number}");
+    let mut suffix = 1;
     while find(draft, &name).is_ok() {
         suffix += 1;
         name = format!("db{number}-{suffix}");

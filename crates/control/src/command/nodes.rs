@@ -19,7 +19,8 @@ pub(super) fn join(
     info: &NodeInfo,
 ) -> Outcome<NodeId> {
     let nodes = &draft.metadata.nodes;
-    let (level, (lowest, highest)) = (draft.metadata.feature_level, info.feature_levels);
+    let level = draft.metadata.feature_level;
+    let (lowest, highest) = info.feature_levels;
     if !(lowest..=highest).contains(&level) {
         let remedy = if highest < level { "upgrade the node" } else { "upgrade the cluster first" };
         refuse!(
@@ -188,7 +189,8 @@ fn member(draft: &Draft, node: NodeId) -> Outcome<NodeState> {
 fn check_departure(draft: &Draft, view: &ClusterView, node: NodeId) -> Outcome<()> {
     let left = draft.active_nodes() - usize::from(draft.is_active(node));
     for (keyspace, placement) in draft.keyspaces() {
-        let (name, replication) = (&keyspace.name, placement.replication);
+        let name = &keyspace.name;
+        let replication = placement.replication;
         let held =
             || draft.assignments(keyspace.placement).filter(|(_, one)| one.current.contains(&node));
         let lost = held().find(|&(partition, one)| {

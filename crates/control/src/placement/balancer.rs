@@ -358,13 +358,15 @@ impl ReplicaSet<'_> {
 
     /// Whether a member's region, and whether its zone, is over its limit.
     fn crowding(&self, site: Site) -> (bool, bool) {
-        let (count, limit) = (self.count(None, site), self.limit(site.region));
+        let count = self.count(None, site);
+        let limit = self.limit(site.region);
         (count.region > limit.region, count.zone > limit.zone)
     }
 
     /// Whether a new member stays within the limits.
     fn fits(&self, replaced: Option<Site>, site: Site) -> bool {
-        let (count, limit) = (self.count(replaced, site), self.limit(site.region));
+        let count = self.count(replaced, site);
+        let limit = self.limit(site.region);
         count.region < limit.region && count.zone < limit.zone && !self.members.contains(&site)
     }
 

@@ -51,7 +51,8 @@ impl Topology {
     pub(super) fn new(draft: &Draft, view: &ClusterView) -> Topology {
         let mut topology =
             Topology { successors: draft.metadata.successors.clone(), ..Topology::default() };
-        let (mut regions, mut zones) = (BTreeMap::new(), BTreeMap::new());
+        let mut regions = BTreeMap::new();
+        let mut zones = BTreeMap::new();
         for (node, record) in draft.metadata.members().filter(|(node, _)| draft.is_active(*node)) {
             let NodeInfo { region: name, zone, weight, .. } = &record.info;
             let region = *regions.entry(name).or_insert(node);

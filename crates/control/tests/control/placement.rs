@@ -176,7 +176,8 @@ proptest! {
             }
             for (node, &(_, weight)) in (1..).zip(&nodes) {
                 let level = level.min(1.0 / zone_weights[zone(node) as usize]);
-                let (count, share) = (cluster.count(name, node), 64.0 * level * f64::from(weight));
+                let count = cluster.count(name, node);
+                let share = 64.0 * level * f64::from(weight);
                 assert!((count as f64 - share).abs() < 1.001, "node {node}: {count} for {share}");
             }
         }

@@ -258,7 +258,8 @@ fn act(cluster: &mut Cluster, action: u8, choice: u32) {
     let node = choice % cluster.nodes.len() as u32 + 1;
     let name = ["default", "strong", "eventual"][choice as usize % 3].to_owned();
     let mode = if name == "eventual" { Mode::Eventual } else { Mode::Strong };
-    let (replication, partitions) = ((choice % 5 + 1) as u8, 1 << (choice % 4));
+    let replication = (choice % 5 + 1) as u8;
+    let partitions = 1 << (choice % 4);
     let command = match action {
         0 => Command::Drain(id(node)),
         1 => Command::Undrain(id(node)),

@@ -65,7 +65,8 @@ fn the_complete_replica_with_the_newest_log_wins_and_the_others_start_afresh() {
             replica.leads = None;
         });
         assert_eq!(cluster.run(&Command::Recover).losses[0].sources, [id(best)]);
-        let (new, version) = (cluster.assignment(FIRST), cluster.metadata.version());
+        let new = cluster.assignment(FIRST);
+        let version = cluster.metadata.version();
         assert_eq!((&new.current[..], new.forced), (&[id(best)][..], version));
         assert_eq!((new.since(id(best)), new.since(id(3))), (0, version));
     }

@@ -185,7 +185,8 @@ proptest! {
             let after = cluster.run(&command).metadata;
             prop_assert_eq!(cluster.run(&command).metadata.version(), after.version());
             for one in &restored {
-                let (old, new) = (before.keyspace_named(&one.name), named(&cluster, &one.name));
+                let old = before.keyspace_named(&one.name);
+                let new = named(&cluster, &one.name);
                 prop_assert_eq!(new.id, before.keyspace_named(&one.staging).unwrap().id);
                 let retired = after.layout.keyspace_named(&one.retired()).map(|one| one.id);
                 prop_assert_eq!(retired, old.filter(|_| !drop_replaced).map(|old| old.id));

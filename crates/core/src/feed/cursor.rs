@@ -91,10 +91,12 @@ impl FeedCursor {
     /// [`DecodeError`] if it is truncated or its ranges are out of order.
     pub fn decode(input: &mut Bytes) -> Result<FeedCursor, DecodeError> {
         const INVALID: DecodeError = DecodeError("invalid feed cursor");
-        let (oldest, last) = (get_varint(input)?, get_slot(input)?);
+        let oldest = get_varint(input)?;
+        let last = get_slot(input)?;
         let mut starts: Vec<(Slot, Hlc)> = Vec::new();
         for _ in 0..get_size(input)? {
-            let (first, at) = (get_slot(input)?, oldest.checked_add(get_varint(input)?));
+            let first = get_slot(input)?;
+            let at = oldest.checked_add(get_varint(input)?);
             if first > last || starts.last().is_some_and(|(before, _)| *before >= first) {
                 return Err(INVALID);
             }

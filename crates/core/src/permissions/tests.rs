@@ -97,7 +97,8 @@ fn a_star_stands_for_any_characters() {
 #[test]
 fn a_transaction_needs_what_each_of_its_steps_needs() {
     let may = |verbs| permissions(&[("*", "a:", verbs)]);
-    let (write, txn) = (Verbs::WRITE, Verbs::TXN);
+    let write = Verbs::WRITE;
+    let txn = Verbs::TXN;
     let store = |key: &'static str| {
         let expiry = Some(Expiry::Never);
         Step::new(key.into(), Action::Put { value: "v".into(), expiry, tag: 0 })

@@ -45,7 +45,8 @@ pub struct Options {
 /// # Errors
 /// What the user is told.
 pub fn run(flags: Options) -> anyhow::Result<Exit> {
-    let (keys, rate) = (flags.key.read()?, flags.rate.unwrap_or_default());
+    let keys = flags.key.read()?;
+    let rate = flags.rate.unwrap_or_default();
     let raise_feature_level = flags.raise_feature_level;
     let options = CreateOptions { keyspaces: flags.keyspace, keys, rate, raise_feature_level };
     let (client, runtime) = flags.target.connect()?;
@@ -53,7 +54,8 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let observer = &|event: Event<'_>| progress.show(event);
     runtime.block_on(async {
         let location = progress.open(&flags.location).await?;
-        let (client, stop) = (with_members(&client).await?, stop_signal()?);
+        let client = with_members(&client).await?;
+        let stop = stop_signal()?;
         if flags.follow {
             follow(&client, &location, &options, flags.full_every, observer, stop).await?;
         } else {

@@ -90,11 +90,14 @@ pub fn list(options: &Offline) -> anyhow::Result<Exit> {
 /// # Errors
 /// If the location cannot be read or has no such backup.
 pub fn verify(options: &VerifyOptions) -> anyhow::Result<Exit> {
-    let (keys, format) = (options.key.read()?, options.offline.output);
+    let keys = options.key.read()?;
+    let format = options.offline.output;
     let progress = Progress::new(format);
     let (location, listings, runtime) = options.offline.open(options.id.as_deref(), &progress)?;
     let observer = &|event: Event<'_>| progress.show(event);
-    let (mut lines, mut results, mut exit) = (Vec::new(), Vec::new(), Exit::Ok);
+    let mut lines = Vec::new();
+    let mut results = Vec::new();
+    let mut exit = Exit::Ok;
     for listing in &listings {
         let id = &listing.id;
         if options.id.is_none() && listing.state == State::Unfinished {
@@ -138,7 +141,8 @@ pub fn prune(options: &PruneOptions) -> anyhow::Result<Exit> {
             progress.show(Event::Note(&format!("{id} stays, because it is unreadable: {error}")));
         }
     }
-    let (keep, max_age) = (options.keep.unwrap_or(1), options.older_than.unwrap_or_default());
+    let keep = options.keep.unwrap_or(1);
+    let max_age = options.older_than.unwrap_or_default();
     let total = listings.len();
     let expired = Retention { keep, max_age }.expired(listings, SystemTime::now());
     if let Some((_, error)) = unknown.iter().find(|(id, _)| expired.iter().all(|one| one.id != *id))
@@ -181,7 +185,8 @@ fn table(listings: &[Listing]) -> String {
 
 fn documents(listings: &[Listing]) -> Vec<Value> {
     let document = |one: &Listing| {
-        let (summary, [from, to]) = (one.summary.as_ref(), window(one));
+        let summary = one.summary.as_ref();
+        let [from, to] = window(one);
         json!({
             "id": one.id,
             "state": state(one),

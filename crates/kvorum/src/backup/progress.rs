@@ -44,8 +44,9 @@ impl Progress {
             Event::Note(text) => self.bar.suspend(|| output::complain(&format!("note: {text}"))),
             Event::Created { id, summary } => {
                 self.clear();
-                let (keys, bytes, encrypted) =
-                    (summary.keys, summary.bytes, summary.is_encrypted());
+                let keys = summary.keys;
+                let bytes = summary.bytes;
+                let encrypted = summary.is_encrypted();
                 let suffix = if encrypted { ", encrypted" } else { "" };
                 let text =
                     format!("created backup {id}: {keys} keys, {}{suffix}", output::size(bytes));

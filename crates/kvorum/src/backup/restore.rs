@@ -110,7 +110,9 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     })?;
     progress.clear();
     let users = if restored.users { ", and the users" } else { "" };
-    let (id, time, names) = (&restored.id, &restored.time, restored.keyspaces.join(", "));
+    let id = &restored.id;
+    let time = &restored.time;
+    let names = restored.keyspaces.join(", ");
     let notes: String = restored.notes.iter().map(|note| format!("\nnote: {note}")).collect();
     let verb = if dry_run { "would restore" } else { "restored" };
     let text = format!("{verb} backup {id} as of {time}: {names}{users}{notes}");

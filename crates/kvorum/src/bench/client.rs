@@ -158,7 +158,8 @@ impl Batch<'_> {
     ) -> anyhow::Result<Vec<usize>> {
         let mut again = Vec::new();
         let mut answered = 0;
-        let (operations, run_state) = (self.operations, self.run_state);
+        let operations = self.operations;
+        let run_state = self.run_state;
         let recorder = &mut *self.recorder;
         let result = transport
             .run(commands, |position, outcome| {

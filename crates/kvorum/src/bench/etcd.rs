@@ -174,7 +174,8 @@ impl EtcdConnection {
         A: prost::Message + Default + 'static,
     {
         self.grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (request, path) = (tonic::Request::new(request), PathAndQuery::from_static(path));
+        let request = tonic::Request::new(request);
+        let path = PathAndQuery::from_static(path);
         Ok(self.grpc.unary(request, path, ProstCodec::default()).await?.into_inner())
     }
 }

@@ -67,7 +67,8 @@ impl Watchers {
         let deliveries = Arc::<Mutex<Recorder>>::default();
         let mut tasks = JoinSet::new();
         for mut watch in watches {
-            let (deliveries, run_state) = (Arc::clone(&deliveries), Arc::clone(run_state));
+            let deliveries = Arc::clone(&deliveries);
+            let run_state = Arc::clone(run_state);
             tasks.spawn(async move {
                 while let Some(values) = watch.next().await.transpose()? {
                     let sent = values.iter().filter_map(|value| run_state.sent_at(value));

@@ -42,8 +42,11 @@ pub async fn follow(
     let mut line = "no answer with a metadata quorum".to_owned();
     let polling = async {
         let spinner = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-        let (started, mut estimate) = (Instant::now(), Estimate::default());
-        let (mut answered, mut next_log, mut logged) = (started, started, String::new());
+        let started = Instant::now();
+        let mut estimate = Estimate::default();
+        let mut answered = started;
+        let mut next_log = started;
+        let mut logged = String::new();
         loop {
             line = match session.status().await {
                 Ok(status) if goal.is_reached(&status)? => return Ok(status),
@@ -175,7 +178,8 @@ mod tests {
     #[test]
     fn a_drain_ends_with_its_node_even_if_the_cluster_is_not_settled() {
         let reached = |goal: Goal<'_>, state: &str, vacant| {
-            let (mut status, mut node) = (ClusterStatus::default(), Member::default());
+            let mut status = ClusterStatus::default();
+            let mut node = Member::default();
             (node.id, node.state, node.vacant) = (4, state.to_owned(), vacant);
             (status.nodes, status.moves) = (vec![node], vec![Move::default()]);
             goal.is_reached(&status).ok()
@@ -192,7 +196,8 @@ mod tests {
     fn the_eta_follows_the_work_done_and_yields_to_a_blocked_move() {
         let mut estimate = Estimate::default();
         let mut line = |count, seconds, blocked: Option<&str>| {
-            let (mut status, mut one) = (ClusterStatus::default(), Move::default());
+            let mut status = ClusterStatus::default();
+            let mut one = Move::default();
             (one.bytes, one.blocked) = (1 << 30, blocked.map(str::to_owned));
             status.moves = vec![one; count];
             estimate.describe(Goal::Balanced, &status, Duration::from_secs(seconds))

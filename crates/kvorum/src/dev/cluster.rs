@@ -32,7 +32,8 @@ pub async fn run(mut plan: Plan, restart: bool, reporter: Reporter) -> anyhow::R
     let (events_tx, events) = mpsc::channel(EVENTS);
     let (orders, orders_rx) = watch::channel(RunState::Run);
     reporter.starting(&plan.cluster, &plan.regions());
-    let (mut tasks, mut controls) = (JoinSet::new(), Controls::default());
+    let mut tasks = JoinSet::new();
+    let mut controls = Controls::default();
     let launcher = Launcher { restart, orders: orders_rx, events: events_tx };
     for node in &plan.nodes {
         tasks.spawn(launcher.supervise(node.clone(), &mut controls));
@@ -158,7 +159,8 @@ impl Watcher<'_> {
     fn add(&mut self, region: Option<&str>) {
         let (Some(launcher), Some(console)) = (&self.launcher, &mut self.console) else { return };
         let added = self.plan.add(region).map(|node| {
-            let (id, regions) = (node.id, self.plan.regions());
+            let id = node.id;
+            let regions = self.plan.regions();
             let region = regions.of(id);
             console.controls().share_cuts(id, &regions.nodes_in(region.unwrap_or_default()));
             self.joining.insert(id);

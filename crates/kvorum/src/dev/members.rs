@@ -40,7 +40,8 @@ impl Members {
         let Some(members) = Members::read(data_dir)? else {
             return Ok(Members::new(nodes, regions.unwrap_or(0))?);
         };
-        let (directory, count) = (data_dir.display(), members.regions.count());
+        let directory = data_dir.display();
+        let count = members.regions.count();
         if regions.is_some_and(|wanted| wanted != count) {
             let remedy = match count {
                 0 => "without regions; use".to_owned(),

@@ -235,13 +235,16 @@ fn ready_text(ready: &Ready<'_>, program: &str) -> String {
     lines.push(String::new());
     lines.push("Try, in another terminal:".to_owned());
     lines.push(format!("  {program} put greeting hello"));
-    let (first, last) = (cluster.nodes.first(), cluster.nodes.iter().rfind(|node| !node.gateway));
+    let first = cluster.nodes.first();
+    let last = cluster.nodes.iter().rfind(|node| !node.gateway);
     if let (Some(first), Some(last)) = (first, last) {
         let port = last.resp.rsplit(':').next().unwrap_or_default();
         lines.push(format!("  {program} get greeting --node {}", last.id));
         let (redis, curl) = cluster.tls.as_ref().map_or_else(Default::default, |tls| {
             let [ca, cert, key] = [&tls.ca, &tls.cert, &tls.key].map(|path| shown(path));
-            let (ca, cert, key) = (ca.display(), cert.display(), key.display());
+            let ca = ca.display();
+            let cert = cert.display();
+            let key = key.display();
             let files = format!("--cacert {ca} --cert {cert} --key {key} ");
             (format!("--tls {files}"), files)
         });

@@ -46,7 +46,8 @@ impl Secure {
     /// # Errors
     /// Those of the file system.
     pub fn certify(&self, name: String) -> anyhow::Result<()> {
-        let (ca, hosts) = (cert::authority(&self.directory)?, cert::LOCAL.map(str::to_owned));
+        let ca = cert::authority(&self.directory)?;
+        let hosts = cert::LOCAL.map(str::to_owned);
         cert::issue(&ca, &self.directory, &Kind::node(name), &hosts, secrets::YEAR)?;
         Ok(())
     }

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_line_that_is_too_long_is_seen_to_be_so_and_the_next_one_is_whole() {
-        let (fits, long) = ("x".repeat(LINE_BYTES), "y".repeat(10 * LINE_BYTES));
+        let fits = "x".repeat(LINE_BYTES);
+        let long = "y".repeat(10 * LINE_BYTES);
         let text = format!("kill 2\n\n{fits}\n{long}\nheal");
         let mut input = text.as_bytes();
         let lines: Vec<String> = std::iter::from_fn(|| next(&mut input).unwrap()).collect();

@@ -123,7 +123,8 @@ fn progress(keys: &KeyStatus) -> String {
     match keys {
         KeyStatus { pending: true, .. } => "a new key is about to be used".to_owned(),
         KeyStatus { has_former: true, former_bytes, log_bytes, .. } => {
-            let (left, all) = (size(*former_bytes), size(*log_bytes));
+            let left = size(*former_bytes);
+            let all = size(*log_bytes);
             format!("{left} of {all} are still to be encrypted with it")
         }
         KeyStatus { log_bytes, .. } => format!("all of {}", size(*log_bytes)),

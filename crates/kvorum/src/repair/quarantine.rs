@@ -184,7 +184,8 @@ async fn write_again(
     version: Version,
     replace: bool,
 ) -> Result<Option<(Version, u32)>, Error> {
-    let (mut restored, mut doubt) = (None, None);
+    let mut restored = None;
+    let mut doubt = None;
     for (_, its_client) in nodes::each(client).await? {
         let Some(its_client) = its_client else { continue };
         if restored.is_some() {
@@ -229,7 +230,8 @@ fn discard(options: &DropOptions) -> anyhow::Result<Exit> {
 
 /// Has every node drop records. Returns how many there were, and the nodes that do not answer.
 async fn drop_each(client: &Client, which: &[Option<Version>]) -> Result<(u64, Vec<u32>), Error> {
-    let (mut dropped, mut silent) = (0, Vec::new());
+    let mut dropped = 0;
+    let mut silent = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
         let Some(its_client) = its_client else {
             silent.push(node.id);

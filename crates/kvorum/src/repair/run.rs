@@ -70,13 +70,15 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 }
 
 async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
-    let (keyspace, deadline) = (options.keyspace.as_deref(), Instant::now() + options.wait);
+    let keyspace = options.keyspace.as_deref();
+    let deadline = Instant::now() + options.wait;
     let all = nodes::in_service(client).await.map_err(Failure::from)?;
     let ids: Vec<u32> = all.iter().map(|(node, _)| node.id).collect();
     if let Some(peer) = options.peer.filter(|peer| !ids.contains(peer)) {
         return Err(WrongUsage(format!("there is no node {peer}; the nodes are {ids:?}")).into());
     }
-    let (mut begun, mut before) = (Vec::new(), Vec::new());
+    let mut begun = Vec::new();
+    let mut before = Vec::new();
     let mut silent = Vec::new();
     for (node, its_client) in all {
         // A node has no replicas to compare with its own.

@@ -35,7 +35,8 @@ impl Screen {
     pub fn enter() -> anyhow::Result<Screen> {
         let (sender, quit) = mpsc::channel(1);
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
-            let (mut signals, sender) = (signal(kind)?, sender.clone());
+            let mut signals = signal(kind)?;
+            let sender = sender.clone();
             tokio::spawn(async move { signals.recv().await.map(|()| sender.try_send(())) });
         }
         // A background job, such as one under timeout(1), is stopped if it touches the input.
@@ -88,7 +89,8 @@ impl Drop for Screen {
 /// The lines that fit without scrolling. The terminal wraps long ones, so that a suggested command
 /// is still copied as one line.
 fn frame(text: &str, columns: usize, rows: usize) -> String {
-    let (mut frame, mut used) = ("\x1b[H".to_owned(), 0);
+    let mut frame = "\x1b[H".to_owned();
+    let mut used = 0;
     for line in text.lines() {
         let width = line.chars().count();
         used += width.div_ceil(columns).max(1);

@@ -39,7 +39,8 @@ pub(super) async fn copy(
     let [last_id, added, deleted] =
         info.fields(["last-generated-id", "entries-added", "max-deleted-entry-id"])?;
     let last_id: Id = last_id.parse()?;
-    let (mut start, mut count) = (Some(Id::MIN), Count::CAUTIOUS);
+    let mut start = Some(Id::MIN);
+    let mut count = Count::CAUTIOUS;
     while let Some(id) = start.filter(|id| *id <= last_id) {
         let range = count.request(server, |count| {
             let mut range = command(&[b"XRANGE", key]);

@@ -64,7 +64,8 @@ impl Builder {
         name: &[u8],
         elements: impl Iterator<Item = [Bytes; N]>,
     ) -> Vec<Cmd> {
-        let (mut commands, mut room) = (Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut room = 0;
         for words in elements {
             let weight = words.iter().map(|word| word.len() + ARGUMENT_WEIGHT).sum();
             if weight > room {

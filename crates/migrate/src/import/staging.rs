@@ -39,7 +39,8 @@ impl Staging {
     pub(super) async fn append(&mut self, keyspace: &mut Keyspace, part: &Value) -> Result<()> {
         let mut commands = self.builder.commands(part).into_iter().peekable();
         while let Some(first) = commands.next() {
-            let (mut total, mut step) = (weight(&first), vec![first]);
+            let mut total = weight(&first);
+            let mut step = vec![first];
             while let Some(next) = commands.next_if(|next| total + weight(next) <= REQUEST_WEIGHT) {
                 total += weight(&next);
                 step.push(next);
@@ -83,7 +84,8 @@ impl Staging {
         commands: Vec<Cmd>,
         after: Option<u64>,
     ) -> Result<Option<Reply>> {
-        let (commands, mut was_sent) = (transaction(commands), false);
+        let commands = transaction(commands);
+        let mut was_sent = false;
         let exchange = async |link: &mut Link| {
             for _ in 0..WATCH_ATTEMPTS {
                 let watch =
@@ -117,7 +119,8 @@ impl Staging {
 /// permissions depend on.
 fn temporary_name(key: &[u8], now_ms: u64) -> Bytes {
     let prefix = key.get(..MAX_KEY - MAX_SUFFIX).unwrap_or(key);
-    let (slot, process) = (Slot::of(key), std::process::id());
+    let slot = Slot::of(key);
+    let process = std::process::id();
     let name =
         |n: u64| [prefix, format!(":importing:{now_ms:x}-{process:x}-{n:x}").as_bytes()].concat();
     (0..u64::MAX).map(name).find(|name| Slot::of(name) == slot).unwrap_or_default().into()

@@ -100,7 +100,8 @@ impl<'de, V: Deserialize<'de>> Visitor<'de> for PairsVisitor<V> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Pairs<V>, A::Error> {
-        let (mut pairs, mut names) = (Vec::new(), BTreeSet::new());
+        let mut pairs = Vec::new();
+        let mut names = BTreeSet::new();
         while let Some((name, value)) = map.next_entry::<Blob, V>()? {
             if !names.insert(name.0.clone()) {
                 let name = name.text().unwrap_or_default();

@@ -76,7 +76,8 @@ pub(super) fn parse(json: &str) -> Result<Record, String> {
     let value_type = ValueType::named(name.as_bytes()).ok_or_else(|| {
         format!("unknown type `{name:.40}`, expected string, hash, list, set, zset or stream")
     })?;
-    let (tag, more) = (line.tag.unwrap_or(0), line.more.unwrap_or(false));
+    let tag = line.tag.unwrap_or(0);
+    let more = line.more.unwrap_or(false);
     let value = match (line.value, line.value_base64) {
         (Some(json), None) => value(value_type, json.get())
             .map_err(|error| format!("value of a {name}: {}", reason(&error)))?,

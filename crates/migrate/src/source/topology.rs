@@ -39,10 +39,13 @@ pub(super) async fn masters(source: &Source) -> Result<Masters> {
         info.check_complete(&seed)?;
         return Ok([(seed, BTreeSet::new())].into());
     }
-    let (mut masters, mut served) = (Masters::new(), 0);
+    let mut masters = Masters::new();
+    let mut served = 0;
     for range in required("CLUSTER SLOTS", slots)?.list()? {
         let [first, last, master] = range.tuple()?;
-        let (first, last, [host, port]) = (first.parse()?, last.parse()?, master.tuple()?);
+        let first = first.parse()?;
+        let last = last.parse()?;
+        let [host, port] = master.tuple()?;
         let host = host.parse::<String>().ok().filter(|host| !host.is_empty());
         let master = address(host.as_ref().unwrap_or(&source.host), port.parse()?);
         masters.entry(master).or_default().insert((first, last));

@@ -79,7 +79,9 @@ mod tests {
 
     #[test]
     fn connections_share_one_limit() {
-        let (budget, mut a, mut b) = (Budget::new(100), Share::default(), Share::default());
+        let budget = Budget::new(100);
+        let mut a = Share::default();
+        let mut b = Share::default();
         budget.update(&mut a, 60);
         budget.update(&mut a, 70);
         assert!(!budget.is_full());
@@ -91,7 +93,8 @@ mod tests {
 
     #[test]
     fn only_a_client_that_stops_reading_is_evicted() {
-        let (mut share, at) = (Share::default(), |s| Mono(0) + Duration::from_secs(s));
+        let mut share = Share::default();
+        let at = |s| Mono(0) + Duration::from_secs(s);
         for second in 0..=60 {
             share.progressed();
             assert_eq!(share.stalled(at(second), true), None);

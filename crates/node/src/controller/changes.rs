@@ -34,7 +34,8 @@ pub(super) fn log(me: NodeId, old: &Metadata, new: &Metadata) {
 
 fn log_keyspaces(old: &Layout, new: &Layout) {
     for keyspace in new.keyspaces() {
-        let (name, partitions) = (&keyspace.name, new.partitions(keyspace.id).count());
+        let name = &keyspace.name;
+        let partitions = new.partitions(keyspace.id).count();
         if let Some(before) = old.keyspace(keyspace.id).filter(|before| before.name != *name) {
             tracing::info!("[CLUSTER] a restore renamed keyspace {} to {name}", before.name);
         }

@@ -115,7 +115,8 @@ struct Connector {
 impl Connector {
     /// Greets an address while a member is not connected; with `once`, until it has answered.
     async fn discover(self: Rc<Self>, address: PeerAddress, once: bool) {
-        let (mut pause, mut warnings) = (Backoff::new(), Warnings::default());
+        let mut pause = Backoff::new();
+        let mut warnings = Warnings::default();
         loop {
             if !self.links.is_open()
                 || self.links.liveness().iter().any(|(_, peer)| !peer.connected)
@@ -164,8 +165,10 @@ impl Connector {
     /// Greets a node until both serve, dials it if that is this node's part, and starts over when the
     /// connection is lost or the membership record changes.
     async fn maintain(self: Rc<Self>, id: NodeId) {
-        let (mut pause, mut warnings) = (Backoff::new(), Warnings::default());
-        let (mut announced, mut failures) = (0, 0);
+        let mut pause = Backoff::new();
+        let mut warnings = Warnings::default();
+        let mut announced = 0;
+        let mut failures = 0;
         loop {
             let revision = self.bootstrap.borrow().revision();
             let connected = announced == revision && self.links.is_up(id);

@@ -334,7 +334,8 @@ fn published(ourselves: &Announcement) -> Addresses {
 fn announced(addresses: Addresses) -> Announcement {
     let [resp_port, grpc_port, http_port, peer_port, gossip_port, resp_cluster_port] =
         addresses.ports;
-    let (host, start_command) = (addresses.host, String::new());
+    let host = addresses.host;
+    let start_command = String::new();
     let advertised = Advertised {
         host,
         resp_port,

@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn cpu_time_is_a_share_of_the_span() {
-        let (mut cpu, span) = (CpuMeter::default(), Duration::from_millis(20));
+        let mut cpu = CpuMeter::default();
+        let span = Duration::from_millis(20);
         assert_eq!(cpu.cpu_percent(span), 0);
         let end = cpu_time() + span / 2;
         while cpu_time() < end {}

@@ -104,8 +104,8 @@ impl Readiness {
         leaving: bool,
         now: Mono,
     ) -> Serving {
-        let (connected, rebuilding) =
-            (self.has_connected(me, shard, now), self.partitions_to_rebuild(stats));
+        let connected = self.has_connected(me, shard, now);
+        let rebuilding = self.partitions_to_rebuild(stats);
         if leaving {
             Serving::No("stopping".to_owned())
         } else if shard.is_none() {
@@ -133,7 +133,8 @@ impl Readiness {
         if let (false, Some(shard), Some(since)) = (self.connected, shard, self.bootstrapped) {
             let nodes = shard.layout().nodes();
             let up = nodes.iter().filter(|node| shard.is_up(**node)).count();
-            let (majority, timed_out) = (up > nodes.len() / 2, now.since(since) > ALONE);
+            let majority = up > nodes.len() / 2;
+            let timed_out = now.since(since) > ALONE;
             let state = || Some(shard.cluster()?.metadata.nodes.get(&me)?.state);
             let unreached = timed_out
                 && !majority

@@ -153,7 +153,8 @@ impl Repairs {
     pub(super) fn snapshot(&mut self, me: NodeId, layout: Option<&Layout>) -> Repair {
         let events = &self.events;
         let shared = self.shared.get_or_insert_with(|| events.iter().cloned().collect());
-        let (events, peers) = (Arc::clone(shared), self.peers(me, layout));
+        let events = Arc::clone(shared);
+        let peers = self.peers(me, layout);
         Repair { peers, events, ..Repair::default() }
     }
 
@@ -187,7 +188,8 @@ impl Repairs {
         peer: impl Into<Option<NodeId>>,
         keys: Option<(Chunk, u32)>,
     ) {
-        let (at_ms, peer) = (now.wall_ms, peer.into());
+        let at_ms = now.wall_ms;
+        let peer = peer.into();
         let (chunk, keys) = keys.map_or((None, 0), |(chunk, keys)| (Some(chunk), keys.into()));
         self.events.truncate(KEPT - 1);
         self.events.push_front(RepairEvent { at_ms, step, peer, chunk, keys });
@@ -298,7 +300,9 @@ mod tests {
         let with = node(2);
         let chunks = repaired(&[(3, 5)]);
         let ended = |clean| {
-            let (sent, received, bytes) = (3, 2, 700);
+            let sent = 3;
+            let received = 2;
+            let bytes = 700;
             Report::SessionEnded { with, clean, sent, received, chunks, bytes }
         };
         let differs = Report::ChunkDiffers { with, chunk: chunk(3) };
@@ -348,7 +352,8 @@ mod tests {
                 repairs.take(at(1), partition(number), &Report::ChunkDiffers { with, chunk });
             }
         }
-        let (chunks, bytes) = (repaired(&[(4, 1), (9, 2)]), 9);
+        let chunks = repaired(&[(4, 1), (9, 2)]);
+        let bytes = 9;
         let ended = Report::SessionEnded { with, clean: true, sent: 3, received: 0, chunks, bytes };
         for number in [0, 1] {
             repairs.take(at(2), partition(number), &ended);

@@ -17,7 +17,8 @@ pub(super) struct Roles {
 
 impl Roles {
     pub(super) fn reported(cluster: &ClusterState) -> Roles {
-        let (mut roles, visible) = (Roles::default(), placements(&cluster.metadata.layout));
+        let mut roles = Roles::default();
+        let visible = placements(&cluster.metadata.layout);
         for (&node, report) in &cluster.view.reports {
             for (&partition, replica) in
                 report.replicas.iter().filter(|(id, _)| visible.contains(&id.placement))
@@ -61,7 +62,8 @@ impl Roles {
 
     /// The replicas that have lost data.
     pub(super) fn rebuilding(&self, me: NodeId, shard: &Shard) -> Vec<(PartitionId, NodeId)> {
-        let (layout, visible) = (shard.layout(), placements(shard.layout()));
+        let layout = shard.layout();
+        let visible = placements(shard.layout());
         let others = self.rebuilding.iter().copied().filter(|(_, node)| *node != me);
         let mut all: Vec<_> =
             others.chain(shard.rebuilding().into_iter().map(|id| (id, me))).collect();

@@ -61,7 +61,8 @@ async fn admit(
     checked: Result<Option<NodeId>, Refusal>,
     command: Command,
 ) -> Result<JoinResponse, Refusal> {
-    let (mut node, mut notes) = (checked?, Vec::new());
+    let mut node = checked?;
+    let mut notes = Vec::new();
     if node.is_none() {
         let plan =
             Node::new(Arc::clone(shared)).administer(command, false).await.map_err(|error| {

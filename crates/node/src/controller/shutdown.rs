@@ -67,7 +67,8 @@ impl Shutdown {
         if left > 0 {
             tracing::info!("transferring leadership of {left} partitions");
         }
-        let (since, progress) = (now.mono, now.mono);
+        let since = now.mono;
+        let progress = now.mono;
         self.transfers = Some(Transfers { since, left, progress });
         true
     }

@@ -284,7 +284,8 @@ impl StatusPublisher {
     /// The progress of tombstone GC in each eventual keyspace.
     fn gc_progress(&self, host: &Host, stats: &Stats) -> Vec<KeyspaceRepair> {
         let Some(shard) = host.shard() else { return Vec::new() };
-        let (layout, me) = (shard.layout(), self.links.node().me);
+        let layout = shard.layout();
+        let me = self.links.node().me;
         let last = Slot::new(SLOTS - 1).unwrap_or_default();
         let eventual = layout.keyspaces().iter().filter(|one| one.mode == Mode::Eventual);
         let progress = |keyspace: &Keyspace| {

@@ -52,7 +52,8 @@ pub(crate) async fn listen(incoming: Incoming, links: Rc<Links>) {
     });
     let waiting = Rc::new(RefCell::new(PendingHints::default()));
     while let Some(half) = opened.recv().await {
-        let (links, waiting) = (Rc::clone(&links), Rc::clone(&waiting));
+        let links = Rc::clone(&links);
+        let waiting = Rc::clone(&waiting);
         tokio::task::spawn_local(async move {
             if let Err(reason) = welcome(half, &links, &waiting).await {
                 tracing::warn!("[GOSSIP] a stream was refused: {reason}");

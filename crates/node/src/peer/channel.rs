@@ -51,9 +51,12 @@ pub(super) async fn open(
     gate: Option<Gate>,
 ) -> Result<(Channel, Proof), CallError> {
     let proved = Arc::new(OnceLock::new());
-    let (guard, told) = (guard.clone(), Arc::clone(&proved));
+    let guard = guard.clone();
+    let told = Arc::clone(&proved);
     let connector = service_fn(move |uri: Uri| {
-        let (guard, gate, told) = (guard.clone(), gate.clone(), Arc::clone(&told));
+        let guard = guard.clone();
+        let gate = gate.clone();
+        let told = Arc::clone(&told);
         async move {
             let address = uri.authority().map(ToString::to_string).unwrap_or_default();
             if let Some(gate) = gate.clone() {

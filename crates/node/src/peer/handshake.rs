@@ -82,7 +82,8 @@ impl LocalNode {
             let theirs = said.protocol;
             return Err(format!("node {them} speaks peer protocol {theirs}, this node {PROTOCOL}"));
         }
-        let ((lowest, highest), ours) = (decode_levels(said.feature_levels), self.feature_levels);
+        let (lowest, highest) = decode_levels(said.feature_levels);
+        let ours = self.feature_levels;
         if highest < ours.0 || ours.1 < lowest {
             return Err(format!(
                 "node {them} supports feature levels {lowest} to {highest}, this node {} to {}",
@@ -90,13 +91,15 @@ impl LocalNode {
             ));
         }
         if said.cluster != self.cluster {
-            let (theirs, ours) = (&said.cluster, &self.cluster);
+            let theirs = &said.cluster;
+            let ours = &self.cluster;
             return Err(format!(
                 "node {them} belongs to cluster {theirs:?}, this node to {ours:?}"
             ));
         }
         if said.to != self.me.get() {
-            let (to, me) = (said.to, self.me);
+            let to = said.to;
+            let me = self.me;
             return Err(format!("node {them} wants to speak to node {to}; this is node {me}"));
         }
         let from = NodeId::new(them).filter(|id| *id != self.me);
@@ -135,7 +138,8 @@ mod tests {
 
     #[test]
     fn a_handshake_is_understood_by_the_node_it_is_meant_for_only() {
-        let (one, two) = (node(1, "a"), node(2, "a"));
+        let one = node(1, "a");
+        let two = node(2, "a");
         let said = one.speak(two.me, Class::Bulk, 42);
         let heard = two.check(&said).unwrap();
         assert_eq!(

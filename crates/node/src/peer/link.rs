@@ -263,7 +263,8 @@ impl Links {
     /// # Errors
     /// Why not, in words for both sides' logs.
     pub(super) fn admit(&self, heard: &Handshake, proof: &Proof) -> Result<(), String> {
-        let (me, them) = (self.node.me, heard.from);
+        let me = self.node.me;
+        let them = heard.from;
         if !self.open.get() {
             return Err(format!("node {me} does not serve yet"));
         }

@@ -190,7 +190,8 @@ mod tests {
     }
 
     fn put(bytes: usize) -> Request {
-        let (key, value) = (Bytes::from_static(b"k"), Bytes::from(vec![0; bytes]));
+        let key = Bytes::from_static(b"k");
+        let value = Bytes::from(vec![0; bytes]);
         request(Op::Put { key, value, expiry: kvorum_core::Expiry::Never, tag: 0 })
     }
 
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn an_index_that_does_not_keep_up_holds_writes_and_frames_for_a_moment() {
-        let (crowded, mut backlog) = (Mono(0) + Duration::from_secs(9), Backlog::new(1000));
+        let crowded = Mono(0) + Duration::from_secs(9);
+        let mut backlog = Backlog::new(1000);
         assert_eq!(backlog.hold(crowded), None);
         backlog.push_request(caller(), put(10), Mono(0));
         assert_eq!(backlog.hold(crowded), Some(crowded));

@@ -35,8 +35,10 @@ fn plant(directory: &Path, keyspace: KeyspaceId, key: &'static [u8], value: &'st
     };
     let disk = Arc::new(RealDisk::open(directory).unwrap());
     let (mut store, _) = Store::open(disk, options, Seed { bytes: [1; 32] }).unwrap();
-    let (key, value) = (Bytes::from_static(key), Some(Bytes::from_static(value)));
-    let (slot, version) = (Slot::default(), Version::default());
+    let key = Bytes::from_static(key);
+    let value = Some(Bytes::from_static(value));
+    let slot = Slot::default();
+    let version = Version::default();
     let record = Record {
         keyspace,
         slot,

@@ -38,7 +38,8 @@ fn get(key: &str) -> Op {
 async fn gateways_come_and_go_and_the_nodes_count_themselves_alone() {
     let world = World::new(3);
     let mut nodes = world.start_all().await;
-    let (first, second) = (gateway(&world).await, gateway(&world).await);
+    let first = gateway(&world).await;
+    let second = gateway(&world).await;
     assert_ne!(first.status().id, second.status().id);
     for n in 0..50 {
         let put = nodes[0].put_request(&format!("key-{n}"), format!("{n}")).op;

@@ -25,7 +25,8 @@ type Files = BTreeMap<String, String>;
 
 /// Generates missing secrets, and issues the certificates that are missing or due.
 pub async fn provision(objects: &Objects, manifests: &Manifests<'_>, state: &State) -> Result<()> {
-    let (names, security) = (&objects.names, &manifests.spec().security);
+    let names = &objects.names;
+    let security = &manifests.spec().security;
     // New secrets would lock out the nodes that run with the old ones.
     let is_idle = state.is_idle();
     let shared = manifests.shared_secret_name();
@@ -227,7 +228,8 @@ mod tests {
 
     #[test]
     fn the_ca_changes_only_through_a_bundle_of_both() {
-        let (old, new) = (new_ca("kv").unwrap(), new_ca("kv").unwrap());
+        let old = new_ca("kv").unwrap();
+        let new = new_ca("kv").unwrap();
         let both = |ca: &Files| {
             let mut files = ca.clone();
             files.insert("ca.crt".into(), format!("{}{}", old["tls.crt"], new["tls.crt"]));

@@ -158,7 +158,8 @@ impl Executor<'_> {
 
     /// The claim goes last: it is the record that this work is unfinished.
     async fn discard(&self, id: u32, keep_volume: bool) -> Result<String> {
-        let (objects, names) = (self.objects, &self.objects.names);
+        let objects = self.objects;
+        let names = &self.objects.names;
         objects.delete::<StatefulSet>(&names.of(id)).await?;
         objects.delete::<ConfigMap>(&names.of(id)).await?;
         objects.delete::<Secret>(&names.certificate(id)).await?;

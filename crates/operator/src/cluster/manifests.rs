@@ -119,7 +119,8 @@ impl<'a> Manifests<'a> {
 
     /// A node's claim. `bootstrap` is the number of initial nodes, if it is one.
     pub fn claim(&self, id: u32, zone: Option<&str>, bootstrap: Option<u32>) -> Value {
-        let (storage, initial) = (&self.spec().storage, bootstrap.map(|count| count.to_string()));
+        let storage = &self.spec().storage;
+        let initial = bootstrap.map(|count| count.to_string());
         let size = storage.size.to_string();
         let annotations = present([
             (SIZE, Some(&size)),
@@ -171,7 +172,8 @@ impl<'a> Manifests<'a> {
 
     /// A node's StatefulSet. It restarts the pod without the operator, but never updates it.
     pub fn stateful_set(&self, node: &Node) -> Value {
-        let (labels, zone) = (self.node_labels(node.id), node.pinned_zone.as_deref());
+        let labels = self.node_labels(node.id);
+        let zone = node.pinned_zone.as_deref();
         let annotations =
             json!({"annotations": present([(REVISION, Some(&self.revision)), (ZONE, zone)])});
         let pod = self.pods.node(node.id, zone, &self.selector("node"));

@@ -60,7 +60,9 @@ pub async fn observe(
     ids.dedup();
     state.highest = ids.last().copied().unwrap_or(0);
     for id in ids {
-        let (claim, set, config) = (claims.get(&id), sets.get(&id), configs.get(&id));
+        let claim = claims.get(&id);
+        let set = sets.get(&id);
+        let config = configs.get(&id);
         let node = Node {
             id,
             volume: claim.map_or(Volume::Missing, volume_of),
@@ -134,7 +136,8 @@ fn location_of(config: &ConfigMap) -> Location {
 
 fn pod_of(pod: &v1::Pod, config: Option<&ConfigMap>, set: Option<&StatefulSet>) -> Pod {
     let conditions = || pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let (running, now) = (is_running(pod), Timestamp::now());
+    let running = is_running(pod);
+    let now = Timestamp::now();
     let readiness = conditions().find(|one| one.type_ == "Ready");
     let ready = running && readiness.is_some_and(|one| one.status == "True");
     let since = readiness.and_then(|one| one.last_transition_time.as_ref());
@@ -233,7 +236,8 @@ mod tests {
             let pod = json!({"metadata": {"deletionTimestamp": end}, "spec": {"containers": [], "nodeName": "m1"}});
             pod_of(&serde_json::from_value(pod).unwrap(), None, None)
         };
-        let (dead, stopping) = (observed("2020-01-01T00:00:00Z"), observed("2999-01-01T00:00:00Z"));
+        let dead = observed("2020-01-01T00:00:00Z");
+        let stopping = observed("2999-01-01T00:00:00Z");
         assert!(dead.overdue && dead.problem.unwrap().contains("out-of-service"));
         assert!(!stopping.overdue && stopping.problem.is_none());
     }

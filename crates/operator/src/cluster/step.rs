@@ -83,7 +83,8 @@ pub fn next(spec: &Spec, state: &State) -> Step {
 pub fn scale_in_limit(spec: &Spec, state: &State) -> Option<String> {
     let widest = state.keyspaces.iter().max_by_key(|keyspace| keyspace.replication_factor)?;
     if target(spec, state) > spec.replicas as usize {
-        let (name, factor) = (&widest.name, widest.replication_factor);
+        let name = &widest.name;
+        let factor = widest.replication_factor;
         return Some(format!("keyspace {name} has replication factor {factor}"));
     }
     let stuck = state.staying().count() > spec.replicas as usize && victim(state).is_none();
@@ -116,7 +117,8 @@ fn recreate_claim(spec: &Spec, state: &State) -> Option<Step> {
 fn replace_volume(_: &Spec, state: &State) -> Option<Step> {
     let nodes = state.nodes.iter().filter(|node| node.template.is_some() && !node.is_departing());
     let steps = nodes.filter(|node| node.volume != Volume::Present).map(|node| {
-        let (id, wait) = (node.id, |rank, text| (rank, Step::Wait("ReplacingVolume", text)));
+        let id = node.id;
+        let wait = |rank, text| (rank, Step::Wait("ReplacingVolume", text));
         let attached = node.pod.iter().any(|pod| pod.machine.is_some() && !pod.terminating);
         let replace = |gated| (u8::from(gated), Step::ReplaceVolume { node: id, gated });
         match (node.volume, may_be_needed(state, node)) {
@@ -274,7 +276,8 @@ fn scale_in(spec: &Spec, state: &State) -> Option<Step> {
     let leaving = state.nodes.iter().find(|node| node.leaving);
     let node = leaving
         .or_else(|| victim(state).filter(|_| state.staying().count() > target(spec, state)))?;
-    let (id, wait) = (node.id, |text: String| Some(Step::Wait("ScalingIn", text)));
+    let id = node.id;
+    let wait = |text: String| Some(Step::Wait("ScalingIn", text));
     let is_empty = node.member.iter().all(|member| member.vacant && member.state == "draining");
     if node.member.as_ref().is_some_and(is_draining) && node.leaving {
         let blocked = cluster.moves.iter().find_map(|one| one.blocked.as_ref());

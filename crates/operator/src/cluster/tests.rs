@@ -96,7 +96,8 @@ impl Mock {
 
 #[tokio::test]
 async fn a_gated_stop_is_an_eviction_of_the_observed_pod() {
-    let (mock, mut state) = (Mock::new(), healthy(3));
+    let mock = Mock::new();
+    let mut state = healthy(3);
     state.revision = "b".into();
     node(&mut state, 3).pod.as_mut().unwrap().uid = "seen".into();
     for step in
@@ -112,7 +113,8 @@ async fn a_gated_stop_is_an_eviction_of_the_observed_pod() {
 
 #[tokio::test]
 async fn the_budget_counts_missing_pods_and_a_drained_node_until_it_stops() {
-    let (mock, mut state) = (Mock::new(), healthy(4));
+    let mock = Mock::new();
+    let mut state = healthy(4);
     let least = async |state: &State| {
         mock.clear();
         provision::provision(&mock.objects, &mock.manifests(), state).await.unwrap();
@@ -144,7 +146,8 @@ async fn an_orphan_is_adopted_only_in_a_pass_for_the_live_resource() {
 
 #[tokio::test]
 async fn volumes_expand_although_the_step_fails() {
-    let (mock, mut state) = (Mock::new(), healthy(4));
+    let mock = Mock::new();
+    let mut state = healthy(4);
     node(&mut state, 1).size = Some("512Mi".into());
     node(&mut state, 4).leaving = true;
     let (expanded, drained) = advance(&mock.objects, &mock.manifests(), &mut state, None).await;
@@ -155,7 +158,8 @@ async fn volumes_expand_although_the_step_fails() {
 
 #[tokio::test]
 async fn a_lost_claim_is_released_without_can_stop() {
-    let (mock, mut state) = (Mock::new(), healthy(3));
+    let mock = Mock::new();
+    let mut state = healthy(3);
     node(&mut state, 1).volume = Volume::Lost;
     advance(&mock.objects, &mock.manifests(), &mut state, None).await.1.unwrap();
     assert!(mock.sent("DELETE persistentvolumeclaims/data-kv-1").is_some());
@@ -163,7 +167,8 @@ async fn a_lost_claim_is_released_without_can_stop() {
 
 #[tokio::test]
 async fn a_claim_is_marked_as_emptied_when_its_drained_node_stops() {
-    let (mock, mut state) = (Mock::new(), healthy(4));
+    let mock = Mock::new();
+    let mut state = healthy(4);
     set_member(&mut state, 4, "draining", true);
     mock.execute(&state, Step::Stop(4)).await;
     let patch = mock.sent("PATCH persistentvolumeclaims/data-kv-4").unwrap();
@@ -172,7 +177,8 @@ async fn a_claim_is_marked_as_emptied_when_its_drained_node_stops() {
 
 #[tokio::test]
 async fn the_bootstrap_outlives_a_recreated_claim() {
-    let (mock, mut state) = (Mock::new(), healthy(1));
+    let mock = Mock::new();
+    let mut state = healthy(1);
     state.bootstrap = Some(1);
     mock.execute(&state, Step::RecreateClaim(1)).await;
     let patch = mock.sent("PATCH statefulsets/kv-1").unwrap();
@@ -181,7 +187,8 @@ async fn the_bootstrap_outlives_a_recreated_claim() {
 
 #[tokio::test]
 async fn a_node_leaves_a_zone_that_the_spec_dropped_before_it_gets_a_claim() {
-    let (mut mock, mut state) = (Mock::new(), healthy(1));
+    let mut mock = Mock::new();
+    let mut state = healthy(1);
     mock.resource.spec.zones = vec!["new".into()];
     for (pin, misplaced, expected) in [
         ("dead", false, "PATCH statefulsets/kv-1"),
@@ -210,7 +217,8 @@ async fn a_backup_prunes_only_after_it_is_created_and_restarts_no_node() {
     let cron = mock.schedule(json!({"s3": s3, "keep": 7})).await.unwrap();
     assert_eq!(cron["concurrencyPolicy"], "Forbid");
     let pod = &cron["jobTemplate"]["spec"]["template"]["spec"];
-    let (create, prune) = (&pod["initContainers"][0], &pod["containers"][0]);
+    let create = &pod["initContainers"][0];
+    let prune = &pod["containers"][0];
     assert_eq!(create["args"], json!(["backup", "create", "s3://bucket/$$(a)"]));
     assert_eq!(
         prune["args"],
@@ -231,7 +239,8 @@ async fn the_backup_of_an_encrypted_cluster_mounts_only_the_master_key() {
     mock.resource.spec.settings.insert("master_key_file".into(), file.into());
     let cron = mock.schedule(json!({"claimName": "archive"})).await.unwrap();
     let pod = &cron["jobTemplate"]["spec"]["template"]["spec"];
-    let (create, key) = (&pod["containers"][0], &pod["volumes"][1]["secret"]);
+    let create = &pod["containers"][0];
+    let key = &pod["volumes"][1]["secret"];
     assert_eq!(create["args"], json!(["backup", "create", "/backups/kv"]));
     assert!(create["env"].as_array().unwrap().iter().any(|variable| variable["value"] == file));
     assert_eq!(key["secretName"], "kv-secrets");
@@ -240,7 +249,8 @@ async fn the_backup_of_an_encrypted_cluster_mounts_only_the_master_key() {
 
 #[tokio::test]
 async fn an_invalid_backup_is_reported_and_holds_up_no_repair() {
-    let (mut mock, mut state) = (Mock::new(), healthy(3));
+    let mut mock = Mock::new();
+    let mut state = healthy(3);
     mock.resource.spec.settings.insert("master_key_command".into(), "vault".into());
     node(&mut state, 1).volume = Volume::Lost;
     for (backup, expected) in [

@@ -281,7 +281,8 @@ impl AntiEntropy {
 
 /// What this replica holds, in one number.
 pub(super) fn root(options: &Options, horizon: &Horizon, store: &dyn Store) -> Root {
-    let (first, last) = (*options.slots.start(), *options.slots.end());
+    let first = *options.slots.start();
+    let last = *options.slots.end();
     let mut hash = xxh3_64_with_seed(&horizon.horizon().0.to_le_bytes(), horizon.fence().0);
     for &(keyspace, ..) in &options.keyspaces {
         // The keyspace is part of every item's hash.

@@ -145,7 +145,8 @@ impl CatchUp {
         if let Grant::NotBefore(later) = ctx.pace.background.take(now, 0, self.expected) {
             self.wake = later;
         } else if let Some(body) = source.pass.request(ctx, source.node) {
-            let (to, op) = (source.node, ids.next(ctx.clock.writer()));
+            let to = source.node;
+            let op = ids.next(ctx.clock.writer());
             self.wake = now + TIMEOUT;
             self.asked = Some(Request { to, op, until: self.wake });
             ctx.out.send_after(
@@ -169,7 +170,8 @@ impl CatchUp {
         if self.asked.take_if(|request| (request.to, request.op) == (from, op)).is_none() {
             return;
         }
-        let (now, own) = (ctx.now.mono, horizon.refused());
+        let now = ctx.now.mono;
+        let own = horizon.refused();
         let settled = !horizon.is_incomplete() || self.sources.iter().any(Source::is_read);
         let Some(source) = self.sources.iter_mut().find(|source| source.node == from) else {
             return;

@@ -146,7 +146,8 @@ impl Horizon {
             Ok(Some(marks)) => (self.durable, self.wanted) = (marks, marks),
             // Later incarnations of this process begin later.
             Ok(None) => {
-                let (hlc, writer) = (ctx.clock.latest(), ctx.clock.writer());
+                let hlc = ctx.clock.latest();
+                let writer = ctx.clock.writer();
                 self.wanted.incarnation = Version { hlc, writer };
                 self.wanted.incomplete = options.assignment.since(ctx.me) != 0;
             }
@@ -270,7 +271,8 @@ impl Horizon {
                 decline(ctx, from, op);
             }
             HorizonMessage::Drain(at) => {
-                let (barrier, wake) = (ids.next(ctx.clock.writer()), ctx.now.mono);
+                let barrier = ids.next(ctx.clock.writer());
+                let wake = ctx.now.mono;
                 self.draining = Some(Drain { proposer: from, op, at, barrier, wake });
             }
             HorizonMessage::Expedite(at) => {
@@ -460,7 +462,8 @@ impl Horizon {
         match step {
             Step::Wait => {}
             Step::Propose(at) => {
-                let ((members, op), me) = (round.asked(), ctx.me);
+                let (members, op) = round.asked();
+                let me = ctx.me;
                 for &member in members.iter().filter(|member| **member != me) {
                     send(ctx, member, op, HorizonMessage::Propose(at));
                 }

@@ -66,7 +66,8 @@ impl Pinned {
         };
         let waited = now.since(*since);
         *retry = now + RETRY.max(waited / 2);
-        let (outdated, patient) = (epoch != self.options.epoch(), waited < PATIENCE);
+        let outdated = epoch != self.options.epoch();
+        let patient = waited < PATIENCE;
         match &mut self.operation {
             Operation::Write(write) if outdated && patient && write.is_in_flight() => {
                 Progress::Wait

@@ -198,7 +198,8 @@ impl Options {
 
     /// Whether the replica holds anything that may be purged some day.
     pub(super) fn holds_purgeable(&self, store: &dyn Store) -> bool {
-        let (first, last): (Slot, Slot) = (*self.slots.start(), *self.slots.end());
+        let first: Slot = *self.slots.start();
+        let last: Slot = *self.slots.end();
         let mut keyspaces = self.keyspaces.iter();
         keyspaces.any(|&(keyspace, ..)| store.next_purgeable(keyspace, first, last).is_some())
     }

@@ -87,7 +87,8 @@ impl Probe {
 
     /// Drops the expired values of one page per keyspace, and returns whether any record is dead.
     fn sweep(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
-        let (mut found, mut freed) = (false, false);
+        let mut found = false;
+        let mut freed = false;
         for &(keyspace, ..) in &options.keyspaces {
             let page = self.page(options, ctx, keyspace, PAGE_ITEMS);
             found |= count_dead(&page, ctx.now) > 0;
@@ -111,7 +112,8 @@ impl Probe {
 
     /// Whether a keyspace is mostly dead, and has either stopped changing or been so for a while.
     fn sample(&mut self, options: &Options, ctx: &mut Context<'_>) -> bool {
-        let (first, last) = (*options.slots.start(), *options.slots.end());
+        let first = *options.slots.start();
+        let last = *options.slots.end();
         let least = MIN_RECORDS / u64::from(options.partitions().max(16));
         let mut digest = None;
         for &(keyspace, ..) in &options.keyspaces {

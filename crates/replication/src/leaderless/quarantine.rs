@@ -161,7 +161,8 @@ pub fn discard(
     let from = Cursor { slot: Slot::default(), key: name(*versions.start()) };
     let last = name(*versions.end());
     let (entries, next) = oldest(store, &from);
-    let (mut changes, mut weights) = (Vec::new(), 0);
+    let mut changes = Vec::new();
+    let mut weights = 0;
     for (key, weight) in entries.into_iter().take_while(|(key, _)| *key <= last) {
         changes.push(removal(key));
         weights += weight;
@@ -186,7 +187,8 @@ pub(super) fn keep(
     mut changes: Vec<Change>,
 ) -> Result<Lsn, Refused> {
     let key = name(entry.header.version);
-    let (keyspace, slot) = (KeyspaceId::QUARANTINE, Slot::default());
+    let keyspace = KeyspaceId::QUARANTINE;
+    let slot = Slot::default();
     if ctx.store.header(keyspace, slot, &key).is_some() {
         return ctx.store.commit(&changes);
     }
@@ -245,7 +247,8 @@ fn make_room(ctx: &mut Context<'_>, most: usize) -> Result<(), Refused> {
 }
 
 fn count(store: &mut dyn Store) -> usize {
-    let (mut bytes, mut from) = (0, Some(Cursor::start_of(Slot::default())));
+    let mut bytes = 0;
+    let mut from = Some(Cursor::start_of(Slot::default()));
     while let Some(start) = from {
         let (items, next) = oldest(store, &start);
         bytes += items.iter().map(|(_, weight)| weight).sum::<usize>();

@@ -250,7 +250,8 @@ impl Read {
         let majority = at.options.quorum(self.question.consistency.majority());
         let (live, need) = majority.tally(repair.held());
         if live >= need {
-            let (header, value) = (repair.record.header(), repair.record.value.clone());
+            let header = repair.record.header();
+            let value = repair.record.value.clone();
             return self.answer(at, header, value.unwrap_or_default());
         }
         if majority.is_met(repair.expected().union(self.answers.expected(at.options))) {
@@ -289,7 +290,8 @@ impl Read {
     fn ask(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId, want: Want) {
         self.answers.ask(node, at.ctx.now.mono);
         let Query { keyspace, slot, key, .. } = &self.question;
-        let (op, key) = (at.op, key.clone());
+        let op = at.op;
+        let key = key.clone();
         let timeout = self.client.deadline.since(at.ctx.now.mono);
         let message = Message::Read {
             op,

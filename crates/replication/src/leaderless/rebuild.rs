@@ -301,7 +301,8 @@ impl Rebuild {
                 HorizonQuery::Told => false,
             };
             if silent && ctx.peers.is_up(source.node) {
-                let (op, body) = (ids.next(ctx.clock.writer()), HorizonMessage::Compare(settled));
+                let op = ids.next(ctx.clock.writer());
+                let body = HorizonMessage::Compare(settled);
                 source.telling = HorizonQuery::Asked { op, until: ctx.now.mono + PAGE_TIMEOUT };
                 ctx.out.send(source.node, Message::Horizon { op, body });
             }
@@ -342,7 +343,8 @@ impl Source {
     fn new(options: &Options, node: NodeId) -> Source {
         let from = Cursor::start_of(*options.slots.start());
         let state = if options.keyspaces.is_empty() { State::Done } else { State::Idle };
-        let (telling, expected) = (HorizonQuery::Unasked, FIRST_PAGE);
+        let telling = HorizonQuery::Unasked;
+        let expected = FIRST_PAGE;
         Source { node, keyspace: 0, from, telling, state, range: None, expected, complete: true }
     }
 

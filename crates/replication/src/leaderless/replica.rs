@@ -162,7 +162,8 @@ impl Replica {
         if self.is_rebuilding() {
             return Err(Error::NotServing("this replica is being rebuilt".into()));
         }
-        let (first, last) = (*self.options.slots.start(), *self.options.slots.end());
+        let first = *self.options.slots.start();
+        let last = *self.options.slots.end();
         let live = ctx.store.live(keyspace, first, last);
         ctx.out.reply(ticket, Ok(Reply::Count(live)));
         Ok(())
@@ -174,7 +175,8 @@ impl Replica {
         }
         let rebuilding = self.is_rebuilding() && !self.options.is_joining(ctx.me);
         let blind = self.rebuild.as_ref().is_some_and(|rebuild| !rebuild.knows());
-        let (options, horizon) = (&self.options, &self.horizon);
+        let options = &self.options;
+        let horizon = &self.horizon;
         let mut server = Server { options, rebuilding, blind, horizon, ctx };
         match message {
             Message::Write { timeout, .. }
@@ -337,7 +339,8 @@ impl Replica {
         let Some(mut operation) = self.pending.remove(former) else { return };
         let id = self.ids.next(ctx.clock.writer());
         self.dead.bury(&self.options, former, id);
-        let (options, rebuilding) = (&self.options, self.is_rebuilding());
+        let options = &self.options;
+        let rebuilding = self.is_rebuilding();
         operation.send_again(
             options,
             former,
@@ -468,7 +471,8 @@ impl Replica {
 
     /// Starts to copy what the assignment and the state of the data call for.
     fn begin_stage(&mut self, ctx: &mut Context<'_>) {
-        let (options, incomplete) = (&self.options, self.is_rebuilding());
+        let options = &self.options;
+        let incomplete = self.is_rebuilding();
         (self.rebuild, self.catch_up) = match options.is_moving() || self.horizon.is_stale() {
             true => (None, CatchUp::new(options, ctx.me, &self.horizon)),
             false => (incomplete.then(|| Rebuild::new(options, ctx.me)), None),

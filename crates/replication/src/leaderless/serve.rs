@@ -136,12 +136,13 @@ impl Server<'_, '_> {
     /// The overdraft is the headroom of replicated writes, and in the index also as many keys as the
     /// round will purge.
     fn overdraws(&mut self, record: &Record) -> bool {
-        let (fence, Options { partition, slots, keyspaces, .. }) =
-            (self.horizon.expedited(), self.options);
+        let fence = self.horizon.expedited();
+        let Options { partition, slots, keyspaces, .. } = self.options;
         if record.version.hlc > fence {
             return false;
         }
-        let (store, overdraft) = (&*self.ctx.store, &mut self.ctx.pace.overdraft);
+        let store = &*self.ctx.store;
+        let overdraft = &mut self.ctx.pace.overdraft;
         let is_live = !record.header().may_be_purged(fence);
         let tombstones =
             keyspaces.iter().map(|&(id, ..)| store.tombstones(id, *slots.start(), *slots.end()));
@@ -194,8 +195,10 @@ impl Server<'_, '_> {
         };
         let key = record.key.clone();
         self.ctx.out.report(Report::LateRefused { keyspace, slot, key, version, kind });
-        let (since_ms, header) = (self.ctx.now.wall_ms, record.header());
-        let (key, value) = (record.key.clone(), record.value.clone());
+        let since_ms = self.ctx.now.wall_ms;
+        let header = record.header();
+        let key = record.key.clone();
+        let value = record.value.clone();
         let entry = Entry { cause, since_ms, keyspace, slot, key, header, value };
         let most = self.options.limits.quarantine_bytes;
         if quarantine::keep(self.ctx, most, entry, Vec::new()).is_err() {
@@ -277,7 +280,8 @@ impl Server<'_, '_> {
             self.ctx.out.count(Event::Corrupt);
         }
         let items = page.items.into_iter().map(|(record, stored)| page_item(record, stored, *want));
-        let (horizon, fence) = (self.horizon.horizon(), self.horizon.fence());
+        let horizon = self.horizon.horizon();
+        let fence = self.horizon.fence();
         let page = Some(ScannedPage { items: items.collect(), next: page.next, horizon, fence });
         self.answer(from, Message::Scanned { op, page }, after);
     }

@@ -156,7 +156,8 @@ impl Write {
         if outdated {
             return Progress::SendAgain;
         }
-        let (members, fenced) = (&at.options.members, std::mem::take(&mut self.fenced));
+        let members = &at.options.members;
+        let fenced = std::mem::take(&mut self.fenced);
         for &node in members.iter().filter(|node| fenced.contains(members, **node)) {
             self.votes.ask_again(members, node);
             self.send_to(at, node);
@@ -172,7 +173,9 @@ impl Write {
         // A rebuilding replica stores writes too, this node's own included.
         if at.ctx.peers.is_up(node) && at.ctx.peers.has_room(node) {
             self.may_hold.insert(members, node);
-            let (op, record, kind) = (at.op, self.record.clone(), WriteKind::Client);
+            let op = at.op;
+            let record = self.record.clone();
+            let kind = WriteKind::Client;
             let timeout = self.client.deadline.since(at.ctx.now.mono);
             at.send(node, Message::Write { op, epoch: at.options.epoch(), record, kind, timeout });
         } else {
@@ -352,7 +355,8 @@ impl Write {
             return if self.votes.outstanding() > 0 { Progress::Wait } else { Progress::Done };
         }
         if self.votes.reached() {
-            let (version, acked) = (self.record.version, self.votes.tally().0);
+            let version = self.record.version;
+            let acked = self.votes.tally().0;
             let written = Reply::Written { version, acked, was_live: self.prior.was_live() };
             return self.reply(at, Ok(written));
         }

@@ -157,7 +157,8 @@ impl Background {
     /// Asks to do something with `items` records of `bytes` together. What is larger than a slice
     /// is granted as well, and whoever comes next waits the longer.
     pub fn take(&mut self, now: Mono, items: usize, bytes: usize) -> Grant {
-        let (rate, slice) = (self.rate(now), self.limits.slice);
+        let rate = self.rate(now);
+        let slice = self.limits.slice;
         let ready = self.all.ready(now, rate, slice);
         if ready <= now {
             self.all.spend(cost(items, bytes));
@@ -169,7 +170,8 @@ impl Background {
     /// As [`Background::take`], for hints to a node: these have a limit of their own as well, so that
     /// a node that has just come back is not flooded.
     pub fn take_hints(&mut self, now: Mono, to: NodeId, items: usize, bytes: usize) -> Grant {
-        let (rate, slice) = (self.rate(now), self.limits.slice);
+        let rate = self.rate(now);
+        let slice = self.limits.slice;
         let own_rate = self.limits.hints_to_one.clamp(1, rate);
         let ready = self.all.ready(now, rate, slice);
         let own = self.hints_to(to);
@@ -184,7 +186,8 @@ impl Background {
 
     /// What was taken for `expected` bytes turned out to have `items` records of `bytes` together.
     pub fn correct(&mut self, expected: usize, items: usize, bytes: usize) {
-        let (expected, real) = (as_u64(expected), cost(items, bytes));
+        let expected = as_u64(expected);
+        let real = cost(items, bytes);
         self.all.spend(real.saturating_sub(expected));
         self.all.give_back(expected.saturating_sub(real), self.limits.slice);
     }
@@ -321,7 +324,8 @@ mod tests {
 
     /// How many bytes a greedy duty gets from `from` for `span`, in pieces of `piece` bytes.
     fn greedy(background: &mut Background, from: Mono, span: Duration, piece: usize) -> u64 {
-        let (mut now, mut got) = (from, 0);
+        let mut now = from;
+        let mut got = 0;
         while now < from + span {
             match background.take(now, 0, piece) {
                 Grant::Granted => got += piece as u64,
@@ -408,7 +412,8 @@ mod tests {
     #[test]
     fn hints_to_one_node_have_a_rate_of_their_own() {
         let mut background = Background::default();
-        let (mut now, mut got) = (Mono(0), [0u64; 2]);
+        let mut now = Mono(0);
+        let mut got = [0u64; 2];
         while now < Mono(10_000_000) {
             for (got, to) in got.iter_mut().zip([node(2), node(3)]) {
                 while background.take_hints(now, to, 0, 1000).is_granted() {

@@ -237,7 +237,8 @@ mod tests {
     #[test]
     fn partitions_share_the_limits_of_a_target_and_leave_nothing_behind() {
         let mut accounts = HintAccounts::default();
-        let (mut one, mut other) = (accounts.share(node(2)), accounts.share(node(2)));
+        let mut one = accounts.share(node(2));
+        let mut other = accounts.share(node(2));
         one.add(100);
         other.add(50);
         other.set_dirty(3);
@@ -259,7 +260,8 @@ mod tests {
     #[test]
     fn a_replay_ends_once_with_the_last_key_of_all_partitions() {
         let mut accounts = HintAccounts::default();
-        let (mut one, mut other) = (accounts.share(node(2)), accounts.share(node(2)));
+        let mut one = accounts.share(node(2));
+        let mut other = accounts.share(node(2));
         one.add(1);
         other.add(1);
         assert!(one.begins());

@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn what_a_group_kept_is_free_when_it_is_gone() {
         let all = KeptLogs::default();
-        let (mut one, mut other) = (all.group(), all.group());
+        let mut one = all.group();
+        let mut other = all.group();
         one.set(10);
         other.set(5);
         one.set(3);

@@ -70,7 +70,8 @@ pub(crate) fn mark_entry(intent: Intent, keys: LogKeys, overlay: &mut Overlay) {
 
 /// Checks the size of an operation's keys and values.
 pub(crate) fn check_size(op: &Op, limits: &Limits) -> Result<(), Error> {
-    let (weight, limit) = (op.weight(), limits.max_write_bytes);
+    let weight = op.weight();
+    let limit = limits.max_write_bytes;
     // A load holds a stored record whole, header included.
     if weight > limit && !matches!(op, Op::Load(_)) {
         let text = format!("the operation holds {weight} bytes; the limit is {limit}");

@@ -160,13 +160,15 @@ impl Applier {
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<(), Corrupted> {
-        let (keys, mut bytes) = (LogKeys::of(options), 0);
+        let keys = LogKeys::of(options);
+        let mut bytes = 0;
         while let Some(entry) = self.entries.front() {
             let Entry { term, index, .. } = *entry;
             if index != consensus.log().state().applied + 1 {
                 return Err(Corrupted("an entry to apply is missing"));
             }
-            let (before, mut effects) = (consensus.log().state().clock, None);
+            let before = consensus.log().state().clock;
+            let mut effects = None;
             let stamp = match Payload::decode(entry)? {
                 Payload::Effects { stamp, batch } => {
                     bytes += batch.weight() + 2 * Change::OVERHEAD;

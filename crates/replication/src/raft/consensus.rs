@@ -659,7 +659,9 @@ impl Consensus {
             return Ok(());
         }
         let raft = &self.node.raft;
-        let (from, to, term) = (raft.leader_id, raft.id, raft.term);
+        let from = raft.leader_id;
+        let to = raft.id;
+        let term = raft.term;
         let mut message = Message { from, to, term, commit, ..Message::default() };
         message.set_msg_type(MessageType::MsgHeartbeat);
         self.step(message)

@@ -243,7 +243,8 @@ impl Evaluator {
         entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) -> Result<Option<Outcome<Reply>>, CommandError> {
-        let (QueuedWrite { request, id, .. }, options) = (write, entry.options);
+        let QueuedWrite { request, id, .. } = write;
+        let options = entry.options;
         let key =
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
         // A waiter has passed this check, and any other attempt would have replaced it.
@@ -267,7 +268,9 @@ impl Evaluator {
             return Err(Error::NotLeader { leader: Some(ctx.me) }.into());
         }
         let ops = own_prefix(&request.op, options)?;
-        let (at, before, savepoint) = (self.next, self.overlay.weight(), self.overlay.savepoint());
+        let at = self.next;
+        let before = self.overlay.weight();
+        let savepoint = self.overlay.savepoint();
         let reply = match &request.op {
             _ if entry.attempt == Attempt::Withheld => return Ok(None),
             Op::Batch(_) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
@@ -372,7 +375,8 @@ impl Evaluator {
         ctx: &mut Context<'_>,
     ) -> Result<Vec<Reply>, CommandError> {
         let most = batch_bytes(&entry.options.limits, ctx.store);
-        let (mut replies, mut bytes) = (Vec::with_capacity(ops.len()), 0);
+        let mut replies = Vec::with_capacity(ops.len());
+        let mut bytes = 0;
         let mut read_bytes = 0;
         let mut prefetcher = Prefetcher::new(keyspace, ops);
         while let Some((op, slot)) = prefetcher.next(ctx.store) {

@@ -189,7 +189,8 @@ impl Sweep {
         options: &Options,
         store: &mut dyn Store,
     ) -> (Vec<FullKey>, usize) {
-        let (mut expired, mut examined) = (Vec::new(), 0);
+        let mut expired = Vec::new();
+        let mut examined = 0;
         while left.items > 0
             && left.bytes > 0
             && let Some(Scan { keyspace, from, prefix }) = self.due.pop_front()

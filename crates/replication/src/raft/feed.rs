@@ -111,7 +111,8 @@ fn read_page(
     options: &Options,
     ctx: &mut Context<'_>,
 ) -> Result<Option<FeedPage>, Failure> {
-    let (state, offset) = (log.state(), log.clock().offset());
+    let state = log.state();
+    let offset = log.clock().offset();
     if read.layout_version.is_some_and(|version| version < state.lineage.forced) {
         return Err(Failure::Refused(Error::STALE_LAYOUT));
     }

@@ -10,7 +10,8 @@ use crate::raft::message::RaftMessage;
 /// # Panics
 /// If something changes on the way.
 pub fn message(input: &Bytes) {
-    let (from, to) = (NodeId::FIRST, NodeId::FIRST);
+    let from = NodeId::FIRST;
+    let to = NodeId::FIRST;
     if let Ok(body) = RaftMessage::decode(input.clone(), from, to) {
         assert_eq!(RaftMessage::decode(body.encode(), from, to), Ok(body));
     }

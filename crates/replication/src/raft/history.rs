@@ -138,7 +138,8 @@ impl History {
             true => (0, 0),
         };
         let most = TRIM_RECORDS.min(store.max_commit_bytes() / (8 * Change::OVERHEAD));
-        let (mut removals, mut newest) = (Vec::new(), floor);
+        let mut removals = Vec::new();
+        let mut newest = floor;
         while removals.len() < most
             && let Some((stamp, bytes)) = self.records.pop_front_if(|(stamp, _)| {
                 *stamp <= floor || self.bytes > limit && stamp.wall_ms() + grace_ms <= time_ms
@@ -200,7 +201,8 @@ impl History {
 
 /// The changes that discard a replica's history. It starts a new one with its next entry.
 pub(crate) fn history_removal(options: &Options) -> impl Iterator<Item = Change> {
-    let (first, last) = (*options.slots.start(), *options.slots.start());
+    let first = *options.slots.start();
+    let last = *options.slots.start();
     let histories = options.keyspaces.iter().filter(|keyspace| keyspace.holds_history());
     histories.map(move |&keyspace| Change::Clear { keyspace, first, last })
 }

@@ -33,7 +33,8 @@ pub(crate) struct Legacy {
 
 impl Legacy {
     pub(crate) fn load(keys: LogKeys, store: &mut dyn Store) -> Result<Legacy, Corrupted> {
-        let (mut ring, mut clients) = (Vec::new(), Clients::new(CLIENT_SESSIONS));
+        let mut ring = Vec::new();
+        let mut clients = Clients::new(CLIENT_SESSIONS);
         let mut scan = DedupScan::new(keys, 0);
         while let Some((kind, page)) = scan.next_page(PAGE, store) {
             for (record, stored) in page {
@@ -59,12 +60,16 @@ impl Legacy {
         options: &Options,
     ) -> Result<WriteBatch, Corrupted> {
         let Payload { time_ms, commands } = Payload::decode(payload)?;
-        let (keys, majority, log) =
-            (LogKeys::of(options), consensus.majority(), consensus.log_mut());
-        let (slots, max_bytes) = (&options.slots, options.limits.max_write_bytes);
-        let (overlay, runtime) = (&mut Overlay::default(), &mut Runtime::default());
+        let keys = LogKeys::of(options);
+        let majority = consensus.majority();
+        let log = consensus.log_mut();
+        let slots = &options.slots;
+        let max_bytes = options.limits.max_write_bytes;
+        let overlay = &mut Overlay::default();
+        let runtime = &mut Runtime::default();
         log.begin_entry(Hlc::from_wall_ms(time_ms));
-        let (index, stamp) = (log.state().applied + 1, log.state().clock);
+        let index = log.state().applied + 1;
+        let stamp = log.state().clock;
         // No-ops and membership changes slide the window too.
         if log.state().ordinal == 0 {
             self.window.forget(index - 1);
@@ -87,7 +92,8 @@ impl Legacy {
                 continue;
             }
             let version = command_version(stamp, ordinal);
-            let (wall_ms, environment) = (0, Environment::new(runtime));
+            let wall_ms = 0;
+            let environment = Environment::new(runtime);
             let reply = Evaluation {
                 store,
                 overlay,

@@ -51,7 +51,8 @@ impl Membership {
         options: &Options,
         ctx: &mut Context<'_>,
     ) {
-        let (state, assignment) = (consensus.log().state(), &options.assignment);
+        let state = consensus.log().state();
+        let assignment = &options.assignment;
         self.leaderless_ticks = consensus.leader().map_or(self.leaderless_ticks + 1, |_| 0);
         // A removed replica may never hear of its removal: its move is reversed, or its node ran on
         // another disk meanwhile.
@@ -60,7 +61,8 @@ impl Membership {
         if self.is_member && !in_doubt || state.is_sealed() || !ticks.is_multiple_of(JOIN_TICKS) {
             return;
         }
-        let (generation, since) = (self.me.generation(), assignment.since(ctx.me));
+        let generation = self.me.generation();
+        let since = assignment.since(ctx.me);
         let join = RaftMessage::Join(Join { generation, complete: !state.incomplete, since });
         let body = join.encode();
         for &node in options.members.iter().filter(|&&node| node != ctx.me) {

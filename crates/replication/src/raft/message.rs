@@ -242,7 +242,8 @@ impl RaftMessage {
         let body = match kind {
             CHUNK => RaftMessage::Chunk(Chunk::decode(&mut input)?),
             CHUNK_ACK => {
-                let (attempt, number) = (get_varint(&mut input)?, get_varint(&mut input)?);
+                let attempt = get_varint(&mut input)?;
+                let number = get_varint(&mut input)?;
                 let status = ChunkStatus::from_number(input.try_get_u8()?);
                 let status = status.ok_or(WireError("unknown snapshot chunk status"))?;
                 RaftMessage::ChunkAck(ChunkAck { attempt, number, status })
@@ -270,7 +271,8 @@ impl RaftMessage {
             SEALED => RaftMessage::Sealed(Hlc(get_varint(&mut input)?)),
             READ_INDEX_REQUEST => RaftMessage::ReadIndexRequest(get_varint(&mut input)?),
             READ_INDEX_RESPONSE => {
-                let (number, term) = (get_varint(&mut input)?, get_varint(&mut input)?);
+                let number = get_varint(&mut input)?;
+                let term = get_varint(&mut input)?;
                 let read_index = get_optional(&mut input, |input| {
                     Ok(ReadIndex { index: get_varint(input)?, commit: get_varint(input)? })
                 })?;

@@ -279,11 +279,14 @@ impl Proposals {
             shortage: self.shortage,
             is_under_pressure: self.has_full_follower || ctx.store.is_under_pressure(),
         };
-        let (majority, offset) = (consensus.majority(), consensus.log().clock().offset());
-        let (waiters, attempt) = (&mut std::mem::take(&mut self.waiters), Attempt::First);
+        let majority = consensus.majority();
+        let offset = consensus.log().clock().offset();
+        let waiters = &mut std::mem::take(&mut self.waiters);
+        let attempt = Attempt::First;
         let entry =
             &mut EntryContext { options, deletions, in_flight, majority, offset, waiters, attempt };
-        let (mut replies, mut reply_bytes) = (Vec::with_capacity(self.queued.len().min(256)), 0);
+        let mut replies = Vec::with_capacity(self.queued.len().min(256));
+        let mut reply_bytes = 0;
         while evaluator.weight() + reply_bytes < most
             && let Some((write, outcome)) = self.evaluate_next(evaluator, entry, ctx)
         {
@@ -377,7 +380,8 @@ impl Proposals {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Vec<PendingRead> {
-        let (mut reads, mut answered) = (Vec::new(), 0);
+        let mut reads = Vec::new();
+        let mut answered = 0;
         for position in applied {
             // A later entry of an older term is in no log that can still win an election.
             let decided = |entry: &mut Proposed| {
@@ -397,7 +401,8 @@ impl Proposals {
             }
         }
         if answered > 0 && self.proposed.is_empty() {
-            let (queued, window) = (self.queued.len(), options.limits.group_commit);
+            let queued = self.queued.len();
+            let window = options.limits.group_commit;
             self.group_commit.answered(ctx.now.mono, answered, queued, window);
         }
         reads

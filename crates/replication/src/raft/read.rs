@@ -343,7 +343,8 @@ pub(crate) fn serve_reads(
         mutated!(options, Mutation::ExpireByOwnClock).then(|| Hlc::from_wall_ms(ctx.system_ms));
     let clock = own_clock.unwrap_or(consensus.log().state().clock);
     let leader = consensus.leader();
-    let (now_ms, offset) = (consensus.log().clock_ms(ctx), consensus.log().clock().offset());
+    let now_ms = consensus.log().clock_ms(ctx);
+    let offset = consensus.log().clock().offset();
     let sealed =
         consensus.log().state().is_sealed() && !mutated!(options, Mutation::ReadAfterSplit);
     let mut rest = std::mem::take(reads).into_iter();
@@ -352,7 +353,8 @@ pub(crate) fn serve_reads(
             prefetch(rest.as_slice(), ctx.store);
         }
         let Some(mut read) = rest.next() else { break };
-        let (runtime, now) = (&mut ctx.pace.runtime, ctx.now.mono);
+        let runtime = &mut ctx.pace.runtime;
+        let now = ctx.now.mono;
         if read.request.op.may_be_slow() && throttle.wait(runtime, now).is_some() {
             reads.push(read);
             continue;

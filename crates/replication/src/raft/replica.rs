@@ -154,7 +154,8 @@ impl Group for Replica {
             }
             Stage::Halted => return ReplicaProgress::default(),
         };
-        let (state, last) = (consensus.log().state(), consensus.last());
+        let state = consensus.log().state();
+        let last = consensus.last();
         let retired = state.is_sealed() && self.options.children.is_some();
         ReplicaProgress {
             done: if retired { self.options.assignment.version } else { state.lineage.done },

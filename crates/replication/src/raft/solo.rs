@@ -50,7 +50,8 @@ impl Solo {
         let Op::Batch(ops) = &request.op else {
             return self.run_op(request.keyspace, &request.op, slots);
         };
-        let (mut replies, mut bytes) = (Vec::new(), 0);
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         for op in ops.iter() {
             match self.run_op(request.keyspace, op, slots) {
                 Ok(reply) => {
@@ -97,8 +98,10 @@ impl Solo {
                 .map_err(|error| Error::invalid(format!("{error:?}")))?;
         }
         *clock = clock.next();
-        let (overlay, mut effects) = (&mut Overlay::default(), Vec::new());
-        let (version, max_bytes) = (command_version(*clock, 0), Limits::SERVER.max_write_bytes);
+        let overlay = &mut Overlay::default();
+        let mut effects = Vec::new();
+        let version = command_version(*clock, 0);
+        let max_bytes = Limits::SERVER.max_write_bytes;
         let reply = Evaluation {
             store,
             overlay,

@@ -27,7 +27,8 @@ pub fn teardown(
     layout: &Layout,
     store: &mut dyn Store,
 ) -> Vec<Change> {
-    let (keys, mut changes) = (LogKeys::new(partition, slots), Vec::new());
+    let keys = LogKeys::new(partition, slots);
+    let mut changes = Vec::new();
     let hosted = |slots: &RangeInclusive<Slot>| {
         let ends = layout
             .partition_of(keyspace, *slots.start())

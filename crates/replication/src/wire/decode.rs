@@ -27,7 +27,8 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
         kind::WRITTEN => Ok(Message::Written { op, status: status(input)? }),
         kind::READ => {
             let epoch = get_varint(input)?;
-            let (want, timeout) = (get_want(input)?, get_duration(input)?);
+            let want = get_want(input)?;
+            let timeout = get_duration(input)?;
             let (keyspace, slot) = place(input)?;
             let key = get_bytes(input)?;
             Ok(Message::Read { op, epoch, keyspace, slot, key, want, timeout })
@@ -35,7 +36,8 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
         kind::HELD => Ok(Message::Held { op, found: found(input)? }),
         kind::SCAN => {
             let epoch = get_varint(input)?;
-            let (want, timeout) = (get_want(input)?, get_duration(input)?);
+            let want = get_want(input)?;
+            let timeout = get_duration(input)?;
             let (keyspace, slot) = place(input)?;
             let from = Cursor { slot, key: get_bytes(input)? };
             let prefix = get_bytes(input)?;

@@ -43,7 +43,8 @@ pub(super) fn of_value(header: &Header, value: &[u8]) -> Header {
 
 pub(super) fn get_page(input: &mut Bytes) -> Result<ScannedPage, WireError> {
     let next = get_optional(input, get_cursor)?;
-    let (horizon, fence) = (get_hlc(input)?, get_hlc(input)?);
+    let horizon = get_hlc(input)?;
+    let fence = get_hlc(input)?;
     // The count is untrusted, so nothing is preallocated.
     let count = get_varint(input)?;
     let mut items = Vec::new();

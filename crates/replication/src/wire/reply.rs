@@ -135,11 +135,14 @@ fn get_single(input: &mut Bytes) -> Result<Reply, WireError> {
 }
 
 fn get_feed_page(input: &mut Bytes) -> Result<FeedPage, WireError> {
-    let (slots, redirect) = (get_slot(input)?..=get_slot(input)?, get_flag(input)?);
-    let (through, complete_at_ms) = (get_hlc(input)?, get_varint(input)?);
+    let slots = get_slot(input)?..=get_slot(input)?;
+    let redirect = get_flag(input)?;
+    let through = get_hlc(input)?;
+    let complete_at_ms = get_varint(input)?;
     let mut entries = Vec::new();
     for _ in 0..get_size(input)? {
-        let (stamp, time_ms) = (get_hlc(input)?, get_varint(input)?);
+        let stamp = get_hlc(input)?;
+        let time_ms = get_varint(input)?;
         entries.push(FeedEntry { stamp, time_ms, batch: WriteBatch::decode(get_bytes(input)?)? });
     }
     Ok(FeedPage { slots, redirect, entries, through, complete_at_ms })

@@ -144,7 +144,8 @@ fn put_opening(out: &mut BytesMut, opening: &Opening) {
 }
 
 fn get_opening(input: &mut Bytes) -> Result<Opening, WireError> {
-    let (horizon, fence) = (get_hlc(input)?, get_hlc(input)?);
+    let horizon = get_hlc(input)?;
+    let fence = get_hlc(input)?;
     let sums = get_list(input, |input| Ok((KeyspaceId(input.try_get_u32_le()?), get_u64(input)?)))?;
     Ok(Opening { horizon, fence, sums })
 }
@@ -176,7 +177,8 @@ fn get_listing(input: &mut Bytes) -> Result<Listing, WireError> {
 
 fn get_bucket(input: &mut Bytes) -> Result<Bucket, WireError> {
     let slot = get_slot(input)?;
-    let (bits, number) = (input.try_get_u8()?, input.try_get_u16_le()?);
+    let bits = input.try_get_u8()?;
+    let number = input.try_get_u16_le()?;
     if bits > digest::MAX_BITS || usize::from(number) >= 1 << bits {
         return Err(WireError("no such bucket"));
     }

@@ -222,7 +222,8 @@ fn horizon_message() -> impl Strategy<Value = HorizonMessage> {
 }
 
 fn catch_up_message() -> impl Strategy<Value = CatchUpMessage> {
-    let (keyspace, hashes) = (KeyspaceId(7), any::<Vec<u64>>);
+    let keyspace = KeyspaceId(7);
+    let hashes = any::<Vec<u64>>;
     let span = (prop::collection::vec(slot(), 0..9), cursor(), prop::option::of(cursor()))
         .prop_map(move |(slots, from, to)| Box::new(SlotSpan { keyspace, slots, from, to }));
     prop_oneof![

@@ -56,7 +56,8 @@ where
 {
     let end = HasDiscoveries::AnyFailures;
     let checker = model.checker().threads(THREADS).finish_when(end).spawn_bfs().join();
-    let (states, steps) = (checker.unique_state_count(), checker.state_count());
+    let states = checker.unique_state_count();
+    let steps = checker.state_count();
     println!("{name}: {states} states, {steps} steps between them, {} deep", checker.max_depth());
     // The checker stops early only when it has found something for every property, and nothing may be found for
     // one that must always be true.

@@ -113,7 +113,8 @@ fn check_overlaps(rules: &Rules) -> Result<(), Refusal> {
     };
     for read in with(Verbs::READ) {
         for written in with(Verbs::WRITE) {
-            let (shorter, longer) = (read.min(written), read.max(written));
+            let shorter = read.min(written);
+            let longer = read.max(written);
             if longer.starts_with(shorter)
                 && !with(Verbs::READ | Verbs::WRITE).any(|both| longer.starts_with(both))
             {

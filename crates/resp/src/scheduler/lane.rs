@@ -82,8 +82,10 @@ impl Lane {
         window: &mut ReadWindow,
         submit: impl FnOnce(Op, Option<Consistency>) -> CallId,
     ) -> bool {
-        let (mut count, mut bytes) = (0, 0);
-        let (mut levels, mut reservation) = (Levels::default(), Reservation::default());
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut levels = Levels::default();
+        let mut reservation = Reservation::default();
         let last =
             self.oldest().map_or(0, |first| first.command.saturating_add(window.lookahead()));
         let tasks = self.tasks.iter().take_while(|task| task.owner.command <= last);
@@ -112,7 +114,8 @@ impl Lane {
     pub(super) fn complete(&mut self, outcome: Outcome<Reply>, context: &mut Context) -> usize {
         let Some(InFlight { op, reservation, .. }) = self.in_flight.take() else { return 0 };
         context.window.release(reservation);
-        let (sent, doubled) = (op.parts().len(), 2 * self.batch_limit);
+        let sent = op.parts().len();
+        let doubled = 2 * self.batch_limit;
         let (finished, batch_limit) = match outcome {
             _ if context.backoff.retries(&op, &outcome) => (0, sent / 2),
             Ok(Reply::Batch(replies)) => {

@@ -69,8 +69,8 @@ impl ReadWindow {
         }
         // The leader runs an operation only if the replies before it are below `MAX_BATCH_REPLY`.
         let bytes = so_far.bytes.min(MAX_BATCH_REPLY) + values.count * self.expected_value_bytes();
-        let (values, bytes) =
-            (so_far.values.max(so_far.values.min(1) + values.most), so_far.bytes.max(bytes));
+        let values = so_far.values.max(so_far.values.min(1) + values.most);
+        let bytes = so_far.bytes.max(bytes);
         let limit = if self.narrow { MIN_VALUE_BYTES } else { MAX_VALUE_BYTES };
         let first = self.reserved.values + so_far.values == 0;
         let fits =
@@ -116,7 +116,8 @@ pub(super) fn values_of(op: &Op) -> Values {
             }
         }
     }
-    let (mut strings, mut replies) = (0, Values::NONE);
+    let mut strings = 0;
+    let mut replies = Values::NONE;
     match op {
         Op::Get { want: Want::Value, .. } => strings = 1,
         Op::Txn(txn) => add(txn, &mut strings, &mut replies),

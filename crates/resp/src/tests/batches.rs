@@ -21,7 +21,8 @@ fn run(
 ) -> (Vec<String>, Vec<usize>) {
     let mut connection = Connection::open(&mut protocol(6379, Authenticator::open()));
     connection.receive(pipeline.as_bytes(), world);
-    let (mut output, mut sizes) = (Vec::new(), Vec::new());
+    let mut output = Vec::new();
+    let mut sizes = Vec::new();
     loop {
         let call = connection.calls.pop();
         let mut port = Port::new(world, &mut connection.next_call, &mut connection.calls);

@@ -85,7 +85,9 @@ fn scans_of_the_masters_return_each_key_once_even_if_leaders_change() {
     let mut found = Vec::new();
     for node in 1..=3 {
         publish(&world, &[1, 2, 3], [1, 2, 3, 1]);
-        let (mut connection, mut cursor, before) = (at(node, &world), "0".to_owned(), found.len());
+        let mut connection = at(node, &world);
+        let mut cursor = "0".to_owned();
+        let before = found.len();
         let size = connection.say("DBSIZE", &world);
         loop {
             let page = connection.say(&format!("SCAN {cursor}"), &world);

@@ -74,7 +74,8 @@ fn nothing_new_is_sent_while_the_feature_level_cannot_be_raised() {
 
 #[test]
 fn a_script_creates_an_unassigned_database_only_if_it_writes() {
-    let (world, mut connection) = (World::new(), connect());
+    let world = World::new();
+    let mut connection = connect();
     assert_eq!(connection.say("SELECT 5\r\nHGETALL h\r\nZCARD z", &world), "+OK *0 :0");
     assert_eq!(world.administered.take(), [Command::Read]);
     assert_eq!(connection.say("EVAL_RO \"return redis.call('type','k')\" 0", &world), "+none");

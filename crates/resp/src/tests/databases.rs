@@ -71,7 +71,8 @@ fn without_the_control_plane_commands_fail_as_not_executed() {
 
 #[test]
 fn a_forbidden_write_creates_nothing() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut connection = Connection::open(&mut protocol(6379, users.authenticator));
     let replies = connection.say("AUTH elsewhere password\nSELECT 2\nSET a 1", &world);
     assert!(replies.starts_with("+OK +OK -NOPERM"), "{replies}");
@@ -82,7 +83,8 @@ fn a_forbidden_write_creates_nothing() {
 fn a_connection_stays_with_the_number_or_name_that_it_selected() {
     let world = World::new();
     let renumber = |number| world.edit_layout(|parts| parts.keyspaces[1].database = number);
-    let (mut low, mut named) = (in_database(1, &world), connect());
+    let mut low = in_database(1, &world);
+    let mut named = connect();
     assert_eq!(named.say("SET a 0\nAUTH default@eventual x\nSET a 1", &world), "+OK +OK +OK");
     renumber(Some(20));
     let mut high = in_database(20, &world);

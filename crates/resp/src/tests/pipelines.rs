@@ -35,7 +35,8 @@ fn array<'a>(values: impl ExactSizeIterator<Item = Option<&'a String>>) -> Strin
 
 impl Model {
     fn execute(&mut self, words: &Words) -> String {
-        let (data, args) = (&mut self.databases[self.selected], &words[1..]);
+        let data = &mut self.databases[self.selected];
+        let args = &words[1..];
         let integer = |n: usize| format!(":{n}\r\n");
         match words[0].as_str() {
             "GET" => return bulk(data.get(&args[0])),
@@ -93,7 +94,8 @@ fn commands() -> impl Strategy<Value = Vec<Words>> {
 
 /// Runs a pipeline while `choices` pick what arrives, executes or is refused next.
 fn run(mut input: &[u8], choices: &[usize], sharded: bool) -> String {
-    let (world, mut connection) = (World::new(), open());
+    let world = World::new();
+    let mut connection = open();
     if !sharded {
         world.obey("unshard");
     }
@@ -158,7 +160,8 @@ proptest! {
         let pipeline = [first, pipeline.concat(), words("MGET k0 k1 {tag}k0 {tag}k1")].concat();
         let input: String = pipeline.iter().map(|words| array(words.iter().map(Some))).collect();
         let output = run(input.as_bytes(), &choices, sharded);
-        let (mut model, mut rest) = (Model::default(), output.as_str());
+        let mut model = Model::default();
+        let mut rest = output.as_str();
         for (n, words) in pipeline.iter().enumerate() {
             let expected = model.execute(words);
             let fits = rest.starts_with(&expected);
@@ -180,7 +183,8 @@ fn a_run_of_sets_writes_each_eventual_key_once() {
 
 #[test]
 fn overload_that_lasts_is_reported() {
-    let (world, mut connection) = (World::new(), open());
+    let world = World::new();
+    let mut connection = open();
     connection.receive(b"GET k\r\n", &world);
     let mut attempts = 0;
     while let Some((call, _)) = connection.calls.pop() {

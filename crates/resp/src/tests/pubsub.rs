@@ -26,8 +26,8 @@ fn connections<const N: usize>(authenticator: Authenticator) -> [Connection; N] 
 
 #[test]
 fn messages_have_the_form_of_their_subscription_and_protocol() {
-    let (world, [mut old, mut new, mut publisher]) =
-        (World::new(), connections(Authenticator::open()));
+    let world = World::new();
+    let [mut old, mut new, mut publisher] = connections(Authenticator::open());
     old.say("SUBSCRIBE a\r\nPSUBSCRIBE a*", &world);
     new.say("HELLO 3\r\nCLIENT REPLY OFF", &world);
     assert_eq!(new.say("SSUBSCRIBE a\r\nPING", &world), ">3 $10 ssubscribe $1 a :1");
@@ -41,8 +41,8 @@ fn messages_have_the_form_of_their_subscription_and_protocol() {
 
 #[test]
 fn a_message_follows_the_earlier_writes_and_precedes_later_scripts() {
-    let (world, [mut subscriber, mut publisher]) =
-        (World::new(), connections(Authenticator::open()));
+    let world = World::new();
+    let [mut subscriber, mut publisher] = connections(Authenticator::open());
     subscriber.say("SUBSCRIBE a", &world);
     publisher.receive(b"SET k v\r\nPUBLISH a m\r\nEVAL \"return 1\" 0\r\n", &world);
     assert_eq!(subscriber.hear(&world).unwrap(), "");
@@ -54,7 +54,8 @@ fn a_message_follows_the_earlier_writes_and_precedes_later_scripts() {
 
 #[test]
 fn a_subscriber_that_reads_nothing_is_disconnected_at_the_limit() {
-    let (world, [mut slow, mut publisher]) = (World::new(), connections(Authenticator::open()));
+    let world = World::new();
+    let [mut slow, mut publisher] = connections(Authenticator::open());
     slow.say("SUBSCRIBE a", &world);
     let message = "x".repeat(1 << 20);
     let command = format!("*3\r\n$7\r\nPUBLISH\r\n$1\r\na\r\n${}\r\n{message}", message.len());
@@ -69,7 +70,8 @@ fn a_subscriber_that_reads_nothing_is_disconnected_at_the_limit() {
 
 #[test]
 fn grants_limit_channels_and_a_revoked_one_ends_the_subscription() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let [mut ann, mut admin, mut operator] = connections(users.authenticator.clone());
     for (connection, user) in
         [(&mut ann, "ann"), (&mut admin, "admin"), (&mut operator, "operator")]

@@ -15,7 +15,8 @@ fn fill(world: &World, count: usize) -> BTreeSet<String> {
 
 /// Scans with every call on a node that has never seen a cursor.
 fn scan(world: &World, mut visit: impl FnMut(&[String])) -> Vec<String> {
-    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    let mut cursor = "0".to_owned();
+    let mut found = Vec::new();
     for _ in 0..60 {
         let reply = talk(world, format!("SCAN {cursor} MATCH k*\r\n").as_bytes());
         let mut lines = reply.split("\\r\\n").map(str::to_owned);

@@ -19,7 +19,9 @@ fn command() -> impl Strategy<Value = String> {
 
 /// Sends each command after the given number of round trips, and splits before those in `splits`.
 fn replies(commands: &[(String, u8)], splits: &[usize]) -> String {
-    let (world, mut connection, mut partitions) = (World::new(), connect(), 1);
+    let world = World::new();
+    let mut connection = connect();
+    let mut partitions = 1;
     world.obey("unshard");
     for (at, (command, rounds)) in commands.iter().enumerate() {
         if splits.contains(&at) {
@@ -51,7 +53,8 @@ fn commands_on_a_whole_keyspace_miss_no_key_whenever_it_is_split() {
     for database in 0..2 {
         for command in ["KEYS *", "SCAN 0 COUNT 1000", "DBSIZE", "FLUSHDB"] {
             let run = |rounds| {
-                let (world, mut connection) = (World::new(), connect());
+                let world = World::new();
+                let mut connection = connect();
                 connection.say(&format!("SELECT {database}\nMSET{pairs}"), &world);
                 connection.receive(format!("{command}\n").as_bytes(), &world);
                 (0..rounds).for_each(|_| connection.answer(&world));
@@ -66,7 +69,8 @@ fn commands_on_a_whole_keyspace_miss_no_key_whenever_it_is_split() {
 
 #[test]
 fn a_pipeline_is_batched_again_after_a_split() {
-    let (world, mut connection) = (World::new(), connect());
+    let world = World::new();
+    let mut connection = connect();
     world.obey("unshard");
     let sets: String = (0..500).map(|n| format!("SET k{n} v\n")).collect();
     connection.receive(sets.as_bytes(), &world);

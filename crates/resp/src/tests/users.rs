@@ -59,7 +59,8 @@ fn every_line() -> Vec<(&'static Command, String)> {
 
 #[test]
 fn a_stranger_can_log_in_and_nothing_else() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     for (command, line) in every_line() {
         let told = Client::new(&users, &world).say(&line);
         match command.name {
@@ -75,7 +76,8 @@ fn a_stranger_can_log_in_and_nothing_else() {
 
 #[test]
 fn who_may_do_nothing_is_refused_every_command() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     for (command, line) in every_line() {
         if !["quit", "reset", "auth", "hello"].contains(&command.name) {
             let told = Client::logged_in(&users, &world, "nobody").say(&line);
@@ -88,7 +90,8 @@ fn who_may_do_nothing_is_refused_every_command() {
 
 #[test]
 fn no_command_reaches_keys_that_belong_to_others() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     for (command, line) in every_line() {
         let data = ["readonly", "write"].iter().any(|flag| command.flags.contains(flag));
         if data {
@@ -105,7 +108,8 @@ fn no_command_reaches_keys_that_belong_to_others() {
 
 #[test]
 fn a_user_works_with_its_own_keys_and_sees_no_others() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut admin = Client::logged_in(&users, &world, "admin");
     assert_eq!(admin.say("MSET ann:1 a bob:1 b"), "+OK\r\n");
     let mut ann = Client::logged_in(&users, &world, "ann@default");
@@ -138,7 +142,8 @@ fn a_user_works_with_its_own_keys_and_sees_no_others() {
 
 #[test]
 fn a_login_answers_late_and_what_follows_it_waits() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut client = Client::new(&users, &world);
     let told = client.say("HELLO 3 AUTH ann password SETNAME me\r\nACL WHOAMI\r\nGET ann:x");
     assert!(told.starts_with("%7\r\n$6\r\nserver\r\n"), "{told}");
@@ -152,7 +157,8 @@ fn a_login_answers_late_and_what_follows_it_waits() {
 
 #[test]
 fn an_open_connection_loses_its_permissions_as_soon_as_the_file_says_so() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut ann = Client::logged_in(&users, &world, "ann");
     assert_eq!(ann.say("GET ann:1"), "$-1\r\n");
     let text = std::fs::read_to_string(users.file()).unwrap();
@@ -180,7 +186,8 @@ fn an_idle_connection_of_a_removed_user_does_not_become_a_new_user_of_that_name(
 
 #[test]
 fn a_stranger_cannot_make_a_connection_hold_much() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut client = Client::new(&users, &world);
     let many = format!("*1000\r\n{}", "$100\r\n".to_owned() + &"x".repeat(100) + "\r\n");
     client.connection.receive(many.as_bytes(), &world);
@@ -200,7 +207,8 @@ fn a_stranger_cannot_make_a_connection_hold_much() {
 
 #[test]
 fn users_are_described_to_administrators_without_their_secrets() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut admin = Client::logged_in(&users, &world, "admin");
     let list = admin.say("ACL LIST");
     assert!(list.contains("user ann on (* ~ann:* read write delete scan txn)"), "{list}");
@@ -214,7 +222,8 @@ fn users_are_described_to_administrators_without_their_secrets() {
 
 #[test]
 fn a_user_has_as_many_connections_as_it_may_have() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let first = Client::logged_in(&users, &world, "both");
     let mut second = Client::new(&users, &world);
     let refused = second.say("AUTH both password");
@@ -227,7 +236,8 @@ fn a_user_has_as_many_connections_as_it_may_have() {
 
 #[test]
 fn a_login_that_began_before_its_user_was_removed_does_not_last() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     let mut client = Client::new(&users, &world);
     client.connection.receive(b"AUTH ann password\r\n", &world);
     client.connection.settle(&world);
@@ -243,7 +253,8 @@ fn a_login_that_began_before_its_user_was_removed_does_not_last() {
 
 #[test]
 fn emptying_a_keyspace_is_recorded() {
-    let (users, world) = (Users::new(), World::new());
+    let users = Users::new();
+    let world = World::new();
     assert_eq!(Client::logged_in(&users, &world, "admin").say("FLUSHALL"), "+OK\r\n");
     let record = users.record();
     assert!(

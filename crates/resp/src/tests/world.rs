@@ -109,7 +109,8 @@ impl World {
     fn create_database(&self, number: u16) {
         self.edit_layout(|parts| {
             let placement = add_placement(parts, 1);
-            let (id, name) = (KeyspaceId(100 + u32::from(placement)), format!("db{number}"));
+            let id = KeyspaceId(100 + u32::from(placement));
+            let name = format!("db{number}");
             parts.keyspaces.push(Keyspace {
                 id,
                 name,
@@ -181,7 +182,8 @@ impl World {
 
     /// The part of an operation that comes before the first refusal or injected failure.
     fn before_failure(&self, request: &Request) -> Outcome<Op> {
-        let (op, mut routed) = (&request.op, None);
+        let op = &request.op;
+        let mut routed = None;
         for (at, part) in op.parts().iter().enumerate() {
             if let Err(error) =
                 self.route(request.keyspace, part, &mut routed).and_then(|()| self.fail(part))

@@ -16,7 +16,8 @@ fn mutated(target: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
     let edits = prop::collection::vec((0..4, any::<Index>(), any::<Index>(), any::<u8>()), 1..5);
     (select(corpus(target)), edits).prop_map(|(mut input, edits)| {
         for (kind, at, from, byte) in edits {
-            let (at, copied) = (at.index(input.len()), *from.get(&input));
+            let at = at.index(input.len());
+            let copied = *from.get(&input);
             match kind {
                 0 => input[at] = byte,
                 1 => input[at] = copied,

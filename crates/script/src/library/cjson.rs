@@ -16,7 +16,8 @@ pub fn install(cjson: &Library<'_>) -> Result<SharedOptions> {
     cjson.table().raw_set("_NAME", "cjson")?;
     cjson.table().raw_set("_VERSION", "2.1.0")?;
     let options = SharedOptions::install(cjson)?;
-    let (encoding, decoding) = (options.clone(), options.clone());
+    let encoding = options.clone();
+    let decoding = options.clone();
     cjson.add("encode", move |call| encode::encode(one_argument(call)?, encoding.get()))?;
     cjson.add("decode", move |call| decode::decode(one_argument(call)?, decoding.get()))?;
     cjson.add("new", |call| {

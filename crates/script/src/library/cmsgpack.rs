@@ -58,7 +58,8 @@ impl Packer<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let (mut count, mut highest) = (0, Some(0));
+        let mut count = 0;
+        let mut highest = Some(0);
         self.call.entries(table, depth, &mut |key, _| {
             count += 1;
             let index = key.as_integer().filter(|&index| index > 0);
@@ -101,7 +102,8 @@ fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<Vec<Value>> {
         )));
     };
     let all = limit == 0 && offset == 0;
-    let (mut unpacker, mut values) = (Unpacker { call, rest }, Vec::new());
+    let mut unpacker = Unpacker { call, rest };
+    let mut values = Vec::new();
     while !unpacker.rest.is_empty() && (all || values.len() < limit) {
         if values.len() == MAX_RESULTS {
             return Err(Error::runtime(
@@ -181,7 +183,8 @@ impl<'a> Unpacker<'a> {
     fn map(&mut self, length: usize, depth: usize) -> Result<Value> {
         let table = self.call.new_table(0)?;
         for _ in 0..length {
-            let (key, value) = (self.value(depth + 1)?, self.value(depth + 1)?);
+            let key = self.value(depth + 1)?;
+            let value = self.value(depth + 1)?;
             if key.is_nil() {
                 return Err(Error::runtime("table index is nil"));
             }

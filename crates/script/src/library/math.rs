@@ -30,7 +30,8 @@ impl Random {
 /// Adds the functions and returns their generator.
 pub fn install(math: &Library<'_>) -> Result<Random> {
     let generator = Random::default();
-    let (drawn, seeded) = (generator.clone(), generator.clone());
+    let drawn = generator.clone();
+    let seeded = generator.clone();
     math.add("random", move |call| random(call, drawn.fraction()))?;
     math.add_multi("randomseed", move |call| {
         seeded.seed(call.integer(1)? as i32);

@@ -16,7 +16,8 @@ pub fn install(string: &Library<'_>, native: &Library<'_>) -> Result<()> {
 }
 
 fn find(call: &Call<'_>) -> Result<Vec<Value>> {
-    let (subject, pattern) = (call.bytes(1)?, call.bytes(2)?);
+    let subject = call.bytes(1)?;
+    let pattern = call.bytes(2)?;
     let from = start(call, subject.len())?;
     call.spend(pattern.len())?;
     let plain = !matches!(call.arg(4), Value::Nil | Value::Boolean(false));
@@ -34,7 +35,8 @@ fn find(call: &Call<'_>) -> Result<Vec<Value>> {
 }
 
 fn first_match(call: &Call<'_>) -> Result<Vec<Value>> {
-    let (subject, pattern) = (call.bytes(1)?, call.bytes(2)?);
+    let subject = call.bytes(1)?;
+    let pattern = call.bytes(2)?;
     let mut matcher = Matcher::new(call, &subject, &pattern)?;
     match matcher.find(start(call, subject.len())?)? {
         Some(found) => with_captures(call, &matcher, &found, 1, Vec::new()),
@@ -44,7 +46,8 @@ fn first_match(call: &Call<'_>) -> Result<Vec<Value>> {
 
 /// The bounds of the next match, followed by what `string.match` returns; or nothing.
 fn search(call: &Call<'_>) -> Result<Vec<Value>> {
-    let (subject, pattern) = (call.bytes(1)?, call.bytes(2)?);
+    let subject = call.bytes(1)?;
+    let pattern = call.bytes(2)?;
     let mut matcher = Matcher::new(call, &subject, &pattern)?;
     match matcher.find((call.number(3)? - 1.0) as usize)? {
         Some(found) => with_captures(call, &matcher, &found, 1, bounds(&found)),
@@ -54,13 +57,17 @@ fn search(call: &Call<'_>) -> Result<Vec<Value>> {
 
 /// `string.gsub` with a string as the replacement.
 fn gsub(call: &Call<'_>) -> Result<Vec<Value>> {
-    let (subject, pattern) = (call.bytes(1)?, call.bytes(2)?);
+    let subject = call.bytes(1)?;
+    let pattern = call.bytes(2)?;
     let template = call.coerce_bytes(call.arg(3))?;
     let template =
         template.ok_or_else(|| call.bad_argument(3, "string/function/table expected"))?;
     let mut matcher = Matcher::new(call, &subject, &pattern)?;
     let limit = call.integer_or(4, i64::MAX)?.min(if matcher.is_anchored() { 1 } else { i64::MAX });
-    let (mut out, mut count, mut copied, mut from) = (call.buffer(), 0, 0, 0);
+    let mut out = call.buffer();
+    let mut count = 0;
+    let mut copied = 0;
+    let mut from = 0;
     while count < limit
         && let Some(found) = matcher.find(from)?
     {
@@ -98,7 +105,8 @@ fn expand(
 
 /// The offset that the third argument names; a negative one counts from the end.
 fn start(call: &Call<'_>, length: usize) -> Result<usize> {
-    let (position, length) = (call.integer_or(3, 1)?, length as i64);
+    let position = call.integer_or(3, 1)?;
+    let length = length as i64;
     let offset = if position < 0 { position + length } else { position - 1 };
     Ok(offset.clamp(0, length) as usize)
 }

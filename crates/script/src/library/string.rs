@@ -19,7 +19,8 @@ pub fn install(string: &Library<'_>, table: &Library<'_>) -> Result<()> {
 }
 
 fn rep(call: &Call<'_>) -> Result<Value> {
-    let (text, times) = (call.bytes(1)?, usize::try_from(call.integer(2)?).unwrap_or(0));
+    let text = call.bytes(1)?;
+    let times = usize::try_from(call.integer(2)?).unwrap_or(0);
     call.reserve(text.len().saturating_mul(times).saturating_mul(2))?;
     call.string(&text.repeat(times))
 }
@@ -41,7 +42,8 @@ fn transform(call: &Call<'_>, change: fn(&mut [u8])) -> Result<Value> {
 fn concat(call: &Call<'_>) -> Result<Value> {
     let separator = if call.arg(2).is_nil() { None } else { Some(call.bytes(2)?) };
     let table = call.table(1)?;
-    let (first, last) = (call.integer_or(3, 1)?, call.integer_or(4, table.raw_len() as i64)?);
+    let first = call.integer_or(3, 1)?;
+    let last = call.integer_or(4, table.raw_len() as i64)?;
     let mut out = call.buffer();
     for index in first..=last {
         call.spend(VALUE)?;
@@ -62,7 +64,9 @@ fn concat(call: &Call<'_>) -> Result<Value> {
 /// Leaves each conversion with flags, and each fraction, to `printf`, Lua's own `string.format`.
 fn format(call: &Call<'_>, printf: &Function) -> Result<Value> {
     let template = call.bytes(1)?;
-    let (mut rest, mut out, mut at): (&[u8], _, _) = (&template, call.buffer(), 1);
+    let mut rest: &[u8] = &template;
+    let mut out = call.buffer();
+    let mut at = 1;
     while let Some(percent) = memchr::memchr(b'%', rest) {
         let (literal, directive) = rest.split_at(percent);
         out.push(literal)?;

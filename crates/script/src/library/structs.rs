@@ -16,7 +16,9 @@ pub fn install(library: &Library<'_>) -> Result<()> {
 
 fn pack(call: &Call<'_>) -> Result<Value> {
     let format = call.bytes(1)?;
-    let (mut format, mut out, mut at) = (Format::new(call, &format), call.buffer(), 1);
+    let mut format = Format::new(call, &format);
+    let mut out = call.buffer();
+    let mut at = 1;
     while let Some(field) = format.next_field(out.size())? {
         out.push([0; MAX_INTEGER_SIZE].get(..field.padding).unwrap_or_default())?;
         at += usize::from(field.kind != Kind::Padding);
@@ -49,10 +51,12 @@ fn pack(call: &Call<'_>) -> Result<Value> {
 }
 
 fn unpack(call: &Call<'_>) -> Result<Vec<Value>> {
-    let (format, data) = (call.bytes(1)?, call.bytes(2)?);
+    let format = call.bytes(1)?;
+    let data = call.bytes(2)?;
     let mut offset = usize::try_from(call.integer_or(3, 1)?.saturating_sub(1))
         .map_err(|_| call.bad_argument(3, "offset must be 1 or greater"))?;
-    let (mut format, mut values) = (Format::new(call, &format), Vec::new());
+    let mut format = Format::new(call, &format);
+    let mut values = Vec::new();
     while let Some(Field { kind, mut size, padding }) = format.next_field(offset)? {
         offset += padding;
         if values.len() == MAX_RESULTS {
@@ -102,7 +106,8 @@ fn read_number(kind: Kind, bytes: &[u8], big_endian: bool) -> f64 {
 
 fn size(call: &Call<'_>) -> Result<Value> {
     let format = call.bytes(1)?;
-    let (mut format, mut total) = (Format::new(call, &format), 0);
+    let mut format = Format::new(call, &format);
+    let mut total = 0;
     while let Some(field) = format.next_field(total)? {
         match (field.kind, field.size) {
             (Kind::Terminated, _) => {

@@ -93,7 +93,8 @@ fn checking_refuses_what_would_take_long_to_compile() {
 
 #[test]
 fn random_numbers_depend_on_the_seed_alone() {
-    let (mut session, draw) = (Session::default(), "return math.random(1e9)");
+    let mut session = Session::default();
+    let draw = "return math.random(1e9)";
     let first = session.eval(draw);
     assert_eq!(session.eval(draw), first);
     session.interpreter.set_seed(1);

@@ -139,7 +139,8 @@ fn garbage_does_not_count_against_the_limit() {
 
 #[test]
 fn the_cache_of_scripts_does_not_grow_without_end() {
-    let (mut session, filler) = (Session::default(), "a".repeat(500_000));
+    let mut session = Session::default();
+    let filler = "a".repeat(500_000);
     for number in 0..40 {
         let source = format!("local s = '{number}{filler}' return gcinfo() < 10 * 1024");
         assert_eq!(session.eval(&source), "1");
@@ -151,7 +152,8 @@ fn a_reply_is_limited_in_depth_and_weight() {
     let mut session = Session::default();
     let nested = |depth| format!("local t = 1 for i = 2, {depth} do t = {{t}} end return t");
     assert!(session.eval(&nested(Frame::MAX_DEPTH)).starts_with("[["));
-    let (too_deep, too_heavy) = (Ok("-ERR reached lua stack limit"), Err(&Aborted::Reply));
+    let too_deep = Ok("-ERR reached lua stack limit");
+    let too_heavy = Err(&Aborted::Reply);
     for (source, reply) in [
         (nested(Frame::MAX_DEPTH + 1).as_str(), too_deep),
         ("local t = {} t[1], t[2] = t, t return t", too_deep),

@@ -54,8 +54,9 @@ impl Data {
         let metadata = plan.await?.metadata;
         let mut counts = JoinSet::new();
         for keyspace in metadata.layout.keyspaces().iter().filter(|one| !one.is_staging()) {
-            let (data, layout, keyspace) =
-                (self.clone(), Arc::clone(&metadata.layout), keyspace.clone());
+            let data = self.clone();
+            let layout = Arc::clone(&metadata.layout);
+            let keyspace = keyspace.clone();
             counts.spawn(async move {
                 // An unavailable keyspace must not prevent the backup or restore of another.
                 let keys = data.estimate_keys(&layout, &keyspace).await.unwrap_or(1);
@@ -80,7 +81,8 @@ impl Data {
         let mut next = Some(decode_cursor(cursor)?);
         let (layout, keyspace) = self.published(id)?;
         self.enable_feed().await?;
-        let (mut records, enough) = (BytesMut::new(), Instant::now() + limits::DEFAULT_DEADLINE);
+        let mut records = BytesMut::new();
+        let enough = Instant::now() + limits::DEFAULT_DEADLINE;
         while let Some(from) = next.take_if(|_| records.len() < DUMP_BYTES) {
             next = match keyspace.mode {
                 Mode::Strong => self.dump_strong(id, from, &mut records).await?,

@@ -54,7 +54,8 @@ impl Data {
         };
         let mut entries: Vec<Entry> = calls.into_iter().enumerate().map(entry).collect();
         let reservation = self.reserve_for(&mut entries).await;
-        let (mut replies, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+        let mut replies = Vec::with_capacity(entries.len());
+        let mut bytes = 0;
         for round in entries.chunks_mut(ROUND) {
             // Values may have grown since their lengths were read.
             if bytes > MAX_BATCH_ANSWER {

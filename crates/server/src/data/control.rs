@@ -139,7 +139,8 @@ impl Data {
         T: Send + 'static,
         F: Future<Output = Outcome<T>> + Send + 'static,
     {
-        let (data, work) = (self.clone(), work(self.clone()));
+        let data = self.clone();
+        let work = work(self.clone());
         let task = tokio::spawn(async move {
             let outcome = work.await;
             data.audit(&author, &entry, outcome.as_ref().err());

@@ -93,7 +93,8 @@ mod tests {
     #[test]
     fn users_operations_and_names_have_sessions_of_their_own() {
         let key = |text| ClientKey::parse(text).unwrap();
-        let (me, you) = (Identity::named("me"), Identity::named("you"));
+        let me = Identity::named("me");
+        let you = Identity::named("you");
         let all = [
             key("a").of(&me),
             key("a").of(&you),

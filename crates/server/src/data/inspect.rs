@@ -33,7 +33,8 @@ impl Data {
     #[must_use]
     pub fn problems(&self, identity: &Identity) -> Vec<Problem> {
         let may_know = Privilege::Insight.check(identity, "").is_ok();
-        let (status, now_s) = (self.status(), self.wall_ms() / 1000);
+        let status = self.status();
+        let now_s = self.wall_ms() / 1000;
         // Gossip may reach a node that no stream does; it is heard of every second then.
         let heard = |node: &NodeStatus| now_s.saturating_sub(node.last_seen_s) < 2;
         let health = self.partition_health().unwrap_or_default();

@@ -178,7 +178,8 @@ fn divide(layout: &Layout, keyspace: KeyspaceId, batch: &WriteBatch) -> Vec<Piec
 /// The last put of each key, unless it has expired. Puts in flight together have no order.
 fn last_puts(batch: &WriteBatch, now_ms: u64) -> Vec<Op> {
     let shared = |bytes| batch.bytes().slice_ref(bytes);
-    let (ops, mut seen) = (Vec::from_iter(batch.ops()), HashSet::new());
+    let ops = Vec::from_iter(batch.ops());
+    let mut seen = HashSet::new();
     let puts = ops.into_iter().rev().filter_map(|op| match op.kind {
         BatchOpKind::Put { key, header, value } if seen.insert(key) && header.live_at(now_ms) => {
             let expiry =
@@ -218,7 +219,8 @@ mod tests {
     }
 
     fn layout(partitions: usize) -> Layout {
-        let (nodes, level) = (vec![NodeId::new(1).unwrap()], Consistency::Quorum);
+        let nodes = vec![NodeId::new(1).unwrap()];
+        let level = Consistency::Quorum;
         let keyspace = Keyspace {
             id: ID,
             name: "default".into(),
@@ -252,8 +254,10 @@ mod tests {
                 (_, one, other, 0) => clear(one.min(other), one.max(other)),
                 (ref key, ..) => put(key, b"v", 0, 0),
             };
-            let (batch, layout) = ((0..steps.len()).map(op).collect(), layout(1 << bits));
-            let (mut expected, mut found) = (BTreeMap::new(), BTreeMap::new());
+            let batch = (0..steps.len()).map(op).collect();
+            let layout = layout(1 << bits);
+            let mut expected = BTreeMap::new();
+            let mut found = BTreeMap::new();
             apply(&batch, &mut expected);
             for piece in divide(&layout, ID, &batch) {
                 let slots = layout.slots(layout.partition_of(ID, piece.slot).unwrap()).unwrap();

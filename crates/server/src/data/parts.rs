@@ -100,7 +100,8 @@ impl Data {
             consistency: None,
             timeout: None,
         };
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         loop {
             let page = self.scan(identity, &scan).await?;
             for place in page.items.iter().filter_map(|item| place_in(part, item)) {

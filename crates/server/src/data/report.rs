@@ -126,7 +126,8 @@ pub struct StopCheck {
 
 impl ClusterStatus {
     pub(super) fn new(node: NodeId, state: &ClusterState) -> ClusterStatus {
-        let (metadata, summary) = (&state.metadata, state.summary());
+        let metadata = &state.metadata;
+        let summary = state.summary();
         let unready = metadata.layout.keyspaces().iter().filter(|one| !is_ready(state, one));
         ClusterStatus {
             node: node.get(),

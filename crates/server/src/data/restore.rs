@@ -222,7 +222,8 @@ impl Data {
         layout: &Layout,
         restored: &RestoredKeyspace,
     ) -> Option<String> {
-        let (name, old) = (&restored.name, layout.keyspace_named(&restored.retired())?);
+        let name = &restored.name;
+        let old = layout.keyspace_named(&restored.retired())?;
         let reason = match self.is_left_empty(layout, old).await {
             Ok(true) => {
                 let error = self.drop_staging(&old.name).await.err()?;

@@ -13,7 +13,8 @@ fn data() -> (Arc<Memory>, Data) {
 }
 
 fn put(key: &str) -> Call {
-    let (key, value) = (key.to_owned().into(), "v".into());
+    let key = key.to_owned().into();
+    let value = "v".into();
     Call::new("", Op::Put { key, value, expiry: Expiry::Never, tag: 0 })
 }
 

@@ -92,7 +92,8 @@ impl Admin for AdminService {
         let (layout, id) = self.gate.data.listed_keyspace(&name).map_err(refuse)?;
         let status = self.gate.data.status();
         let partitions = layout.partitions(id).filter_map(|one| partition(&layout, &status, one));
-        let (version, partitions) = (layout.version(), partitions.collect());
+        let version = layout.version();
+        let partitions = partitions.collect();
         Ok(Response::new(v1::LayoutResponse { version, partitions }))
     }
 

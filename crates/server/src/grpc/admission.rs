@@ -31,7 +31,8 @@ pub async fn admit<F: Future<Output = Response>>(
     // Before it is asked who this is: what changes from now on is noticed later.
     let generation = Generation(authenticator.generation());
     let path = request.uri().path();
-    let (headers, extensions) = (request.headers(), request.extensions());
+    let headers = request.headers();
+    let extensions = request.extensions();
     let admitted = authenticator.admit(need, path, headers, extensions).await;
     // Who is refused what they ask for has logged in nevertheless.
     let is_known = matches!(admitted, Ok(_) | Err(Error::Forbidden(_)));

@@ -54,7 +54,8 @@ impl BackupService {
         })?;
         let (_, keyspace) = data.published(KeyspaceId(request.keyspace_id))?;
         data.enable_feed().await?;
-        let (after, wait) = (request.after.map(Hlc), Duration::from_millis(request.wait_ms.into()));
+        let after = request.after.map(Hlc);
+        let wait = Duration::from_millis(request.wait_ms.into());
         let state = data.local_state()?;
         let epoch = state.metadata.epoch();
         let stamp_epoch = state.metadata.stamp_epoch();

@@ -71,7 +71,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let (services, request) = (Arc::clone(&self.services), request.map(Body::new));
+        let services = Arc::clone(&self.services);
+        let request = request.map(Body::new);
         match self.follower.clone() {
             None => Box::pin(async move { Ok(services.answer(request).await) }),
             Some(follower) => Box::pin(async move {

@@ -285,8 +285,11 @@ fn kept(version: Version) -> Quarantined {
         expire_ms: 0,
         value_len: 0,
     };
-    let (cause, since_ms, keyspace) = (Cause::Repair, 7, KeyspaceId(2));
-    let (key, value) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"old")));
+    let cause = Cause::Repair;
+    let since_ms = 7;
+    let keyspace = KeyspaceId(2);
+    let key = Bytes::from_static(b"k");
+    let value = Some(Bytes::from_static(b"old"));
     Quarantined { cause, since_ms, keyspace, slot: Slot::of(&key), key, header, value }
 }
 

@@ -32,7 +32,8 @@ pub async fn admit<F: Future<Output = Response>>(
     }
     // Never the path itself: it holds keys.
     let what = format!("{} {}", request.method(), path.unwrap_or("a path that does not exist"));
-    let (headers, extensions) = (request.headers(), request.extensions());
+    let headers = request.headers();
+    let extensions = request.extensions();
     match app.authenticator().admit(need, &what, headers, extensions).await {
         Ok(identity) => {
             request.extensions_mut().insert(identity);

@@ -177,7 +177,8 @@ impl Api {
         self.router = self.router.route(path, on(verb.filter(), handler));
         let methods = self.paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(methods) = methods {
-            let (method, mut operation) = (verb.method(), doc.operation(path, &mut self.schemas));
+            let method = verb.method();
+            let mut operation = doc.operation(path, &mut self.schemas);
             if let (Value::Object(fields), Privilege::Nothing) =
                 (&mut operation, need(&method, Some(path)))
             {

@@ -153,7 +153,8 @@ async fn read(
 
 fn found(item: Item, headers: &HeaderMap) -> Response {
     let etag = etag(item.header.version);
-    let (preconditions, current) = (Preconditions::of_read(headers), Some(item.header.version));
+    let preconditions = Preconditions::of_read(headers);
+    let current = Some(item.header.version);
     if !preconditions.if_match(current) {
         return Problem::precondition(current).into_response();
     }
@@ -218,7 +219,8 @@ async fn remove(
     let key = path.bytes("key");
     let preconditions = preconditions(&app, &keyspace, &headers)?;
     if let Some(preconditions) = preconditions {
-        let (options, step) = (RequestOptions::of(&headers)?, Step::new(key, Action::Delete));
+        let options = RequestOptions::of(&headers)?;
+        let step = Step::new(key, Action::Delete);
         return write_if(&app, &identity, options, keyspace, &preconditions, step).await;
     }
     let op = Op::Delete { key };
@@ -247,7 +249,8 @@ async fn write_if(
     preconditions: &Preconditions,
     step: Step,
 ) -> Result<Response, Problem> {
-    let (begun, timeout) = (Instant::now(), options.timeout.unwrap_or(limits::DEFAULT_DEADLINE));
+    let begun = Instant::now();
+    let timeout = options.timeout.unwrap_or(limits::DEFAULT_DEADLINE);
     let mut conditions = preconditions.sufficient();
     for attempt in 0..MAX_ATTEMPTS {
         let compare = |condition| Compare { key: step.key.clone(), condition };

@@ -27,7 +27,8 @@ pub struct Measurement {
 
 impl Meters {
     pub fn begin(&self, request: &Request) -> Measurement {
-        let (method, route) = (method_label(request.method()), route(request));
+        let method = method_label(request.method());
+        let route = route(request);
         let series = self.find(method, route).unwrap_or_else(|| self.register(method, route));
         Measurement { series, begun: Instant::now() }
     }

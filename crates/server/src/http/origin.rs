@@ -167,7 +167,8 @@ mod tests {
             let answer = page.send(method, uri, &headers, r#"{"value":"v"}"#).await;
             (answer.status, answer.header("access-control-allow-origin").to_owned())
         };
-        let (known, other) = ("http://dashboard:5173", "http://elsewhere");
+        let known = "http://dashboard:5173";
+        let other = "http://elsewhere";
         let cors = |status| (status, known.to_owned());
         assert_eq!(send("OPTIONS", "/api/kv/k", known).await, cors(StatusCode::NO_CONTENT));
         assert_eq!(send("PUT", "/api/kv/k", known).await, cors(StatusCode::OK));

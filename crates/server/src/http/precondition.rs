@@ -93,7 +93,8 @@ impl Tags {
         if list == "*" {
             return Some(Tags::Any);
         }
-        let (mut rest, mut versions) = (list.trim_matches(SEPARATORS), Vec::new());
+        let mut rest = list.trim_matches(SEPARATORS);
+        let mut versions = Vec::new();
         loop {
             let weak = rest.strip_prefix("W/");
             let (tag, after) = weak.unwrap_or(rest).strip_prefix('"')?.split_once('"')?;

@@ -63,7 +63,8 @@ impl Page {
     }
 
     pub fn open_to(self, origin: &'static str) -> Page {
-        let (origin, layer) = (HeaderValue::from_static(origin), origin::cors);
+        let origin = HeaderValue::from_static(origin);
+        let layer = origin::cors;
         Page { router: self.router.layer(from_fn_with_state(origin, layer)), ..self }
     }
 
@@ -80,7 +81,8 @@ impl Page {
         }
         let request = request.body(body.into()).unwrap();
         let response = self.router.clone().oneshot(request).await.unwrap();
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         Answer { status, headers, body }
     }
@@ -213,7 +215,8 @@ async fn a_write_with_a_condition_is_done_only_if_it_holds() {
     let again = put("If-None-Match", "*", "again").await;
     assert_eq!(again.status, StatusCode::PRECONDITION_FAILED);
     assert_eq!(again.headers["etag"], etag.as_str());
-    let (code, executed) = (again.json()["code"].clone(), again.json()["executed"].clone());
+    let code = again.json()["code"].clone();
+    let executed = again.json()["executed"].clone();
     assert_eq!((code, executed), (json!("PRECONDITION"), json!("no")));
     let second = put("If-Match", &etag, "second").await;
     assert_eq!((second.status, &second.json()["was_live"]), (StatusCode::OK, &json!(true)));

@@ -139,7 +139,8 @@ async fn list_users(State(app): State<App>) -> Listed {
     let authenticator = app.authenticator();
     let file =
         authenticator.users_file()?.map(|path| path.display().to_string()).unwrap_or_default();
-    let (policy, status) = (authenticator.policy(), app.data().status());
+    let policy = authenticator.policy();
+    let status = app.data().status();
     let with_token = authenticator.takes_tokens();
     let with_certificate = status.certificate_until_s.is_some();
     let user = |(name, user): (&str, &User)| {

@@ -41,7 +41,8 @@ pub async fn serve_http(
     grpc: Services,
     stop: impl Future<Output = ()>,
 ) {
-    let (mut sampling, mut stop) = (pin!(http.sample_history()), pin!(stop));
+    let mut sampling = pin!(http.sample_history());
+    let mut stop = pin!(stop);
     let (shutdown, stopping) = watch::channel(());
     let port = Port { rest: http.router(), grpc };
     let mut connections = JoinSet::new();
@@ -80,7 +81,8 @@ impl Port {
             _ = stopping.changed() => return Ok(()),
         };
         let timed = TimedConnection::new(connection, http2 && self.grpc.login_required);
-        let (info, activity) = (timed.connect_info(), Activity::new());
+        let info = timed.connect_info();
+        let activity = Activity::new();
         let shared = activity.clone();
         let service =
             service_fn(move |request| self.clone().route(request, info.clone(), shared.clone()));

@@ -57,7 +57,8 @@ impl Activity {
 
     /// The earliest time at which the timeout can expire; `None` if it has.
     fn deadline(&self, timeout: Duration) -> Option<Instant> {
-        let (state, now) = (self.state(), Instant::now());
+        let state = self.state();
+        let now = Instant::now();
         let suspended = state.running > 0 || (state.carried_grpc && !state.carried_rest);
         let since = if suspended { now } else { state.last };
         Some(since + timeout).filter(|deadline| *deadline > now)
@@ -82,7 +83,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_running_handler_or_pure_grpc_suspends_the_timeout() {
-        let (activity, limit) = (Activity::new(), Duration::from_secs(30));
+        let activity = Activity::new();
+        let limit = Duration::from_secs(30);
         let expires =
             async |within| tokio::time::timeout(within, activity.idle_for(limit)).await.is_ok();
         assert!(expires(2 * limit).await);

@@ -7,7 +7,9 @@ const NAME: &str = "kvorum_request_seconds";
 
 /// Replaces the bucket counters and the sum in an exposition by a histogram with the same series.
 pub(super) fn assemble(exposition: &str) -> String {
-    let (mut lines, mut buckets, mut sum) = (Vec::new(), Vec::new(), "0");
+    let mut lines = Vec::new();
+    let mut buckets = Vec::new();
+    let mut sum = "0";
     for line in exposition.lines() {
         match line.strip_prefix(NAME) {
             Some(series) => {

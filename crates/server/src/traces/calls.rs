@@ -57,10 +57,12 @@ impl Follower {
             None => tracer.sample(calls.front_end()),
         };
         let Some(context) = context else { return next(request).await };
-        let (name, begun) = (calls.name(&request).into(), Instant::now());
+        let name = calls.name(&request).into();
+        let begun = Instant::now();
         let response = context.scope(next(request)).await;
         let Ending { status, failed } = calls.ending(&response);
-        let (ended, took) = (SystemTime::now(), begun.elapsed());
+        let ended = SystemTime::now();
+        let took = begun.elapsed();
         tracer.push(Span { context, ended, took, work: Work::Call { name, status, failed } });
         response
     }

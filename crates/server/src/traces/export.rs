@@ -45,7 +45,8 @@ impl Traces {
     /// is retried, new spans wait in the tracer's bounded queue. `data` knows the names of keyspaces.
     pub async fn export<F: Future<Output = ()>>(mut self, data: Data, stop: impl Fn() -> F) {
         describe_counter!(RETRIES, "Span exports that failed and are retried");
-        let (mut spans, mut complained) = (Vec::new(), None);
+        let mut spans = Vec::new();
+        let mut complained = None;
         loop {
             let stopping = tokio::select! {
                 () = self.gather(&mut spans) => false,
@@ -91,7 +92,8 @@ impl Traces {
         let layout = data.layout().ok();
         let request = self.origin.request(spans, layout.as_deref());
         let attempt = || {
-            let (collector, request) = (self.collector.clone(), request.clone());
+            let collector = self.collector.clone();
+            let request = request.clone();
             async move { TraceServiceClient::new(collector).export(request).await }
         };
         let retrying = |error: &Status| {

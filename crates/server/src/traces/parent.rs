@@ -24,7 +24,8 @@ impl Parent {
     fn parse(text: &str) -> Option<Parent> {
         let mut parts = text.split('-');
         let version = hexadecimal(parts.next()?, 2)?;
-        let (trace, span) = (hexadecimal(parts.next()?, 32)?, hexadecimal(parts.next()?, 16)?);
+        let trace = hexadecimal(parts.next()?, 32)?;
+        let span = hexadecimal(parts.next()?, 16)?;
         let flags = hexadecimal(parts.next()?, 2)?;
         // Later versions may add parts; 255 is none.
         let known = (version == 0 && parts.next().is_none()) || (1..255).contains(&version);

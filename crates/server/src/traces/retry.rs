@@ -19,7 +19,8 @@ pub async fn with_backoff<T, F: Future<Output = Result<T, Status>>>(
     mut attempt: impl FnMut() -> F,
     mut retrying: impl FnMut(&Status),
 ) -> Result<T, Status> {
-    let (begun, mut backoff) = (Instant::now(), FIRST_BACKOFF);
+    let begun = Instant::now();
+    let mut backoff = FIRST_BACKOFF;
     loop {
         let error = match attempt().await {
             Err(error) if is_retryable(&error) => error,
@@ -66,7 +67,8 @@ mod tests {
 
     /// Whether an export gets through to a collector that fails so often, and the virtual time it takes.
     async fn export(error: Status, failures: usize) -> (bool, Duration) {
-        let (begun, mut errors) = (Instant::now(), std::iter::repeat_n(error, failures));
+        let begun = Instant::now();
+        let mut errors = std::iter::repeat_n(error, failures);
         let result = with_backoff(|| ready(errors.next().map_or(Ok(()), Err)), |_| {}).await;
         (result.is_ok(), begun.elapsed())
     }

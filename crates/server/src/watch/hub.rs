@@ -108,12 +108,14 @@ async fn follow(source: Source, authenticator: Authenticator, state: Arc<Mutex<S
     let poll = |poller: Poller, partitions| poller.poll(&source, &state, partitions);
     let now = Instant::now();
     let start = |slots| {
-        let (wait, is_behind) = (Duration::ZERO, false);
+        let wait = Duration::ZERO;
+        let is_behind = false;
         poll(Poller { slots, position: None, wait, polled_at: now, matched_at: now, is_behind }, 1)
     };
     let mut polls: FuturesUnordered<_> =
         source.partitions(&Slot::ALL).into_iter().map(start).collect();
-    let (mut checks, mut checked) = (interval(CHECK_INTERVAL), None);
+    let mut checks = interval(CHECK_INTERVAL);
+    let mut checked = None;
     loop {
         tokio::select! {
             Some((poller, rest)) = polls.next() => {
@@ -140,7 +142,8 @@ impl Poller {
         partitions: u32,
     ) -> (Poller, Option<Poller>) {
         self.pace(partitions).await;
-        let (slot, position) = (*self.slots.start(), self.position);
+        let slot = *self.slots.start();
+        let position = self.position;
         let read = position.map_or(FeedRead::head(slot), |at| FeedRead::after(slot, at, self.wait));
         let page = match source.read(read).await {
             Ok(page) => page,

@@ -86,7 +86,9 @@ mod tests {
             watches in prop::collection::vec(("[ab]{0,3}", any::<bool>(), any::<bool>()), 0..20),
             key in "[ab]{1,4}",
         ) {
-            let (mut index, mut expected, mut removed) = (Index::default(), vec![], vec![]);
+            let mut index = Index::default();
+            let mut expected = vec![];
+            let mut removed = vec![];
             for (id, (text, is_key, stays)) in (0..).zip(watches) {
                 let covers = if is_key { key == text } else { key.starts_with(&text) };
                 let target =

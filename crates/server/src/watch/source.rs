@@ -129,7 +129,8 @@ impl Source {
     /// Divides slots by the partitions of the layout, which may be outdated.
     pub fn partitions(&self, slots: &Slots) -> Vec<Slots> {
         let layout = self.data.layout().ok();
-        let (mut parts, mut rest) = (Vec::new(), Some(slots.clone()));
+        let mut parts = Vec::new();
+        let mut rest = Some(slots.clone());
         while let Some(slots) = rest {
             let partition = layout
                 .as_ref()
@@ -154,7 +155,8 @@ impl Source {
 
     /// The current positions of these slots.
     pub async fn heads(&self, slots: &Slots) -> Outcome<FeedCursor> {
-        let (mut heads, mut missing) = (FeedCursor::new(slots, Hlc(0)), self.partitions(slots));
+        let mut heads = FeedCursor::new(slots, Hlc(0));
+        let mut missing = self.partitions(slots);
         while !missing.is_empty() {
             let asked = missing.split_off(missing.len().saturating_sub(HEADS_AT_ONCE));
             let reads = asked.iter().map(|slots| self.read(FeedRead::head(*slots.start())));
@@ -237,7 +239,8 @@ impl Source {
                 };
             }
         };
-        let (keyspace, consistency) = (self.name().to_owned(), Some(Consistency::Safe));
+        let keyspace = self.name().to_owned();
+        let consistency = Some(Consistency::Safe);
         let scan =
             Scan { keyspace, prefix, from, limit: SCAN_ITEMS, want, consistency, timeout: None };
         self.retry(|| self.readers.run(self.data.scan(identity, &scan))).await

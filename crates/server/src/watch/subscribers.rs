@@ -107,7 +107,8 @@ impl Subscribers {
 
     /// Queues the next changes of these slots. Returns whether anybody watches one of them.
     pub fn publish(&mut self, slots: &Slots, changes: Vec<Change>, through: Hlc) -> bool {
-        let (mut matched, mut ids) = (false, Vec::new());
+        let mut matched = false;
+        let mut ids = Vec::new();
         for (stamp, event) in changes {
             if let EventKind::Flush { last } = event.kind {
                 ids.extend(self.within(&(event.slot..=last)).map(|(id, _)| *id));
@@ -211,7 +212,8 @@ mod tests {
     use super::*;
 
     fn delete(stamp: u64, key: Bytes) -> Change {
-        let (slot, version) = (Slot::of(&key), Version::default());
+        let slot = Slot::of(&key);
+        let version = Version::default();
         (Hlc(stamp), KeyEvent { slot, key, version, kind: EventKind::Delete })
     }
 
@@ -249,7 +251,8 @@ mod tests {
     #[test]
     fn a_gap_or_failure_affects_only_the_watches_of_its_slots() {
         let mut subscribers = Subscribers::new();
-        let (target, other) = (Target::Key("k".into()), Target::Key("other".into()).slots());
+        let target = Target::Key("k".into());
+        let other = Target::Key("other".into()).slots();
         let key = subscribers.insert(&target, Arc::default());
         subscribers.take(key).unwrap();
         let prefix = attached(&mut subscribers, "");

@@ -83,7 +83,8 @@ impl Watcher {
         subscription: Subscription,
         start: Start,
     ) -> Outcome<Watcher> {
-        let (slots, origin) = (target.slots(), source.origin());
+        let slots = target.slots();
+        let origin = source.origin();
         let version = if let Start::After(version) = start { Some(version) } else { None };
         let may_be_lost = match version {
             // A write that a recovery lost can have any time, also one in the future.
@@ -231,7 +232,8 @@ impl Watcher {
     }
 
     async fn scan(&mut self, from: Option<Cursor>) -> Outcome<Vec<KeyEvent>> {
-        let (identity, want) = (self.access.identity(), self.access.want());
+        let identity = self.access.identity();
+        let want = self.access.want();
         let page = self.source.current(identity, &self.target, want, from).await?;
         self.phase = if page.next.is_some() { Phase::Scan(page.next) } else { Phase::Heads };
         let put = |Item { key, header, value }| KeyEvent {

@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn the_process_that_opened_a_stream_longest_ago_is_evicted() {
-        let (mut epochs, peer) = (Epochs::default(), NodeId::new(1).unwrap());
+        let mut epochs = Epochs::default();
+        let peer = NodeId::new(1).unwrap();
         assert!((0..MAX_PROCESSES as u64).all(|process| epochs.advance(peer, process, 2)));
         assert!(epochs.advance(peer, 0, 3));
         assert!(epochs.advance(peer, u64::MAX, 1));

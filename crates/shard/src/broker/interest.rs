@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn the_first_subscription_to_a_database_waits_for_the_follower() {
-        let (broker, waker) = (Broker::default(), Waker::noop());
+        let broker = Broker::default();
+        let waker = Waker::noop();
         let _news = subscribe(&broker, "news", 0);
         assert!(broker.poll_interest(waker).is_pending());
         let first = subscribe(&broker, "__keyspace@3__:a", 0);
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_lagging_notification_skips_newer_subscriptions() {
-        let (broker, channel) = (Broker::default(), "__keyspace@0__:a");
+        let broker = Broker::default();
+        let channel = "__keyspace@0__:a";
         let [old, new] = [5_000, 9_000].map(|now_ms| subscribe(&broker, channel, now_ms));
         let origin =
             Rc::new(Origin { keyspace: "default".into(), key: "a".into(), time_ms: 6_000 });

@@ -186,7 +186,8 @@ impl Mesh {
                 if self.inbound_epochs.advance(path.peer, process, epoch) {
                     let streams = self.inbound.entry(path.peer).or_default();
                     streams.retain(|one| one.process != process && one.link != path.link);
-                    let (link, counts) = (path.link, Counts::default());
+                    let link = path.link;
+                    let counts = Counts::default();
                     streams.push(Inbound { link, process, counts, complete: false });
                 }
             }

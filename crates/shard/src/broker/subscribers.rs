@@ -129,7 +129,8 @@ impl Subscribers {
         source: Option<Source>,
     ) -> u64 {
         let Publication { channel, message, sharded } = publication;
-        let (mut copy, mut receivers) = (None, 0);
+        let mut copy = None;
+        let mut receivers = 0;
         for (pattern, ids) in self.table.matching(channel, *sharded) {
             // A slice would keep a whole frame or read buffer alive.
             let publication = copy.get_or_insert_with(|| {
@@ -142,7 +143,8 @@ impl Subscribers {
                 if origin.is_none_or(|origin| origin.time_ms + 2 * MAX_SKEW_MS >= *since_ms)
                     && let Some(client) = self.clients.get_mut(id)
                 {
-                    let (pattern, publication) = (pattern.cloned(), Rc::clone(publication));
+                    let pattern = pattern.cloned();
+                    let publication = Rc::clone(publication);
                     client.sources.extend(source);
                     client.push(Delivery { pattern, publication, origin: origin.cloned() });
                 }

@@ -51,7 +51,8 @@ impl Topic {
         if self.kind != TopicKind::Pattern {
             return self.name.to_vec();
         }
-        let (mut prefix, mut pattern) = (Vec::new(), &*self.name);
+        let mut prefix = Vec::new();
+        let mut pattern = &*self.name;
         loop {
             match pattern {
                 [] | [b'*' | b'?' | b'[', ..] => return prefix,

@@ -78,7 +78,8 @@ impl LocalCopy {
 
     /// Offers what the local replica of the metadata group has applied.
     pub(super) fn follow_replica(&mut self, store: &mut dyn Store) {
-        let (keyspace, slot) = (KeyspaceId::METADATA, Slot::of(METADATA_KEY));
+        let keyspace = KeyspaceId::METADATA;
+        let slot = Slot::of(METADATA_KEY);
         let stored = store.header(keyspace, slot, METADATA_KEY);
         if stored.is_some_and(|stored| !stored.corrupt && Some(stored.header.version) != self.seen)
             && let Ok(Some((stored, value))) = store.value(keyspace, slot, METADATA_KEY)

@@ -123,8 +123,11 @@ impl Exchange {
         links: &mut Links,
         out: &mut Vec<Out>,
     ) {
-        let (metadata, source) = (copy.running(), self.pull_source(copy, now));
-        let (version, layout, mut encoded) = (metadata.version(), &metadata.layout, None);
+        let metadata = copy.running();
+        let source = self.pull_source(copy, now);
+        let version = metadata.version();
+        let layout = &metadata.layout;
+        let mut encoded = None;
         let refresh = self.refresh <= now;
         if refresh {
             self.refresh = now + REFRESH_INTERVAL;
@@ -165,7 +168,8 @@ impl Exchange {
         if self.pull.is_some_and(|timeout| now < timeout) {
             return None;
         }
-        let (version, members) = (copy.newest().version(), copy.running().layout.nodes());
+        let version = copy.newest().version();
+        let members = copy.running().layout.nodes();
         let ahead = self.peers.iter_mut().filter(|(node, peer)| {
             peer.version > Some(version) && members.binary_search(node).is_ok()
         });

@@ -32,7 +32,8 @@ pub(super) fn teardown(
     store: &mut dyn Store,
 ) -> Vec<Change> {
     let keyspace = old.keyspace;
-    let (mut changes, mut children) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut children = Vec::new();
     let mut next = Some(*old.slots.start());
     while let Some(first) = next.filter(|slot| old.slots.contains(slot))
         && let Some(partition) = layout.partition_of(keyspace, first)

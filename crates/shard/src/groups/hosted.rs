@@ -40,8 +40,10 @@ impl Hosted {
 
     /// Clears those of its slots that `layout` no longer gives to the node.
     pub(super) fn clear_unhosted(&self, layout: &Layout, node: NodeId) -> Vec<Change> {
-        let (keyspace, end) = (self.keyspace, *self.slots.end());
-        let (mut changes, mut next) = (Vec::new(), Some(*self.slots.start()));
+        let keyspace = self.keyspace;
+        let end = *self.slots.end();
+        let mut changes = Vec::new();
+        let mut next = Some(*self.slots.start());
         while let Some(first) = next.filter(|first| *first <= end) {
             let partition = layout.partition_of(keyspace, first);
             let last = partition
@@ -87,7 +89,8 @@ pub(super) fn survives(layout: &Layout, partition: PartitionId, node: NodeId, si
 }
 
 fn decode(bytes: Bytes) -> Result<Vec<Hosted>, DecodeError> {
-    let (mut reader, mut list) = (Reader(bytes), Vec::new());
+    let mut reader = Reader(bytes);
+    let mut list = Vec::new();
     // The store has checked the format version.
     reader.u8()?;
     while !reader.0.is_empty() {

@@ -37,7 +37,8 @@ fn envelope(id: u64, bytes: usize) -> Envelope {
 }
 
 fn pair() -> (Links, Links) {
-    let (mut a, mut b) = (Links::new(&options(1), 1), Links::new(&options(2), 1));
+    let mut a = Links::new(&options(1), 1);
+    let mut b = Links::new(&options(2), 1);
     a.up(node(2));
     b.up(node(1));
     (a, b)
@@ -196,7 +197,8 @@ fn a_bad_frame_ends_the_use_of_the_link_and_nothing_of_it_is_applied() {
 #[test]
 fn an_acknowledgement_of_what_was_never_sent_is_refused() {
     let (mut a, _) = pair();
-    let (class, durable) = (Class::Data, Lsn(0));
+    let class = Class::Data;
+    let durable = Lsn(0);
     let header = Header {
         class,
         count: 0,

@@ -107,7 +107,8 @@ impl World {
     }
 
     fn publish(&mut self, node: usize, channel: &str, message: impl Into<Bytes>) -> u64 {
-        let (channel, message) = (channel.to_owned().into(), message.into());
+        let channel = channel.to_owned().into();
+        let message = message.into();
         let count = self.broker(node).publish(&Publication { channel, message, sharded: false });
         self.end_turn(id(node));
         count
@@ -406,7 +407,8 @@ fn scripts_reach_everyone_and_a_flush_outlasts_an_absence() {
 
 #[test]
 fn unused_scripts_of_eval_are_evicted_first() {
-    let (mut world, large) = (World::new(1, |_| {}), vec![b' '; 1 << 20]);
+    let mut world = World::new(1, |_| {});
+    let large = vec![b' '; 1 << 20];
     for number in 0..40 {
         world.cache(1, number, &large, number == 0);
         assert!(number < 1 || world.broker(1).script(&sha(1)).is_some());
@@ -424,7 +426,8 @@ proptest! {
     ) {
         let mut world = cluster();
         let subscribers: Vec<_> = ALL.map(|at| world.subscribe(at, TopicKind::Channel, "a")).collect();
-        let (mut cut, mut extra) = (BTreeSet::new(), Vec::new());
+        let mut cut = BTreeSet::new();
+        let mut extra = Vec::new();
         for (number, (event, a, b)) in (0_u8..).zip(events) {
             match event {
                 0 if a < b && cut.insert((a, b)) => world.disconnect(id(a), id(b)),

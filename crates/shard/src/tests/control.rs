@@ -21,7 +21,8 @@ fn cluster(broken: Option<Mutation>) -> World {
 
 fn with_control(mut world: World) -> World {
     for node in &mut world.nodes {
-        let (options, bootstrap) = (node.shard.options.clone(), Arc::clone(node.shard.layout()));
+        let options = node.shard.options.clone();
+        let bootstrap = Arc::clone(node.shard.layout());
         let clock = HybridClock::new(Writer::new(options.me, 1), Hlc::default());
         let metadata = Arc::new(Metadata::genesis(&bootstrap));
         let info = NodeInfo { weight: 1, feature_levels: FEATURE_LEVELS, ..NodeInfo::default() };
@@ -82,7 +83,8 @@ pub(super) fn keeps_concurrent_commands(broken: Option<Mutation>) -> bool {
 }
 
 pub(super) fn frees_the_source_of_a_move(broken: Option<Mutation>) -> bool {
-    let (mut world, key) = (cluster(broken), key_in(0));
+    let mut world = cluster(broken);
+    let key = key_in(0);
     let stored = |world: &World| {
         world.nodes[0]
             .store
@@ -141,7 +143,8 @@ fn a_command_without_a_quorum_is_not_executed() {
 
 #[test]
 fn writes_in_flight_during_a_split_run_once() {
-    let (mut world, key) = (cluster(None), key_in(0));
+    let mut world = cluster(None);
+    let key = key_in(0);
     administer(&mut world, 2, Command::SplitKeyspace("default".into(), 32), false);
     for round in 0..200 {
         let node = id(round % 4 + 1);
@@ -205,7 +208,8 @@ fn a_partition_is_unavailable_while_its_quorum_awaits_a_snapshot() {
         (options.raft.kept_log_bytes, options.raft.least_dropped) = (0, 1);
         options.raft.piece.items = 1;
     }));
-    let (layout, key) = (Arc::clone(world.nodes[0].shard.layout()), key_in(0));
+    let layout = Arc::clone(world.nodes[0].shard.layout());
+    let key = key_in(0);
     let partition = layout.partition_of(KeyspaceId::DEFAULT, Slot::of(key.as_bytes())).unwrap();
     let [leader, follower, lagging] = layout.replicas(partition).try_into().unwrap();
     let others = |node| (1..=4).map(id).filter(move |other| *other != node);

@@ -41,7 +41,8 @@ fn conversation(mut world: World) -> Conversation {
     let mut said = Conversation::default();
     let add = Step { key: "n".into(), action: Action::Add(1), previous: true };
     let partition = PartitionId { placement: 0, number: 0 };
-    let (from, prefix) = (Cursor::start_of(Slot::default()), Bytes::new());
+    let from = Cursor::start_of(Slot::default());
+    let prefix = Bytes::new();
     let limit = ScanLimit { items: 10, bytes: 1000 };
     let scan = Op::Scan { partition, from, prefix, limit, want: Want::Value };
     let ops =

@@ -12,7 +12,8 @@ use super::world::{TIMEOUT, World, get, id, key_in, put};
 use crate::{Class, In, Options, Out, Shard};
 
 fn add(key: &str) -> Op {
-    let (key, action) = (key.to_owned().into(), Action::Add(1));
+    let key = key.to_owned().into();
+    let action = Action::Add(1);
     Op::Txn(Txn::always(Step { key, action, previous: false }))
 }
 
@@ -79,7 +80,8 @@ fn a_lost_node_costs_a_read_nothing_and_leaves_a_write_in_doubt() {
     let gateway = world.add_gateway();
     let key = key_in(0);
     ask(&mut world, gateway, put(&key, "1"));
-    let (read, write) = (world.ask(gateway, get(&key)), world.ask(gateway, put(&key, "2")));
+    let read = world.ask(gateway, get(&key));
+    let write = world.ask(gateway, put(&key, "2"));
     world.end_turn(gateway);
     // Its frame has not left when the node is lost.
     let stayed = world.ask(gateway, put(&key, "3"));

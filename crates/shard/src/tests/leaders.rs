@@ -11,7 +11,8 @@ use crate::wire::queue;
 use crate::{Class, In, Out};
 
 fn add(key: &str) -> Op {
-    let (key, action) = (key.to_owned().into(), Action::Add(1));
+    let key = key.to_owned().into();
+    let action = Action::Add(1);
     Op::Txn(Txn::always(Step { key, action, previous: false }))
 }
 
@@ -103,7 +104,8 @@ fn who_asks_a_node_that_has_been_cut_off_for_a_second_is_told_at_once() {
 fn who_waits_for_nodes_that_take_nothing_more_is_told_so() {
     let mut world = World::strong(4, |options| options.max_peer_bytes = 4000);
     world.live(Duration::from_secs(1));
-    let (key, value) = (key_in(0), "v".repeat(3000));
+    let key = key_in(0);
+    let value = "v".repeat(3000);
     let writes: Vec<_> = (0..7).map(|_| world.ask(id(4), put(&key, &value))).collect();
     world.end_turn(id(4));
     // Nothing is delivered.

@@ -139,7 +139,8 @@ impl Network {
     fn heal(&mut self) {
         for (a, b) in pairs() {
             while !self.ends[&(a, b)].up || self.ends[&(a, b)] != self.ends[&(b, a)] {
-                let (ours, theirs) = (self.ends[&(a, b)], self.ends[&(b, a)]);
+                let ours = self.ends[&(a, b)];
+                let theirs = self.ends[&(b, a)];
                 match ours.connection <= theirs.connection {
                     true => self.connect(a, b),
                     false => self.connect(b, a),

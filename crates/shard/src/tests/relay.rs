@@ -33,7 +33,8 @@ fn serves(
     partition: usize,
     levels: [Option<Consistency>; 2],
 ) -> bool {
-    let (key, value) = (key_in(partition), world.asked().to_string());
+    let key = key_in(partition);
+    let value = world.asked().to_string();
     call(world, node, put(&key, &value), levels[0]).is_ok()
         && matches!(call(world, node, get(&key), levels[1]), Ok(Reply::Found(item)) if item.value == value)
 }
@@ -155,7 +156,8 @@ fn a_full_send_window_at_the_relay_delays_a_request_without_failing_it() {
     let mut world = strong(3, None);
     world.disconnect(id(1), id(2));
     assert!(serves(&mut world, 2, 0, [None; 2]));
-    let (key, large) = (key_in(0), "x".repeat(1 << 20));
+    let key = key_in(0);
+    let large = "x".repeat(1 << 20);
     for _ in 0..40 {
         world.ask(id(3), put(&key, &large));
     }

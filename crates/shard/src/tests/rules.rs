@@ -81,7 +81,8 @@ fn seals_frames_its_header_can_count(broken: Option<Mutation>) -> bool {
         mutation: broken,
         ..Options::new(id(me))
     };
-    let (mut from, mut to) = (Links::new(&large(1), 1), Links::new(&large(2), 1));
+    let mut from = Links::new(&large(1), 1);
+    let mut to = Links::new(&large(2), 1);
     from.up(id(2));
     to.up(id(1));
     let mut out = Vec::new();

@@ -26,7 +26,8 @@ fn operation(byte: u8) -> Op {
 
 /// What one step of a run does to the world.
 fn act(world: &mut World, (kind, a, b): (u8, u8, u8)) {
-    let (from, to) = (node(a), node(b));
+    let from = node(a);
+    let to = node(b);
     let class = if a >= 128 { Class::Bulk } else { Class::Data };
     match kind % 16 {
         0..=3 => {
@@ -108,7 +109,8 @@ proptest! {
     fn the_same_inputs_give_the_same_outputs(
         steps in proptest::collection::vec(any::<(u8, u8, u8)>(), 1..120),
     ) {
-        let (one, other) = (run(&steps), run(&steps));
+        let one = run(&steps);
+        let other = run(&steps);
         prop_assert_eq!(one.replies, other.replies);
         prop_assert_eq!(one.others, other.others);
         prop_assert_eq!(one.streams, other.streams);

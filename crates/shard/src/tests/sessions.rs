@@ -9,7 +9,8 @@ use crate::{Class, Mutation};
 
 /// Node 4 forwards writes of the key to node 1.
 fn forwarding(broken: Option<Mutation>) -> (World, String) {
-    let (mut world, key) = (World::strong(4, |options| options.mutation = broken), key_in(0));
+    let mut world = World::strong(4, |options| options.mutation = broken);
+    let key = key_in(0);
     world.ask(id(4), put(&key, "0"));
     world.end_turn(id(4));
     world.live(Duration::from_secs(1));

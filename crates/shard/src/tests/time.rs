@@ -268,7 +268,8 @@ fn delayed_requests_keep_their_deadline_and_are_limited_in_bytes() {
     world.node(id(1)).shard.options.max_pending_bytes = 15_000;
     let soon = Duration::from_millis(50);
     let large = request(put("k", &"v".repeat(10_000)), world.now + soon);
-    let (first, second) = (world.submit(id(1), large.clone()), world.submit(id(1), large));
+    let first = world.submit(id(1), large.clone());
+    let second = world.submit(id(1), large);
     assert!(matches!(world.answer(second), Some(Err(Error::Overloaded { .. }))));
     world.pass(soon);
     let timeout = Error::Timeout { need: 2, acked: 0, executed: Executed::No };

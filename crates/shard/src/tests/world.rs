@@ -188,14 +188,16 @@ impl World {
 
     /// A step within a turn.
     pub(super) fn step(&mut self, node: NodeId, input: In) {
-        let (now, mut out) = (self.clocks(node), Vec::new());
+        let now = self.clocks(node);
+        let mut out = Vec::new();
         let Node { shard, store } = self.node(node);
         shard.step(now, input, store, &mut out);
         self.carry_out(node, out);
     }
 
     pub(super) fn end_turn(&mut self, node: NodeId) {
-        let (now, mut out) = (self.clocks(node), Vec::new());
+        let now = self.clocks(node);
+        let mut out = Vec::new();
         let Node { shard, store } = self.node(node);
         shard.end_of_turn(now, store, &mut out);
         self.carry_out(node, out);

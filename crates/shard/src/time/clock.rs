@@ -236,7 +236,8 @@ impl ClusterClock {
         hlc: Hlc,
         options: &Options,
     ) -> ClockMessage {
-        let (round, now) = (&mut self.round, self.system.mono);
+        let round = &mut self.round;
+        let now = self.system.mono;
         round.number += 1;
         round.started = now;
         round.awaited = peers.iter().copied().collect();
@@ -246,7 +247,8 @@ impl ClusterClock {
         }
         // Aligned with the heartbeats, so that an idle node wakes no more often.
         self.next_round = (now + self.interval / 2).next_multiple(self.interval);
-        let (stepped, moved) = (std::mem::take(&mut self.stepped), std::mem::take(&mut self.moved));
+        let stepped = std::mem::take(&mut self.stepped);
+        let moved = std::mem::take(&mut self.moved);
         ClockMessage::Probe { round: round.number, stepped, moved, hlc }
     }
 
@@ -266,13 +268,15 @@ impl ClusterClock {
         number: u64,
         reading: Reading,
     ) -> Option<Duration> {
-        let (round, now) = (&mut self.round, self.system.mono);
+        let round = &mut self.round;
+        let now = self.system.mono;
         if number != round.number || !round.awaited.remove(&from) {
             return None;
         }
         let sent = round.started;
         let interval = |time_ms| Interval::of(time_ms, sent, now);
-        let (system, cluster) = (interval(reading.system_ms), reading.cluster_ms.map(interval));
+        let system = interval(reading.system_ms);
+        let cluster = reading.cluster_ms.map(interval);
         round.samples.insert(from, Sample { system, cluster });
         round.timeout.take_if(|_| round.awaited.is_empty());
         self.evaluate();
@@ -308,7 +312,8 @@ impl ClusterClock {
     }
 
     fn detect_step(&mut self, options: &Options) {
-        let (now, base) = (self.system.mono, base_of(self.system.wall_ms, self.system.mono));
+        let now = self.system.mono;
+        let base = base_of(self.system.wall_ms, self.system.mono);
         match self.state {
             State::Local => return,
             State::New if mutated!(options, Mutation::TrustClockAtStart) => {
@@ -344,7 +349,8 @@ impl ClusterClock {
         if !agreed && self.round.timeout.is_some() {
             return;
         }
-        let (before, synchronized) = (self.base, self.is_synchronized());
+        let before = self.base;
+        let synchronized = self.is_synchronized();
         // Where system clocks do not decide, a peer passes on what a majority confirmed earlier. The
         // latest is the best, since a suspended machine falls behind.
         let peer = self.round.samples.values().filter_map(|sample| sample.cluster).max();

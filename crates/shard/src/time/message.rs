@@ -55,10 +55,12 @@ impl ClockMessage {
     }
 
     pub(crate) fn decode(input: &mut Bytes) -> Result<ClockMessage, WireError> {
-        let (kind, round) = (input.try_get_u8()?, get_varint(input)?);
+        let kind = input.try_get_u8()?;
+        let round = get_varint(input)?;
         match kind {
             1 => {
-                let (stepped, moved) = (get_flag(input)?, get_flag(input)?);
+                let stepped = get_flag(input)?;
+                let moved = get_flag(input)?;
                 let hlc = Hlc(get_varint(input)?);
                 Ok(ClockMessage::Probe { round, stepped, moved, hlc })
             }

@@ -87,7 +87,8 @@ fn op() -> impl Strategy<Value = Op> {
         partition().prop_map(|partition| Op::Count { partition }),
         (cursor(), option::of(version()), any::<(bool, Option<u64>)>()).prop_map(
             |(at, after, (linearizable, layout_version))| {
-                let (after, wait) = (after.map(|after| after.hlc), FeedRead::MAX_WAIT);
+                let after = after.map(|after| after.hlc);
+                let wait = FeedRead::MAX_WAIT;
                 Op::Feed(FeedRead { slot: at.slot, after, wait, linearizable, layout_version })
             }
         ),
@@ -232,7 +233,8 @@ fn broker_message() -> impl Strategy<Value = BrokerMessage> {
 fn stream_item() -> impl Strategy<Value = StreamItem> {
     (any::<[u64; 3]>(), bytes(), bytes(), any::<bool>(), 0..11).prop_map(|(n, a, b, flag, kind)| {
         let position = Position { epoch: n[0], version: n[1], bytes: n[2] };
-        let (sha, topic_kind) = ([n[1] as u8; 40], crate::TopicKind::ALL[n[1] as usize % 3]);
+        let sha = [n[1] as u8; 40];
+        let topic_kind = crate::TopicKind::ALL[n[1] as usize % 3];
         match kind {
             0 => StreamItem::Open { process: n[0], epoch: n[1] },
             1 => {

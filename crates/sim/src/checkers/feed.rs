@@ -187,7 +187,8 @@ impl Truth<'_> {
     pub(crate) fn coverage(&self, sessions: &[Session]) -> Coverage {
         let [mut failovers, mut moves, mut splits] = [0; 3];
         for session in sessions {
-            let (mut terms, mut replicas) = (BTreeMap::new(), BTreeMap::new());
+            let mut terms = BTreeMap::new();
+            let mut replicas = BTreeMap::new();
             for read in &session.reads {
                 let positions = (read.after.unwrap_or(read.through), read.through);
                 for entry in self.journal.entries(session.keyspace, &read.slots, positions) {

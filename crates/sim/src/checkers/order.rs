@@ -13,7 +13,9 @@ pub(super) type Event = (Operation<ObjectEvent>, Option<Ticket>);
 
 /// Whether the events are linearizable, with the pipelined ones in the given order.
 pub(super) fn is_linearizable(events: impl IntoIterator<Item = Event>) -> bool {
-    let (mut history, mut before, mut current) = (Vec::new(), Progress::default(), None);
+    let mut history = Vec::new();
+    let mut before = Progress::default();
+    let mut current = None;
     for (number, (Operation { began, ended, act: event }, batch)) in (1..).zip(events) {
         let mut position = None;
         if let (ObjectEvent::Invocation(asked, told), Some(batch)) = (&event, batch) {

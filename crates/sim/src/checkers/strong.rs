@@ -214,7 +214,8 @@ fn increments_count_once(operations: &[&Operation]) -> Result<(), String> {
     }
     let adds = |operation: &&&Operation| operation.asked.then == [TxnStep::Add(0)];
     let mut sums = BTreeSet::new();
-    let (mut acknowledged, mut possible) = (0, 0);
+    let mut acknowledged = 0;
+    let mut possible = 0;
     for operation in operations.iter().filter(adds) {
         match &operation.completed {
             Some((_, Completion::Response(Response { steps, .. }))) => {

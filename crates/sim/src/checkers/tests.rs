@@ -247,7 +247,8 @@ fn local(region: usize, operation: Operation) -> Operation {
 
 #[test]
 fn local_quorums_bind_only_their_own_region() {
-    let (write, stale) = (put(1, 0, 10, 5), missing(None, 20, 30));
+    let write = put(1, 0, 10, 5);
+    let stale = missing(None, 20, 30);
     let e3 = [Property::ReadsSeeAcknowledgedWrites];
     assert_eq!(markers(&[local(1, write), local(1, stale)], 100), e3);
     assert_eq!(markers(&[at(Consistency::All, write), local(1, stale)], 100), e3);

@@ -57,7 +57,8 @@ pub(super) fn reads_return_what_was_written(
 
 impl<'a> Writes<'a> {
     fn of(operations: &'a [&'a Operation], world: RunFacts) -> Writes<'a> {
-        let (mut values, mut acknowledged) = (BTreeMap::new(), BTreeMap::new());
+        let mut values = BTreeMap::new();
+        let mut acknowledged = BTreeMap::new();
         for operation in operations {
             if let Kind::Put(written) = operation.kind {
                 values.insert(written.number, (*operation, written));

@@ -128,12 +128,13 @@ impl World {
     pub(crate) fn poll(&mut self, poller: Poller) {
         let Readers { sessions, rng, .. } = &mut self.readers;
         let Some(session) = sessions.get(poller.session).filter(|one| !one.is_over) else { return };
-        let (keyspace, paused) = (session.keyspace, self.now < session.paused_until);
+        let keyspace = session.keyspace;
+        let paused = self.now < session.paused_until;
         let op = match poller.task {
             Task::Tail { first, slot } => session.range(first).map(|(_, position)| {
                 let wait = Duration::from_millis(rng.between(0, 5_000));
-                let (read, linearizable) =
-                    (FeedRead::after(slot, position, wait), rng.permille(100));
+                let read = FeedRead::after(slot, position, wait);
+                let linearizable = rng.permille(100);
                 Op::Feed(match position {
                     UNKNOWN => FeedRead::head(slot),
                     _ => FeedRead { linearizable, ..read },
@@ -163,7 +164,8 @@ impl World {
         let Some(session) = sessions.get_mut(poller.session).filter(|one| !one.is_over) else {
             return;
         };
-        let (keyspace, role) = (session.keyspace, session.role);
+        let keyspace = session.keyspace;
+        let role = session.role;
         match (&mut poller.task, op, outcome) {
             (Task::Dump, _, Ok(reply)) => session.backup.iter_mut().for_each(|one| one.take(reply)),
             (Task::Tail { slot, .. }, _, Ok(Reply::Feed(page))) if page.redirect => {
@@ -259,7 +261,8 @@ impl World {
         self.readers.tickets += 1;
         let ticket = Ticket(self.readers.tickets);
         self.trace.note(self.now, || {
-            let (session, request) = (poller.session, trace::request(&request));
+            let session = poller.session;
+            let request = trace::request(&request);
             format!("session {session} asks {host:?} as {}: {request}", ticket.0)
         });
         self.readers.pending.insert(ticket, Pending { poller, host, op, asked: self.now });

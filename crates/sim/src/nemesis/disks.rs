@@ -119,7 +119,8 @@ impl World {
     pub(crate) fn damage(&mut self, host: usize, values: &[&[u8]]) -> usize {
         self.harm(host);
         let Some(disk) = self.hosts.get(host).map(|host| &host.disk) else { return 0 };
-        let (rng, mut damaged) = (&mut self.nemesis.rng, 0);
+        let rng = &mut self.nemesis.rng;
+        let mut damaged = 0;
         for name in segments(disk) {
             let contents = disk.contents(&name).unwrap_or_default();
             for value in values {

@@ -80,9 +80,11 @@ impl World {
     }
 
     fn draw_command(&mut self, change: Change) -> Option<Command> {
-        let (metadata, rng) = (Arc::clone(self.versions.newest()), &mut self.operator.rng);
+        let metadata = Arc::clone(self.versions.newest());
+        let rng = &mut self.operator.rng;
         let layout = &metadata.layout;
-        let (node, keyspace) = (*rng.pick(layout.nodes())?, rng.pick(layout.keyspaces())?);
+        let node = *rng.pick(layout.nodes())?;
+        let keyspace = rng.pick(layout.keyspaces())?;
         let name = keyspace.name.clone();
         let replication = rng
             .pick(&[1, 2, 3, 3, 4, 5])
@@ -146,7 +148,8 @@ impl World {
         let rng = &mut self.operator.rng;
         let leader = (mode == Mode::Strong && rng.permille(700))
             .then(|| regions.name(rng.index(regions.count)).to_owned());
-        let (regions, leader_region) = (Some(replicas), Some(leader));
+        let regions = Some(replicas);
+        let leader_region = Some(leader);
         Some(KeyspaceSpec { regions, leader_region, ..KeyspaceSpec::default() })
     }
 

@@ -25,7 +25,8 @@ impl World {
             return;
         };
         for _ in 0..4 {
-            let (host, probe) = (self.any_server(), Probe::new(self.operator.scratch.len(), 20, 0));
+            let host = self.any_server();
+            let probe = Probe::new(self.operator.scratch.len(), 20, 0);
             let ticket = self.send(host, keyspace, probe.put(), DEADLINE);
             self.operator.scratch.push(ScratchWrite { keyspace, probe, ticket, invoked: self.now });
         }

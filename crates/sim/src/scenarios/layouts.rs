@@ -67,7 +67,8 @@ pub(super) fn stale_reader(world: &mut World) -> anyhow::Result<()> {
 pub(super) fn divergent_sources(world: &mut World) -> anyhow::Result<()> {
     let mut probes = Vec::new();
     for pair in (0..5).flat_map(|one| (0..one).map(move |other| [one, other])) {
-        let (probe, coordinator) = (Probe::new(probes.len(), 20, 0), world.outsider(&pair)?);
+        let probe = Probe::new(probes.len(), 20, 0);
+        let coordinator = world.outsider(&pair)?;
         pair.into_iter().for_each(|host| world.cut_link(coordinator, host));
         world.call(coordinator, EVENTUAL, probe.put())??;
         pair.into_iter().for_each(|host| world.reset(coordinator, host));

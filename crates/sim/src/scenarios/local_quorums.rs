@@ -62,11 +62,13 @@ pub(super) fn rebuild(world: &mut World) -> anyhow::Result<()> {
 pub(super) fn drain(world: &mut World) -> anyhow::Result<()> {
     let (leading, [leaving, holder, third]) = prepare(world)?;
     // The holders stay connected to the metadata leader's region, which gets no replica.
-    let (region, other) = ((leading + 1) % 3, (leading + 2) % 3);
+    let region = (leading + 1) % 3;
+    let other = (leading + 2) % 3;
     regions::keep_only(world, [region, other])?;
     world.add_host_in(region);
     world.settle()?;
-    let (target, partition) = (world.hosts.len() - 1, partition(world)?);
+    let target = world.hosts.len() - 1;
+    let partition = partition(world)?;
     write_on(world, [leaving, holder])?;
     let id = world.host(leaving).context("there is no such host")?.id;
     world.command(leaving, Command::Drain(id));
@@ -140,7 +142,8 @@ fn write_on(world: &mut World, [writer, holder]: [usize; 2]) -> anyhow::Result<(
 /// Waits until a host counts in quorums, or for longer than a copy from the other regions takes. A
 /// local quorum then shows the write, or fails. An earlier read would repair it.
 fn never_misses(world: &mut World, host: usize) -> anyhow::Result<()> {
-    let (partition, end) = (partition(world)?, world.now + Duration::from_secs(20));
+    let partition = partition(world)?;
+    let end = world.now + Duration::from_secs(20);
     let counts = |host: &Host| {
         let is_listed = |known: &Arc<Metadata>| known.layout.replicas(partition).contains(&host.id);
         host.metadata.as_ref().is_some_and(is_listed)

@@ -126,10 +126,12 @@ pub(super) fn region_cut(world: &mut World) -> anyhow::Result<()> {
     place(world)?;
     let mut written = Vec::new();
     for region in [LEADER_REGION, 0] {
-        let (all, inside) = (world.member_indexes(), world.hosts_in(region));
+        let all = world.member_indexes();
+        let inside = world.hosts_in(region);
         let outside: Vec<_> = all.iter().copied().filter(|host| !inside.contains(host)).collect();
         world.cut_region(region);
-        let (noticed, end) = (world.now + Duration::from_secs(4), world.now + 3 * EVICT_AFTER);
+        let noticed = world.now + Duration::from_secs(4);
+        let end = world.now + 3 * EVICT_AFTER;
         while world.now < end {
             write_through(world, &all, [LOCAL], &mut written)?;
             if world.now >= noticed {
@@ -164,7 +166,8 @@ pub(super) fn region_cut(world: &mut World) -> anyhow::Result<()> {
 /// A region that is cut off keeps its replicas until it has handed over its writes.
 pub(super) fn region_dropped(world: &mut World) -> anyhow::Result<()> {
     place(world)?;
-    let (inside, mut written) = (world.hosts_in(2), Vec::new());
+    let inside = world.hosts_in(2);
+    let mut written = Vec::new();
     keep_only(world, [0, 1])?;
     // The cut comes while the moves copy.
     let delay_ms = world.rng.between(0, 700);
@@ -188,7 +191,8 @@ pub(super) fn region_dropped(world: &mut World) -> anyhow::Result<()> {
 /// The other regions go on, and restore all that had reached them.
 pub(super) fn region_wiped(world: &mut World) -> anyhow::Result<()> {
     place(world)?;
-    let (all, mut written) = (world.member_indexes(), Vec::new());
+    let all = world.member_indexes();
+    let mut written = Vec::new();
     write_through(world, &all, [LOCAL, LINEARIZABLE], &mut written)?;
     world.pass_ms(1_000)?;
     let wiped = world.hosts_in(LEADER_REGION);
@@ -204,8 +208,10 @@ pub(super) fn region_wiped(world: &mut World) -> anyhow::Result<()> {
 
 fn check_latencies(world: &mut World) -> anyhow::Result<()> {
     let round_trip = Duration::from_millis(world.settings.regions.round_trip_ms(0, 1));
-    let (near, once) = (round_trip / 4, round_trip * 13 / 10);
-    let (puts, gets) = (|| (0..15).map(|n| probe(n).put()), || (0..15).map(|n| probe(n).get()));
+    let near = round_trip / 4;
+    let once = round_trip * 13 / 10;
+    let puts = || (0..15).map(|n| probe(n).put());
+    let gets = || (0..15).map(|n| probe(n).get());
     for host in world.member_indexes() {
         for level in [LOCAL, (EVENTUAL, Consistency::LocalOne)] {
             check_median(world, host, level, puts(), near)?;

@@ -56,7 +56,8 @@ pub(super) fn no_metadata_quorum(world: &mut World) -> anyhow::Result<()> {
     let [first, second, third] = world.replica_hosts(PartitionId::METADATA)[..] else {
         bail!("there are not three voters")
     };
-    let (dead, mut living) = ([first, second], world.member_indexes());
+    let dead = [first, second];
+    let mut living = world.member_indexes();
     living.iter().for_each(|host| world.crash(*host, true));
     living.retain(|host| !dead.contains(host));
     living.iter().for_each(|host| world.start(*host));
@@ -145,8 +146,8 @@ pub(super) fn join_cost(world: &mut World) -> anyhow::Result<()> {
     let before = world.network.sent_bytes();
     world.add_host();
     world.settle()?;
-    let (sent, minimum) =
-        (world.network.sent_bytes() - before, BOTH.len() * KEYS * LEN as usize * 3 / 4);
+    let sent = world.network.sent_bytes() - before;
+    let minimum = BOTH.len() * KEYS * LEN as usize * 3 / 4;
     world.trace.note(world.now, || format!("the join took {sent} bytes; the minimum is {minimum}"));
     ensure!(
         (minimum * 9 / 10..=minimum * 13 / 10).contains(&sent),
@@ -239,7 +240,8 @@ fn verify(world: &mut World, numbers: Range<usize>) -> anyhow::Result<()> {
 /// Writes new keys from `first` on and reads old ones, in an open loop through the first `nodes`
 /// hosts. None may fail. Returns the next unused key.
 fn load_until_settled(world: &mut World, first: usize, nodes: usize) -> anyhow::Result<usize> {
-    let (mut next, mut tickets) = (first, Vec::new());
+    let mut next = first;
+    let mut tickets = Vec::new();
     while next < first + 20 || next < first + 1_000 && world.unsettled().is_some() {
         for (keyspace, probe) in probes(next..next + 1) {
             for op in [probe.put(), Probe::new(next / 2, LEN, 0).get()] {

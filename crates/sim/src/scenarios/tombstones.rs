@@ -67,7 +67,9 @@ pub(super) fn old_image(world: &mut World) -> anyhow::Result<()> {
 /// The write is coordinated by a replica that does not store it itself, because it has just begun to
 /// rebuild. Large messages are slow, so all members agree on a GC horizon meanwhile.
 pub(super) fn late_write(world: &mut World) -> anyhow::Result<()> {
-    let (coordinator, others, key) = (0, [1, 2], 0);
+    let coordinator = 0;
+    let others = [1, 2];
+    let key = 0;
     world.write(coordinator, 1, PURGEABLE)?;
     // It proposes the GC horizon as well. So it tells us when it has, before its message arrives.
     if let Some(host) = world.host(coordinator) {
@@ -92,7 +94,10 @@ pub(super) fn late_write(world: &mut World) -> anyhow::Result<()> {
 /// Of five members only the last two hold a write, since large messages are slow. A round begins,
 /// and hears that these two are clean. Then one of them loses its disk, and copies the other three.
 pub(super) fn lost_in_round(world: &mut World) -> anyhow::Result<()> {
-    let (others, lost, holder, key) = ([0, 1, 2], 3, 4, 0);
+    let others = [0, 1, 2];
+    let lost = 3;
+    let holder = 4;
+    let key = 0;
     world.write(0, 1, PURGEABLE)?;
     world.network.stall(Class::Bulk);
     world.heal_link(lost, holder);

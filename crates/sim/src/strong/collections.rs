@@ -113,7 +113,9 @@ impl Command {
             args.extend([SCRIPT.into(), word(1)]);
         }
         args.extend([key(at)].into_iter().chain(rest));
-        let (keys, writes, wait) = (vec![(key(at), Verbs::READ)], self.writes(), self.wait());
+        let keys = vec![(key(at), Verbs::READ)];
+        let writes = self.writes();
+        let wait = self.wait();
         let command = kvorum_core::Command { args, keys, writes, wait, ..Default::default() };
         Step::new(key(at), Action::Command(command.into()))
     }

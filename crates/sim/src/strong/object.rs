@@ -246,7 +246,8 @@ fn step(doing: TxnStep, key: impl Fn(usize) -> Bytes) -> Step {
         TxnStep::Command(command) => return command.step(key),
         TxnStep::Put(at, written) => {
             let Written { number, .. } = written;
-            let (value, tag) = (values::whole(written), values::tag(number));
+            let value = values::whole(written);
+            let tag = values::tag(number);
             let expiry: Option<Expiry> = Some(values::expiry(written));
             (at, false, Action::Put { value, expiry, tag })
         }

@@ -38,8 +38,10 @@ impl World {
 
     /// Checks what the readers saw, and counts what they went through.
     pub(super) fn judge_readers(&mut self) -> Coverage {
-        let (truth, sessions) = (self.truth(), self.readers.sessions());
-        let (violations, coverage) = (truth.check(sessions), truth.coverage(sessions));
+        let truth = self.truth();
+        let sessions = self.readers.sessions();
+        let violations = truth.check(sessions);
+        let coverage = truth.coverage(sessions);
         for Violation { property, details } in violations {
             self.violated(property, details);
         }

@@ -71,7 +71,8 @@ impl World {
         }
         self.incomplete = self.member_indexes().into_iter().collect();
         // One after the other: all at once would be more than a short queue holds.
-        let (keys, objects) = (self.clients.keys(), self.strong.objects());
+        let keys = self.clients.keys();
+        let objects = self.strong.objects();
         for (key, wait) in (0..keys).zip((0..).step_by(10_000)) {
             self.after(wait, Event::LookAt { key });
         }

@@ -42,7 +42,8 @@ impl World {
             return;
         }
         node.turn_due = true;
-        let (incarnation, delay) = (target.incarnation, target.turn_delay());
+        let incarnation = target.incarnation;
+        let delay = target.turn_delay();
         self.after(delay, Event::Turn { host, incarnation });
     }
 
@@ -167,7 +168,8 @@ impl World {
 
     fn seal(&mut self, host: usize, idle: bool) {
         let Some(target) = self.host(host) else { return };
-        let (incarnation, time) = (target.incarnation, target.sync_time());
+        let incarnation = target.incarnation;
+        let time = target.sync_time();
         let Some(node) = &mut target.node else { return };
         if node.seal(idle) {
             self.after(time, Event::Synced { host, incarnation });
@@ -215,7 +217,8 @@ impl World {
 
     /// Starts the node of a host.
     pub(crate) fn start(&mut self, host: usize) {
-        let (layout, settings) = (Arc::clone(&self.bootstrap), self.settings.clone());
+        let layout = Arc::clone(&self.bootstrap);
+        let settings = self.settings.clone();
         let now = self.now;
         let interrupted = self.nemesis.interruption(&self.settings);
         let Some(target) = self.hosts.get_mut(host) else { return };
@@ -315,7 +318,8 @@ impl World {
     /// Ends the node of a host; the others notice soon.
     pub(crate) fn crash(&mut self, host: usize, power: bool) {
         let Some(target) = self.hosts.get_mut(host) else { return };
-        let (running, id) = (target.node.is_some(), target.id);
+        let running = target.node.is_some();
+        let id = target.id;
         // The power of a machine may fail while no node runs on it.
         if !running && !power {
             return;
@@ -367,8 +371,9 @@ impl World {
     fn begin_maintenance(&mut self, host: usize) {
         let mono = self.now;
         let Some(target) = self.hosts.get_mut(host) else { return };
-        let (incarnation, time, at_once) =
-            (target.incarnation, target.work_time(), target.works_at_once());
+        let incarnation = target.incarnation;
+        let time = target.work_time();
+        let at_once = target.works_at_once();
         let Some(node) = target.node.as_mut().filter(|node| node.job.is_none()) else { return };
         let Some(work) = node.store.maintain(mono) else { return };
         node.maintenance = Some(if at_once {

@@ -10,7 +10,8 @@ use crate::node::Node;
 
 impl World {
     pub(super) fn arrive(&mut self, packet: Packet) {
-        let (from, to) = (packet.from, packet.to);
+        let from = packet.from;
+        let to = packet.to;
         let host = self.host_of(to);
         let stopped = self.hosts.get(host).is_none_or(|host| host.paused);
         let Some(link) = self.network.link(from, to) else { return };
@@ -58,7 +59,8 @@ impl World {
             let host = world.hosts.get(world.host_of(id));
             host.map_or((false, false), |host| (host.node.is_some(), !host.paused))
         };
-        let ((a_runs, a_acts), (b_runs, b_acts)) = (works(self, a), works(self, b));
+        let (a_runs, a_acts) = works(self, a);
+        let (b_runs, b_acts) = works(self, b);
         let now = self.now;
         let Some(link) = self.network.link(a, b) else { return };
         let healthy = link.is_whole() && a_runs && b_runs && a_acts && b_acts;

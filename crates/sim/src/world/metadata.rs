@@ -46,7 +46,8 @@ impl World {
         let version = metadata.version();
         self.trace.note(self.now, || format!("host {host} adopts version {version}"));
         let Some(target) = self.host(host) else { return };
-        let (id, previous) = (target.id, target.metadata.replace(Arc::clone(metadata)));
+        let id = target.id;
+        let previous = target.metadata.replace(Arc::clone(metadata));
         if let Some(node) = &mut target.node {
             node.adopt(metadata);
         }
@@ -64,7 +65,8 @@ impl World {
 
     /// Records a committed version. Clients and checkers follow the newest.
     pub(crate) fn observe(&mut self, metadata: &Arc<Metadata>) {
-        let (old, version) = (Arc::clone(self.versions.newest()), metadata.version());
+        let old = Arc::clone(self.versions.newest());
+        let version = metadata.version();
         let known = self.versions.seen.entry(version).or_insert_with(|| Arc::clone(metadata));
         if known != metadata {
             let details =

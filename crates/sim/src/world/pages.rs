@@ -49,8 +49,8 @@ impl World {
 /// For each collection id, the page bytes that its metadata counts and those in the store. Slots
 /// with unreadable metadata are left out.
 fn page_bytes(store: &mut dyn Store) -> BTreeMap<(Slot, Bytes), (u64, u64)> {
-    let (first, last) =
-        (Cursor::start_of(Slot::default()), Slot::new(SLOTS - 1).unwrap_or_default());
+    let first = Cursor::start_of(Slot::default());
+    let last = Slot::new(SLOTS - 1).unwrap_or_default();
     let id = |bytes: &[u8]| Bytes::copy_from_slice(bytes.get(ID).unwrap_or_default());
     let mut all = BTreeMap::<_, (u64, u64)>::new();
     let pages = store.page(KEYSPACE.pages(), &first, last, b"", EVERYTHING, Want::Header);

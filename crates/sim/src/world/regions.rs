@@ -37,7 +37,8 @@ impl World {
             let hosts = set.iter().filter_map(|id| self.hosts.get(self.host_of(*id)));
             hosts.filter(|host| host.region == region).collect()
         };
-        let (current, leaving) = (local(&assignment.current), local(&assignment.leaving));
+        let current = local(&assignment.current);
+        let leaving = local(&assignment.leaving);
         let hands_over = current.is_empty() && !leaving.is_empty();
         let exposed = self.has_lost_a_quorum(if hands_over { &leaving } else { &current })
             || self.has_lost_a_quorum(&local(&assignment.next));

@@ -134,7 +134,8 @@ fn difference(here: &[Held], there: &[Held]) -> Option<String> {
         held.map(|(key, header, _)| format!("{} {header:?}", String::from_utf8_lossy(key)))
     };
     for at in 0..here.len().max(there.len()) {
-        let (one, other) = (here.get(at), there.get(at));
+        let one = here.get(at);
+        let other = there.get(at);
         let same = one.zip(other).is_some_and(|(one, other)| {
             let values = one.2.as_ref().zip(other.2.as_ref());
             one.0 == other.0 && one.1 == other.1 && values.is_none_or(|(a, b)| a == b)

@@ -57,7 +57,8 @@ impl World {
             let Some(state) = host.shard().and_then(kvorum_shard::Shard::cluster) else {
                 return Some(format!("node {} does not serve", host.id));
             };
-            let (version, waiting_for) = (state.metadata.version(), state.summary().waiting_for);
+            let version = state.metadata.version();
+            let waiting_for = state.summary().waiting_for;
             (version != self.layout.version() || !waiting_for.is_empty()).then(|| {
                 format!(
                     "node {} runs version {version} of {}, and waits for {waiting_for:?}",

@@ -89,9 +89,13 @@ impl FileHeader {
     /// The header and its version.
     fn decode(bytes: &[u8], number: u64) -> Option<(FileHeader, u32)> {
         let mut reader = Reader::new(bytes);
-        let (magic, format, sum) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
-        let (store_id, at) = (reader.u128().ok()?, reader.u64().ok()?);
-        let (start, reserved) = (reader.u32().ok()?, reader.u32().ok()?);
+        let magic = reader.u64().ok()?;
+        let format = reader.u32().ok()?;
+        let sum = reader.u32().ok()?;
+        let store_id = reader.u128().ok()?;
+        let at = reader.u64().ok()?;
+        let start = reader.u32().ok()?;
+        let reserved = reader.u32().ok()?;
         let (len, epoch, key) = match format {
             1 | FORMAT => (HEADER, 0, KeyId::NONE),
             2 | ENCRYPTED_FORMAT => {
@@ -247,7 +251,8 @@ struct Prefix {
 impl Prefix {
     fn decode(bytes: &[u8]) -> Option<Prefix> {
         let mut reader = Reader::new(bytes);
-        let (magic, _sum) = (reader.u32().ok()?, reader.u32().ok()?);
+        let magic = reader.u32().ok()?;
+        let _sum = reader.u32().ok()?;
         let front = Prefix {
             magic,
             len: usize::try_from(reader.u32().ok()?).ok()?,
@@ -286,7 +291,8 @@ impl Entries {
     fn decode_slot(&mut self) -> Option<LoadedSlot> {
         let (id, count) = self.payload.take(|reader| {
             let id = (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?);
-            let (reserved, count) = (reader.u16().ok()?, reader.u32().ok()?);
+            let reserved = reader.u16().ok()?;
+            let count = reader.u32().ok()?;
             (reserved == 0).then_some((id, count as usize))
         })?;
         // One run per leaf, so that no row is held twice.
@@ -309,7 +315,8 @@ impl Entries {
 
 /// Appends a key and its entry.
 pub(crate) fn put_entry(out: &mut Vec<u8>, key: &[u8], entry: &Entry) {
-    let (header, address) = (entry.header(), entry.address());
+    let header = entry.header();
+    let address = entry.address();
     let mut bytes = [0; ENTRY];
     let mut fields = bytes.as_mut_slice();
     fields.put_u64_le(header.version.hlc.0);
@@ -328,12 +335,15 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, key: &[u8], entry: &Entry) {
 
 /// Takes a key and its entry; nothing if they make no sense.
 pub(crate) fn take_entry<'a>(reader: &mut Reader<&'a [u8]>) -> Option<(&'a [u8], Entry)> {
-    let (hlc, expire_ms) = (Hlc(reader.u64().ok()?), reader.u64().ok()?);
-    let (writer, tag) = (Writer(reader.u32().ok()?), reader.u32().ok()?);
+    let hlc = Hlc(reader.u64().ok()?);
+    let expire_ms = reader.u64().ok()?;
+    let writer = Writer(reader.u32().ok()?);
+    let tag = reader.u32().ok()?;
     let value_len = reader.u32().ok()?;
     let address = Address { segment: reader.u32().ok()?, offset: reader.u32().ok()? };
     let key_len = usize::from(reader.u16().ok()?);
-    let (flags, value_type) = (reader.u8().ok()?, ValueType(reader.u8().ok()?));
+    let flags = reader.u8().ok()?;
+    let value_type = ValueType(reader.u8().ok()?);
     let key = reader.bytes(key_len).ok()?;
     let version = Version { hlc, writer };
     let header = Header { version, tombstone: false, value_type, tag, expire_ms, value_len };
@@ -375,7 +385,8 @@ impl CheckpointReader {
         incarnation.corrected.note(corrected);
         let file = incarnation.of(file)?;
         let stored_size = size;
-        let (offset, size) = (header.encode().len() as u64, file.size()?);
+        let offset = header.encode().len() as u64;
+        let size = file.size()?;
         Ok(Some(CheckpointReader {
             file,
             header,
@@ -426,7 +437,8 @@ impl CheckpointReader {
     /// Reads a part, assuming the length of its payload, and moves on if it verifies.
     fn read_part(&mut self, payload: u32) -> io::Result<bool> {
         let len = FRONT + payload as usize + self.trailer();
-        let (padded, seed) = (self.incarnation.padded(len) as u64, self.incarnation.seed);
+        let padded = self.incarnation.padded(len) as u64;
+        let seed = self.incarnation.seed;
         if padded > self.size.saturating_sub(self.offset) || self.read(len)?.is_none() {
             return Ok(false);
         }

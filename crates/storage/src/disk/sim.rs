@@ -140,7 +140,8 @@ impl SimDisk {
     pub fn restore(&self, image: &SimDisk) {
         let image = image.state().clone();
         let mut state = self.state();
-        let (calls, incarnation) = (state.calls, state.incarnation);
+        let calls = state.calls;
+        let incarnation = state.incarnation;
         *state = image;
         state.calls = calls;
         state.incarnation = incarnation;

@@ -131,7 +131,8 @@ impl BlockFile {
     ) -> io::Result<()> {
         let start = place_of(offset)?;
         let end = start + buffer.len();
-        let (mut place, last) = (start / PAYLOAD, end.div_ceil(PAYLOAD));
+        let mut place = start / PAYLOAD;
+        let last = end.div_ceil(PAYLOAD);
         let mut window = vec![0; (last - place).min(WINDOW) * BLOCK];
         while place < last {
             let count = (last - place).min(WINDOW);

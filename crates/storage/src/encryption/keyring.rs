@@ -217,8 +217,11 @@ struct Wrapped<'a> {
 fn wrapped(copy: &[u8]) -> Result<Wrapped<'_>, KeyringError> {
     let read = || {
         let mut reader = Reader::new(copy);
-        let (magic, format, sum) = (reader.u64().ok()?, reader.u32().ok()?, reader.u32().ok()?);
-        let (master, salt) = (KeyId(reader.u64().ok()?), reader.bytes(16).ok()?.try_into().ok()?);
+        let magic = reader.u64().ok()?;
+        let format = reader.u32().ok()?;
+        let sum = reader.u32().ok()?;
+        let master = KeyId(reader.u64().ok()?);
+        let salt = reader.bytes(16).ok()?.try_into().ok()?;
         let count = usize::try_from(reader.u32().ok()?).ok().filter(|count| *count <= MOST_KEYS)?;
         let end = HEADER + count * ENTRY + 16;
         if magic != MAGIC || checksum(copy.get(..end)?) != sum {
@@ -227,7 +230,8 @@ fn wrapped(copy: &[u8]) -> Result<Wrapped<'_>, KeyringError> {
         if format != FORMAT {
             return Some(Err(KeyringError::Format(format)));
         }
-        let (clear, secret) = (copy.get(16..HEADER)?, copy.get(HEADER..end)?);
+        let clear = copy.get(16..HEADER)?;
+        let secret = copy.get(HEADER..end)?;
         Some(Ok(Wrapped { master, salt, clear, secret }))
     };
     read().unwrap_or(Err(KeyringError::Corrupted))

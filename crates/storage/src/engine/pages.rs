@@ -54,7 +54,8 @@ impl OpenEngine for Pages {
                 decode(&bytes).ok_or_else(|| corrupted("a file for tests"))?
             }
         };
-        let (disk, watch) = (Arc::clone(disk), Arc::clone(&self.0));
+        let disk = Arc::clone(disk);
+        let watch = Arc::clone(&self.0);
         Ok(Arc::new(Table { disk, watch, rows: Mutex::new(Arc::new(rows)) }))
     }
 }

@@ -159,10 +159,12 @@ fn files_of_an_incarnation(options: &Options) -> Files {
         let (mut store, _) = open(&disk, options, start).expect("the files are whole");
         for n in 0..40_u64 {
             let version = u64::from(start) * 100 + n;
-            let (keyspace, key) = (KEYSPACES[n as usize % 3], (n % 25).to_le_bytes());
+            let keyspace = KEYSPACES[n as usize % 3];
+            let key = (n % 25).to_le_bytes();
             store.put(record(keyspace, &key, version, 20 * n as usize)).expect("there is room");
             if n % 9 == 8 {
-                let (slot, key) = (slot_of(&key), Bytes::copy_from_slice(&key));
+                let slot = slot_of(&key);
+                let key = Bytes::copy_from_slice(&key);
                 store.commit(&[Change::remove(keyspace, slot, key)]).expect("there is room");
             }
             maintain(&mut store, n % 3);
@@ -194,7 +196,8 @@ fn mishap(disk: &MemDisk, script: &mut Reader<&[u8]>) -> Option<()> {
     let place = |at: u32| at as usize % (bytes.len() + 1);
     match kind % 8 {
         0 => {
-            let (at, len) = (place(script.u32().ok()?), script.u8().ok()?);
+            let at = place(script.u32().ok()?);
+            let len = script.u8().ok()?;
             let new = script.bytes(usize::from(len).min(script.0.len())).ok()?;
             let end = bytes.len().min(at + new.len());
             bytes[at..end].copy_from_slice(&new[..end - at]);
@@ -208,8 +211,8 @@ fn mishap(disk: &MemDisk, script: &mut Reader<&[u8]>) -> Option<()> {
         4 => return disk.rename(&name, NAMES[usize::from(script.u8().ok()?) % NAMES.len()]).ok(),
         5 => {
             // A block is written to the place of another.
-            let (from, to) =
-                (usize::from(script.u8().ok()?) * BLOCK, usize::from(script.u8().ok()?) * BLOCK);
+            let from = usize::from(script.u8().ok()?) * BLOCK;
+            let to = usize::from(script.u8().ok()?) * BLOCK;
             if from.max(to) + BLOCK <= bytes.len() {
                 bytes.copy_within(from..from + BLOCK, to);
             }

@@ -73,8 +73,10 @@ impl KeyMap {
         to: &[u8],
         mut removed: impl FnMut(&IndexKey, &Entry),
     ) {
-        let (first, last) = (self.position(from), self.position(to));
-        let (from, to) = (IndexKey::new(from), IndexKey::new(to));
+        let first = self.position(from);
+        let last = self.position(to);
+        let from = IndexKey::new(from);
+        let to = IndexKey::new(to);
         for leaf in self.leaves_mut().get_mut(first..=last).unwrap_or_default() {
             leaf.remove_range(&from, &to, &mut removed);
         }
@@ -99,7 +101,8 @@ impl KeyMap {
     ) -> impl Iterator<Item = (&'a IndexKey, &'a Entry)> + use<'a> {
         let end = to.map_or(self.leaves().len(), |to| self.position(to) + 1);
         let leaves = self.leaves().get(self.position(from)..end).unwrap_or_default();
-        let (from, to) = (IndexKey::new(from), to.map(IndexKey::new));
+        let from = IndexKey::new(from);
+        let to = to.map(IndexKey::new);
         leaves.iter().flat_map(move |leaf| leaf.range(&from, to.as_ref()))
     }
 

@@ -50,7 +50,9 @@ pub(crate) struct LoadedSlot {
 impl LoadedSlot {
     /// A slot of rows in ascending order, in runs of at most [`super::MAX_BUILT`].
     pub(crate) fn new(id: SlotId, runs: Vec<Vec<Row>>) -> LoadedSlot {
-        let (mut key_bytes, mut heap_bytes, mut longest_value) = (0, 0, 0);
+        let mut key_bytes = 0;
+        let mut heap_bytes = 0;
+        let mut longest_value = 0;
         for (key, entry) in runs.iter().flatten().filter_map(Row::occupied) {
             longest_value = entry.header().value_len.max(longest_value);
             key_bytes += key.as_slice().len() as u64;

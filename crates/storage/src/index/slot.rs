@@ -24,7 +24,8 @@ impl SlotIndex {
     pub(super) fn new(runs: Vec<Vec<Row>>) -> SlotIndex {
         let len = runs.iter().map(Vec::len).sum();
         let entries = KeyMap::from_sorted(runs);
-        let (mut tombstones, mut purgeable) = (0, 0);
+        let mut tombstones = 0;
+        let mut purgeable = 0;
         for (_, entry) in entries.unordered() {
             tombstones += u32::from(entry.tombstone());
             purgeable += u32::from(entry.purgeable());

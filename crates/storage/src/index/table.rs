@@ -196,7 +196,8 @@ impl Table {
         let mut lost = Vec::new();
         if !suspects.is_empty() {
             self.scan_all(|(unit, key), entry| {
-                let (address, len) = (entry.address(), entry.stored_len(key.len()) as u64);
+                let address = entry.address();
+                let len = entry.stored_len(key.len()) as u64;
                 let segment = segments.get(&address.segment);
                 let is_there = segment.is_some_and(|it| it.holds(address.offset, len));
                 if suspects.contains(&address.segment) && !is_there {

@@ -53,7 +53,8 @@ impl World {
     }
 
     fn remove(&mut self, from: u64, to: u64) {
-        let (from, to) = (from.to_be_bytes(), to.to_be_bytes());
+        let from = from.to_be_bytes();
+        let to = to.to_be_bytes();
         let removal = RecordRef::removal(SPACE, SLOT, &from, &to);
         let mut removed = 0;
         self.index.remove(&removal, |_, _| removed += 1);
@@ -89,7 +90,9 @@ impl World {
 
     /// Hashes everything again and returns what was wrong, and in how many steps.
     fn check(&mut self) -> (Vec<(KeyspaceId, Slot)>, usize) {
-        let (mut check, mut wrong, mut steps) = (Check::default(), Vec::new(), 0);
+        let mut check = Check::default();
+        let mut wrong = Vec::new();
+        let mut steps = 0;
         while !check.is_complete() {
             wrong.extend(check::step(&mut self.index, &mut check).1);
             steps += 1;

@@ -97,7 +97,8 @@ pub(crate) fn encode_outline(batch: &WriteBatch, out: &mut BytesMut) {
 
 /// The record that applies the batch whose first member is at `members`.
 pub(crate) fn applied(slot: Slot, members: Address, outline: &[u8]) -> RecordRef<'_> {
-    let (tag, expire_ms) = (members.segment, members.offset.into());
+    let tag = members.segment;
+    let expire_ms = members.offset.into();
     RecordRef {
         tag,
         expire_ms,

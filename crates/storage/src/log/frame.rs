@@ -184,7 +184,8 @@ impl Preamble {
         };
         let code = reader.u32().ok()?;
         let segment = reader.u32().ok()?;
-        let (first, last) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
+        let first = Lsn(reader.u64().ok()?);
+        let last = Lsn(reader.u64().ok()?);
         let reserved = reader.u32().ok()?;
         let marker = match u8::try_from(code).ok()? {
             0 => None,
@@ -225,7 +226,8 @@ impl Frame {
         incarnation: &Incarnation,
     ) -> Option<Frame> {
         let prefix = Prefix::at(blocks, offset, incarnation)?;
-        let (Prefix { summary, opening, len }, whole) = (prefix, prefix.frame_len());
+        let Prefix { summary, opening, len } = prefix;
+        let whole = prefix.frame_len();
         let end = offset + incarnation.frame_len(whole);
         if end > blocks.end() {
             return None;
@@ -264,7 +266,8 @@ impl Frame {
         range: Range<usize>,
         incarnation: &Incarnation,
     ) -> Option<RecordRef<'a>> {
-        let (offset, readable) = (range.start, blocks.readable(range.start, range.end));
+        let offset = range.start;
+        let readable = blocks.readable(range.start, range.end);
         if super::verify(readable, incarnation) {
             return RecordRef::parse(blocks.get(range));
         }
@@ -325,7 +328,8 @@ impl Frame {
 
     /// The records and their members, in order. `blocks` are those the frame was read from.
     pub(crate) fn items<'a>(&self, blocks: &'a Blocks) -> impl Iterator<Item = Item<'a>> {
-        let (mut at, mut next_record) = (self.records.start, self.records.start);
+        let mut at = self.records.start;
+        let mut next_record = self.records.start;
         let mut lsns = (self.summary.first.0..).map(Lsn);
         let mut hidden = self.hidden.iter().peekable();
         std::iter::from_fn(move || {
@@ -388,7 +392,8 @@ impl Prefix {
         let flags = reader.u16().ok()?;
         let reserved = reader.u16().ok()?;
         let len = usize::try_from(reader.u32().ok()?).ok()?;
-        let (first, synced) = (Lsn(reader.u64().ok()?), Lsn(reader.u64().ok()?));
+        let first = Lsn(reader.u64().ok()?);
+        let synced = Lsn(reader.u64().ok()?);
         let is_marked = flags == 0 && len == 0 && bytes.get(HEADER..)?.starts_with(CLOSED);
         let closes = is_marked || flags & CLOSES != 0;
         let summary = Summary { first, synced, count: reader.u32().ok()?, closes };
@@ -500,7 +505,8 @@ pub(crate) fn scan_with_proof(
     incarnation: &Incarnation,
     proved: Lsn,
 ) -> (Vec<Frame>, Lsn) {
-    let (mut frames, mut synced) = (Vec::new(), Lsn(0));
+    let mut frames = Vec::new();
+    let mut synced = Lsn(0);
     let mut offset = segment.from;
     let mut expected = offset;
     while offset < segment.end() {
@@ -559,7 +565,8 @@ mod tests {
         RecordRef::rebuilt(1).encode(5, &mut buffer);
         RecordRef::rebuilt(1).encode(5, &mut buffer);
         let summary = Summary { first: Lsn(10), count: 2, synced: Lsn(9), closes: false };
-        let (place, incarnation) = (2 * BLOCK, Incarnation::plain(5));
+        let place = 2 * BLOCK;
+        let incarnation = Incarnation::plain(5);
         finish(&mut buffer, summary, Some(&opening()), 2 * BLOCK as u32, &incarnation);
         assert_eq!(buffer.len(), BLOCK);
         let mut blocks = Blocks::new(place, buffer.clone());

@@ -142,7 +142,8 @@ impl SegmentHeader {
             if reader.u64().ok()? != MAGIC {
                 return None;
             }
-            let (format, sum) = (reader.u32().ok()?, reader.u32().ok()?);
+            let format = reader.u32().ok()?;
+            let sum = reader.u32().ok()?;
             let len = if format == ENCRYPTED_V2 { ENCRYPTED_HEADER } else { HEADER };
             let body = crc32c::crc32c(block.get(16..len)?);
             if crc32c::crc32c_append(body, &format.to_le_bytes()) != sum {
@@ -151,10 +152,13 @@ impl SegmentHeader {
             if let Err(unknown) = SEGMENT.check(format) {
                 return Some(Err(HeaderError::Format(unknown)));
             }
-            let (number, start) = (reader.u32().ok()?, reader.u32().ok()?);
-            let (epoch, store_id) = (reader.u128().ok()?, reader.u128().ok()?);
-            let (bytes, engine, key) =
-                (reader.u32().ok()?, reader.u32().ok()?, KeyId(reader.u64().ok()?));
+            let number = reader.u32().ok()?;
+            let start = reader.u32().ok()?;
+            let epoch = reader.u128().ok()?;
+            let store_id = reader.u128().ok()?;
+            let bytes = reader.u32().ok()?;
+            let engine = reader.u32().ok()?;
+            let key = KeyId(reader.u64().ok()?);
             if format > ENCRYPTED_V2
                 && reader.u32().ok()? != crc32c::crc32c(block.get(..ENCRYPTED_HEADER)?)
             {
@@ -322,7 +326,9 @@ mod tests {
         let disk = SimDisk::new();
         let bytes = 64 << 10;
         for key in [KeyId::NONE, KeyId(9)] {
-            let (epoch, store_id, engine) = (5, 7, EngineKind::Redb);
+            let epoch = 5;
+            let store_id = 7;
+            let engine = EngineKind::Redb;
             let header = SegmentHeader {
                 version: SEGMENT.current,
                 number: 3,
@@ -347,7 +353,9 @@ mod tests {
     #[test]
     fn the_first_release_sees_an_intact_header_of_a_later_version() {
         for key in [KeyId::NONE, KeyId(9)] {
-            let (epoch, store_id, engine) = (5, 7, EngineKind::Log);
+            let epoch = 5;
+            let store_id = 7;
+            let engine = EngineKind::Log;
             let block = SegmentHeader {
                 version: SEGMENT.current,
                 number: 3,
@@ -382,7 +390,10 @@ mod tests {
     #[test]
     fn behind_every_number_there_is_another_one() {
         assert_eq!((number(&name(u32::MAX)), spare_number(&spare_name(u64::MAX))), (None, None));
-        let (epoch, store_id, engine, key) = (5, 7, EngineKind::Log, KeyId::NONE);
+        let epoch = 5;
+        let store_id = 7;
+        let engine = EngineKind::Log;
+        let key = KeyId::NONE;
         let whole = SegmentHeader {
             version: SEGMENT.current,
             number: 3,

@@ -14,8 +14,8 @@ use crate::options::CheckFormat;
 impl Recovered {
     /// Checks every record of the local keyspaces. Corrupt ones are left to their readers.
     pub(crate) fn check_formats(&self, check: CheckFormat) -> Result<(), UnknownFormat> {
-        let (first, last) =
-            (Cursor::start_of(Slot::default()), Slot::new(SLOTS - 1).unwrap_or_default());
+        let first = Cursor::start_of(Slot::default());
+        let last = Slot::new(SLOTS - 1).unwrap_or_default();
         let mut buffer = Vec::new();
         for keyspace in [KeyspaceId::LOCAL, KeyspaceId::QUARANTINE, KeyspaceId::RAFT] {
             let mut result = Ok(());
@@ -31,7 +31,8 @@ impl Recovered {
     }
 
     fn value<'a>(&'a self, key: &[u8], entry: &Entry, buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        let (address, len) = (entry.address(), entry.stored_len(key.len()));
+        let address = entry.address();
+        let len = entry.stored_len(key.len());
         let segment = self.segments.get(&address.segment).filter(|_| !entry.corrupt())?;
         let bytes = match &segment.file {
             Some(file) => {

@@ -61,7 +61,8 @@ impl Store {
     /// not keep up.
     fn remove_ahead(&mut self, changes: &[Change]) -> Result<(), Refused> {
         let Some(table) = self.index.table() else { return Ok(()) };
-        let (mut left, mut ahead) = (MOST_REMOVED, Vec::new());
+        let mut left = MOST_REMOVED;
+        let mut ahead = Vec::new();
         for change in changes {
             let Change::Remove { keyspace, slot, from, to } = change else { continue };
             let is_one_key = to.strip_prefix(&from[..]) == Some(&[0]);
@@ -118,7 +119,9 @@ impl Store {
         batch::encode_outline(batch, &mut outline);
         self.append(&batch::applied(slot, address, &outline))?;
         self.outline = outline;
-        let (mut ops, mut ahead, mut count) = (batch.ops().peekable(), batch.ops(), 0);
+        let mut ops = batch.ops().peekable();
+        let mut ahead = batch.ops();
+        let mut count = 0;
         while let Some(op) = ops.next() {
             if count % PREFETCHED == 0 {
                 let keys = std::array::from_fn(|_| match ahead.next()? {

@@ -216,7 +216,8 @@ impl Store {
         if !self.keys.ring.has_former() {
             return;
         }
-        let (checkpoints, active) = (&self.maintenance.checkpoints, self.keys.ring.active());
+        let checkpoints = &self.maintenance.checkpoints;
+        let active = self.keys.ring.active();
         let covered = checkpoints.covered();
         let mut closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);
         let uncovered = closed.any(|it| it.header.key != active && it.last > covered);

@@ -43,7 +43,8 @@ impl kvorum_core::Store for Store {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
-        let (address, len) = (entry.address(), entry.header().value_len as usize);
+        let address = entry.address();
+        let len = entry.header().value_len as usize;
         let value = match self.cache.get(address, len).filter(|_| !entry.corrupt()) {
             Some(value) => value,
             None => self
@@ -337,7 +338,8 @@ impl Store {
         }
         let file = segment.file.as_ref().filter(|_| segment.holds(address.offset, len as u64))?;
         if salvage {
-            let (mut blocks, offset) = (Blocks::default(), address.offset as usize);
+            let mut blocks = Blocks::default();
+            let offset = address.offset as usize;
             let skip = offset.checked_sub(DATA)? % segment.incarnation.block();
             file.read_blocks(&mut blocks, offset - skip, skip + len).ok()?;
             return Some(blocks.bytes.split_off(skip));

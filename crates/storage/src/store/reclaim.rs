@@ -16,7 +16,8 @@ impl Store {
     /// Discounts records that were cleared no later than `lsn`.
     pub(super) fn reclaimed(&mut self, tally: &Tally, lsn: Lsn) {
         self.index.reclaimed(tally);
-        let (covered, mut uncovered) = (self.maintenance.checkpoints.covered(), 0);
+        let covered = self.maintenance.checkpoints.covered();
+        let mut uncovered = 0;
         for (number, gone) in &tally.segments {
             let Some(segment) = self.segments.get_mut(number) else { continue };
             segment.live = segment.live.saturating_sub(gone.records);

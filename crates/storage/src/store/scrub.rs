@@ -71,7 +71,8 @@ impl Store {
             }
             // One round is over; the next begins after a pause, so that a small store is not read
             // all the time.
-            let (not_before, done_at) = (now + ROUND, Some(now));
+            let not_before = now + ROUND;
+            let done_at = Some(now);
             self.maintenance.scrub = Scrub { not_before, done_at, ..Scrub::default() };
             let number = self.maintenance.checkpoints.newest()?;
             // The hashing of all keys has read the table of an engine.

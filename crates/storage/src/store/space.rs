@@ -304,8 +304,8 @@ impl Store {
     /// Updates pressure, dormancy and the segment length. No background work may be in flight.
     pub(super) fn survey_space(&mut self, now: Mono) {
         let live: u64 = self.segments.values().map(|segment| segment.live_bytes).sum();
-        let (allocatable, full_length) =
-            (self.allocatable(), u64::from(self.options.segment_bytes));
+        let allocatable = self.allocatable();
+        let full_length = u64::from(self.options.segment_bytes);
         let left =
             allocatable.saturating_add(self.room()).saturating_sub(self.left_alone(Tier::Value));
         self.space.pressure = if left < full_length {

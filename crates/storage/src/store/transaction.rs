@@ -70,7 +70,8 @@ impl Store {
     #[must_use]
     pub fn crowded_until(&self) -> Option<Mono> {
         self.index.table()?;
-        let (now, limit) = (self.maintenance.now(), self.options.index_limit_bytes);
+        let now = self.maintenance.now();
+        let limit = self.options.index_limit_bytes;
         let used = self.index.bytes().checked_sub(limit - limit / 4)?;
         let lasts = LAST_QUARTER_MS.saturating_mul(used) / (limit / 4).max(1);
         let since = self.maintenance.crowded_since.unwrap_or(now);

@@ -205,7 +205,8 @@ impl Store {
             _ => {
                 let header = self.next_segment_header();
                 let segment = Segment::new(header, header.new_incarnation(self.keys.ring()), None);
-                let (at, seed) = (segment::DATA as u32, segment.incarnation.seed);
+                let at = segment::DATA as u32;
+                let seed = segment.incarnation.seed;
                 self.segments.insert(header.number, segment);
                 let at = Address { segment: header.number, offset: at };
                 (at, seed, frame::HEADER + frame::OPENING + limit)
@@ -213,7 +214,10 @@ impl Store {
         };
         let opens = !fits;
         frame::begin(&mut buffer, opens);
-        let (first, count, copied, awaited) = (self.tail.next, 0, 0, false);
+        let first = self.tail.next;
+        let count = 0;
+        let copied = 0;
+        let awaited = false;
         OpenFrame { buffer, at, seed, opens, first, count, awaited, copied, room }
     }
 
@@ -226,8 +230,13 @@ impl Store {
         }
         let mut buffer = std::mem::take(&mut self.tail.buffer);
         frame::begin(&mut buffer, false);
-        let (seed, first) = (current.incarnation.seed, self.tail.next);
-        let (opens, awaited, count, copied, room) = (false, true, 0, 0, 0);
+        let seed = current.incarnation.seed;
+        let first = self.tail.next;
+        let opens = false;
+        let awaited = true;
+        let count = 0;
+        let copied = 0;
+        let room = 0;
         Some(OpenFrame { buffer, at, seed, opens, first, count, awaited, copied, room })
     }
 

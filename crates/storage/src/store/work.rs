@@ -273,8 +273,10 @@ impl Extent {
     }
 
     fn split(&self, mut blocks: Blocks) -> Chunk {
-        let (start, end) = (blocks.from, blocks.end());
-        let (mut at, mut chunk) = (start, Chunk::default());
+        let start = blocks.from;
+        let end = blocks.end();
+        let mut at = start;
+        let mut chunk = Chunk::default();
         let mut expected = start;
         while at < end {
             let read = if at == expected { Frame::expected_at } else { Frame::at };
@@ -308,7 +310,8 @@ impl Extent {
 impl Chunk {
     fn add(&mut self, frame: &Frame, blocks: &Blocks) {
         for item in frame.items(blocks) {
-            let (offset, record) = (offset_u32(item.offset - blocks.from), item.record);
+            let offset = offset_u32(item.offset - blocks.from);
+            let record = item.record;
             if !item.damaged {
                 self.records.push(offset);
             }

@@ -39,7 +39,8 @@ fn files(dir: &TempDir, signer: &CertificateAuthority, who: (Role, &str), truste
 #[test]
 fn a_certificate_that_others_would_refuse_is_refused_at_once() {
     let dir = tempfile::tempdir().unwrap();
-    let ((ours, ca), (theirs, _)) = (authority("a"), authority("a"));
+    let (ours, ca) = authority("a");
+    let (theirs, _) = authority("a");
     let refused = |files: Files, cluster: &str, name: &str| {
         NodeTls::open(files, cluster, name).unwrap_err().to_string()
     };
@@ -93,11 +94,13 @@ async fn meet(dials: &NodeTls, answers: &NodeTls) -> (io::Result<Subject>, Optio
 #[tokio::test]
 async fn nodes_of_one_cluster_know_each_other_by_name_and_no_others() {
     let dir = tempfile::tempdir().unwrap();
-    let ((ours, ca), (theirs, other_ca)) = (authority("a"), authority("a"));
+    let (ours, ca) = authority("a");
+    let (theirs, other_ca) = authority("a");
     let open = |signer, name, trusted: &str| {
         NodeTls::open(files(&dir, signer, (Role::Node, name), trusted), "a", name).unwrap()
     };
-    let (one, two) = (open(&ours, "node-1", &ca), open(&ours, "node-2", &ca));
+    let one = open(&ours, "node-1", &ca);
+    let two = open(&ours, "node-2", &ca);
     let (dialled, accepted) = meet(&one, &two).await;
     assert_eq!((&*dialled.unwrap().name, &*accepted.unwrap().name), ("node-2", "node-1"));
 
@@ -110,7 +113,8 @@ async fn nodes_of_one_cluster_know_each_other_by_name_and_no_others() {
     assert_eq!(meet(&admirer, &one).await.1, None);
     assert!(meet(&one, &admirer).await.0.is_err());
     // While one CA follows the other, both count.
-    let (old, new) = (open(&ours, "node-5", &both), open(&theirs, "node-6", &both));
+    let old = open(&ours, "node-5", &both);
+    let new = open(&theirs, "node-6", &both);
     assert_eq!(&*meet(&old, &new).await.0.unwrap().name, "node-6");
     assert_eq!(&*meet(&new, &old).await.0.unwrap().name, "node-5");
 }

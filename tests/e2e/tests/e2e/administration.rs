@@ -20,7 +20,8 @@ fn cli(cluster: &Cluster, at: u32, line: &str, code: i32) -> String {
 
 fn rest(cluster: &Cluster, at: u32, line: &str, body: &Value) -> (u16, Value) {
     let (method, path) = line.split_once(' ').unwrap();
-    let (port, body) = (cluster.node(at).ports().http, body.to_string());
+    let port = cluster.node(at).ports().http;
+    let body = body.to_string();
     let answer = http::request(port, method, path, &[], body.as_bytes()).unwrap();
     (answer.status, answer.json())
 }

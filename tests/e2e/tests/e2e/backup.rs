@@ -58,7 +58,8 @@ impl Location {
 
     /// Starts such a command.
     fn start(&self, line: &str) -> Running {
-        let (mut command, log) = (Command::new(kvorum()), tempfile::NamedTempFile::new().unwrap());
+        let mut command = Command::new(kvorum());
+        let log = tempfile::NamedTempFile::new().unwrap();
         command.arg("backup").args(line.split(' ')).arg(&self.name);
         command.env_clear().envs(self.environment.iter().cloned()).stdin(Stdio::null());
         command.envs(std::env::var_os("LLVM_PROFILE_FILE").map(|path| ("LLVM_PROFILE_FILE", path)));

@@ -52,7 +52,8 @@ fn assert_error(answer: &Answer, words: &[&str]) {
 fn redis_commands_beyond_the_limits_are_refused_and_the_connection_stays_usable() {
     let target = Target::start();
     let client = &mut target.resp();
-    let (long_key, long_value) = (vec![b'k'; 4097], vec![b'v'; (1 << 20) + 1]);
+    let long_key = vec![b'k'; 4097];
+    let long_value = vec![b'v'; (1 << 20) + 1];
     let said = |client: &mut Resp, command: &[&[u8]]| client.call(command).unwrap();
     for command in ["SET", "GET"] {
         let command = [command.as_bytes(), &long_key, b"v"];

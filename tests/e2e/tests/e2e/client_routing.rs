@@ -26,7 +26,8 @@ async fn use_key(client: &Client, key: &str) {
     client.put(key.to_owned(), "1").await.unwrap();
     assert_eq!(client.get(key.to_owned()).await.unwrap().unwrap().value, "1");
     assert_eq!(client.increment(key.to_owned(), 1).await.unwrap(), 2);
-    let (tagged, options) = (format!("{{{key}}}:tagged").into(), PutOptions::default());
+    let tagged = format!("{{{key}}}:tagged").into();
+    let options = PutOptions::default();
     client.batch(&[Operation::Put { key: tagged, value: "v".into(), options }]).await.unwrap();
     client.delete(key.to_owned()).await.unwrap();
 }
@@ -44,7 +45,8 @@ fn requests_go_to_the_leader_and_follow_it_when_it_is_killed() {
             let options = Options { consistency, timeout, retries_per_ten: 10, ..options };
             runtime.block_on(async { Client::new(options) }).unwrap()
         };
-        let (client, follower) = (connect(None), connect(Some(Consistency::Follower)));
+        let client = connect(None);
+        let follower = connect(Some(Consistency::Follower));
         let await_routed = |cluster: &Cluster, client: &Client, key: &str| {
             until(&format!("only the leader of {key} is asked"), || {
                 let asked = asked_during(cluster, || runtime.block_on(use_key(client, key)));

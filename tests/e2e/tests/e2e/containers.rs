@@ -37,7 +37,8 @@ fn a_node_is_healthy_when_it_takes_requests_and_says_why_if_it_does_not() {
 #[test]
 fn what_secrets_makes_is_all_that_nodes_need() {
     let mut cluster = Plan::nodes(2).prepare();
-    let (dir, authority) = (cluster.scratch().join("secrets"), cluster.scratch().join("authority"));
+    let dir = cluster.scratch().join("secrets");
+    let authority = cluster.scratch().join("authority");
     let make = || {
         let path = |path: &Path| path.to_str().unwrap().to_owned();
         let arguments = ["--dir", &path(&dir), "--authority", &path(&authority), "db1", "db2"];

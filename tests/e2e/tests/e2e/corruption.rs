@@ -217,8 +217,8 @@ fn trial(seed: u32) {
         None => plan.with("master_key", &"5a".repeat(32)).start(),
     };
     let ledger = Ledger::write(cluster.node(1).ports().resp, 300, 1000);
-    let (victims, running) =
-        (if seed & 4 == 0 { cluster.roles("key") } else { [1, 2, 3] }, seed & 1 == 0);
+    let victims = if seed & 4 == 0 { cluster.roles("key") } else { [1, 2, 3] };
+    let running = seed & 1 == 0;
     if !running {
         cluster.stop_all();
     }

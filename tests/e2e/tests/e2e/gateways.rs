@@ -31,7 +31,8 @@ fn every_protocol_works_through_gateways(mode: &str) {
     let cluster = start(mode);
     let gateways = [gateway(&cluster, 1), gateway(&cluster, 2)];
     for (protocol, from) in PROTOCOLS.iter().zip(gateways.iter().cycle()) {
-        let (key, value) = (format!("by-{}", protocol.name), format!("from {}", from.id()));
+        let key = format!("by-{}", protocol.name);
+        let value = format!("from {}", from.id());
         (protocol.write)(from, &key, &value);
         for node in gateways.iter().chain(cluster.nodes()) {
             for reader in &PROTOCOLS {

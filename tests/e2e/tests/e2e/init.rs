@@ -32,7 +32,8 @@ fn three_nodes_that_were_set_up_one_by_one_are_a_cluster_with_users() {
     let port = cluster.node(3).ports().grpc;
     let endpoint = format!("https://localhost:{port}");
     let secret = |name: &str| Path::new(&secrets).join(name).to_str().unwrap().to_owned();
-    let (ca, token) = (secret("ca.crt"), secret("token"));
+    let ca = secret("ca.crt");
+    let token = secret("token");
     let who = [("KVORUM_TLS_CA", ca.as_str()), ("KVORUM_TOKEN_FILE", token.as_str())];
     let try_put = || run_with(&["put", "k", "v", "--endpoint", &endpoint], &who, "");
     kvorum_e2e::until("the cluster takes writes", || (try_put().0 == 0).then_some(()));
@@ -44,7 +45,8 @@ fn three_nodes_that_were_set_up_one_by_one_are_a_cluster_with_users() {
 fn a_node_on_another_host_waits_for_the_secrets_of_the_first() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let (file, secrets) = (path("kvorum.toml"), path("secrets"));
+    let file = path("kvorum.toml");
+    let secrets = path("secrets");
     let init = |node: &str| {
         let answers = ["--hosts", "db1,db2,db3", "--nodes", "3", "--node", node, "--yes"];
         let places = ["--secrets", &secrets, "--file", &file, "--force"];

@@ -69,10 +69,12 @@ fn run_jobs(mut queue: Command, cluster: &mut Cluster, ports: [u16; 2], jobs: us
     }
     drop(input);
     assert!(within(BATCH_TIMEOUT, "all results arrive", || queue.ended()).success());
-    let (accepted, runs) = (recorded(cluster, "accepted"), recorded(cluster, "ran"));
+    let accepted = recorded(cluster, "accepted");
+    let runs = recorded(cluster, "ran");
     let ran = BTreeSet::from_iter(&runs);
     let lost = Vec::from_iter(accepted.iter().filter(|job| !ran.contains(job)));
-    let (accepted, repeats) = (accepted.len(), runs.len() - ran.len());
+    let accepted = accepted.len();
+    let repeats = runs.len() - ran.len();
     eprintln!("{kills} kills: {accepted} jobs accepted, {} lost, {repeats} repeated", lost.len());
     assert!(lost.is_empty(), "accepted but never run: {lost:?}");
     // The producer has one job in flight, and only a failover may refuse it.
@@ -97,7 +99,8 @@ fn works_on_one_node(queue: Option<Command>) {
 fn survives_failovers(queue: Option<Command>) {
     let Some(queue) = queue else { return };
     let (mut cluster, gateway) = with_gateway();
-    let (jobs, kills) = (size("KVORUM_E2E_JOBS", 100), size("KVORUM_E2E_KILLS", 1));
+    let jobs = size("KVORUM_E2E_JOBS", 100);
+    let kills = size("KVORUM_E2E_KILLS", 1);
     run_jobs(queue, &mut cluster, [gateway.ports().resp; 2], jobs, kills);
 }
 
@@ -143,7 +146,8 @@ fn consume(
     is_pushing: &AtomicBool,
     total: &AtomicUsize,
 ) -> Vec<usize> {
-    let (words, mut popped) = (Vec::from_iter(pop.split(' ')), Vec::new());
+    let words = Vec::from_iter(pop.split(' '));
+    let mut popped = Vec::new();
     loop {
         let is_last_round = !is_pushing.load(Ordering::SeqCst);
         let reply = client.say(&words);
@@ -177,8 +181,10 @@ impl Drop for StopOnDrop<'_> {
 fn failovers_neither_lose_nor_repeat_a_popped_element() {
     const POPS: [&str; 3] = ["BLPOP queue 1", "BLMOVE queue moved LEFT RIGHT 1", "LPOP queue"];
     let (mut cluster, gateway) = with_gateway();
-    let (elements, kills) = (size("KVORUM_E2E_JOBS", 400), size("KVORUM_E2E_KILLS", 2));
-    let (is_pushing, total) = (&AtomicBool::new(true), &AtomicUsize::new(0));
+    let elements = size("KVORUM_E2E_JOBS", 400);
+    let kills = size("KVORUM_E2E_KILLS", 2);
+    let is_pushing = &AtomicBool::new(true);
+    let total = &AtomicUsize::new(0);
     let await_pops = || {
         let goal = total.load(Ordering::SeqCst) + elements.div_ceil(kills + 1);
         until("elements are popped", || (total.load(Ordering::SeqCst) >= goal).then_some(()));

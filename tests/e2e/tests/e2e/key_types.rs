@@ -42,7 +42,8 @@ async fn rust_client(node: &Node) {
     assert_eq!((value_type, header.value_len), (ValueType::HASH, 0));
 
     // The collections that are skipped do not count against the limit.
-    let (mut scan, mut values) = (client.scan("{k}").limit(2), Vec::new());
+    let mut scan = client.scan("{k}").limit(2);
+    let mut values = Vec::new();
     while let Some(found) = scan.next().await.unwrap() {
         values.push(found.value);
     }

@@ -61,7 +61,8 @@ fn transactions_span_slots_only_if_unsharded() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(3).layout(layout).start();
         cluster.await_spread();
-        let (ok, one) = (|| Answer::Simple("OK".into()), || Answer::Integer(1));
+        let ok = || Answer::Simple("OK".into());
+        let one = || Answer::Integer(1);
         for node in cluster.nodes() {
             let client = &mut node.resp();
             for (commands, unsharded, sharded) in [
@@ -83,7 +84,8 @@ fn transactions_span_slots_only_if_unsharded() {
                 }
             }
             let steps = ["e", "f"].map(|key| json!({ "op": "put", "key": key, "value": "v" }));
-            let (body, path) = (json!({ "then": steps }).to_string(), "/v1/keyspaces/default/txn");
+            let body = json!({ "then": steps }).to_string();
+            let path = "/v1/keyspaces/default/txn";
             let headers = [("Content-Type", "application/json")];
             let response =
                 http::request(node.ports().http, "POST", path, &headers, body.as_bytes());
@@ -127,8 +129,8 @@ fn commands_too_large_for_a_transaction_run_key_by_key_and_in_order() {
         let max_value = if segment == "64MiB" { "8MiB" } else { "16KiB" };
         let cluster =
             Plan::nodes(1).with("max_value", max_value).with("segment_size", segment).start();
-        let (names, value): (Vec<_>, _) =
-            ((0..count).map(|n| format!("k{n}")).collect(), vec![b'v'; bytes]);
+        let names: Vec<_> = (0..count).map(|n| format!("k{n}")).collect();
+        let value = vec![b'v'; bytes];
         let keys = || names.iter().map(String::as_bytes);
         let command = |name: &'static str| std::iter::once(name.as_bytes());
         let replies = cluster.node(1).resp().pipeline(&[

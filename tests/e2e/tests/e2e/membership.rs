@@ -240,7 +240,8 @@ fn a_node_restarts_although_its_compat_keyspace_was_dropped() {
 fn a_rebalance_leaves_a_small_node_room_for_writes() {
     let plan = Plan::nodes(1).with("replication_factor", "1").with("default_mode", "eventual");
     let mut cluster = plan.with("max_value", "16KiB").with("segment_size", "256KiB").start();
-    let (mut resp, value) = (cluster.node(1).resp(), "v".repeat(16_000));
+    let mut resp = cluster.node(1).resp();
+    let value = "v".repeat(16_000);
     for key in 0..400 {
         until("a write", || resp.say(&["SET", &key.to_string(), &value]).is_ok().then_some(()));
     }
@@ -280,7 +281,8 @@ fn a_cluster_that_lost_two_disks_recovers_and_refuses_one_that_returns() {
 
 #[test]
 fn copies_taken_one_node_at_a_time_are_restored_on_other_ports_beside_the_original() {
-    let (mut original, mut restored) = (both_modes().start(), both_modes().prepare());
+    let mut original = both_modes().start();
+    let mut restored = both_modes().prepare();
     on_keys(original.node(3), 2, "SET", "old");
     for id in 1..=3 {
         if id == 3 {

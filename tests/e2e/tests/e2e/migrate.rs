@@ -82,7 +82,8 @@ fn export(cluster: &Cluster, keyspace: &str) -> Vec<String> {
 
 /// What a key holds, in a form that is equal on both servers.
 fn contents(resp: &mut Resp, key: &str) -> Vec<Vec<Answer>> {
-    let (value_type, expiry) = (resp.say(&["TYPE", key]), resp.say(&["PEXPIRETIME", key]));
+    let value_type = resp.say(&["TYPE", key]);
+    let expiry = resp.say(&["PEXPIRETIME", key]);
     let Answer::Simple(name) = &value_type else { panic!("{value_type:?}") };
     let mut read = |command: &str| say(resp, &command.replace("KEY", key));
     let sorted = |answer, width| {
@@ -122,7 +123,8 @@ fn every_type_arrives_from_redis_and_survives_export_and_import() {
     if !is_installed("redis-server") {
         return;
     }
-    let (cluster, ports) = (Plan::nodes(1).layout(Layout::Sharded).start(), PortBlock::take());
+    let cluster = Plan::nodes(1).layout(Layout::Sharded).start();
+    let ports = PortBlock::take();
     let mut redis = Redis::start(ports.of(1).resp, &[]);
     redis.eval(
         "for i = 1, 2500 do
@@ -189,7 +191,8 @@ fn what_is_skipped_is_named_and_existing_keys_need_replace() {
     if !is_installed("redis-server") {
         return;
     }
-    let (cluster, ports) = (Plan::nodes(1).start(), PortBlock::take());
+    let cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
     // As before 7.0.
     let mut redis = Redis::start(ports.of(1).resp, &["--rename-command", "PEXPIRETIME", ""]);
     redis.eval(
@@ -248,7 +251,8 @@ fn a_redis_cluster_is_copied_from_all_masters_or_refused() {
     if !is_installed("redis-server") {
         return;
     }
-    let (cluster, ports) = (Plan::nodes(1).start(), PortBlock::take());
+    let cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
     let [mut low, mut high] = [1, 2].map(|id| {
         let bus = ports.of(id).peer.to_string();
         Redis::start(ports.of(id).resp, &["--cluster-enabled", "yes", "--cluster-port", &bus])
@@ -281,15 +285,17 @@ fn a_busy_list_arrives_without_gaps_or_repeats_although_a_node_is_killed() {
     if !is_installed("redis-server") {
         return;
     }
-    let (mut cluster, ports) =
-        (Plan::nodes(3).layout(Layout::Unsharded).start(), PortBlock::take());
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let ports = PortBlock::take();
     let mut redis = Redis::start(ports.of(1).resp, &[]);
     redis.eval(&format!("for i = 0, {LEN} - 1 do redis.call('RPUSH', 'ring', i) end"));
     let [leader, follower, _] = cluster.roles("ring");
-    let (url, endpoint) = (redis.url.clone(), cluster.node(follower).endpoint());
+    let url = redis.url.clone();
+    let endpoint = cluster.node(follower).endpoint();
     let resp_ports =
         [leader, follower].map(|id| format!("127.0.0.1:{}", cluster.node(id).ports().resp));
-    let (mut resp, is_done) = (cluster.node(follower).resp(), AtomicBool::new(false));
+    let mut resp = cluster.node(follower).resp();
+    let is_done = AtomicBool::new(false);
     let output = thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
@@ -382,7 +388,8 @@ fn json_lines_round_trip_and_a_bad_file_writes_nothing() {
 #[test]
 fn a_hash_whose_buckets_exceed_a_reply_is_exported_whole() {
     let cluster = Plan::nodes(1).start();
-    let (mut resp, value) = (cluster.node(1).resp(), "v".repeat(1_000_000));
+    let mut resp = cluster.node(1).resp();
+    let value = "v".repeat(1_000_000);
     let mut fields: Vec<_> = (0..20).map(|n| format!("f{n:02}")).collect();
     for field in &fields {
         assert_eq!(resp.say(&["HSET", "large", field, &value]), Answer::Integer(1));

@@ -101,7 +101,8 @@ fn notifications_reach_every_node_and_gateway_for_the_keys_that_a_user_may_read(
     edit(&cluster, "role add events --keyspace @channels --prefix __key --allow read");
     edit(&cluster, "role add public --keyspace default --prefix public: --allow read");
     edit(&cluster, "user add guest --role events --role public");
-    let (mut guest, mut writer) = (log_in(&second, "guest"), log_in(cluster.node(2), "root"));
+    let mut guest = log_in(&second, "guest");
+    let mut writer = log_in(cluster.node(2), "root");
     let enable = "CONFIG SET notify-keyspace-events E$";
     assert!(say(&mut guest, enable).starts_with("NOPERM"));
     let mut early = subscribe(&second, "guest", "__keyevent@0__:*");
@@ -109,7 +110,8 @@ fn notifications_reach_every_node_and_gateway_for_the_keys_that_a_user_may_read(
     say(&mut writer, "MSET secret v public:1 v");
     assert_eq!(next(&mut early), "pmessage __keyevent@0__:* __keyevent@0__:set public:1");
     for node in cluster.nodes().iter().chain([&first]) {
-        let (mut subscriber, key) = (subscribe(node, "root", "*"), format!("at{}", node.id()));
+        let mut subscriber = subscribe(node, "root", "*");
+        let key = format!("at{}", node.id());
         say(&mut writer, &format!("SET {key} v"));
         assert_eq!(next(&mut subscriber), format!("pmessage * __keyevent@0__:set {key}"));
     }

@@ -13,7 +13,8 @@ fn elections(cluster: &Cluster) -> u64 {
 
 /// Waits until a node writes and reads keys of all partitions.
 fn await_serving(node: &Node) {
-    let (mut client, value) = (node.resp(), node.id().to_string());
+    let mut client = node.resp();
+    let value = node.id().to_string();
     until(&format!("node {} serves all keys", node.id()), || {
         let served = |key: String| {
             client.say(&["SET", &key, &value]).is_ok() && {
@@ -33,7 +34,8 @@ fn all_nodes_serve_all_keys_while_a_link_to_the_leader_is_cut() {
         };
         let cluster = network.start(Plan::nodes(3).layout(layout));
         let [leader, follower, _] = cluster.roles("counter");
-        let (port, before) = (cluster.node(follower).ports().resp, elections(&cluster));
+        let port = cluster.node(follower).ports().resp;
+        let before = elections(&cluster);
         let pulse = Pulse::start("counter", &[port]);
         pulse.await_progress(20);
         network.cut(leader, follower);
@@ -70,7 +72,8 @@ fn pipelined_large_values_cause_no_errors_and_no_elections() {
         let before = elections(&cluster);
         thread::scope(|scope| {
             for connection in 0..16 {
-                let (mut client, value) = (cluster.node(connection % 3 + 1).resp(), &value);
+                let mut client = cluster.node(connection % 3 + 1).resp();
+                let value = &value;
                 scope.spawn(move || {
                     let keys: Vec<_> = (0..12).map(|n| format!("{connection}:{n}")).collect();
                     let values = [&value[..], b"small"].into_iter().cycle();

@@ -58,7 +58,8 @@ fn verify(value: &[u8], replies: &[[Answer; 2]]) {
 
 /// Runs pipelines on each client during `fault`, which is given a way to await their progress.
 fn under_pipelines(name: &str, clients: [Resp; 2], fault: impl FnOnce(&dyn Fn())) {
-    let (stop, flawless) = (AtomicBool::new(false), [0, 0].map(AtomicU64::new));
+    let stop = AtomicBool::new(false);
+    let flawless = [0, 0].map(AtomicU64::new);
     let await_progress = || {
         for count in &flawless {
             let goal = count.load(Relaxed) + 5;
@@ -112,7 +113,8 @@ fn pipelines_run_in_order_and_once_while_leaders_are_paused_and_killed() {
         // Without a quorum, batches time out and are abandoned while the leader still holds them.
         cluster.await_whole();
         let leader = cluster.leader_of("log");
-        let (follower, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let follower = leader % 3 + 1;
+        let other = (leader + 1) % 3 + 1;
         under_pipelines("timeout", [cluster.node(follower), &gateway].map(connect), |_| {
             let frozen = [leader, other].map(|id| cluster.node(id));
             frozen.into_iter().for_each(Node::freeze);

@@ -25,7 +25,8 @@ fn connect(node: &Node, database: &str) -> Resp {
 fn a_write_takes_effect_after_a_long_or_large_write_before_it() {
     let cluster = cluster();
     let keys: Vec<String> = (0..513).map(|n| format!("item:{n}")).collect();
-    let (last, large) = (keys[512].as_bytes(), vec![b'x'; 500_000]);
+    let last = keys[512].as_bytes();
+    let large = vec![b'x'; 500_000];
     let del: Vec<&[u8]> =
         [&b"DEL"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
     for node in cluster.nodes() {
@@ -75,7 +76,8 @@ fn read_large_replies_on_many_connections(node: &Node) {
 
 /// Sends pairs of ECHO and INCR without reading, then counts those answered before the first error.
 fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String>) {
-    let (mut client, text) = (connect(node, STRONG), vec![b'p'; 1_000_000]);
+    let mut client = connect(node, STRONG);
+    let text = vec![b'p'; 1_000_000];
     for _ in 0..pairs {
         client.push(&[b"ECHO", &text]);
         client.push(&[b"INCR", counter.as_bytes()]);

@@ -71,7 +71,8 @@ fn path(key: &str) -> String {
 fn what_is_written_on_one_node_is_read_on_every_other_in_every_protocol() {
     let cluster = Cluster::start();
     for (writer, from) in PROTOCOLS.iter().zip(cluster.nodes()) {
-        let (key, value) = (format!("by-{}", writer.name), format!("from node {}", from.id()));
+        let key = format!("by-{}", writer.name);
+        let value = format!("from node {}", from.id());
         (writer.write)(from, &key, &value);
         for node in cluster.nodes() {
             for reader in &PROTOCOLS {

@@ -79,7 +79,8 @@ pub(crate) fn next(client: &mut Resp) -> String {
 fn every_pair_communicates(nodes: &[&Node], channel: &str) {
     let mut publishers: Vec<Resp> = nodes.iter().map(|node| log_in(node, "root")).collect();
     for (at, node) in nodes.iter().enumerate() {
-        let (mut subscriber, channel) = (log_in(node, "root"), format!("{channel}{at}"));
+        let mut subscriber = log_in(node, "root");
+        let channel = format!("{channel}{at}");
         say(&mut subscriber, &format!("SUBSCRIBE {channel}"));
         for (from, publisher) in publishers.iter_mut().enumerate() {
             assert_eq!(say(publisher, &format!("PUBLISH {channel} {from}")), "1", "{from} to {at}");
@@ -89,7 +90,8 @@ fn every_pair_communicates(nodes: &[&Node], channel: &str) {
 }
 
 fn scripts_and_transactions_publish(from: &Node, to: &Node) {
-    let (mut publisher, mut subscriber) = (log_in(from, "root"), log_in(to, "root"));
+    let mut publisher = log_in(from, "root");
+    let mut subscriber = log_in(to, "root");
     assert_eq!(say(&mut subscriber, "PSUBSCRIBE job*"), "psubscribe job* 1");
     let script = "return(redis.call('publish','job','2'))";
     let lines =

@@ -34,7 +34,8 @@ struct Client {
 
 impl Client {
     fn start(name: &str, library: &str, cluster: &Cluster) -> Option<Client> {
-        let (mut command, output) = (script(name, &[library])?, cluster.scratch().join(name));
+        let mut command = script(name, &[library])?;
+        let output = cluster.scratch().join(name);
         command.args(cluster.nodes().iter().map(cluster_port));
         Some(Client {
             process: Process::start(command.stdout(File::create(&output).unwrap())),
@@ -44,7 +45,8 @@ impl Client {
 
     fn await_full_round(&mut self, after: &str) {
         let rounds = || fs::read_to_string(&self.output).unwrap().lines().count();
-        let (before, what) = (rounds(), format!("{} works after {after}", self.output.display()));
+        let before = rounds();
+        let what = format!("{} works after {after}", self.output.display());
         until(&what, || {
             assert_eq!(self.process.ended(), None, "{what}");
             (rounds() > before + 1).then_some(())
@@ -137,7 +139,8 @@ fn the_cluster_port_requires_tls_and_a_login_and_audits_a_new_database() {
     }
     open_cluster_port(node);
     node.start();
-    let (port, ca) = (cluster_port(node), file("ca.crt"));
+    let port = cluster_port(node);
+    let ca = file("ca.crt");
     let secure = |words: &[&str]| {
         redis_cli(&[&["-c", "-p", &port, "--tls", "--cacert", &ca], words].concat())
     };
@@ -191,11 +194,14 @@ fn the_first_write_through_any_node_creates_a_database() {
 #[test]
 fn pipelines_and_scans_do_not_notice_splits() {
     let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
-    let (mut resp, mut rpc_scans) = (cluster.node(2).resp(), 0);
+    let mut resp = cluster.node(2).resp();
+    let mut rpc_scans = 0;
     let keys: Vec<String> = (0..100).map(|n| format!("k{n}")).collect();
-    let (mut commands, mut expected) = (Vec::new(), Vec::new());
+    let mut commands = Vec::new();
+    let mut expected = Vec::new();
     for pair in keys.chunks(2) {
-        let (a, b) = (pair[0].as_bytes(), pair[1].as_bytes());
+        let a = pair[0].as_bytes();
+        let b = pair[1].as_bytes();
         commands.extend([vec![b"MSET", a, b"1", b, b"1"], vec![b"INCR", b]]);
         expected.extend([Answer::Simple("OK".into()), Answer::Integer(2)]);
     }

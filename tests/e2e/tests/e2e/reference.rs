@@ -48,7 +48,8 @@ enum Proof {
 /// A row that is tried now; it is named after the function that does so.
 fn tried<F: Fn(&World) + 'static>(promise: &'static str, here: &'static str, run: F) -> Row {
     let mut path = type_name::<F>().rsplit("::");
-    let (name, module) = (path.next().expect("a name"), path.next().expect("a module"));
+    let name = path.next().expect("a name");
+    let module = path.next().expect("a module");
     Row { promise, here, proof: Proof::Trial { module, name, run: Box::new(run) } }
 }
 
@@ -144,8 +145,8 @@ fn page(systems: &[System]) -> String {
         }
     }
     let rows = || systems.iter().flat_map(|system| &system.rows);
-    let (all, owed) =
-        (rows().count(), rows().filter(|row| matches!(row.proof, Proof::None)).count());
+    let all = rows().count();
+    let owed = rows().filter(|row| matches!(row.proof, Proof::None)).count();
     let proven = all - owed;
     writeln!(page, "\nNot there yet: {owed}. {proven} of {all} rows proven.").expect("as above");
     page
@@ -170,7 +171,8 @@ fn what_the_reference_systems_promise_is_here_row_by_row() {
         }
     }
     assert!(red.is_empty(), "{} rows are red:\n{}", red.len(), red.join("\n"));
-    let (path, made) = (workspace().join("docs/reference-systems.md"), page(&systems));
+    let path = workspace().join("docs/reference-systems.md");
+    let made = page(&systems);
     if std::env::var_os("KVORUM_BLESS").is_some() {
         fs::write(&path, &made).expect("the page can be written");
     }

@@ -263,7 +263,8 @@ fn dev_runs_regions_cuts_one_off_and_keeps_them_across_restarts() {
         client.select(database).unwrap();
         client.say(&["SET", "k", "v"]).is_ok()
     };
-    let (local, global) = (2, 3);
+    let local = 2;
+    let global = 3;
     await_leaders(nodes[1].http, "global", &[1]);
     dev.command("cut eu");
     dev.event("done");

@@ -27,7 +27,8 @@ fn a_strong_keyspace_grows_splits_shrinks_and_heals_under_load() {
 fn an_eventual_keyspace_grows_splits_shrinks_and_heals_under_load() {
     let mut cluster = Keyspace::Eventual.plan().with("evict_after", "10s").start();
     under_load(&mut cluster, 512, |client, count| {
-        let (key, value) = (format!("key{}", count % 100), count.to_string());
+        let key = format!("key{}", count % 100);
+        let value = count.to_string();
         // The client leaves a write of unknown outcome to its caller, who may repeat a put.
         until("the put is acknowledged", || match client.put(&key, &*value) {
             Err(Error::Unknown { .. }) => None,

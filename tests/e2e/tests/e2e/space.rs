@@ -90,7 +90,8 @@ fn the_only_full_replica_serves_again_after_a_flush() {
         store(&mut client, "old", 250, &[]);
         flush(&mut client);
         until("the followers are empty", || {
-            let (two, three) = (cluster.node(2), cluster.node(3));
+            let two = cluster.node(2);
+            let three = cluster.node(3);
             (two.metric("kvorum_keys") < 1.0 && three.metric("kvorum_log_live_bytes") < 5e6)
                 .then_some(())
         });

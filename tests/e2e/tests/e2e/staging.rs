@@ -51,8 +51,10 @@ fn a_replaced_default_serves_open_connections_with_higher_versions_and_survives_
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
-    let (mut redis, client) = (cluster.node(2).resp(), client(&cluster, 1, "default"));
-    let (backup, value) = (client.backup(), "v".repeat(20_000));
+    let mut redis = cluster.node(2).resp();
+    let client = client(&cluster, 1, "default");
+    let backup = client.backup();
+    let value = "v".repeat(20_000);
     for number in 0..100 {
         assert!(redis.say(&["SET", &format!("k{number}"), &value, "EX", "900"]).is_ok());
         assert_eq!(redis.say(&["HSET", "h", &format!("f{number}"), &value]), Answer::Integer(1));
@@ -118,8 +120,8 @@ fn an_eventual_keyspace_is_copied_with_its_expiry_and_a_gateway_knows_of_encrypt
     let _context = runtime.enter();
     let plan = Plan::nodes(3).with("default_mode", "eventual");
     let cluster = plan.with("master_key", &"5a".repeat(32)).start();
-    let (mut redis, keys) =
-        (cluster.node(2).resp(), Vec::from_iter((0..5000).map(|n| format!("k{n}"))));
+    let mut redis = cluster.node(2).resp();
+    let keys = Vec::from_iter((0..5000).map(|n| format!("k{n}")));
     let set = keys.iter().map(|key| vec![&b"SET"[..], key.as_bytes(), b"v", b"EX", b"900"]);
     assert!(redis.pipeline(&Vec::from_iter(set)).iter().all(Answer::is_ok));
     let mut gateway = cluster.gateway(1);

@@ -60,7 +60,8 @@ fn every_node_goes_on_where_another_one_stopped() {
 #[test]
 fn a_transaction_fails_if_another_node_changed_what_it_watches() {
     let cluster = Cluster::start();
-    let (mut one, mut two) = (cluster.node(1).resp(), cluster.node(2).resp());
+    let mut one = cluster.node(1).resp();
+    let mut two = cluster.node(2).resp();
     let transfer = |client: &mut Resp| {
         for command in [&["MULTI"][..], &["DECRBY", "{t}a", "5"], &["INCRBY", "{t}b", "5"]] {
             client.say(command);

@@ -158,7 +158,8 @@ fn top_fits_80_columns_and_restores_the_terminal_however_it_quits() {
         assert!(rows.iter().all(|row| row.len() <= 80), "{rows:#?}");
 
         let mut before = shown.lines();
-        let (modes, pid) = (before.next().unwrap(), before.next().unwrap().parse().unwrap());
+        let modes = before.next().unwrap();
+        let pid = before.next().unwrap().parse().unwrap();
         match keys {
             Some(keys) => terminal.keyboard.write_all(keys.as_bytes()).unwrap(),
             None => kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap(),

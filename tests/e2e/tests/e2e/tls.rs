@@ -200,7 +200,8 @@ fn certificates_of_users_and_of_nobody_do_not_open_the_ports_of_nodes() {
     await_log(&cluster, 1, "peer sent no certificates");
 
     certs.run("issue", &["--user", "alice"]);
-    let (cert, key) = (certs.file("user-alice.crt"), certs.file("user-alice.key"));
+    let cert = certs.file("user-alice.crt");
+    let key = certs.file("user-alice.key");
     let alice = ["--cert", &cert, "--key", &key];
     // The log speaks of such things once in a second.
     until("alice's certificate is refused by name", || {
@@ -367,11 +368,13 @@ fn listen_in(port: u16, said: &Arc<Mutex<Vec<Vec<u8>>>>) -> u16 {
     thread::spawn(move || {
         for mut client in listener.incoming().map_while(Result::ok) {
             let Ok(mut server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-            let (mut back, mut to) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            let mut back = server.try_clone().unwrap();
+            let mut to = client.try_clone().unwrap();
             thread::spawn(move || std::io::copy(&mut back, &mut to));
             let said = Arc::clone(&said);
             thread::spawn(move || {
-                let (mut heard, mut piece) = (Vec::new(), [0; 4096]);
+                let mut heard = Vec::new();
+                let mut piece = [0; 4096];
                 while let Ok(length @ 1..) = client.read(&mut piece) {
                     heard.extend_from_slice(&piece[..length]);
                     if server.write_all(&piece[..length]).is_err() {

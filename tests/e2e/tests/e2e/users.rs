@@ -55,7 +55,8 @@ fn request(
     path: &str,
     body: &Value,
 ) -> (http::Response, bool) {
-    let (header, body) = (format!("Bearer {token}"), body.to_string());
+    let header = format!("Bearer {token}");
+    let body = body.to_string();
     let body = if method == "PUT" || method == "POST" { body.as_bytes() } else { b"" };
     let mut repeated = false;
     until(path, || {
@@ -106,7 +107,8 @@ fn a_change_reaches_open_connections_gateways_and_nodes_that_were_down_or_join()
     assert!(open.iter_mut().all(|resp| resp.say(&["AUTH", "bob", "old"]).is_ok()));
     let issued =
         administer(cluster.node(1), "POST", "/v1/users/ann/tokens", &json!({ "ttl_s": 600 }));
-    let (token, id) = (issued["token"].as_str().unwrap(), issued["id"].as_str().unwrap());
+    let token = issued["token"].as_str().unwrap();
+    let id = issued["id"].as_str().unwrap();
     assert!(accepts_token(cluster.node(3), token));
     cluster.node_mut(3).kill();
 

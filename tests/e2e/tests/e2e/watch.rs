@@ -197,7 +197,8 @@ fn an_initial_state_taken_under_writes_continues_without_a_gap() {
     let mut expected = Counters::from_iter((0..3000).map(|n| (format!("n-{n}"), 1)));
     let sets = Vec::from_iter(expected.keys().map(|key| vec![&b"INCR"[..], key.as_bytes()]));
     node.resp().pipeline(&sets);
-    let (mut watching, mut seen) = (None, Counters::new());
+    let mut watching = None;
+    let mut seen = Counters::new();
     increment_during(&Rpc::of(options([node])), &mut expected, || {
         until("the writer runs", || node.rpc().get("n49").ok()?);
         let watching = watching.insert(Watching::at(node, Watch::prefix("n").initial_state()));
@@ -223,7 +224,8 @@ fn a_cursor_survives_a_failover_a_move_a_split_and_a_restart() {
     let first = any.next().unwrap().cursor.unwrap();
     let others = [cluster.node(leader), &gateway].map(|at| Watching::at(at, Watch::prefix("n")));
     let mut watches = Vec::from_iter(others.into_iter().chain([any]).map(|w| (w, Counters::new())));
-    let (writer, mut expected) = (Rpc::of(options(cluster.nodes())), Counters::new());
+    let writer = Rpc::of(options(cluster.nodes()));
+    let mut expected = Counters::new();
     let mut survive = |fault: &mut dyn FnMut()| {
         increment_during(&writer, &mut expected, fault);
         watches.iter_mut().for_each(|(watching, seen)| watching.count_to(seen, &expected));
@@ -268,7 +270,8 @@ fn a_slow_watcher_delays_nobody_and_catches_up() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
     let node = cluster.node(1);
     let [mut slow, mut fast] = [(); 2].map(|()| Watching::at(node, Watch::prefix("")));
-    let (writer, value) = (Rpc::of(options([node])), vec![b'v'; 256 << 10]);
+    let writer = Rpc::of(options([node]));
+    let value = vec![b'v'; 256 << 10];
     let mut versions = Vec::new();
     for _ in 0..64 {
         versions.push(writer.put("k", value.clone()).unwrap().version);
@@ -384,7 +387,8 @@ fn permissions_filter_a_watch_and_end_it_when_they_are_revoked() {
     edit("user remove bob");
     assert_eq!(bob.end(), "NOAUTH");
     let token = format!("Bearer {}", edit("token issue root"));
-    let (port, body) = (cluster.node(1).ports().http, br#"{"roles": ["other"]}"#);
+    let port = cluster.node(1).ports().http;
+    let body = br#"{"roles": ["other"]}"#;
     let headers = [("Authorization", &*token), ("Content-Type", "application/json")];
     let revoked = http::request(port, "PUT", "/v1/users/ann/roles", &headers, body).unwrap();
     assert_eq!(revoked.status, 200, "{}", revoked.text());

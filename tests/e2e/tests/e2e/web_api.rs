@@ -128,7 +128,8 @@ fn a_repeated_write_with_a_list_of_etags_is_answered_as_before() {
         http::request(node.ports().http, "PUT", &format!("{KEYSPACE}/keys/k"), headers, b"3")
             .unwrap()
     };
-    let (first, again) = (put(&headers), put(&headers));
+    let first = put(&headers);
+    let again = put(&headers);
     assert_eq!((first.status, first.json()), (200, again.json()));
     assert_eq!(put(&headers[..1]).status, 412);
 }
@@ -143,7 +144,8 @@ fn oversized_requests_and_responses_are_handled_within_512_mib() {
         cluster.node_mut(1).start_with(&group.lead().each_ref().map(String::as_str));
     }
     cluster.start_all();
-    let (ports, rpc) = (cluster.node(1).ports(), cluster.node(1).rpc());
+    let ports = cluster.node(1).ports();
+    let rpc = cluster.node(1).rpc();
     let keys: Vec<String> = (0..40).map(|n| format!("{{big}}{n}")).collect();
     for key in &keys {
         // Six bytes each in JSON.
@@ -180,7 +182,8 @@ async fn oversized_grpc(port: u16, keys: &[String]) {
     };
     let mut calls = tokio::task::JoinSet::new();
     for _ in 0..20 {
-        let (mut kv, operations) = (kv.clone(), keys.iter().cycle().take(200).map(get).collect());
+        let mut kv = kv.clone();
+        let operations = keys.iter().cycle().take(200).map(get).collect();
         calls.spawn(async move {
             let results =
                 kv.batch(v1::BatchRequest { operations }).await.unwrap().into_inner().results;

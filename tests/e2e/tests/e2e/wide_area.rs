@@ -71,8 +71,10 @@ fn with_a_region_cut_off_local_quorums_and_the_majority_go_on() {
     let node = |id| cluster.node(id);
     // The gateway and one of these nodes have no replica of `local`.
     let eu = [node(1), node(2), node(3), &gateway];
-    let (us, ap) = ([node(4), node(5)], [node(6)]);
-    let (all, observer) = ([&eu[..], &us, &ap].concat(), node(4).ports().http);
+    let us = [node(4), node(5)];
+    let ap = [node(6)];
+    let all = [&eu[..], &us, &ap].concat();
+    let observer = node(4).ports().http;
     await_leaders(observer, "global", &[1, 2, 3]);
     let ids = partitions(observer, "local")[0]["replicas"].as_array().unwrap().clone();
     let replicas: Vec<&Node> =

@@ -22,7 +22,8 @@ const DELETED: u32 = 10;
 const AWAY: usize = NODES - 1;
 
 pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
-    let (seconds, keys) = (scaled(AWAY_SECONDS, scale), scaled(KEYS, scale));
+    let seconds = scaled(AWAY_SECONDS, scale);
+    let keys = scaled(KEYS, scale);
     // More than the longest deadline of a request.
     nodes.set("GC_LAG", "31");
     nodes.set("GC_INTERVAL", "5");

@@ -63,7 +63,8 @@ pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
     let many = scaled(MANY, scale);
     let own = f64::from(many) * f64::from(VALUE_BYTES + NAME_BYTES);
     let several = (miss(nodes, 0..many)? - start) / own;
-    let (mut during, mut after) = (Vec::new(), Vec::new());
+    let mut during = Vec::new();
+    let mut after = Vec::new();
     for _ in 0..REPAIRS {
         let rates = under_load(nodes, scaled(REPAIRED_UNDER_LOAD, scale))?;
         during.extend(rates.during);
@@ -101,7 +102,8 @@ fn sent(nodes: &Nodes) -> Result<f64> {
 
 /// What the nodes do by themselves in some time.
 fn watch(nodes: &Nodes, seconds: u32) -> Result<Work> {
-    let (bytes, cpu) = (sent(nodes)?, nodes.cpu()?);
+    let bytes = sent(nodes)?;
+    let cpu = nodes.cpu()?;
     thread::sleep(Duration::from_secs(seconds.into()));
     let cpu_ms = (nodes.cpu()? - cpu).as_secs_f64() * 1e3;
     Ok(Work { bytes: sent(nodes)? - bytes, cpu_ms })

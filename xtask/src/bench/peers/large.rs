@@ -70,7 +70,8 @@ fn rows(binary: &Path, system: &System<'_>, options: &Options) -> Result<String>
         .fill()?;
     let mut text = String::new();
     for writes in [false, true] {
-        let (clients, pipeline) = (50, 1);
+        let clients = 50;
+        let pipeline = 1;
         let work = Work { writes, value_bytes: VALUE_BYTES, clients, pipeline, keys: KEYS };
         let seen = one(binary, &work, system, TIME.mul_f64(options.scale))?;
         let command = if writes { "SET" } else { "GET" };

@@ -114,7 +114,8 @@ fn a_new_process_and_a_lost_connection_are_persisted_at_once() {
     world.carry_out(1, false);
     restart(&mut world, &metadata);
     world.introduce(1, 0, true);
-    let (now, nonce) = (world.now, world.nonces);
+    let now = world.now;
+    let nonce = world.nonces;
     let witness = world.processes[1].as_mut().unwrap();
     assert!(witness.watermarks_due(now).is_some());
     witness.connected(id(1), nonce, now);

@@ -110,7 +110,8 @@ fn intersection(
     aggregate: Aggregate,
     limit: usize,
 ) -> Result<Vec<Member>> {
-    let (mut members, mut cursor) = (Vec::new(), 0);
+    let mut members = Vec::new();
+    let mut cursor = 0;
     if operands.iter().any(|operand| operand.set.is_none()) {
         return Ok(members);
     }

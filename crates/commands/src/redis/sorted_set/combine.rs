@@ -41,7 +41,8 @@ fn combine(
     stores: bool,
 ) -> Result<(Vec<Member>, bool)> {
     let (mut operands, mut words) = operands(db, args, 1 + usize::from(stores))?;
-    let (mut aggregate, mut with_scores) = (Aggregate::Sum, false);
+    let mut aggregate = Aggregate::Sum;
+    let mut with_scores = false;
     let is_weighted = operation != Operation::Difference;
     while let Some(word) = words.split_off_first() {
         if is_weighted && is(word, "WEIGHTS") {

@@ -79,7 +79,9 @@ fn add(db: &mut Db<'_, '_>, args: Args<'_>, options: AddOptions) -> Result<Frame
     let scores: Option<Vec<_>> = words.iter().step_by(2).map(|word| parse_double(word)).collect();
     let scores = scores.ok_or_else(|| ErrorReply::err("value is not a valid float"))?;
     let mut set = SortedSet::open_or_create(db, args.at(1))?;
-    let (len, mut changed, mut last) = (set.len(), 0, None);
+    let len = set.len();
+    let mut changed = 0;
+    let mut last = None;
     for (name, given) in words.iter().skip(1).step_by(2).zip(scores) {
         let old = set.score(db, name)?;
         last = options.new_score(old, given)?;
@@ -157,7 +159,8 @@ pub(super) fn zscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(mut set) = SortedSet::open(db, args.at(1))?.filter(SortedSet::is_small) else {
         return scan::scan_map(db, args, ValueType::ZSET, |one, items| render(one.into(), items));
     };
-    let (options, mut items) = (scan::Options::parse(args.rest(3), false)?, Vec::new());
+    let options = scan::Options::parse(args.rest(3), false)?;
+    let mut items = Vec::new();
     for member in set.range(db, 0..set.len())? {
         if options.matches(db, &member.name)? {
             render(member, &mut items);

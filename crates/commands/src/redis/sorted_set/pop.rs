@@ -53,7 +53,8 @@ fn pop(db: &mut Db<'_, '_>, from: &MultiPop<'_>) -> Result<Option<(Bytes, Vec<Me
             continue;
         }
         let Some(mut set) = SortedSet::open_awaited(db, key)? else { continue };
-        let (len, count) = (set.len(), from.count.min(set.len()));
+        let len = set.len();
+        let count = from.count.min(set.len());
         let ranks = if from.from_back { len - count..len } else { 0..count };
         let mut members = set.range(db, ranks.clone())?;
         db.announce(if from.from_back { NotifyEvent::ZPopMax } else { NotifyEvent::ZPopMin });

@@ -27,7 +27,9 @@ impl<'a> Query<'a> {
     fn parse(args: Args<'a>, implied: Implied, stores: bool) -> Result<Query<'a>> {
         let first = 2 + usize::from(stores);
         let (mut by, mut reverse) = implied.unzip();
-        let (mut offset, mut count, mut with_scores) = (0, -1, false);
+        let mut offset = 0;
+        let mut count = -1;
+        let mut with_scores = false;
         let mut words = args.rest(first + 2);
         while let Some(word) = words.split_off_first() {
             match words {
@@ -41,7 +43,8 @@ impl<'a> Query<'a> {
                 _ => return syntax(),
             }
         }
-        let (by, reverse) = (by.unwrap_or(By::Rank), reverse.unwrap_or(false));
+        let by = by.unwrap_or(By::Rank);
+        let reverse = reverse.unwrap_or(false);
         match by {
             By::Rank if count != -1 => {
                 return fail(

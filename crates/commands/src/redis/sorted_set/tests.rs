@@ -190,7 +190,8 @@ proptest! {
             1..16,
         ),
     ) {
-        let (mut client, mut model) = (Client::default(), BTreeMap::new());
+        let mut client = Client::default();
+        let mut model = BTreeMap::new();
         for (added, (a, b, offset, count), removal) in steps {
             let before = model.len();
             model.extend(added.iter().map(|(id, score)| (name(*id), *score)));
@@ -204,7 +205,10 @@ proptest! {
                 prop_assert_eq!(client.run(&format!("ZSCORE z {name}")), score.to_string());
             }
 
-            let (min, max, offset, count) = (a.min(b), a.max(b), offset.into(), count.into());
+            let min = a.min(b);
+            let max = a.max(b);
+            let offset = offset.into();
+            let count = count.into();
             let within = || sorted.iter().filter(|(score, _)| min < *score && *score <= max);
             prop_assert_eq!(client.run(&format!("ZCOUNT z ({min} {max}")), within().count().to_string());
             prop_assert_eq!(

@@ -20,7 +20,9 @@ const ATTEMPTS_PER_CLAIM: u64 = 10;
 const SCAN_STEP: u64 = 64;
 
 pub(super) fn xclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (key, name, now_ms) = (args.at(1), args.at(2), db.now_ms());
+    let key = args.at(1);
+    let name = args.at(2);
+    let now_ms = db.now_ms();
     let (mut stream, mut group) =
         Stream::open_group(db, key, name)?.ok_or_else(|| no_key_or_group(key, name, ""))?;
     let mut claim = Claim::new(args, "XCLAIM", now_ms)?;
@@ -44,7 +46,8 @@ pub(super) fn xclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 pub(super) fn xautoclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut claim = Claim::new(args, "XAUTOCLAIM", db.now_ms())?;
-    let (mut ids, mut count) = (Id::parse_start(args.at(5))?..=Id::MAX, DEFAULT_COUNT);
+    let mut ids = Id::parse_start(args.at(5))?..=Id::MAX;
+    let mut count = DEFAULT_COUNT;
     let mut words = args.rest(6).iter();
     while let Some(word) = words.next() {
         if is(word, "JUSTID") {
@@ -57,7 +60,8 @@ pub(super) fn xautoclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         };
         count = value.unsigned_abs();
     }
-    let (key, name) = (args.at(1), args.at(2));
+    let key = args.at(1);
+    let name = args.at(2);
     let (mut stream, group) =
         Stream::open_group(db, key, name)?.ok_or_else(|| no_key_or_group(key, name, ""))?;
     let mut attempts = count * ATTEMPTS_PER_CLAIM;
@@ -113,8 +117,10 @@ impl<'w> Claim<'w> {
 
     /// Parses the options of XCLAIM, and returns FORCE and LASTID.
     fn parse_options(&mut self, words: &[Bytes]) -> Result<(bool, Id)> {
-        let (mut words, mut force, mut last_id, now_ms) =
-            (words.iter(), false, Id::MIN, self.now_ms);
+        let mut words = words.iter();
+        let mut force = false;
+        let mut last_id = Id::MIN;
+        let now_ms = self.now_ms;
         let number = |value: &[u8], option: &str| match parse_integer(value) {
             Some(number) => Ok(u64::try_from(number).ok()),
             None => fail(format!("Invalid {option} option argument for XCLAIM")),

@@ -193,7 +193,8 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         count: u64,
         wanted: impl Fn(&Pending) -> bool,
     ) -> Result<Vec<Pending>> {
-        let (Range { mut start, end }, id_offset) = (self.positions(pel, ids)?, pel.prefix().len());
+        let Range { mut start, end } = self.positions(pel, ids)?;
+        let id_offset = pel.prefix().len();
         let mut selected = Vec::new();
         while start < end && (selected.len() as u64) < count {
             let step = start..end.min(start + SCAN_STEP);
@@ -242,7 +243,8 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         for (pel, value) in
             [(group.pel(), pending(first).encode()), (group.pel_of(owner), Bytes::new())]
         {
-            let (prefix, start) = (pel.prefix(), pel.key(first));
+            let prefix = pel.prefix();
+            let start = pel.key(first);
             let element =
                 |id: &Id| Element { key: key(&prefix, &id.encode()), value: value.clone() };
             let position = self.tree.partition_point(|key| *key < *start)?;
@@ -270,7 +272,8 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
     }
 
     fn positions(&mut self, pel: &Pel<'_>, ids: RangeInclusive<Id>) -> Result<Range<u64>> {
-        let (from, to) = (pel.key(*ids.start()), pel.key(*ids.end()));
+        let from = pel.key(*ids.start());
+        let to = pel.key(*ids.end());
         let start = self.tree.partition_point(|key| *key < *from)?;
         Ok(start..self.tree.partition_point(|key| *key <= *to)?.max(start))
     }

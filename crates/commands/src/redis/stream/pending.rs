@@ -17,7 +17,8 @@ pub(super) fn xack(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some((mut stream, group)) = Stream::open_group(db, args.at(1), args.at(2))? else {
         return Ok(Frame::Integer(0));
     };
-    let (mut groups, mut acknowledged) = (stream.groups(), 0);
+    let mut groups = stream.groups();
+    let mut acknowledged = 0;
     for id in Id::parse_all(args.rest(3))? {
         if let Some(pending) = groups.pending(&group, id)? {
             groups.release(&group, &pending)?;
@@ -30,7 +31,9 @@ pub(super) fn xack(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 pub(super) fn xpending(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let query = (args.len() > 3).then(|| Query::parse(args.rest(3))).transpose()?;
-    let (key, name, now_ms) = (args.at(1), args.at(2), db.now_ms());
+    let key = args.at(1);
+    let name = args.at(2);
+    let now_ms = db.now_ms();
     let (mut stream, group) =
         Stream::open_group(db, key, name)?.ok_or_else(|| no_key_or_group(key, name, ""))?;
     match query {
@@ -91,8 +94,8 @@ impl<'w> Query<'w> {
         let selected = groups.select(&pel, self.ids, self.count, is_idle)?;
         let names = groups.owner_names(group, &selected)?;
         let rows = selected.iter().zip(names).map(|(pending, name)| {
-            let (idle, deliveries) =
-                (Frame::count(pending.idle_ms(now_ms)), Frame::count(pending.deliveries));
+            let idle = Frame::count(pending.idle_ms(now_ms));
+            let deliveries = Frame::count(pending.deliveries);
             Frame::Array(vec![pending.id.into(), Frame::Bulk(name), idle, deliveries])
         });
         Ok(Frame::Array(rows.collect()))

@@ -23,7 +23,8 @@ pub(super) fn xrevrange(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn range(db: &mut Db<'_, '_>, args: Args<'_>, reverse: bool) -> Result<Frame> {
     let (start, end) = if reverse { (3, 2) } else { (2, 3) };
-    let (ids, mut count) = (Id::parse_interval(args.at(start), args.at(end))?, u64::MAX);
+    let ids = Id::parse_interval(args.at(start), args.at(end))?;
+    let mut count = u64::MAX;
     for option in args.rest(4).chunks(2) {
         match option {
             [word, value] if is(word, "COUNT") => count = integer(value)?.try_into().unwrap_or(0),

@@ -16,7 +16,8 @@ const WOKEN_COUNT: u64 = 1000;
 
 pub(super) fn xread(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let request = Request::parse(db, args, false)?;
-    let (mut streams, mut positions) = (Vec::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut positions = Vec::new();
     for (key, word) in request.streams() {
         let collection = db.open_awaited(key, ValueType::STREAM)?;
         let stream = collection.map(|collection| Stream::new(db, collection)).transpose()?;
@@ -116,7 +117,8 @@ fn deliver_new(
         group.entries_read = stream.summary.advance(group.entries_read, id);
         group.last_delivered = id;
     }
-    let (now_ms, mut groups) = (stream.now_ms(), stream.groups());
+    let now_ms = stream.now_ms();
+    let mut groups = stream.groups();
     groups.update(group)?;
     let owner = groups.touch_consumer(group, consumer, now_ms)?;
     if !request.no_ack {
@@ -135,8 +137,8 @@ fn deliver_again(
 ) -> Result<Frame> {
     let now_ms = stream.now_ms();
     let pel = group.pel_of(stream.groups().touch_consumer(group, consumer, now_ms)?);
-    let (history, mut entries) =
-        (stream.groups().select(&pel, after.successors(), count, |_| true)?, Vec::new());
+    let history = stream.groups().select(&pel, after.successors(), count, |_| true)?;
+    let mut entries = Vec::new();
     for pending in history {
         let Some(entry) = stream.entry(pending.id)? else {
             entries.push(Frame::Array(vec![pending.id.into(), Frame::NullArray]));
@@ -163,7 +165,8 @@ struct Request<'w> {
 
 impl<'w> Request<'w> {
     fn parse(db: &Db<'_, '_>, args: Args<'w>, grouped: bool) -> Result<Request<'w>> {
-        let (mut request, mut words) = (Request::default(), args.rest(1));
+        let mut request = Request::default();
+        let mut words = args.rest(1);
         let only_grouped = |option: &str| match grouped {
             true => Ok(()),
             false => fail(format!(

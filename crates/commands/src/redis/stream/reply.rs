@@ -32,7 +32,8 @@ pub(super) fn no_group(key: &[u8], group: &[u8]) -> Fault {
 
 /// The options of a subcommand are malformed.
 pub(super) fn subcommand_syntax(args: Args<'_>) -> Fault {
-    let (name, command) = (quoted(args.at(1)), String::from_utf8_lossy(args.at(0)).to_uppercase());
+    let name = quoted(args.at(1));
+    let command = String::from_utf8_lossy(args.at(0)).to_uppercase();
     let text =
         format!("unknown subcommand or wrong number of arguments for {name}. Try {command} HELP.");
     ErrorReply::err(text).into()

@@ -126,7 +126,9 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         if from > to.min(last_id) {
             return Ok(0..0);
         }
-        let (from_key, to_key, mut tree) = (from.encode(), to.encode(), self.tree());
+        let from_key = from.encode();
+        let to_key = to.encode();
+        let mut tree = self.tree();
         let start = if from <= first_id {
             0
         } else {

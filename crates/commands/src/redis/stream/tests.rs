@@ -178,7 +178,8 @@ fn the_full_description_lists_groups_and_consumers() {
 #[test]
 fn groups_are_independent_and_leave_nothing_behind() {
     let mut client = filled(3);
-    let (records, long) = (client.store.records.len(), "n".repeat(200));
+    let records = client.store.records.len();
+    let long = "n".repeat(200);
     // Numbers from 128 on take two bytes.
     for group in 0..150 {
         client.run(&format!("XGROUP CREATE s {long}{group} 0"));

@@ -14,7 +14,9 @@ use crate::error::{ErrorReply, Result, fail, syntax};
 const DEFAULT_LIMIT: u64 = 100 * BLOCK_ENTRIES;
 
 pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (mut options, mut words, mut creates) = (Trim::default(), args.rest(2), true);
+    let mut options = Trim::default();
+    let mut words = args.rest(2);
+    let mut creates = true;
     loop {
         words = options.parse(words)?;
         let Some((_, rest)) = words.split_first().filter(|(word, _)| is(word, "NOMKSTREAM")) else {
@@ -77,7 +79,9 @@ pub(super) fn xdel(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 pub(super) fn xsetid(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (id, mut entries_added, mut max_deleted_id) = (Id::parse(args.at(2))?, None, Id::MIN);
+    let id = Id::parse(args.at(2))?;
+    let mut entries_added = None;
+    let mut max_deleted_id = Id::MIN;
     for option in args.rest(3).chunks(2) {
         match option {
             [word, value] if is(word, "ENTRIESADDED") => {

@@ -56,7 +56,8 @@ pub(super) fn destroy(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 pub(super) fn create_consumer(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let (now_ms, (mut stream, group)) = (db.now_ms(), open_group(db, args)?);
+    let now_ms = db.now_ms();
+    let (mut stream, group) = open_group(db, args)?;
     if stream.groups().consumer(&group, args.at(4))?.is_some() {
         return Ok(Frame::Integer(0));
     }
@@ -77,7 +78,9 @@ pub(super) fn delete_consumer(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Fra
 
 /// Parses MKSTREAM, if it is allowed, and ENTRIESREAD.
 fn options(args: Args<'_>, may_create: bool) -> Result<(bool, Option<u64>)> {
-    let (mut words, mut creates_stream, mut entries_read) = (args.rest(5), false, None);
+    let mut words = args.rest(5);
+    let mut creates_stream = false;
+    let mut entries_read = None;
     loop {
         match words {
             [] => return Ok((creates_stream, entries_read)),

@@ -56,7 +56,9 @@ pub(super) fn stream(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 pub(super) fn groups(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut stream = open(db, args)?;
-    let (summary, mut groups, mut rows) = (stream.summary, stream.groups(), Vec::new());
+    let summary = stream.summary;
+    let mut groups = stream.groups();
+    let mut rows = Vec::new();
     for group in groups.all()? {
         let counts = [
             ("name", Frame::Bulk(group.name.clone())),
@@ -70,7 +72,9 @@ pub(super) fn groups(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 pub(super) fn consumers(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut stream = open(db, args)?;
-    let (now_ms, mut groups, mut rows) = (stream.now_ms(), stream.groups(), Vec::new());
+    let now_ms = stream.now_ms();
+    let mut groups = stream.groups();
+    let mut rows = Vec::new();
     let group = groups.group(args.at(3))?.ok_or_else(|| no_group(args.at(2), args.at(3)))?;
     for consumer in groups.consumers(&group)? {
         rows.push(map([

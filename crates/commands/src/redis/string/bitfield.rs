@@ -137,7 +137,8 @@ impl Field {
 }
 
 fn parse(mut words: &[Bytes]) -> Result<Vec<Operation>, ErrorReply> {
-    let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
     loop {
         words = match words {
             [] => return Ok(operations),
@@ -150,7 +151,8 @@ fn parse(mut words: &[Bytes]) -> Result<Vec<Operation>, ErrorReply> {
                 rest
             }
             [word, kind, at, number, rest @ ..] if is(word, "SET") || is(word, "INCRBY") => {
-                let (field, number) = (Field::parse(kind, at)?, integer(number)?);
+                let field = Field::parse(kind, at)?;
+                let number = integer(number)?;
                 let change =
                     if is(word, "SET") { Change::Set(number) } else { Change::Add(number) };
                 operations.push(Operation { field, change: Some(change), overflow });

@@ -66,7 +66,8 @@ pub(super) fn bitpos(call: &Invocation) -> Planned {
         1 => true,
         _ => return Err(ErrorReply::err("The bit argument must be 1 or 0.")),
     };
-    let (span, has_end) = (Span::parse(args(call).rest(3)), call.args.len() > 4);
+    let span = Span::parse(args(call).rest(3));
+    let has_end = call.args.len() > 4;
     read(key(call, 1)?, move |value| {
         let Some(value) = value else { return Ok(Frame::Integer(-i64::from(on))) };
         // Without an end, the value counts as padded with zeros.
@@ -122,7 +123,8 @@ fn find(bytes: &[u8], bits: Range<usize>, on: bool) -> Option<usize> {
 
 /// How many of these bits are set.
 fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
-    let (first, behind) = (bits.start / 8, bits.end.div_ceil(8));
+    let first = bits.start / 8;
+    let behind = bits.end.div_ceil(8);
     let inside = bytes.get(first..behind).unwrap_or_default();
     let whole: u64 = inside.iter().map(|byte| u64::from(byte.count_ones())).sum();
     let before = inside.first().map_or(0, |byte| byte & !(0xff >> (bits.start % 8)));

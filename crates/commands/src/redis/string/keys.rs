@@ -54,7 +54,8 @@ pub(super) fn copy(call: &Invocation) -> Planned {
     if args(call).at(1) == args(call).at(2) {
         return Err(ErrorReply::err("source and destination objects are the same"));
     }
-    let (from, to) = (key(call, 1)?, key(call, 2)?);
+    let from = key(call, 1)?;
+    let to = key(call, 2)?;
     let free = (!replace).then(|| absent(to.clone()));
     let compare = std::iter::once(present(from.clone())).chain(free).collect();
     conditional(compare, vec![Step::new(to, Action::Copy { from })])
@@ -62,7 +63,8 @@ pub(super) fn copy(call: &Invocation) -> Planned {
 
 /// `RENAME key newkey`
 pub(super) fn rename(call: &Invocation) -> Planned {
-    let (from, to) = (key(call, 1)?, key(call, 2)?);
+    let from = key(call, 1)?;
+    let to = key(call, 2)?;
     let compare = vec![present(from.clone())];
     plan(Txn { compare, then: moved(from, to), atomic: true, ..Txn::default() }, |answer| {
         answer.steps.iter().try_for_each(check)?;
@@ -72,7 +74,8 @@ pub(super) fn rename(call: &Invocation) -> Planned {
 
 /// `RENAMENX key newkey`
 pub(super) fn renamenx(call: &Invocation) -> Planned {
-    let (from, to) = (key(call, 1)?, key(call, 2)?);
+    let from = key(call, 1)?;
+    let to = key(call, 2)?;
     let compare = vec![present(from.clone()), absent(to.clone())];
     let otherwise = vec![Step::new(from.clone(), Action::Read)];
     plan(Txn { compare, then: moved(from, to), otherwise, atomic: true }, |answer| {

@@ -32,7 +32,8 @@ pub(super) fn lcs(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         }
         _ => Ok(db.string(key)?.unwrap_or_default()),
     };
-    let (a, b) = (value(args.at(1))?, value(args.at(2))?);
+    let a = value(args.at(1))?;
+    let b = value(args.at(2))?;
     let options = options(args.rest(3))?;
     let Some(table) = Table::new(&a, &b) else {
         return fail(format!(
@@ -120,7 +121,8 @@ impl<'a> Table<'a> {
         lengths.resize(width, 0);
         for &of_a in a {
             let above = lengths.len() - width;
-            let (mut left, mut diagonal) = (0, 0);
+            let mut left = 0;
+            let mut diagonal = 0;
             lengths.push(0);
             for (at, &of_b) in (above + 1..).zip(b) {
                 let up = lengths.get(at).copied().unwrap_or(0);
@@ -145,7 +147,8 @@ impl<'a> Table<'a> {
     /// redis-server finds: from the end, where the bytes differ, `b` is shortened first.
     fn parts(&self) -> Vec<Part> {
         let mut parts: Vec<Part> = Vec::new();
-        let (mut i, mut j) = (self.a.len(), self.b.len());
+        let mut i = self.a.len();
+        let mut j = self.b.len();
         while let (Some(of_a), Some(of_b)) = (last(self.a, i), last(self.b, j)) {
             if of_a == of_b {
                 (i, j) = (i - 1, j - 1);

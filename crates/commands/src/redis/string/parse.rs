@@ -37,7 +37,8 @@ pub(super) fn range(start: i64, end: i64, len: usize) -> Option<std::ops::Range<
 pub(super) fn clamped(start: i64, end: i64, len: usize) -> Option<std::ops::Range<usize>> {
     let len = i64::try_from(len).ok()?;
     let from_end = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    let (start, end) = (from_end(start), from_end(end).min(len - 1));
+    let start = from_end(start);
+    let end = from_end(end).min(len - 1);
     if start > end {
         return None;
     }
@@ -125,7 +126,8 @@ impl SetOptions {
     /// They conflict, or the time is invalid.
     pub fn parse(words: &[impl AsRef<[u8]>], now_ms: u64) -> Result<SetOptions, ErrorReply> {
         let mut options = SetOptions::default();
-        let (mut time, mut keep_ttl) = (None, false);
+        let mut time = None;
+        let mut keep_ttl = false;
         let mut words = words.iter().map(AsRef::as_ref);
         while let Some(word) = words.next() {
             if is(word, "NX") && options.exists != Some(true) {

@@ -19,7 +19,8 @@ pub(super) fn get(call: &Invocation) -> Planned {
 /// `SET key value [NX | XX] [GET] [EX | PX | EXAT | PXAT time | KEEPTTL]`
 pub(super) fn set(call: &Invocation) -> Planned {
     let SetOptions { expiry, exists, get } = SetOptions::parse(args(call).rest(3), call.now_ms)?;
-    let (key, value) = (key(call, 1)?, value(call, 2)?);
+    let key = key(call, 1)?;
+    let value = value(call, 2)?;
     let compare = exists.map(|exists| if exists { present } else { absent }(key.clone()));
     let read = exists.map(|_| Step { key: key.clone(), action: Action::Read, previous: get });
     let txn = Txn {
@@ -97,7 +98,8 @@ pub(super) fn setrange(call: &Invocation) -> Planned {
 
 /// `GETRANGE key start end` and `SUBSTR`
 pub(super) fn getrange(call: &Invocation) -> Planned {
-    let (start, end) = (args(call).integer(2)?, args(call).integer(3)?);
+    let start = args(call).integer(2)?;
+    let end = args(call).integer(3)?;
     read(key(call, 1)?, move |value| {
         let value = value.unwrap_or_default();
         Ok(Frame::Bulk(value.slice(range(start, end, value.len()).unwrap_or(0..0))))

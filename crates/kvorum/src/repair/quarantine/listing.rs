@@ -27,7 +27,8 @@ pub struct Listing {
 /// # Errors
 /// If no node answers.
 pub async fn list(client: &Client, from: Option<Version>, limit: u32) -> Result<Listing, Error> {
-    let (mut pages, mut silent) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut silent = Vec::new();
     for (node, its_client) in nodes::each(client).await? {
         let page = match its_client {
             Some(its_client) => its_client.quarantine(from, limit).await.ok(),

@@ -61,7 +61,8 @@ pub(super) fn meet_by_name(me: &Candidate, name: &Name) -> Result<Contact, Refus
     let refuse = |kind, reason| Err(Refusal { kind, reason });
     let Candidate { cluster, node, nonce, .. } = me;
     if name.cluster != *cluster {
-        let (other, theirs) = (name.node, &name.cluster);
+        let other = name.node;
+        let theirs = &name.cluster;
         let reason = format!(
             "node {other} belongs to the cluster {theirs:?} and node {node} to {cluster:?}"
         );

@@ -33,7 +33,8 @@ pub(super) fn check_peers(peers: &[PeerAddress], metadata: &Metadata) -> Result<
             &members.join(","),
         )));
     }
-    let (listed, count) = (peers.len(), metadata.nodes.len());
+    let listed = peers.len();
+    let count = metadata.nodes.len();
     if listed <= count {
         return Ok(());
     }

@@ -79,7 +79,8 @@ impl Targets {
                 return;
             }
         }
-        let (this, host) = (Rc::clone(this), said.host.clone());
+        let this = Rc::clone(this);
+        let host = said.host.clone();
         spawn_local(async move { this.look_up(node, host, port).await });
     }
 

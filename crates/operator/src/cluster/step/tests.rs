@@ -34,7 +34,8 @@ pub fn healthy(count: u32) -> State {
             ..Node::default()
         }
     });
-    let (mut cluster, mut keyspace) = (ClusterStatus::default(), KeyspaceInfo::default());
+    let mut cluster = ClusterStatus::default();
+    let mut keyspace = KeyspaceInfo::default();
     (cluster.settled, cluster.feature_level) = (true, 1);
     (keyspace.name, keyspace.replication_factor, keyspace.partitions) = ("default".into(), 3, 16);
     State {
@@ -84,7 +85,8 @@ fn assert_waits(spec: &Spec, state: &State, text: &str) {
 
 #[test]
 fn a_new_node_gets_a_number_that_was_never_used_and_the_emptiest_zone() {
-    let (mut spec, mut state) = (spec(4), healthy(3));
+    let mut spec = spec(4);
+    let mut state = healthy(3);
     spec.zones = vec!["x".into(), "y".into()];
     for (id, zone) in [(1, "x"), (2, "y"), (3, "x")] {
         node(&mut state, id).pinned_zone = Some(zone.into());
@@ -105,7 +107,8 @@ fn nothing_is_scaled_or_restarted_without_a_metadata_quorum() {
 
 #[test]
 fn a_scale_in_drains_stops_and_removes_one_node_after_the_other() {
-    let (spec, mut state) = (spec(3), healthy(5));
+    let spec = spec(3);
+    let mut state = healthy(5);
     assert_eq!(decide(&spec, &state), Step::Choose(5));
     node(&mut state, 5).leaving = true;
     assert_eq!(decide(&spec, &state), Step::Drain(5));
@@ -202,7 +205,8 @@ fn a_node_that_somebody_else_removed_keeps_its_volume() {
 
 #[test]
 fn a_revision_that_fails_its_check_touches_no_node() {
-    let (spec, mut state) = (spec(4), healthy(3));
+    let spec = spec(4);
+    let mut state = healthy(3);
     state.revision = "b".into();
     crash(&mut state, 1);
     assert_eq!(decide(&spec, &state), Step::StartCheck(1));
@@ -214,7 +218,8 @@ fn a_revision_that_fails_its_check_touches_no_node() {
 
 #[test]
 fn an_upgrade_stalls_at_a_node_that_does_not_return_and_can_be_rolled_back() {
-    let (spec, mut state) = (spec(5), healthy(5));
+    let spec = spec(5);
+    let mut state = healthy(5);
     (state.revision, state.check) = ("b".into(), Check::Passed);
     assert_eq!(decide(&spec, &state), Step::Restart { node: 5, gated: true });
     update(&mut state, 5);
@@ -341,7 +346,8 @@ fn a_refused_stop_holds_up_no_scale_out() {
 
 #[test]
 fn only_a_claim_that_never_had_a_volume_follows_the_class_and_zones() {
-    let (mut spec, mut state) = (spec(3), healthy(3));
+    let mut spec = spec(3);
+    let mut state = healthy(3);
     node(&mut state, 1).class = Some("typo".into());
     node(&mut state, 2).pinned_zone = Some("x".into());
     assert_eq!(decide(&spec, &state), Step::Done);
@@ -394,7 +400,8 @@ fn a_lost_volume_does_not_hold_up_the_rollback_that_restores_its_quorum() {
 
 #[test]
 fn the_feature_level_and_partitions_rise_only_on_request() {
-    let (mut spec, mut state) = (spec(3), healthy(3));
+    let mut spec = spec(3);
+    let mut state = healthy(3);
     state.nodes.iter_mut().for_each(|node| node.member.as_mut().unwrap().max_feature_level = 2);
     spec.partitions = Some(8);
     assert_eq!(decide(&spec, &state), Step::Done);

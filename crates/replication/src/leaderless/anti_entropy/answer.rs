@@ -83,14 +83,16 @@ impl Responder<'_, '_> {
         }
         let shows_corrupt = mutated!(self.options, Mutation::IgnoreCorrupt);
         let view = View { keyspace, upper, horizon: self.horizon.horizon(), shows_corrupt };
-        let (range, most) = ((from, to.as_ref()), self.options.limits.session_records);
+        let range = (from, to.as_ref());
+        let most = self.options.limits.session_records;
         let listed = diff::list(self.ctx.store, view, buckets, range, most);
         self.ctx.pace.background.looked(listed.looked);
         SyncMessage::Unmatched(listed.unmatched(view, asked))
     }
 
     fn fetch(&mut self, keyspace: KeyspaceId, places: Vec<Cursor>) -> SyncMessage {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for Cursor { slot, key } in places {
             if !self.options.holds(keyspace, slot) {
                 return SyncMessage::Declined(Decline::NotReplica);
@@ -119,7 +121,8 @@ impl Responder<'_, '_> {
 
 /// What this replica tells when a session begins.
 pub(super) fn opening(options: &Options, horizon: &Horizon, ctx: &Context<'_>) -> Opening {
-    let (first, last) = (*options.slots.start(), *options.slots.end());
+    let first = *options.slots.start();
+    let last = *options.slots.end();
     let sum =
         |&(keyspace, ..): &(KeyspaceId, _, _)| (keyspace, ctx.store.sum(keyspace, first, last));
     let sums = options.keyspaces.iter().map(sum).collect();
@@ -136,8 +139,10 @@ pub(super) fn read(
     match ctx.store.value(keyspace, slot, &key) {
         Ok(Some((stored, value))) => {
             let header = stored.header;
-            let (version, value_type, tag, expire_ms) =
-                (header.version, header.value_type, header.tag, header.expire_ms);
+            let version = header.version;
+            let value_type = header.value_type;
+            let tag = header.tag;
+            let expire_ms = header.expire_ms;
             let value = (!header.tombstone).then_some(value);
             Some((
                 Record { keyspace, slot, key, version, value_type, tag, expire_ms, value },

@@ -128,7 +128,8 @@ impl Listed {
     /// How this differs from what the other replica has `asked` about.
     pub(super) fn unmatched(self, view: View, asked: &Listing) -> Unmatched {
         let mut found = vec![false; asked.prints.len()];
-        let (mut matched, mut items) = (0_u64, Vec::new());
+        let mut matched = 0_u64;
+        let mut items = Vec::new();
         for held in self.items.into_iter().filter(|held| !held.corrupt) {
             let print = view.print(held.hash);
             let first = asked.prints.partition_point(|other| *other < print);
@@ -169,7 +170,8 @@ pub(super) fn difference(listed: Listed, answer: Unmatched, sends_older: bool) -
     let Unmatched { until, matched, missing, items } = answer;
     let mut theirs: BTreeMap<Cursor, Version> =
         items.into_iter().map(|item| (item.place, item.version)).collect();
-    let (mut push, mut fetch) = (Vec::new(), Vec::new());
+    let mut push = Vec::new();
+    let mut fetch = Vec::new();
     let mut ours = 0_u64;
     let mut missing = missing.into_iter().peekable();
     for (at, Held { item, hash, corrupt }) in (0..).zip(listed.items) {

@@ -269,7 +269,8 @@ impl Session {
         self.is_open = true;
         self.through = at.horizon.fence().min(theirs.fence);
         let ours = opening(at.options, at.horizon, at.ctx);
-        let (first, last) = (*at.options.slots.start(), *at.options.slots.end());
+        let first = *at.options.slots.start();
+        let last = *at.options.slots.end();
         let unequal = ours.sums.into_iter().rev().filter(|sum| !theirs.sums.contains(sum));
         let unequal: Vec<KeyspaceId> = unequal.map(|(keyspace, _)| keyspace).collect();
         self.ranges.extend(unequal.iter().map(|of| Ranges::over(*of, first, last)));
@@ -288,7 +289,8 @@ impl Session {
 
     fn on_unequal(&mut self, at: &mut SyncContext<'_, '_>, asked: &Ranges, unequal: Unequal) {
         let mut compared = unequal.compared;
-        let (mut buckets, mut inner) = (Vec::new(), Vec::new());
+        let mut buckets = Vec::new();
+        let mut inner = Vec::new();
         let mut room = SUMS;
         for (number, sums) in unequal.ranges {
             let Some((first, last)) = asked.range(number) else { continue };
@@ -391,7 +393,9 @@ impl Session {
         };
         let after = Some(after).filter(|_| !mutated!(at.options, Mutation::CleanBeforeDurable));
         self.step += 1;
-        let (session, step, body) = (self.id, self.step, SyncMessage::Close(result));
+        let session = self.id;
+        let step = self.step;
+        let body = SyncMessage::Close(result);
         at.ctx.out.send_after(after, at.ctx.me, Message::Sync { session, step, body });
         self.awaits = Expected::Closing;
         self.heard(at);

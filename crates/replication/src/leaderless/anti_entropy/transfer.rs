@@ -186,7 +186,8 @@ impl Transfer {
         at.ctx.pace.background.correct(0, 1, weight);
         let op = at.ids.next(at.ctx.clock.writer());
         self.sent.insert(op, (record.header(), Chunk::of(&record.key)));
-        let (kind, timeout) = (WriteKind::Repair, at.options.limits.session_timeout);
+        let kind = WriteKind::Repair;
+        let timeout = at.options.limits.session_timeout;
         at.ctx
             .out
             .send(to, Message::Write { op, epoch: at.options.epoch(), record, kind, timeout });

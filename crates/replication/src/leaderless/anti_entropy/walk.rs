@@ -43,7 +43,9 @@ impl Walk {
         let to = listed.next.clone();
         let is_listed = |bucket: &&Bucket| to.as_ref().is_none_or(|to| bucket.slot <= to.slot);
         let buckets = buckets.iter().take_while(is_listed).copied().collect();
-        let (keyspace, from, prints) = (*keyspace, from.clone(), listed.prints(view));
+        let keyspace = *keyspace;
+        let from = from.clone();
+        let prints = listed.prints(view);
         (Listing { keyspace, upper: view.upper, buckets, from, to, prints }, listed)
     }
 

@@ -22,8 +22,9 @@ pub(super) fn list(
     span: &SlotSpan,
     peer: NodeId,
 ) -> (Vec<Listed>, Option<Cursor>) {
-    let (seed, mut room, mut items) =
-        (ctx.store.digest_seed(), ctx.pace.step(peer, STEP), Vec::new());
+    let seed = ctx.store.digest_seed();
+    let mut room = ctx.pace.step(peer, STEP);
+    let mut items = Vec::new();
     let is_inside = |place: &Cursor| span.to.as_ref().is_none_or(|to| place < to);
     for run in span.slots.chunk_by(|one, next| one.get() + 1 == next.get()) {
         let (Some(&first), Some(&last)) = (run.first(), run.last()) else { continue };

@@ -27,7 +27,8 @@ pub(super) struct Pass {
 
 impl Pass {
     pub(super) fn new(options: &Options) -> Pass {
-        let (start, end) = (options.slots.start().get(), options.slots.end().get());
+        let start = options.slots.start().get();
+        let end = options.slots.end().get();
         let ranges = options.keyspaces.iter().flat_map(|&(keyspace, ..)| {
             (start..=end).step_by(RANGE.into()).filter_map(move |first| {
                 Some((keyspace, Slot::new(first)?, Slot::new(end.min(first + RANGE - 1))?))

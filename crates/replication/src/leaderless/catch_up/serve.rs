@@ -86,7 +86,8 @@ fn fetch(
 ) -> Vec<u64> {
     let (items, next) = list(ctx, span, from);
     page.next = next;
-    let (mut bytes, most) = (0, ctx.pace.step(from, STEP).bytes);
+    let mut bytes = 0;
+    let most = ctx.pace.step(from, STEP).bytes;
     for Listed { place, stored, hash } in items {
         if known.remove(&hash) {
             continue;

@@ -161,8 +161,9 @@ pub(in super::super) fn teardown(
     partition: PartitionId,
     children: &[(PartitionId, RangeInclusive<Slot>)],
 ) -> Vec<Change> {
-    let (keyspace, slot, from) =
-        (KeyspaceId::LOCAL, Slot::default(), Bytes::from(prefix(partition)));
+    let keyspace = KeyspaceId::LOCAL;
+    let slot = Slot::default();
+    let from = Bytes::from(prefix(partition));
     let page =
         store.page(keyspace, &Cursor { slot, key: from.clone() }, slot, &from, PAGE, Want::Value);
     let mut changes = Vec::new();

@@ -132,7 +132,8 @@ impl Target {
     /// The target may lack a write to this key; the replica here has it.
     pub(super) fn remember(&mut self, options: &Options, ctx: &mut Context<'_>, key: Key) {
         let now = ctx.now.mono;
-        let (weight, limits) = (key.weight(), &options.limits);
+        let weight = key.weight();
+        let limits = &options.limits;
         let room = self.share.has_room(weight, limits.hint_keys, limits.hint_bytes)
             || mutated!(options, Mutation::UnboundedHints);
         if !room || (!ctx.peers.is_up(self.node) && self.is_away_for_long(options, now)) {
@@ -310,7 +311,8 @@ impl Target {
 
     /// The target is away: once it has been for long, gives up a few keys for their slots.
     fn wait_for_target(&mut self, replay: &mut Replay<'_, '_>, now: Mono) -> Option<Mono> {
-        let (options, ctx) = (replay.options, &mut *replay.ctx);
+        let options = replay.options;
+        let ctx = &mut *replay.ctx;
         if !self.is_away_for_long(options, now) {
             return Some(now + POLL);
         }

@@ -103,7 +103,8 @@ impl Round {
         let kind = if early { Kind::Drain } else { Kind::Fence };
         let early = early.then_some(Duration::ZERO);
         let question = Poll { op, kind, heard: BTreeSet::new() };
-        let (incarnations, clean) = (BTreeMap::new(), BTreeSet::new());
+        let incarnations = BTreeMap::new();
+        let clean = BTreeSet::new();
         Round { horizon, me, members, incarnations, clean, early, question, wake }
     }
 

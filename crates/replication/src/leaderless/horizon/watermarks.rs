@@ -73,7 +73,9 @@ impl Watermarks {
     }
 
     fn changes(&self, store: &dyn Store, partition: PartitionId) -> [Change; 2] {
-        let (keyspace, slot, key) = (KeyspaceId::LOCAL, Slot::default(), key(partition));
+        let keyspace = KeyspaceId::LOCAL;
+        let slot = Slot::default();
+        let key = key(partition);
         let stored = store.header(keyspace, slot, &key);
         // Versions of local records only count.
         let hlc = stored.map_or(Hlc(1), |stored| stored.header.version.hlc.next());
@@ -105,13 +107,15 @@ impl Watermarks {
     }
 
     fn decode(mut input: Bytes) -> Option<Watermarks> {
-        let (format, flags) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
+        let format = input.try_get_u8().ok()?;
+        let flags = input.try_get_u8().ok()?;
         let stale = (format, flags) == (GC_HORIZON.current, INCOMPLETE | STALE);
         if !stale && (format != PLAIN_FORMAT || flags & !INCOMPLETE != 0) {
             return None;
         }
         let incomplete = flags & INCOMPLETE != 0;
-        let (horizon, fence) = (get_hlc(&mut input).ok()?, get_hlc(&mut input).ok()?);
+        let horizon = get_hlc(&mut input).ok()?;
+        let fence = get_hlc(&mut input).ok()?;
         let incarnation = get_version(&mut input).ok()?;
         let sound = input.is_empty() && horizon <= fence;
         sound.then_some(Watermarks { horizon, fence, incarnation, incomplete, stale })

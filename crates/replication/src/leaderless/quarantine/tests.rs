@@ -54,7 +54,8 @@ fn left(store: &mut MemoryStore) -> Vec<u64> {
 #[test]
 fn entries_are_read_page_by_page_and_none_twice() {
     let mut store = store(5);
-    let (mut from, mut seen) = (Some(Version::default()), Vec::new());
+    let mut from = Some(Version::default());
+    let mut seen = Vec::new();
     while let Some(start) = from {
         let two = ScanLimit { items: 2, bytes: usize::MAX };
         let (entries, next) = entries(&mut store, start, two);
@@ -66,7 +67,8 @@ fn entries_are_read_page_by_page_and_none_twice() {
 
 #[test]
 fn what_is_discarded_is_gone_and_the_others_are_counted_as_before() {
-    let (mut store, mut size) = (store(5), Size::default());
+    let mut store = store(5);
+    let mut size = Size::default();
     let before = size.bytes(&mut store);
     let one = discard(&mut store, &mut size, &(version(2)..=version(2))).unwrap();
     assert_eq!((one.entries, one.after, one.next), (1, Some(store.last()), None));
@@ -81,7 +83,8 @@ fn what_is_discarded_is_gone_and_the_others_are_counted_as_before() {
 
 #[test]
 fn many_are_discarded_a_thousand_at_a_time() {
-    let (mut store, mut size) = (store(1500), Size::default());
+    let mut store = store(1500);
+    let mut size = Size::default();
     let all = Version::default()..=version(u64::MAX);
     let first = discard(&mut store, &mut size, &all).unwrap();
     assert_eq!((first.entries, first.next), (1024, Some(version(1025))));

@@ -233,7 +233,8 @@ impl History {
         let settle = Duration::from_millis(20);
         let hints = seed.is_multiple_of(2);
         // Rounds in every pause, and GC horizons that follow closely.
-        let (gc_lag, gc_interval) = (settle, Duration::from_millis(64));
+        let gc_lag = settle;
+        let gc_interval = Duration::from_millis(64);
         let limits = Limits { hints, hint_keys, settle, gc_lag, gc_interval, ..Limits::SERVER };
         History {
             world: World::with_limits(nodes, limits, mutation),
@@ -361,7 +362,8 @@ impl History {
     }
 
     fn send(&mut self, node: NodeId, op: Op, level: Consistency, what: What) {
-        let (quorum, known) = (level != Consistency::One, self.known.clone());
+        let quorum = level != Consistency::One;
+        let known = self.known.clone();
         let ticket = self.world.request(node, op, level, None);
         self.asked.insert(ticket, Asked { node, what, quorum, known });
     }

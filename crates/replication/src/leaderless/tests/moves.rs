@@ -199,7 +199,8 @@ fn the_children_of_a_split_inherit_the_local_records() {
     world.input(id(1), crate::Input::Rebuild);
     let store = &mut world.node(id(1)).store;
     let read = |store: &mut dyn Store, key: &str| mirror::get_local(store, key.as_bytes()).unwrap();
-    let (marks, dirty) = (read(store, "floor/0/0"), read(store, "dirty/0/0/3"));
+    let marks = read(store, "floor/0/0");
+    let dirty = read(store, "dirty/0/0/3");
     assert!(marks.is_some() && dirty.is_some());
     let child = |number, key| (PartitionId { placement: 1, number }, Slot::of(key)..=Slot::of(key));
     let children = [child(1, b"a"), child(10, b"b")];
@@ -225,7 +226,8 @@ pub(super) fn cluster(mutation: Option<Mutation>) -> World {
 
 /// The assignment in a stage of the move; `Stable` is its end.
 pub(super) fn stage(stage: MoveStage) -> Assignment {
-    let (old, new) = (ids(&[1, 2, 3]), ids(&[1, 2, 4]));
+    let old = ids(&[1, 2, 3]);
+    let new = ids(&[1, 2, 4]);
     let (version, fence) = match stage {
         Joint => (2, 0),
         CatchUp => (3, 2),

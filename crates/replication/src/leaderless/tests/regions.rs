@@ -42,7 +42,8 @@ fn a_write_at_all_gets_above_a_local_write_that_a_majority_has_missed() {
 fn a_region_that_missed_the_end_of_its_replicas_does_not_hide_a_write_at_all() {
     let read = |mutation| {
         let world = &mut cluster(mutation);
-        let (all, kept) = (world.ids(), vec![id(1), id(2), id(3)]);
+        let all = world.ids();
+        let kept = vec![id(1), id(2), id(3)];
         let moving = Assignment { next: kept.clone(), fence: 4, ..Assignment::initial(all) };
         let fenced = Assignment { version: 5, stage: MoveStage::Fenced, ..moving };
         let moved =

@@ -205,7 +205,8 @@ fn ask(world: &mut World, n: &str, op: Op, level: &[&str]) {
 
 /// Does something to every message that is now in flight from one node to another.
 fn between(world: &mut World, from: &str, to: &str, act: fn(&mut World, usize)) {
-    let (from, to) = (node(from), node(to));
+    let from = node(from);
+    let to = node(to);
     let count = world.flights.iter().filter(|f| (f.from, f.to) == (from, to)).count();
     if count == 0 {
         // Where a rule is left out; otherwise it is a mistake in the script.

@@ -16,7 +16,8 @@ fn record(key: &str, at: u64, node: u32, value: Option<Bytes>) -> Record {
         writer: Writer::new(NodeId::new(node).unwrap(), 1),
     };
     let key = Bytes::copy_from_slice(key.as_bytes());
-    let (keyspace, slot) = (KeyspaceId::DEFAULT, Slot::of(&key));
+    let keyspace = KeyspaceId::DEFAULT;
+    let slot = Slot::of(&key);
     Record {
         keyspace,
         slot,
@@ -85,7 +86,8 @@ fn size(message: &Message) -> usize {
 #[test]
 fn one_differing_key_among_as_many_as_a_partition_of_a_million_has_costs_little() {
     // 256 partitions of a million keys hold four thousand each; here they lie in more slots.
-    let (one, other) = (id(1), id(2));
+    let one = id(1);
+    let other = id(2);
     let mut world = World::new(2, None);
     for n in 0..4000 {
         for node in [one, other] {
@@ -106,7 +108,8 @@ fn one_differing_key_among_as_many_as_a_partition_of_a_million_has_costs_little(
 #[test]
 fn differing_keys_among_thirty_equal_ones_each_cost_at_most_four_times_their_own_size() {
     // Buckets are as full as in a cluster of a million keys, where ten thousand differ.
-    let (one, other) = (id(1), id(2));
+    let one = id(1);
+    let other = id(2);
     let mut world = World::new(2, None);
     let mut own = 0;
     let mut key = (0..).map(|n| format!("key{n}"));
@@ -138,7 +141,8 @@ fn differing_keys_among_thirty_equal_ones_each_cost_at_most_four_times_their_own
 fn no_step_of_a_session_looks_at_many_records_however_many_a_slot_holds() {
     const KEYS: usize = 6000;
     const MOST: usize = 300;
-    let (one, other) = (id(1), id(2));
+    let one = id(1);
+    let other = id(2);
     let limits = Limits { hints: false, session_records: MOST, ..Limits::SERVER };
     let mut world = World::with_limits(2, limits, None);
     for n in 0..KEYS {
@@ -174,7 +178,8 @@ fn no_step_of_a_session_looks_at_many_records_however_many_a_slot_holds() {
 
 #[test]
 fn a_replica_with_more_urgent_work_is_asked_again_later() {
-    let (one, other) = (id(1), id(2));
+    let one = id(1);
+    let other = id(2);
     let mut world = World::new(2, None);
     hold(&mut world, other, record("key", 1, 1, Some(Bytes::from_static(b"value"))));
     world.pass(Duration::from_secs(10));

@@ -15,7 +15,8 @@ pub(super) fn message(message: &Message) -> String {
                 WriteKind::Repair => "repair",
             };
             let value = record.value.as_ref().map(|value| string(value));
-            let (key, what) = (string(&record.key), value.unwrap_or("(deleted)".to_owned()));
+            let key = string(&record.key);
+            let what = value.unwrap_or("(deleted)".to_owned());
             format!("{kind} {} {key}={what} @{}", operation(*op), version(record.version))
         }
         Message::Written { op, status } => format!("{} {}", operation(*op), self::status(*status)),
@@ -57,7 +58,8 @@ fn sync_message(body: &SyncMessage) -> String {
         SyncMessage::Opened(_) => "opened".to_owned(),
         SyncMessage::Declined(decline) => format!("declined: {decline:?}"),
         SyncMessage::Compare(ranges) => {
-            let (first, last) = (ranges.first.get(), ranges.last.get());
+            let first = ranges.first.get();
+            let last = ranges.last.get();
             format!("compare slots {first} to {last}, {} each", ranges.width)
         }
         SyncMessage::Unequal(unequal) => {
@@ -208,7 +210,8 @@ fn reading(hlc: Hlc) -> String {
 }
 
 fn operation(op: OpId) -> String {
-    let (start, count) = (op.0 >> 52, op.0 & ((1 << 52) - 1));
+    let start = op.0 >> 52;
+    let count = op.0 & ((1 << 52) - 1);
     match start {
         0 => "#-".to_owned(),
         1 => format!("#{count}"),

@@ -326,7 +326,8 @@ impl World {
         if !self.connected(one, other) || !whole(self.node(one)) || !whole(self.node(other)) {
             return;
         }
-        let ((horizon, fence), (other_horizon, other_fence)) = (self.marks(one), self.marks(other));
+        let (horizon, fence) = self.marks(one);
+        let (other_horizon, other_fence) = self.marks(other);
         if horizon != other_horizon {
             let (from, to) = if horizon > other_horizon { (one, other) } else { (other, one) };
             let body = HorizonMessage::Compare(horizon.max(other_horizon));
@@ -334,14 +335,16 @@ impl World {
             return self.flights.push(Flight { from, to, message });
         }
         let through = fence.min(other_fence);
-        let (here, there) = (self.shown(one, horizon), self.shown(other, horizon));
+        let here = self.shown(one, horizon);
+        let there = self.shown(other, horizon);
         let lacks = |shown: &Shown, held: &Shown| -> Vec<(Bytes, Header)> {
             let newer = |(key, header): &(&Bytes, &Header)| {
                 held.get(*key).is_none_or(|known| known.version < header.version)
             };
             shown.iter().filter(newer).map(|(key, header)| (key.clone(), *header)).collect()
         };
-        let (to_send, to_get) = (lacks(&here, &there), lacks(&there, &here));
+        let to_send = lacks(&here, &there);
+        let to_get = lacks(&there, &here);
         let settled = |(_, header): &(Bytes, Header)| header.version.hlc > through;
         if to_send.iter().chain(&to_get).all(settled) {
             self.node(one).replica.horizon_mut().clean_with(other, through);
@@ -362,7 +365,9 @@ impl World {
             return;
         };
         let Header { version, tombstone, tag, expire_ms, .. } = stored.header;
-        let (keyspace, slot, key) = (KeyspaceId::DEFAULT, Slot::of(key), key.clone());
+        let keyspace = KeyspaceId::DEFAULT;
+        let slot = Slot::of(key);
+        let key = key.clone();
         let value = (!tombstone).then_some(value);
         let record = Record {
             keyspace,
@@ -374,7 +379,9 @@ impl World {
             expire_ms,
             value,
         };
-        let (op, kind, timeout) = (crate::OpId::NONE, WriteKind::Repair, TIMEOUT);
+        let op = crate::OpId::NONE;
+        let kind = WriteKind::Repair;
+        let timeout = TIMEOUT;
         let message = Message::Write { op, epoch: 0, record, kind, timeout };
         self.flights.push(Flight { from, to, message });
     }
@@ -382,7 +389,8 @@ impl World {
     /// What a node holds, but for what may be purged.
     pub(super) fn shown(&mut self, node: NodeId, horizon: Hlc) -> Shown {
         let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
-        let (first, last) = (Cursor::start_of(Slot::default()), Slot::new(SLOTS - 1).unwrap());
+        let first = Cursor::start_of(Slot::default());
+        let last = Slot::new(SLOTS - 1).unwrap();
         let store = &mut self.node(node).store;
         let page = store.page(KeyspaceId::DEFAULT, &first, last, b"", limit, Want::Header);
         let items = page.items.into_iter().map(|(record, stored)| (record.key, stored.header));
@@ -403,7 +411,8 @@ impl World {
             let Node { replica, store, .. } = self.node(node);
             replica.root(store)
         };
-        let (of_one, of_other) = (root(one), root(other));
+        let of_one = root(one);
+        let of_other = root(other);
         let equal = of_one.filter(|root| Some(*root) == of_other).map(|root| root.fence);
         if equal.is_some() {
             self.sync(one);
@@ -497,7 +506,8 @@ impl World {
 
     /// A node starts again; if it finds its disk blank, it rebuilds.
     pub(super) fn start(&mut self, node: NodeId) {
-        let (limits, mutation) = (self.limits, self.mutation);
+        let limits = self.limits;
+        let mutation = self.mutation;
         // A node that has lost its log learns from its peers how far its clock had come.
         let known = self.nodes.iter().map(|node| node.clock.latest()).max().unwrap_or_default();
         let at = self.node(node);
@@ -526,7 +536,9 @@ impl World {
 
     /// A node adopts an assignment. If that adds it, it starts an empty replica.
     pub(super) fn assign(&mut self, node: NodeId, assignment: &Assignment) {
-        let (layout, limits, mutation) = (layout(assignment.clone()), self.limits, self.mutation);
+        let layout = layout(assignment.clone());
+        let limits = self.limits;
+        let mutation = self.mutation;
         let at = self.node(node);
         if at.layout.assignment(PARTITION).unwrap().since(node) != assignment.since(node) {
             (at.store, at.replica, at.rebuilding) =
@@ -634,7 +646,8 @@ fn layout(assignment: Assignment) -> Layout {
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };
-    let (version, nodes) = (assignment.version, assignment.hosts().collect());
+    let version = assignment.version;
+    let nodes = assignment.hosts().collect();
     let placement = Placement::of(vec![assignment], 3);
     Layout::new(version, nodes, vec![keyspace], vec![placement]).unwrap()
 }

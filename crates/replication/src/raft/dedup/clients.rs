@@ -249,7 +249,8 @@ impl Session {
         for _ in 0..get_size(input)? {
             let seq = get_varint(input)?;
             let fingerprint = input.try_get_u64_le()?;
-            let (stamp, ordinal) = (Hlc(get_varint(input)?), get_ordinal(input)?);
+            let stamp = Hlc(get_varint(input)?);
+            let ordinal = get_ordinal(input)?;
             let kind = input.try_get_u8()?;
             let cached = CachedReply::get(kind, input)?;
             session.writes.insert(seq, Write { fingerprint, stamp, ordinal, cached });

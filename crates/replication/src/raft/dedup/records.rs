@@ -64,7 +64,8 @@ pub(crate) fn put_record<'a>(
     version: Version,
     value: &'a [u8],
 ) -> BatchOp<'a> {
-    let (value_type, value_len) = (ValueType::STRING, value.len().try_into().unwrap_or(u32::MAX));
+    let value_type = ValueType::STRING;
+    let value_len = value.len().try_into().unwrap_or(u32::MAX);
     let header = Header { version, tombstone: false, value_type, tag: 0, expire_ms: 0, value_len };
     keys.op(BatchOpKind::Put { key, header, value })
 }

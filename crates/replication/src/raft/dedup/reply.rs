@@ -43,7 +43,8 @@ pub(crate) struct CachedReply {
 impl CachedReply {
     /// Encodes a reply in up to `most` bytes.
     pub(crate) fn of(reply: &Reply, most: usize) -> CachedReply {
-        let (mut answer, mut kind) = (BytesMut::new(), kind::LOST);
+        let mut answer = BytesMut::new();
+        let mut kind = kind::LOST;
         match reply {
             Reply::Written { was_live: false, .. } => kind = kind::WROTE_NEW,
             Reply::Written { was_live: true, .. } => kind = kind::WROTE_OVER,

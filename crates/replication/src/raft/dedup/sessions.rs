@@ -185,7 +185,8 @@ impl Sessions {
     /// Deletes the replies that are acknowledged, overdue or over the limit, with about `budget`
     /// bytes of effects.
     pub(crate) fn collect(&mut self, budget: usize, options: &Options, overlay: &mut Overlay) {
-        let (keys, limit) = (LogKeys::of(options), options.limits.reply_cache_bytes);
+        let keys = LogKeys::of(options);
+        let limit = options.limits.reply_cache_bytes;
         if let Some(children) = options.children {
             // Every child loads what is left.
             self.collect_to(limit, budget / 2, keys, overlay);
@@ -199,14 +200,16 @@ impl Sessions {
         }
         self.evict_session(keys, overlay);
         if self.evicted > Hlc::default() {
-            let (key, value) = (keys.key(kind::SESSION, None), encode(&[self.evicted.0]));
+            let key = keys.key(kind::SESSION, None);
+            let value = encode(&[self.evicted.0]);
             overlay.emit(put_record(keys, &key, command_version(self.open.stamp, 0), &value));
         }
     }
 
     fn collect_to(&mut self, limit: usize, budget: usize, keys: LogKeys, overlay: &mut Overlay) {
         let time_ms = self.open.stamp.wall_ms();
-        let (mut runs, mut extends) = (Vec::<(u64, u64)>::new(), false);
+        let mut runs = Vec::<(u64, u64)>::new();
+        let mut extends = false;
         self.entries.retain(|entry| {
             let acknowledged = |span: &Span| {
                 self.sessions.get(&span.session).is_some_and(|s| span.highest < s.first_incomplete)
@@ -340,7 +343,8 @@ fn encode(numbers: &[u64]) -> BytesMut {
 }
 
 fn get_item(input: &mut Bytes) -> Result<(u64, u64, Bytes), WireError> {
-    let (session, seq, len) =
-        (input.try_get_u64_le()?, get_varint(input)?, input.try_get_u32_le()?);
+    let session = input.try_get_u64_le()?;
+    let seq = get_varint(input)?;
+    let len = input.try_get_u32_le()?;
     Ok((session, seq, get_slice(input, len.into())?))
 }

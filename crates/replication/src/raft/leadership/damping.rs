@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn the_hold_down_doubles_up_to_a_limit_and_is_forgotten() {
-        let (mut member, mut now) = (Stability::default(), Mono(0));
+        let mut member = Stability::default();
+        let mut now = Mono(0);
         let mut outage = |uptime, graceful| {
             now = now + uptime;
             member.tick(false, 1, now);

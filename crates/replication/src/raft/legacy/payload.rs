@@ -55,7 +55,8 @@ impl Payload {
     /// Decodes what follows the format byte.
     pub(crate) fn decode(mut input: Bytes) -> Result<Payload, WireError> {
         let time_ms = input.try_get_u64_le()?;
-        let (mut commands, mut last) = (Vec::new(), (Writer(0), 0));
+        let mut commands = Vec::new();
+        let mut last = (Writer(0), 0);
         for _ in 0..get_size(&mut input)? {
             commands.push(get_command(&mut input, &mut last)?);
         }

@@ -136,7 +136,8 @@ impl Window {
         let Some(since) = request_id.since.or_else(overtaken) else { return Ok(None) };
         let from = self.entries.partition_point(|entry| entry.stamp <= since);
         for entry in self.entries.iter().skip(from) {
-            let (mut input, mut last) = (entry.done.clone().freeze(), Last::default());
+            let mut input = entry.done.clone().freeze();
+            let mut last = Last::default();
             while !input.is_empty() {
                 let done = get_done(&mut input, &mut last)?;
                 if (done.session, done.seq) == name {
@@ -172,7 +173,8 @@ impl Window {
 
     /// Evicts the entries that have left the window.
     pub(crate) fn forget(&mut self, applied: u64) {
-        let (last, most) = (applied.saturating_sub(WINDOW), WINDOW_BYTES);
+        let last = applied.saturating_sub(WINDOW);
+        let most = WINDOW_BYTES;
         let leaves = |entry: &WindowEntry, bytes: usize| entry.index <= last || bytes > most;
         while let Some(entry) = self.entries.front().filter(|entry| leaves(entry, self.bytes)) {
             self.forgotten = entry.stamp;
@@ -311,7 +313,8 @@ impl RingRecord {
             entries: Vec::new(),
         };
         for _ in 0..get_size(input)? {
-            let (index, stamp) = (get_varint(input)?, Hlc(get_varint(input)?));
+            let index = get_varint(input)?;
+            let stamp = Hlc(get_varint(input)?);
             progress.entries.push((index, stamp, get_bytes(input)?));
         }
         Ok(progress)

@@ -46,7 +46,8 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), UnknownFormat> {
 /// [`WireError`] if there is none.
 pub(crate) fn get_entry(input: &mut Bytes) -> Result<Entry, WireError> {
     let membership = get_flag(input)?;
-    let (term, index) = (get_varint(input)?, get_varint(input)?);
+    let term = get_varint(input)?;
+    let index = get_varint(input)?;
     let mut entry = Entry { term, index, data: get_bytes(input)?, ..Entry::default() };
     if membership {
         entry.set_entry_type(EntryType::EntryConfChangeV2);

@@ -59,7 +59,8 @@ impl LogKeys {
     }
 
     pub(crate) fn record(self, key: Bytes, version: Version, value: Bytes) -> Record {
-        let (keyspace, slot) = (KeyspaceId::RAFT, self.slot);
+        let keyspace = KeyspaceId::RAFT;
+        let slot = self.slot;
         let value = Some(value);
         Record {
             keyspace,
@@ -94,7 +95,8 @@ impl LogKeys {
 
     /// Removes all records of one kind.
     pub(crate) fn remove_kind(self, kind: u8) -> Change {
-        let (from, to) = (self.key(kind, None), self.key(kind + 1, None));
+        let from = self.key(kind, None);
+        let to = self.key(kind + 1, None);
         Change::Remove { keyspace: KeyspaceId::RAFT, slot: self.slot, from, to }
     }
 
@@ -105,7 +107,8 @@ impl LogKeys {
 
     /// Removes the entries `from..to`.
     pub(crate) fn remove(self, from: u64, to: u64) -> Change {
-        let (from, to) = (self.key(b'e', Some(from)), self.key(b'e', Some(to)));
+        let from = self.key(b'e', Some(from));
+        let to = self.key(b'e', Some(to));
         Change::Remove { keyspace: KeyspaceId::RAFT, slot: self.slot, from, to }
     }
 }

@@ -79,7 +79,8 @@ impl Lineage {
             ancestors: Vec::new(),
         };
         for _ in 0..get_size(input)? {
-            let (placement, number) = (input.try_get_u16_le()?, input.try_get_u16_le()?);
+            let placement = input.try_get_u16_le()?;
+            let number = input.try_get_u16_le()?;
             lineage.ancestors.push(Ancestor {
                 partition: PartitionId { placement, number },
                 slots: get_slot(input)?..=get_slot(input)?,

@@ -204,7 +204,8 @@ impl Log {
     }
 
     fn load_entries(&mut self, store: &mut dyn Store) -> Result<(), Corrupted> {
-        let (slot, prefix) = (self.keys.slot, self.keys.key(b'e', None));
+        let slot = self.keys.slot;
+        let prefix = self.keys.key(b'e', None);
         let mut next = Some(Cursor { slot, key: prefix.clone() });
         while let Some(from) = next {
             let page = store.page(KeyspaceId::RAFT, &from, slot, &prefix, PAGE, Want::Value);
@@ -377,7 +378,8 @@ impl Log {
 
     /// The changes that rewrite the entries that are corrupt on disk and intact in memory.
     pub(crate) fn rewrite_corrupt(&self, store: &mut dyn Store) -> Vec<Change> {
-        let (mut changes, mut from) = (Vec::new(), None);
+        let mut changes = Vec::new();
+        let mut from = None;
         loop {
             let page = self.keys.page(b'e', from, PAGE, Want::Header, store);
             for (record, _) in page.items.iter().filter(|(_, stored)| stored.corrupt) {

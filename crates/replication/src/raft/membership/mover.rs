@@ -74,8 +74,8 @@ impl Mover {
         self.joins.insert(node, join);
         let wanted = assignment.target().contains(&node)
             || assignment.current.contains(&node) && !self.is_target_ready(consensus, options);
-        let (id, former) =
-            (ReplicaId::new(node, join.generation).raft(), consensus.replicas_on(node));
+        let id = ReplicaId::new(node, join.generation).raft();
+        let former = consensus.replicas_on(node);
         // If the node's current replica was just active, the request is stale.
         let stays = |&other: &u64| {
             other == id || consensus.progress(other).is_some_and(|p| p.recent_active)
@@ -120,7 +120,8 @@ impl Mover {
         if !self.busy || !may_act(consensus, options) {
             return;
         }
-        let (version, target) = (options.assignment.version, options.assignment.target());
+        let version = options.assignment.version;
+        let target = options.assignment.target();
         let ready = self.is_target_ready(consensus, options);
         let changes = self.changes(consensus, ready, options);
         if !changes.is_empty() {
@@ -153,7 +154,8 @@ impl Mover {
         ready: bool,
         options: &Options,
     ) -> Vec<(ConfChangeType, u64)> {
-        let (conf, assignment) = (&consensus.log().state().conf, &options.assignment);
+        let conf = &consensus.log().state().conf;
+        let assignment = &options.assignment;
         let is_in =
             |nodes: &[NodeId], id| ReplicaId::node_of(id).is_some_and(|node| nodes.contains(&node));
         let voting = if ready { assignment.target() } else { &assignment.current };

@@ -163,11 +163,14 @@ impl Chunk {
     /// # Errors
     /// [`WireError`] if the input holds no chunk.
     pub(crate) fn decode(input: &mut Bytes) -> Result<Chunk, WireError> {
-        let (index, at) = (get_varint(input)?, get_varint(input)?);
-        let (term, attempt) = (get_varint(input)?, get_varint(input)?);
+        let index = get_varint(input)?;
+        let at = get_varint(input)?;
+        let term = get_varint(input)?;
+        let attempt = get_varint(input)?;
         let clock = Hlc(get_varint(input)?);
         let number = get_varint(input)?;
-        let (conf, lineage) = (get_members(input)?, Lineage::decode(input)?);
+        let conf = get_members(input)?;
+        let lineage = Lineage::decode(input)?;
         let to = get_optional(input, get_full_key)?;
         let mut effects = Vec::new();
         for _ in 0..get_size(input)? {
@@ -178,7 +181,8 @@ impl Chunk {
         } else {
             let mut items = Vec::new();
             for _ in 0..get_size(input)? {
-                let (at, header) = (get_full_key(input)?, get_header(input)?);
+                let at = get_full_key(input)?;
+                let header = get_header(input)?;
                 items.push(record_at(&at, &header, get_bytes(input)?));
             }
             Content::Records(items)

@@ -137,7 +137,8 @@ impl Opening {
             }
         }
         if self.task != Task::Resume {
-            let (log, id) = (recover(keys, initial, ctx.store), self.new_id(options, ctx));
+            let log = recover(keys, initial, ctx.store);
+            let id = self.new_id(options, ctx);
             let changes = match self.task {
                 Task::Force => recovery::force(log?, id, options, ctx),
                 _ => replace(log.ok(), id, options),
@@ -225,9 +226,10 @@ pub(crate) fn recover(
 /// The state of an initial member that has applied nothing. After a move the layout no longer names
 /// the initial voters, so the member keeps its vote but needs a snapshot.
 fn initial_state(options: &Options) -> State {
-    let (assignment, mut state) = (&options.assignment, State::default());
-    state.incomplete =
+    let assignment = &options.assignment;
+    let incomplete =
         assignment.fence.max(assignment.forced) > 0 && !mutated!(options, Mutation::InventVoters);
+    let mut state = State { incomplete, ..State::default() };
     if !state.incomplete {
         let initial = |node: &NodeId| ReplicaId::new(*node, 0).raft();
         state.conf.voters = assignment.current.iter().map(initial).collect();

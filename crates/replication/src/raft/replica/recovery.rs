@@ -52,7 +52,9 @@ pub(super) fn force(
     options: &Options,
     ctx: &mut Context<'_>,
 ) -> Vec<Change> {
-    let (keys, mut state, mut changes) = (LogKeys::of(options), log.state().clone(), Vec::new());
+    let keys = LogKeys::of(options);
+    let mut state = log.state().clone();
+    let mut changes = Vec::new();
     let mut term = log.current_term().max(state.replaced.0) + TERM_GAP;
     if mutated!(options, Mutation::ForceWithOldId) {
         (me, term) = (ReplicaId::new(me.node(), state.generation), log.current_term() + 1);
@@ -65,10 +67,8 @@ pub(super) fn force(
     if std::mem::take(&mut state.incomplete) {
         // A partial snapshot or an earlier replica may have left records from beyond this log.
         state.clock = state.clock.max(newest_stamp(options, ctx.store));
-        let (from, to) = (
-            keys.key(kind::REPLIES, Some(state.forced_index + 1)),
-            keys.key(kind::REPLIES + 1, None),
-        );
+        let from = keys.key(kind::REPLIES, Some(state.forced_index + 1));
+        let to = keys.key(kind::REPLIES + 1, None);
         changes.push(Change::Remove { keyspace: KeyspaceId::RAFT, slot: keys.slot, from, to });
         changes.push(keys.remove_kind(kind::LEGACY_RING));
         // Nothing says that the history fits the data.

@@ -434,7 +434,8 @@ impl Running {
             }
             RepairMessage::Compacted(index) => self.entry_repair.on_compacted(index),
             RepairMessage::TailRequest => {
-                let (term, last) = (self.consensus.term(), self.consensus.last());
+                let term = self.consensus.term();
+                let last = self.consensus.last();
                 ctx.out.send(from, RepairMessage::Tail { term, last }.into());
             }
             RepairMessage::Tail { term, last } => {
@@ -557,7 +558,8 @@ impl Running {
 
     /// Fails the requests that depended on an earlier leader or term.
     fn observe_leader(&mut self, options: &Options, ctx: &mut Context<'_>) {
-        let (leads, leader) = (self.consensus.leads(), self.consensus.leader());
+        let leads = self.consensus.leads();
+        let leader = self.consensus.leader();
         let current = (self.consensus.term(), leader);
         let changed = std::mem::replace(&mut self.followed, current) != current;
         if leads && changed {
@@ -758,7 +760,8 @@ impl Running {
         if self.applier.is_done() && !self.is_incomplete() {
             let pinned = self.sender.pinned_index(&self.consensus, ctx);
             let followers = self.consensus.leads().then(|| self.consensus.log_followers());
-            let (log, mut changes) = (self.consensus.log_mut(), Vec::new());
+            let log = self.consensus.log_mut();
+            let mut changes = Vec::new();
             compact(log, followers, &options.limits, ctx, pinned, &mut changes);
             // Without the entry that stalls it, a follower is sent a snapshot.
             let applied = log.state().applied;

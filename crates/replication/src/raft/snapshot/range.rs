@@ -166,7 +166,8 @@ impl KeyRange {
 
     /// The first and the last slot it touches in a keyspace.
     fn slots(&self, keyspace: KeyspaceId, options: &Options) -> (Slot, Slot) {
-        let (first, last) = (*options.slots.start(), *options.slots.end());
+        let first = *options.slots.start();
+        let last = *options.slots.end();
         let first = if self.from.0 == keyspace { self.from.1.max(first) } else { first };
         let end = self.to.as_ref().filter(|to| to.0 == keyspace);
         (first, end.map_or(last, |to| to.1.min(last)))

@@ -66,7 +66,8 @@ impl SnapshotReceiver {
             return None;
         }
         let incomplete = consensus.log().state().incomplete;
-        let (attempt, number) = (meta.attempt, chunk.number);
+        let attempt = meta.attempt;
+        let number = chunk.number;
         if !incomplete && consensus.has(meta.position) {
             acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
             return None;
@@ -84,7 +85,8 @@ impl SnapshotReceiver {
             let mut changes = Vec::from(consensus.log_mut().mark_incomplete());
             changes.extend(dedup_removal(LogKeys::of(options)));
             writer.write(changes, ctx.store);
-            let (meta, timeout) = (meta.clone(), ctx.now.mono + TIMEOUT);
+            let meta = meta.clone();
+            let timeout = ctx.now.mono + TIMEOUT;
             let reached = KeyRange::beginning(options);
             self.stream = Some(Stream {
                 from,

@@ -98,7 +98,8 @@ impl SnapshotSender {
         }
         let puts = changes.iter().filter_map(|change| {
             let Change::Put(record) = change else { return None };
-            let (header, value) = (record.header(), record.value.as_deref()?);
+            let header = record.header();
+            let value = record.value.as_deref()?;
             let kind = BatchOpKind::Put { key: &record.key, header, value };
             Some(BatchOp { keyspace: record.keyspace, slot: record.slot, kind })
         });
@@ -394,7 +395,8 @@ impl Stream {
                 bytes / BULK_DISCOUNT,
             );
         }
-        let (mut effects, mut bytes) = (Vec::new(), 0);
+        let mut effects = Vec::new();
+        let mut bytes = 0;
         while let Some(batch) =
             self.backlog.pop_front_if(|batch| bytes == 0 || bytes + batch.weight() <= most)
         {
@@ -420,7 +422,8 @@ impl Stream {
     }
 
     fn next_records(&mut self, options: &Options, ctx: &mut Context<'_>) -> Vec<Record> {
-        let (store, sends_history) = (&mut *ctx.store, ctx.peers.feature_level() >= FEED_LEVEL);
+        let store = &mut *ctx.store;
+        let sends_history = ctx.peers.feature_level() >= FEED_LEVEL;
         let limit = self.size.limit(options.limits.piece);
         // Dedup and history records are many and small: only their bytes limit a chunk.
         let by_bytes = ScanLimit { items: limit.bytes.div_ceil(Change::OVERHEAD), ..limit };
@@ -443,7 +446,8 @@ impl Stream {
         self.cursor = page.next.map(|next| (keyspace, next.slot, next.key)).or_else(|| {
             // A receiver of an older release knows no companion. One that is sent no history starts
             // a new one.
-            let (first, last) = (*options.slots.start(), *options.slots.end());
+            let first = *options.slots.start();
+            let last = *options.slots.end();
             let is_sent = |next: KeyspaceId| {
                 next == next.owner()
                     || (sends_history || next.holds_pages()) && store.live(next, first, last) > 0

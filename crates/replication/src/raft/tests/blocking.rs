@@ -32,7 +32,8 @@ struct Client {
 impl Client {
     /// Its rounds last a second, and its node is no replica.
     fn new(number: u64, line: &'static str, now: kvorum_core::Mono) -> Client {
-        let (waiter, since_ms) = (WaiterId { node: node(9), number }, WALL_MS + now.0 / 1000);
+        let waiter = WaiterId { node: node(9), number };
+        let since_ms = WALL_MS + now.0 / 1000;
         let wait = Wait { waiter, since_ms, duration: SECOND, renews: true };
         Client { line, wait, id: RequestId { session: number, seq: 1, ..RequestId::default() } }
     }

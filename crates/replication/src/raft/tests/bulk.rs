@@ -46,7 +46,8 @@ fn dump(expire_ms: u64) -> WriteBatch {
 
 #[test]
 fn versions_stay_above_a_floor_in_the_future_and_expiry_keeps_its_time() {
-    let (floor, expire_ms) = (Hlc::from_wall_ms(WALL_MS + YEAR_MS), WALL_MS + 60_000);
+    let floor = Hlc::from_wall_ms(WALL_MS + YEAR_MS);
+    let expire_ms = WALL_MS + 60_000;
     let mut cluster = staging();
     assert!(load(&mut cluster, floor, WriteBatch::default()).unwrap().hlc > floor);
     let restored = load(&mut cluster, Hlc(0), dump(expire_ms)).unwrap();

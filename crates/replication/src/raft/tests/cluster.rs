@@ -176,7 +176,8 @@ impl Cluster {
 
     pub(super) fn begin_move(&mut self, partition: PartitionId, target: &[u32]) {
         self.assign(partition, |one, version| {
-            let (old, next) = (one.clone(), nodes(target));
+            let old = one.clone();
+            let next = nodes(target);
             one.joined.retain(|(node, _)| old.is_on(*node));
             one.joined
                 .extend(next.iter().filter(|node| !old.is_on(**node)).map(|node| (*node, version)));
@@ -443,7 +444,8 @@ impl Host {
         for id in old.partitions_on(me).filter(|id| since(&old, *id) != since(layout, *id)) {
             self.groups.remove(&id);
             self.unsynced.retain(|(partition, _)| *partition != id);
-            let (slots, replica) = (old.slots(id).unwrap(), (me, since(&old, id).unwrap()));
+            let slots = old.slots(id).unwrap();
+            let replica = (me, since(&old, id).unwrap());
             let changes = teardown(id, &slots, KEYSPACE, replica, layout, &mut self.store);
             self.store.commit(&changes).unwrap();
         }

@@ -62,7 +62,8 @@ fn store(world: &mut World, id: u32) -> &mut MemoryStore {
 }
 
 fn records(store: &mut MemoryStore, keyspace: KeyspaceId) -> Vec<(Bytes, Option<Bytes>)> {
-    let (from, last) = (Cursor::start_of(Slot::default()), Slot::new(SLOTS - 1).unwrap());
+    let from = Cursor::start_of(Slot::default());
+    let last = Slot::new(SLOTS - 1).unwrap();
     let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
     let page = store.page(keyspace, &from, last, b"", limit, Want::Value);
     page.items.into_iter().map(|(record, _)| (record.key, record.value)).collect()
@@ -143,7 +144,8 @@ fn a_snapshot_is_complete_although_its_collections_change_meanwhile() {
     run(&mut world, &format!("RPUSH l {}", elements(0..2000)));
     run(&mut world, &format!("HSET h {}", elements(0..400)));
     world.run(SECOND);
-    let (chunks, received) = (world.chunks, world.counted(Event::SnapshotReceived));
+    let chunks = world.chunks;
+    let received = world.counted(Event::SnapshotReceived);
     world.restart(node(3));
     let mut rounds = 0;
     let mut during = 0;

@@ -106,7 +106,8 @@ fn a_read_waits_for_a_change_or_its_timeout_and_writes_nothing() {
     let leader = cluster.leader(PARTITION).unwrap();
     let poll =
         request(Op::Feed(FeedRead::after(Slot::default(), position, Duration::from_secs(1))));
-    let (start, written) = (cluster.now, cluster.host(leader).store.last());
+    let start = cluster.now;
+    let written = cluster.host(leader).store.last();
     let ticket = cluster.submit(leader, PARTITION, poll.clone(), None);
     assert!(matches!(cluster.answer(ticket), Ok(Reply::Feed(page)) if page.entries.is_empty()));
     assert!((1000..1020).contains(&cluster.now.since(start).as_millis()));

@@ -71,7 +71,8 @@ impl Script {
                 self.quiet = false;
             }
             ["put", n, key, value] => {
-                let (key, value) = (key.to_owned().into(), value.to_owned().into());
+                let key = key.to_owned().into();
+                let value = value.to_owned().into();
                 self.request(n, Op::Put { key, value, expiry: Expiry::Never, tag: 0 }, None);
             }
             ["get", n, key, ref level @ ..] => {
@@ -113,7 +114,8 @@ impl Script {
     fn run(&mut self, span: Duration) {
         let until = self.world.now + span;
         while self.world.answers.is_empty() {
-            let (next, leader) = (self.world.next_message(), self.world.some_leader());
+            let next = self.world.next_message();
+            let leader = self.world.some_leader();
             if !self.world.step(until) {
                 break;
             }

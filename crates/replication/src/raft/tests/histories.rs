@@ -157,7 +157,10 @@ impl Run {
         asker.named += 1;
         let session = u64::try_from(client).unwrap();
         let name = RequestId { session, seq: asker.named, since: None, ..RequestId::default() };
-        let (ticket, node, known, tries) = (Ticket(0), asker.node, Hlc::default(), 0);
+        let ticket = Ticket(0);
+        let node = asker.node;
+        let known = Hlc::default();
+        let tries = 0;
         self.send(client, Asked { ticket, node, at, operation, op, level, name, known, tries });
     }
 
@@ -280,7 +283,8 @@ impl Run {
                 self.clients[client].node = node(self.world.random.between(1, 4));
             }
         }
-        let (mut one, other) = (self.world.random.between(1, 4), self.world.random.between(1, 4));
+        let mut one = self.world.random.between(1, 4);
+        let other = self.world.random.between(1, 4);
         // What happens to the leader matters most.
         if let Some(leader) =
             self.world.some_leader().filter(|_| self.world.random.between(0, 2) == 0)
@@ -444,7 +448,8 @@ impl Run {
 #[test]
 fn whatever_happens_the_history_of_each_key_is_linearizable() {
     let seeds = std::env::var("RAFT_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
-    let (mut answered, mut repeated) = (0, 0);
+    let mut answered = 0;
+    let mut repeated = 0;
     for seed in 0..seeds.unwrap_or(60) {
         let mut run = Run::new(seed, None);
         run.run(240);

@@ -20,7 +20,8 @@ fn node(id: u32) -> NodeId {
 }
 
 fn put(key: &str, value: &str) -> Op {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     Op::Put { key, value, expiry: Expiry::Never, tag: 0 }
 }
 
@@ -262,7 +263,9 @@ fn a_read_waits_once_for_the_time_of_the_log_however_many_values_expire() {
     while world.step(Mono(3_100_000)) {}
     let from = Cursor::start_of(Slot::new(0).unwrap());
     let limit = ScanLimit { items: 1000, bytes: 1 << 20 };
-    let (partition, prefix, want) = (PARTITION, Bytes::new(), Want::Header);
+    let partition = PARTITION;
+    let prefix = Bytes::new();
+    let want = Want::Header;
     let before = world.last(node(1)).1;
     let ticket = world.ask(
         node(1),

@@ -18,7 +18,8 @@ fn node(id: u32) -> NodeId {
 }
 
 fn put(value: &str) -> Op {
-    let (key, value) = ("k".into(), value.to_owned().into());
+    let key = "k".into();
+    let value = value.to_owned().into();
     Op::Put { key, value, expiry: Expiry::Never, tag: 0 }
 }
 

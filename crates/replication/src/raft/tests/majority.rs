@@ -178,7 +178,8 @@ fn serves_after_deaths(seed: u64) -> bool {
     let members: Vec<u32> = (1..=3 + 2 * u32::from(seed % 4 > 1)).collect();
     let mut cluster = Cluster::filled(&members, None);
     cluster.limits.kept_log_bytes = 0;
-    let (mut up, mut down) = (members, Vec::new());
+    let mut up = members;
+    let mut down = Vec::new();
     let split_at = (seed % 2 == 1).then(|| random.between(0, 12));
     for round in 0..16 {
         if split_at == Some(round) {

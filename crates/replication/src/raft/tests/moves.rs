@@ -225,7 +225,8 @@ fn a_group_created_at_run_time_takes_a_write_before_its_first_tick() {
 fn moves_that_are_redirected_amid_faults_end_and_lose_nothing() {
     let seeds = std::env::var("RAFT_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     for seed in 0..seeds.unwrap_or(20) {
-        let (mut cluster, mut random) = (Cluster::filled(&[1, 2, 3], None), Random::new(seed));
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        let mut random = Random::new(seed);
         let mut pick = |end: u32| u32::try_from(random.between(0, end as usize)).unwrap();
         for round in 0..4 {
             cluster.write("k0", &round.to_string()).unwrap();

@@ -53,7 +53,8 @@ fn a_rebuilding_replica_recovers_from_its_store_and_versions_keep_rising() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.run(1000);
     let mut image = cluster.host(3).store.clone();
-    let (slot, ahead) = (Slot::of(b"k0"), Hlc::from_wall_ms(WALL_MS + 100_000));
+    let slot = Slot::of(b"k0");
+    let ahead = Hlc::from_wall_ms(WALL_MS + 100_000);
     let mut header = image.header(KEYSPACE, slot, b"k0").unwrap().header;
     header.version.hlc = ahead;
     image

@@ -122,7 +122,8 @@ fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.feature_level = feature_level;
     let leader = cluster.leader(PARTITION).unwrap();
-    let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let first = leader % 3 + 1;
+    let second = (leader + 1) % 3 + 1;
     let original = swap_in_empty_disk(&mut cluster, first);
     while conf(&mut cluster, leader).learners.is_empty() {
         assert!(cluster.now.0 < 60_000_000, "the empty disk is not admitted");

@@ -14,7 +14,8 @@ fn node(id: u32) -> NodeId {
 }
 
 fn put(key: &str, value: &str) -> Op {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     Op::Put { key, value, expiry: Expiry::Never, tag: 0 }
 }
 

@@ -188,8 +188,8 @@ fn a_full_follower_installs_no_partial_snapshot_and_catches_up_after_a_flush() {
 fn large_entries_are_retained_by_bytes_and_none_on_a_full_store() {
     let retained = |world: &mut World| {
         world.run(SECOND * 2);
-        let (from, limit) =
-            (Cursor::start_of(Slot::default()), ScanLimit { items: 999, bytes: 1 << 30 });
+        let from = Cursor::start_of(Slot::default());
+        let limit = ScanLimit { items: 999, bytes: 1 << 30 };
         let store = &mut world.nodes.get_mut(&node(2)).unwrap().store;
         let page = store.page(KeyspaceId::RAFT, &from, from.slot, b"", limit, Want::Header);
         page.items.iter().filter(|(_, stored)| stored.header.value_len >= 300_000).count()

@@ -179,7 +179,8 @@ fn no_snapshot_of_a_sealed_parent_initializes_a_child() {
         cluster.start(3);
         // A replica that counts as complete must hold nothing newer than its log.
         !cluster.until(|cluster| {
-            let (host, slot) = (&cluster.hosts[&3], Slot::of(b"k0"));
+            let host = &cluster.hosts[&3];
+            let slot = Slot::of(b"k0");
             let child = host.groups.get(&cluster.layout.partition_of(KEYSPACE, slot).unwrap());
             child.zip(host.store.header(KEYSPACE, slot, b"k0")).is_some_and(|(child, stored)| {
                 !child.is_rebuilding() && child.reached() < stored.header.version.hlc

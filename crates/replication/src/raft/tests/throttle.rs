@@ -34,7 +34,8 @@ struct Client {
 }
 
 fn client(key: &'static str, line: &str) -> Client {
-    let (op, longest_wait) = (command(line), Duration::ZERO);
+    let op = command(line);
+    let longest_wait = Duration::ZERO;
     Client { key, op, pending: None, answers: Vec::new(), longest_wait }
 }
 
@@ -58,7 +59,8 @@ fn contend(clients: &mut [Client]) -> f64 {
     assert!(cluster.until(|cluster| terms(cluster).iter().all(|(leader, _)| *leader == Some(1))));
     let before = terms(&cluster);
     cluster.host(1).pace.runtime.stopwatch = Some(stopwatch);
-    let (start, first) = (cluster.now, SPENT.get());
+    let start = cluster.now;
+    let first = SPENT.get();
     while cluster.now < start + Duration::from_secs(10) {
         for client in &mut *clients {
             if let Some((ticket, sent)) = client.pending {

@@ -56,7 +56,8 @@ fn a_copy_takes_value_expiry_and_tag_but_its_own_version() {
     let mut solo = Solo::default();
     run(&mut solo, all(vec![put("a", "value", Expiry::At(NOW_MS + 9))]));
     let copied = run(&mut solo, all(vec![copy("a", "b")]));
-    let (a, b) = (read(&mut solo, "a").unwrap(), read(&mut solo, "b").unwrap());
+    let a = read(&mut solo, "a").unwrap();
+    let b = read(&mut solo, "b").unwrap();
     assert_eq!((&b.value[..], b.header.expire_ms, b.header.tag), (&b"value"[..], NOW_MS + 9, 4));
     assert_ne!(a.header.version, b.header.version);
     assert_eq!(copied.steps[0].version, Some(b.header.version));

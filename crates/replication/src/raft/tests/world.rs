@@ -377,7 +377,9 @@ impl World {
         let Node { replica, store, clock, .. } = node;
         let mut inputs = inputs;
         loop {
-            let (peers, pace, out) = (&peers, &mut self.pace, &mut out);
+            let peers = &peers;
+            let pace = &mut self.pace;
+            let out = &mut out;
             let clock_suspect = self.suspect.contains(&id);
             let told = unwilling.get(&id).copied().unwrap_or_default();
             let least =
@@ -549,7 +551,8 @@ impl World {
         let keys = LogKeys { slot: Slot::new(0).unwrap(), partition: PARTITION };
         let store = &mut self.nodes.get_mut(&node).unwrap().store;
         let log = recover(keys, State::default, store).unwrap();
-        let (first, end) = (log.first_index().unwrap(), log.last() + 1);
+        let first = log.first_index().unwrap();
+        let end = log.last() + 1;
         let entries = log.entries(first, end, None, GetEntriesContext::empty(false)).unwrap();
         entries.iter().filter(|e| e.get_entry_type() != EntryType::EntryNormal).count()
     }
@@ -587,7 +590,8 @@ impl World {
 
     /// How many keys a node holds.
     pub(super) fn count(&self, node: NodeId) -> u64 {
-        let (first, last) = (Slot::new(0).unwrap(), Slot::new(16383).unwrap());
+        let first = Slot::new(0).unwrap();
+        let last = Slot::new(16383).unwrap();
         self.nodes[&node].store.live(KEYSPACE, first, last)
     }
 
@@ -646,7 +650,8 @@ pub(super) fn bootstrap(members: &[NodeId]) -> Layout {
 /// The message in a message.
 fn raft_message(message: &Message) -> Option<RaftMessage> {
     let Message::Raft(body) = message else { return None };
-    let (one, other) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
+    let one = NodeId::new(1).unwrap();
+    let other = NodeId::new(2).unwrap();
     RaftMessage::decode(body.clone(), one, other).ok()
 }
 

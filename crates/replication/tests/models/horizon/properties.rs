@@ -16,7 +16,8 @@ pub(super) const NEVER_BACK: &str = "floor and promise never go down while the d
 fn reads(state: &State) -> impl Iterator<Item = (Version, Version)> + '_ {
     let whole = |&(one, other): &(usize, usize)| state.is_whole(one) && state.is_whole(other);
     state.pairs().filter(whole).map(|(one, other)| {
-        let (one, other) = (&state.members[one], &state.members[other]);
+        let one = &state.members[one];
+        let other = &state.members[other];
         // Nothing is revealed before it is durable.
         (one.synced.max(other.synced), one.horizon.max(other.horizon))
     })
@@ -51,7 +52,8 @@ pub(super) fn settled_is_the_same(state: &State) -> bool {
     let left = |stored| if state.is_delete(stored) { 0 } else { stored };
     state.pairs().all(|(one, other)| {
         let settled = state.is_settled(one) && state.is_settled(other);
-        let (one, other) = (&state.members[one], &state.members[other]);
+        let one = &state.members[one];
+        let other = &state.members[other];
         let horizon = one.horizon.min(other.horizon);
         let newer = one.stored.max(other.stored) > horizon || state.existed >> horizon != 0;
         !settled || newer || left(one.stored) == left(other.stored)
@@ -77,7 +79,8 @@ pub(super) fn horizon_below_fence(state: &State) -> bool {
     members.iter().all(|member| member.horizon <= member.fence)
         && state.pairs().all(|(one, other)| {
             let whole = state.is_whole(one) && state.is_whole(other);
-            let (one, other) = (&members[one], &members[other]);
+            let one = &members[one];
+            let other = &members[other];
             !whole || one.horizon <= other.fence && other.horizon <= one.fence
         })
 }

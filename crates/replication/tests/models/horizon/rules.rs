@@ -144,7 +144,8 @@ impl World {
     /// acknowledged is the worst case: nothing but what must be kept depends on it.
     fn acknowledge(&mut self, member: usize) {
         let Member { synced, fence, duty, .. } = self.state.members[member];
-        let (majority, all) = (self.state.majority(), self.state.all());
+        let majority = self.state.majority();
+        let all = self.state.all();
         let late = synced <= fence
             && !self.without(Mutation::LateWritesAreAcknowledged)
             && !self.without(Mutation::FenceRefusesNothing);

@@ -124,7 +124,11 @@ pub(super) struct State {
 impl State {
     /// So many empty members.
     pub(super) const fn new(count: usize, deletes: Set) -> State {
-        let (stored, synced, horizon, fence, told) = (0, 0, 0, 0, 0);
+        let stored = 0;
+        let synced = 0;
+        let horizon = 0;
+        let fence = 0;
+        let told = 0;
         let empty = Member { stored, synced, horizon, fence, told, duty: Duty::Whole };
         State {
             count,

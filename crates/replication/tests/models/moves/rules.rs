@@ -185,7 +185,8 @@ impl Move {
 
     fn end_catch_up(&self, mut state: State) -> Option<State> {
         let (node, read) = state.catching_up.take()?;
-        let (sets, stage) = (self.sources(&state, node)?, state.adopted[node]);
+        let sets = self.sources(&state, node)?;
+        let stage = state.adopted[node];
         let hands_over = stage == Stage::Cleanup && state.complete.has(node);
         let enough =
             |set: &Set| if hands_over { read.and(*set) == *set } else { read.covers(*set) };

@@ -65,7 +65,8 @@ impl World {
         }
         let version = self.stamp(number, 0);
         let after = self.state.acknowledged.max(self.state.shown);
-        let (stage, parts) = (Stage::First, [Part::Asked; MEMBERS]);
+        let stage = Stage::First;
+        let parts = [Part::Asked; MEMBERS];
         let write = &mut self.state.writes[number];
         *write = Write { stage, version, after, parts, ..*write };
     }
@@ -230,7 +231,8 @@ impl World {
         }
         self.state.shown = self.state.shown.max(read.newest);
         // Repairs in flight still arrive; the rest is forgotten, and makes no states of its own.
-        let (newest, pushed) = (read.newest, read.pushed);
+        let newest = read.newest;
+        let pushed = read.pushed;
         *read = Read { begun: true, answered: true, newest, pushed, ..Read::NEW };
         if !read.pushed.contains(&true) {
             read.newest = Version::NONE;

@@ -44,7 +44,8 @@ impl Encoder<'_> {
         if depth > self.options.encode_max_depth.min(MAX_NESTING) {
             return Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        let (mut count, mut highest) = (0_usize, Some(0));
+        let mut count = 0_usize;
+        let mut highest = Some(0);
         self.call.entries(table, 0, &mut |key, _| {
             count += 1;
             let index = key.as_usize().filter(|&index| index > 0);

@@ -61,7 +61,8 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
 }
 
 fn activity() -> Activity {
-    let (keyspace, key) = (KeyspaceId::DEFAULT, Bytes::from_static(b"\xffhot"));
+    let keyspace = KeyspaceId::DEFAULT;
+    let key = Bytes::from_static(b"\xffhot");
     let slow = SlowRequest {
         number: 3,
         at_ms: WALL_MS,

@@ -40,7 +40,8 @@ impl Replicator for ReplicatorService {
         let version = u32::try_from(version);
         let version =
             version.map_err(|_| refuse(Error::invalid("version must not be negative")))?;
-        let (identity, timeout) = (&caller.identity, caller.timeout(0));
+        let identity = &caller.identity;
+        let timeout = caller.timeout(0);
         // Who names no version means the first one.
         let version = version.max(1);
         let stored =

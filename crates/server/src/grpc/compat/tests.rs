@@ -24,7 +24,8 @@ fn gate() -> (Arc<Memory>, Gate) {
 }
 
 fn put(key: &str, value: &str) -> Request<kv::PutRequest> {
-    let (key, value) = (key.to_owned(), value.to_owned());
+    let key = key.to_owned();
+    let value = value.to_owned();
     Request::new(kv::PutRequest { key, value, modified_at: 5 })
 }
 

@@ -13,7 +13,8 @@ async fn no_route_but_health_is_open_to_strangers_or_to_who_may_do_nothing() {
     let page = Page::with_users(&world.authenticator);
     let admin = basic("admin", "password");
     let document = page.send("GET", "/openapi.json", &[("authorization", &admin)], "").await.json();
-    let (nobody, mut refused) = (basic("nobody", "password"), 0);
+    let nobody = basic("nobody", "password");
+    let mut refused = 0;
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
             let uri = path.replace("{ks}", "default").replace("{key}", "k");
@@ -73,13 +74,15 @@ async fn the_cursor_of_a_scan_names_no_key_of_others() {
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
-    let (admin, both) = (basic("admin", "password"), basic("both", "password"));
+    let admin = basic("admin", "password");
+    let both = basic("both", "password");
     for key in (0..200).flat_map(|n| ["ann", "bob", "other"].map(|user| format!("{user}:{n}"))) {
         let headers = [("authorization", &*admin), ("content-type", "application/json")];
         let uri = format!("/v1/keyspaces/default/keys/{key}");
         page.send("PUT", &uri, &headers, json!({ "value": "v" }).to_string()).await;
     }
-    let (mut seen, mut cursor) = (0, String::new());
+    let mut seen = 0;
+    let mut cursor = String::new();
     loop {
         let uri = format!("/v1/keyspaces/default/keys?limit=1&cursor={cursor}");
         let found = page.send("GET", &uri, &[("authorization", &both)], "").await.json();

@@ -10,7 +10,9 @@ const KEYSPACE: &str = "/v1/keyspaces/default";
 
 /// All elements of a collection, and the number of pages that they took.
 async fn elements(page: &Page, key: &str, limit: usize) -> (Vec<Value>, usize) {
-    let (mut elements, mut cursor, mut pages) = (Vec::new(), String::new(), 0);
+    let mut elements = Vec::new();
+    let mut cursor = String::new();
+    let mut pages = 0;
     loop {
         let uri = format!("{KEYSPACE}/collections/{key}?limit={limit}&cursor={cursor}");
         let body = page.get(&uri).await.json();
@@ -136,8 +138,8 @@ async fn no_route_returns_a_collection_as_a_string() {
         assert_eq!((&body["code"], &body["executed"]), (&json!("WRONGTYPE"), &json!("no")));
         assert!(body.to_string().contains("holds a hash"), "{body}");
     }
-    let (get, increment) =
-        (json!({ "op": "get", "key": "k" }), json!({ "op": "increment", "key": "k" }));
+    let get = json!({ "op": "get", "key": "k" });
+    let increment = json!({ "op": "increment", "key": "k" });
     for (route, body) in [
         ("batch", json!({ "operations": [get] })),
         ("txn", json!({ "then": [get] })),
@@ -171,7 +173,8 @@ async fn a_get_of_a_collection_rolls_an_atomic_transaction_back() {
 
 #[tokio::test]
 async fn put_and_delete_take_any_type() {
-    let (page, key) = (Page::new(), format!("{KEYSPACE}/keys/k"));
+    let page = Page::new();
+    let key = format!("{KEYSPACE}/keys/k");
     for (method, status) in [("DELETE", 404), ("PUT", 200)] {
         page.memory.command("HSET k f v");
         assert_eq!(page.send("PUT", &key, &[("If-None-Match", "*")], "v").await.status, 412);

@@ -37,7 +37,8 @@ async fn a_write_with_a_header_that_cannot_be_honoured_stores_nothing() {
 
 #[tokio::test]
 async fn preconditions_are_lists_of_entity_tags() {
-    let (is, not) = ("If-Match", "If-None-Match");
+    let is = "If-Match";
+    let not = "If-None-Match";
     // The headers, the status of a GET, and whether a write happens over a value and over none.
     for (headers, get, over_value, over_none) in [
         (&[(is, "NOW, OLD")][..], 200, true, false),
@@ -92,7 +93,8 @@ async fn responses_name_the_headers_that_they_vary_by() {
 
 #[tokio::test]
 async fn the_slashes_of_a_key_need_no_encoding() {
-    let (page, keys) = (Page::new(), "/v1/keyspaces/default/keys");
+    let page = Page::new();
+    let keys = "/v1/keyspaces/default/keys";
     for key in ["a/b/c", "/a", "a/", "a//b", "a/replicas/b", "keys/a", "replicas"] {
         let uri = format!("{keys}/{key}");
         assert_eq!(page.send("PUT", &format!("{uri}?ttl_ms=9"), &[], key).await.status, 200);

@@ -28,8 +28,8 @@ struct Client(TcpStream);
 
 impl Client {
     async fn connect(memory: &Arc<Memory>) -> Client {
-        let (data, users) =
-            (Data::new(Arc::clone(memory) as Arc<_>, "default"), Authenticator::open());
+        let data = Data::new(Arc::clone(memory) as Arc<_>, "default");
+        let users = Authenticator::open();
         let watches = Watches::new(data.clone(), users.clone());
         let grpc = Grpc::new(&data, &users, Routes::default(), watches.clone()).unwrap().services();
         let http = Http::new(data, users, Metrics::of_process().unwrap(), watches);
@@ -76,7 +76,8 @@ impl Client {
 async fn an_aborted_upload_stores_nothing() {
     let memory = Memory::new();
     let mut client = Client::connect(&memory).await;
-    let (no_error, cancel) = (0_u32, 8_u32);
+    let no_error = 0_u32;
+    let cancel = 8_u32;
     for (stream, code) in [(1, no_error), (3, cancel)] {
         client.put(stream, 0, "half").await;
         client.send(PING, 0, 0, &[0; 8]).await;

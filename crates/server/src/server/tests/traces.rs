@@ -126,7 +126,8 @@ async fn a_collector_is_told_of_requests_of_every_protocol_and_never_of_keys_and
     for (front_end, call, operation) in
         [("http", "PUT /v1/keyspaces/{ks}/keys/{key}", "put"), ("grpc", "kvorum.v1.Kv/Get", "get")]
     {
-        let (call, operation) = (find(front_end, call), find(front_end, operation));
+        let call = find(front_end, call);
+        let operation = find(front_end, operation);
         assert_eq!(call.trace_id, TRACE.to_be_bytes());
         assert_eq!(call.parent_span_id, PARENT.to_be_bytes());
         assert_eq!(operation.trace_id, call.trace_id);

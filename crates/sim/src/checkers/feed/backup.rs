@@ -34,7 +34,8 @@ impl Truth<'_> {
             let restored = self.replay(batches.map(|(_, batch)| batch), keyspace, &slots);
             let mut keys = expected.keys().chain(restored.keys());
             if let Some(key) = keys.find(|key| expected.get(*key) != restored.get(*key)) {
-                let (restored, expected) = (restored.get(key), expected.get(key));
+                let restored = restored.get(key);
+                let expected = expected.get(key);
                 return Err(format!("at {end:?}, {key:?} is {restored:?} for {expected:?}"));
             }
         }

@@ -104,7 +104,8 @@ pub(super) fn seen(
 }
 
 fn normalize(changes: impl Iterator<Item = Change>) -> Vec<Change> {
-    let (mut changes, mut flushes) = (changes.collect::<Vec<_>>(), 0);
+    let mut changes = changes.collect::<Vec<_>>();
+    let mut flushes = 0;
     for change in &mut changes {
         match &mut change.kind {
             Kind::Put { earlier_flushes, .. } => *earlier_flushes = flushes,

@@ -230,7 +230,8 @@ fn a_blocking_pop_that_timed_out_has_taken_nothing() {
 #[test]
 fn a_script_that_is_not_atomic_is_noticed() {
     let history = |count, hash| {
-        let (script, increment) = (Command::Script(5), Command::Increment);
+        let script = Command::Script(5);
+        let increment = Command::Increment;
         let both = [command(script, 100, &[1, 7]), command(increment, 105, &[count])];
         violated(&[[push(0), command(Command::GetAll, 200, hash)], both].concat())
     };

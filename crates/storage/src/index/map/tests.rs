@@ -58,7 +58,8 @@ impl Model {
         }
         for _ in 0..8 {
             let from = self.below(reach);
-            let (from, to) = (key(from), key(from + self.below(reach / 2)));
+            let to = key(from + self.below(reach / 2));
+            let from = key(from);
             let found = self.map.range(&from, Some(&to)).map(plain);
             assert!(found.eq(self.expected.range(from.clone()..to.clone()).map(owned)));
             assert!(from == to || self.map.range(&to, Some(&from)).next().is_none());
@@ -85,7 +86,8 @@ fn random_changes_agree_with_a_btree_map() {
                 }
             }
             model.compare(reach);
-            let (from, len) = (model.below(reach), model.below(reach));
+            let from = model.below(reach);
+            let len = model.below(reach);
             model.remove_range(from, from + len);
             model.compare(reach);
         }

@@ -70,7 +70,8 @@ impl Checked {
 
     #[cold]
     fn correct(&self, after: &[u8], key: &[u8], row: &[u8]) -> Option<Vec<u8>> {
-        let (seed, mut row) = (seed(key), row.to_vec());
+        let seed = seed(key);
+        let mut row = row.to_vec();
         if !checksum::correct(seed, &mut row, |row| checksum::ends_with_hash(seed, row)) {
             return None;
         }
@@ -83,7 +84,8 @@ impl Checked {
 
     /// Rewrites corrected rows. They are read again because a transaction may have replaced them.
     fn repair(&self) -> io::Result<()> {
-        let (repairs, mut rows) = (self.repairs().clone(), Vec::new());
+        let repairs = self.repairs().clone();
+        let mut rows = Vec::new();
         for (wanted, after) in &repairs {
             self.range(after, &mut |key, value| {
                 if key == wanted {
@@ -134,7 +136,8 @@ struct Sealing<'a> {
 
 impl Batch for Sealing<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        let (seed, row) = (seed(key), &mut self.row);
+        let seed = seed(key);
+        let row = &mut self.row;
         row.clear();
         row.put_u32_le(0);
         row.put_slice(value);

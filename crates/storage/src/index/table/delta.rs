@@ -146,7 +146,8 @@ pub(super) fn over<'a>(
     upper: impl Iterator<Item = (RowKey<'a>, Option<Entry>)>,
     lower: impl Iterator<Item = (RowKey<'a>, Option<Entry>)>,
 ) -> impl Iterator<Item = (RowKey<'a>, Option<Entry>)> {
-    let (mut upper, mut lower) = (upper.peekable(), lower.peekable());
+    let mut upper = upper.peekable();
+    let mut lower = lower.peekable();
     std::iter::from_fn(move || {
         let (Some((above, _)), Some((below, _))) = (upper.peek(), lower.peek()) else {
             return upper.next().or_else(|| lower.next());

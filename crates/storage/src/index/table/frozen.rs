@@ -136,10 +136,14 @@ impl Head {
         if INDEX_TABLE.check(format).is_err() {
             return Some(Head { format, ..Head::default() });
         }
-        let (store_id, start) = (reader.u128().ok()?, reader.u32().ok()?);
-        let (lsn, highest) = (Lsn(reader.u64().ok()?), Hlc(reader.u64().ok()?));
-        let (keys, key_bytes) = (reader.u64().ok()?, reader.u64().ok()?);
-        let (is_seeded, seed) = (reader.u8().ok()? == 1, Seed(reader.u64().ok()?));
+        let store_id = reader.u128().ok()?;
+        let start = reader.u32().ok()?;
+        let lsn = Lsn(reader.u64().ok()?);
+        let highest = Hlc(reader.u64().ok()?);
+        let keys = reader.u64().ok()?;
+        let key_bytes = reader.u64().ok()?;
+        let is_seeded = reader.u8().ok()? == 1;
+        let seed = Seed(reader.u64().ok()?);
         let stats_sum = if format >= MANIFEST_FORMAT { reader.u64().ok()? } else { 0 };
         let end = |reader: &mut Reader<&[u8]>| {
             Some((
@@ -207,8 +211,9 @@ impl SlotStats {
     }
 
     fn decode(mut reader: Reader<&[u8]>) -> Option<SlotStats> {
-        let (keys, tombstones, purgeable) =
-            (reader.u32().ok()?, reader.u32().ok()?, reader.u32().ok()?);
+        let keys = reader.u32().ok()?;
+        let tombstones = reader.u32().ok()?;
+        let purgeable = reader.u32().ok()?;
         Some(SlotStats { keys, tombstones, purgeable, sum: reader.u64().ok()? })
     }
 

@@ -213,8 +213,8 @@ fn committed(chunk: &[u8]) -> Option<Lsn> {
 
 fn snapshot(disk: &dyn Disk, engine: &Verified, head: &Head) -> io::Result<u64> {
     let file = disk.create(UNFINISHED_JOURNAL, 0)?;
-    let (mut writer, mut written) =
-        (Writer { file: &*file, offset: 0, chunk: vec![0; FRONT] }, Ok(()));
+    let mut writer = Writer { file: &*file, offset: 0, chunk: vec![0; FRONT] };
+    let mut written = Ok(());
     leaf::each(engine, row::BEGIN, |_, leaf| {
         written = leaf.entries().try_for_each(|(place, entry)| writer.set(place, Some(entry)));
         if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -237,11 +237,13 @@ fn decode(mut reader: Reader<&[u8]>, mut visit: impl FnMut(Operation<'_>)) -> Op
     while let Ok(kind) = reader.u8() {
         match kind {
             PUT => {
-                let (unit, (key, entry)) = (row::take_unit(&mut reader)?, take_entry(&mut reader)?);
+                let unit = row::take_unit(&mut reader)?;
+                let (key, entry) = take_entry(&mut reader)?;
                 visit(Operation::Set((unit, key), Some(entry)));
             }
             DELETE => {
-                let (unit, len) = (row::take_unit(&mut reader)?, reader.u16().ok()?);
+                let unit = row::take_unit(&mut reader)?;
+                let len = reader.u16().ok()?;
                 visit(Operation::Set((unit, reader.bytes(len.into()).ok()?), None));
             }
             CLEAR => visit(Operation::Clear(row::take_unit(&mut reader)?)),

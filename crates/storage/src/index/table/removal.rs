@@ -48,7 +48,8 @@ impl Table {
         to: &[u8],
         most: usize,
     ) -> (usize, Option<Bytes>) {
-        let (mut count, mut next) = (0, None);
+        let mut count = 0;
+        let mut next = None;
         if from >= to || self.stats(unit).keys == 0 {
             return (count, next);
         }

@@ -49,13 +49,15 @@ pub(super) fn of_manifest(number: usize) -> Vec<u8> {
 
 /// Big-endian, because rows are ordered by their bytes.
 fn key(kind: &[u8], ((keyspace, slot), key): RowKey<'_>) -> Vec<u8> {
-    let (keyspace, slot) = (keyspace.0.to_be_bytes(), slot.get().to_be_bytes());
+    let keyspace = keyspace.0.to_be_bytes();
+    let slot = slot.get().to_be_bytes();
     [kind, &keyspace, &slot, key].concat()
 }
 
 fn parse<'a>(kind: &[u8], key: &'a [u8]) -> Option<RowKey<'a>> {
     let mut reader = Reader::new(key.strip_prefix(kind)?);
-    let (keyspace, slot) = (reader.u32().ok()?.swap_bytes(), reader.u16().ok()?.swap_bytes());
+    let keyspace = reader.u32().ok()?.swap_bytes();
+    let slot = reader.u16().ok()?.swap_bytes();
     Some(((KeyspaceId(keyspace), Slot::new(slot)?), reader.0))
 }
 

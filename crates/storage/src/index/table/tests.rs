@@ -151,7 +151,8 @@ fn all_layers_together_are_what_was_changed() {
                 assert_eq!(head.map(|head| head.format), Some(world.format));
                 assert_eq!(loaded.lacks_manifest(), world.format == 2);
                 let short = world.leaves().iter().filter(|len| **len < 300).count();
-                let (count, keys) = (world.leaves().len(), world.model.len());
+                let count = world.leaves().len();
+                let keys = world.model.len();
                 assert!(short <= 1 + count / 10, "{short} of {count} leaves are short");
                 assert!(count <= 2 + keys / 5, "{count} leaves for {keys} keys");
             }
@@ -179,7 +180,8 @@ fn what_came_and_went_between_two_transactions_leaves_no_trace() {
         world.put(300);
     }
     for unit in 0..6 {
-        let (keyspace, slot) = (KeyspaceId(1 + unit % 2), Slot::new(unit as u16 / 2).unwrap());
+        let keyspace = KeyspaceId(1 + unit % 2);
+        let slot = Slot::new(unit as u16 / 2).unwrap();
         let removal = RecordRef::removal(keyspace, slot, &[0], &[9]);
         world.table.remove(&removal, |_, _| {});
     }

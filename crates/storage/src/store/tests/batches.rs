@@ -40,7 +40,8 @@ fn fill(store: &mut Store, keys: u64, value: &[u8]) {
 
 #[test]
 fn an_applied_value_is_on_the_disk_once_and_outlives_its_entry() {
-    let (disk, value) = (SimDisk::new(), b"a value to look for");
+    let disk = SimDisk::new();
+    let value = b"a value to look for";
     let (mut store, _) = open(&disk, &small(), 1);
     store.commit(&stage_and_apply(&[record(b"a", 1, Some(value))])).unwrap();
     store.commit(&[Change::remove(KeyspaceId::RAFT, Slot::of(ENTRY), ENTRY.into())]).unwrap();
@@ -84,7 +85,8 @@ fn a_clear_does_not_read_the_table() {
 #[test]
 fn a_clear_between_two_checkpoint_blocks_is_replayed_only_on_the_first() {
     for mutation in [None, Some(Mutation::ClearCovered)] {
-        let (disk, options) = (SimDisk::new(), Options { mutation, ..small() });
+        let disk = SimDisk::new();
+        let options = Options { mutation, ..small() };
         let (mut store, _) = open(&disk, &options, 1);
         fill(&mut store, 10_000, b"old");
         let mut first_block = false;

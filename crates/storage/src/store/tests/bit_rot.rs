@@ -146,7 +146,9 @@ fn a_damaged_value_costs_only_its_record_and_its_entry() {
     let [salvaged, _] = stage_and_apply(&[records[0].clone(), lost, records[2].clone()]);
     let Change::Put(salvaged) = &salvaged.flatten()[0] else { panic!("a stage is a put") };
     for case in 0..12 {
-        let (options, staged, covered) = (any(case), case & 1 == 1, case & 2 == 2);
+        let options = any(case);
+        let staged = case & 1 == 1;
+        let covered = case & 2 == 2;
         let disk = SimDisk::new();
         let (mut store, _) =
             open(&disk, &Options { scrub_bytes_per_second: 0, ..options.clone() }, 1);

@@ -67,7 +67,8 @@ fn used_byte(world: &mut World, is_wanted: fn(&str) -> bool) -> (String, u64) {
 
 #[test]
 fn any_damaged_byte_is_an_error_or_a_marker_and_never_silence() {
-    let (mut corrupt, mut markers) = (0, 0);
+    let mut corrupt = 0;
+    let mut markers = 0;
     for number in seeds(150) {
         let options = Options { scrub_bytes_per_second: u64::MAX, ..any(number / 2) };
         match damaged_byte(&options, number) {
@@ -451,7 +452,8 @@ fn an_image_with_a_newer_checkpoint_than_log_is_corrupted() {
 #[test]
 fn segments_of_two_stores_are_not_mixed() {
     for options in &all() {
-        let (one, two) = (SimDisk::new(), SimDisk::new());
+        let one = SimDisk::new();
+        let two = SimDisk::new();
         drop(open(&one, options, 1));
         drop(open(&two, options, 2));
         let bytes = two.contents("0000000001.log").unwrap();

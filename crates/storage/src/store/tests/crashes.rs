@@ -119,7 +119,8 @@ fn every_failure(
 
 #[test]
 fn nothing_durable_is_lost_in_eventful_lives() {
-    let (mut crashes, mut checkpoints) = (0, 0);
+    let mut crashes = 0;
+    let mut checkpoints = 0;
     for number in seeds(LIVES) {
         match eventful_run(&any(number), number, 800) {
             Ok(mut world) => {

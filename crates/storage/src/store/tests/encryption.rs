@@ -61,7 +61,8 @@ fn no_file_of_an_encrypted_store_holds_a_key_or_a_value() {
 /// Random lives of one store with power cuts, old images put back and new keys: whatever happens,
 /// no key of a file encrypts two blocks with one nonce.
 pub(super) fn nonces_are_used_once(options: &Options, number: u64) -> Checked {
-    let (disk, written) = (SimDisk::new(), Arc::<Mutex<Written>>::default());
+    let disk = SimDisk::new();
+    let written = Arc::<Mutex<Written>>::default();
     let mut rng = Rng::new(number);
     let mut image = disk.snapshot();
     for incarnation in 0..12 {
@@ -255,7 +256,8 @@ fn exchange(disk: &SimDisk, one: (&str, u64), other: (&str, u64)) {
         let at = block as usize * 4096;
         disk.contents(name).unwrap()[at..at + 4096].to_vec()
     };
-    let (first, second) = (block(one), block(other));
+    let first = block(one);
+    let second = block(other);
     disk.open(one.0).unwrap().write_at(&second, one.1 * 4096).unwrap();
     disk.open(other.0).unwrap().write_at(&first, other.1 * 4096).unwrap();
 }
@@ -280,7 +282,8 @@ fn blocks_that_changed_places_are_no_blocks() {
 
 #[test]
 fn a_segment_of_another_node_is_refused() {
-    let (one, two) = (SimDisk::new(), SimDisk::new());
+    let one = SimDisk::new();
+    let two = SimDisk::new();
     drop(open(&one, &encrypted(), 1));
     drop(open(&two, &encrypted(), 2));
     let bytes = two.contents("0000000001.log").unwrap();

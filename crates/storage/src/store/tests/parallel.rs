@@ -41,7 +41,8 @@ fn a_checkpoint_of_several_blocks_loads_whole() {
     rest(&mut store);
     let summary = |store: &mut crate::Store| {
         store.seed_digests(digest::Seed(7));
-        let (stats, last) = (store.stats(), Slot::new(SLOTS - 1).unwrap());
+        let stats = store.stats();
+        let last = Slot::new(SLOTS - 1).unwrap();
         (
             stats.keys,
             stats.index_bytes,

@@ -31,7 +31,8 @@ impl Follower {
         let disk = SimDisk::new();
         disk.set_capacity(Some(segments * u64::from(options.segment_bytes)));
         let (store, _) = open(&disk, options, 1);
-        let (options, promised) = (options.clone(), VecDeque::new());
+        let options = options.clone();
+        let promised = VecDeque::new();
         Follower { disk, options, store, now: 0, promised, next: 0, first: 0, starts: 1 }
     }
 
@@ -99,7 +100,8 @@ impl Follower {
 
     fn restart(&mut self) -> Checked {
         self.starts += 1;
-        let (disk, options) = (Arc::new(self.disk.clone()), self.options.clone());
+        let disk = Arc::new(self.disk.clone());
+        let options = self.options.clone();
         // The directory is free when nothing of the former process is left.
         (self.store, _) = open(&SimDisk::new(), &options, 1);
         let opened = Store::open(disk, options, seed(self.starts));

@@ -27,7 +27,10 @@ pub(super) fn fills_and_empties(options: &Options) -> Checked {
     let disk = SimDisk::new();
     disk.set_capacity(Some(24 * u64::from(options.segment_bytes)));
     let (mut store, _) = open(&disk, options, 1);
-    let (mut now, mut version, mut refused, mut keys) = (0, 0, 0, 0u64);
+    let mut now = 0;
+    let mut version = 0;
+    let mut refused = 0;
+    let mut keys = 0u64;
     for n in 0..800u64 {
         // As the driver does: compaction may have begun a short frame at the end of a segment.
         while !store.takes(VALUE.len() + 100, VALUE.len() + 100) {
@@ -93,7 +96,8 @@ fn a_limit_on_all_files_works_like_a_full_disk() {
     let options = Options { max_disk_bytes: 16 * (64 << 10), ..small() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
-    let (mut now, mut refused) = (0, 0);
+    let mut now = 0;
+    let mut refused = 0;
     for n in 0..600u64 {
         refused += u64::from(put(&mut store, &n.to_le_bytes(), n + 1, Some(VALUE)).is_err());
         turn(&mut store, &mut now).unwrap();
@@ -172,7 +176,8 @@ fn a_full_frame_is_refused_for_this_turn_only() {
 #[test]
 fn a_turn_that_is_expected_fits_into_one_frame_wherever_a_segment_ends() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
-    let (mut now, mut version) = (0, 0);
+    let mut now = 0;
+    let mut version = 0;
     for _ in 0..100 {
         let weight = record(&[0; 8], 1, Some(&[5; 900])).weight() + crate::log::RECORD_HEADER;
         if !store.takes(10 * weight, 10 * weight) {
@@ -202,7 +207,8 @@ fn what_others_have_written_into_the_open_frame_leaves_less_room() {
 #[test]
 fn compaction_leaves_room_in_a_frame_that_many_turns_fill() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
-    let (mut now, mut version) = (0, 0);
+    let mut now = 0;
+    let mut version = 0;
     let mut longest = 0;
     for _ in 0..300 {
         for key in 0..3u64 {
@@ -308,7 +314,8 @@ impl Slow {
     /// Deletes keys far from each other, one in a turn; returns how often a delete was refused at
     /// first, and the longest that one was refused, in turns.
     fn delete(&mut self, keys: u64, stride: u64, most: u64) -> (u64, u64) {
-        let (mut refused, mut longest) = (0, 0);
+        let mut refused = 0;
+        let mut longest = 0;
         for n in 0..most.min(keys) {
             let begun = self.turns;
             while !self.put(n * stride % keys, None) {
@@ -399,7 +406,9 @@ fn a_disk_full_of_short_records_has_room_for_a_checkpoint_of_them() {
     let disk = SimDisk::new();
     disk.set_capacity(Some(20 * u64::from(options.segment_bytes)));
     let (mut store, _) = open(&disk, &options, 1);
-    let (mut now, mut key, mut refused) = (0, 0u64, 0);
+    let mut now = 0;
+    let mut key = 0u64;
+    let mut refused = 0;
     while refused < 300 {
         for _ in 0..8 {
             key += 1;
@@ -458,7 +467,8 @@ fn the_largest_write_is_stored_and_recovered_before_and_after_segments_grow() {
     for options in all().map(growing) {
         let disk = SimDisk::new();
         let value = vec![9; options.frame_bytes() - crate::log::RECORD_HEADER - 8];
-        let (mut keys, mut now) = (0u64, 0);
+        let mut keys = 0u64;
+        let mut now = 0;
         for start in 1..=9 {
             let (mut store, recovery) = open(&disk, &options, start);
             assert!(recovery.corruption.is_none());
@@ -497,7 +507,9 @@ fn pressure_begins_before_writes_are_rejected() {
     let disk = Options { max_disk_bytes: 32 * (64 << 10), ..small() };
     for options in [disk, Options { index_limit_bytes: 20_000, ..small() }] {
         let (mut store, _) = open(&SimDisk::new(), &options, 1);
-        let (mut now, mut calm, mut pressed) = (0u64, 0, 0);
+        let mut now = 0u64;
+        let mut calm = 0;
+        let mut pressed = 0;
         while put(&mut store, &now.to_le_bytes(), 1, Some(&VALUE[..3900])).is_ok() {
             turn(&mut store, &mut now).unwrap();
             *if store.is_under_pressure() { &mut pressed } else { &mut calm } += 1;

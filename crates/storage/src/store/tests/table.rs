@@ -52,7 +52,8 @@ fn far_more_keys_than_memory_holds_are_taken_and_found() {
     let options = Options { index_limit_bytes: limit, segment_bytes: 256 << 10, ..materialised() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
-    let (mut now, mut most) = (0, 0);
+    let mut now = 0;
+    let mut most = 0;
     let key = |n: u64| format!("{{{}}}{n}", n % 7);
     for n in 0..20_000_u64 {
         put(&mut store, key(n).as_bytes(), n + 1, Some(b"value")).unwrap();
@@ -81,7 +82,8 @@ fn far_more_keys_than_memory_holds_are_taken_and_found() {
 fn changes_are_refused_when_the_engine_does_not_keep_up_and_taken_when_it_does() {
     let options = Options { index_limit_bytes: 64 << 10, ..materialised() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
-    let (mut now, mut taken) = (0, 0);
+    let mut now = 0;
+    let mut taken = 0;
     let key = |n: u64| format!("{{a}}{n}");
     while put(&mut store, key(taken).as_bytes(), 1, Some(b"v")).is_ok() {
         taken += 1;
@@ -103,7 +105,8 @@ fn who_can_wait_is_told_to_while_a_transaction_does_not_keep_up_but_not_if_it_fa
     let engine: Option<Arc<dyn OpenEngine>> = Some(Arc::new(Pages(Arc::clone(&watch))));
     let options = Options { index_limit_bytes: 64 << 10, engine, ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
-    let (mut now, mut taken) = (0, 0);
+    let mut now = 0;
+    let mut taken = 0;
     for fails in [false, true, false] {
         let transaction = loop {
             now += 2_000_000;
@@ -260,7 +263,8 @@ fn the_removal_of_many_keys_waits_for_an_engine_that_does_not_keep_up() {
 fn a_range_spread_over_the_table_and_what_has_changed_goes_at_once() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &materialised(), 1);
-    let (slot, mut now) = (Slot::of(b"{a}"), 0);
+    let slot = Slot::of(b"{a}");
+    let mut now = 0;
     let key = |n: u64| format!("{{a}}{n:03}");
     for n in (0..300).step_by(3) {
         put(&mut store, key(n).as_bytes(), 1, Some(b"in the table")).unwrap();
@@ -285,7 +289,8 @@ fn a_range_spread_over_the_table_and_what_has_changed_goes_at_once() {
         sync(&mut store);
     }
     assert_eq!(keys(&mut store, slot).len(), 300);
-    let (from, to) = (key(10).into(), key(290).into());
+    let from = key(10).into();
+    let to = key(290).into();
     store.commit(&[Change::Remove { keyspace: KEYSPACE, slot, from, to }]).unwrap();
     sync(&mut store);
     let left: Vec<_> = (0..10).chain(290..300).map(|n| key(n).into_bytes()).collect();
@@ -415,7 +420,8 @@ fn over_redb() -> Options {
 
 #[test]
 fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
-    let (mut cut_in, mut failed_in) = (BTreeSet::new(), BTreeSet::new());
+    let mut cut_in = BTreeSet::new();
+    let mut failed_in = BTreeSet::new();
     for number in seeds(6) {
         match eventful_run(&over_redb(), number, 800) {
             Ok(world) => {

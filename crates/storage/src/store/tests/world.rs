@@ -223,7 +223,8 @@ impl World {
 
     /// Stages a batch, applies one (staged earlier or not at all), or does both.
     fn batch_changes(&mut self) -> Vec<Change> {
-        let (group, index) = (self.rng.below(2), self.rng.below(2) * 23);
+        let group = self.rng.below(2);
+        let index = self.rng.below(2) * 23;
         let key = Bytes::from([&entry_key(group, index)[..], b"s"].concat());
         let record =
             Record { key: key.clone(), value: Some("abc".into()), ..self.entry(group, index) };
@@ -273,7 +274,8 @@ impl World {
             }
             6 => Change::remove(KeyspaceId::RAFT, slot, entry_key(group, index)),
             _ => {
-                let (from, to) = (entry_key(group, index), entry_key(group, self.rng.below(24)));
+                let from = entry_key(group, index);
+                let to = entry_key(group, self.rng.below(24));
                 Change::Remove { keyspace: KeyspaceId::RAFT, slot, from, to }
             }
         }
@@ -423,7 +425,10 @@ impl World {
             }
             Some((_, Change::Put(record))) => (record.keyspace, record.slot, record.key.clone()),
             Some((_, Change::Remove { keyspace, slot, from, to })) => {
-                let (keyspace, slot, from, gone) = (*keyspace, *slot, from.clone(), from < to);
+                let gone = from < to;
+                let keyspace = *keyspace;
+                let slot = *slot;
+                let from = from.clone();
                 let stored = self.store().header(keyspace, slot, &from);
                 check!(stored.is_none() || !gone, "{from:?} is still there");
                 return Ok(());
@@ -496,7 +501,8 @@ impl World {
         loop {
             self.opens += 1;
             let number = self.rng.clone().next() ^ self.opens;
-            let (disk, written) = (self.disk.clone(), Arc::clone(&self.written));
+            let disk = self.disk.clone();
+            let written = Arc::clone(&self.written);
             let disk = Arc::new(WriteOnce { disk, written });
             match Store::open(disk, self.options.clone(), seed(number)) {
                 Ok((mut store, recovery)) => {
@@ -681,7 +687,8 @@ impl World {
         }
         check!(found.len() == expected.len(), "{} of {} keys", found.len(), expected.len());
         self.store().seed_digests(SEED);
-        let (mut pass, index) = (Check::default(), &mut self.store().index);
+        let mut pass = Check::default();
+        let index = &mut self.store().index;
         while !pass.is_complete() {
             let wrong = index.check(&mut pass).1;
             check!(wrong.is_none(), "the sums of {wrong:?} are wrong");

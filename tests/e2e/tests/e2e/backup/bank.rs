@@ -30,8 +30,9 @@ fn a_backup_during_transfers_and_faults_restores_into_one_and_five_nodes() {
     source.await_spread();
     let leader = source.leader_of("transfers");
     let survivor = leader % 3 + 1;
-    let (port, done, acknowledged) =
-        (source.node(survivor).ports().resp, AtomicBool::new(false), AtomicI64::new(0));
+    let port = source.node(survivor).ports().resp;
+    let done = AtomicBool::new(false);
+    let acknowledged = AtomicI64::new(0);
     let before = thread::scope(|scope| {
         scope.spawn(|| transfer(port, &done, &acknowledged));
         let _stop = Stop(&done);

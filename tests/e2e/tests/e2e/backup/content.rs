@@ -37,7 +37,8 @@ fn tag(cluster: &Cluster, keyspace: &str, new: Option<u32>) -> u32 {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let address = format!("http://{}", cluster.node(1).endpoint());
         let mut kv = KvClient::connect(address).await.unwrap();
-        let (keyspace, key) = (keyspace.to_owned(), "tagged");
+        let keyspace = keyspace.to_owned();
+        let key = "tagged";
         if let Some(tag) = new {
             let keyspace = keyspace.clone();
             kv.put(v1::PutRequest { keyspace, key: key.into(), tag, ..Default::default() })
@@ -116,7 +117,8 @@ fn users_are_restored_unless_the_cluster_has_changed_them() {
         cluster.node_mut(1).await_whole();
         (cluster, token.trim().to_owned())
     };
-    let ((source, ann), (target, bob)) = (start("ann"), start("bob"));
+    let (source, ann) = start("ann");
+    let (target, bob) = start("bob");
     let location = Location::directory(&source);
     location.at(&source).fails("create", 1, "NOAUTH");
     location.at(&source).with("KVORUM_TOKEN", &ann).run("create", 0);

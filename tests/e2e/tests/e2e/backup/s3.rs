@@ -51,8 +51,10 @@ impl Minio {
         if !is_installed("minio") {
             return None;
         }
-        let (directory, ports) = (TempDir::new().unwrap(), PortBlock::take());
-        let (data, port) = (directory.path().join("data"), ports.of(1).http);
+        let directory = TempDir::new().unwrap();
+        let ports = PortBlock::take();
+        let data = directory.path().join("data");
+        let port = ports.of(1).http;
         fs::create_dir_all(data.join("backups")).unwrap();
         let mut command = Command::new("minio");
         command.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")]).arg(data);

@@ -138,7 +138,8 @@ impl Run {
     fn operate(&self, resp: &mut Resp, history: &mut History) -> bool {
         let number = self.operations.fetch_add(1, Ordering::Relaxed);
         let object = number / OPERATIONS_PER_OBJECT;
-        let (list, hash) = (format!("{{{object}}}"), format!("{{{object}}}:hash"));
+        let list = format!("{{{object}}}");
+        let hash = format!("{{{object}}}:hash");
         // Long enough for a page of its own.
         let element = format!("{number:0200}");
         let (command, words) = match ChaCha8Rng::seed_from_u64(number).next_u32() % 10 {

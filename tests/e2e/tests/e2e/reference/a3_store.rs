@@ -219,7 +219,8 @@ fn now_ms() -> i64 {
 fn every_node_answers_what_one_has_stored(world: &World) {
     wait(async {
         for writer in world.nodes() {
-            let (key, began) = (format!("user:{}", writer.id()), now_ms());
+            let key = format!("user:{}", writer.id());
+            let began = now_ms();
             let mut client = KeyValueClient::connect(grpc(writer)).await.expect("a connection");
             let stored = client.put(put(&key, "Alice", began)).await.expect("stored").into_inner();
             assert_eq!(stored, kv::PutResponse { ok: true, message: "stored".to_owned() });

@@ -184,7 +184,8 @@ fn metrics_keep_their_names_and_labels() {
     let node = cluster.node(1);
     node.rpc().status().unwrap();
     assert!(node.resp().say(&["GET"]).error().is_some());
-    let (wanted, began) = (released("metrics.txt"), std::time::Instant::now());
+    let wanted = released("metrics.txt");
+    let began = std::time::Instant::now();
     // Some gauges appear only after the node's first periodic report.
     let names = within(2 * PATIENCE, "a scrape", || {
         let text = http::get(node.ports().http, "/metrics").ok()?.text();

@@ -47,7 +47,8 @@ fn assert_whole(cluster: &Cluster, manifest: &Value) {
         let headers: Vec<_> =
             headers.map(|(name, value)| (name.as_str(), value.as_str().unwrap())).collect();
         let response = until("the partition serves", || {
-            let (port, body) = (node.ports().http, text("body").as_bytes());
+            let port = node.ports().http;
+            let body = text("body").as_bytes();
             let response = http::request(port, text("method"), text("path"), &headers, body);
             response.ok().filter(|response| response.status < 500)
         });
