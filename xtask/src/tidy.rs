@@ -3,6 +3,7 @@
 //! To add a rule: implement [`Rule`] in the file its subject belongs to, test it with a sample
 //! that violates it, and add it to [`RULES`].
 
+mod bindings;
 mod boundaries;
 mod docs;
 mod edges;
@@ -44,6 +45,7 @@ pub const RULES: &[&dyn Rule] = &[
     &mutations::MutationsOff,
     &headers::Headers,
     &names::BannedNames,
+    &bindings::PackedBindings,
     &testing::IgnoredTests,
     &testing::Sleeps,
     &text::MachinePaths,
