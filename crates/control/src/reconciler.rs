@@ -74,10 +74,12 @@ impl Reconciler {
             return None;
         }
         let mut draft = Draft::new(metadata);
+        // This is the first step in a new cluster.
         if metadata.cluster_id == 0 {
             lifecycle::raise_replication(&mut draft, policy);
             draft.metadata.cluster_id = xxh3_128(&self.seed.to_le_bytes()).max(1);
         }
+        // First settle the membership, since the placement depends on it.
         lifecycle::adopt_reports(&mut draft, view);
         self.seals.lift_abandoned(&mut draft, now);
         self.downtime.observe(metadata, view, now);
@@ -85,9 +87,11 @@ impl Reconciler {
         let failed = self.downtime.failed(policy);
         let outdated = self.planned != Some(fingerprint(&draft, view, &failed));
 
+        // Then advance the running moves and splits, as far as the reports allow.
         let abandoned = self.downtime.abandoned(&draft.metadata, policy);
         let mut ended = moves::advance(&mut draft, view, &failed, &abandoned, &self.leases);
         ended.extend(self.retirement.retire_parents(&mut draft, view, now));
+        // Plan only when the inputs have changed, the last move has ended, or the plan is old.
         let running = draft.all_assignments().any(|one| one.stage != MoveStage::Stable);
         let due = !running && now.since(self.planned_at) >= REPLAN_INTERVAL;
         let complete = !ended.is_empty() && draft.metadata.targets.is_empty();
@@ -101,6 +105,7 @@ impl Reconciler {
         moves::redirect(&mut draft, view);
         moves::start(&mut draft, view);
         lifecycle::finish_removals(&mut draft);
+        // Leaders are spread once the replicas of a placement have stopped moving.
         for placement in ended {
             if draft.is_at_rest(placement) {
                 leaders::spread(&mut draft, placement);

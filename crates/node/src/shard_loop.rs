@@ -129,18 +129,23 @@ impl ShardLoop {
             self.metrics.queue.record(seconds(begun - oldest));
             self.metrics.inputs.record(arrivals.len() as f64);
         }
+        // All inputs of the turn are handled with this reading of the clock.
         let now = self.clock.now();
         let arrived = oldest.map_or(now.mono, |oldest| self.clock.reading(oldest));
         self.connections.set_now(self.shared.cluster_time(now));
         self.host.recorder().times().turn_begun(now.mono);
+        // Frames and requests, except `ReadAt`, only join the backlog here, which then decides
+        // their order.
         for arrival in arrivals.drain(..) {
             self.dispatch(now, arrived, arrival)?;
         }
         self.drain_backlog(now, arrived);
+        // The writes of the turn are proposed together, so that they share entries and frames.
         self.host.end_of_turn(now);
         self.publish_time(now);
         self.execute_outputs()?;
         self.controller.publish_readiness(&mut self.host);
+        // Let the peers' writer tasks run first, so that followers write while this node syncs.
         if std::mem::take(&mut self.sent) {
             yield_now().await;
         }
@@ -150,6 +155,8 @@ impl ShardLoop {
         let took = begun.elapsed();
         self.metrics.turn.record(seconds(took));
         self.host.recorder().times().turn_ended(took);
+        // One sync covers everything logged so far, and may be deferred to a later turn. Replies
+        // that wait for it leave later.
         self.sync()
     }
 
@@ -265,6 +272,7 @@ impl ShardLoop {
                 }
             }
         }
+        // What the shard has taken no longer counts against the inbox, whose senders may go on.
         self.inbox.release(released);
         if requests {
             self.measure_wait(now, oldest, lone);
@@ -363,6 +371,7 @@ impl ShardLoop {
 
     /// Executes the shard's outputs.
     fn execute_outputs(&mut self) -> Result<(), Fatal> {
+        // Executing an output can step the shard again, which may produce more outputs.
         while let Some(mut outs) = self.host.take_outputs()? {
             let now = self.clock.now();
             for out in outs.drain(..) {

@@ -78,19 +78,25 @@ impl Shard {
         };
         act(&mut *entry.group, &mut context);
         self.groups.schedule(group);
+        // The metadata replica may have applied a new version or changed its leader.
         if partition == PartitionId::METADATA {
             self.notify_control(|_| {});
         }
+        // The group has only listed its effects. Each names the LSN that must be durable before it
+        // happens.
         while let Some(wanted) = self.outbox.pop() {
             let (after, effect) = match wanted {
                 Wanted::Reply { ticket, outcome, after } => {
                     (after, Effect::Reply { ticket, outcome })
                 }
+                // A message to the local replica takes the same path as a peer's, without the wire.
                 Wanted::Send { to, message, after } if to == self.options.me => {
                     let input = Input::Message { from: to, message };
                     (after, Effect::Local { group, input })
                 }
                 Wanted::Send { to, message, after } => {
+                    // The effect is tied to the present connection, since it may be held until
+                    // after a reconnect.
                     let Some(incarnation) = self.links.incarnation(to) else { continue };
                     self.sent_records += u64::from(matches!(message, Message::Write { .. }));
                     let envelope = Envelope::Group { partition, message };

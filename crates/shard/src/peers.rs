@@ -57,6 +57,7 @@ impl Shard {
         if let Received::Bad(reason) = received {
             turn.out.push(Out::BadFrame { from, reason });
         }
+        // A gateway has no replicas, so it must not take part in replication or elections.
         if !self.is_member(from) && !envelopes.iter().all(Envelope::is_allowed_from_gateway) {
             envelopes.clear();
             let reason = "it is a gateway and sent more than requests";
@@ -76,6 +77,8 @@ impl Shard {
                 Envelope::Broker(message) => self.on_broker_message(from, message),
                 Envelope::Clock(message) => self.on_clock_message(from, message, turn),
                 Envelope::Group { partition, mut message } => {
+                    // Time spent in the queues of this node counts against the timeout that the
+                    // message carries.
                     message.age(waited);
                     self.take_message(from, partition, message, weight, turn);
                 }
@@ -95,6 +98,7 @@ impl Shard {
                     self.on_roots_compared(from, round, &equal, turn);
                 }
                 Envelope::Forwarded { id, outcome } => {
+                    // Only the node that the request was last sent to may answer it.
                     let stage = self.requests.get(id).map(|pending| pending.stage);
                     if matches!(stage, Some(Stage::Forwarded { to, .. }) if to == from) {
                         self.settle(id, outcome, turn);
@@ -106,6 +110,8 @@ impl Shard {
                 Envelope::Forward { id, timeout, attempt, relay_to, mut request } => {
                     let Some(incarnation) = self.links.incarnation(from) else { continue };
                     let origin = Origin::Peer { node: from, id, incarnation };
+                    // Monotonic clocks differ between nodes, so a deadline travels as the time that
+                    // is left.
                     request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
                         Capacity::Enough => match relay_to {
@@ -204,6 +210,7 @@ impl Shard {
         for ticket in self.requests.tickets(lost) {
             let Some(mut pending) = self.requests.take(ticket) else { continue };
             let Stage::Forwarded { place, .. } = pending.stage else { continue };
+            // An attempt whose frame never left this node was certainly not executed.
             let left = self.links.has_left(node, place);
             if pending.strong_partition.is_some() {
                 if let Origin::Session { ticket, .. } = pending.origin
@@ -226,6 +233,7 @@ impl Shard {
                 false => failed.push((pending.origin, error)),
             }
         }
+        // Mark the link as down before the retries, or they would choose it again.
         let was_up = self.links.down(node);
         self.broker.on_link(node, false);
         self.rounds.down(node);

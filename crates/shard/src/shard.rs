@@ -308,11 +308,14 @@ impl Shard {
     /// Ends the turn: lets out what has gathered in groups, and closes the frames to all peers.
     pub fn end_of_turn(&mut self, now: Now, store: &mut dyn Store, out: &mut Vec<Out>) {
         let turn = &mut Turn { now: self.time.advance(now, &self.options), store, out };
+        // The control plane runs before the groups, so that its request to the metadata group is
+        // proposed in this turn.
         self.run_control(turn);
         self.sync_clock(turn);
         self.tell_locally(turn);
         self.end_turn_of_groups(turn);
         self.run_broker(turn);
+        // Last, so that each frame carries all that the steps above have sent to its peer.
         self.links.flush(out);
         self.held.end_of_turn();
         self.requests.replied_bytes = 0;

@@ -24,10 +24,12 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
         draft.note("no partition has lost its majority, so there is nothing to recover");
         return Ok(Vec::new());
     }
+    // Reports can be compared only if all describe the same layout.
     if let Some((node, _)) = view.reports.iter().find(|(_, one)| one.version != old.version()) {
         let why = format!("node {node} runs another metadata version; try again");
         return Err(Error::NotServing(why.into()));
     }
+    // A node counts as lost only if no survivor is connected to it.
     for (node, _) in old.members().filter(|(node, _)| !view.reaches(*node)) {
         if let Some((peer, _)) =
             view.reports.iter().find(|(_, one)| !one.unreachable.contains(&node))
@@ -37,9 +39,11 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
             return Err(Error::NotServing(why.into()));
         }
     }
+    // A partition without any survivor restarts empty on the node with the most free space.
     let Some((&spare, _)) = view.reports.iter().max_by_key(|(_, report)| report.free_bytes) else {
         refuse!("no member of the cluster is reachable");
     };
+    // A new epoch outranks every version that the lost majority may have committed.
     draft.skip_versions(1 << EPOCH_SHIFT);
     let version = draft.version();
     let mut losses = Vec::new();
@@ -53,6 +57,7 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
         let new = match keyspace.mode {
             Mode::Eventual => eventual::recover(partition, assignment, view, spare, version),
             Mode::Strong if is_lost => {
+                // The best survivor becomes the only voter, and the others copy from it.
                 let best = survey.best(partition).unwrap_or(spare);
                 sources.retain(|(node, _)| *node == best);
                 let alone = moves::forced(assignment, best, version);

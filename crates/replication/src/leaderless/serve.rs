@@ -75,6 +75,7 @@ impl Server<'_, '_> {
             kind == WriteKind::Client && self.ctx.peers.feature_level() >= SEALING_LEVEL;
         let previous = previous.filter(|_| tells_version).map(|stored| stored.header.version);
         if let Some(Stored { header, pending, corrupt }) = stored {
+            // The newest version wins. The answer waits until the version that it names is durable.
             if header.version > record.version {
                 return (Status::Superseded(header.version), pending);
             }
@@ -98,6 +99,7 @@ impl Server<'_, '_> {
             return (late, None);
         }
         let trusts = mutated!(self.options, Mutation::AcceptTheFuture);
+        // A version from the future would supersede every write until its time has come.
         if kind == WriteKind::Client && !trusts && self.is_from_the_future(&record) {
             return (Status::ClockSkew, None);
         }
@@ -110,6 +112,7 @@ impl Server<'_, '_> {
         };
         match written {
             Ok(lsn) => {
+                // Writes that this node stamps from now on are newer than the record.
                 self.ctx.clock.observe(version.hlc);
                 (Status::Applied { was_live, previous }, Some(lsn))
             }

@@ -250,6 +250,7 @@ impl Write {
         match status {
             Status::Applied { .. } => self.votes.accept(members, from),
             Status::Superseded(version) => {
+                // The replica has a newer version. Another attempt must be stamped above it.
                 self.overtaken = self.overtaken.max(Some(version.hlc));
                 self.may_hold.remove(members, from);
                 if self.superseded_counts(at.options) {
@@ -269,6 +270,8 @@ impl Write {
             | Status::IndexFull
             | Status::Overloaded
             | Status::NotReplica => {
+                // The replica has certainly not stored the write, which helps to report "not
+                // executed".
                 self.may_hold.remove(members, from);
                 self.votes.refuse(members, from);
                 if status == Status::NotReplica {

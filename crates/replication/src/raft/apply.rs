@@ -172,16 +172,22 @@ impl Applier {
             let stamp = match Payload::decode(entry)? {
                 Payload::Effects { stamp, batch } => {
                     bytes += batch.weight() + 2 * Change::OVERHEAD;
+                    // A commit must fit into one frame of the log. The first entry is taken
+                    // whatever its size.
                     if !self.changes.is_empty() && bytes > entry_bytes(&options.limits, store) {
                         break;
                     }
                     self.legacy = None;
                     sweep.record(&batch);
+                    // A snapshot in progress forwards the effects, for the keys that it has already
+                    // sent.
                     sender.record(&batch, options);
                     if !mutated!(options, Mutation::ForgetDeletions) {
                         self.deletions.record(&batch);
                     }
                     effects = Some(batch.clone());
+                    // The change names the logged entry, so that its values need not be written
+                    // again.
                     self.changes.push(Change::Apply {
                         slot: keys.slot,
                         key: keys.key(b'e', Some(index)),
@@ -206,6 +212,7 @@ impl Applier {
             };
             consensus.log_mut().begin_entry(stamp);
             consensus.log_mut().entry_applied(index);
+            // The history is committed before the effects, so no applied entry lacks its record.
             if let Some(history) = &mut self.history {
                 let clocks = (before, consensus.log().state().clock);
                 history.record(clocks, effects.as_ref(), options, store, &mut self.history_changes);

@@ -468,6 +468,8 @@ impl Consensus {
         let mut found = self.node.ready();
         let mut ready = Ready { number: found.number(), ..Ready::default() };
         let mut behind = Vec::new();
+        // A leader's messages may leave before its own log is durable (Ongaro's thesis, section
+        // 10.2.1).
         let mut messages = found.take_messages();
         let transfers =
             messages.iter_mut().filter(|m| m.get_msg_type() == MessageType::MsgTimeoutNow);
@@ -477,6 +479,7 @@ impl Consensus {
                 RaftMessage::release(message);
             }
         }
+        // Votes and acknowledgements are promises, and wait until the changes below are durable.
         let mut durable = found.take_persisted_messages();
         // Another member on this node is on a disk that does not run.
         for messages in [&mut messages, &mut durable] {
@@ -505,6 +508,7 @@ impl Consensus {
             log.set_hard(&hard, &mut ready.changes);
         }
         log.append(found.entries(), &mut ready.changes);
+        // The library counts these entries as persisted only once it is told of the sync.
         self.node.advance_append_async(found);
         Some(ready)
     }

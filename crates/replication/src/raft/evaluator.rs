@@ -249,6 +249,7 @@ impl Evaluator {
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
         // A waiter has passed this check, and any other attempt would have replaced it.
         let cached = entry.attempt.signalled().is_none().then(|| self.cached(*id, key, entry, ctx));
+        // A retry of a write that was executed gets the first reply and changes nothing.
         if let Some(mut outcome) =
             cached.flatten().filter(|_| !mutated!(options, Mutation::ApplyTwice))
         {
@@ -261,6 +262,7 @@ impl Evaluator {
             }
             return Ok(Some(outcome));
         }
+        // The write is from an epoch that its session has abandoned, and must not take effect late.
         if id.is_some_and(|id| self.sessions.is_fenced(&id) || self.inherited.is_fenced(&id))
             && !mutated!(options, Mutation::IgnoreEpoch)
         {
@@ -276,6 +278,7 @@ impl Evaluator {
             Op::Batch(_) => Reply::Batch(self.run_batch(request.keyspace, ops, entry, ctx)?),
             op => self.run((request.keyspace, None), op, entry, ctx)?,
         };
+        // A blocking command has found nothing to take.
         if let (Some((command, _)), Some(args)) = (write.blocking(), blocked_args(&reply)) {
             if entry.attempt.signalled().is_some() {
                 self.overlay.roll_back(savepoint);
@@ -296,6 +299,7 @@ impl Evaluator {
         if mutated!(options, Mutation::ForgetNoOpReplies) && self.overlay.weight() == before {
             return Ok(Some(Ok(reply)));
         }
+        // The reply is logged with the effects, so that any later leader can answer a retry.
         if let Some((key, print)) = key {
             self.clients.remember(at, key, print, &reply, client_reply_bytes(&options.limits));
         }

@@ -259,6 +259,8 @@ impl Proposals {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Option<Proposed> {
+        // The leader evaluates before it proposes: the entry holds effects, which followers only
+        // apply.
         let position =
             Position { term: consensus.term(), index: consensus.last_and_committed().0 + 1 };
         let reads = std::mem::take(&mut self.late);
@@ -268,6 +270,7 @@ impl Proposals {
         evaluator.begin(position.index, time_ms, options, ctx);
         // Every entry takes at least one item, whatever its own overhead.
         let most = entry_bytes(&options.limits, ctx.store).max(evaluator.weight() + 1);
+        // Expired keys are deleted first, in the same entry as the writes.
         while evaluator.weight() < most
             && let Some(key) = self.expired.pop()
         {
@@ -287,6 +290,7 @@ impl Proposals {
             &mut EntryContext { options, deletions, in_flight, majority, offset, waiters, attempt };
         let mut replies = Vec::with_capacity(self.queued.len().min(256));
         let mut reply_bytes = 0;
+        // Replies count towards the size, because they are held in memory until the entry commits.
         while evaluator.weight() + reply_bytes < most
             && let Some((write, outcome)) = self.evaluate_next(evaluator, entry, ctx)
         {
@@ -300,18 +304,24 @@ impl Proposals {
                     self.renews = true;
                 }
                 Ok(outcome) => {
+                    // The outcome may depend on uncommitted writes, so even a refusal waits for the
+                    // commit.
                     reply_bytes += outcome.as_ref().map_or(0, Reply::weight);
                     replies.push(HeldReply { ticket, deadline: request.deadline, outcome });
                 }
                 Err(CommandError::Corrupt(CorruptValue { key, .. })) => {
+                    // The write waits until a peer has supplied an intact copy of the value.
                     self.blocked.push(Blocked { ticket, request, id, key });
                 }
                 Err(error) => {
+                    // The write has left nothing in the entry, so the client can be told at once.
                     ctx.out.reply(ticket, Err(self.rejection.insert(error.into()).clone()));
                 }
             }
         }
         self.waiters = std::mem::take(entry.waiters);
+        // An entry without effects is still needed if replies, reads or the lease wait for its
+        // commit.
         let awaited = std::mem::take(&mut self.renews) || !replies.is_empty() || !reads.is_empty();
         let bytes = evaluator.weight() + reply_bytes;
         (awaited || evaluator.has_effects()).then_some(Proposed { position, replies, reads, bytes })
@@ -329,6 +339,8 @@ impl Proposals {
                 let reply = evaluator.time_out(&write, entry.options, ctx.store);
                 return Some((write, Ok(Ok(reply))));
             }
+            // Slow commands are throttled, so that they cannot delay heartbeats. The queue stops at
+            // the first one, which keeps the order of the writes.
             let is_slow = |write: &QueuedWrite| write.request.op.may_be_slow();
             if entry.waiters.has_work() || self.queued.front().is_some_and(is_slow) {
                 self.throttled = self.throttle.wait(&ctx.pace.runtime, ctx.now.mono);
@@ -352,6 +364,7 @@ impl Proposals {
                     evaluated
                 }
             };
+            // A command that blocks has no outcome yet.
             if evaluated.is_some() {
                 return evaluated;
             }

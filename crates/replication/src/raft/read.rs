@@ -383,12 +383,15 @@ pub(crate) fn serve_reads(
                 }
                 ctx.out.reply(read.ticket, outcome);
             }
+            // The answer depends on an expiry that the log has not reached. An entry records the
+            // time first, so that a later leader with a slower clock cannot revive the key.
             Err(ReadError::LogTimeBehind) if consensus.leads() => defer(read),
             // Only the leader can advance log time.
             Err(ReadError::LogTimeBehind) => {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
             Err(ReadError::Corrupted(CorruptValue { key, .. })) => {
+                // The read waits until a peer has supplied an intact copy of the value.
                 blocked.push(Blocked { ticket: read.ticket, request: read.request, id: None, key });
             }
         }

@@ -39,6 +39,8 @@ pub fn teardown(
         all.filter(move |one| layout.assignment(*one).is_some_and(|one| one.is_on(me)))
     };
     if let Ok(Some(state)) = Log::load_state(keys, store) {
+        // A child that has not started takes its state from the parent, which is about to be
+        // removed.
         for child in hosted(slots) {
             let parent = layout.placement(child.placement).and_then(|one| one.parent);
             if parent == Some(partition.placement)
@@ -50,6 +52,8 @@ pub fn teardown(
                 changes.extend(Log::create(child, child_state(partition, slots, &state)));
             }
         }
+        // An ancestor's cached replies stay while any local partition within its slots may need
+        // them.
         let unused =
             state.lineage.ancestors.iter().filter(|one| hosted(&one.slots).next().is_none());
         changes.extend(unused.flat_map(|ancestor| dedup_removal(ancestor.keys())));

@@ -140,9 +140,12 @@ impl Updates {
         policy: &Policy,
         now: Mono,
     ) -> Option<Request> {
+        // An update reads the metadata, plans on it, and writes with a compare-and-set.
         let op =
             self.reply.take().and_then(|reply| match (std::mem::take(&mut self.round), reply) {
                 (Round::Reading(count, want), Ok(Reply::Found(item))) => {
+                    // The tag in the header shows whether the local copy is current, which saves
+                    // reading the value.
                     if item.header.tag != tag(copy.newest()) {
                         if want == Want::Header {
                             return Some(self.read(count, Want::Value));
@@ -217,6 +220,8 @@ impl Updates {
             let (outcome, commits) = match &queued.update {
                 Update::Admin { command, dry_run, .. } => {
                     let outcome = apply(current, view, policy, command).and_then(|mut plan| {
+                        // A command with a barrier commits twice: first its announcement, and once
+                        // the nodes have confirmed that, the change itself.
                         if let Some(barrier) = &queued.barrier {
                             barrier.admit(current, &mut plan)?;
                         } else if let Some(barrier) =
@@ -237,6 +242,7 @@ impl Updates {
                 Update::Reconcile { base, next } if *base == current.version() => {
                     (Ok(bare_plan(next)), true)
                 }
+                // A plan of the reconciler for an older version is dropped; it plans again.
                 Update::Reconcile { .. } | Update::Confirm => (Ok(bare_plan(current)), false),
             };
             match outcome {

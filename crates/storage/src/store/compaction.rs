@@ -221,6 +221,7 @@ impl Store {
     /// The next read of the segment that is being emptied.
     pub(super) fn compaction_task(&mut self) -> Option<Task> {
         let mut compaction = self.maintenance.compaction.take()?;
+        // One chunk at a time: the last one has not been relocated yet.
         if compaction.chunk.is_some() {
             self.maintenance.compaction = Some(compaction);
             return None;
@@ -231,6 +232,8 @@ impl Store {
             self.maintenance.compaction = Some(compaction);
             return Some(Task::Read(Purpose::Compaction, extent));
         }
+        // Nothing is left to read. Records that are still live were in unreadable frames, or the
+        // segment was not read at all, so only the index can name their keys.
         match &compaction.leftovers {
             None if segment.live > 0 && !mutated!(self.options, Mutation::DropCorrupt) => {
                 let begin = |table: &Table| table.search(compaction.victim);

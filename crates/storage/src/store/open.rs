@@ -41,14 +41,18 @@ impl Store {
         seed: Seed,
     ) -> Result<(Store, Recovery), OpenError> {
         options.validate()?;
+        // Lock before reading, so that a second process cannot recover a log that is being written.
         let lock = disk.lock().map_err(OpenError::io("lock the data directory"))?;
         let lock = lock.ok_or(OpenError::Locked)?;
+        // The keyring comes first, since the files may be encrypted.
         let mut keys = Keys::load(&*disk, &options, &seed)?;
         let mut inventory = Inventory::read(&*disk, &options, keys.ring())?;
+        // Load a checkpoint and replay the log after it.
         let found = Loaded::find(&disk, &options, &seed, &mut keys, &mut inventory)?;
         let Loaded { header, incarnation, used, checkpoints, blank, recovered } = found;
         let mut start = Start { disk, options, seed, keys, inventory, header, incarnation, used };
         let (log_id, marker) = start.identity(&recovered);
+        // Writing goes on in a new segment, which makes the recovered state durable.
         let (tail, space, segments) = start.begin(&recovered, log_id, marker)?;
         let recovery = Recovery {
             log_id,
@@ -84,6 +88,7 @@ impl Store {
         store.maintenance = Maintenance::new(checkpoints, recovery.recovered, replayed);
         store.space.checkpoint_bytes = store.maintenance.checkpoints.bytes();
         store.maintenance.corrected = recovered.corrected;
+        // Corrupt values do not fail the start. Their slots are reported for repair.
         let mut corrupt = recovered.corrupt;
         corrupt.extend(store.index.memory().into_iter().flat_map(MemoryIndex::corrupt_slots));
         for (keyspace, slot) in corrupt {

@@ -137,6 +137,8 @@ impl Store {
         };
         let mut open = self.tail.open.take()?;
         let opening = opens.then(|| self.opening());
+        // The summary names the LSN that is already durable. Recovery uses that proof to tell
+        // corruption from a torn tail.
         let summary = Summary { closes: self.tail.closing, ..open.summary(self.tail.durable) };
         let offset = open.at.offset;
         let incarnation = &self.segments.get(&number)?.incarnation;
@@ -203,6 +205,7 @@ impl Store {
         let initialized = match done.0 {
             Ok(initialized) => initialized,
             Err(fatal) => {
+                // A failed sync is never retried: the kernel may have dropped the dirty pages.
                 self.tail.failed = true;
                 self.tail.in_flight = Some(in_flight);
                 return Err(fatal);
@@ -224,6 +227,7 @@ impl Store {
         }
         self.tail.durable = in_flight.last;
         self.tail.durable_end = Address { segment: in_flight.at.segment, offset: end };
+        // The frame is durable, but only a later one can prove that to recovery.
         self.tail.unproved = in_flight.count > 0 || in_flight.opens;
         let buffer = Arc::try_unwrap(in_flight.buffer).unwrap_or_default();
         if buffer.capacity() <= KEPT_BUFFER {

@@ -125,14 +125,18 @@ impl Mover {
         let ready = self.is_target_ready(consensus, options);
         let changes = self.changes(consensus, ready, options);
         if !changes.is_empty() {
+            // A change that leaves no reachable quorum could be neither committed nor undone.
             let is_safe =
                 has_active_quorum(consensus) && self.keeps_quorum(consensus, &changes, ctx);
             if is_safe || mutated!(options, Mutation::PromoteEarly) {
                 consensus.propose_members(&changes, Milestone::Step(version));
             }
         } else if ready && target.contains(&ctx.me) {
+            // The members match the target. This entry records that the move is complete.
             consensus.propose_members(&[], Milestone::Done(version));
         } else if ready && self.transfer.1 == 0 {
+            // The leader itself must leave, so it hands over first. A node that has just failed to
+            // take over is tried last.
             let mut successors: Vec<_> =
                 target.iter().copied().filter(|node| ctx.peers.is_up(*node)).collect();
             successors.sort_by_key(|&node| {

@@ -308,12 +308,16 @@ impl Running {
     ) -> Result<(), Corrupted> {
         let to = ctx.me;
         match RaftMessage::decode(body, from, to) {
+            // Without room for the entries, drop the append; the leader resends it. The metadata
+            // group is exempt, so that a full cluster can still be administered.
             Ok(RaftMessage::Raft(message))
                 if !options.is_metadata() && !self.space.admit(ctx, from, &message) =>
             {
                 ctx.out.count(Event::Shed);
                 Ok(())
             }
+            // A replica that may have lost the end of its log must not help elect a leader that
+            // lacks it.
             Ok(RaftMessage::Raft(message))
                 if self.tail_guard.as_ref().is_some_and(|guard| guard.blocks(&message)) =>
             {
@@ -355,6 +359,8 @@ impl Running {
                 self.reads.on_response(&mut self.consensus, ctx, from, response)
             }
             Ok(RaftMessage::Chunk(chunk)) => {
+                // The last chunk of a snapshot replaces the log, so consensus restarts from the new
+                // one.
                 let Running { receiver, consensus, writer, .. } = self;
                 let installed = receiver.on_chunk(consensus, writer, options, ctx, from, chunk);
                 installed.map_or(Ok(()), |installed| self.restart(installed, options, ctx))
@@ -468,6 +474,7 @@ impl Running {
             self.consensus.commit_by_count();
         }
         self.update_clock(options, ctx);
+        // Requests that waited for the repair of a corrupt value start again.
         for Blocked { ticket, request, id, .. } in
             self.fetcher.advance(&self.consensus.log().state().lineage, options, ctx)
         {
@@ -475,9 +482,12 @@ impl Running {
         }
         self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
+        // The reads of this turn share one confirmation of the leadership.
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         let shortage = self.follower_space.quorum_shortage(&self.consensus, ctx);
         self.proposals.set_shortage(shortage, self.follower_space.has_reports());
+        // The expiry sweep reads the store, so it waits until the committed entries are applied. A
+        // partition that is being split or loaded is not swept.
         let ready = self.applier.is_done()
             && !self.proposals.is_expiring()
             && options.children.is_none()
@@ -487,6 +497,8 @@ impl Running {
         }
         self.trim_history(options, ctx);
         let mut idle_passes = 0;
+        // Each pass logs, applies, replies, proposes and takes the next `Ready`. That can commit
+        // entries at once, as in a group of one, so the passes repeat up to a bound.
         for pass in 1.. {
             let mut refused = self.writer.flush(options, ctx).err();
             if refused.is_none() {
@@ -499,6 +511,7 @@ impl Running {
             for write in self.proposals.take_blocked() {
                 self.fetcher.hold(write, options, ctx);
             }
+            // The store has refused a change, or the turn is long enough. Go on in a later turn.
             let blocked = !self.applier.is_done() && !self.is_incomplete();
             if !self.writer.is_empty() || blocked || pass == MAX_PASSES {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
@@ -527,6 +540,7 @@ impl Running {
         if let Some(error) = self.proposals.take_rejection() {
             self.balancer.write_rejected(&error);
         }
+        // After the applier, since a snapshot chunk must show the store at a known log position.
         self.sender.send(&mut self.consensus, self.applier.is_done(), options, ctx);
         self.membership.update(&self.consensus, self.writer.written(), ctx);
         let resume = self.appends.flush(self.consensus.leads(), ctx);
@@ -695,6 +709,8 @@ impl Running {
             self.restore_entry(entry);
         }
         self.consensus.tick();
+        // A leader without writes logs an empty entry to renew its lease while reads keep arriving,
+        // or when the log must record the time.
         let logs_time = self.needs_time_entry(ctx) && self.proposals.is_empty();
         let renews =
             self.reads.lease_mut().renews(options, ctx.pace.farthest(&options.members), now);
@@ -711,6 +727,8 @@ impl Running {
         self.trims_history = true;
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
+        // Reads that time out have changed nothing. A write may be in the log already, so each has
+        // its own outcome.
         let need = self.consensus.majority();
         let timeout = Error::Timeout { need, acked: 0, executed: Executed::No };
         self.fetcher.fail_overdue(now, &timeout, ctx);

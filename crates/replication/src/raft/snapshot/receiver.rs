@@ -53,6 +53,7 @@ impl SnapshotReceiver {
         mut chunk: Chunk,
     ) -> Option<Log> {
         let meta = &chunk.meta;
+        // Only the leader of the current term may replace the data of this replica.
         let leads = consensus.leader() == Some(from) && consensus.term() == meta.term;
         if !leads || consensus.leads() {
             return None;
@@ -68,6 +69,7 @@ impl SnapshotReceiver {
         let incomplete = consensus.log().state().incomplete;
         let attempt = meta.attempt;
         let number = chunk.number;
+        // The log has reached this position by itself, or the last acknowledgement was lost.
         if !incomplete && consensus.has(meta.position) {
             acknowledge(writer, from, ChunkAck { attempt, number, status: ChunkStatus::Complete });
             return None;
@@ -79,9 +81,12 @@ impl SnapshotReceiver {
         let begun = self.stream.iter().any(|stream| stream.is_of(from, meta));
         if number == 0 && !begun {
             let (_, committed) = consensus.last_and_committed();
+            // A snapshot from before the commit index would undo committed entries.
             if ctx.now.mono < self.not_before || meta.position.index < committed {
                 return None;
             }
+            // Chunks overwrite the data in place. The mark is logged first, so that after a crash
+            // the replica asks for a new snapshot and does not serve the mixture.
             let mut changes = Vec::from(consensus.log_mut().mark_incomplete());
             changes.extend(dedup_removal(LogKeys::of(options)));
             writer.write(changes, ctx.store);
@@ -107,6 +112,7 @@ impl SnapshotReceiver {
         let status = self.take(writer, options, ctx, from, chunk)?;
         let installed =
             (status == ChunkStatus::Complete).then(|| install(consensus, writer, &meta, options));
+        // The acknowledgement goes through the log writer, and so follows the changes of its chunk.
         acknowledge(writer, from, ChunkAck { attempt, number, status });
         installed
     }
@@ -124,6 +130,7 @@ impl SnapshotReceiver {
         let Some(stream) = self.stream.as_mut().filter(same) else {
             return Some(ChunkStatus::Unknown);
         };
+        // A chunk is missing, so the sender must start again. A duplicate is only acknowledged.
         if stream.next < chunk.number {
             return Some(ChunkStatus::Unknown);
         }
@@ -136,6 +143,8 @@ impl SnapshotReceiver {
                 return self.abort_malformed(ctx);
             }
             let replacement = match chunk.content {
+                // The sender has offered only a digest of the range, and sends the records if it
+                // differs.
                 Content::RangeDigest(digest)
                     if !range.holds(digest, meta.seed(), options, ctx.store) =>
                 {
@@ -151,6 +160,8 @@ impl SnapshotReceiver {
                     range.replace(records, options, ctx.store)
                 }
             };
+            // Keys of earlier chunks have changed since they were sent. The effects bring them to
+            // the position of this chunk.
             let mut changes = catch_up(chunk.effects, &range.from);
             changes.extend(replacement);
             // The replica can do without history, but not with a part of it.
@@ -183,6 +194,7 @@ impl SnapshotReceiver {
                 return Some(ChunkStatus::Complete);
             }
         }
+        // Digests pay off only while this replica has keys in the rest of the range.
         let rest = KeyRange { from: stream.reached.clone(), to: None };
         let overlaps = rest.is_held(options, ctx.store);
         Some(if overlaps { ChunkStatus::StoredWithOverlap } else { ChunkStatus::Stored })

@@ -257,6 +257,8 @@ impl SnapshotSender {
         ctx: &mut Context<'_>,
     ) {
         let state = consensus.log().state();
+        // A sealed parent has no data of its own left to send. The follower seals without the split
+        // entry, and its children get snapshots.
         if let Some(clock) =
             state.lineage.sealed.filter(|_| !mutated!(options, Mutation::SnapshotAfterSplit))
         {
@@ -270,6 +272,7 @@ impl SnapshotSender {
             return;
         }
         self.behind.retain(|node| !consensus.replicas_on(*node).is_empty());
+        // Permits limit the snapshots that a node sends at once. The metadata group needs none.
         let permit =
             ctx.pace.copies.permit().or_else(|| urgent.and(ctx.pace.urgent_copies.permit()));
         if permit.is_none() && !options.is_metadata() {
@@ -277,6 +280,7 @@ impl SnapshotSender {
         }
         let Some(to) = urgent.or_else(|| self.behind.first().copied()) else { return };
         self.behind.remove(&to);
+        // Cached replies are part of the state, including those inherited from a split's parent.
         let ancestors =
             state.lineage.ancestors.iter().filter(|one| !has_expired(one, state.time_ms()));
         let scans = ancestors
@@ -380,6 +384,7 @@ impl Stream {
     ) -> Chunk {
         self.built = ctx.now.mono;
         let most = EFFECTS_FACTOR * options.limits.piece.bytes;
+        // While the effects pile up, the cursor stands still and chunks only work off the backlog.
         let mut records = Vec::new();
         if self.backlog_bytes <= most {
             records = self.next_records(options, ctx);
