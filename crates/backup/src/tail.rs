@@ -122,7 +122,7 @@ impl<'a> Tail<'a> {
             let (response, took) = response?;
             let known = self.feed.ranges.len();
             check_cluster(&self.cluster_id, &response.cluster_id)?;
-            self.feed.check_recoveries(response.recoveries)?;
+            self.feed.check_recovery(response.recovery_id)?;
             if response.complete_at_ms == 0 {
                 due.push(index);
             } else {
@@ -213,8 +213,8 @@ struct Feed {
     body: Vec<u8>,
     newest: u64,
     latest_ms: u64,
-    /// The cluster's number of recoveries, from the first response that had it.
-    recoveries: Option<u64>,
+    /// The cluster's recovery id, from the first response that had one.
+    recovery_id: Option<u64>,
 }
 
 /// The slots of one partition, or of several that no response has told apart yet.
@@ -235,13 +235,15 @@ impl Feed {
             after: None,
             took: Duration::ZERO,
         });
-        Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms, recoveries: None }
+        Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms, recovery_id: None }
     }
 
     /// Fails if a recovery may have lost changes that were read.
-    fn check_recoveries(&mut self, found: Option<u64>) -> Result<(), Error> {
-        self.recoveries = self.recoveries.or(found);
-        if found > self.recoveries { Err(Error::Recovered) } else { Ok(()) }
+    fn check_recovery(&mut self, found: Option<u64>) -> Result<(), Error> {
+        match found {
+            Some(id) if id != *self.recovery_id.get_or_insert(id) => Err(Error::Recovered),
+            _ => Ok(()),
+        }
     }
 
     /// The next request of a range, and how long its last took.
@@ -291,12 +293,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recovery_is_a_gap_and_a_node_that_lags_or_is_older_is_none() {
+    fn another_recovery_id_is_a_gap() {
         let mut feed = Feed::new([7].into_iter(), 0);
-        for found in [None, Some(1), None, Some(0), Some(1)] {
-            assert_eq!(feed.check_recoveries(found), Ok(()));
+        for found in [None, Some(5), None, Some(5)] {
+            assert_eq!(feed.check_recovery(found), Ok(()));
         }
-        assert!(feed.check_recoveries(Some(2)).unwrap_err().is_gap());
+        for other in [0, 4, 6] {
+            assert!(feed.check_recovery(Some(other)).unwrap_err().is_gap());
+        }
     }
 
     #[test]

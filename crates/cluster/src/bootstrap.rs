@@ -259,6 +259,12 @@ impl Bootstrap {
         self.metadata.as_deref().map_or(0, Metadata::epoch)
     }
 
+    /// The id of the last recovery, once all members understand it.
+    fn recovery_id(&self) -> Option<u64> {
+        let metadata = self.metadata.as_deref().filter(|metadata| metadata.stamp_epoch() > 0);
+        metadata.map(Metadata::recovery_id)
+    }
+
     /// Keeps a watermark for each other member, once this node is one.
     fn track_members(&mut self) {
         let Some(Membership { bootstrapped, metadata: first, .. }) = &self.membership else {
@@ -309,6 +315,7 @@ impl Bootstrap {
             to,
             version: self.version(),
             epoch: self.epoch(),
+            recovery_id: self.recovery_id(),
             metadata: self.metadata.clone().filter(|_| self.announced),
         }
     }

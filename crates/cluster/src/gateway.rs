@@ -97,7 +97,12 @@ impl Gateway {
         let differs = |ours: &BootstrapRecord| {
             ours.layout != theirs.layout || !ours.is_the_bootstrap_of(theirs)
         };
-        self.foreign = self.admitted.as_ref().is_some_and(differs);
+        let has_diverged = |ours: &Metadata| {
+            ours.epoch() == admission.metadata.epoch()
+                && ours.recovery_id() != admission.metadata.recovery_id()
+        };
+        self.foreign = self.admitted.as_ref().is_some_and(differs)
+            || self.metadata.as_deref().is_some_and(has_diverged);
         if self.foreign {
             let reason = format!("node {node} belongs to another cluster than the nodes before");
             return refuse(RefusalKind::OtherCluster, reason);

@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::DecodeError;
 use kvorum_core::layout::{Assignment, Placement, RegionPolicy, Regions};
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, NodeId, PartitionId, format};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::{Codec, enum_codec, struct_codec};
 
@@ -15,6 +16,9 @@ pub const METADATA_KEY: &[u8] = b"metadata";
 
 /// The setting behind [`Metadata::last_backup_ms`].
 pub(crate) const LAST_BACKUP: &str = "last-backup-ms";
+
+/// The setting with the time of the last recovery, for [`Metadata::recovery_id`].
+pub(crate) const LAST_RECOVERY: &str = "last-recovery-ms";
 
 /// The position of the recovery epoch in a version.
 pub(crate) const EPOCH_SHIFT: u32 = 40;
@@ -155,6 +159,19 @@ impl Metadata {
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.version() >> EPOCH_SHIFT
+    }
+
+    /// Identifies the last recovery; zero before the first. Two recoveries from different survivors
+    /// can have the same epoch, since neither knows of the other.
+    #[must_use]
+    pub fn recovery_id(&self) -> u64 {
+        if self.epoch() == 0 {
+            return 0;
+        }
+        let mut input = BytesMut::new();
+        self.survivors.put(&mut input);
+        input.put_slice(self.settings.get(LAST_RECOVERY).map_or(b"", String::as_bytes));
+        xxh3_64_with_seed(&input, self.epoch()).max(1)
     }
 
     /// The epoch whose mark new log entries get: 0 while a leader may be of an older release.

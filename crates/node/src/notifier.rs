@@ -40,7 +40,7 @@ pub(crate) async fn run(node: Node, broker: Broker) {
     let mut followed: BTreeMap<Database, AbortHandle> = BTreeMap::new();
     let mut databases = Vec::new();
     let mut was_enabled = false;
-    let mut epoch = 0;
+    let mut recovery_id = 0;
     loop {
         let preparation = tokio::select! {
             biased;
@@ -49,7 +49,7 @@ pub(crate) async fn run(node: Node, broker: Broker) {
         };
         let Some(metadata) = changes.borrow_and_update().clone() else { continue };
         // A recovery may have lost notified writes, and may use their positions again.
-        if std::mem::replace(&mut epoch, metadata.epoch()) != metadata.epoch() {
+        if std::mem::replace(&mut recovery_id, metadata.recovery_id()) != recovery_id {
             for (database, task) in std::mem::take(&mut followed) {
                 task.abort();
                 broker.lose_notifications(database.number);

@@ -37,6 +37,19 @@ impl Bootstrap {
                 format!("the nodes {} and {other} bootstrapped different clusters", me.node);
             return refuse(RefusalKind::OtherCluster, reason);
         }
+        // Their logs have diverged, and their versions cannot be compared.
+        if hello.epoch == self.epoch()
+            && hello
+                .recovery_id
+                .zip(self.recovery_id())
+                .is_some_and(|(theirs, ours)| theirs != ours)
+        {
+            let reason = format!(
+                "the nodes {} and {other} were recovered separately, and their data has diverged",
+                me.node
+            );
+            return refuse(RefusalKind::OtherCluster, reason);
+        }
         if let Some(metadata) =
             self.metadata.as_ref().filter(|ours| hello.version <= ours.version())
         {

@@ -76,6 +76,9 @@ pub struct Hello {
     pub version: u64,
     /// The recovery epoch of that version.
     pub epoch: u64,
+    /// Its [recovery id](Metadata::recovery_id), if it was recovered. Only from
+    /// [`FEED_FENCE_LEVEL`](kvorum_core::format::FEED_FENCE_LEVEL) on.
+    pub recovery_id: Option<u64>,
     /// That metadata. A driver may omit it, and fetch it after [`RefusalKind::Behind`].
     pub metadata: Option<Arc<Metadata>>,
 }
@@ -223,9 +226,10 @@ impl Hello {
         out.put_u64_le(self.version);
         out.put_u64_le(self.epoch);
         put_optional(out, self.metadata.as_deref(), put_metadata);
-        // Without it, this is the Hello of the earlier feature levels.
-        if let Some(interim) = &self.interim {
-            put_watermark(out, interim);
+        // Without these, this is the Hello of the earlier feature levels.
+        if self.interim.is_some() || self.recovery_id.is_some() {
+            put_optional(out, self.interim.as_ref(), put_watermark);
+            put_optional(out, self.recovery_id, BufMut::put_u64_le);
         }
     }
 
@@ -248,7 +252,8 @@ impl Hello {
             version: reader.u64()?,
             epoch: reader.u64()?,
             metadata: reader.optional(take_metadata)?,
-            interim: if reader.0.is_empty() { None } else { Some(take_watermark(reader)?) },
+            interim: if reader.0.is_empty() { None } else { reader.optional(take_watermark)? },
+            recovery_id: if reader.0.is_empty() { None } else { reader.optional(Reader::u64)? },
         })
     }
 }

@@ -108,6 +108,26 @@ fn a_gateway_avoids_nodes_from_before_a_recovery() {
 }
 
 #[test]
+fn a_gateway_refuses_a_diverged_recovery() {
+    let recovered_by = |node: u32| {
+        let mut admission = admission(node, 3);
+        let metadata = Arc::make_mut(&mut admission.metadata);
+        let mut parts = metadata.layout.to_parts();
+        parts.version += (1 << 40) + u64::from(node);
+        metadata.layout = Arc::new(Layout::from_parts(parts).unwrap());
+        metadata.survivors = vec![(id(node), node.into())];
+        admission
+    };
+    let mut gateway = gateway();
+    gateway.receive(&recovered_by(2)).unwrap();
+    for node in [1, 3] {
+        let refusal = gateway.receive(&recovered_by(node)).unwrap_err();
+        assert_eq!(refusal.kind, RefusalKind::OtherCluster);
+    }
+    assert!(gateway.is_lost());
+}
+
+#[test]
 fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
     let registration = gateway().registration().clone();
     assert_eq!(member(false).admit(&registration), Ok(None));

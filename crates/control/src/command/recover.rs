@@ -7,13 +7,13 @@ use kvorum_core::{Error, Mode, NodeId, Outcome, PartitionId};
 
 use crate::draft::{Draft, refuse};
 use crate::health::{Health, majority};
-use crate::metadata::{EPOCH_SHIFT, Metadata, NodeState};
+use crate::metadata::{EPOCH_SHIFT, LAST_RECOVERY, Metadata, NodeState};
 use crate::plan::{Loss, counted};
 use crate::view::ClusterView;
 use crate::{eventual, lifecycle, moves};
 
 /// Rebuilds the layout on the reachable nodes, if any partition has lost its majority.
-pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss>> {
+pub(super) fn recover(draft: &mut Draft, view: &ClusterView, time_ms: u64) -> Outcome<Vec<Loss>> {
     let old = draft.metadata.clone();
     let mut view = view.clone();
     view.reports.retain(|&node, _| old.state(node) != NodeState::Removed);
@@ -45,6 +45,7 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
     };
     // A new epoch outranks every version that the lost majority may have committed.
     draft.skip_versions(1 << EPOCH_SHIFT);
+    draft.metadata.settings.insert(LAST_RECOVERY.to_owned(), time_ms.to_string());
     let version = draft.version();
     let mut losses = Vec::new();
     for (keyspace, partition, assignment) in old.partitions() {

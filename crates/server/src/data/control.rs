@@ -36,7 +36,7 @@ impl Data {
         };
         let dropped = keyspace.clone().filter(|_| matches!(change, Change::DropKeyspace { .. }));
         let work = async move |data: Data| {
-            data.backend.administer(change.validate(dry_run)?, dry_run).await
+            data.backend.administer(change.validate(dry_run, data.wall_ms())?, dry_run).await
         };
         let plan = match dropped {
             Some(name) => self.erasing(author, entry, ("drop", vec![name]), work).await?,

@@ -57,14 +57,14 @@ impl BackupService {
         let after = request.after.map(Hlc);
         let wait = Duration::from_millis(request.wait_ms.into());
         let state = data.local_state()?;
-        let epoch = state.metadata.epoch();
+        let recovery_id = state.metadata.recovery_id();
         let stamp_epoch = state.metadata.stamp_epoch();
-        // Older releases ignore `recoveries`, so the position must show that no recovery followed it.
+        // Older releases ignore `recovery_id`, so the position must show that no recovery followed it.
         if after.is_some_and(|after| !after.has_mark(stamp_epoch)) {
             return Err(Error::Compacted);
         }
         // Also without marks, a position past the end of the log is a lost entry's.
-        if epoch > 0 && after.is_some() {
+        if recovery_id != 0 && after.is_some() {
             let head = data.read_feed(keyspace.id, FeedRead::head(slot)).await?;
             if after > Some(head.through) {
                 return Err(Error::Compacted);
@@ -73,7 +73,7 @@ impl BackupService {
         let page = data.read_feed(keyspace.id, FeedRead { after, wait, ..FeedRead::head(slot) });
         let page = page.await?;
         let metadata = &data.local_state()?.metadata;
-        if metadata.epoch() != epoch {
+        if metadata.recovery_id() != recovery_id {
             return Err(Error::Compacted);
         }
         if after.is_none() && !page.through.has_mark(stamp_epoch) {
@@ -91,7 +91,7 @@ impl BackupService {
             through: page.through.0,
             complete_at_ms: page.complete_at_ms,
             cluster_id: format!("{:032x}", metadata.cluster_id),
-            recoveries: Some(epoch),
+            recovery_id: Some(recovery_id),
         })
     }
 }

@@ -30,15 +30,19 @@ pub struct Origin {
     pub name: u32,
     /// A restore gives the name another id.
     pub id: KeyspaceId,
-    /// The number of forced recoveries. One may lose entries and then use their positions again.
+    /// The last forced recovery, which may lose entries and then use their positions again.
     /// `None` in a cursor of an older release.
-    pub epoch: Option<u64>,
+    pub recovery_id: Option<u64>,
 }
 
 impl Origin {
-    pub fn new(cluster: u128, name: &str, id: KeyspaceId, epoch: u64) -> Origin {
+    pub fn new(cluster: u128, name: &str, id: KeyspaceId, recovery_id: u64) -> Origin {
         let cluster = crc32c::crc32c(&cluster.to_be_bytes());
-        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id, epoch: Some(epoch) }
+        Origin {
+            name: crc32c::crc32c_append(cluster, name.as_bytes()),
+            id,
+            recovery_id: Some(recovery_id),
+        }
     }
 }
 
@@ -51,8 +55,8 @@ impl fmt::Display for WatchCursor {
         put_optional(&mut out, self.after, put_version);
         self.feed.encode(&mut out);
         // Last and optional, because older releases write none and ignore trailing bytes.
-        if let Some(epoch) = self.origin.epoch {
-            put_varint(&mut out, epoch);
+        if let Some(recovery_id) = self.origin.recovery_id {
+            put_varint(&mut out, recovery_id);
         }
         out.put_u32(crc32c::crc32c(&out));
         f.write_str(&URL_SAFE_NO_PAD.encode(out))
@@ -80,8 +84,8 @@ fn decode(mut input: Bytes) -> Result<WatchCursor, DecodeError> {
     let id = KeyspaceId(input.try_get_u32()?);
     let after = get_optional(&mut input, get_version)?;
     let feed = FeedCursor::decode(&mut input)?;
-    let epoch = (!input.is_empty()).then(|| get_varint(&mut input)).transpose()?;
-    Ok(WatchCursor { origin: Origin { name, id, epoch }, after, feed })
+    let recovery_id = (!input.is_empty()).then(|| get_varint(&mut input)).transpose()?;
+    Ok(WatchCursor { origin: Origin { name, id, recovery_id }, after, feed })
 }
 
 #[cfg(test)]
@@ -94,10 +98,11 @@ mod tests {
     fn a_cursor_survives_its_text_and_a_garbled_one_is_refused() {
         let mut feed = FeedCursor::new(&Slot::ALL, Hlc(1 << 50));
         feed.advance(&(Slot::of(b"k")..=Slot::of(b"k")), Hlc(1 << 51));
-        for (after, epoch) in
+        for (after, recovery_id) in
             [(None, None), (Some(Version { hlc: Hlc(9), writer: Writer(3) }), Some(2))]
         {
-            let origin = Origin { epoch, ..Origin::new(7, "default", KeyspaceId::DEFAULT, 0) };
+            let origin =
+                Origin { recovery_id, ..Origin::new(7, "default", KeyspaceId::DEFAULT, 0) };
             let cursor = WatchCursor { origin, feed: feed.clone(), after };
             let text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));

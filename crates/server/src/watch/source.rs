@@ -69,8 +69,8 @@ impl Source {
         }
         data.enable_feed().await?;
         let cluster = cluster_id(&data).await?;
-        let epoch = data.local_state()?.metadata.epoch();
-        let origin = Origin::new(cluster, name, data.keyspace(name)?.1, epoch);
+        let recovery_id = data.local_state()?.metadata.recovery_id();
+        let origin = Origin::new(cluster, name, data.keyspace(name)?.1, recovery_id);
         Ok(Source { data, name: name.into(), origin, readers })
     }
 
@@ -93,32 +93,32 @@ impl Source {
     /// Fails if the keyspace was dropped or replaced, or the cluster was recovered.
     pub fn check(&self) -> Outcome<()> {
         let (_, id) = self.data.keyspace(&self.name)?;
-        let epoch = self.data.local_state()?.metadata.epoch();
-        if id == self.id() && Some(epoch) == self.origin.epoch {
+        let recovery_id = self.data.local_state()?.metadata.recovery_id();
+        if id == self.id() && Some(recovery_id) == self.origin.recovery_id {
             Ok(())
         } else {
             Err(Error::Compacted)
         }
     }
 
-    /// Fails if a cursor belongs to another keyspace, or is from before a recovery.
+    /// Fails if a cursor belongs to another keyspace, or to the history of another recovery.
     pub fn check_origin(&self, mut origin: Origin) -> Outcome<()> {
         let metadata = &self.data.local_state()?.metadata;
-        // During an upgrade, nodes of an older release still hand out cursors without an epoch.
-        let assumed =
-            if metadata.feature_level < FEED_FENCE_LEVEL { self.origin.epoch } else { Some(0) };
-        origin.epoch = origin.epoch.or(assumed);
+        // During an upgrade, nodes of an older release still hand out cursors without a recovery id.
+        let assumed = if metadata.feature_level < FEED_FENCE_LEVEL {
+            self.origin.recovery_id
+        } else {
+            Some(0)
+        };
+        origin.recovery_id = origin.recovery_id.or(assumed);
         if origin == self.origin {
             return Ok(());
         }
         if origin.name != self.origin.name {
             return Err(Error::invalid("the cursor belongs to another keyspace or cluster"));
         }
-        if origin.epoch < self.origin.epoch {
+        if origin.recovery_id != self.origin.recovery_id {
             return Err(Error::Compacted);
-        }
-        if origin.epoch > self.origin.epoch {
-            return Err(Error::NotServing("waiting to learn of the cluster's recovery".into()));
         }
         if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {
             return Err(Error::NotServing("waiting for the keyspace of the cursor".into()));
@@ -183,12 +183,13 @@ impl Source {
 
     /// Whether a recovery from a lost majority may have lost the write of a version.
     pub async fn may_be_lost(&self, slots: &Slots, version: Version) -> Outcome<bool> {
-        let stamp_epoch = self.data.local_state()?.metadata.stamp_epoch();
-        match stamp_epoch {
-            // Stamps have no mark yet, so only the history can vouch for the write.
-            0 if self.origin.epoch > Some(0) => Ok(!self.has_entry(slots, version).await?),
-            epoch => Ok(!version.hlc.has_mark(epoch)),
+        if self.origin.recovery_id == Some(0) {
+            return Ok(false);
         }
+        // Neither check is enough: another partition may have an entry with a lost write's stamp,
+        // and an abandoned recovery may have used the same mark.
+        let stamp_epoch = self.data.local_state()?.metadata.stamp_epoch();
+        Ok(!(version.hlc.has_mark(stamp_epoch) && self.has_entry(slots, version).await?))
     }
 
     /// Whether the history of these slots has the entry that wrote a version.

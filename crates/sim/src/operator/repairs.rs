@@ -93,7 +93,7 @@ impl World {
         {
             let via = self.host_of(host.id);
             self.delay_metadata(via, false);
-            self.send_command(via, Command::Recover, Purpose::PlanRecovery { via });
+            self.send_command(via, Command::Recover { time_ms: 0 }, Purpose::PlanRecovery { via });
         }
     }
 
@@ -120,7 +120,7 @@ impl World {
         if self.hosts.iter().all(is_right) {
             self.versions.forget_from(plan.metadata.epoch());
             self.operator.confirmed = Some(plan);
-            self.send_command(via, Command::Recover, Purpose::Recover);
+            self.send_command(via, Command::Recover { time_ms: 0 }, Purpose::Recover);
         }
     }
 

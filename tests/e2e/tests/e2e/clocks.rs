@@ -11,7 +11,7 @@ use kvorum_e2e::{Cluster, Layout, Node, Plan, http, on_both_layouts, until, with
 use kvorum_proto::kvorum::v1::ChangesRequest;
 
 use crate::faults::faketime;
-use crate::membership::force_recovery;
+use crate::membership::{RECOVER, force_recovery};
 use crate::watch::Watching;
 
 const STRONG: &str = "0";
@@ -185,6 +185,44 @@ fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
             assert_eq!(Watching::at(node, watch.after_version(kept)).lines(), ["k=last"]);
         }
         assert!(read_changes(node, "k", kept.hlc).unwrap() >= 1);
+    });
+}
+
+#[test]
+fn a_recovery_refuses_positions_of_an_abandoned_one() {
+    fn recover_alone(cluster: &mut Cluster, id: u32) {
+        cluster.node_mut(id).start();
+        let endpoint = cluster.node(id).endpoint();
+        let arguments = [&RECOVER[1..], &["--endpoint", &endpoint]].concat();
+        until("the recovery succeeds", || {
+            kvorum_e2e::exec(RECOVER[0], &arguments).status.success().then_some(())
+        });
+        await_writes(cluster.node(id));
+    }
+    with_fake_clocks(|mut cluster| {
+        for id in [1, 3] {
+            Watching::at(cluster.node(id), Watch::key("k"));
+            cluster.cli(id, &["cluster", "wait"]);
+        }
+        cluster.nodes_mut().iter_mut().for_each(Node::stop);
+        set_clock(cluster.node(3), "+50");
+        recover_alone(&mut cluster, 3);
+        let lost = cluster.node(3).rpc().put("k", "lost").unwrap().version;
+        let cursor = Watching::at(cluster.node(3), Watch::key("k")).cursor();
+        cluster.node_mut(3).kill();
+
+        recover_alone(&mut cluster, 1);
+        let node = cluster.node(1);
+        let kept = node.rpc().put("k", "kept").unwrap().version;
+        node.rpc().put("k", "last").unwrap();
+        let refusals = [
+            Watch::key("k").cursor(&cursor),
+            Watch::key("k").after_version(lost),
+            Watch::prefix("").after_version(lost),
+        ]
+        .map(|watch| Watching::try_at(node, watch).err().map(|error| error.code().to_owned()));
+        assert_eq!(refusals.to_vec(), vec![Some("COMPACTED".to_owned()); 3]);
+        assert_eq!(Watching::at(node, Watch::key("k").after_version(kept)).lines(), ["k=last"]);
     });
 }
 

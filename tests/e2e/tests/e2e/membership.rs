@@ -7,7 +7,7 @@ use std::process::Command;
 use kvorum_e2e::resp::Resp;
 use kvorum_e2e::{Cluster, Node, Plan, Refusal, kvorum, until};
 
-const RECOVER: [&str; 4] = ["cluster", "recover", "--accept-data-loss", "--yes"];
+pub const RECOVER: [&str; 4] = ["cluster", "recover", "--accept-data-loss", "--yes"];
 
 fn both_modes() -> Plan {
     Plan::nodes(3).with("showcase", "true")

@@ -89,6 +89,21 @@ fn a_log_that_a_recovery_left_out_stops_and_cannot_harm_the_survivors() {
 }
 
 #[test]
+fn separately_recovered_nodes_refuse_each_other() {
+    let [mut first, mut second, _]: [Bootstrap; 3] = cluster().try_into().unwrap();
+    for (node, log_ids) in [(&mut first, [1, 22]), (&mut second, [11, 2])] {
+        node.adopt(&grown(RECOVERED, |metadata| {
+            metadata.feature_level = kvorum_core::format::FEED_FENCE_LEVEL;
+            metadata.survivors = vec![(id(1), log_ids[0]), (id(2), log_ids[1])];
+        }));
+    }
+    let greeting = Greeting::Hello(Box::new(hello(&second, 1)));
+    assert_eq!(Greeting::decode(greeting.encode()), Ok(greeting));
+    assert_eq!(kind(first.receive(&hello(&second, 1), NOW)), RefusalKind::OtherCluster);
+    assert_eq!(kind(second.receive(&hello(&first, 2), NOW)), RefusalKind::OtherCluster);
+}
+
+#[test]
 fn the_watermark_of_a_previous_node_at_an_address_causes_no_rebuild() {
     let mut all = cluster();
     let misaddressed = hello(&all[0], 3);
