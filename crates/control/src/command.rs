@@ -79,10 +79,7 @@ pub enum Command {
         new: Bytes,
     },
     /// Continues with the reachable nodes after the loss of a majority. It needs no quorum.
-    Recover {
-        /// The wall clock, which tells apart two recoveries from copies of one disk.
-        time_ms: u64,
-    },
+    Recover,
     /// Drops or replaces keyspaces even if their [`Barrier`](crate::Barrier) cannot be passed.
     AcceptDataLoss(Box<Command>),
 }
@@ -135,8 +132,7 @@ pub fn apply(
             | Command::RecordBackup(_)
             | Command::SetAccess { .. }
     );
-    let recovers = matches!(command, Command::Recover { .. });
-    if places && !recovers {
+    if places && *command != Command::Recover {
         // A script may run this right after a join, before the reconciler has reacted.
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
@@ -172,9 +168,9 @@ pub fn apply(
                 draft.metadata.access = new.clone();
             }
         }
-        Command::Recover { time_ms } => losses = recover::recover(&mut draft, view, *time_ms)?,
+        Command::Recover => losses = recover::recover(&mut draft, view)?,
     }
-    if !recovers && draft.peak_bytes() > size_before {
+    if *command != Command::Recover && draft.peak_bytes() > size_before {
         draft.check_size(view)?;
     }
     if *command == Command::Rebalance {

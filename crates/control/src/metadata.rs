@@ -17,9 +17,6 @@ pub const METADATA_KEY: &[u8] = b"metadata";
 /// The setting behind [`Metadata::last_backup_ms`].
 pub(crate) const LAST_BACKUP: &str = "last-backup-ms";
 
-/// The setting with the time of the last recovery, for [`Metadata::recovery_id`].
-pub(crate) const LAST_RECOVERY: &str = "last-recovery-ms";
-
 /// The position of the recovery epoch in a version.
 pub(crate) const EPOCH_SHIFT: u32 = 40;
 
@@ -155,14 +152,14 @@ impl Metadata {
         self.layout.version()
     }
 
-    /// How often the cluster was recovered from a lost majority.
+    /// Rises with each recovery from a lost majority; zero before the first.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.version() >> EPOCH_SHIFT
     }
 
-    /// Identifies the last recovery; zero before the first. Two recoveries from different survivors
-    /// can have the same epoch, since neither knows of the other.
+    /// Identifies the last recovery; zero before the first. Unlike the epoch, it also differs between
+    /// histories that have diverged for several recoveries.
     #[must_use]
     pub fn recovery_id(&self) -> u64 {
         if self.epoch() == 0 {
@@ -170,7 +167,6 @@ impl Metadata {
         }
         let mut input = BytesMut::new();
         self.survivors.put(&mut input);
-        input.put_slice(self.settings.get(LAST_RECOVERY).map_or(b"", String::as_bytes));
         xxh3_64_with_seed(&input, self.epoch()).max(1)
     }
 

@@ -26,6 +26,9 @@ const MARKED_COUNTER_LIMIT: u64 = 0x200;
 pub struct Hlc(pub u64);
 
 impl Hlc {
+    /// The number of marks: recovery epochs that differ by this much have the same one.
+    pub const MARKS: u64 = 32;
+
     /// The first reading of the wall-clock millisecond `wall_ms` (since 1970).
     #[must_use]
     pub const fn from_wall_ms(wall_ms: u64) -> Hlc {
@@ -66,9 +69,9 @@ impl Hlc {
     }
 }
 
-/// The counter bits of a recovery epoch, which repeat after 32 recoveries.
+/// The counter bits of a recovery epoch.
 const fn mark(epoch: u64) -> u64 {
-    MARKED | ((epoch << MARK_MASK.trailing_zeros()) & MARK_MASK)
+    MARKED | ((epoch % Hlc::MARKS) << MARK_MASK.trailing_zeros())
 }
 
 /// The origin of a version: a node's short id (20 bits) and its start number (12 bits).

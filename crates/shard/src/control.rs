@@ -338,7 +338,7 @@ impl Shard {
         let now = turn.now.mono;
         let outcome = match &self.control {
             None => Err(Error::invalid("the layout of this node is fixed")),
-            Some(_) if !matches!(command, Command::Recover { .. }) => {
+            Some(_) if command != Command::Recover => {
                 return self.notify_control(|control| {
                     control.updates.push(Update::Admin { ticket, command, dry_run }, now);
                 });

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use kvorum_core::layout::{Assignment, MoveStage};
-use kvorum_core::{Error, Mode, NodeId, Outcome, PartitionId};
+use kvorum_core::{Error, Hlc, Mode, NodeId, Outcome, PartitionId};
 
 use crate::draft::{Draft, refuse};
 use crate::health::{Health, majority};
-use crate::metadata::{EPOCH_SHIFT, LAST_RECOVERY, Metadata, NodeState};
+use crate::metadata::{EPOCH_SHIFT, Metadata, NodeRecord, NodeState};
 use crate::plan::{Loss, counted};
 use crate::view::ClusterView;
 use crate::{eventual, lifecycle, moves};
 
 /// Rebuilds the layout on the reachable nodes, if any partition has lost its majority.
-pub(super) fn recover(draft: &mut Draft, view: &ClusterView, time_ms: u64) -> Outcome<Vec<Loss>> {
+pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss>> {
     let old = draft.metadata.clone();
     let mut view = view.clone();
     view.reports.retain(|&node, _| old.state(node) != NodeState::Removed);
@@ -44,8 +44,7 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView, time_ms: u64) -> Ou
         refuse!("no member of the cluster is reachable");
     };
     // A new epoch outranks every version that the lost majority may have committed.
-    draft.skip_versions(1 << EPOCH_SHIFT);
-    draft.metadata.settings.insert(LAST_RECOVERY.to_owned(), time_ms.to_string());
+    draft.skip_versions(epoch_step(&old, view) << EPOCH_SHIFT);
     let version = draft.version();
     let mut losses = Vec::new();
     for (keyspace, partition, assignment) in old.partitions() {
@@ -95,6 +94,19 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView, time_ms: u64) -> Ou
     keep_survivors(draft, &old, view);
     note_losses(draft, &losses, lost.contains(&PartitionId::METADATA));
     Ok(losses)
+}
+
+/// How much a recovery raises the epoch: the rank of the first member that has kept its log.
+///
+/// Two recoveries that do not know of each other share no such member. So they get different epochs,
+/// as the proposers of Paxos get different ballots, and their stamps get different marks.
+fn epoch_step(old: &Metadata, view: &ClusterView) -> u64 {
+    let has_kept_log = |(node, record): (NodeId, &NodeRecord)| {
+        view.reports.get(&node).is_some_and(|report| report.info.log_id == record.info.log_id)
+    };
+    let rank = old.members().position(has_kept_log).unwrap_or(0) as u64;
+    // A full cycle of marks would repeat that of the lost entries.
+    1 + rank % (Hlc::MARKS - 1)
 }
 
 fn keep_survivors(draft: &mut Draft, old: &Metadata, view: &ClusterView) {

@@ -37,7 +37,7 @@ pub struct KeyspaceSettings {
 }
 
 impl Change {
-    pub(super) fn validate(self, dry_run: bool, time_ms: u64) -> Outcome<Command> {
+    pub(super) fn validate(self, dry_run: bool) -> Outcome<Command> {
         Ok(match self {
             Change::Drain(node) => Command::Drain(node_id(node)?),
             Change::Undrain(node) => Command::Undrain(node_id(node)?),
@@ -47,9 +47,7 @@ impl Change {
             }
             Change::Rebalance => Command::Rebalance,
             Change::Upgrade => Command::Upgrade,
-            Change::Recover { accept_data_loss } if accept_data_loss || dry_run => {
-                Command::Recover { time_ms }
-            }
+            Change::Recover { accept_data_loss } if accept_data_loss || dry_run => Command::Recover,
             Change::Recover { .. } => {
                 let text = "recovery can lose acknowledged writes and needs accept_data_loss";
                 return Err(Error::invalid(text));

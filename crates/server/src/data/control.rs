@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_auth::{Author, Erasure, RoleGrant, UsersChange};
-use kvorum_control::{ClusterState, Command};
+use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Error, Executed, NodeId, Outcome};
 
@@ -17,6 +17,11 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Data {
+    /// The metadata, by a linearizable read.
+    pub(crate) async fn committed_metadata(&self) -> Outcome<Arc<Metadata>> {
+        Ok(self.backend.administer(Command::Read, false).await?.metadata)
+    }
+
     /// Executes or plans a command of an administrator, and audits its outcome.
     ///
     /// # Errors
@@ -36,7 +41,7 @@ impl Data {
         };
         let dropped = keyspace.clone().filter(|_| matches!(change, Change::DropKeyspace { .. }));
         let work = async move |data: Data| {
-            data.backend.administer(change.validate(dry_run, data.wall_ms())?, dry_run).await
+            data.backend.administer(change.validate(dry_run)?, dry_run).await
         };
         let plan = match dropped {
             Some(name) => self.erasing(author, entry, ("drop", vec![name]), work).await?,
@@ -119,7 +124,7 @@ impl Data {
     }
 
     async fn committed_state(&self) -> Outcome<Arc<ClusterState>> {
-        let metadata = self.backend.administer(Command::Read, false).await?.metadata;
+        let metadata = self.committed_metadata().await?;
         let local = self.local_state()?;
         if local.metadata.version() >= metadata.version() {
             return Ok(local);

@@ -102,8 +102,8 @@ impl Source {
     }
 
     /// Fails if a cursor belongs to another keyspace, or to the history of another recovery.
-    pub fn check_origin(&self, mut origin: Origin) -> Outcome<()> {
-        let metadata = &self.data.local_state()?.metadata;
+    pub async fn check_origin(&self, mut origin: Origin) -> Outcome<()> {
+        let metadata = Arc::clone(&self.data.local_state()?.metadata);
         // During an upgrade, nodes of an older release still hand out cursors without a recovery id.
         let assumed = if metadata.feature_level < FEED_FENCE_LEVEL {
             self.origin.recovery_id
@@ -118,6 +118,11 @@ impl Source {
             return Err(Error::invalid("the cursor belongs to another keyspace or cluster"));
         }
         if origin.recovery_id != self.origin.recovery_id {
+            // The cursor may be of a recovery that this node has yet to learn of.
+            let committed = self.data.committed_metadata().await?;
+            if origin.recovery_id == Some(committed.recovery_id()) {
+                return Err(Error::NotServing("waiting to learn of the cluster's recovery".into()));
+            }
             return Err(Error::Compacted);
         }
         if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {
@@ -187,7 +192,7 @@ impl Source {
             return Ok(false);
         }
         // Neither check is enough: another partition may have an entry with a lost write's stamp,
-        // and an abandoned recovery may have used the same mark.
+        // and marks repeat after several recoveries.
         let stamp_epoch = self.data.local_state()?.metadata.stamp_epoch();
         Ok(!(version.hlc.has_mark(stamp_epoch) && self.has_entry(slots, version).await?))
     }

@@ -107,7 +107,7 @@ impl Watcher {
             }
             Start::Cursor(cursor) => cursor,
         };
-        source.check_origin(cursor.origin)?;
+        source.check_origin(cursor.origin).await?;
         cursor.origin = origin;
         if cursor.feed.slots() != slots {
             return Err(Error::invalid("the cursor belongs to a watch of other keys"));

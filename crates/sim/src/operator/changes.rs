@@ -44,7 +44,7 @@ impl World {
             (allowed.evictions && self.members().count() <= self.settings.replicas, &[Join; 8]),
             (self.hosts.iter().any(|host| host.retired), &[Revive]),
             (allowed.replacements, &[LoseNode]),
-            (allowed.recoveries && self.versions.newest().epoch() < 2, &[LoseMajority]),
+            (allowed.recoveries && self.versions.recoveries() < 2, &[LoseMajority]),
             (allowed.replication, &[Replication; 3]),
             (allowed.regions, &[Regions; 4]),
             (allowed.splits, &[Split; 3]),

@@ -93,7 +93,7 @@ impl World {
         {
             let via = self.host_of(host.id);
             self.delay_metadata(via, false);
-            self.send_command(via, Command::Recover { time_ms: 0 }, Purpose::PlanRecovery { via });
+            self.send_command(via, Command::Recover, Purpose::PlanRecovery { via });
         }
     }
 
@@ -108,6 +108,7 @@ impl World {
             }
             return self.replenish();
         }
+        let epoch = known.map_or(0, |known| known.epoch());
         let nodes = &self.versions.newest().nodes;
         let is_right = |host: &Host| match plan.metadata.layout.nodes().contains(&host.id) {
             true => !host.retired,
@@ -118,9 +119,9 @@ impl World {
             }
         };
         if self.hosts.iter().all(is_right) {
-            self.versions.forget_from(plan.metadata.epoch());
+            self.versions.forget_after(epoch);
             self.operator.confirmed = Some(plan);
-            self.send_command(via, Command::Recover { time_ms: 0 }, Purpose::Recover);
+            self.send_command(via, Command::Recover, Purpose::Recover);
         }
     }
 

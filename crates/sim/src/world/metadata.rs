@@ -1,6 +1,6 @@
 //! Follows the metadata that nodes adopt, and checks that they agree on every version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_control::{Metadata, NodeState};
@@ -26,9 +26,15 @@ impl Versions {
         self.seen.values().next_back().unwrap_or(&self.genesis)
     }
 
+    /// How often the cluster was recovered from a lost majority.
+    pub(crate) fn recoveries(&self) -> usize {
+        let epochs = self.seen.values().map(|metadata| metadata.epoch());
+        epochs.filter(|epoch| *epoch > 0).collect::<BTreeSet<_>>().len()
+    }
+
     /// Forgets a recovery that a crash undid before it was durable.
-    pub(crate) fn forget_from(&mut self, epoch: u64) {
-        self.seen.retain(|_, metadata| metadata.epoch() < epoch);
+    pub(crate) fn forget_after(&mut self, epoch: u64) {
+        self.seen.retain(|_, metadata| metadata.epoch() <= epoch);
     }
 
     pub(super) fn coverage(&self) -> Coverage {

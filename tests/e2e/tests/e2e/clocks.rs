@@ -215,13 +215,20 @@ fn a_recovery_refuses_positions_of_an_abandoned_one() {
         let node = cluster.node(1);
         let kept = node.rpc().put("k", "kept").unwrap().version;
         node.rpc().put("k", "last").unwrap();
+        // A lost write of the same millisecond as a new one.
+        let counter = lost.hlc.0 - Hlc::from_wall_ms(lost.hlc.wall_ms()).0;
+        let passed =
+            Version { hlc: Hlc(Hlc::from_wall_ms(kept.hlc.wall_ms()).0 + counter), ..lost };
+        let refusal = read_changes(node, "k", passed.hlc).err();
+        assert_eq!(refusal.as_ref().map(Error::code), Some("COMPACTED"));
         let refusals = [
             Watch::key("k").cursor(&cursor),
+            Watch::key("k").after_version(passed),
             Watch::key("k").after_version(lost),
             Watch::prefix("").after_version(lost),
         ]
         .map(|watch| Watching::try_at(node, watch).err().map(|error| error.code().to_owned()));
-        assert_eq!(refusals.to_vec(), vec![Some("COMPACTED".to_owned()); 3]);
+        assert_eq!(refusals.to_vec(), vec![Some("COMPACTED".to_owned()); 4]);
         assert_eq!(Watching::at(node, Watch::key("k").after_version(kept)).lines(), ["k=last"]);
     });
 }

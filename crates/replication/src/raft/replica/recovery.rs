@@ -87,7 +87,7 @@ pub(super) fn force(
 }
 
 /// Raises the history's floor to the present, which is later than the lost entries unless a clock was
-/// wrong. For that case, readers also compare the number of recoveries, or its mark in a stamp.
+/// wrong. For that case, readers also compare the recovery id, or the epoch's mark in a stamp.
 fn end_history(log: &mut Log, options: &Options, ctx: &mut Context<'_>, out: &mut Vec<Change>) {
     let Some(mut history) = History::load(options, ctx.store).filter(|_| !options.is_staging)
     else {

@@ -188,8 +188,10 @@ fn a_recovery_refuses_lost_positions_before_the_feature_level_rises() {
     assert_eq!(refusals(lost), compacted);
 
     cluster.cli(3, &["cluster", "upgrade", "--yes"]);
+    // The rank of the survivor.
+    let epoch = 3;
     let marked = until("the leader knows the feature level", || {
-        Some(node.rpc().put("k", "marked").unwrap().version).filter(|new| new.hlc.has_mark(1))
+        Some(node.rpc().put("k", "marked").unwrap().version).filter(|new| new.hlc.has_mark(epoch))
     });
     assert_eq!(refusals(marked), [None, None]);
     assert_eq!(refusals(lost), compacted);
