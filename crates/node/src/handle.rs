@@ -19,7 +19,7 @@ use crate::administer;
 use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::guard::Guard;
-use crate::inbox::{self, Arrival, Control};
+use crate::inbox::{Arrival, Control};
 use crate::keys::{KeyChange, MasterKeySource};
 use crate::knock::Knocks;
 use crate::options::Options;
@@ -92,7 +92,7 @@ impl Node {
         }
         let lost: Vec<Error> = requests.iter().map(lost).collect();
         let count = requests.len();
-        let bytes = requests.iter().map(inbox::weight).sum();
+        let bytes = requests.iter().map(kvorum_driver::weight).sum();
         let (answer, answered) = oneshot::channel();
         // Lets the other ready calls catch up, so that they share one wake-up of the shard thread.
         tokio::task::yield_now().await;

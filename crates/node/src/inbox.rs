@@ -34,15 +34,6 @@ const CAPACITY_BYTES: usize = 64 << 20;
 /// The limit for peer streams is higher, so that a flood of requests cannot shut out heartbeats.
 const PEER_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 
-/// Bytes assumed for everything of a request that is neither key nor value: its place in the
-/// inbox, and what its front end keeps until it is answered.
-const REQUEST_OVERHEAD: usize = 256;
-
-/// About how many bytes a request that waits for its turn takes.
-pub(crate) fn weight(request: &Request) -> usize {
-    REQUEST_OVERHEAD * request.op.parts().len() + request.op.weight()
-}
-
 /// An input of the shard loop.
 pub(crate) enum Arrival {
     /// A call of a session.
@@ -111,7 +102,7 @@ pub(crate) struct SyncDone {
 impl Arrival {
     fn weight(&self) -> usize {
         match self {
-            Arrival::Call { request, .. } => weight(request),
+            Arrival::Call { request, .. } => kvorum_driver::weight(request),
             Arrival::Batch { bytes, .. } => *bytes,
             Arrival::Frame { body, .. } => body.len(),
             _ => 0,

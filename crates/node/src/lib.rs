@@ -1,4 +1,4 @@
-//! Drives a shard: the only crate where sockets, disks, clocks and threads meet the pure core.
+//! The runtime of a node: the only crate where sockets, disks, clocks and threads meet the pure core.
 //!
 //! [`Node::start`] opens the store, finds the peers, and runs the shard on a thread of its own
 //! (a `current_thread` runtime, the *shard thread*) together with the connections of the wire
@@ -10,9 +10,8 @@
 //! | module | role |
 //! |---|---|
 //! | `start`, `join` | assemble a node, and obtain its id from a running cluster |
-//! | `shard_loop` | the data path: requests, frames, WAL group commit |
+//! | `shard_loop` | runs the turns of the [driver](kvorum_driver), and lends it to the controller |
 //! | `controller` | bootstrap, gossip, links, status, shutdown |
-//! | `host` | the shard and its store, which the loop lends to the controller |
 //! | `connections`, `peer` | client connections and streams between nodes |
 //! | `notifier` | keyspace notifications, from the change feed to the broker |
 //! | `handle` | [`Node`], the entry for other threads |
@@ -21,6 +20,7 @@
 mod activity;
 mod administer;
 mod announcement;
+mod callers;
 mod client_tls;
 mod clock;
 mod connections;
@@ -28,14 +28,12 @@ mod controller;
 mod cuts;
 mod guard;
 mod handle;
-mod host;
 mod inbox;
 mod incoming;
 mod join;
 mod keys;
 mod knock;
 mod listener;
-mod local;
 mod notifier;
 mod options;
 mod peer;

@@ -2,7 +2,7 @@
 //!
 //! 1. Gather input: the loop yields so that every readable connection and stream fills the inbox,
 //!    and yields again while the inbox keeps growing.
-//! 2. Step the shard with all of it; the shard closes one frame per peer.
+//! 2. Run the turn of the [driver](kvorum_driver) with all of it; the shard closes one frame per peer.
 //! 3. Send the frames, and yield once more so that they leave before this node's own sync begins:
 //!    the syncs of all replicas overlap.
 //! 4. Write each client connection once.
@@ -11,11 +11,10 @@
 //!
 //! Everything that is not a request, a frame or disk I/O goes to the [`Controller`].
 
-mod backlog;
-mod callers;
 mod maintenance;
 mod wal;
 
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,24 +22,23 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use kvorum_core::{Mono, NodeId, Now, Outcome, Reply, Request};
+use kvorum_driver::{QueuedRequest, ReceivedFrame, SealedFrame};
 use kvorum_shard::{In, Out, Shard};
-use kvorum_storage::{Fatal, SyncJob};
+use kvorum_storage::Fatal;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{spawn_local, yield_now};
 
-use self::backlog::{Backlog, Cost, Next, ReceivedFrame};
-use self::callers::{Caller, Callers};
 use self::maintenance::Maintenance;
 use self::wal::Wal;
+use crate::callers::{Caller, Callers, Driver};
 use crate::clock::Clock;
 use crate::connections::Connections;
-use crate::controller::{Controller, Occasion};
+use crate::controller::Controller;
 use crate::handle::{Ending, Shared};
-use crate::host::Host;
 use crate::inbox::{Arrival, Inbox, SyncDone};
 use crate::options::Options;
 use crate::peer::Links;
-use crate::recorder::RequestSummary;
+use crate::recorder::{Recorder, RequestSummary};
 use crate::telemetry::{BrokerMetrics, EventMetrics, TurnMetrics, seconds};
 use crate::traces::SpanContext;
 
@@ -54,10 +52,10 @@ pub(crate) struct ShardLoop {
     inbox: Rc<Inbox>,
     connections: Rc<Connections>,
     links: Rc<Links>,
-    host: Host,
+    driver: Driver,
     controller: Controller,
     callers: Callers,
-    backlog: Backlog,
+    recorder: Rc<RefCell<Recorder>>,
     wal: Wal,
     maintenance: Maintenance,
     /// A frame was sent in this turn.
@@ -78,25 +76,23 @@ impl ShardLoop {
         inbox: Rc<Inbox>,
         connections: Rc<Connections>,
         links: Rc<Links>,
-        host: Host,
+        driver: Driver,
         controller: Controller,
     ) -> io::Result<ShardLoop> {
         let (completions, completed) = mpsc::unbounded_channel();
         spawn_local(Rc::clone(&inbox).forward_completions(completed));
-        // A log frame holds a quarter of a segment; compaction and local records need a part of it.
-        let frame_capacity = usize::try_from(options.segment_bytes / 6).unwrap_or(usize::MAX);
         Ok(ShardLoop {
             clock: shared.clock,
-            wal: Wal::new(options.wal_sync, host.durable(), completions.clone())?,
+            wal: Wal::new(options.wal_sync, completions.clone())?,
             maintenance: Maintenance::new(completions)?,
             shared,
             inbox,
             connections,
             links,
-            host,
+            driver,
+            recorder: controller.recorder(),
             controller,
             callers: Callers::new(),
-            backlog: Backlog::new(frame_capacity),
             sent: false,
             metrics: TurnMetrics::new(),
             events: EventMetrics::new(),
@@ -110,15 +106,14 @@ impl ShardLoop {
     /// [`Fatal`]: the state of the disk is unknown, and the process must exit.
     pub(crate) async fn run(mut self) -> Result<Ending, Fatal> {
         let mut arrivals = Vec::new();
-        self.controller.advance_bootstrap(&mut self.host, self.clock.now());
+        self.controller.advance_bootstrap(&mut self.driver, self.clock.now());
         while !self.stopped() {
             self.wait().await;
             self.inbox.gather().await;
             self.turn(&mut arrivals).await?;
         }
-        self.controller.keep_watermarks(&mut self.host, Occasion::Stop);
-        let ending = self.controller.close();
-        self.host.close(self.clock.mono())?;
+        let ending = self.controller.close(&mut self.driver);
+        self.driver.close(self.clock.mono())?;
         Ok(ending)
     }
 
@@ -133,52 +128,47 @@ impl ShardLoop {
         let now = self.clock.now();
         let arrived = oldest.map_or(now.mono, |oldest| self.clock.reading(oldest));
         self.connections.set_now(self.shared.cluster_time(now));
-        self.host.recorder().times().turn_begun(now.mono);
+        self.recorder.borrow_mut().times().turn_begun(now.mono);
         // Frames and requests, except `ReadAt`, only join the backlog here, which then decides
         // their order.
         for arrival in arrivals.drain(..) {
             self.dispatch(now, arrived, arrival)?;
         }
-        self.drain_backlog(now, arrived);
+        let waited = self.submit_requests(now, arrived);
         // The writes of the turn are proposed together, so that they share entries and frames.
-        self.host.end_of_turn(now);
+        self.driver.end_of_turn(now, waited);
         self.publish_time(now);
         self.execute_outputs()?;
-        self.controller.publish_readiness(&mut self.host);
+        self.controller.publish_readiness(&mut self.driver);
         // Let the peers' writer tasks run first, so that followers write while this node syncs.
         if std::mem::take(&mut self.sent) {
             yield_now().await;
         }
         self.connections.flush();
-        self.controller.advance_shutdown(&self.host, &self.connections, now);
+        self.controller.advance_shutdown(&self.driver, &self.connections, now);
         self.maintain(now);
         let took = begun.elapsed();
         self.metrics.turn.record(seconds(took));
-        self.host.recorder().times().turn_ended(took);
+        self.recorder.borrow_mut().times().turn_ended(took);
         // One sync covers everything logged so far, and may be deferred to a later turn. Replies
         // that wait for it leave later.
-        self.sync()
+        let more_input = !self.inbox.is_empty();
+        let frame = self.driver.seal(self.controller.bootstrap().core(), more_input, now.mono);
+        frame.map_or(Ok(()), |frame| self.start_sync(frame))
     }
 
     /// Gives the front ends the time base by which this turn's replies state expiry.
     fn publish_time(&self, now: Now) {
-        let base = self.host.shard().map(Shard::time_base).unwrap_or_default();
+        let base = self.driver.shard().map(Shard::time_base).unwrap_or_default();
         self.shared.time_base.store(base.0, Ordering::Relaxed);
         self.connections.set_now(base.convert(now));
     }
 
     /// Waits for input or for the next deadline.
     async fn wait(&self) {
-        let deadline = self.host.shard().and_then(Shard::next_deadline);
-        // The backlog stalls while the index engine is behind.
-        let next = self.next_cost();
-        let held = self.held_until();
-        let held = held.filter(|_| next.is_some());
-        let deadline = deadline.into_iter().chain(held).min();
         let filled = self.inbox.filled();
-        match deadline {
-            _ if !self.inbox.is_empty() => {}
-            _ if held.is_none() && next.is_some() => {}
+        match self.driver.next_deadline() {
+            _ if !self.inbox.is_empty() || self.driver.has_work() => {}
             None => filled.await,
             Some(at) => {
                 let at = tokio::time::Instant::from_std(self.clock.instant(at));
@@ -193,7 +183,7 @@ impl ShardLoop {
         match arrival {
             Arrival::Call { connection, call, request } => {
                 let caller = Caller::Session { connection, call };
-                self.backlog.push_request(caller, request, arrived);
+                self.driver.push_request(QueuedRequest { caller, request, arrived });
             }
             Arrival::Batch { requests, bytes, span, answer } => {
                 self.batch(arrived, requests, bytes, span, answer);
@@ -202,116 +192,74 @@ impl ShardLoop {
                 self.read_at(now, arrived, node, request, answer);
             }
             Arrival::Frame { from, epoch, class, body } => {
-                self.backlog.push_frame(class, ReceivedFrame { from, epoch, body, arrived });
+                if self.links.is_current(from, epoch) {
+                    self.driver.push_frame(class, ReceivedFrame { from, body, arrived });
+                } else {
+                    // A frame of a connection that has ended means nothing any more.
+                    self.inbox.release(body.len());
+                }
             }
+            // Pending outputs belong to the previous connection, so they are executed first.
             Arrival::PeerUp { peer, epoch, process } => {
                 if self.links.is_current(peer, epoch) {
-                    self.controller.peer_connected(peer, process, now);
-                    self.link_changed(now, In::PeerUp(peer))?;
+                    self.execute_outputs()?;
+                    self.controller.peer_connected(&mut self.driver, now, peer, process);
                 }
             }
             Arrival::PeerDown { peer } => {
-                self.controller.peer_disconnected(&mut self.host, peer);
-                self.link_changed(now, In::PeerDown(peer))?;
+                self.execute_outputs()?;
+                self.controller.peer_disconnected(&mut self.driver, now, peer);
             }
             Arrival::Synced(done) => {
                 self.wal.finished(done.took);
                 self.synced(done)?;
             }
-            Arrival::Durable(lsn) => self.host.step(now, In::Durable(lsn)),
-            Arrival::Worked(done) => self.host.store_mut().work_done(done),
+            Arrival::Durable(lsn) => self.driver.step(now, In::Durable(lsn)),
+            Arrival::Worked(done) => self.driver.store_mut().work_done(done),
             Arrival::Broker => {}
             Arrival::Tick => {
-                self.broker_metrics.record(self.host.broker().stats());
-                self.controller.tick(&mut self.host, now);
-                self.sync_on_tick()?;
+                self.broker_metrics.record(self.driver.broker().stats());
+                self.controller.tick(&mut self.driver, now);
+                if let Some(frame) = self.driver.seal_if_idle() {
+                    self.start_sync(frame)?;
+                }
             }
-            Arrival::Control(control) => self.controller.handle(&mut self.host, now, control)?,
+            Arrival::Control(control) => self.controller.handle(&mut self.driver, now, control)?,
         }
         Ok(())
     }
 
-    /// A peer has connected or disconnected. Pending outputs belong to the previous connection, so
-    /// they are executed first.
-    fn link_changed(&mut self, now: Now, input: In) -> Result<(), Fatal> {
-        self.execute_outputs()?;
-        self.host.step(now, input);
-        self.controller.publish_status(&mut self.host);
-        Ok(())
-    }
-
-    /// Feeds the backlog to the shard while the open log frame has capacity and the index engine
-    /// keeps up; the rest waits. The oldest input of the turn came at `oldest`.
-    fn drain_backlog(&mut self, now: Now, oldest: Mono) {
-        let mut released = 0;
-        let mut requests = false;
-        let mut first_connection = None;
-        let mut lone = true;
-        while self.held_until().is_none_or(|until| until <= now.mono)
-            && let Some(Cost { total, .. }) = self.next_cost()
-            && let Some((next, weight)) = self.backlog.next()
-        {
-            self.host.store_mut().expect(total);
-            released += weight;
-            match next {
-                // A frame of a connection that has ended means nothing any more.
-                Next::Frame(ReceivedFrame { from, epoch, body, arrived }) => {
-                    if self.links.is_current(from, epoch) {
-                        self.host.step(now, In::Frame { from, body, arrived });
-                    }
-                }
-                Next::Request(caller, request, arrived) => {
-                    requests = true;
-                    lone &= match caller {
-                        Caller::Session { connection, .. } => {
-                            *first_connection.get_or_insert(connection) == connection
-                        }
-                        Caller::Batch { .. } => false,
-                    };
-                    self.request(now, arrived, caller, request);
-                }
-            }
+    /// Submits the requests that the driver admits to this turn, and returns their queue delay: the time
+    /// since `oldest`, the turn's first arrival. Nothing arrives during an inline sync, so that is excluded.
+    fn submit_requests(&mut self, now: Now, oldest: Mono) -> Duration {
+        let mut has_requests = false;
+        while let Some(queued) = self.driver.next_request(now) {
+            has_requests = true;
+            self.submit(now, queued);
         }
         // What the shard has taken no longer counts against the inbox, whose senders may go on.
-        self.inbox.release(released);
-        if requests {
-            self.measure_wait(now, oldest, lone);
+        self.inbox.release(self.driver.take_released());
+        if !has_requests {
+            return Duration::ZERO;
         }
-    }
-
-    /// The end of the write stall, if the index engine is behind and the next item must wait.
-    fn held_until(&self) -> Option<Mono> {
-        self.backlog.hold(self.host.store().crowded_until()?)
-    }
-
-    /// The log space that the next item needs, if the open frame has it.
-    fn next_cost(&self) -> Option<Cost> {
-        let cost = self.backlog.next_cost();
-        cost.filter(|Cost { total, next }| self.host.store().takes(*total, *next))
-    }
-
-    /// Reports this turn's queue delay to the shard, for load shedding: from the first arrival until
-    /// the last request was submitted. It excludes an earlier sync, because nothing arrives while
-    /// this thread syncs, and the wait for log space, which is bounded in bytes and does not shrink
-    /// when reads are shed.
-    ///
-    /// A `lone` connection is limited by its own backpressure, so its wait causes no shedding.
-    fn measure_wait(&mut self, now: Now, arrived: Mono, lone: bool) {
-        let waited = self.clock.mono().since(arrived);
+        let waited = self.clock.mono().since(oldest);
         self.metrics.wait.record(seconds(waited));
-        self.host.recorder().waited(waited);
-        self.host.step(now, In::Waited(if lone { Duration::ZERO } else { waited }));
+        self.recorder.borrow_mut().waited(waited);
+        waited
     }
 
-    /// Submits a request to the shard.
-    fn request(&mut self, now: Now, arrived: Mono, caller: Caller, request: Request) {
-        if !self.controller.accepts_requests(&self.host) {
+    fn submit(
+        &mut self,
+        now: Now,
+        QueuedRequest { caller, request, arrived }: QueuedRequest<Caller>,
+    ) {
+        if !self.controller.accepts_requests(&self.driver) {
             return self.answer(caller, Err(self.controller.rejection()));
         }
         let span = self.span(caller);
-        let asked = self.host.recorder().asked(&request, arrived, now.mono, span);
+        let asked = self.recorder.borrow_mut().asked(&request, arrived, now.mono, span);
         let ticket = self.callers.enter(caller, asked);
-        self.host.step(now, In::Request { ticket, request });
+        self.driver.submit(now, ticket, request);
     }
 
     /// The span of a request, if it is traced.
@@ -336,11 +284,11 @@ impl ShardLoop {
         answer: oneshot::Sender<Vec<Outcome<Reply>>>,
     ) {
         let caller = Caller::Batch { batch: self.callers.open(1, None, answer), position: 0 };
-        if !self.controller.accepts_requests(&self.host) {
+        if !self.controller.accepts_requests(&self.driver) {
             return self.answer(caller, Err(self.controller.rejection()));
         }
         let ticket = self.callers.enter(caller, RequestSummary::new(&request, arrived, now.mono));
-        self.host.step(now, In::ReadAt { node, ticket, request });
+        self.driver.step(now, In::ReadAt { node, ticket, request });
     }
 
     /// Appends the requests of a batch to the backlog.
@@ -355,7 +303,8 @@ impl ShardLoop {
         self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let batch = self.callers.open(requests.len(), span, answer);
         for (position, request) in requests.into_iter().enumerate() {
-            self.backlog.push_request(Caller::Batch { batch, position }, request, arrived);
+            let caller = Caller::Batch { batch, position };
+            self.driver.push_request(QueuedRequest { caller, request, arrived });
         }
     }
 
@@ -372,13 +321,13 @@ impl ShardLoop {
     /// Executes the shard's outputs.
     fn execute_outputs(&mut self) -> Result<(), Fatal> {
         // Executing an output can step the shard again, which may produce more outputs.
-        while let Some(mut outs) = self.host.take_outputs()? {
+        while let Some(mut outs) = self.driver.take_outputs()? {
             let now = self.clock.now();
             for out in outs.drain(..) {
                 match out {
                     Out::Reply { ticket, outcome } => {
                         if let Some((caller, asked)) = self.callers.leave(ticket) {
-                            self.host.recorder().answered(&asked, &outcome, now);
+                            self.recorder.borrow_mut().answered(&asked, &outcome, now);
                             self.answer(caller, outcome);
                         }
                     }
@@ -390,22 +339,22 @@ impl ShardLoop {
                         self.links.send(to, class, frame);
                     }
                     Out::Metadata(metadata) => {
-                        self.controller.adopted(&mut self.host, now, &metadata);
+                        self.controller.adopted(&mut self.driver, now, &metadata);
                     }
-                    Out::ViewChanged => self.controller.publish_cluster(&self.host),
+                    Out::ViewChanged => self.controller.publish_cluster(&self.driver),
                     Out::Admin { ticket, outcome } => self.controller.administered(
-                        &mut self.host,
+                        &mut self.driver,
                         ticket,
                         outcome.map(|plan| *plan),
                     ),
-                    Out::Reset => self.controller.replicas_reset(&mut self.host, now),
-                    Out::Restored => self.controller.restored(&mut self.host, now),
+                    Out::Reset => self.controller.replicas_reset(&mut self.driver, now),
+                    Out::Restored => self.controller.restored(&mut self.driver, now),
                     Out::Rebuilt(_) => self.controller.rebuilt(),
                     Out::GaveUp { partition, reason } => {
                         self.controller.replica_failed(partition, reason);
                     }
                     Out::Report { partition, report } => {
-                        self.controller.report(&self.host, now, partition, &report);
+                        self.controller.report(&self.driver, now, partition, &report);
                     }
                     Out::Count(event) => {
                         self.events.count(event);
@@ -414,67 +363,39 @@ impl ShardLoop {
                     Out::BadFrame { from, reason } => self.links.lose(from, None, reason),
                 }
             }
-            self.host.recycle(outs);
+            self.driver.recycle(outs);
         }
         Ok(())
     }
 
-    /// Seals and syncs the open log frame, if something waits for it and the WAL is ready.
-    fn sync(&mut self) -> Result<(), Fatal> {
-        let unawaited = self.host.store().is_unawaited() && !self.backlog.waits();
-        if unawaited || !self.wal.should_sync(!self.inbox.is_empty()) {
-            return Ok(());
-        }
-        if self.host.store().newest() > self.host.durable() {
-            self.controller.keep_watermarks(&mut self.host, Occasion::Frame);
-        }
-        let bytes = self.backlog.sealed();
-        self.host.store_mut().seal().map_or(Ok(()), |job| self.start_sync(job, bytes))
-    }
-
-    /// Bounds how long a record stays in memory only to one tick. After an idle tick, also writes
-    /// the proof that the log's tail is durable.
-    fn sync_on_tick(&mut self) -> Result<(), Fatal> {
-        self.host.store_mut().wait_for_all();
-        if self.wal.idle_since_last_tick(self.host.durable()) {
-            match self.host.store_mut().settle() {
-                Some(job) => self.start_sync(job, 0)?,
-                None => self.host.store_mut().checkpoint_if_cheap(),
-            }
-        }
-        Ok(())
-    }
-
-    fn start_sync(&mut self, job: SyncJob, bytes: usize) -> Result<(), Fatal> {
+    fn start_sync(&mut self, SealedFrame { job, bytes }: SealedFrame) -> Result<(), Fatal> {
         if let Some(done) = self.wal.start(job, bytes) {
             return self.synced(done);
         }
         let now = self.clock.mono();
         self.controller.sync_started(now);
-        self.host.recorder().times().sync_begun(now);
+        self.recorder.borrow_mut().times().sync_begun(now);
         Ok(())
     }
 
     fn synced(&mut self, SyncDone { done, took }: SyncDone) -> Result<(), Fatal> {
-        let records = self.host.complete_sync(done)?;
+        let now = self.clock.now();
+        let synced =
+            self.driver.complete_sync(self.controller.bootstrap().core(), done, now.mono)?;
         self.metrics.sync.record(seconds(took));
-        self.metrics.sync_records.record(records as f64);
-        self.host.recorder().times().synced(took);
-        self.controller.synced(&mut self.host, took);
-        self.inbox.push(Arrival::Durable(self.host.durable()));
+        self.metrics.sync_records.record(synced.records as f64);
+        self.recorder.borrow_mut().times().synced(took);
+        self.controller.synced(&mut self.driver, now, synced, took);
+        self.inbox.push(Arrival::Durable(self.driver.durable()));
         Ok(())
     }
 
-    /// Schedules background maintenance, but not during a sync: the records that compaction
-    /// relocates would fill the open frame and crowd out requests.
+    /// Starts background maintenance.
     fn maintain(&mut self, now: Now) {
-        if self.wal.is_syncing() {
-            return;
-        }
         // The store issues no second job until the first has completed.
-        while let Some(work) = self.host.store_mut().maintain(now.mono) {
+        while let Some(work) = self.driver.maintain(now.mono) {
             if let Some(done) = self.maintenance.start(work) {
-                self.host.store_mut().work_done(done);
+                self.driver.store_mut().work_done(done);
             }
         }
     }
@@ -483,10 +404,9 @@ impl ShardLoop {
     fn stopped(&self) -> bool {
         let Some(since) = self.controller.shutdown().stopping_since() else { return false };
         let waited = self.clock.mono().since(since);
-        let drained = self.host.shard().is_none_or(Shard::is_drained);
-        let unanswered = !drained || !self.callers.is_drained() || !self.backlog.has_no_requests();
+        let unanswered = !self.driver.is_drained() || !self.callers.is_drained();
         let unsent = !self.inbox.is_empty() || self.links.queued() > 0;
         let idle = self.controller.shutdown().connections_closed() && !unanswered && !unsent;
-        !self.wal.is_syncing() && (idle || waited > STOP_TIMEOUT)
+        !self.driver.is_syncing() && (idle || waited > STOP_TIMEOUT)
     }
 }

@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::Membership;
 use kvorum_cluster::gateway;
+use kvorum_control::Policy;
 use kvorum_core::Error;
+use kvorum_driver::{Config, local};
 use kvorum_engines::{Fjall, Redb, Sqlite};
 use kvorum_shard::Broker;
 use kvorum_storage::{EngineKind, MemDisk, OpenEngine, OpenError, RealDisk, Recovery, Seed, Store};
@@ -23,24 +25,23 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 
 use crate::announcement::Announcement;
+use crate::callers::Driver;
 use crate::clock::Clock;
 use crate::connections::Connections;
 use crate::controller::{Bootstrap, Controller};
 use crate::guard::Guard;
 use crate::handle::{self, Ending, Node, QUEUED_BATCHES, Shared};
-use crate::host::Host;
 use crate::inbox::{Arrival, Control, Inbox};
 use crate::incoming::Incoming;
 use crate::join;
 use crate::knock::Knocks;
-use crate::options::{Options, STORE_DIRECTORY};
+use crate::options::{Convergence, Options, STORE_DIRECTORY};
 use crate::peer::{self, Links, LocalNode};
 use crate::protocol::Protocol;
-use crate::recorder::Recorder;
 use crate::shard_loop::ShardLoop;
 use crate::start_error::{Refusal, Remedy, StartError};
 use crate::status::{Serving, Status};
-use crate::{listener, local, removal};
+use crate::{listener, removal};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
 const EXIT_IO: i32 = 74;
@@ -189,12 +190,44 @@ async fn prepare(
     let incoming = Incoming::new("peer", peer_listener, options.max_connections, b"");
     spawn_local(peer::listen(incoming.guarded(&guard, ListenerKind::Peers), Rc::clone(&links)));
     let ourselves = announcement(&options, peer_address.port(), gossip_port);
+    let driver = Driver::new(driver_config(&options, process, &bootstrap), store, broker);
     let controller =
         Controller::start(&options, &shared, &inbox, &links, bootstrap, ourselves, socket);
-    let host = Host::new(store, broker, Recorder::new(process, options.tracer.clone()));
-    let shard_loop = ShardLoop::new(&options, shared, inbox, connections, links, host, controller)
-        .map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
+    let shard_loop =
+        ShardLoop::new(&options, shared, inbox, connections, links, driver, controller)
+            .map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
     Ok(report(ready, Ok(node)).then_some(shard_loop))
+}
+
+fn driver_config(options: &Options, process: u64, bootstrap: &Bootstrap) -> Config {
+    Config {
+        shard: shard_options(options, process),
+        info: bootstrap.info(),
+        policy: Policy {
+            evict_after: options.evict_after,
+            replication_factor: options.replication_factor,
+        },
+        origin_level: bootstrap.origin_level(),
+        segment_bytes: options.segment_bytes,
+        index_in_memory: options.engine == EngineKind::Log,
+        mutation: None,
+    }
+}
+
+fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
+    let mut options = kvorum_shard::Options { seed, ..kvorum_shard::Options::new(node.id) };
+    let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
+        node.convergence;
+    let leaderless = &mut options.leaderless;
+    (leaderless.hints, leaderless.gc_lag, leaderless.gc_interval) =
+        (hinted_handoff, gc_lag, gc_interval);
+    options.stopwatch = Some(crate::clock::stopwatch);
+    options.max_value = node.max_value;
+    options.raft.history_bytes = usize::try_from(node.history_bytes).unwrap_or(usize::MAX);
+    options.anti_entropy_interval = anti_entropy_interval;
+    options.background.ceiling = node.background_bytes_per_second;
+    options.background.floor = options.background.floor.min(options.background.ceiling);
+    options
 }
 
 fn share(

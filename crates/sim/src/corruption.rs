@@ -225,8 +225,8 @@ impl Trial {
         let earlier: Vec<_> = self.world.hosts.iter().map(|host| host.disk.snapshot()).collect();
         // A stale block of the keyring then lacks the active key.
         for node in self.world.hosts.iter_mut().filter_map(|host| host.node.as_mut()) {
-            if node.store.key_status().is_some() {
-                node.store.rotate_key();
+            if node.store().key_status().is_some() {
+                node.store_mut().rotate_key();
             }
         }
         for _ in 0..self.rng.between(1, 3) {

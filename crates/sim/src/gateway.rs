@@ -1,19 +1,23 @@
-//! A gateway: a shard without replicas, connected to every node that serves.
+//! A gateway: a driver without replicas, connected to every node that serves.
 //!
 //! Its connections have delays and are reset at random. They also end when a node crashes or is paused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_cluster::gateway::id_of;
-use kvorum_control::{Metadata, NodeInfo};
-use kvorum_core::{Hlc, HybridClock, Layout, Mono, NodeId, Now, Writer};
-use kvorum_shard::{ControlOptions, In, Options, Out, Shard};
-use kvorum_storage::{Seed, SimDisk, Store};
+use kvorum_control::Metadata;
+use kvorum_core::{Layout, Mono, NodeId, Now, Request};
+use kvorum_driver::{Driver, QueuedRequest, ReceivedFrame};
+use kvorum_replication::Ticket;
+use kvorum_shard::{Broker, Class, In, Out};
+use kvorum_storage::{Fatal, Seed, SimDisk, Store};
 
 use crate::checkers::Property;
 use crate::host::{EPOCH_MS, Host};
+use crate::node::Caller;
 use crate::rng::Rng;
 use crate::settings::Settings;
 use crate::world::{Event, World};
@@ -23,8 +27,7 @@ pub(crate) const ID: NodeId = id_of(1);
 
 /// The gateway of a run.
 pub(crate) struct Gateway {
-    shard: Shard,
-    store: Store,
+    driver: Driver<Caller>,
     rng: Rng,
     /// By host.
     connections: BTreeMap<usize, Connection>,
@@ -45,6 +48,7 @@ pub(crate) struct Frame {
     /// Identifies its connection.
     opened: Mono,
     to_gateway: bool,
+    class: Class,
     body: Bytes,
 }
 
@@ -58,32 +62,64 @@ impl Gateway {
         let disk = Arc::new(SimDisk::new());
         let seed = Seed { bytes: rng.bytes() };
         let (store, _) = Store::open(disk, settings.storage.clone(), seed)?;
-        let options = Options { me: ID, seed: rng.any(), ..settings.shard.clone() };
-        let control = ControlOptions {
-            info: NodeInfo::default(),
-            policy: settings.policy,
-            bootstrap: Arc::clone(bootstrap),
-            data_lost: false,
-            encrypted: false,
-            initial_level: 0,
-        };
-        let clock = HybridClock::new(Writer::default(), Hlc::default());
-        let shard =
-            Shard::with_control(options, control, Arc::new(Metadata::genesis(bootstrap)), clock);
-        Ok(Gateway { shard, store, rng, connections: BTreeMap::new(), deadline: None })
+        let mut driver = Driver::new(settings.driver(ID, rng.any()), store, Broker::default());
+        let genesis = Arc::new(Metadata::genesis(bootstrap));
+        driver.serve_as_gateway(clock(Mono(0)), bootstrap, &genesis);
+        Ok(Gateway { driver, rng, connections: BTreeMap::new(), deadline: None })
+    }
+
+    /// Runs turns until the backlog is empty. The store is in memory, so its jobs take no time.
+    fn run(&mut self, now: Now) -> Result<Vec<Out>, Fatal> {
+        let driver = &mut self.driver;
+        let mut outputs = Vec::new();
+        loop {
+            while let Some(QueuedRequest { caller, request, .. }) = driver.next_request(now) {
+                driver.submit(now, caller.ticket, request);
+            }
+            driver.end_of_turn(now, Duration::ZERO);
+            outputs.extend(driver.take_outputs()?.unwrap_or_default());
+            while let Some(work) = driver.maintain(now.mono) {
+                driver.store_mut().work_done(work.run());
+            }
+            if let Some(frame) = driver.seal(None, false, now.mono) {
+                driver.complete_sync(None, frame.job.run(), now.mono)?;
+                driver.step(now, In::Durable(driver.durable()));
+            } else if !driver.has_work() {
+                return Ok(outputs);
+            }
+        }
     }
 }
 
+/// The gateway's clocks are right.
+const fn clock(mono: Mono) -> Now {
+    Now { mono, wall_ms: EPOCH_MS + mono.0 / 1000 }
+}
+
 impl World {
-    /// Runs a turn of the gateway.
-    pub(crate) fn step_gateway(&mut self, input: In) {
-        let Some(Gateway { shard, store, deadline, .. }) = &mut self.gateway else { return };
-        let now = Now { mono: self.now, wall_ms: EPOCH_MS + self.now.0 / 1000 };
-        let mut out = Vec::new();
-        shard.step(now, input, store, &mut out);
-        shard.end_of_turn(now, store, &mut out);
+    /// Sends a request to the gateway.
+    pub(crate) fn ask_gateway(&mut self, ticket: Ticket, request: Request) {
+        let caller = Caller { ticket, connection: None };
+        self.step_gateway(|driver, now| {
+            driver.push_request(QueuedRequest { caller, request, arrived: now.mono });
+        });
+    }
+
+    /// Gives the gateway an input, and runs it.
+    fn step_gateway(&mut self, input: impl FnOnce(&mut Driver<Caller>, Now)) {
+        let Some(gateway) = &mut self.gateway else { return };
+        let now = clock(self.now);
+        input(&mut gateway.driver, now);
+        let out = match gateway.run(now) {
+            Ok(out) => out,
+            Err(error) => {
+                let details = format!("the store of the gateway failed: {error}");
+                return self.violated(Property::RecoversAfterHealing, details);
+            }
+        };
+        let Gateway { driver, deadline, .. } = gateway;
         deadline.take_if(|due| *due <= now.mono);
-        let wanted = shard.next_deadline().map(|at| at.max(Mono(now.mono.0 + 1)));
+        let wanted = driver.next_deadline().map(|at| at.max(Mono(now.mono.0 + 1)));
         if let Some(at) = wanted.filter(|at| deadline.is_none_or(|due| *at < due)) {
             *deadline = Some(at);
             self.at(at, Event::GatewayDeadline);
@@ -91,7 +127,9 @@ impl World {
         for effect in out {
             match effect {
                 Out::Reply { ticket, outcome } => self.reply(ticket, outcome),
-                Out::Send { to, frame, .. } => self.send_frame(self.host_of(to), false, frame),
+                Out::Send { to, class, frame } => {
+                    self.send_frame(self.host_of(to), false, class, frame);
+                }
                 Out::BadFrame { from, reason } if self.layout.nodes().contains(&from) => {
                     let details = format!("the gateway got a bad frame from {from}: {reason}");
                     self.violated(Property::RecoversAfterHealing, details);
@@ -104,30 +142,32 @@ impl World {
     /// Wakes the gateway, unless its deadline has moved.
     pub(crate) fn gateway_deadline(&mut self) {
         if self.gateway.as_ref().is_some_and(|gateway| gateway.deadline == Some(self.now)) {
-            self.step_gateway(In::Deadline);
+            self.step_gateway(|_, _| {});
         }
     }
 
     /// Sends a frame over the gateway's connection to a host, if there is one.
-    pub(crate) fn send_frame(&mut self, host: usize, to_gateway: bool, body: Bytes) {
+    pub(crate) fn send_frame(&mut self, host: usize, to_gateway: bool, class: Class, body: Bytes) {
         let Some(Gateway { connections, rng, .. }) = &mut self.gateway else { return };
         let Some(Connection { opened, arrival, .. }) = connections.get_mut(&host) else { return };
         *arrival = Mono(self.now.0 + rng.between(100, 5_000)).max(*arrival);
         let at = *arrival;
-        let frame = Frame { host, opened: *opened, to_gateway, body };
+        let frame = Frame { host, opened: *opened, to_gateway, class, body };
         self.at(at, Event::GatewayFrame(frame));
     }
 
     /// Delivers a frame whose connection is still open.
-    pub(crate) fn deliver_frame(&mut self, Frame { host, opened, to_gateway, body }: Frame) {
+    pub(crate) fn deliver_frame(&mut self, Frame { host, opened, to_gateway, class, body }: Frame) {
         let connection = self.gateway.as_ref().and_then(|gateway| gateway.connections.get(&host));
         let Some((connection, peer)) = connection.zip(self.hosts.get(host)) else { return };
         if connection.opened != opened || connection.incarnation != peer.incarnation {
             return;
         }
-        match to_gateway {
-            true => self.step_gateway(In::Frame { from: peer.id, body, arrived: self.now }),
-            false => self.push(host, In::Frame { from: ID, body, arrived: self.now }),
+        if to_gateway {
+            let frame = ReceivedFrame { from: peer.id, body, arrived: self.now };
+            self.step_gateway(|driver, _| driver.push_frame(class, frame));
+        } else {
+            self.push_frame(host, ID, class, body);
         }
     }
 
@@ -139,27 +179,28 @@ impl World {
         let Host { id, incarnation, paused, retired, .. } = *peer;
         let metadata = peer.metadata.clone().filter(|_| !paused && !retired);
         let Some(open) = gateway.connections.get(&host) else {
-            // A node with nothing left to do has also taken the end of the last connection.
-            let idle = peer.node.as_mut().filter(|node| node.inbox.is_empty());
-            let Some((node, metadata)) = idle.zip(metadata) else { return };
-            if gateway.shard.layout().version() < metadata.version() {
-                return self.step_gateway(In::Metadata(metadata));
+            let now = peer.now(self.now);
+            let Some((node, metadata)) = peer.node.as_mut().zip(metadata) else { return };
+            let Some(layout) = gateway.driver.shard().map(|shard| shard.layout()) else { return };
+            if layout.version() < metadata.version() {
+                return self.step_gateway(|driver, now| {
+                    driver.follow_metadata(now, &metadata);
+                });
             }
-            if gateway.shard.layout().nodes().contains(&id) && gateway.rng.permille(300) {
-                node.inbox.push_back(In::PeerUp(ID));
+            if layout.nodes().contains(&id) && gateway.rng.permille(300) {
+                node.connected(ID, 0, now);
                 let connection = Connection { opened: self.now, incarnation, arrival: self.now };
                 gateway.connections.insert(host, connection);
                 self.wake(host);
-                self.step_gateway(In::PeerUp(id));
+                self.step_gateway(|driver, now| driver.peer_up(now, None, id, 0));
             }
             return;
         };
         let resets = !self.nemesis.is_stopped() && gateway.rng.permille(10);
         if resets || metadata.is_none() || open.incarnation != incarnation {
             gateway.connections.remove(&host);
-            peer.node.iter_mut().for_each(|node| node.drop_link(ID));
-            self.wake(host);
-            self.step_gateway(In::PeerDown(id));
+            self.disconnect(host, ID);
+            self.step_gateway(|driver, now| driver.peer_down(now, None, id));
         }
     }
 }

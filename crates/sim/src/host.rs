@@ -1,16 +1,19 @@
 //! One simulated machine: a disk, a clock, and perhaps a running node.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use kvorum_cluster::bootstrap::Refusal;
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
+use kvorum_driver::Config;
 use kvorum_shard::Shard;
 use kvorum_storage::{OpenError, Recovery, Seed, SimDisk, Store, Survival};
 
-use crate::node::{Config, Maintenance, Node};
+use crate::journal::{Journal, Recorder};
+use crate::node::{Maintenance, Node};
 use crate::rng::Rng;
 use crate::settings::{Cache, Settings};
 
@@ -80,9 +83,9 @@ pub enum StartError {
     /// The process ended before it had started.
     #[error("it was interrupted")]
     Interrupted,
-    /// What is on the disk is somebody else's.
+    /// What is on the disk is somebody else's, or the first sync failed.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Driver(#[from] kvorum_driver::StartError),
 }
 
 impl Host {
@@ -120,7 +123,7 @@ impl Host {
 
     /// The shard, if the node serves.
     pub fn shard(&self) -> Option<&Shard> {
-        self.node.as_ref()?.shard.as_ref()
+        self.node.as_ref()?.shard()
     }
 
     /// The present as this machine's clocks show it.
@@ -139,9 +142,10 @@ impl Host {
     ///
     /// # Errors
     /// The node cannot start.
-    pub fn start(
+    pub(crate) fn start(
         &mut self,
-        proposal: Arc<Layout>,
+        proposal: &Layout,
+        journal: Rc<RefCell<Journal>>,
         settings: &Settings,
         mono: Mono,
         interrupted: Option<u64>,
@@ -161,9 +165,7 @@ impl Host {
         }
         self.disk.cut_power_at(never);
         let (store, recovery) = opened?;
-        let mut options = settings.shard.clone();
-        options.me = self.id;
-        options.seed = self.rng.any();
+        let seed = self.rng.any();
         let now = self.now(mono);
         let nonce = self.rng.any();
         let info = NodeInfo {
@@ -180,17 +182,21 @@ impl Host {
             log_id: recovery.log_id,
             feature_levels: FEATURE_LEVELS,
         };
-        let frame_room = settings.storage.segment_bytes as usize / 6;
         let config = Config {
-            shard: options,
             info,
-            policy: settings.policy,
-            proposal,
-            frame_room,
-            waits_for_room: settings.waits_for_room,
+            index_in_memory: self.engine.is_none(),
+            ..settings.driver(self.id, seed)
         };
-        self.node = Some(Node::new(store, recovery, config, now, nonce)?);
+        let recorder = Recorder { store, journal, node: self.id };
+        self.node = Some(Node::new(recorder, &recovery, config, proposal, now, nonce)?);
         Ok(recovery)
+    }
+
+    /// Lets the node go on if it is stopped.
+    pub(crate) fn resume(&mut self, now: Mono) {
+        if std::mem::take(&mut self.paused) {
+            self.node.iter_mut().for_each(|node| node.resume(now));
+        }
     }
 
     /// Compares what was recovered with what had been called durable.

@@ -4,7 +4,6 @@
 
 mod recorder;
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 
@@ -25,7 +24,9 @@ pub(crate) struct Journal {
     /// The nodes on which each history record has failed its checksum.
     damaged: BTreeMap<(KeyspaceId, Hlc), BTreeSet<NodeId>>,
     /// When a store last said that it is short of space.
-    short_of_space: Cell<Option<Mono>>,
+    short_of_space: Option<Mono>,
+    /// The world's clock.
+    pub(crate) now: Mono,
 }
 
 /// A committed entry that changed a keyspace.
@@ -57,7 +58,7 @@ impl Journal {
 
     /// Whether a store has been short of space at or after a time.
     pub(crate) fn was_short_of_space(&self, since: Mono) -> bool {
-        self.short_of_space.get() >= Some(since)
+        self.short_of_space >= Some(since)
     }
 
     /// Whether a history record after a position was found damaged on more than one node.
@@ -67,7 +68,8 @@ impl Journal {
     }
 
     /// Notes that a replica has applied the entry that it logged under `key` in `term`.
-    fn apply(&mut self, key: &Bytes, term: Hlc, batch: &WriteBatch, now: Mono) {
+    fn apply(&mut self, key: &Bytes, term: Hlc, batch: &WriteBatch) {
+        let now = self.now;
         let is_user = |id: &KeyspaceId| !id.is_local() && *id != KeyspaceId::METADATA;
         let (Some(keyspace), Some(&stamp), Some(&group)) = (
             batch.ops().map(|op| op.keyspace.owner()).find(is_user),

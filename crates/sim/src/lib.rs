@@ -4,7 +4,7 @@
 //! production; what surrounds it is simulated: time, the network, the disks, crashes, pauses and
 //! clocks. One seed decides everything, so a run that fails can be replayed.
 //!
-//! This crate is a second driver beside `node`; nothing depends on it.
+//! This crate is a second runtime of the driver beside `node`; nothing depends on it.
 
 pub mod checkers;
 mod clients;

@@ -323,7 +323,8 @@ impl World {
 
     /// Keeps a running node from adopting new metadata, or lets it again.
     pub(crate) fn delay_metadata(&mut self, host: usize, delayed: bool) {
-        if let Some(shard) = self.host(host).and_then(|host| host.node.as_mut()?.shard.as_mut()) {
+        if let Some(shard) = self.host(host).and_then(|host| host.node.as_mut()?.driver.shard_mut())
+        {
             shard.delay_metadata(delayed);
         }
         self.push(host, In::Deadline);

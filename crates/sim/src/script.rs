@@ -8,7 +8,6 @@ use kvorum_core::{
     Consistency, Error, Executed, KeyspaceId, Op, Outcome, PartitionId, Reply, Request,
 };
 use kvorum_replication::Ticket;
-use kvorum_shard::In;
 
 use crate::world::{Event, World};
 use crate::{strong, trace};
@@ -90,7 +89,7 @@ impl World {
                 return false;
             };
             let mut others = self.members().map(|other| other.id).filter(|id| *id != host.id);
-            node.shard.as_ref().is_some_and(|shard| others.all(|id| shard.is_up(id)))
+            node.shard().is_some_and(|shard| others.all(|id| shard.is_up(id)))
         })
     }
 
@@ -111,7 +110,7 @@ impl World {
             format!("script asks host {host} as {}: {}", ticket.0, trace::request(&request))
         });
         self.calls.outcomes.insert(ticket, None);
-        self.push(host, In::Request { ticket, request });
+        self.request(host, ticket, request);
         ticket
     }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use kvorum_control::Policy;
+use kvorum_control::{NodeInfo, Policy};
 use kvorum_core::NodeId;
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_replication::{leaderless, raft};
 
 use crate::regions::Regions;
@@ -225,9 +226,22 @@ impl Settings {
             strong: Strong::draw(seed, nodes, replicas),
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
             faults,
-            waits_for_room: false,
+            waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
             scripted: false,
             script_partitions: None,
+        }
+    }
+
+    /// The settings of a driver that reports nothing about itself.
+    pub(crate) fn driver(&self, me: NodeId, seed: u64) -> kvorum_driver::Config {
+        kvorum_driver::Config {
+            shard: kvorum_shard::Options { me, seed, ..self.shard.clone() },
+            info: NodeInfo::default(),
+            policy: self.policy,
+            origin_level: FEATURE_LEVELS.1,
+            segment_bytes: self.storage.segment_bytes.into(),
+            index_in_memory: true,
+            mutation: (!self.waits_for_room).then_some(kvorum_driver::Mutation::IgnoreShortFrames),
         }
     }
 

@@ -11,7 +11,9 @@ mod regions;
 mod replicas;
 mod settled;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,7 +129,7 @@ pub struct World {
     pub(crate) strong: Strong,
     pub(crate) readers: Readers,
     pub(crate) gateway: Option<Gateway>,
-    journal: Journal,
+    journal: Rc<RefCell<Journal>>,
     pub(crate) calls: Calls,
     pub(crate) rng: Rng,
     pub(crate) nemesis: Nemesis,
@@ -179,7 +181,7 @@ impl World {
         Ok(World {
             readers,
             gateway: gateway.transpose()?,
-            journal: Journal::default(),
+            journal: Rc::default(),
             settings,
             versions: Versions::new(&layout),
             operator: Operator::new(rng.fork()),
@@ -234,6 +236,7 @@ impl World {
     pub(crate) fn step(&mut self) -> bool {
         let Some(((at, _), event)) = self.events.pop_first() else { return false };
         self.now = at;
+        self.journal.borrow_mut().now = at;
         self.happen(event);
         true
     }
@@ -393,7 +396,7 @@ impl World {
         self.trace.note(self.now, || {
             format!("client {client} asks host {host}: {}", trace::request(&request))
         });
-        self.push(host, In::Request { ticket, request });
+        self.request(host, ticket, request);
     }
 
     fn ask_strong(&mut self, client: usize) {
@@ -403,7 +406,7 @@ impl World {
             let request = trace::request(&request);
             format!("strong client {client} asks host {host} as {}: {request}", ticket.0)
         });
-        self.push(host, In::Request { ticket, request });
+        self.request(host, ticket, request);
     }
 
     /// Something happened that no schedule of faults may lead to.
@@ -458,16 +461,16 @@ impl World {
     /// Ends all faults.
     fn heal(&mut self) {
         self.network.heal();
+        let now = self.now;
         for host in 0..self.hosts.len() {
             if let Some(target) = self.host(host) {
-                target.paused = false;
+                target.resume(now);
                 target.disk.set_capacity(None);
                 target.disk.fail_reads(None);
             }
             self.start(host);
             self.push(host, In::SlowDisk(false));
             self.delay_metadata(host, false);
-            self.wake(host);
             self.write_log(host);
         }
         self.release();

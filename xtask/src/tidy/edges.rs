@@ -20,6 +20,17 @@ const ALLOWED: &[Row] = &[
     ("kvorum-cluster", &["kvorum-core", "kvorum-control"]),
     ("kvorum-proto", &["kvorum-core"]),
     ("kvorum-shard", &["kvorum-core", "kvorum-control", "kvorum-replication"]),
+    (
+        "kvorum-driver",
+        &[
+            "kvorum-core",
+            "kvorum-control",
+            "kvorum-cluster",
+            "kvorum-replication",
+            "kvorum-shard",
+            "kvorum-storage",
+        ],
+    ),
     ("kvorum-tls", &["kvorum-core"]),
     (
         "kvorum-node",
@@ -27,6 +38,7 @@ const ALLOWED: &[Row] = &[
             "kvorum-core",
             "kvorum-control",
             "kvorum-shard",
+            "kvorum-driver",
             "kvorum-storage",
             "kvorum-engines",
             "kvorum-replication",
@@ -90,6 +102,7 @@ const ALLOWED: &[Row] = &[
             "kvorum-replication",
             "kvorum-cluster",
             "kvorum-shard",
+            "kvorum-driver",
         ],
     ),
     ("kvorum-operator", &["kvorum-client", "kvorum-tls"]),

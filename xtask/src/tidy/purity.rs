@@ -90,6 +90,11 @@ const PURE_CRATES: &[PureCrate] = &[
         libraries: &["bytes", "crc32c", "rand_xoshiro", "thiserror"],
     },
     PureCrate {
+        package: "kvorum-driver",
+        folder: "crates/driver",
+        libraries: &["bytes", "thiserror"],
+    },
+    PureCrate {
         package: "kvorum-rdb",
         folder: "crates/rdb",
         libraries: &["bytes", "crc-fast", "thiserror"],

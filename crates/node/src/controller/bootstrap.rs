@@ -1,5 +1,5 @@
-//! Drives cluster bootstrap: discovers node ids, handles Hellos and gateway registrations, persists
-//! the membership and watermarks, and decides when to serve.
+//! Drives cluster bootstrap: discovers node ids, handles Hellos and gateway registrations, and holds
+//! back the decision to serve while another cluster may expect this node.
 
 mod addresses;
 mod calls;
@@ -11,7 +11,6 @@ mod greetings;
 mod joiner;
 mod losses;
 mod origin;
-mod records;
 mod remedy;
 mod stage;
 mod strangers;
@@ -28,10 +27,12 @@ use kvorum_cluster::bootstrap::{
 use kvorum_cluster::gateway::{Gateway, Registration};
 use kvorum_cluster::placement::{self, BootstrapOptions};
 use kvorum_control::{Metadata, NodeInfo};
-use kvorum_core::{Hlc, HybridClock, Layout, Lsn, Mono, NodeId, digest};
+use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
+use kvorum_driver::{Rebuild, Stored};
 use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
+use crate::callers::Driver;
 use crate::join::Joined;
 use crate::knock::Knocks;
 use crate::options::{Advertised, Options, PeerAddress};
@@ -42,8 +43,6 @@ use self::addresses::Addresses;
 use self::calls::Calls;
 use self::canvass::Canvass;
 pub(crate) use self::greetings::Contact;
-pub(crate) use self::records::Occasion;
-use self::records::{Records, Stored};
 use self::stage::Stage;
 use self::strangers::Strangers;
 use self::suspension::Suspension;
@@ -71,7 +70,10 @@ pub(crate) struct Bootstrap {
     wait_until: Mono,
     /// The newest metadata version that a member has announced.
     announced_version: u64,
-    records: Records,
+    /// How many membership records this process has made durable.
+    revision: u64,
+    /// How far the log is durable.
+    durable: Lsn,
     /// The feature level that every process on this directory has supported.
     origin_level: u16,
     clock: Hlc,
@@ -82,17 +84,8 @@ pub(crate) struct Bootstrap {
 pub(crate) enum Step {
     /// Wait; the text says what for.
     Wait(String),
-    /// Serve.
-    Serve,
-    /// Serve, and rebuild all partitions first.
-    Rebuild {
-        /// What was lost.
-        reason: String,
-        /// Stamp versions with readings above this one.
-        clock_above: Hlc,
-    },
-    /// Serve, and go on with the rebuild.
-    Resume,
+    /// Have the driver carry out this decision to serve.
+    Serve(Decision),
     /// End, unless the node already serves.
     Fail(StartError),
     /// End in any case.
@@ -113,24 +106,24 @@ impl Bootstrap {
         knocks: Arc<Knocks>,
         now: Mono,
     ) -> Result<Bootstrap, StartError> {
-        let Stored { persisted, own, metadata, addresses, corrupted } =
-            Stored::read(recovery, store);
+        let mut stored = Stored::read(recovery, store);
+        let founded = stored.membership.as_ref().map(|own| &own.bootstrapped.layout);
+        let members = stored.metadata.as_ref().map(|metadata| &*metadata.layout).or(founded);
+        let addresses = Addresses::read(members.map(Layout::nodes).unwrap_or_default(), store)
+            .unwrap_or_else(|error| {
+                stored.errors.push(error.to_string());
+                Addresses::default()
+            });
+        for error in &stored.errors {
+            tracing::error!("a local metadata record is corrupt: {error}");
+        }
+        let candidate = stored.candidate(options.cluster.clone(), options.id, process);
         let origin_level = if options.gateway {
             0
         } else {
-            let reached = metadata.as_ref().map_or(0, |metadata| metadata.feature_level);
-            let is_new = persisted.membership.is_none() && metadata.is_none() && !corrupted;
+            let reached = stored.metadata.as_ref().map_or(0, |metadata| metadata.feature_level);
+            let is_new = !stored.is_member() && stored.metadata.is_none() && !candidate.corrupted;
             origin::record_start(recovery, store, is_new, options.feature_levels.1, reached)
-        };
-        let candidate = Candidate {
-            cluster: options.cluster.clone(),
-            node: options.id,
-            nonce: process,
-            log_id: recovery.log_id,
-            start: recovery.start,
-            recovered: recovery.recovered,
-            highest: recovery.highest,
-            corrupted,
         };
         let is_secured =
             options.requires_auth || options.tls.is_some() || options.cluster_secret.is_some();
@@ -142,12 +135,13 @@ impl Bootstrap {
             addresses,
             other_secret: BTreeSet::new(),
             strangers: Strangers::default(),
-            calls: Calls::new(persisted.membership.is_none()),
+            calls: Calls::new(!stored.is_member()),
             suspension: Suspension::new(knocks, is_secured),
-            canvass: persisted.membership.is_some().then(|| Canvass::new(now)),
+            canvass: stored.is_member().then(|| Canvass::new(now)),
             wait_until: now + options.bootstrap_wait,
             announced_version: 0,
-            records: Records::new(recovery.recovered),
+            revision: 0,
+            durable: recovery.recovered,
             origin_level,
             clock: recovery.highest,
         };
@@ -160,19 +154,19 @@ impl Bootstrap {
         } else if let Some(Joined { response, seed }) = joined {
             bootstrap.addresses.note(response.seed, &seed);
             bootstrap.enter(response.metadata, now);
-        } else if persisted.membership.is_some() {
-            let founded = own.as_ref().map(|own| &own.bootstrapped.layout);
+        } else if stored.is_member() {
             // A member proposes nothing, and an undecodable record is refused.
             let proposal = founded.cloned().map_or_else(|| bootstrap.propose(Vec::new()), Ok)?;
-            let core = Core::new(bootstrap.candidate.clone(), proposal, persisted, now);
-            let mut core = core.map_err(|Refusal { reason, .. }| {
-                let remedy = own.and_then(|own| remedy::for_directory(options, &own));
-                StartError::Refused(start_error::Refusal { reason, remedy })
+            let core = stored.bootstrap(bootstrap.candidate.clone(), proposal, store, now);
+            let core = core.map_err(|error| match error {
+                kvorum_driver::StartError::Refused(Refusal { reason, .. }) => {
+                    let own = stored.membership.as_ref();
+                    let remedy = own.and_then(|own| remedy::for_directory(options, own));
+                    StartError::Refused(start_error::Refusal { reason, remedy })
+                }
+                kvorum_driver::StartError::Disk(error) => StartError::Failed(error.to_string()),
             })?;
-            if let Some(metadata) = &metadata {
-                core.adopt(metadata);
-            }
-            bootstrap.records.sync_start(&mut core, store, now)?;
+            bootstrap.durable = bootstrap.durable.max(store.durable());
             bootstrap.stage = Stage::Known(Box::new(core));
         } else {
             bootstrap.know_if_all_are_learned(now);
@@ -273,11 +267,19 @@ impl Bootstrap {
         }
     }
 
-    /// The feature level that a new cluster may start at, as far as this node is concerned.
-    pub(crate) fn initial_level(&self) -> u16 {
-        let Stage::Known(core) = &self.stage else { return 0 };
-        // Nothing is known of a disk that this one has replaced.
-        core.membership().filter(|own| own.settled.is_empty()).map_or(0, |_| self.origin_level)
+    /// The feature level that every process on this directory has supported.
+    pub(crate) const fn origin_level(&self) -> u16 {
+        self.origin_level
+    }
+
+    /// The bootstrap state machine of a data node, once the nodes are known.
+    pub(crate) fn core(&mut self) -> Option<&mut Core> {
+        if let Stage::Known(core) = &mut self.stage { Some(core) } else { None }
+    }
+
+    /// The registration of a gateway.
+    pub(crate) fn gateway(&mut self) -> Option<&mut Gateway> {
+        if let Stage::Gateway(gateway) = &mut self.stage { Some(gateway) } else { None }
     }
 
     /// The nodes to stay in contact with: the members, and listed ones that the metadata lacks so far.
@@ -307,7 +309,7 @@ impl Bootstrap {
 
     /// Notes how far the log is durable and what the hybrid clock reads.
     pub(crate) fn progress(&mut self, durable: Lsn, clock: Hlc) {
-        self.records.set_durable(durable);
+        self.durable = durable;
         self.clock = self.clock.max(clock);
     }
 
@@ -322,26 +324,26 @@ impl Bootstrap {
     }
 
     /// Writes what must be durable, and says what to do.
-    pub(crate) fn step(&mut self, store: &mut Store, now: Mono) -> Step {
+    pub(crate) fn step(&mut self, driver: &mut Driver, now: Now) -> Step {
         if let Err(refusal) = self.check_release(self.options.feature_levels) {
             return Step::Excluded(StartError::refused(refusal.reason));
         }
         if let Some(error) = self.calls.displaced() {
             return Step::Excluded(error.clone());
         }
-        self.suspension.update(self.standing(), now);
-        self.know_if_all_are_learned(now);
-        let is_canvassing = self.is_canvassing(now);
+        self.suspension.update(self.standing(), now.mono);
+        self.know_if_all_are_learned(now.mono);
+        let is_canvassing = self.is_canvassing(now.mono);
         let core = match &mut self.stage {
             // Nobody's vote is needed here, but the directory may be from before the cluster grew.
-            Stage::Known(core) if core.nodes().len() == 1 && now < self.wait_until => {
+            Stage::Known(core) if core.nodes().len() == 1 && now.mono < self.wait_until => {
                 return Step::Wait(AWAITING_CALL.to_owned());
             }
             Stage::Known(core) => core,
             Stage::Learning => return Step::Wait(self.awaited()),
             Stage::Gateway(gateway) => {
                 return match gateway::is_admitted(gateway) {
-                    Ok(true) => Step::Serve,
+                    Ok(true) => Step::Serve(Decision::Serve),
                     Ok(false) => {
                         Step::Wait("waiting for a node of the cluster that serves".to_owned())
                     }
@@ -353,17 +355,15 @@ impl Bootstrap {
         if let Some(reason) = self.suspension.reason() {
             return Step::Wait(reason.to_owned());
         }
-        let decision = core.decide(now);
+        let decision = core.decide(now.mono);
         if matches!(decision, Decision::Serve | Decision::Resume) && is_canvassing {
             return Step::Wait("asking the other nodes whether this disk is up to date".to_owned());
         }
-        if matches!(decision, Decision::Serve | Decision::Resume | Decision::Rebuild { .. }) {
-            self.canvass = None;
-        }
         match decision {
-            Decision::Serve => Step::Serve,
-            Decision::Resume => Step::Resume,
-            Decision::Rebuild { reason, clock_above } => Step::Rebuild { reason, clock_above },
+            Decision::Serve | Decision::Resume | Decision::Rebuild { .. } => {
+                self.canvass = None;
+                Step::Serve(decision)
+            }
             Decision::Wait { missing, .. } => {
                 let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
                 Step::Wait(format!("waiting for node {}", missing.join(", node ")))
@@ -378,32 +378,38 @@ impl Bootstrap {
                 Step::Fail(StartError::refused(refusal.reason))
             }
             Decision::Refuse(refusal) => Step::Wait(refusal.reason),
-            Decision::Persist(record) => {
-                self.records.write_membership(store, record);
+            Decision::Persist(_) => {
+                driver.carry_out(now, core, &decision);
                 Step::Wait("joining the cluster".to_owned())
             }
         }
     }
 
-    /// The log is durable up to here. True if that makes the membership durable.
-    pub(crate) fn persisted(&mut self, now: Mono) -> bool {
-        let Stage::Known(core) = &mut self.stage else { return false };
-        self.records.confirm_membership(core, now)
+    /// Has the driver carry out the decision of a [`Step::Serve`].
+    pub(crate) fn serve(
+        &self,
+        driver: &mut Driver,
+        now: Now,
+        decision: &Decision,
+    ) -> Option<Rebuild> {
+        match &self.stage {
+            Stage::Known(core) => driver.carry_out(now, core, decision),
+            Stage::Gateway(gateway) => {
+                driver.serve_as_gateway(now, gateway.admitted()?, gateway.metadata()?);
+                None
+            }
+            Stage::Learning | Stage::Failed(_) => None,
+        }
+    }
+
+    /// A new membership is durable.
+    pub(crate) const fn membership_changed(&mut self) {
+        self.revision += 1;
     }
 
     /// Changes with the durable membership, so that connectors send a new Hello.
     pub(crate) const fn revision(&self) -> u64 {
-        self.records.revision()
-    }
-
-    /// The streams with a process of a node are complete.
-    pub(crate) fn connected(&mut self, node: NodeId, process: u64, now: Mono) {
-        self.stage.connected(node, process, now);
-    }
-
-    /// The streams with a node are lost.
-    pub(crate) fn disconnected(&mut self, node: NodeId) {
-        self.stage.disconnected(node);
+        self.revision
     }
 
     /// A process of a node has given a sign of life.
@@ -450,7 +456,7 @@ impl Bootstrap {
     fn greeting(&self, version: u64, to: Option<NodeId>) -> Greeting {
         match &self.stage {
             Stage::Known(core) => {
-                let mut hello = core.hello(to, self.records.durable(), self.clock);
+                let mut hello = core.hello(to, self.durable, self.clock);
                 hello.metadata.take_if(|metadata| metadata.version() <= version);
                 Greeting::Hello(Box::new(hello))
             }
@@ -650,18 +656,6 @@ impl Bootstrap {
     /// The bootstrap layout, once the nodes are known.
     pub(crate) fn layout(&self) -> Option<&Layout> {
         self.stage.layout()
-    }
-
-    /// The clock that this node stamps versions with, once the nodes are known and if it may stamp
-    /// at `wall_ms`.
-    pub(crate) fn clock(&self, wall_ms: u64) -> Option<HybridClock> {
-        self.stage.clock(wall_ms)
-    }
-
-    /// The key of anti-entropy digests, once the cluster is known.
-    pub(crate) fn digest_seed(&self) -> Option<digest::Seed> {
-        let Stage::Known(core) = &self.stage else { return None };
-        core.membership().map(|known| known.bootstrapped.digest_seed)
     }
 
     /// The bootstrap-only settings that fit neither the bootstrap layout nor the present one.

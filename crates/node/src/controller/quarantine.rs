@@ -6,7 +6,7 @@ use kvorum_storage::Fatal;
 use tokio::sync::oneshot;
 
 use super::readiness::Readiness;
-use crate::host::Host;
+use crate::callers::Driver;
 use crate::quarantine::{Quarantine, QuarantinePage};
 
 /// Holds the replies to discards until they are durable.
@@ -22,27 +22,27 @@ impl QuarantineAdmin {
     /// [`Fatal`] if the index could not be read.
     pub(super) fn handle(
         &mut self,
-        host: &mut Host,
+        driver: &mut Driver,
         readiness: &Readiness,
         request: Quarantine,
     ) -> Result<(), Fatal> {
         match request {
             Quarantine::Read { from, limit, answer } => {
-                let (records, next) = quarantine::entries(host.store_mut(), from, limit);
-                host.store_mut().check_reads()?;
+                let (records, next) = quarantine::entries(driver.store_mut(), from, limit);
+                driver.store_mut().check_reads()?;
                 let _ = answer.send(Ok(QuarantinePage { records, next }));
             }
             Quarantine::Discard { versions, answer } => {
-                let Some(discarded) = host.discard(&versions) else {
+                let Some(discarded) = driver.discard(&versions) else {
                     let _ = answer.send(Err(readiness.not_serving()));
                     return Ok(());
                 };
-                host.store_mut().check_reads()?;
+                driver.store_mut().check_reads()?;
                 match discarded {
                     Ok(discarded) => {
                         let after = discarded.after.unwrap_or_default();
                         self.discards.push((after, discarded, answer));
-                        self.reply_durable(host.durable());
+                        self.reply_durable(driver.durable());
                     }
                     Err(error) => {
                         let _ = answer.send(Err(error));

@@ -10,8 +10,8 @@ use kvorum_core::{Mono, Now};
 use kvorum_shard::{In, Shard};
 use tokio::sync::oneshot;
 
+use crate::callers::Driver;
 use crate::connections::Connections;
-use crate::host::Host;
 
 /// The time limit for all leadership transfers.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,13 +57,18 @@ impl Transfers {
 
 impl Shutdown {
     /// Starts transferring leadership; `answer` fires when that is done. False if already started.
-    pub(super) fn leave(&mut self, host: &mut Host, now: Now, answer: oneshot::Sender<()>) -> bool {
+    pub(super) fn leave(
+        &mut self,
+        driver: &mut Driver,
+        now: Now,
+        answer: oneshot::Sender<()>,
+    ) -> bool {
         self.waiting.push(answer);
         if self.transfers.is_some() {
             return false;
         }
-        host.step(now, In::Leave);
-        let left = left_to_transfer(host);
+        driver.step(now, In::Leave);
+        let left = left_to_transfer(driver);
         if left > 0 {
             tracing::info!("transferring leadership of {left} partitions");
         }
@@ -79,9 +84,9 @@ impl Shutdown {
     }
 
     /// Checks the transfers, and closes the client connections after the grace period.
-    pub(super) fn advance(&mut self, host: &Host, connections: &Connections, now: Now) {
+    pub(super) fn advance(&mut self, driver: &Driver, connections: &Connections, now: Now) {
         if let Some(mut transfers) = self.transfers.filter(|_| !self.done) {
-            let left = left_to_transfer(host);
+            let left = left_to_transfer(driver);
             self.done = !transfers.goes_on(left, now.mono);
             self.transfers = Some(transfers);
             if self.done && left > 0 {
@@ -121,8 +126,8 @@ impl Shutdown {
     }
 }
 
-fn left_to_transfer(host: &Host) -> usize {
-    host.shard().map_or(0, Shard::to_hand_over)
+fn left_to_transfer(driver: &Driver) -> usize {
+    driver.shard().map_or(0, Shard::to_hand_over)
 }
 
 #[cfg(test)]

@@ -13,23 +13,23 @@ use kvorum_core::{
     Hlc, Keyspace, Layout, Mode, Mono, NodeId, Now, PartitionId, SLOTS, Slot, Store as _,
 };
 use kvorum_replication::Report;
-use kvorum_shard::{In, Stats};
+use kvorum_shard::Stats;
 use kvorum_storage::{EngineKind, Store};
 
 use super::bootstrap::Bootstrap;
 use super::gauges::{self, Gauges};
 use super::gossip::GossipTask;
 use super::huge_pages::HugePages;
-use super::index_room::{self, IndexRoom};
 use super::moves::MoveGauges;
 use super::process_stats::{self, CpuMeter};
 use super::repairs::Repairs;
 use super::replicas::{self, Roles};
 use crate::announcement::Announcement;
+use crate::callers::Driver;
 use crate::clock::Clock;
 use crate::handle::Shared;
-use crate::host::Host;
 use crate::peer::{Links, LocalNode};
+use crate::recorder::Recorder;
 use crate::repair::KeyspaceRepair;
 use crate::status::{KeyCount, Led, NodeStatus, PendingHints, Serving, Status};
 use crate::telemetry::node_up;
@@ -61,7 +61,7 @@ pub(super) struct StatusPublisher {
     health: Option<HealthReport>,
     cpu: CpuMeter,
     pages: HugePages,
-    index_room: IndexRoom,
+    recorder: Rc<RefCell<Recorder>>,
     repairs: Repairs,
     gauges: Gauges,
     moves: MoveGauges,
@@ -92,7 +92,10 @@ impl StatusPublisher {
             health: None,
             cpu: CpuMeter::default(),
             pages: HugePages::small(),
-            index_room: IndexRoom::default(),
+            recorder: Rc::new(RefCell::new(Recorder::new(
+                links.node().process,
+                shared.tracer.clone(),
+            ))),
             repairs: Repairs::new(),
             gauges: Gauges::new(),
             moves: MoveGauges::new(),
@@ -101,16 +104,16 @@ impl StatusPublisher {
     }
 
     /// Publishes the status, sets the gauges and updates the gossiped health report.
-    pub(super) fn publish(&mut self, host: &mut Host, shard: &Stats, condition: Condition) {
-        self.gossip_health(host, &condition);
-        let store = host.store().stats();
-        let key_counts = key_counts(host);
+    pub(super) fn publish(&mut self, driver: &mut Driver, shard: &Stats, condition: Condition) {
+        self.gossip_health(driver, &condition);
+        let store = driver.store().stats();
+        let key_counts = key_counts(driver);
         let keys: u64 = key_counts.iter().map(|count| count.keys).sum();
         self.gauges.show_shard(self.links.node().me, shard);
         self.gauges.show_store(&store, keys, condition.disk_slow);
-        let rate = host.shard().map_or(0, |shard| shard.background_rate(self.clock.mono()));
+        let rate = driver.shard().map_or(0, |shard| shard.background_rate(self.clock.mono()));
         self.gauges.show_background_rate(rate);
-        if let Some(ahead_ms) = host.shard().and_then(kvorum_shard::Shard::clock_offset_ms) {
+        if let Some(ahead_ms) = driver.shard().and_then(kvorum_shard::Shard::clock_offset_ms) {
             self.gauges.show_clock_offset(ahead_ms);
         }
         for hints in &shard.hints {
@@ -120,26 +123,26 @@ impl StatusPublisher {
             self.links.set_in_flight(*peer, *bytes);
         }
         let known = self.shared.status();
-        let layout = host.shard().map(|shard| &**shard.layout());
+        let layout = driver.shard().map(|shard| &**shard.layout());
         self.repairs.look(self.clock.now(), &shard.comparisons);
         let mut repair = self.repairs.snapshot(known.id, layout);
-        repair.keyspaces = self.gc_progress(host, shard);
+        repair.keyspaces = self.gc_progress(driver, shard);
         repair.scrub_bytes_per_second = store.scrub_bytes_per_second;
         repair.scrubbed = store.scrubbed;
         self.gauges.show_repair(&repair, self.shared.cluster_time(self.clock.now()));
         // After a failed read nothing is published: the end of the turn reports the error.
-        let Some(quarantined) = self.quarantined(host) else { return };
+        let Some(quarantined) = self.quarantined(driver) else { return };
         repair.quarantined = quarantined;
         let gateways = self.gateways(self.clock.now());
         self.gauges.show_gateways(gateways.len());
-        let layout = host.shard().map(|shard| &**shard.layout());
+        let layout = driver.shard().map(|shard| &**shard.layout());
         let leaders =
             layout.map(|layout| self.roles.leaders(known.id, layout, shard)).unwrap_or_default();
-        let rebuilding = host.shard().map(|shard| self.roles.rebuilding(known.id, shard));
+        let rebuilding = driver.shard().map(|shard| self.roles.rebuilding(known.id, shard));
         let status = Status {
             id: known.id,
             serving: condition.serving,
-            nodes: self.nodes(host, shard, &leaders),
+            nodes: self.nodes(driver, shard, &leaders),
             gateways,
             nodes_with_other_secret: self.nodes_with_other_secret(),
             replication_factor: layout.map_or(0, replicas::replication),
@@ -155,11 +158,11 @@ impl StatusPublisher {
             rebuilding: rebuilding.unwrap_or_default(),
             awaiting_snapshot: self.roles.awaiting_snapshot(),
             repair,
-            activity: host.recorder().activity(),
-            encryption: host.store().key_status(),
+            activity: self.recorder.borrow_mut().activity(),
+            encryption: driver.store().key_status(),
             certificate_until_s: self.shared.guard.certificate_until_s(),
         };
-        gauges::show_health(&status, host.shard().map(|shard| &**shard.layout()));
+        gauges::show_health(&status, driver.shard().map(|shard| &**shard.layout()));
         self.shared.publish(status);
     }
 
@@ -183,26 +186,25 @@ impl StatusPublisher {
     }
 
     /// Measures the load if the last measurement is a second old, and returns whether it did.
-    pub(super) fn measure_if_due(&mut self, host: &mut Host, now: Mono, disk_slow: bool) -> bool {
+    pub(super) fn measure_if_due(&mut self, driver: &Driver, now: Mono, disk_slow: bool) -> bool {
         let due = self.measured.is_none_or(|last| now.since(last) >= PERIOD);
         if due {
             let before = self.measured.replace(now);
-            self.measure(host, now.since(before.unwrap_or(now)), disk_slow);
+            self.measure(driver, now.since(before.unwrap_or(now)), disk_slow);
         }
         due
     }
 
-    fn measure(&mut self, host: &mut Host, span: Duration, disk_slow: bool) {
-        let waited = host.recorder().take_longest_wait();
-        let store = host.store().stats();
-        self.report_capacity(host, self.clock.now());
+    fn measure(&mut self, driver: &Driver, span: Duration, disk_slow: bool) {
+        let waited = self.recorder.borrow_mut().take_longest_wait();
+        let store = driver.store().stats();
         if let Some(cluster) = self.shared.cluster() {
             self.moves.show(&cluster, self.clock.mono());
         }
         let disk = store.disk_bytes.saturating_add(store.free_bytes).max(1);
         let percent = store.disk_bytes.saturating_mul(100) / disk;
-        let ahead_ms = host.shard().and_then(kvorum_shard::Shard::clock_offset_ms);
-        let rates = host.recorder().take(span);
+        let ahead_ms = driver.shard().and_then(kvorum_shard::Shard::clock_offset_ms);
+        let rates = self.recorder.borrow_mut().take(span);
         let known = self.shared.status();
         let memory_bytes = process_stats::memory_bytes();
         self.pages.suit(memory_bytes);
@@ -228,28 +230,22 @@ impl StatusPublisher {
             clock_ahead_ms: ahead_ms.map(|ms| i32::try_from(ms).unwrap_or(i32::MAX)),
             disk_full: store.disk_full,
             disk_slow,
-            index_full: known.engine == EngineKind::Log && index_room::headroom(&store) == 0,
+            index_full: known.engine == EngineKind::Log
+                && kvorum_driver::index_headroom(&store) == 0,
             load,
             ..HealthReport::default()
         };
         self.health = Some(health);
     }
 
-    /// Tells the control plane how much this node stores, and has room for.
-    pub(super) fn report_capacity(&mut self, host: &mut Host, now: Now) {
-        let store = host.store().stats();
-        let capacity = if store.disk_full { 0 } else { host.store().capacity_bytes() };
-        let mut free_bytes = capacity.saturating_sub(store.live_bytes);
-        // The memory of the other engines is only a write buffer.
-        if self.shared.status().engine == EngineKind::Log {
-            free_bytes = free_bytes.min(self.index_room.estimate(&store));
-        }
-        host.step(now, In::Capacity { used_bytes: store.live_bytes, free_bytes });
+    /// The statistics of requests, which the shard loop feeds.
+    pub(super) fn recorder(&self) -> Rc<RefCell<Recorder>> {
+        Rc::clone(&self.recorder)
     }
 
     /// Gossips the last measurements together with the present state of the replicas.
-    fn gossip_health(&mut self, host: &Host, condition: &Condition) {
-        let Some(shard) = host.shard() else { return };
+    fn gossip_health(&mut self, driver: &Driver, condition: &Condition) {
+        let Some(shard) = driver.shard() else { return };
         let count = condition.rebuilding;
         let measured = self.health.unwrap_or_default();
         let health = HealthReport {
@@ -274,16 +270,16 @@ impl StatusPublisher {
     }
 
     /// The number of quarantined records; `None` if the index could not be read.
-    fn quarantined(&self, host: &mut Host) -> Option<u64> {
-        let Some((records, bytes)) = host.quarantined() else { return Some(0) };
-        host.store_mut().check_reads().ok()?;
+    fn quarantined(&self, driver: &mut Driver) -> Option<u64> {
+        let Some((records, bytes)) = driver.quarantined() else { return Some(0) };
+        driver.store_mut().check_reads().ok()?;
         self.gauges.show_quarantine(records, bytes);
         Some(records)
     }
 
     /// The progress of tombstone GC in each eventual keyspace.
-    fn gc_progress(&self, host: &Host, stats: &Stats) -> Vec<KeyspaceRepair> {
-        let Some(shard) = host.shard() else { return Vec::new() };
+    fn gc_progress(&self, driver: &Driver, stats: &Stats) -> Vec<KeyspaceRepair> {
+        let Some(shard) = driver.shard() else { return Vec::new() };
         let layout = shard.layout();
         let me = self.links.node().me;
         let last = Slot::new(SLOTS - 1).unwrap_or_default();
@@ -293,13 +289,13 @@ impl StatusPublisher {
             let members = here.flat_map(|partition| layout.replicas(partition));
             let away = members.filter(|node| **node != me && !shard.is_up(**node));
             let floor =
-                gc_horizon(host.store(), layout, keyspace, stats).filter(|floor| floor.0 > 0);
+                gc_horizon(driver.store(), layout, keyspace, stats).filter(|floor| floor.0 > 0);
             KeyspaceRepair {
                 name: keyspace.name.clone(),
                 placement: keyspace.placement,
                 gc_horizon_ms: floor.map(|floor| floor.wall_ms()),
-                digest: host.store().sum(keyspace.id, Slot::default(), last),
-                tombstones: host.store().tombstones(keyspace.id, Slot::default(), last),
+                digest: driver.store().sum(keyspace.id, Slot::default(), last),
+                tombstones: driver.store().tombstones(keyspace.id, Slot::default(), last),
                 held_up_by: away.copied().collect::<BTreeSet<NodeId>>().into_iter().collect(),
             }
         };
@@ -308,7 +304,7 @@ impl StatusPublisher {
 
     fn nodes(
         &self,
-        host: &Host,
+        driver: &Driver,
         shard: &Stats,
         leaders: &[(PartitionId, NodeId)],
     ) -> Vec<NodeStatus> {
@@ -316,7 +312,7 @@ impl StatusPublisher {
         let bootstrap = self.bootstrap.borrow();
         let mut nodes = Vec::new();
         if !gateway {
-            nodes.push(self.myself(self.clock.now(), leads(host, leaders, me)));
+            nodes.push(self.myself(self.clock.now(), leads(driver, leaders, me)));
         }
         for (id, liveness) in self.links.liveness() {
             let heard = if gateway { self.links.view(id) } else { None };
@@ -331,7 +327,7 @@ impl StatusPublisher {
                 pulse: view.health,
                 heartbeat: view.heartbeat,
                 last_seen_s: view.seen_ms / 1000,
-                leads: leads(host, leaders, id),
+                leads: leads(driver, leaders, id),
                 waiting: waiting(shard, id),
             });
         }
@@ -386,13 +382,13 @@ impl StatusPublisher {
     }
 }
 
-fn key_counts(host: &Host) -> Vec<KeyCount> {
-    let Some(shard) = host.shard() else { return Vec::new() };
+fn key_counts(driver: &Driver) -> Vec<KeyCount> {
+    let Some(shard) = driver.shard() else { return Vec::new() };
     let last = Slot::new(SLOTS - 1).unwrap_or_default();
     let count = |keyspace: &Keyspace| KeyCount {
         database: keyspace.database,
-        keys: host.store().live(keyspace.id, Slot::default(), last),
-        expiring: host.store().expiring(keyspace.id),
+        keys: driver.store().live(keyspace.id, Slot::default(), last),
+        expiring: driver.store().expiring(keyspace.id),
     };
     shard.layout().keyspaces().iter().map(count).collect()
 }
@@ -410,8 +406,8 @@ fn gc_horizon(store: &Store, layout: &Layout, keyspace: &Keyspace, stats: &Stats
 }
 
 /// The number of partitions of each strong keyspace that a node leads.
-fn leads(host: &Host, leaders: &[(PartitionId, NodeId)], node: NodeId) -> Vec<Led> {
-    let keyspaces = host.shard().into_iter().flat_map(|shard| shard.layout().keyspaces());
+fn leads(driver: &Driver, leaders: &[(PartitionId, NodeId)], node: NodeId) -> Vec<Led> {
+    let keyspaces = driver.shard().into_iter().flat_map(|shard| shard.layout().keyspaces());
     let strong = keyspaces.filter(|keyspace| keyspace.mode == Mode::Strong);
     let led = |keyspace: &Keyspace| {
         let theirs = leaders.iter().filter(|(partition, leader)| {

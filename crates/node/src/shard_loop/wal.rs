@@ -1,19 +1,15 @@
-//! WAL fsync scheduling (group commit), inline on the shard thread or on a dedicated thread.
+//! Runs WAL syncs, inline on the shard thread or on a dedicated thread.
 
 use std::io;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use kvorum_core::Lsn;
 use kvorum_storage::SyncJob;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::inbox::{Arrival, SyncDone};
 use crate::options::WalSync;
-
-/// How many consecutive turns may defer their sync because more input has arrived.
-const MAX_DEFERRALS: u32 = 2;
 
 /// An inline sync blocks heartbeats, so [`WalSync::Auto`] hands larger frames to the thread.
 const INLINE_BYTES: usize = 1 << 20;
@@ -21,7 +17,7 @@ const INLINE_BYTES: usize = 1 << 20;
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 const PROBATION_SYNCS: u32 = 64;
 
-/// Schedules and runs WAL syncs, one at a time.
+/// Runs WAL syncs, one at a time.
 #[derive(Debug)]
 pub(super) struct Wal {
     runner: Runner,
@@ -29,49 +25,17 @@ pub(super) struct Wal {
     prefers_inline: bool,
     /// The fast syncs still needed before the disk counts as fast again.
     probation: u32,
-    /// A job is in flight on the WAL thread.
-    syncing: bool,
-    deferrals: u32,
-    durable_at_last_tick: Lsn,
 }
 
 impl Wal {
-    pub(super) fn new(
-        choice: WalSync,
-        durable: Lsn,
-        completions: UnboundedSender<Arrival>,
-    ) -> io::Result<Wal> {
+    pub(super) fn new(choice: WalSync, completions: UnboundedSender<Arrival>) -> io::Result<Wal> {
         let runner = Runner::new(choice, completions)?;
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        Ok(Wal {
-            runner,
-            prefers_inline: choice == WalSync::Auto && cores < 4,
-            probation: 0,
-            syncing: false,
-            deferrals: 0,
-            durable_at_last_tick: durable,
-        })
-    }
-
-    /// Whether to sync in this turn. Input that has already arrived is likely to need a sync too,
-    /// so it is given the chance to share this one.
-    pub(super) const fn should_sync(&mut self, more_input: bool) -> bool {
-        if self.syncing {
-            return false;
-        }
-        let defer = more_input && self.deferrals < MAX_DEFERRALS;
-        self.deferrals = if defer { self.deferrals + 1 } else { 0 };
-        !defer
-    }
-
-    /// Whether no sync has made progress since the last call, and none is in flight.
-    pub(super) fn idle_since_last_tick(&mut self, durable: Lsn) -> bool {
-        std::mem::replace(&mut self.durable_at_last_tick, durable) == durable && !self.syncing
+        Ok(Wal { runner, prefers_inline: choice == WalSync::Auto && cores < 4, probation: 0 })
     }
 
     /// Runs a job of about `bytes` inline and returns its result, or starts it on the WAL thread.
     pub(super) fn start(&mut self, job: SyncJob, bytes: usize) -> Option<SyncDone> {
-        self.syncing = true;
         let done = if self.runs_inline(bytes) { run(job) } else { self.runner.start(job)? };
         self.finished(done.took);
         Some(done)
@@ -83,13 +47,8 @@ impl Wal {
 
     /// The job has completed.
     pub(super) fn finished(&mut self, took: Duration) {
-        self.syncing = false;
         self.probation =
             if took > SLOW_SYNC { PROBATION_SYNCS } else { self.probation.saturating_sub(1) };
-    }
-
-    pub(super) const fn is_syncing(&self) -> bool {
-        self.syncing
     }
 }
 
@@ -164,7 +123,7 @@ mod tests {
     #[test]
     fn large_frames_and_slow_disks_are_synced_off_the_shard_thread() {
         let (completions, _) = tokio::sync::mpsc::unbounded_channel();
-        let mut wal = Wal::new(WalSync::Auto, Lsn(0), completions).unwrap();
+        let mut wal = Wal::new(WalSync::Auto, completions).unwrap();
         wal.prefers_inline = true;
         assert!(wal.runs_inline(100) && !wal.runs_inline(INLINE_BYTES));
         wal.finished(2 * SLOW_SYNC);
@@ -173,13 +132,5 @@ mod tests {
             wal.finished(Duration::ZERO);
         }
         assert!(wal.runs_inline(100));
-    }
-
-    #[test]
-    fn steady_input_defers_a_sync_by_at_most_two_turns() {
-        let (completions, _) = tokio::sync::mpsc::unbounded_channel();
-        let mut wal = Wal::new(WalSync::Inline, Lsn(0), completions).unwrap();
-        let synced = [true, true, true, true, false].map(|more| wal.should_sync(more));
-        assert_eq!(synced, [false, false, true, false, true]);
     }
 }

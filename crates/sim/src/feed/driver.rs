@@ -7,7 +7,6 @@ use kvorum_control::Command;
 use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{Error, FeedRead, KeyspaceId, Mono, Op, Outcome, Reply, Request, Slot};
 use kvorum_replication::Ticket;
-use kvorum_shard::In;
 
 use super::acknowledged::{Acknowledged, Acknowledgements};
 use super::{Role, Session, UNKNOWN, Via};
@@ -267,8 +266,8 @@ impl World {
         });
         self.readers.pending.insert(ticket, Pending { poller, host, op, asked: self.now });
         match host {
-            Some(host) => self.push(host, In::Request { ticket, request }),
-            None => self.step_gateway(In::Request { ticket, request }),
+            Some(host) => self.request(host, ticket, request),
+            None => self.ask_gateway(ticket, request),
         }
         true
     }

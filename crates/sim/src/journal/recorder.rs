@@ -1,35 +1,54 @@
 //! A store that tells the journal which entries are logged and applied.
 
+use std::borrow::{Borrow, BorrowMut};
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
-    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, Mono, NodeId, Page, ReadError, Record, Refused,
+    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, NodeId, Page, ReadError, Record, Refused,
     ScanLimit, Slot, Store, Stored, Want,
 };
 
 use super::Journal;
 
-/// A node's store for the duration of a turn.
-pub(crate) struct Recorder<'a> {
-    pub(crate) store: &'a mut kvorum_storage::Store,
-    pub(crate) journal: &'a mut Journal,
+/// A node's store, as its shard uses it.
+pub(crate) struct Recorder {
+    pub(crate) store: kvorum_storage::Store,
+    pub(crate) journal: Rc<RefCell<Journal>>,
     pub(crate) node: NodeId,
-    pub(crate) now: Mono,
 }
 
-impl Recorder<'_> {
-    fn record(&mut self, changes: &[Change]) {
+impl Borrow<kvorum_storage::Store> for Recorder {
+    fn borrow(&self) -> &kvorum_storage::Store {
+        &self.store
+    }
+}
+
+impl BorrowMut<kvorum_storage::Store> for Recorder {
+    fn borrow_mut(&mut self) -> &mut kvorum_storage::Store {
+        &mut self.store
+    }
+}
+
+impl Recorder {
+    fn journal(&self) -> std::cell::RefMut<'_, Journal> {
+        RefCell::borrow_mut(&self.journal)
+    }
+
+    fn record(&self, changes: &[Change]) {
         for change in changes {
             match change {
                 Change::Stage { record, .. } => {
                     // The entry's timestamp directly precedes its batch.
                     let stamp = record.value.as_ref().and_then(|value| value.last_chunk());
                     let stamp = Hlc(stamp.copied().map_or(0, u64::from_le_bytes));
-                    self.journal.logged.insert((record.key.clone(), record.version.hlc), stamp);
+                    self.journal().logged.insert((record.key.clone(), record.version.hlc), stamp);
                 }
                 Change::Apply { slot, key, batch } => {
                     if let Some(logged) = self.store.header(KeyspaceId::RAFT, *slot, key) {
-                        self.journal.apply(key, logged.header.version.hlc, batch, self.now);
+                        self.journal().apply(key, logged.header.version.hlc, batch);
                     }
                 }
                 Change::Put(_) | Change::Remove { .. } | Change::Clear { .. } => {}
@@ -39,12 +58,13 @@ impl Recorder<'_> {
 
     fn note_shortage(&self, is_short: bool) {
         if is_short {
-            self.journal.short_of_space.set(Some(self.now));
+            let mut journal = self.journal();
+            journal.short_of_space = Some(journal.now);
         }
     }
 }
 
-impl Store for Recorder<'_> {
+impl Store for Recorder {
     fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
         self.store.commit(changes).inspect(|_| self.record(changes))
     }
@@ -80,7 +100,7 @@ impl Store for Recorder<'_> {
         self.store.value(keyspace, slot, key).inspect_err(|ReadError::Corrupt(header)| {
             if keyspace.holds_history() {
                 let record = (keyspace.owner(), header.version.hlc);
-                self.journal.damaged.entry(record).or_default().insert(self.node);
+                self.journal().damaged.entry(record).or_default().insert(self.node);
             }
         })
     }

@@ -17,7 +17,7 @@ impl World {
 
     /// The host that a majority of a partition's replicas follows.
     pub(crate) fn leader(&self, partition: PartitionId) -> Option<usize> {
-        let shards = self.hosts.iter().filter_map(|host| host.node.as_ref()?.shard.as_ref());
+        let shards = self.hosts.iter().filter_map(|host| host.node.as_ref()?.shard());
         let known = shards.flat_map(|shard| shard.stats().groups.leaders);
         let votes: Vec<_> =
             known.filter(|(of, _)| *of == partition).filter_map(|(_, id)| id).collect();

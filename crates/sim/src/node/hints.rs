@@ -8,10 +8,10 @@ impl Node {
     /// What the node remembers for others beyond its limits; nothing if all is well.
     #[must_use]
     pub fn too_many_hints(&self) -> Option<String> {
-        let limits = &self.config.shard.leaderless;
+        let limits = &self.driver.config().shard.leaderless;
         let (keys, bytes) =
             if limits.hints { (limits.hint_keys, limits.hint_bytes) } else { (0, 0) };
-        let pending = self.shard.as_ref()?.stats().hints;
+        let pending = self.shard()?.stats().hints;
         let over = pending.iter().find(|hints| {
             hints.keys > keys
                 || hints.bytes > bytes

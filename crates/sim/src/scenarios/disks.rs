@@ -76,7 +76,7 @@ fn damaged_copies(
         for host in replicas(world, keyspace, probe)? {
             let node =
                 world.host(host).and_then(|host| host.node.as_mut()).context("a node is down")?;
-            let stored = node.store.value(keyspace, Slot::of(&probe.key()), &probe.key());
+            let stored = node.store_mut().value(keyspace, Slot::of(&probe.key()), &probe.key());
             if !matches!(stored, Ok(Some((_, value))) if value == probe.value()) {
                 damaged.push((host, keyspace, probe));
             }

@@ -42,7 +42,7 @@ pub(super) fn split_leader_dies(world: &mut World) -> anyhow::Result<()> {
     world.cut_link(follower, third);
     world.start(third);
     world.wait("the third replica is sealed", |world| {
-        let shard = world.hosts.get(third).and_then(|host| host.node.as_ref()?.shard.as_ref());
+        let shard = world.hosts.get(third).and_then(|host| host.node.as_ref()?.shard());
         shard.zip(parent).is_some_and(|(shard, parent)| shard.rebuilding().contains(&parent))
     })?;
     world.pass_ms(5)?;

@@ -116,6 +116,6 @@ fn first_leader(world: &mut World) -> anyhow::Result<usize> {
 
 /// The sum of all replicas' terms, which rises with every election.
 pub(super) fn terms(world: &World) -> u64 {
-    let shards = world.hosts.iter().filter_map(|host| host.node.as_ref()?.shard.as_ref());
+    let shards = world.hosts.iter().filter_map(|host| host.node.as_ref()?.shard());
     shards.map(|shard| shard.stats().groups.terms).sum()
 }

@@ -143,7 +143,7 @@ impl World {
     fn begin_write(&mut self, host: usize, key: usize, kind: Kind) -> usize {
         let number = self.clients.history.operations().len();
         let (ticket, request) = self.clients.obey((key, kind, Consistency::Quorum), host, self.now);
-        self.push(host, In::Request { ticket, request });
+        self.request(host, ticket, request);
         number
     }
 
@@ -171,14 +171,14 @@ impl World {
     /// What a host stores of a key.
     fn stored(&self, host: usize, key: usize) -> Option<Stored> {
         let name = self.clients.name(key);
-        let store = &self.hosts.get(host)?.node.as_ref()?.store;
+        let store = self.hosts.get(host)?.node.as_ref()?.store();
         store.header(KeyspaceId::DEFAULT, Slot::of(name), name)
     }
 
     /// Up to where a host takes everything as settled.
     fn horizon(&self, host: usize) -> Hlc {
         let node = self.hosts.get(host).and_then(|host| host.node.as_ref());
-        let shard = node.and_then(|node| node.shard.as_ref());
+        let shard = node.and_then(|node| node.shard());
         shard.and_then(|shard| shard.horizon(PARTITION)).unwrap_or_default()
     }
 

@@ -7,6 +7,7 @@ use crate::checkers::feed::Truth;
 use crate::checkers::{Property, Violation};
 use crate::coverage::Coverage;
 use crate::feed::Role;
+use crate::journal::Journal;
 
 /// How many seconds the readers may take.
 const SECONDS: usize = 30;
@@ -20,7 +21,7 @@ impl World {
             sessions.filter(|(_, session)| !session.is_over).find_map(|(number, session)| {
                 let backlog = match session.role {
                     Role::Backup => "has not completed its backup".to_owned(),
-                    _ => world.truth().backlog(session, before)?,
+                    _ => world.truth(&world.journal.borrow()).backlog(session, before)?,
                 };
                 Some(format!("session {number} {backlog}"))
             })
@@ -38,19 +39,21 @@ impl World {
 
     /// Checks what the readers saw, and counts what they went through.
     pub(super) fn judge_readers(&mut self) -> Coverage {
-        let truth = self.truth();
+        let journal = self.journal.borrow();
+        let truth = self.truth(&journal);
         let sessions = self.readers.sessions();
         let violations = truth.check(sessions);
         let coverage = truth.coverage(sessions);
+        drop(journal);
         for Violation { property, details } in violations {
             self.violated(property, details);
         }
         coverage
     }
 
-    fn truth(&self) -> Truth<'_> {
+    fn truth<'a>(&'a self, journal: &'a Journal) -> Truth<'a> {
         Truth {
-            journal: &self.journal,
+            journal,
             acknowledged: self.readers.acknowledged(),
             recoveries: self.operator.recoveries(),
             limits: &self.settings.shard.raft,

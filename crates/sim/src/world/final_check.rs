@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kvorum_control::NodeState;
 use kvorum_core::Mode;
-use kvorum_shard::In;
 
 use super::{Event, World};
 use crate::checkers::{Property, Violation};
@@ -102,7 +101,7 @@ impl World {
         let turn = self.rng.index(self.hosts.len());
         let host = self.lasting_member(turn);
         let (ticket, request) = self.clients.look(key, host, self.now);
-        self.push(host, In::Request { ticket, request });
+        self.request(host, ticket, request);
     }
 
     /// Looks as a client does, which tries again what failed: it may be this look that finds a
@@ -122,7 +121,7 @@ impl World {
         if earlier < LOOKS {
             self.after(LOOK_MICROS, Event::LookAtStrong { object, write, earlier });
         }
-        self.push(host, In::Request { ticket, request });
+        self.request(host, ticket, request);
     }
 
     /// The members in turn, except those that stop once they are drained.

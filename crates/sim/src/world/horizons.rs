@@ -68,7 +68,7 @@ impl World {
 
     fn has_horizon_changed(&self) -> bool {
         self.horizons.seen.iter().any(|(&(host, partition), seen)| {
-            let shard = self.hosts.get(host).and_then(|host| host.node.as_ref()?.shard.as_ref());
+            let shard = self.hosts.get(host).and_then(|host| host.node.as_ref()?.shard());
             let horizon = shard.and_then(|shard| shard.horizon(partition));
             horizon.is_some_and(|horizon| horizon != seen.horizon)
         })
@@ -92,13 +92,13 @@ impl World {
         };
         // A rebuilding replica or the target of a move gets what is settled from the others.
         let whole = node.is_whole() && assignment.current.contains(&id);
-        let horizon = node.shard.as_ref().and_then(|shard| shard.horizon(partition));
+        let horizon = node.shard().and_then(|shard| shard.horizon(partition));
         let Some(horizon) = horizon.filter(|_| whole) else {
             self.horizons.seen.remove(&(host, partition));
             return Ok(());
         };
         let items = used.range(slots).flat_map(|&slot| {
-            node.store
+            node.store_mut()
                 .page(
                     KeyspaceId::DEFAULT,
                     &Cursor::start_of(slot),
@@ -127,7 +127,7 @@ impl World {
         let before = self.horizons.seen.get(&(host, partition));
         let before = before.filter(|before| before.incarnation == now.incarnation);
         let result = before.map_or(Ok(()), |before| {
-            now.remember(before, node.store.newest(), node.store.durable());
+            now.remember(before, node.store().newest(), node.store().durable());
             now.follows(before)
         });
         self.horizons.seen.insert((host, partition), now);

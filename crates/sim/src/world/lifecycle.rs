@@ -1,10 +1,12 @@
 //! The lifecycle of simulated nodes: starts, turns, log writes and crashes.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::Metadata;
-use kvorum_core::{Mode, Mono, Outcome, Reply};
+use kvorum_core::{Mode, NodeId, Outcome, Reply, Request};
 use kvorum_replication::{Report, Ticket};
 use kvorum_shard::{Class, In, Out, Shard};
 use kvorum_storage::OpenError;
@@ -13,33 +15,69 @@ use super::{Event, World};
 use crate::checkers::Property;
 use crate::host::StartError;
 use crate::network::Packet;
-use crate::node::Maintenance;
+use crate::node::{Caller, Maintenance, Node};
 use crate::{gateway, trace};
 
 /// A node that starts with a wrong clock learns the time from its peers, to within a round trip.
 const SAMPLING_ERROR_MS: u64 = 50;
 
 impl World {
-    /// Puts an input into a node's next turn.
+    /// The running node of a host.
+    pub(crate) fn node(&mut self, host: usize) -> Option<&mut Node> {
+        self.host(host)?.node.as_mut()
+    }
+
+    /// Puts an input that is neither a request nor a frame into a node's next turn.
     pub(crate) fn push(&mut self, host: usize, input: In) {
-        let Some(target) = self.hosts.get_mut(host) else { return };
-        let Some(node) = &mut target.node else { return };
-        // In a run without the script's keyspaces, an eventual one may get the same id.
-        if let In::Request { ticket, request } = &input
-            && self.layout.keyspace(request.keyspace).is_some_and(|one| one.mode == Mode::Strong)
-        {
-            self.readers.observe(*ticket, request);
-        }
-        node.inbox.push_back(input);
+        let now = self.now;
+        let Some(node) = self.node(host) else { return };
+        node.push(input, now);
         self.wake(host);
     }
 
-    /// Schedules the next turn of a node that has something to do.
+    /// Sends a request to a node.
+    pub(crate) fn request(&mut self, host: usize, ticket: Ticket, request: Request) {
+        self.request_from(host, Caller { ticket, connection: None }, request);
+    }
+
+    pub(crate) fn request_from(&mut self, host: usize, caller: Caller, request: Request) {
+        let Some(node) = self.hosts.get_mut(host).and_then(|host| host.node.as_mut()) else {
+            return;
+        };
+        // In a run without the script's keyspaces, an eventual one may get the same id.
+        if self.layout.keyspace(request.keyspace).is_some_and(|one| one.mode == Mode::Strong) {
+            self.readers.observe(caller.ticket, &request);
+        }
+        node.push_request(caller, request, self.now);
+        self.wake(host);
+    }
+
+    /// Delivers a frame to a node.
+    pub(crate) fn push_frame(&mut self, host: usize, from: NodeId, class: Class, body: Bytes) {
+        let now = self.now;
+        let Some(node) = self.node(host) else { return };
+        node.push_frame(from, class, body, now);
+        self.wake(host);
+    }
+
+    /// Schedules the next turn of a node: soon if it has something to do, else for its deadline.
     pub(crate) fn wake(&mut self, host: usize) {
+        let now = self.now;
         let Some(target) = self.hosts.get_mut(host) else { return };
         let Some(node) = &mut target.node else { return };
-        if target.paused || node.turn_due || !node.has_input() {
+        if target.paused || node.turn_due {
             return;
+        }
+        if !node.has_input() {
+            let Some(at) = node.driver.next_deadline() else { return };
+            if at > now {
+                if node.deadline.is_none_or(|due| at < due) {
+                    node.deadline = Some(at);
+                    let incarnation = target.incarnation;
+                    self.at(at, Event::Deadline { host, incarnation });
+                }
+                return;
+            }
         }
         node.turn_due = true;
         let incarnation = target.incarnation;
@@ -59,23 +97,25 @@ impl World {
             node.turn_due = false;
             return;
         }
-        let out = node.turn(now, &mut self.journal);
-        if node.store.check_reads().is_err() {
-            return self.exit_on_index_failure(host);
-        }
-        if node.shard.as_ref().is_some_and(Shard::has_unfinished_turn) {
+        node.turn(now);
+        if node.shard().is_some_and(Shard::has_unfinished_turn) {
             self.violated(Property::TurnsEnd, format!("node {id} had to cut a turn short"));
             // It would spin through the rest of the run, a microsecond at a time.
             return self.crash(host, false);
         }
-        self.trace.mix(mono.0 ^ u64::from(id.get()) << 40 ^ (out.len() as u64) << 48);
-        for effect in out {
-            self.effect(host, effect);
+        // An output can step the shard again, or end the node.
+        while let Some(node) = self.node(host) {
+            let Ok(outputs) = node.driver.take_outputs() else {
+                return self.exit_on_index_failure(host);
+            };
+            let Some(outputs) = outputs else { break };
+            self.trace.mix(mono.0 ^ u64::from(id.get()) << 40 ^ (outputs.len() as u64) << 48);
+            for output in outputs {
+                self.effect(host, output);
+            }
         }
         self.begin_maintenance(host);
         self.write_log(host);
-        self.schedule_deadline(host);
-        self.wake(host);
     }
 
     pub(super) fn effect(&mut self, host: usize, out: Out) {
@@ -86,7 +126,9 @@ impl World {
                 }
                 self.reply(ticket, outcome);
             }
-            Out::Send { to: gateway::ID, frame, .. } => self.send_frame(host, true, frame),
+            Out::Send { to: gateway::ID, class, frame } => {
+                self.send_frame(host, true, class, frame);
+            }
             Out::Send { to, class, frame } => {
                 let Some(from) = self.hosts.get(host).map(|host| host.id) else { return };
                 let Some(link) = self.network.link(from, to) else { return };
@@ -113,14 +155,14 @@ impl World {
             Out::ViewChanged => {}
             Out::Reset => {
                 self.trace.note(self.now, || format!("host {host} has reset its replicas"));
-                if let Some(node) = self.host(host).and_then(|host| host.node.as_mut()) {
+                if let Some(node) = self.node(host) {
                     node.replicas_reset();
                 }
                 self.advance(host);
             }
             Out::Restored => {
                 self.trace.note(self.now, || format!("host {host} is restored"));
-                if let Some(node) = self.host(host).and_then(|host| host.node.as_mut()) {
+                if let Some(node) = self.node(host) {
                     node.restored();
                 }
                 self.advance(host);
@@ -161,19 +203,20 @@ impl World {
         self.calls.answer(ticket, outcome);
     }
 
-    /// Begins a log write, if there is something to write and none is in flight.
+    /// Begins a log write if the driver wants one, and schedules the node's next turn.
     pub(super) fn write_log(&mut self, host: usize) {
-        self.seal(host, false);
+        let now = self.now;
+        if self.node(host).is_some_and(|node| node.seal(now)) {
+            self.schedule_sync(host);
+        }
+        self.wake(host);
     }
 
-    fn seal(&mut self, host: usize, idle: bool) {
+    fn schedule_sync(&mut self, host: usize) {
         let Some(target) = self.host(host) else { return };
         let incarnation = target.incarnation;
         let time = target.sync_time();
-        let Some(node) = &mut target.node else { return };
-        if node.seal(idle) {
-            self.after(time, Event::Synced { host, incarnation });
-        }
+        self.after(time, Event::Synced { host, incarnation });
     }
 
     pub(super) fn synced(&mut self, host: usize, incarnation: u64) {
@@ -196,36 +239,26 @@ impl World {
         }
     }
 
-    pub(super) fn schedule_deadline(&mut self, host: usize) {
-        let Some(target) = self.host(host) else { return };
-        let incarnation = target.incarnation;
-        let Some(node) = &mut target.node else { return };
-        let wanted = node.shard.as_ref().and_then(Shard::next_deadline);
-        if wanted.is_some_and(|at| node.deadline.is_none_or(|due| at < due)) {
-            node.deadline = wanted;
-            let at = wanted.unwrap_or_default().max(Mono(self.now.0 + 1));
-            self.at(at, Event::Deadline { host, incarnation });
-        }
-    }
-
     pub(super) fn deadline(&mut self, host: usize, incarnation: u64) {
+        let now = self.now;
         let Some(target) = self.alive(host, incarnation) else { return };
         let Some(node) = &mut target.node else { return };
-        node.deadline = None;
-        self.push(host, In::Deadline);
+        node.deadline.take_if(|due| *due <= now);
+        self.wake(host);
     }
 
     /// Starts the node of a host.
     pub(crate) fn start(&mut self, host: usize) {
         let layout = Arc::clone(&self.bootstrap);
         let settings = self.settings.clone();
+        let journal = Rc::clone(&self.journal);
         let now = self.now;
         let interrupted = self.nemesis.interruption(&self.settings);
         let Some(target) = self.hosts.get_mut(host) else { return };
         if target.node.is_some() || target.unfit || target.retired {
             return;
         }
-        match target.start(layout, &settings, now, interrupted.map(|(calls, _)| calls)) {
+        match target.start(&layout, journal, &settings, now, interrupted.map(|(calls, _)| calls)) {
             Ok(recovery) => {
                 if target.jump_ms != 0 {
                     self.clock_error_ms = self.clock_error_ms.max(SAMPLING_ERROR_MS);
@@ -241,6 +274,7 @@ impl World {
             // The process ended, or a fault of the disk ended it: it is started again.
             Err(
                 error @ (StartError::Interrupted
+                | StartError::Driver(kvorum_driver::StartError::Disk(_))
                 | StartError::Store(OpenError::Io { .. } | OpenError::NoSpace { .. })),
             ) => {
                 target.crash(interrupted.is_some_and(|(_, power)| power));
@@ -286,7 +320,7 @@ impl World {
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
         let now = target.now(mono);
         let Some(node) = &mut target.node else { return };
-        if node.store.check_reads().is_err() {
+        if node.store_mut().check_reads().is_err() {
             return self.exit_on_index_failure(host);
         }
         if let Err(refusal) = node.advance(now) {
@@ -300,8 +334,8 @@ impl World {
             let details = format!("host {host} rebuilds though its disk was not harmed: {reason}");
             self.violated(Property::DurableIsRecovered, details);
         }
-        self.write_log(host);
         self.wake(host);
+        self.write_log(host);
     }
 
     /// A node that could not read its index exits before any result leaves it, and is restarted.
@@ -346,36 +380,33 @@ impl World {
 
     /// Lets a stopped node go on, with everything that has arrived meanwhile.
     pub(super) fn resume(&mut self, host: usize, incarnation: u64) {
-        let Some(target) = self.alive(host, incarnation) else { return };
-        if !target.paused {
-            return;
-        }
-        target.paused = false;
+        let now = self.now;
+        let Some(target) = self.alive(host, incarnation).filter(|host| host.paused) else { return };
+        target.resume(now);
         self.release();
-        self.wake(host);
         self.write_log(host);
     }
 
     /// What a node does every now and then, whatever happens.
     pub(super) fn tick_node(&mut self, host: usize) {
+        let mono = self.now;
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
-        let Some(node) = &mut target.node else { return };
-        let idle = node.tick();
-        self.begin_maintenance(host);
+        let now = target.now(mono);
+        if target.node.as_mut().is_some_and(|node| node.tick(now)) {
+            self.schedule_sync(host);
+        }
         self.advance(host);
-        self.seal(host, idle);
     }
 
-    /// Begins a piece of background work, if the store wants one done. Not while the log is being
-    /// written: what compaction copies would crowd out the requests.
+    /// Begins a piece of background work, if the driver wants one done.
     fn begin_maintenance(&mut self, host: usize) {
         let mono = self.now;
         let Some(target) = self.hosts.get_mut(host) else { return };
         let incarnation = target.incarnation;
         let time = target.work_time();
         let at_once = target.works_at_once();
-        let Some(node) = target.node.as_mut().filter(|node| node.job.is_none()) else { return };
-        let Some(work) = node.store.maintain(mono) else { return };
+        let Some(node) = &mut target.node else { return };
+        let Some(work) = node.driver.maintain(mono) else { return };
         node.maintenance = Some(if at_once {
             Maintenance::Ended(work.run())
         } else {
@@ -394,8 +425,8 @@ impl World {
         }
         let Some(node) = &mut target.node else { return };
         match node.maintenance.take() {
-            Some(Maintenance::Begun(work)) => node.store.work_done(work.run()),
-            Some(Maintenance::Ended(done)) => node.store.work_done(done),
+            Some(Maintenance::Begun(work)) => node.store_mut().work_done(work.run()),
+            Some(Maintenance::Ended(done)) => node.store_mut().work_done(done),
             None => return,
         }
         self.begin_maintenance(host);

@@ -2,7 +2,6 @@
 
 use kvorum_cluster::bootstrap::{Hello, Refusal};
 use kvorum_core::NodeId;
-use kvorum_shard::In;
 
 use super::{SILENCE, World};
 use crate::network::Packet;
@@ -22,8 +21,7 @@ impl World {
             link.held.push(packet);
             return;
         }
-        let arrived = self.now;
-        self.push(host, In::Frame { from, body: packet.body, arrived });
+        self.push_frame(host, from, packet.class, packet.body);
     }
 
     /// Delivers what was held back and no longer is.
@@ -47,8 +45,15 @@ impl World {
         let peer = if lower { b } else { a };
         let host = self.host_of(id);
         self.trace.note(self.now, || format!("node {id} loses {peer}"));
-        if let Some(node) = self.host(host).and_then(|host| host.node.as_mut()) {
-            node.disconnected(peer);
+        self.disconnect(host, peer);
+    }
+
+    /// Tells a node that its link to a node or a gateway is lost.
+    pub(crate) fn disconnect(&mut self, host: usize, peer: NodeId) {
+        let Some(target) = self.hosts.get_mut(host) else { return };
+        let now = target.now(self.now);
+        if let Some(node) = &mut target.node {
+            node.disconnected(peer, now);
         }
         self.wake(host);
     }

@@ -67,6 +67,7 @@ impl World {
         for peer in removed(metadata) {
             self.close(id.min(peer), id.max(peer), id);
         }
+        self.advance(host);
     }
 
     /// Records a committed version. Clients and checkers follow the newest.

@@ -34,7 +34,7 @@ impl World {
     fn check_pages(&mut self) -> Result<(), String> {
         for host in self.hosts.iter_mut().filter(|host| !host.retired) {
             let Some(node) = &mut host.node else { continue };
-            let mut all = page_bytes(&mut node.store).into_iter();
+            let mut all = page_bytes(node.store_mut()).into_iter();
             if let Some(((slot, id), (owned, stored))) = all.find(|(_, bytes)| bytes.0 != bytes.1) {
                 return Err(format!(
                     "node {} stores {stored} bytes for collection {id:?} in {slot:?}, which has {owned}",

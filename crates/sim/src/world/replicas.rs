@@ -78,11 +78,12 @@ impl World {
             let Some(node) = &mut host.node else { continue };
             for slot in (0..SLOTS).filter_map(Slot::new) {
                 let from = Cursor::start_of(slot);
-                let page = node.store.page(keyspace, &from, slot, b"", EVERYTHING, Want::Header);
+                let page =
+                    node.store_mut().page(keyspace, &from, slot, b"", EVERYTHING, Want::Header);
                 let items = page.items.iter().map(|(record, stored)| (&*record.key, stored.header));
-                let bits = node.store.bucket_bits(keyspace, slot);
-                let recomputed = digest::sums(node.store.digest_seed(), keyspace, items, bits);
-                let kept = node.store.bucket_sums(keyspace, slot, bits);
+                let bits = node.store().bucket_bits(keyspace, slot);
+                let recomputed = digest::sums(node.store().digest_seed(), keyspace, items, bits);
+                let kept = node.store().bucket_sums(keyspace, slot, bits);
                 if kept != recomputed {
                     return Err(format!("node {} keeps wrong sums of slot {slot:?}", host.id));
                 }
@@ -100,7 +101,7 @@ impl World {
     ) -> Option<Vec<Held>> {
         let slots = self.layout.slots(partition)?;
         let host = self.host_of(node);
-        let store = &mut self.host(host)?.node.as_mut()?.store;
+        let store = self.node(host)?.store_mut();
         let from = Cursor::start_of(*slots.start());
         let last = *slots.end();
         let page = store.page(keyspace, &from, last, b"", EVERYTHING, Want::Header);
@@ -114,7 +115,7 @@ impl World {
         };
         let present: Vec<_> =
             page.items.into_iter().filter(|(_, stored)| remains(&stored.header)).collect();
-        let store = &mut self.host(host)?.node.as_mut()?.store;
+        let store = self.node(host)?.store_mut();
         let mut held = Vec::new();
         for (record, stored) in present {
             let value = match store.value(keyspace, record.slot, &record.key) {

@@ -114,7 +114,7 @@ impl World {
 
     /// Records of dropped keyspaces, or of partitions that are elsewhere.
     fn leftover(&self, host: &Host) -> Option<String> {
-        let store = &host.node.as_ref()?.store;
+        let store = host.node.as_ref()?.store();
         let keyspaces =
             (KeyspaceId::DEFAULT.0..self.versions.newest().next_keyspace).map(KeyspaceId);
         keyspaces.flat_map(KeyspaceId::with_companions).chain([KeyspaceId::METADATA]).find_map(

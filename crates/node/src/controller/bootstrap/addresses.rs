@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_control::Metadata;
 use kvorum_core::{NodeId, ReadError};
+use kvorum_driver::local;
 use kvorum_storage::Store;
 
 use crate::announcement::Announcement;
-use crate::local;
 use crate::options::{Advertised, PeerAddress};
 use crate::peer::{decode_announcement, encode_announcement};
 

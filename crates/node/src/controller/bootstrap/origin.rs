@@ -6,9 +6,8 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 use kvorum_core::format::ORIGIN;
+use kvorum_driver::local;
 use kvorum_storage::{Recovery, Store};
-
-use crate::local;
 
 const KEY: &[u8] = b"origin";
 

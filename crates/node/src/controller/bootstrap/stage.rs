@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kvorum_cluster::bootstrap::{Bootstrap as Core, Refusal};
 use kvorum_cluster::gateway::Gateway;
 use kvorum_control::Metadata;
-use kvorum_core::{Hlc, HybridClock, Layout, Mono, NodeId, Writer};
+use kvorum_core::Layout;
 
 use super::gateway;
 use crate::start_error::StartError;
@@ -48,36 +48,6 @@ impl Stage {
             Stage::Known(core) => Some(core.layout()),
             Stage::Gateway(gateway) => gateway.admitted(),
             Stage::Learning | Stage::Failed(_) => None,
-        }
-    }
-
-    /// The clock to stamp versions with, if this node may stamp at `wall_ms`.
-    pub(super) fn clock(&self, wall_ms: u64) -> Option<HybridClock> {
-        match self {
-            Stage::Known(core) => core.clock(wall_ms),
-            // It stamps nothing.
-            Stage::Gateway(gateway) => {
-                gateway.admitted().map(|_| HybridClock::new(Writer::default(), Hlc::default()))
-            }
-            Stage::Learning | Stage::Failed(_) => None,
-        }
-    }
-
-    /// The streams with a process of a node are complete.
-    pub(super) fn connected(&mut self, node: NodeId, process: u64, now: Mono) {
-        match self {
-            Stage::Known(core) => core.connected(node, process, now),
-            Stage::Gateway(gateway) => gateway.connected(node),
-            Stage::Learning | Stage::Failed(_) => {}
-        }
-    }
-
-    /// The streams with a node are lost.
-    pub(super) fn disconnected(&mut self, node: NodeId) {
-        match self {
-            Stage::Known(core) => core.disconnected(node),
-            Stage::Gateway(gateway) => gateway.disconnected(node),
-            Stage::Learning | Stage::Failed(_) => {}
         }
     }
 

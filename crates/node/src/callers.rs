@@ -2,7 +2,7 @@
 
 use kvorum_core::{Error, Outcome, Reply};
 use kvorum_replication::Ticket;
-use slotmap::SlotMap;
+use slotmap::{Key, SlotMap};
 use tokio::sync::oneshot;
 
 use crate::protocol::{CallId, ConnectionId};
@@ -15,6 +15,9 @@ slotmap::new_key_type! {
     pub(crate) struct BatchId;
 }
 
+/// The driver of a server.
+pub(crate) type Driver = kvorum_driver::Driver<Caller>;
+
 /// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
@@ -22,6 +25,15 @@ pub(crate) enum Caller {
     Session { connection: ConnectionId, call: CallId },
     /// One place of a batch that came through a handle.
     Batch { batch: BatchId, position: usize },
+}
+
+impl kvorum_driver::Caller for Caller {
+    fn connection(&self) -> Option<u64> {
+        match self {
+            Caller::Session { connection, .. } => Some(connection.data().as_ffi()),
+            Caller::Batch { .. } => None,
+        }
+    }
 }
 
 /// A batch whose answers are collected.

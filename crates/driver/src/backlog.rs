@@ -1,4 +1,4 @@
-//! Frames and requests that have left the inbox and wait for space in the open log frame.
+//! Frames and requests that wait for space in the open log frame.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use bytes::Bytes;
 use kvorum_core::{Mono, NodeId, Request};
 use kvorum_shard::Class;
 
-use super::callers::Caller;
-use crate::inbox;
+/// Bytes assumed for everything of a request that is neither key nor value: its place in the
+/// queues, and what its front end keeps until it is answered.
+const REQUEST_OVERHEAD: usize = 256;
 
 /// About how many bytes of log a record takes besides its key and value.
 const RECORD_OVERHEAD: usize = 96;
@@ -21,44 +22,66 @@ const FRAME_TIMEOUT: Duration = Duration::from_millis(250);
 /// handled while bulk data waits for a sync.
 const RESERVE_SHARE: usize = 16;
 
-/// A frame of a peer.
-pub(super) struct ReceivedFrame {
-    pub(super) from: NodeId,
-    /// The number of the connection it was read from.
-    pub(super) epoch: u64,
-    pub(super) body: Bytes,
-    /// Not later than it was read.
-    pub(super) arrived: Mono,
+/// The origin of a request, as the runtime names it.
+pub trait Caller {
+    /// The client connection, if the request comes from one that has its own backpressure.
+    fn connection(&self) -> Option<u64>;
 }
 
-/// The next item for the shard. A request carries a lower bound of its arrival time.
-pub(super) enum Next {
+/// A request that waits for its turn.
+#[derive(Debug)]
+pub struct QueuedRequest<C> {
+    /// Who gets the reply.
+    pub caller: C,
+    /// The request.
+    pub request: Request,
+    /// A lower bound of its arrival time.
+    pub arrived: Mono,
+}
+
+/// A frame of a peer.
+#[derive(Debug)]
+pub struct ReceivedFrame {
+    /// The peer.
+    pub from: NodeId,
+    /// The frame.
+    pub body: Bytes,
+    /// A lower bound of its arrival time.
+    pub arrived: Mono,
+}
+
+/// The next item for the shard.
+pub(crate) enum Next<C> {
     Frame(ReceivedFrame),
-    Request(Caller, Request, Mono),
+    Request(QueuedRequest<C>),
 }
 
 /// See [`Backlog::next_cost`].
 #[derive(Clone, Copy)]
-pub(super) struct Cost {
-    pub(super) total: usize,
-    pub(super) next: usize,
+pub(crate) struct Cost {
+    pub(crate) total: usize,
+    pub(crate) next: usize,
 }
 
 /// FIFO queues of frames and requests. Frames go first, because requests in flight wait for them.
-pub(super) struct Backlog {
+///
+/// The runtime bounds them in bytes: it counts input until that is [released](Backlog::take_released).
+#[derive(Debug)]
+pub(crate) struct Backlog<C> {
     data: VecDeque<ReceivedFrame>,
     bulk: VecDeque<ReceivedFrame>,
-    requests: VecDeque<(Caller, Request, Mono)>,
+    requests: VecDeque<QueuedRequest<C>>,
     /// About how many bytes of the open frame of the log are filled.
     filled: usize,
     /// How many may be.
     capacity: usize,
     /// Bytes of data frames among `filled`.
     data_filled: usize,
+    released: usize,
 }
 
-impl Backlog {
-    pub(super) const fn new(capacity: usize) -> Backlog {
+impl<C> Backlog<C> {
+    pub(crate) const fn new(capacity: usize) -> Backlog<C> {
         Backlog {
             data: VecDeque::new(),
             bulk: VecDeque::new(),
@@ -66,10 +89,11 @@ impl Backlog {
             filled: 0,
             capacity,
             data_filled: 0,
+            released: 0,
         }
     }
 
-    pub(super) fn push_frame(&mut self, class: Class, frame: ReceivedFrame) {
+    pub(crate) fn push_frame(&mut self, class: Class, frame: ReceivedFrame) {
         match class {
             Class::Data => self.data.push_back(frame),
             Class::Bulk => self.bulk.push_back(frame),
@@ -87,30 +111,43 @@ impl Backlog {
         }
     }
 
-    pub(super) fn push_request(&mut self, caller: Caller, request: Request, arrived: Mono) {
-        self.requests.push_back((caller, request, arrived));
+    pub(crate) fn push_request(&mut self, request: QueuedRequest<C>) {
+        self.requests.push_back(request);
+    }
+
+    pub(crate) fn drop_frames_of(&mut self, peer: NodeId) {
+        for frames in [&mut self.data, &mut self.bulk] {
+            let dropped = frames.iter().filter(|frame| frame.from == peer);
+            self.released += dropped.map(|frame| frame.body.len()).sum::<usize>();
+            frames.retain(|frame| frame.from != peer);
+        }
+    }
+
+    /// The weight of what was taken or dropped since the last call. A frame weighs its length.
+    pub(crate) fn take_released(&mut self) -> usize {
+        std::mem::take(&mut self.released)
     }
 
     /// Whether no request waits.
-    pub(super) fn has_no_requests(&self) -> bool {
+    pub(crate) fn has_no_requests(&self) -> bool {
         self.requests.is_empty()
     }
 
     /// Whether something waits for the open frame of the log to be sealed.
-    pub(super) fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         self.next_frame().is_some() || !self.requests.is_empty()
     }
 
     /// About how many bytes of records the open frame of the log has to hold with what is next, and how
     /// many of them what is next writes; nothing if nothing waits or that is too much. What writes none
     /// never waits for room.
-    pub(super) fn next_cost(&self) -> Option<Cost> {
+    pub(crate) fn next_cost(&self) -> Option<Cost> {
         let (class, frame) =
             self.next_frame().map(|(class, frame)| (class, frame_cost(&frame.body))).unzip();
         let reserved = |next| {
             class == Some(Class::Data) && self.data_filled + next <= self.capacity / RESERVE_SHARE
         };
-        let request = self.requests.front().map(|(_, request, _)| request_cost(request));
+        let request = self.requests.front().map(|queued| request_cost(&queued.request));
         match frame.or(request)? {
             0 => Some(Cost { total: 0, next: 0 }),
             next if self.filled == 0 || self.filled + next <= self.capacity || reserved(next) => {
@@ -122,16 +159,15 @@ impl Backlog {
 
     /// Until when what is next waits if an index does not keep up until then. What writes nothing does
     /// not wait.
-    pub(super) fn hold(&self, crowded_until: Mono) -> Option<Mono> {
+    pub(crate) fn hold(&self, crowded_until: Mono) -> Option<Mono> {
         if let Some((_, frame)) = self.next_frame() {
             return Some(crowded_until.min(frame.arrived + FRAME_TIMEOUT));
         }
-        let (_, request, _) = self.requests.front()?;
-        request.op.is_write().then_some(crowded_until)
+        self.requests.front()?.request.op.is_write().then_some(crowded_until)
     }
 
-    /// Takes what is next, if it fits, and how much the inbox counts for it.
-    pub(super) fn next(&mut self) -> Option<(Next, usize)> {
+    /// Takes what is next, if it fits.
+    pub(crate) fn next(&mut self) -> Option<Next<C>> {
         self.next_cost()?;
         if let Some((class, _)) = self.next_frame() {
             let frame = match class {
@@ -142,20 +178,26 @@ impl Backlog {
                 self.data_filled += frame_cost(&frame.body);
             }
             self.filled += frame_cost(&frame.body);
-            let weight = frame.body.len();
-            return Some((Next::Frame(frame), weight));
+            self.released += frame.body.len();
+            return Some(Next::Frame(frame));
         }
-        let (caller, request, arrived) = self.requests.pop_front()?;
-        self.filled += request_cost(&request);
-        let weight = inbox::weight(&request);
-        Some((Next::Request(caller, request, arrived), weight))
+        let queued = self.requests.pop_front()?;
+        self.filled += request_cost(&queued.request);
+        self.released += weight(&queued.request);
+        Some(Next::Request(queued))
     }
 
     /// The open frame of the log is empty again. Returns about how many bytes it held.
-    pub(super) fn sealed(&mut self) -> usize {
+    pub(crate) fn sealed(&mut self) -> usize {
         self.data_filled = 0;
         std::mem::take(&mut self.filled)
     }
+}
+
+/// About how many bytes of memory a request takes while it waits.
+#[must_use]
+pub fn weight(request: &Request) -> usize {
+    REQUEST_OVERHEAD * request.op.parts().len() + request.op.weight()
 }
 
 /// About how many bytes of log a request takes.
@@ -175,10 +217,11 @@ mod tests {
     use kvorum_core::{Identity, KeyspaceId, Op};
 
     use super::*;
-    use crate::protocol::{CallId, ConnectionId};
 
-    fn request(op: Op) -> Request {
-        Request {
+    type Backlog = super::Backlog<()>;
+
+    fn request(op: Op) -> QueuedRequest<()> {
+        let request = Request {
             identity: Identity::ANONYMOUS,
             keyspace: KeyspaceId::DEFAULT,
             op,
@@ -186,22 +229,19 @@ mod tests {
             min_version: None,
             key: None,
             deadline: Mono(0),
-        }
+        };
+        QueuedRequest { caller: (), request, arrived: Mono(0) }
     }
 
-    fn put(bytes: usize) -> Request {
+    fn put(bytes: usize) -> QueuedRequest<()> {
         let key = Bytes::from_static(b"k");
         let value = Bytes::from(vec![0; bytes]);
         request(Op::Put { key, value, expiry: kvorum_core::Expiry::Never, tag: 0 })
     }
 
-    fn caller() -> Caller {
-        Caller::Session { connection: ConnectionId::default(), call: CallId(1) }
-    }
-
     fn frame(bytes: usize) -> ReceivedFrame {
         let from = NodeId::new(2).unwrap();
-        ReceivedFrame { from, epoch: 1, body: Bytes::from(vec![0; bytes]), arrived: Mono(0) }
+        ReceivedFrame { from, body: Bytes::from(vec![0; bytes]), arrived: Mono(0) }
     }
 
     #[test]
@@ -210,37 +250,33 @@ mod tests {
         (0..3).for_each(|_| backlog.push_frame(Class::Bulk, frame(2000)));
         for _ in 0..3 {
             backlog.push_frame(Class::Data, ReceivedFrame { arrived: Mono(1), ..frame(20) });
-            let taken = std::iter::from_fn(|| backlog.next()).map(|(_, bytes)| bytes);
+            let taken = std::iter::from_fn(|| backlog.next().map(|_| backlog.take_released()));
             assert_eq!(taken.collect::<Vec<_>>(), [2000, 20]);
             backlog.sealed();
         }
     }
 
     #[test]
-    fn an_index_that_does_not_keep_up_holds_writes_and_frames_for_a_moment() {
+    fn a_write_stall_holds_writes_and_frames() {
         let crowded = Mono(0) + Duration::from_secs(9);
         let mut backlog = Backlog::new(1000);
         assert_eq!(backlog.hold(crowded), None);
-        backlog.push_request(caller(), put(10), Mono(0));
+        backlog.push_request(put(10));
         assert_eq!(backlog.hold(crowded), Some(crowded));
         backlog.push_frame(Class::Data, frame(10));
         assert_eq!(backlog.hold(crowded), Some(Mono(0) + FRAME_TIMEOUT));
         let mut reads = Backlog::new(1000);
         let get = Op::Get { key: Bytes::from_static(b"k"), want: kvorum_core::Want::Header };
-        reads.push_request(caller(), request(get), Mono(0));
+        reads.push_request(request(get));
         assert_eq!(reads.hold(crowded), None);
     }
 
     #[test]
-    fn what_does_not_fit_waits_for_the_next_frame_of_the_log() {
+    fn excess_input_waits_for_the_next_frame() {
         let mut backlog = Backlog::new(1000);
-        backlog.push_request(caller(), put(5000), Mono(0));
-        backlog.push_request(caller(), put(10), Mono(0));
-        backlog.push_request(
-            caller(),
-            request(Op::Delete { key: Bytes::from_static(b"k") }),
-            Mono(0),
-        );
+        backlog.push_request(put(5000));
+        backlog.push_request(put(10));
+        backlog.push_request(request(Op::Delete { key: Bytes::from_static(b"k") }));
         assert!(backlog.next().is_some(), "one that is too large for any frame goes alone");
         assert!(backlog.next().is_none());
         backlog.sealed();
@@ -251,13 +287,25 @@ mod tests {
     #[test]
     fn frames_of_peers_come_before_requests() {
         let mut backlog = Backlog::new(1000);
-        backlog.push_request(caller(), put(10), Mono(0));
+        backlog.push_request(put(10));
         backlog.push_frame(Class::Data, frame(400));
         backlog.push_frame(Class::Data, frame(400));
-        assert!(matches!(backlog.next(), Some((Next::Frame(_), 400))));
+        assert!(matches!(backlog.next(), Some(Next::Frame(_))));
         assert!(backlog.next().is_none(), "a request does not overtake a frame");
         backlog.sealed();
-        assert!(matches!(backlog.next(), Some((Next::Frame(_), 400))));
-        assert!(matches!(backlog.next(), Some((Next::Request(..), _))));
+        assert!(matches!(backlog.next(), Some(Next::Frame(_))));
+        assert!(matches!(backlog.next(), Some(Next::Request(_))));
+    }
+
+    #[test]
+    fn a_lost_link_releases_only_its_frames() {
+        let mut backlog = Backlog::new(1000);
+        backlog.push_frame(Class::Data, frame(10));
+        backlog.push_frame(Class::Bulk, frame(200));
+        backlog.push_frame(Class::Data, ReceivedFrame { from: NodeId::FIRST, ..frame(3) });
+        backlog.drop_frames_of(frame(0).from);
+        assert_eq!(backlog.take_released(), 210);
+        assert!(matches!(backlog.next(), Some(Next::Frame(kept)) if kept.from == NodeId::FIRST));
+        assert!(backlog.next().is_none());
     }
 }

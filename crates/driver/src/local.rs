@@ -14,12 +14,12 @@ use kvorum_cluster::bootstrap::{MEMBERSHIP_KEY, Membership, WATERMARKS_KEY};
 use kvorum_control::{METADATA_KEY, Metadata};
 use kvorum_core::KeyspaceId;
 use kvorum_core::format::{self, UnknownFormat};
-pub(crate) use kvorum_core::mirror::{get_local as get, put_local as put};
+pub use kvorum_core::mirror::{get_local as get, put_local as put};
 use kvorum_replication::raft;
 use kvorum_storage::Store;
 
 /// The membership record, if it is readable. Bootstrap reports one that is not.
-pub(crate) fn membership(store: &mut Store) -> Option<Membership> {
+pub fn membership(store: &mut Store) -> Option<Membership> {
     Membership::decode(get(store, MEMBERSHIP_KEY).ok()??).ok()
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn membership(store: &mut Store) -> Option<Membership> {
 ///
 /// # Errors
 /// Why it is unreadable.
-pub(crate) fn metadata(store: &mut Store) -> Result<Option<Arc<Metadata>>, String> {
+pub fn metadata(store: &mut Store) -> Result<Option<Arc<Metadata>>, String> {
     let record = get(store, METADATA_KEY).map_err(|error| error.to_string())?;
     record
         .map(|record| Metadata::decode(record).map(Arc::new))
@@ -36,11 +36,10 @@ pub(crate) fn metadata(store: &mut Store) -> Result<Option<Arc<Metadata>>, Strin
 }
 
 /// Checks the format version of a record in one of the node's own keyspaces.
-pub(crate) fn check_format(
-    keyspace: KeyspaceId,
-    key: &[u8],
-    value: &[u8],
-) -> Result<(), UnknownFormat> {
+///
+/// # Errors
+/// It is of a later release.
+pub fn check_format(keyspace: KeyspaceId, key: &[u8], value: &[u8]) -> Result<(), UnknownFormat> {
     let format = match (keyspace, key) {
         (KeyspaceId::RAFT, _) => return raft::format::check_record(key, value),
         (KeyspaceId::QUARANTINE, _) => format::QUARANTINE,

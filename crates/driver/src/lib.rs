@@ -1,0 +1,34 @@
+//! The turn of a node without its I/O. The server and the simulator run this same code.
+//!
+//! A [`Driver`] owns the store, the shard and the backlog of input. Its *runtime* owns sockets,
+//! threads and clocks, or simulates them, and runs each turn like this:
+//!
+//! 1. It hands over what has arrived: [`Driver::push_frame`], [`Driver::push_request`], changes of
+//!    links and completed disk jobs.
+//! 2. It calls [`Driver::next_request`] until that returns nothing, and [submits](Driver::submit) each
+//!    request under a ticket. The driver decides the order, and how much fits into this turn.
+//! 3. It calls [`Driver::end_of_turn`], and carries out the [outputs](Driver::take_outputs).
+//! 4. It starts the disk jobs of [`Driver::maintain`] and [`Driver::seal`]. They may complete in any
+//!    later turn.
+//! 5. Unless the driver [has work](Driver::has_work), it sleeps until input arrives or the
+//!    [next deadline](Driver::next_deadline).
+//!
+//! The runtime exchanges Hellos between turns, so it keeps the
+//! [bootstrap state](kvorum_cluster::bootstrap::Bootstrap) and lends it to the driver, which carries
+//! out its decisions.
+
+mod backlog;
+mod capacity;
+mod config;
+mod driver;
+mod group_commit;
+pub mod local;
+mod records;
+mod startup;
+
+pub use backlog::{Caller, QueuedRequest, ReceivedFrame, weight};
+pub use capacity::index_headroom;
+pub use config::{Config, Mutation};
+pub use driver::{Driver, Rebuild, SealedFrame, Synced};
+pub use records::Occasion;
+pub use startup::{StartError, Stored};
