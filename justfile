@@ -35,7 +35,7 @@ mutations:
 
 # Damage one bit or block of a simulated cluster's disks in each trial.
 corruption-sweep TRIALS="1000":
-    KVORUM_TRIALS={{TRIALS}} cargo test --package kvorum-sim --test corruption
+    KVORUM_TRIALS={{TRIALS}} cargo test --package kvorum-sim --test sim corruption::
 
 # Run all tests and tell how much of the product they reach (needs cargo-llvm-cov).
 coverage:

@@ -341,7 +341,7 @@ impl Connections {
         let State { session, next_call, .. } = &mut *state;
         let mut calls = self.calls.borrow_mut();
         let flow = run(&mut **session, &mut Port::new(&self.view, next_call, &mut calls));
-        let offloaded_task = session.offloaded_task();
+        let offloaded_task = session.offloaded_task().map(IntoFuture::into_future);
         state.closing |= flow != Flow::Continue;
         state.broken |= flow == Flow::Abort;
         state.account(&self.view.budget);

@@ -14,7 +14,6 @@ use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::TimeBase;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::activity::Activity;
 use crate::administer;
 use crate::announcement::Announcement;
 use crate::clock::Clock;
@@ -25,9 +24,8 @@ use crate::knock::Knocks;
 use crate::options::Options;
 use crate::protocol::{NodeView, PendingPlan};
 use crate::quarantine::{Quarantine, QuarantinePage};
-use crate::repair::Repair;
 use crate::start_error::StartError;
-use crate::status::{Serving, Status};
+use crate::status::Status;
 use crate::traces::{SpanContext, Tracer};
 
 /// How many batches may wait to be taken by the shard thread.
@@ -390,26 +388,9 @@ fn lost(request: &Request) -> Error {
 /// The status of a node that has only just begun.
 pub(crate) fn first_status(options: &Options, started_s: u64) -> Status {
     Status {
-        id: options.id,
-        serving: Serving::No("starting".to_owned()),
-        nodes: Vec::new(),
-        gateways: Vec::new(),
-        nodes_with_other_secret: Vec::new(),
-        replication_factor: 0,
         started_s,
-        keys: 0,
-        key_counts: Vec::new(),
-        disk_bytes: 0,
         engine: options.engine,
-        index_bytes: 0,
         index_limit_bytes: options.index_limit_bytes,
-        pending_requests: 0,
-        leaders: Vec::new(),
-        rebuilding: Vec::new(),
-        awaiting_snapshot: Vec::new(),
-        repair: Repair::default(),
-        activity: Activity::default(),
-        encryption: None,
-        certificate_until_s: None,
+        ..Status::starting(options.id)
     }
 }

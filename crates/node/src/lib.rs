@@ -72,7 +72,9 @@ pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
 pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
 pub use peer::{IntroductionService, introduction_service};
-pub use protocol::{CallId, Flow, NodeView, OffloadedTask, PendingPlan, Port, Protocol, Session};
+pub use protocol::{
+    CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol, Session,
+};
 pub use quarantine::QuarantinePage;
 pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};
 pub use start_error::{Refusal, Remedy, StartError};

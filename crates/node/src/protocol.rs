@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -35,6 +36,26 @@ pub trait Protocol: Send + 'static {
 
 /// Work that a session awaits off the shard thread, such as verifying a password.
 pub type OffloadedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// What a session waits for, apart from its calls.
+pub enum Offload {
+    /// A pause.
+    Sleep(Duration),
+    /// A task.
+    Task(OffloadedTask),
+}
+
+impl IntoFuture for Offload {
+    type Output = ();
+    type IntoFuture = OffloadedTask;
+
+    fn into_future(self) -> OffloadedTask {
+        match self {
+            Offload::Sleep(pause) => Box::pin(async move { tokio::time::sleep(pause).await }),
+            Offload::Task(task) => task,
+        }
+    }
+}
 
 /// The result of [`NodeView::administer`].
 pub type PendingPlan = Pin<Box<dyn Future<Output = Outcome<Plan>> + Send>>;
@@ -93,7 +114,7 @@ pub trait Session {
     }
 
     /// Work to run off the shard thread, one task at a time. Polled after each of the other calls.
-    fn offloaded_task(&mut self) -> Option<OffloadedTask> {
+    fn offloaded_task(&mut self) -> Option<Offload> {
         None
     }
 
@@ -178,6 +199,14 @@ pub trait NodeView {
     /// The id of this node or gateway.
     fn id(&self) -> NodeId {
         self.status().id
+    }
+
+    /// A number for a blocking command that no other one of this node has. Counting up from the time
+    /// keeps numbers unique across restarts.
+    fn next_waiter(&self) -> u64 {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        NEXT.fetch_max(self.now().wall_ms << 16, Ordering::Relaxed);
+        NEXT.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Pub/sub and the script cache; only on the shard thread.

@@ -136,6 +136,34 @@ pub struct Status {
 }
 
 impl Status {
+    /// The status of a node of which only the id is known.
+    #[must_use]
+    pub fn starting(id: NodeId) -> Status {
+        Status {
+            id,
+            serving: Serving::No("starting".to_owned()),
+            nodes: Vec::new(),
+            gateways: Vec::new(),
+            nodes_with_other_secret: Vec::new(),
+            replication_factor: 0,
+            started_s: 0,
+            keys: 0,
+            key_counts: Vec::new(),
+            disk_bytes: 0,
+            engine: EngineKind::Log,
+            index_bytes: 0,
+            index_limit_bytes: 0,
+            pending_requests: 0,
+            leaders: Vec::new(),
+            rebuilding: Vec::new(),
+            awaiting_snapshot: Vec::new(),
+            repair: Repair::default(),
+            activity: Activity::default(),
+            encryption: None,
+            certificate_until_s: None,
+        }
+    }
+
     /// The state of all partitions of the cluster, as this node sees it.
     #[must_use]
     pub fn partition_health(&self, layout: &Layout) -> PartitionHealth {

@@ -8,7 +8,6 @@
 //!
 //! **Invariant:** no round starts once the client is known to be gone.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -93,7 +92,7 @@ pub(crate) fn start(
         aim: call.client.aim(call.calls.node()),
         written: command.writes.then(|| Slot::of(&key)),
         command,
-        waiter: WaiterId { node: call.calls.node().id(), number: next_waiter(now.wall_ms) },
+        waiter: WaiterId { node: call.calls.node().id(), number: call.calls.node().next_waiter() },
         since_ms: now.wall_ms,
         began: now.mono,
         timeout: match timeout {
@@ -114,13 +113,6 @@ pub(crate) fn start(
         job.start_round(Duration::ZERO, &mut call.calls);
     }
     Ok(Step::Barrier(Box::new(job)))
-}
-
-/// Counting up from the time keeps numbers unique across restarts.
-fn next_waiter(wall_ms: u64) -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    NEXT.fetch_max(wall_ms << 16, Ordering::Relaxed);
-    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 struct Blocking {

@@ -55,6 +55,7 @@ mod inline;
 mod introspection;
 mod login;
 mod multi_key;
+mod mutation;
 mod notifications;
 mod object;
 mod parser;
@@ -88,6 +89,8 @@ use std::sync::Arc;
 use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Protocol, Session};
 
+pub use mutation::Mutation;
+
 /// Its name in metrics, logs and traces.
 pub const NAME: &str = "resp";
 
@@ -104,6 +107,15 @@ pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
 #[must_use]
 pub fn cluster_protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
     Resp { server: Arc::new(server::Server::new(port, true, authenticator)), generation: 0 }
+}
+
+/// The Redis protocol with a rule left out, if one is given.
+#[cfg(feature = "mutations")]
+#[must_use]
+pub fn mutated_protocol(authenticator: Authenticator, mutation: Option<Mutation>) -> impl Protocol {
+    let mut server = server::Server::new(0, false, authenticator);
+    server.mutation = mutation;
+    Resp { server: Arc::new(server), generation: 0 }
 }
 
 struct Resp {

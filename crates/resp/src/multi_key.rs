@@ -8,12 +8,13 @@ use std::vec;
 use bytes::Bytes;
 use kvorum_core::{
     Action, Answer, Change, Error, Executed, Expiry, Item, Op, Outcome, Reply, Slot,
-    Step as TxnStep, Txn, Want, limits,
+    Step as TxnStep, Txn, Want, limits, mutated,
 };
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
+use crate::mutation::Mutation;
 use crate::plan;
 use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
 
@@ -89,11 +90,8 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         many.submit(&mut call.calls);
         false
     };
-    Ok(if barrier || keys > WINDOW {
-        Step::Barrier(Box::new(many))
-    } else {
-        Step::Job(Box::new(many))
-    })
+    let is_long = keys > WINDOW && !mutated!(call.server, Mutation::OvertakeLongCommands);
+    Ok(if barrier || is_long { Step::Barrier(Box::new(many)) } else { Step::Job(Box::new(many)) })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

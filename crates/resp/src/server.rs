@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use crate::clients::Clients;
 use crate::cursors::Cursors;
 use crate::error::CODES;
+use crate::mutation::Mutation;
 use crate::table::COMMANDS;
 use crate::time_budget::TimeBudget;
 use crate::topology::{Topologies, Topology};
@@ -35,6 +36,8 @@ pub(crate) struct Server {
     pub(crate) large_reply: Arc<Semaphore>,
     /// Limits pattern matching and the compilation of scripts.
     pub(crate) time_budget: TimeBudget,
+    /// A deliberate fault; nothing in a server.
+    pub(crate) mutation: Option<Mutation>,
     cursors: Mutex<Cursors>,
     topologies: Mutex<Topologies>,
     tunables: Mutex<Tunables>,
@@ -55,6 +58,7 @@ impl Server {
             authenticator,
             large_reply: Arc::new(Semaphore::new(1)),
             time_budget: TimeBudget::default(),
+            mutation: None,
             cursors: Mutex::default(),
             slow_log_reset: AtomicU64::new(0),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
 use kvorum_core::{Error, Now, Outcome, Reply};
-use kvorum_node::{CallId, Flow, NodeView, OffloadedTask, Port};
+use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
 use crate::arg::Arg;
 use crate::backlog::Backlog;
@@ -600,25 +600,23 @@ impl kvorum_node::Session for Session {
         self.advance(port)
     }
 
-    fn offloaded_task(&mut self) -> Option<OffloadedTask> {
+    fn offloaded_task(&mut self) -> Option<Offload> {
         if self.offloaded_task.is_some() {
             return None;
         }
         if let Some(task) = self.queue.control.take_task() {
             self.offloaded_task = Some(OffloadedTaskKind::Metadata);
-            return Some(task);
+            return Some(Offload::Task(task));
         }
-        let sleep =
-            |pause| -> OffloadedTask { Box::pin(async move { tokio::time::sleep(pause).await }) };
         let (kind, offloaded_task) = match (
             self.pause.take().or(self.budget.poll_after()),
             self.queue.scheduler.backoff(),
         ) {
-            (Some(pause), _) => (OffloadedTaskKind::Poll, sleep(pause)),
+            (Some(pause), _) => (OffloadedTaskKind::Poll, Offload::Sleep(pause)),
             (_, Some(pause)) if !self.output_is_full() => {
-                (OffloadedTaskKind::Backoff, sleep(pause))
+                (OffloadedTaskKind::Backoff, Offload::Sleep(pause))
             }
-            _ => (OffloadedTaskKind::Login, self.principal.offloaded_task.take()?),
+            _ => (OffloadedTaskKind::Login, Offload::Task(self.principal.offloaded_task.take()?)),
         };
         self.offloaded_task = Some(kind);
         Some(offloaded_task)

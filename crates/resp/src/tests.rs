@@ -82,7 +82,7 @@ impl Connection {
                 .enable_all()
                 .build()
                 .unwrap()
-                .block_on(task);
+                .block_on(task.into_future());
             self.session.offloaded_task_done(&mut Port::new(
                 world,
                 &mut self.next_call,

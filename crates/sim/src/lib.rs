@@ -23,6 +23,7 @@ mod operator;
 mod property;
 mod recovery;
 pub mod regions;
+mod resp;
 pub mod rng;
 pub mod scenarios;
 mod script;

@@ -14,7 +14,11 @@ pub enum Mutation {
     Raft(kvorum_replication::raft::Mutation),
     /// One of the shard's.
     Shard(kvorum_shard::Mutation),
+    /// One of the Redis sessions'.
+    Resp(kvorum_resp::Mutation),
 }
+
+const OVERTAKE: Mutation = Mutation::Resp(kvorum_resp::Mutation::OvertakeLongCommands);
 
 impl Mutation {
     /// All mutations.
@@ -23,7 +27,11 @@ impl Mutation {
         let leaderless = kvorum_replication::leaderless::Mutation::ALL.into_iter();
         let raft = kvorum_replication::raft::Mutation::ALL.into_iter().map(Mutation::Raft);
         let shard = kvorum_shard::Mutation::ALL.into_iter().map(Mutation::Shard);
-        storage.chain(leaderless.map(Mutation::Leaderless)).chain(raft).chain(shard)
+        storage
+            .chain(leaderless.map(Mutation::Leaderless))
+            .chain(raft)
+            .chain(shard)
+            .chain([OVERTAKE])
     }
 
     /// The mutations that must show in whole clusters under faults, each with the properties that
@@ -37,7 +45,8 @@ impl Mutation {
             NotExecutedNeverShows as S2, PagesHaveOwners as S8, ReadersCatchUp as W2,
             ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
             ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
-            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4, TurnsEnd as A6,
+            RespRepliesMatch as S9, StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
+            TurnsEnd as A6,
         };
         use kvorum_replication::leaderless::Mutation as Group;
         use kvorum_replication::raft::Mutation as Raft;
@@ -80,7 +89,7 @@ impl Mutation {
         let storage = storage.into_iter().map(|(rule, seen)| (Mutation::Storage(rule), seen));
         let groups = groups.into_iter().map(|(rule, seen)| (Mutation::Leaderless(rule), seen));
         let raft = raft.into_iter().map(|(rule, seen)| (Mutation::Raft(rule), seen));
-        storage.chain(groups).chain(raft)
+        storage.chain(groups).chain(raft).chain([(OVERTAKE, &[S9][..])])
     }
 
     /// The name of the mutation.
@@ -89,6 +98,7 @@ impl Mutation {
         match self {
             Mutation::Storage(mutation) => format!("{mutation:?}"),
             Mutation::Leaderless(mutation) => format!("{mutation:?}"),
+            Mutation::Resp(mutation) => format!("{mutation:?}"),
             Mutation::Shard(mutation) => format!("{mutation:?}"),
             Mutation::Raft(mutation) => format!("{mutation:?}"),
         }
@@ -114,6 +124,7 @@ impl Settings {
             Some(Mutation::Leaderless(mutation)) => self.shard.leaderless_mutation = Some(mutation),
             Some(Mutation::Raft(mutation)) => self.shard.raft_mutation = Some(mutation),
             Some(Mutation::Shard(mutation)) => self.shard.mutation = Some(mutation),
+            Some(Mutation::Resp(mutation)) => self.resp_mutation = Some(mutation),
             None => {}
         }
     }

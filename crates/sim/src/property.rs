@@ -61,6 +61,9 @@ pub enum Property {
     RetriesGetTheirReply,
     /// S8: after healing, every replica holds the pages of its collections and no others.
     PagesHaveOwners,
+    /// S9: every command of the Redis protocol gets a reply. Up to the first error, the replies are
+    /// those that Redis gives when it runs the commands in order.
+    RespRepliesMatch,
     /// W1: a watcher's events are exactly the committed changes between its start and its cursor.
     FeedIsExact,
     /// W2: after healing, every watcher reaches the end of the feed, and a backup completes.
@@ -94,7 +97,7 @@ pub enum Property {
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 33] = [
+    pub const ALL: [Property; 34] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -114,6 +117,7 @@ impl Property {
         Property::PipelinesAreOrdered,
         Property::RetriesGetTheirReply,
         Property::PagesHaveOwners,
+        Property::RespRepliesMatch,
         Property::FeedIsExact,
         Property::ReadersCatchUp,
         Property::CompactedIsJustified,
@@ -153,6 +157,7 @@ impl Property {
             Property::PipelinesAreOrdered => "S6",
             Property::RetriesGetTheirReply => "S7",
             Property::PagesHaveOwners => "S8",
+            Property::RespRepliesMatch => "S9",
             Property::FeedIsExact => "W1",
             Property::ReadersCatchUp => "W2",
             Property::CompactedIsJustified => "W3",
@@ -193,6 +198,7 @@ impl fmt::Display for Property {
             Property::PipelinesAreOrdered => "pipelines execute in order",
             Property::RetriesGetTheirReply => "retried writes get their reply",
             Property::PagesHaveOwners => "no page is orphaned or missing",
+            Property::RespRepliesMatch => "Redis commands reply as if run in order",
             Property::FeedIsExact => "watchers see the committed changes",
             Property::ReadersCatchUp => "watchers and backups finish after healing",
             Property::CompactedIsJustified => "the history is kept",

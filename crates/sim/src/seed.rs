@@ -40,6 +40,7 @@ pub fn run_seed(
     if has_regions(seed) {
         settings.draw_regions(seed);
     }
+    settings.resp_client = Rng::new(seed ^ 0x7265_7370).permille(400);
     settings.leave_out(mutation);
     let mut world = World::new(seed, settings, trace)?;
     let end = world.now + duration;

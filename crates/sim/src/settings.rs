@@ -45,6 +45,10 @@ pub struct Settings {
     pub strong: Strong,
     /// The readers of its change feed.
     pub feed: Feed,
+    /// Whether a client speaks the Redis protocol during the random faults.
+    pub resp_client: bool,
+    /// A deliberate fault of its sessions.
+    pub resp_mutation: Option<kvorum_resp::Mutation>,
     /// Which kinds of faults may happen.
     pub faults: Faults,
     /// Which changes the operator makes.
@@ -225,6 +229,8 @@ impl Settings {
             storage,
             strong: Strong::draw(seed, nodes, replicas),
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
+            resp_client: false,
+            resp_mutation: None,
             faults,
             waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
             scripted: false,

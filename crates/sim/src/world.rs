@@ -32,6 +32,7 @@ use crate::journal::Journal;
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Packet};
 use crate::operator::Operator;
+use crate::resp::{self, RespClient};
 use crate::rng::Rng;
 use crate::script::{self, Calls};
 use crate::settings::Settings;
@@ -60,6 +61,8 @@ pub(crate) enum Event {
     Ask { client: usize },
     /// A client of the strong keyspace asks.
     AskStrong { client: usize },
+    /// A timer of the RESP client or of its sessions.
+    Resp(resp::Timer),
     /// A reader of the change feed asks.
     Poll(Poller),
     /// A frame from or to the gateway arrives.
@@ -127,6 +130,7 @@ pub struct World {
     pub(crate) network: Network,
     pub(crate) clients: Clients,
     pub(crate) strong: Strong,
+    pub(crate) resp: RespClient,
     pub(crate) readers: Readers,
     pub(crate) gateway: Option<Gateway>,
     journal: Rc<RefCell<Journal>>,
@@ -179,6 +183,7 @@ impl World {
         let readers = Readers::new(apart.fork());
         let gateway = settings.feed.gateway.then(|| Gateway::new(&settings, &layout, apart));
         Ok(World {
+            resp: RespClient::new(&settings, Rng::new(seed ^ 0x0072_6564_6973)),
             readers,
             gateway: gateway.transpose()?,
             journal: Rc::default(),
@@ -213,6 +218,9 @@ impl World {
     pub(crate) fn run_until(mut self, end: Mono) -> Outcome {
         self.after(3_000_000, Event::Fault);
         self.after(2_000_000, Event::Operate);
+        if self.settings.resp_client {
+            self.after(2_000_000, Event::Resp(resp::Timer::Begin));
+        }
         let left = end.0.saturating_sub(self.now.0);
         self.finish(left)
     }
@@ -277,7 +285,11 @@ impl World {
         for Violation { property, details } in self.strong.take_violations() {
             self.violated(property, details);
         }
+        if let Some(details) = self.resp.unanswered() {
+            self.violated(Property::RespRepliesMatch, details);
+        }
         let mut coverage = self.judge_readers();
+        coverage.add(&self.resp.coverage());
         coverage.add(&self.versions.coverage());
         let recoveries = self.operator.recoveries();
         recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));
@@ -314,6 +326,7 @@ impl World {
             Event::Arrive(packet) => self.arrive(packet),
             Event::Ask { client } => self.ask(client),
             Event::AskStrong { client } => self.ask_strong(client),
+            Event::Resp(timer) => self.resp_timer(timer),
             Event::Poll(poller) => self.poll(poller),
             Event::GatewayFrame(frame) => self.deliver_frame(frame),
             Event::GatewayDeadline => self.gateway_deadline(),
@@ -497,9 +510,10 @@ fn layout(settings: &Settings, ids: &[NodeId]) -> anyhow::Result<Layout> {
         read: Consistency::Quorum,
         write: Consistency::Quorum,
     };
+    let strong = keyspace(strong::KEYSPACE, "strong", Mode::Strong, 1);
     let mut keyspaces = vec![
         keyspace(KeyspaceId::DEFAULT, "default", Mode::Eventual, 0),
-        keyspace(strong::KEYSPACE, "strong", Mode::Strong, 1),
+        Keyspace { database: Some(resp::STRONG), ..strong },
     ];
     let shapes = [
         (settings.partitions, settings.replicas),
@@ -513,6 +527,12 @@ fn layout(settings: &Settings, ids: &[NodeId]) -> anyhow::Result<Layout> {
         placements.extend(shapes.map(|(partitions, replicas)| {
             placement(settings.script_partitions.unwrap_or(partitions), replicas)
         }));
+    }
+    if settings.resp_client {
+        let eventual =
+            keyspace(resp::KEYSPACE, "resp", Mode::Eventual, placements.len().try_into()?);
+        keyspaces.push(Keyspace { database: Some(resp::EVENTUAL), ..eventual });
+        placements.push(placement(1, settings.replicas));
     }
     let placements = placements.into_iter().collect::<Result<_, _>>()?;
     Ok(Layout::new(1, ids.to_vec(), keyspaces, placements)?)

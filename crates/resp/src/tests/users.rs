@@ -29,7 +29,7 @@ impl<'a> Client<'a> {
         self.connection.receive(format!("{line}\r\n").as_bytes(), self.world);
         let mut told = self.connection.settle(self.world);
         while let Some(offloaded_task) = self.connection.session.offloaded_task() {
-            self.runtime.block_on(offloaded_task);
+            self.runtime.block_on(offloaded_task.into_future());
             let Connection { session, next_call, calls, closed, .. } = &mut self.connection;
             *closed |= session.offloaded_task_done(&mut Port::new(self.world, next_call, calls))
                 == Flow::Close;
@@ -242,7 +242,7 @@ fn a_login_that_began_before_its_user_was_removed_does_not_last() {
     client.connection.receive(b"AUTH ann password\r\n", &world);
     client.connection.settle(&world);
     let offloaded_task = client.connection.session.offloaded_task().unwrap();
-    client.runtime.block_on(offloaded_task);
+    client.runtime.block_on(offloaded_task.into_future());
     std::fs::write(users.file(), "[users]").unwrap();
     users.authenticator.reload().unwrap();
     let Connection { session, next_call, calls, .. } = &mut client.connection;

@@ -200,6 +200,7 @@ impl World {
             self.after(think, Event::AskStrong { client });
         }
         self.answer_readers(ticket, &outcome);
+        self.answer_session(ticket, &outcome);
         self.calls.answer(ticket, outcome);
     }
 
@@ -368,6 +369,7 @@ impl World {
             }
         }
         self.fail_readers_of(host);
+        self.fail_sessions_of(host);
         for client in self.clients.host_lost(host, self.now) {
             let wait = self.rng.between(1_000, 100_000);
             self.after(wait, Event::Ask { client });

@@ -12,7 +12,7 @@ fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) -> anyho
     let seeds = first..first + number("KVORUM_TRIALS", trials)?;
     let failures: Vec<_> =
         seeds.filter_map(|seed| Some(format!("{:#}", trial(seed).err()?))).collect();
-    let replay = "KVORUM_FIRST_TRIAL=N KVORUM_TRIALS=1 cargo test -p kvorum-sim --test corruption";
+    let replay = "KVORUM_FIRST_TRIAL=N KVORUM_TRIALS=1 cargo test -p kvorum-sim corruption::";
     assert!(failures.is_empty(), "{}\nreplay: {replay} {test}", failures.join("\n"));
     Ok(())
 }

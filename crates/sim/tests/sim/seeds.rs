@@ -70,3 +70,13 @@ fn a_turn_that_does_not_end_is_noticed() {
     });
     assert!(noticed, "no command is slow, or nothing checks that turns end");
 }
+
+#[test]
+fn a_write_that_overtakes_a_long_del_is_noticed() {
+    let mutation = Some(Mutation::named("OvertakeLongCommands").unwrap());
+    let noticed = (1..=20).any(|seed| {
+        let violations = run(seed, 30, mutation).unwrap().violations;
+        violations.iter().any(|violation| violation.property.number() == "S9")
+    });
+    assert!(noticed, "no client pipelines behind a long command, or nothing checks its replies");
+}
