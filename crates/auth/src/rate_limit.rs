@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed};
+use kvorum_core::{Error, Executed, Queue};
 
 /// What may be used at once after a rest, as time.
 const BURST_NS: u64 = 1_000_000_000;
@@ -69,7 +69,10 @@ impl RateLimit {
         ];
         let limits =
             limits.into_iter().filter_map(|(limit, unit)| Some(format!("{} {unit}", limit?)));
-        let what = intern(format!("{owner} (limit: {})", limits.collect::<Vec<_>>().join(", ")));
+        let what = Queue::Other(intern(format!(
+            "{owner} (limit: {})",
+            limits.collect::<Vec<_>>().join(", ")
+        )));
         Error::Overloaded { what, executed: Executed::No }
     }
 

@@ -23,7 +23,7 @@ impl From<&Error> for ErrorReply {
             Error::IndexFull { .. } => "INDEXFULL",
             Error::ClockSkew { .. } => "CLOCKSKEW",
             Error::Corrupt { .. } => "CORRUPT",
-            Error::NotServing(_) => "CLUSTERDOWN",
+            Error::NotServing(_) | Error::StaleLayout => "CLUSTERDOWN",
             Error::Unauthenticated(_) => "NOAUTH",
             Error::Forbidden(_) => "NOPERM",
             Error::WrongType(_) => return ErrorReply::wrong_type(),

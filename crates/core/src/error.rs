@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::{NodeId, Refused, ValueType};
+use crate::{NodeId, Queue, Refused, ValueType};
 
 /// Whether a failed request may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -63,7 +63,7 @@ pub enum Error {
     #[error("{what} is full; {}", outcome_text(*executed))]
     Overloaded {
         /// Which queue.
-        what: &'static str,
+        what: Queue,
         /// Whether anything may have been executed.
         executed: Executed,
     },
@@ -97,6 +97,10 @@ pub enum Error {
     /// The node is not ready: starting, waiting for its peers, or stopping.
     #[error("the node is not serving: {0}; nothing was executed")]
     NotServing(Cow<'static, str>),
+    /// Two nodes, or a request and its node, have different layouts. A retry with the newer one helps.
+    /// To a client it is a case of [`Error::NotServing`].
+    #[error("the node is not serving: the partition has moved or split; nothing was executed")]
+    StaleLayout,
     /// This replica does not lead the group of the key. Whoever asked it asks the leader; a client
     /// sees this only if none was found in time.
     #[error("{}; nothing was executed", leader_text(*leader))]
@@ -149,10 +153,6 @@ const fn outcome_text(executed: Executed) -> &'static str {
 pub type Outcome<T> = Result<T, Error>;
 
 impl Error {
-    /// Two nodes, or a request and its node, have different layouts. A retry with the newer one helps.
-    pub const STALE_LAYOUT: Error =
-        Error::NotServing(Cow::Borrowed("the partition has moved or split"));
-
     /// An [`Error::Invalid`] with the given text.
     pub fn invalid(text: impl Into<Cow<'static, str>>) -> Error {
         Error::Invalid(text.into())
@@ -165,7 +165,7 @@ impl Error {
         match refused {
             Refused::DiskFull => Error::DiskFull { executed },
             Refused::IndexFull => Error::IndexFull { executed },
-            Refused::FrameFull => Error::Overloaded { what: "the frame of this turn", executed },
+            Refused::FrameFull => Error::Overloaded { what: Queue::Frame, executed },
             Refused::TooLarge => Error::invalid("the request is larger than a frame of the log"),
         }
     }
@@ -181,6 +181,7 @@ impl Error {
             | Error::WrongType(_)
             | Error::Unavailable { .. }
             | Error::NotServing(_)
+            | Error::StaleLayout
             | Error::NotLeader { .. }
             | Error::KeyReused
             | Error::Compacted
@@ -241,7 +242,7 @@ impl Error {
             Error::IndexFull { .. } => "INDEXFULL",
             Error::ClockSkew { .. } => "CLOCKSKEW",
             Error::Corrupt { .. } => "CORRUPT",
-            Error::NotServing(_) => "NOTSERVING",
+            Error::NotServing(_) | Error::StaleLayout => "NOTSERVING",
             Error::NotLeader { .. } => "NOTLEADER",
             Error::CoordinatorLost { .. } => "COORDINATORLOST",
             Error::SessionLost => "SESSIONLOST",

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kvorum_cluster::bootstrap::{Bootstrap, Decision};
 use kvorum_control::Metadata;
 use kvorum_core::{
-    Error, Executed, Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Now, Outcome, Request,
+    Error, Executed, Hlc, HybridClock, Layout, Lsn, Mono, NodeId, Now, Outcome, Queue, Request,
     Store as _, Version, Writer, mutated,
 };
 use kvorum_replication::Ticket;
@@ -521,7 +521,10 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// Drops records from quarantine; `None` before bootstrap.
     pub fn discard(&mut self, versions: &RangeInclusive<Version>) -> Option<Outcome<Discarded>> {
         let discarded = self.shard.as_mut()?.discard(&mut self.store, versions);
-        Some(discarded.map_err(|_| Error::Overloaded { what: "the log", executed: Executed::No }))
+        Some(discarded.map_err(|_| Error::Overloaded {
+            what: Queue::Other("the log"),
+            executed: Executed::No,
+        }))
     }
 
     /// The durable LSN as of the last sync.

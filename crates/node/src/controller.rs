@@ -31,7 +31,7 @@ use std::time::Duration;
 use kvorum_cluster::bootstrap::{Decision, Greeting, Refusal, RefusalKind};
 use kvorum_cluster::gateway::Registration;
 use kvorum_control::{Command, Metadata, Plan};
-use kvorum_core::{Error, Executed, Hlc, Layout, Mono, NodeId, Now, Outcome, PartitionId};
+use kvorum_core::{Error, Executed, Hlc, Layout, Mono, NodeId, Now, Outcome, PartitionId, Queue};
 use kvorum_driver::{Occasion, Rebuild, Synced};
 use kvorum_replication::{Event, Report, Ticket};
 use kvorum_shard::{In, Shard};
@@ -351,7 +351,7 @@ impl Controller {
         if !self.accepts_requests(driver) {
             let _ = answer.send(Err(self.rejection()));
         } else if self.commands.len() >= MAX_COMMANDS {
-            let what = "the queue of administrative commands";
+            let what = Queue::Other("the queue of administrative commands");
             let _ = answer.send(Err(Error::Overloaded { what, executed: Executed::No }));
         } else {
             driver.step(now, In::Admin { ticket: self.commands.insert(answer), command, dry_run });

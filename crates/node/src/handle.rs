@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::{
-    Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, ScanLimit, Version,
+    Error, Executed, Layout, NodeId, Now, Outcome, Queue, Reply, Request, ScanLimit, Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::TimeBase;
@@ -123,7 +123,8 @@ impl Node {
         bytes: usize,
         answer: oneshot::Sender<Vec<Outcome<Reply>>>,
     ) -> Result<(), Error> {
-        let full = Error::Overloaded { what: "the node's queue", executed: Executed::No };
+        let full =
+            Error::Overloaded { what: Queue::Other("the node's queue"), executed: Executed::No };
         let queued = &self.shared.queued_bytes;
         if queued.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes) > QUEUED_BYTES {
             queued.fetch_sub(bytes, Ordering::Relaxed);

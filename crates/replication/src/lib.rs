@@ -25,7 +25,6 @@ mod memory_store;
 mod message;
 pub mod pace;
 mod prior_state;
-pub mod queue;
 mod quorum;
 pub mod raft;
 mod report;

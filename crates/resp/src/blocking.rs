@@ -238,6 +238,7 @@ const fn is_transient(error: &Error) -> bool {
         Error::Unavailable { .. }
             | Error::NotLeader { .. }
             | Error::NotServing(_)
+            | Error::StaleLayout
             | Error::Timeout { .. }
             | Error::CoordinatorLost { .. }
     )

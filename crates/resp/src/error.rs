@@ -68,7 +68,10 @@ mod tests {
             let lost = if executed == Executed::No { "UNAVAILABLE" } else { "TIMEOUT" };
             table.extend([
                 (Error::Timeout { need: 2, acked: 1, executed }, "TIMEOUT"),
-                (Error::Overloaded { what: "the queue", executed }, "OVERLOAD"),
+                (
+                    Error::Overloaded { what: kvorum_core::Queue::Other("the queue"), executed },
+                    "OVERLOAD",
+                ),
                 (Error::DiskFull { executed }, "DISKFULL"),
                 (Error::IndexFull { executed }, "INDEXFULL"),
                 (Error::ClockSkew { executed }, "CLOCKSKEW"),

@@ -217,7 +217,7 @@ impl Job for Flush {
         match outcome {
             Ok(Reply::Written { .. }) => self.deleted(lane, calls),
             Ok(reply) => self.page(lane, reply, calls),
-            Err(error) if error == Error::STALE_LAYOUT && self.was_split(lane, calls) => {
+            Err(error) if error == Error::StaleLayout && self.was_split(lane, calls) => {
                 self.advance(lane, calls);
             }
             // An unknown outcome must not hide behind a "nothing was executed".

@@ -76,7 +76,7 @@ pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
     let Client { subscriptions, entry, .. } = &mut *call.client;
     let counts =
         subscriptions.add(&topics, &broker, entry, call.calls.now().wall_ms).ok_or_else(|| {
-            let what = "the subscription table of this node";
+            let what = kvorum_core::Queue::Other("the subscription table of this node");
             let mut error = ErrorReply::from(Error::Overloaded { what, executed: Executed::No });
             error.text = format!("{} (limit: {MAX_SUBSCRIPTIONS} bytes)", error.text).into();
             error

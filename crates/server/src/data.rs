@@ -185,7 +185,7 @@ impl Data {
             match self.count_in(identity, &layout, id).await {
                 // The keyspace was split meanwhile.
                 Err(error)
-                    if error == Error::STALE_LAYOUT
+                    if error == Error::StaleLayout
                         && self.layout()?.version() > layout.version() => {}
                 outcome => return outcome,
             }

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use bytes::Bytes;
 use kvorum_auth::{Authenticator, Credentials};
 use kvorum_config::DEFAULT_KEYSPACE;
-use kvorum_core::{Error, Executed, Identity, Outcome, Version, Want, limits};
+use kvorum_core::{Error, Executed, Identity, Outcome, Queue, Version, Want, limits};
 use tokio::sync::Semaphore;
 
 use crate::data::Data;
@@ -36,8 +36,10 @@ pub use index::Target;
 pub use watcher::{Changes, Start, Watcher};
 
 const MAX_WATCHES: usize = 65_536;
-const TOO_MANY: Error =
-    Error::Overloaded { what: "the node's table of watches (65536)", executed: Executed::No };
+const TOO_MANY: Error = Error::Overloaded {
+    what: Queue::Other("the node's table of watches (65536)"),
+    executed: Executed::No,
+};
 
 /// The watches of a process. Clones share them.
 #[derive(Clone, Debug)]

@@ -231,7 +231,7 @@ fn named(
     partition: PartitionId,
 ) -> Result<PartitionId, Error> {
     if partition.placement != keyspace.placement {
-        Err(Error::STALE_LAYOUT)
+        Err(Error::StaleLayout)
     } else if !layout.replicas(partition).is_empty() {
         Ok(partition)
     } else {

@@ -1,12 +1,12 @@
 //! Drives the cluster clock: exchanges its messages and delays requests while it is unconfirmed.
 
-use kvorum_core::{Error, Executed, NodeId, limits};
+use kvorum_core::{Error, Executed, NodeId, Queue, limits};
 use kvorum_replication::Peers;
 
 use crate::pending::Origin;
 use crate::shard::{Shard, Turn};
 use crate::time::{ClockMessage, DelayedRequest, TimeBase};
-use crate::wire::{Envelope, queue};
+use crate::wire::Envelope;
 
 impl Shard {
     /// Converts system time to cluster time, in which replies state expiry.
@@ -67,7 +67,7 @@ impl Shard {
 
     pub(crate) fn delay(&mut self, delayed: DelayedRequest) -> Result<(), Error> {
         let room = self.options.max_pending_bytes.saturating_sub(self.requests.bytes());
-        let full = Error::Overloaded { what: queue::PENDING, executed: Executed::No };
+        let full = Error::Overloaded { what: Queue::Pending, executed: Executed::No };
         self.delayed.push(delayed, room).then_some(()).ok_or(full)
     }
 

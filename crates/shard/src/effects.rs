@@ -36,7 +36,7 @@ impl Shard {
             && self.is_sealed(request.keyspace)
         {
             // The node that received it retries until the seal is lifted or the keyspace is gone.
-            return self.settle(*ticket, Err(Error::STALE_LAYOUT), turn);
+            return self.settle(*ticket, Err(Error::StaleLayout), turn);
         }
         if input.is_awaited() {
             self.pace.background.asked(turn.now.mono);

@@ -3,14 +3,13 @@
 //! The receiving node retries a request that was not executed on each replica in turn. It does not
 //! retry a write with an unknown outcome, because eventual keyspaces do not deduplicate requests.
 
-use kvorum_core::{Error, Executed, Mono, NodeId, Request};
+use kvorum_core::{Error, Executed, Mono, NodeId, Queue, Request};
 use kvorum_replication::Peers;
 
 use crate::admission::{self, Route};
 use crate::pending::{Origin, Pending, Stage};
 use crate::relay::Path;
 use crate::shard::{Shard, Turn};
-use crate::wire::queue;
 
 impl Shard {
     /// Sends a request to another replica of its partition that can take it. A replica forwards only
@@ -28,11 +27,11 @@ impl Shard {
         let refusal =
             |other| if skewed { Error::ClockSkew { executed: Executed::No } } else { other };
         if matches!(pending.origin, Origin::Peer { .. }) {
-            return Err(refusal(Error::STALE_LAYOUT));
+            return Err(refusal(Error::StaleLayout));
         }
         let Some(path) = self.coordinator(route, pending.hops, turn.now.mono) else {
             return Err(if self.is_congested(partition, turn.now.mono) {
-                Error::Overloaded { what: queue::PEER, executed: Executed::No }
+                Error::Overloaded { what: Queue::Peer, executed: Executed::No }
             } else {
                 refusal(Error::Unavailable { need, live: self.connected_replicas(route).count() })
             });

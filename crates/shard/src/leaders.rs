@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use kvorum_core::layout::Assignment;
 use kvorum_core::{
-    Error, Executed, Hlc, Layout, Mono, NodeId, Outcome, PartitionId, Reply, Request, RequestId,
-    Version, mutated,
+    Error, Executed, Hlc, Layout, Mono, NodeId, Outcome, PartitionId, Queue, Reply, Request,
+    RequestId, Version, mutated,
 };
 use kvorum_replication::{Input, LeaderPreference, Peers};
 
@@ -29,7 +29,6 @@ use crate::Mutation;
 use crate::pending::{Origin, Pending, Stage};
 use crate::relay::Path;
 use crate::shard::{Shard, Turn};
-use crate::wire::queue;
 
 /// The pause before a retry while no leader is known.
 const LEADER_BACKOFF: Duration = Duration::from_millis(20);
@@ -124,7 +123,7 @@ impl Shard {
                 return;
             }
             if matches!(pending.origin, Origin::Peer { .. }) {
-                self.answer(pending.origin, Err(Error::STALE_LAYOUT), turn);
+                self.answer(pending.origin, Err(Error::StaleLayout), turn);
                 return;
             }
         }
@@ -287,7 +286,7 @@ impl Shard {
             // The relay has lost its connection, or its send window is full.
             Error::CoordinatorLost { .. }
             | Error::Unavailable { .. }
-            | Error::Overloaded { what: queue::PEER, executed: Executed::No }
+            | Error::Overloaded { what: Queue::Peer, executed: Executed::No }
                 if matches!(pending.stage, Stage::Forwarded { relay_to: Some(_), .. }) =>
             {
                 true
@@ -322,7 +321,7 @@ impl Shard {
     /// The error of a request that has not reached a leader in time.
     fn timeout_error(&self, pending: &Pending, now: Mono) -> Error {
         if pending.strong_partition.is_some_and(|partition| self.is_congested(partition, now)) {
-            Error::Overloaded { what: queue::PEER, executed: Executed::No }
+            Error::Overloaded { what: Queue::Peer, executed: Executed::No }
         } else {
             Error::NotLeader { leader: None }
         }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Error, Executed, Mono, NodeId, PREFETCHED, PartitionId, Store, Want, limits, mutated,
+    Error, Executed, Mono, NodeId, PREFETCHED, PartitionId, Queue, Store, Want, limits, mutated,
 };
 use kvorum_replication::{Event, Found, Input, Message, Status};
 
 use crate::links::Received;
 use crate::pending::{Origin, Stage};
 use crate::shard::{Shard, Turn};
-use crate::wire::{Envelope, queue};
+use crate::wire::Envelope;
 use crate::{Mutation, Out};
 
 /// Whether this node accepts a peer's requests.
@@ -122,10 +122,10 @@ impl Shard {
                                 }
                             }
                         },
-                        Capacity::Full => self.refuse(origin, queue::LOG, turn),
+                        Capacity::Full => self.refuse(origin, Queue::Held, turn),
                         // A refusal can be retried; a dropped request ends in a timeout.
                         Capacity::Choked if self.links.takes_small_messages(from) => {
-                            self.refuse(origin, queue::PEER, turn);
+                            self.refuse(origin, Queue::Peer, turn);
                         }
                         Capacity::Choked => turn.out.push(Out::Count(Event::Shed)),
                     }
@@ -136,7 +136,7 @@ impl Shard {
         self.decoded = envelopes;
     }
 
-    fn refuse(&mut self, origin: Origin, what: &'static str, turn: &mut Turn<'_>) {
+    fn refuse(&mut self, origin: Origin, what: Queue, turn: &mut Turn<'_>) {
         turn.out.push(Out::Count(Event::Shed));
         self.answer(origin, Err(Error::Overloaded { what, executed: Executed::No }), turn);
     }

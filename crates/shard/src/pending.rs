@@ -331,7 +331,8 @@ mod tests {
         let pending = unsure();
         assert!(!Shard::is_retryable(&pending, &Error::KeyReused));
         assert_eq!(pending.overall_error(Error::KeyReused), Error::KeyReused);
-        let full = Error::Overloaded { what: "queue", executed: Executed::No };
+        let full =
+            Error::Overloaded { what: kvorum_core::Queue::Other("queue"), executed: Executed::No };
         assert!(Shard::is_retryable(&pending, &full));
         assert_eq!(pending.overall_error(full).executed(), Executed::Unknown);
     }

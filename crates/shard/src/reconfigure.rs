@@ -71,13 +71,13 @@ impl Shard {
         }
     }
 
-    /// Retries a request that was refused with [`Error::STALE_LAYOUT`].
+    /// Retries a request that was refused with [`Error::StaleLayout`].
     pub(crate) fn retry_stale(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
         if pending.strong_partition.is_some() && !matches!(pending.origin, Origin::Peer { .. }) {
             return self.retry_at_leader(pending, Error::NotLeader { leader: None }, turn);
         }
         let Some(request) = pending.request.take() else {
-            return self.answer(pending.origin, Err(Error::STALE_LAYOUT), turn);
+            return self.answer(pending.origin, Err(Error::StaleLayout), turn);
         };
         pending.hop();
         let route = admission::route(&request, None, self.layout(), turn.now.mono);

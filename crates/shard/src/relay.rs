@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Mono, NodeId, Op, Request, RequestId, mutated};
+use kvorum_core::{Error, Executed, Mono, NodeId, Op, Queue, Request, RequestId, mutated};
 use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
 use crate::Mutation;
 use crate::admission;
 use crate::pending::{Origin, Pending, Stage};
 use crate::shard::{Shard, Turn};
-use crate::wire::{Envelope, queue};
+use crate::wire::Envelope;
 
 /// How long a relay is not tried again for a target that it could not reach.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -101,7 +101,7 @@ impl Shard {
         if target == self.options.me
             || !self.layout().assignment(route.partition).is_some_and(|one| one.is_on(target))
         {
-            return Err(Error::STALE_LAYOUT);
+            return Err(Error::StaleLayout);
         }
         if let Origin::Peer { node, id, .. } = origin
             && !self.links.is_up(target)
@@ -110,7 +110,7 @@ impl Shard {
             return Ok(());
         }
         if !self.links.has_room(target) {
-            return Err(Error::Overloaded { what: queue::PEER, executed: Executed::No });
+            return Err(Error::Overloaded { what: Queue::Peer, executed: Executed::No });
         }
         let weight = admission::weight(&request, route, self.layout(), turn.store);
         self.check_pending_limits(weight)?;

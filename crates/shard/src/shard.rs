@@ -6,10 +6,9 @@ use std::sync::Arc;
 use kvorum_control::Metadata;
 use kvorum_core::{
     Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Op,
-    Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, limits, mirror, mutated,
+    Outcome, PartitionId, Queue, Reply, Request, RequestId, Slot, Store, limits, mirror, mutated,
 };
 use kvorum_replication::pace::Pace;
-use kvorum_replication::queue::TO_REPLICA;
 use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
 
 use crate::admission::{self, Route};
@@ -26,7 +25,7 @@ use crate::relay::Relays;
 use crate::rounds::Rounds;
 use crate::shedding::Shedding;
 use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
-use crate::wire::{Envelope, queue};
+use crate::wire::Envelope;
 use crate::{Broker, ControlOptions, GroupStats, In, Mutation, Options, Out, Stats};
 
 /// How often a step or the end of a turn goes through the work that groups cause themselves. Time
@@ -443,7 +442,7 @@ impl Shard {
         // Adding nodes is the cure for overload.
         if request.keyspace != KeyspaceId::METADATA && self.shedding.sheds() {
             turn.out.push(Out::Count(Event::Refused));
-            return Err(Error::Overloaded { what: queue::TURN, executed: Executed::No });
+            return Err(Error::Overloaded { what: Queue::Turn, executed: Executed::No });
         }
         let weight = admission::weight(&request, route, &self.layout, turn.store);
         let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
@@ -489,7 +488,7 @@ impl Shard {
         {
             // Another node's clock could stamp it below its first version.
             return if pending.stamped.is_some() {
-                Err(Error::STALE_LAYOUT)
+                Err(Error::StaleLayout)
             } else {
                 self.forward(pending, route, request, turn)
             };
@@ -521,7 +520,7 @@ impl Shard {
         if self.requests.count() >= self.options.max_pending_requests
             || self.requests.bytes() + bytes > self.options.max_pending_bytes
         {
-            return Err(Error::Overloaded { what: queue::PENDING, executed: Executed::No });
+            return Err(Error::Overloaded { what: Queue::Pending, executed: Executed::No });
         }
         Ok(())
     }
@@ -531,10 +530,10 @@ impl Shard {
         let Some(pending) = self.requests.take(ticket) else { return };
         match outcome {
             // A peer that misses a keyspace may only be behind; this node's layout decides.
-            Err(error) if error == Error::STALE_LAYOUT || matches!(error, Error::NoKeyspace(_)) => {
+            Err(error) if error == Error::StaleLayout || matches!(error, Error::NoKeyspace(_)) => {
                 self.retry_stale(pending, turn);
             }
-            Err(Error::Overloaded { what: TO_REPLICA, executed: Executed::No })
+            Err(Error::Overloaded { what: Queue::ToReplica, executed: Executed::No })
                 if pending.may_await_window(turn.now.mono) =>
             {
                 self.await_window(pending, turn);

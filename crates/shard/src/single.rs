@@ -1,12 +1,12 @@
 //! Single-replica reads that bypass the quorum, for operators who compare replicas.
 
-use kvorum_core::{Consistency, Error, Executed, NodeId, Request};
+use kvorum_core::{Consistency, Error, Executed, NodeId, Queue, Request};
 use kvorum_replication::{Input, Peers, Ticket};
 
 use crate::admission;
 use crate::pending::{Origin, Pending, Stage};
 use crate::shard::{Shard, Turn};
-use crate::wire::{Envelope, queue};
+use crate::wire::Envelope;
 
 impl Shard {
     /// Has a read answered by the replica on `node` alone.
@@ -56,7 +56,7 @@ impl Shard {
         let timeout = deadline.since(turn.now.mono);
         let id = self.requests.next_ticket();
         let envelope = Envelope::Forward { id, timeout, attempt: None, relay_to: None, request };
-        let full = Error::Overloaded { what: queue::PEER, executed: Executed::No };
+        let full = Error::Overloaded { what: Queue::Peer, executed: Executed::No };
         let place = self.links.push(node, &envelope, turn.out).ok_or(full)?;
         self.requests.insert(Pending {
             stage: Stage::Forwarded { to: node, relay_to: None, place, deadline },

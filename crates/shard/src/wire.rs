@@ -40,7 +40,6 @@ mod request;
 
 pub(crate) use broker::{BrokerMessage, Position, StreamItem};
 pub(crate) use control::ControlMessage;
-pub(crate) use outcome::queue;
 
 #[cfg(test)]
 mod tests;

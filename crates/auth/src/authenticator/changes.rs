@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Identity, Outcome};
+use kvorum_core::{Error, Executed, Identity, Outcome, Queue};
 
 use super::{Authenticator, now_s};
 use crate::editor::{EditError, Editor};
@@ -235,7 +235,11 @@ impl Authenticator {
                 return Ok(copy);
             }
         }
-        Err(Error::Overloaded { what: "the queue of user changes", executed: Executed::No }.into())
+        Err(Error::Overloaded {
+            what: Queue::Other("the queue of user changes"),
+            executed: Executed::No,
+        }
+        .into())
     }
 
     /// Locks this node's file before a commit, so that nodes that share it write their changes to it in

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use kvorum_core::{Error, Executed, Outcome};
+use kvorum_core::{Error, Executed, Outcome, Queue};
 use tokio::time::Instant;
 
 use super::{Authenticator, HeldToken};
@@ -104,7 +104,7 @@ impl Authenticator {
             Err(Error::Unauthenticated(text.into()))
         };
         check_throttle()?;
-        let what = "the login queue (limit: 256)";
+        let what = Queue::Other("the login queue (limit: 256)");
         let full = || Error::Overloaded { what, executed: Executed::No };
         let _place = self.0.waiting.try_acquire().map_err(|_| full())?;
         let permit = Arc::clone(&self.0.hashing).acquire_owned().await.map_err(|_| full())?;

@@ -1,6 +1,6 @@
 //! State and operations common to the read, write and scan coordinators.
 
-use kvorum_core::{Error, Executed, Mono, NodeId, Outcome, Reply};
+use kvorum_core::{Error, Executed, Mono, NodeId, Outcome, Queue, Reply};
 
 use super::Options;
 use crate::quorum::{MemberSet, Rule};
@@ -61,7 +61,7 @@ impl Coordinator<'_, '_> {
         if live < need {
             return Err(Error::Unavailable { need, live });
         }
-        Err(Error::Overloaded { what: crate::queue::TO_REPLICA, executed: Executed::No })
+        Err(Error::Overloaded { what: Queue::ToReplica, executed: Executed::No })
     }
 
     /// The first of the `free` members that brings those `engaged` closer to a quorum.
@@ -102,7 +102,7 @@ impl Coordinator<'_, '_> {
     pub(super) fn reply(&mut self, client: Client, outcome: Outcome<Reply>) -> Progress {
         let outcome = match outcome {
             Err(Error::Unavailable { .. } | Error::Corrupt { .. }) if self.fenced => {
-                Err(Error::STALE_LAYOUT)
+                Err(Error::StaleLayout)
             }
             outcome => outcome,
         };

@@ -74,8 +74,8 @@ impl Pinned {
             }
             Operation::Write(write) => write.retry(at, outdated),
             _ if patient => Progress::Wait,
-            Operation::Read(read) => at.reply(read.client(), Err(Error::STALE_LAYOUT)),
-            Operation::Scan(scan) => at.reply(scan.client(), Err(Error::STALE_LAYOUT)),
+            Operation::Read(read) => at.reply(read.client(), Err(Error::StaleLayout)),
+            Operation::Scan(scan) => at.reply(scan.client(), Err(Error::StaleLayout)),
         }
     }
 

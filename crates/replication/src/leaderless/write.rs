@@ -27,7 +27,7 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Record, Reply, Want, mutated,
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Outcome, Queue, Record, Reply, Want, mutated,
 };
 
 use super::Options;
@@ -409,7 +409,7 @@ impl Write {
             Some(Status::DiskFull) => Error::DiskFull { executed },
             Some(Status::IndexFull) => Error::IndexFull { executed },
             Some(Status::ClockSkew) => Error::ClockSkew { executed },
-            Some(Status::Overloaded) => Error::Overloaded { what: crate::queue::REPLICA, executed },
+            Some(Status::Overloaded) => Error::Overloaded { what: Queue::Replica, executed },
             _ => self.timeout(executed),
         }
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvorum_commands::CommandError;
-use kvorum_core::{Error, Executed, Outcome, Reply, Slot, WaiterId, mutated};
+use kvorum_core::{Error, Executed, Outcome, Queue, Reply, Slot, WaiterId, mutated};
 
 use crate::Context;
 use crate::raft::Mutation;
@@ -54,7 +54,7 @@ pub(crate) fn arrive(
     } else if entry.waiters.bytes() < entry.options.limits.max_queued_bytes {
         entry.waiters.park(write, ctx.now);
     } else {
-        let what = crate::queue::BLOCKED_COMMANDS;
+        let what = Queue::BlockedCommands;
         return Some((write, Err(Error::Overloaded { what, executed: Executed::No }.into())));
     }
     None

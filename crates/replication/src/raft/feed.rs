@@ -77,7 +77,7 @@ impl FeedReads {
         for held in std::mem::take(&mut self.held) {
             let ticket = held.pending.ticket;
             let page = match history {
-                _ if log.state().is_sealed() => Err(Failure::Refused(Error::STALE_LAYOUT)),
+                _ if log.state().is_sealed() => Err(Failure::Refused(Error::StaleLayout)),
                 Some(history) => read_page(&held, history, log, options, ctx),
                 None => Err(Failure::Refused(Error::invalid("this keyspace has no history"))),
             };
@@ -114,7 +114,7 @@ fn read_page(
     let state = log.state();
     let offset = log.clock().offset();
     if read.layout_version.is_some_and(|version| version < state.lineage.forced) {
-        return Err(Failure::Refused(Error::STALE_LAYOUT));
+        return Err(Failure::Refused(Error::StaleLayout));
     }
     // After a recovery without cluster time, the history resumes with the first entry that has it.
     // A position from before that entry would be refused as soon as it is used.

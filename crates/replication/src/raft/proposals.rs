@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey};
 use kvorum_core::{
-    Change, Error, Executed, Mono, NodeId, Op, Outcome, Reply, Request, RequestId, mutated,
+    Change, Error, Executed, Mono, NodeId, Op, Outcome, Queue, Reply, Request, RequestId, mutated,
 };
 
 use crate::raft::Mutation;
@@ -22,7 +22,7 @@ use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
 use crate::raft::throttle::{Throttle, signatures};
 use crate::raft::waiters::{QueuedWrite, Waiters};
-use crate::{Context, Event, Outbox, Ticket, queue};
+use crate::{Context, Event, Outbox, Ticket};
 
 /// The write path of a leader.
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ impl Proposals {
         options: &Options,
     ) -> Outcome<()> {
         if self.queued_bytes >= options.limits.max_queued_bytes {
-            return Err(Error::Overloaded { what: queue::LOG, executed: Executed::No });
+            return Err(Error::Overloaded { what: Queue::RaftLog, executed: Executed::No });
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
         self.queued_bytes += bytes;
@@ -183,7 +183,7 @@ impl Proposals {
         self.throttled = None;
         if consensus.log().state().is_sealed() {
             for ticket in self.take_queued() {
-                ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
+                ctx.out.reply(ticket, Err(Error::StaleLayout));
             }
             return Ok(());
         }
@@ -379,7 +379,7 @@ impl Proposals {
             let repeats = signatures(&write.request.op).any(|signature| slow.contains(signature));
             if repeats {
                 self.queued_bytes -= write.bytes;
-                let what = queue::SLOW_COMMANDS;
+                let what = Queue::SlowCommands;
                 out.reply(write.ticket, Err(Error::Overloaded { what, executed: Executed::No }));
             }
             !repeats

@@ -361,7 +361,7 @@ pub(crate) fn serve_reads(
         }
         if sealed {
             // The parent's read index says nothing about the children's writes.
-            ctx.out.reply(read.ticket, Err(Error::STALE_LAYOUT));
+            ctx.out.reply(read.ticket, Err(Error::StaleLayout));
             continue;
         }
         // Entries applied since its arrival may have lowered the estimate of log time.

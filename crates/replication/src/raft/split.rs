@@ -125,5 +125,5 @@ fn check_slots(op: &Op, slots: &RangeInclusive<Slot>) -> Outcome<()> {
         Op::Load(load) => Some(load.slot),
         Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
     };
-    if slot.is_none_or(|slot| slots.contains(&slot)) { Ok(()) } else { Err(Error::STALE_LAYOUT) }
+    if slot.is_none_or(|slot| slots.contains(&slot)) { Ok(()) } else { Err(Error::StaleLayout) }
 }

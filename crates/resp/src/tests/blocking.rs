@@ -115,7 +115,8 @@ fn a_disconnect_ends_the_round_and_drops_the_rest_of_the_pipeline() {
 
 #[test]
 fn no_round_starts_for_a_client_that_is_gone() {
-    let overloaded = Error::Overloaded { what: "the queue", executed: Executed::No };
+    let overloaded =
+        Error::Overloaded { what: kvorum_core::Queue::Other("the queue"), executed: Executed::No };
     for error in [NO_LEADER, overloaded] {
         let mut waiter = Waiter::new("BLPOP q 0");
         waiter.complete(Err(error));

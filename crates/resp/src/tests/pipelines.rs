@@ -14,7 +14,8 @@ use crate::multi_key::WINDOW;
 use crate::protocol;
 use crate::scheduler::{MAX_OPEN_CALLS, MAX_VALUES};
 
-const OVERLOADED: Error = Error::Overloaded { what: "the queue", executed: Executed::No };
+const OVERLOADED: Error =
+    Error::Overloaded { what: kvorum_core::Queue::Other("the queue"), executed: Executed::No };
 
 type Words = Vec<String>;
 

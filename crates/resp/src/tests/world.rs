@@ -216,11 +216,7 @@ impl World {
             return Err(Error::CrossSlot);
         }
         let partition = layout.partition_of(keyspace, slots[0]).unwrap();
-        if *routed.get_or_insert(partition) == partition {
-            Ok(())
-        } else {
-            Err(Error::STALE_LAYOUT)
-        }
+        if *routed.get_or_insert(partition) == partition { Ok(()) } else { Err(Error::StaleLayout) }
     }
 
     fn fail(&self, op: &Op) -> Outcome<()> {

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use kvorum_core::layout::Placement;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Frame, Header, HybridClock, Identity, Item,
-    Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now, Op, Outcome, Output, Reply, Request,
-    ScanLimit, Slot, ValueType, Version, Want, Writer,
+    Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now, Op, Outcome, Output, Queue, Reply,
+    Request, ScanLimit, Slot, ValueType, Version, Want, Writer,
 };
 use kvorum_node::{KeyChange, NodeView, QuarantinePage, Quarantined, Status};
 use kvorum_replication::raft::Solo;
@@ -311,7 +311,7 @@ pub fn every_error() -> Vec<Error> {
     for executed in [Executed::No, Executed::Unknown] {
         errors.extend([
             Error::Timeout { need: 2, acked: 1, executed },
-            Error::Overloaded { what: "the queue", executed },
+            Error::Overloaded { what: Queue::Other("the queue"), executed },
             Error::DiskFull { executed },
             Error::IndexFull { executed },
             Error::ClockSkew { executed },
@@ -325,6 +325,7 @@ pub fn every_error() -> Vec<Error> {
         | Error::NotStrong(_)
         | Error::Unavailable { .. }
         | Error::NotServing(_)
+        | Error::StaleLayout
         | Error::NotLeader { .. }
         | Error::CrossSlot
         | Error::WrongType(_)

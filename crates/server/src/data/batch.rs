@@ -3,7 +3,7 @@
 //! The size of a response is unknown until its values are read, and then the memory is spent. So a
 //! batch that could be large reads the lengths first, reserves memory, and fetches only what fits.
 
-use kvorum_core::{Error, Executed, Identity, Op, Outcome, Reply, Request};
+use kvorum_core::{Error, Executed, Identity, Op, Outcome, Queue, Reply, Request};
 
 use super::guard::Authorized;
 use super::{Call, Data, Reservation, answer};
@@ -22,7 +22,7 @@ const SMALL_BYTES: usize = 4 << 20;
 
 /// Why a read of a batch was left out.
 const ANSWER_FULL: Error = Error::Overloaded {
-    what: "the response of the batch (33554432 bytes of values)",
+    what: Queue::Other("the response of the batch (33554432 bytes of values)"),
     executed: Executed::No,
 };
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Outcome};
+use kvorum_core::{Error, Executed, Outcome, Queue};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -12,7 +12,7 @@ const BUDGET_BYTES: usize = 64 << 20;
 const EXEMPT_BYTES: usize = 1 << 20;
 
 const EXHAUSTED: Error = Error::Overloaded {
-    what: "the node's memory for batch responses (67108864 bytes)",
+    what: Queue::Other("the node's memory for batch responses (67108864 bytes)"),
     executed: Executed::No,
 };
 

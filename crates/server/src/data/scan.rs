@@ -58,7 +58,7 @@ impl Data {
         let deadline = self.backend.now().mono + checked_timeout(scan.timeout)?;
         loop {
             let page = self.scan_in(identity, scan, &layout, keyspace, deadline).await;
-            if page != Err(Error::STALE_LAYOUT) || self.layout()?.version() == layout.version() {
+            if page != Err(Error::StaleLayout) || self.layout()?.version() == layout.version() {
                 return page;
             }
             // The keyspace was split. A cursor names a slot, so it stays valid.

@@ -21,9 +21,10 @@ pub const fn code(error: &Error) -> Code {
         Error::NotStrong(_) | Error::WrongType(_) => Code::FailedPrecondition,
         Error::Unauthenticated(_) => Code::Unauthenticated,
         Error::Forbidden(_) => Code::PermissionDenied,
-        Error::Unavailable { .. } | Error::NotServing(_) | Error::NotLeader { .. } => {
-            Code::Unavailable
-        }
+        Error::Unavailable { .. }
+        | Error::NotServing(_)
+        | Error::StaleLayout
+        | Error::NotLeader { .. } => Code::Unavailable,
         Error::Timeout { .. } => Code::DeadlineExceeded,
         Error::Overloaded { .. } | Error::DiskFull { .. } | Error::IndexFull { .. } => {
             Code::ResourceExhausted

@@ -9,7 +9,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use http::header::{CONTENT_TYPE, EXPECT};
-use kvorum_core::{Error, Executed};
+use kvorum_core::{Error, Executed, Queue};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_stream::StreamExt;
@@ -131,7 +131,7 @@ impl Payload {
 fn reserve(budget: &Semaphore, length: usize) -> Result<SemaphorePermit<'_>, Problem> {
     let kib = u32::try_from(length.div_ceil(1024)).unwrap_or(u32::MAX);
     budget.try_acquire_many(kib).map_err(|_| {
-        let what = "the memory for bodies of requests (67108864 bytes)";
+        let what = Queue::Other("the memory for bodies of requests (67108864 bytes)");
         Problem::from(Error::Overloaded { what, executed: Executed::No })
     })
 }

@@ -26,6 +26,7 @@ pub const fn status(error: &Error) -> StatusCode {
         | Error::Overloaded { .. }
         | Error::ClockSkew { .. }
         | Error::NotServing(_)
+        | Error::StaleLayout
         | Error::NotLeader { .. } => StatusCode::SERVICE_UNAVAILABLE,
         Error::Timeout { .. } => StatusCode::GATEWAY_TIMEOUT,
         Error::DiskFull { .. } | Error::IndexFull { .. } => StatusCode::INSUFFICIENT_STORAGE,

@@ -258,8 +258,8 @@ mod tests {
         let prefix = attached(&mut subscribers, "");
         subscribers.skip_to(&other, Hlc(5));
         assert!(matches!(subscribers.take(prefix), Ok(Delivery::Attached(_))));
-        subscribers.fail(&other, &Error::STALE_LAYOUT);
-        assert_eq!(subscribers.take(prefix), Err(Error::STALE_LAYOUT));
+        subscribers.fail(&other, &Error::StaleLayout);
+        assert_eq!(subscribers.take(prefix), Err(Error::StaleLayout));
         let unmoved = FeedCursor::new(&target.slots(), Hlc(0));
         assert_eq!(subscribers.take(key), Ok(Delivery::Changes(vec![], unmoved)));
     }

@@ -17,7 +17,7 @@ use kvorum_control::{
 };
 use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, KeyspaceId, Mono,
-    Op, Outcome, Reply, Request, Step, Txn, Want, limits,
+    Op, Outcome, Queue, Reply, Request, Step, Txn, Want, limits,
 };
 use kvorum_replication::Ticket;
 
@@ -92,10 +92,7 @@ impl Updates {
         if self.queued_bytes > MAX_QUEUED_BYTES {
             return self.finish(
                 queued,
-                Err(Error::Overloaded {
-                    what: crate::wire::queue::METADATA,
-                    executed: Executed::No,
-                }),
+                Err(Error::Overloaded { what: Queue::Metadata, executed: Executed::No }),
             );
         }
         self.queue.push_back(queued);

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use kvorum_core::{
-    Action, Error, Executed, Frame, Op, Outcome, Output, Reply, Step, Txn, Wait, WaiterId,
+    Action, Error, Executed, Frame, Op, Outcome, Output, Queue, Reply, Step, Txn, Wait, WaiterId,
 };
 
 use super::world::{TIMEOUT, World, get, id, key_in, put, request};
-use crate::wire::queue;
 use crate::{Class, In, Out};
 
 fn add(key: &str) -> Op {
@@ -110,7 +109,7 @@ fn who_waits_for_nodes_that_take_nothing_more_is_told_so() {
     world.end_turn(id(4));
     // Nothing is delivered.
     world.pass(TIMEOUT);
-    let full = Error::Overloaded { what: queue::PEER, executed: Executed::No };
+    let full = Error::Overloaded { what: Queue::Peer, executed: Executed::No };
     assert_eq!(world.answer(writes[6]), Some(Err(full)));
 }
 

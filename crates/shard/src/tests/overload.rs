@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Cursor, Error, Executed, Op, PartitionId, Reply, ScanLimit, Slot, Want};
+use kvorum_core::{Cursor, Error, Executed, Op, PartitionId, Queue, Reply, ScanLimit, Slot, Want};
 use kvorum_replication::Event;
-use kvorum_replication::queue::TO_REPLICA;
 
 use super::world::{TIMEOUT, World, get, id, key_in, put};
-use crate::wire::queue;
 use crate::{Class, In, Out};
 
 /// Requests at node 1 wait for so long in every turn of ten seconds.
@@ -26,7 +24,7 @@ fn clients_are_refused_while_requests_wait_too_long_and_replicas_are_not() {
     let tickets: Vec<_> = (0..100).map(|_| world.ask(id(1), put("k", "v"))).collect();
     world.end_turn(id(1));
     world.settle();
-    let refused = Error::Overloaded { what: queue::TURN, executed: Executed::No };
+    let refused = Error::Overloaded { what: Queue::Turn, executed: Executed::No };
     let refused = |ticket: &_| world.answer(*ticket) == Some(Err(refused.clone()));
     let count = tickets.iter().filter(|ticket| refused(ticket)).count();
     assert!((70..100).contains(&count), "{count}");
@@ -81,7 +79,7 @@ fn the_pages_of_all_scans_together_are_bounded() {
         world.settle();
     }
     let tickets: Vec<_> = (0..16).map(|partition| world.ask(id(1), scan(partition))).collect();
-    let refused = Error::Overloaded { what: queue::PENDING, executed: Executed::No };
+    let refused = Error::Overloaded { what: Queue::Pending, executed: Executed::No };
     let refused = |ticket: &_| world.answer(*ticket) == Some(Err(refused.clone()));
     // Two pages of 4000 bytes each, and what is kept beside them.
     assert_eq!(tickets.iter().filter(|ticket| !refused(ticket)).count(), 2);
@@ -154,6 +152,6 @@ fn a_send_window_that_stays_full_is_reported_as_overload() {
     let ticket = world.ask(id(1), put("k", "v"));
     world.end_turn(id(1));
     world.pass(TIMEOUT);
-    let refused = Error::Overloaded { what: TO_REPLICA, executed: Executed::No };
+    let refused = Error::Overloaded { what: Queue::ToReplica, executed: Executed::No };
     assert_eq!(world.answer(ticket), Some(Err(refused)));
 }

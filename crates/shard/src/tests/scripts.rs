@@ -2,14 +2,14 @@
 
 use kvorum_core::layout::Placement;
 use kvorum_core::{
-    Cursor, Error, Executed, Keyspace, KeyspaceId, Layout, Op, Outcome, PartitionId, Reply,
+    Cursor, Error, Executed, Keyspace, KeyspaceId, Layout, Op, Outcome, PartitionId, Queue, Reply,
     Request, ScanLimit, Slot, Want,
 };
 use kvorum_replication::{Event, Message, OpId};
 
 use super::world::{TIMEOUT, World, get, id, key_in, layout, put, request};
 use crate::links::Links;
-use crate::wire::{Envelope, queue};
+use crate::wire::Envelope;
 use crate::{Class, In, Options, Out};
 
 fn value(outcome: Option<Outcome<Reply>>) -> String {
@@ -92,7 +92,7 @@ fn requests_that_make_no_sense_are_answered_at_once() {
         assert!(matches!(world.answer(ticket), Some(Err(Error::Invalid(_)))));
     }
     let replaced = world.submit(id(1), request(Op::Count { partition }, deadline));
-    assert_eq!(world.answer(replaced), Some(Err(Error::STALE_LAYOUT)));
+    assert_eq!(world.answer(replaced), Some(Err(Error::StaleLayout)));
     for keyspace in [KeyspaceId::LOCAL, KeyspaceId(9)] {
         let ticket = world.submit(id(1), Request { keyspace, ..request(get("k"), deadline) });
         assert!(matches!(world.answer(ticket), Some(Err(Error::NoKeyspace(_)))));
@@ -203,7 +203,7 @@ fn a_layout_that_takes_a_partition_away_fails_its_pending_writes_and_retries_its
 
 #[test]
 fn more_than_may_be_pending_is_refused() {
-    let overloaded = Some(Err(Error::Overloaded { what: queue::PENDING, executed: Executed::No }));
+    let overloaded = Some(Err(Error::Overloaded { what: Queue::Pending, executed: Executed::No }));
     let mut world = World::new(3, |options| options.max_pending_requests = 2);
     let tickets = [1, 2, 3].map(|_| world.ask(id(1), put("k", "v")));
     assert_eq!(tickets.map(|ticket| world.answer(ticket)), [None, None, overloaded.clone()]);

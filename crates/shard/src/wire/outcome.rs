@@ -2,30 +2,30 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_flag, get_size, put_flag, put_size};
-use kvorum_core::{Error, Executed, NodeId, Outcome, Refused, Reply, ValueType};
+use kvorum_core::{Error, Executed, NodeId, Outcome, Queue, Reply, ValueType};
 use kvorum_replication::wire::WireError;
 use kvorum_replication::wire::reply::{get_reply, put_reply};
 
 use super::{get_text, put_text};
 
-/// The queues an [`Error::Overloaded`] of this crate names.
-pub(crate) mod queue {
-    /// Requests of clients (and of nodes that forward) which have no answer yet.
-    pub(crate) const PENDING: &str = "the queue of pending requests";
-    /// What a request would have to join on its way to another node.
-    pub(crate) const PEER: &str = "the queue to the coordinating node";
-    /// Requests that wait for their turn.
-    pub(crate) const TURN: &str = "the queue for this node's turn";
-    /// Effects that wait for the log.
-    pub(crate) const LOG: &str = "the queue behind the log";
-    /// Any queue of a node whose name for it this node does not know.
-    pub(crate) const OTHER: &str = "a queue of the coordinating node";
-    /// Changes of the metadata that wait for earlier ones.
-    pub(crate) const METADATA: &str = "the queue of metadata changes";
-    /// Every name above.
-    pub(super) const ALL: [&str; 6] = [PENDING, PEER, TURN, LOG, OTHER, METADATA];
-}
-
+/// The wire format names a queue by one of these texts. They are frozen, whatever users are shown.
+const QUEUES: [(Queue, &str); 12] = [
+    (Queue::Pending, "the queue of pending requests"),
+    (Queue::Peer, "the queue to the coordinating node"),
+    (Queue::Turn, "the queue for this node's turn"),
+    (Queue::Held, "the queue behind the log"),
+    (Queue::Frame, "the frame of this turn"),
+    (Queue::Metadata, "the queue of metadata changes"),
+    (Queue::ToReplica, "the queue to a replica"),
+    (Queue::Replica, "a replica"),
+    (Queue::RaftLog, "the log of the partition"),
+    (Queue::BlockedCommands, "the queue of blocked commands"),
+    (Queue::SlowCommands, "the queue of slow commands"),
+    (Queue::Repair, "the queue of requests that wait for a repair"),
+];
+const UNKNOWN_QUEUE: &str = "a queue of the coordinating node";
+/// [`Error::StaleLayout`] travels as [`Error::NotServing`] with this frozen text.
+const STALE_LAYOUT: &str = "the partition has moved or split";
 const SOME_OPERATION: &str = "this operation";
 
 /// Appends an answer.
@@ -71,7 +71,7 @@ fn encode_error(error: &Error, out: &mut BytesMut) {
         }
         Error::Overloaded { what, executed } => {
             out.put_u8(6);
-            put_text(out, what);
+            put_text(out, encode_queue(*what));
             put_executed(out, *executed);
         }
         Error::DiskFull { executed } => put_kind(out, 7, *executed),
@@ -81,6 +81,10 @@ fn encode_error(error: &Error, out: &mut BytesMut) {
         Error::NotServing(text) => {
             out.put_u8(11);
             put_text(out, text);
+        }
+        Error::StaleLayout => {
+            out.put_u8(11);
+            put_text(out, STALE_LAYOUT);
         }
         Error::CoordinatorLost { executed } => put_kind(out, 12, *executed),
         Error::NotLeader { leader } => {
@@ -115,14 +119,17 @@ fn decode_error(input: &mut Bytes) -> Result<Error, WireError> {
             executed: get_executed(input)?,
         },
         6 => Error::Overloaded {
-            what: known_queue(&get_text(input)?),
+            what: decode_queue(&get_text(input)?),
             executed: get_executed(input)?,
         },
         7 => Error::DiskFull { executed: get_executed(input)? },
         8 => Error::IndexFull { executed: get_executed(input)? },
         9 => Error::ClockSkew { executed: get_executed(input)? },
         10 => Error::Corrupt { executed: get_executed(input)? },
-        11 => Error::NotServing(get_text(input)?.into()),
+        11 => match get_text(input)? {
+            text if text == STALE_LAYOUT => Error::StaleLayout,
+            text => Error::NotServing(text.into()),
+        },
         12 => Error::CoordinatorLost { executed: get_executed(input)? },
         13 => Error::NotLeader { leader: NodeId::new(input.try_get_u32_le()?) },
         14 => Error::CrossSlot,
@@ -136,14 +143,12 @@ fn decode_error(input: &mut Bytes) -> Result<Error, WireError> {
     })
 }
 
-/// The names of queues are static strings, so only those that this release knows can be decoded.
-fn known_queue(text: &str) -> &'static str {
-    let of_store = match Error::no_room(Refused::FrameFull) {
-        Error::Overloaded { what, .. } => Some(what),
-        _ => None,
-    };
-    let mut known = queue::ALL.into_iter().chain(kvorum_replication::queue::ALL).chain(of_store);
-    known.find(|known| *known == text).unwrap_or(queue::OTHER)
+fn encode_queue(queue: Queue) -> &'static str {
+    QUEUES.iter().find(|(known, _)| *known == queue).map_or(UNKNOWN_QUEUE, |(_, text)| text)
+}
+
+fn decode_queue(text: &str) -> Queue {
+    QUEUES.iter().find(|(_, known)| *known == text).map_or(Queue::Unknown, |(queue, _)| *queue)
 }
 
 fn put_kind(out: &mut BytesMut, kind: u8, executed: Executed) {
@@ -167,15 +172,25 @@ mod tests {
     fn a_forwarded_overload_error_keeps_its_queue() {
         let overloaded = |what| Error::Overloaded { what, executed: Executed::No };
         for error in [
-            overloaded("the queue of slow commands"),
-            overloaded("the queue of requests that wait for a repair"),
-            overloaded("the queue of metadata changes"),
-            overloaded("the log of the partition"),
-            Error::no_room(Refused::FrameFull),
+            overloaded(Queue::SlowCommands),
+            overloaded(Queue::Repair),
+            overloaded(Queue::Metadata),
+            overloaded(Queue::RaftLog),
+            Error::no_room(kvorum_core::Refused::FrameFull),
         ] {
             let mut out = BytesMut::new();
             encode_error(&error, &mut out);
             assert_eq!(decode_error(&mut out.freeze()).unwrap(), error);
         }
+    }
+
+    #[test]
+    fn a_stale_layout_keeps_its_released_encoding() {
+        let mut released = BytesMut::new();
+        encode_error(&Error::NotServing("the partition has moved or split".into()), &mut released);
+        let mut out = BytesMut::new();
+        encode_error(&Error::StaleLayout, &mut out);
+        assert_eq!(out, released);
+        assert_eq!(decode_error(&mut released.freeze()).unwrap(), Error::StaleLayout);
     }
 }

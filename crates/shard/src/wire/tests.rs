@@ -4,7 +4,7 @@ use kvorum_core::codec::TRUNCATED;
 use kvorum_core::{
     BatchOp, BatchOpKind, Consistency, Cursor, Dump, DumpPage, Error, Executed, Expiry, FeedEntry,
     FeedPage, FeedRead, Header, Hlc, IdempotencyKey, Identity, Item, KeyspaceId, Load, Mono, Op,
-    ScanLimit, Slot, ValueType, Version, Want, WriteBatch, Writer,
+    Queue, ScanLimit, Slot, ValueType, Version, Want, WriteBatch, Writer,
 };
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option, prop_oneof};
@@ -166,7 +166,7 @@ fn reply() -> impl Strategy<Value = Reply> {
 
 fn error() -> impl Strategy<Value = Error> {
     let executed = || prop_oneof![Just(Executed::No), Just(Executed::Unknown)];
-    let queues = [queue::PENDING, queue::PEER, queue::LOG, queue::OTHER];
+    let queues = [Queue::Pending, Queue::Peer, Queue::Held, Queue::Unknown];
     prop_oneof![
         "\\PC{0,20}".prop_map(Error::invalid),
         "\\PC{0,20}".prop_map(Error::NoKeyspace),
@@ -312,9 +312,10 @@ proptest! {
 #[test]
 fn a_queue_unknown_here_is_still_a_queue() {
     let mut encoded = BytesMut::new();
-    let error = Error::Overloaded { what: "the seventh queue", executed: Executed::No };
+    let error =
+        Error::Overloaded { what: Queue::Other("the seventh queue"), executed: Executed::No };
     Envelope::Forwarded { id: Ticket(1), outcome: Err(error) }.encode(&mut encoded);
     let decoded = Envelope::decode(&mut encoded.freeze());
-    let expected = Error::Overloaded { what: queue::OTHER, executed: Executed::No };
+    let expected = Error::Overloaded { what: Queue::Unknown, executed: Executed::No };
     assert_eq!(decoded, Ok(Envelope::Forwarded { id: Ticket(1), outcome: Err(expected) }));
 }

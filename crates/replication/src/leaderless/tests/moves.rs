@@ -71,7 +71,7 @@ fn a_stale_scan_is_refused(world: &mut World) -> bool {
     adopt(world, &[1, 2, 4], Fenced);
     adopt(world, &[1, 4], Cleanup);
     ask(world, &[1, 4], put("a", "1"), Quorum).unwrap();
-    ask(world, &[3, 2], scan(), Quorum) == Err(Error::STALE_LAYOUT)
+    ask(world, &[3, 2], scan(), Quorum) == Err(Error::StaleLayout)
 }
 
 fn the_target_has_what_one_source_missed(world: &mut World) -> bool {

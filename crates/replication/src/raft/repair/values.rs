@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use kvorum_commands::FullKey;
 use kvorum_core::{
-    Change, Error, Executed, KeyspaceId, Mono, NodeId, ReadError, Request, RequestId, Slot, mutated,
+    Change, Error, Executed, KeyspaceId, Mono, NodeId, Queue, ReadError, Request, RequestId, Slot,
+    mutated,
 };
 
 use crate::raft::Mutation;
@@ -79,7 +80,7 @@ impl ValueFetcher {
     /// Holds a request and fetches its value.
     pub(crate) fn hold(&mut self, blocked: Blocked, options: &Options, ctx: &mut Context<'_>) {
         if self.held_bytes >= options.limits.max_queued_bytes {
-            let what = crate::queue::REPAIR;
+            let what = Queue::Repair;
             ctx.out.reply(blocked.ticket, Err(Error::Overloaded { what, executed: Executed::No }));
         } else if let Some(op) = self.repair.fetch(ctx, blocked.key.clone()) {
             self.held_bytes += blocked.weight();

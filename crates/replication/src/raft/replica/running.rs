@@ -260,7 +260,7 @@ impl Running {
         let reads = !request.op.is_write();
         let is_split = options.children.is_some() || self.consensus.log().state().is_sealed();
         if is_split && !(reads && mutated!(options, Mutation::ReadAfterSplit)) {
-            return ctx.out.reply(ticket, Err(Error::STALE_LAYOUT));
+            return ctx.out.reply(ticket, Err(Error::StaleLayout));
         }
         match request.op {
             // A lease would have to be renewed by entries for as long as anybody watches.

@@ -307,7 +307,7 @@ fn a_recovered_partition_refuses_a_reader_that_does_not_know_of_the_recovery() {
     cluster.force(PARTITION, &[3]);
     cluster.finish_move(PARTITION);
     let at = |version| FeedRead::head(Slot::default()).fenced(version, FEED_FENCE_LEVEL);
-    assert_eq!(read(&mut cluster, at(before)), Err(Error::STALE_LAYOUT));
+    assert_eq!(read(&mut cluster, at(before)), Err(Error::StaleLayout));
     let after = cluster.layout.version();
     assert!(read(&mut cluster, at(after)).is_ok());
 }

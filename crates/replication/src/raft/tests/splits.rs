@@ -88,7 +88,7 @@ fn a_sealed_parent_answers_nothing_on_a_node_with_the_old_layout() {
                 .into_iter()
                 .all(|request| {
                     let ticket = cluster.submit(2, PARTITION, request, None);
-                    cluster.answer(ticket) == Err(Error::STALE_LAYOUT)
+                    cluster.answer(ticket) == Err(Error::StaleLayout)
                 })
         });
     }
@@ -109,7 +109,7 @@ fn a_read_that_waits_for_the_split_entry_is_refused() {
             Request { consistency: Some(Consistency::Follower), ..request(get("k0")) },
             None,
         );
-        cluster.answer(ticket) == Err(Error::STALE_LAYOUT)
+        cluster.answer(ticket) == Err(Error::StaleLayout)
     });
 }
 
