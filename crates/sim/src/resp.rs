@@ -30,7 +30,7 @@ use crate::world::{Event, World};
 /// Its own eventual keyspace. In that of the other clients, its keys would upset their counts.
 pub(crate) const KEYSPACE: KeyspaceId = KeyspaceId(6);
 /// The Redis database of that keyspace.
-pub(crate) const EVENTUAL: u16 = 0;
+pub(crate) const EVENTUAL: u16 = 2;
 /// The Redis database of the strong keyspace.
 pub(crate) const STRONG: u16 = 1;
 /// The tickets of its calls are numbered from here on.
@@ -157,7 +157,8 @@ impl World {
             return;
         }
         let mut running = self.member_indexes();
-        running.retain(|&host| self.hosts.get(host).is_some_and(|host| host.node.is_some()));
+        // Without a layout SELECT fails, and the rest of the pipeline would run in database 0.
+        running.retain(|&host| self.hosts.get(host).is_some_and(|host| host.metadata.is_some()));
         if running.is_empty() {
             return self.schedule_round();
         }
