@@ -12,7 +12,7 @@ use kvorum_core::{
 use kvorum_replication::pace::{BackgroundLimits, PendingHints};
 use kvorum_replication::{Event, Report, Ticket, leaderless, raft};
 
-use crate::{Comparison, Mutation};
+use crate::Mutation;
 
 /// Limits of a shard. All are per node.
 #[derive(Clone, Debug)]
@@ -258,6 +258,19 @@ pub enum Class {
     Data,
     /// Large messages.
     Bulk,
+}
+
+/// Statistics of the rounds with one peer, for metrics and status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The node.
+    pub with: NodeId,
+    /// How many rounds were answered on this connection.
+    pub rounds: u64,
+    /// How many partitions differed, or changed just then, in the last one.
+    pub unequal: usize,
+    /// A round is in flight.
+    pub in_flight: bool,
 }
 
 /// Statistics of a node's Raft groups.

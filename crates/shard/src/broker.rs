@@ -12,6 +12,7 @@ mod backlog;
 mod epochs;
 mod interest;
 mod mesh;
+mod message;
 mod scripts;
 mod sources;
 mod subscribers;
@@ -30,13 +31,17 @@ use kvorum_core::{Mono, NodeId, Now, Publication, limits};
 pub(crate) use self::backlog::RESEND_TIMEOUT;
 use self::interest::Interest;
 use self::mesh::Mesh;
+#[cfg(test)]
+pub(crate) use self::message::Position;
+pub(crate) use self::message::{BrokerMessage, StreamItem};
+#[cfg(test)]
+pub(crate) use self::scripts::Script;
 use self::scripts::Scripts;
-pub(crate) use self::scripts::{Script, Sha};
+use self::scripts::Sha;
 use self::sources::{Order, Sources};
 use self::subscribers::Subscribers;
 pub use self::subscribers::{Delivery, MAX_MAILBOX, Origin};
 pub use self::topics::{Databases, MAX_SUBSCRIPTIONS, Topic, TopicKind};
-use crate::wire::{BrokerMessage, StreamItem};
 
 /// The longest channel name or pattern, in bytes.
 pub const MAX_CHANNEL: usize = limits::MAX_KEY;

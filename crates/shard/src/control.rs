@@ -15,10 +15,10 @@ use std::time::Duration;
 use kvorum_control::{ClusterState, Command, Metadata, NodeState, Plan, Policy, Reconciler, apply};
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
-    Error, Keyspace, KeyspaceId, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply, Request, Slot,
-    mutated,
+    Error, Keyspace, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply,
+    Request, Slot, Store,
 };
-use kvorum_replication::{Input, Message, Ticket, WriteKind};
+use kvorum_replication::{Message, Ticket, WriteKind};
 
 use self::copy::LocalCopy;
 use self::exchange::Exchange;
@@ -26,10 +26,12 @@ use self::loss::DataLoss;
 use self::reporter::{IDLE_INTERVAL, Reporter};
 use self::seals::Seals;
 use self::updates::{Update, Updates};
-use crate::pending::Origin;
-use crate::shard::{Shard, Turn};
+use crate::groups::{Entry, Groups};
+use crate::held::Held;
+use crate::links::Links;
+use crate::turn::Turn;
 use crate::wire::ControlMessage;
-use crate::{ControlOptions, Mutation, Out};
+use crate::{ControlOptions, Options, Out};
 
 /// The ticket of the request to the metadata group.
 pub(crate) const CONTROL_TICKET: Ticket = Ticket(u64::MAX);
@@ -65,6 +67,17 @@ pub(crate) struct Control {
     /// Set only by the simulator.
     delayed: bool,
     deadline: Mono,
+}
+
+/// How far the replicas that an adoption opens can be trusted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NewReplicas {
+    /// Their stored state is all that they have acknowledged.
+    Trusted,
+    /// This node has lost data, so they are rebuilt.
+    Lost,
+    /// Another disk has served as this node, so eventual ones catch up first.
+    Stale,
 }
 
 /// A term in which this node leads the metadata group.
@@ -280,6 +293,231 @@ impl Control {
         }
     }
 
+    /// The metadata in force and the reports of the nodes.
+    pub(crate) fn cluster(&self) -> ClusterState {
+        ClusterState {
+            metadata: Arc::clone(self.copy.running()),
+            view: self.exchange.view().clone(),
+        }
+    }
+
+    pub(crate) const fn take_marked_stale(&mut self) -> bool {
+        std::mem::replace(&mut self.marked_stale, false)
+    }
+
+    #[cfg(feature = "mutations")]
+    pub(crate) const fn delay_metadata(&mut self, delayed: bool) {
+        self.delayed = delayed;
+    }
+
+    /// Makes it run at the end of this turn.
+    pub(crate) const fn wake(&mut self) {
+        self.deadline = Mono(0);
+    }
+
+    /// Starts an administrative command on a shard that runs the metadata of version `running`.
+    pub(crate) fn administer(
+        &mut self,
+        ticket: Ticket,
+        command: Command,
+        dry_run: bool,
+        running: u64,
+        turn: &mut Turn<'_>,
+    ) {
+        let now = turn.now.mono;
+        if command != Command::Recover {
+            self.updates.push(Update::Admin { ticket, command, dry_run }, now);
+            return self.wake();
+        }
+        let outcome = if self.copy.is_gateway() {
+            Err(Error::invalid("a gateway cannot recover a cluster: ask a surviving data node"))
+        } else {
+            apply(self.copy.newest(), self.exchange.view(), &self.policy, &command)
+        };
+        match outcome {
+            // While the group has its majority, a recovery must not overwrite a concurrent change.
+            Ok(plan)
+                if !dry_run
+                    && keeps_voters(&plan.metadata)
+                    && plan.metadata.version() > running =>
+            {
+                self.updates.push(Update::Admin { ticket, command, dry_run }, now);
+                self.wake();
+            }
+            // Otherwise it has no quorum to commit to. It spreads from this node's copy.
+            Ok(plan) if !dry_run => {
+                self.offer(Arc::clone(&plan.metadata));
+                self.answers.push(Answer { ticket, plan, timeout: now + SPREAD_TIMEOUT });
+                self.wake();
+            }
+            outcome => turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) }),
+        }
+    }
+
+    /// Pauses a busy reconciler for a peer's write of the metadata. The compare-and-set of a distant
+    /// node would otherwise lose every retry, for as long as moves run.
+    pub(crate) fn yield_to_command(&mut self, round_trip: Duration, now: Mono) {
+        if let Some(leading) = &mut self.leading
+            && now < leading.proposed + CONTENTION
+        {
+            leading.not_before = now + RECONCILE_INTERVAL + COMMAND_ROUND_TRIPS * round_trip;
+        }
+    }
+
+    /// Whether the replicas of a keyspace take no request.
+    pub(crate) fn is_sealed(&self, keyspace: KeyspaceId) -> bool {
+        self.seals.contains(keyspace)
+    }
+
+    /// Whether a seal keeps a peer's message from its replica.
+    pub(crate) fn is_fenced(
+        &self,
+        layout: &Layout,
+        partition: PartitionId,
+        message: &Message,
+        now: Mono,
+    ) -> bool {
+        // A retired keyspace has drained under its seal, so only a node that is behind writes to it.
+        let is_late = |keyspace| {
+            self.feature_level() >= SEALING_LEVEL
+                && layout.keyspace(keyspace).is_some_and(Keyspace::is_retired)
+        };
+        match message {
+            Message::Write { record, kind: WriteKind::Client, .. } if is_late(record.keyspace) => {
+                true
+            }
+            _ => self.seals.blocks(layout, partition, message, now),
+        }
+    }
+
+    /// Counts a request to a local strong group.
+    pub(crate) fn count_load(&mut self, entry: &mut Entry, request: &Request, me: NodeId) {
+        for op in request.op.parts() {
+            entry.operations += 1;
+            if spans_slots(op) && entry.leads(me).is_some() {
+                self.reporter.count_cross_slot(request.keyspace);
+            }
+        }
+    }
+
+    /// Takes the version that the local replica of the metadata group has applied.
+    pub(crate) fn follow_replica(&mut self, store: &mut dyn Store) {
+        self.copy.follow_replica(store);
+    }
+
+    /// Begins to adopt the newest metadata, if the log has room. The shard must then switch to it.
+    pub(crate) fn begin_adoption(
+        &mut self,
+        options: &Options,
+        turn: &mut Turn<'_>,
+    ) -> Option<Arc<Metadata>> {
+        if self.delayed && !self.is_opening() {
+            return None;
+        }
+        let metadata = self.copy.begin(options, turn.store)?;
+        self.exchange.on_metadata(&metadata);
+        self.seals.adopt(&metadata, turn.now.mono);
+        self.wake();
+        Some(metadata)
+    }
+
+    /// Finishes an adoption if the log has room. The shard must then open its new replicas.
+    pub(crate) fn finish_adoption(
+        &mut self,
+        me: NodeId,
+        store: &mut dyn Store,
+    ) -> Option<NewReplicas> {
+        if !self.copy.finish(me, store) {
+            return None;
+        }
+        self.reporter.hasten();
+        Some(if self.loss.distrusts_new_replicas() {
+            NewReplicas::Lost
+        } else if self.stale.distrusts_new_replicas() {
+            NewReplicas::Stale
+        } else {
+            NewReplicas::Trusted
+        })
+    }
+
+    /// Reconciles, advances updates and sends what peers lack. Returns the next request to the
+    /// metadata group.
+    pub(crate) fn advance(
+        &mut self,
+        options: &Options,
+        groups: &Groups,
+        links: &mut Links,
+        held: &Held,
+        turn: &mut Turn<'_>,
+    ) -> Option<Request> {
+        let now = turn.now.mono;
+        let changed = self.exchange.take_changed();
+        if changed {
+            turn.out.push(Out::ViewChanged);
+        }
+        let term = groups.of(PartitionId::METADATA).and_then(|entry| entry.leads(options.me));
+        self.reconcile(term, changed, options.seed, now);
+        let request = self.advance_updates(options.raft.lease, turn);
+        self.exchange.send(&self.copy, now, links, turn.out);
+        if held.must_wait(Some(self.copy.written())).is_none() {
+            self.release_answers(turn);
+        }
+        self.schedule(now);
+        request
+    }
+
+    /// Reports the state of the replicas, and follows their return from a data loss.
+    pub(crate) fn observe_replicas(
+        &mut self,
+        me: NodeId,
+        layout: &Layout,
+        groups: &mut Groups,
+        links: &Links,
+        held: &Held,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.copy.is_gateway() || !self.copy.is_current() {
+            return;
+        }
+        let now = turn.now.mono;
+        let is_durable = |lsn| held.must_wait(Some(lsn)).is_none();
+        if self.reporter.deadline().is_some_and(|at| at <= now) {
+            self.reporter.poll(me, layout, groups, links, turn.store, now);
+        }
+        if self.seals.are_drained(self.reporter.version(), now)
+            && let Some(report) = self.reporter.take(is_durable)
+        {
+            self.exchange.publish(me, report);
+        }
+        if [self.loss, self.stale].contains(&DataLoss::Unconfirmed) {
+            self.confirm_copy(me, now);
+        }
+        let is_reset = || groups.iter().all(|entry| entry.group.has_recorded_loss());
+        let is_rebuilt = || {
+            groups.iter().all(|entry| {
+                !entry.is_rebuilding() || !layout.replicas(entry.partition).contains(&me)
+            })
+        };
+        if self.stale.has_reset(layout.version(), is_reset) {
+            self.stale = DataLoss::None;
+            self.marked_stale = true;
+        }
+        while let Some(step) =
+            self.loss.advance(layout.version(), is_reset, is_rebuilt, is_durable, turn.store)
+        {
+            turn.out.push(step);
+        }
+        if layout
+            .assignment(PartitionId::METADATA)
+            .is_some_and(|one| one.current == [me] && one.forced != layout.version())
+            && groups.of(PartitionId::METADATA).is_some_and(|entry| entry.is_rebuilding())
+            && let Some(restored) =
+                Reconciler::restore_sole_voter(self.copy.running(), self.exchange.view())
+        {
+            self.offer(Arc::new(restored));
+        }
+    }
+
     fn schedule(&mut self, now: Mono) {
         let deadlines = [
             (!self.copy.is_current() && !self.delayed).then_some(now + RETRY),
@@ -297,249 +535,6 @@ impl Control {
     }
 }
 
-impl Shard {
-    /// The metadata in force and the reports of the nodes; nothing with a fixed layout.
-    #[must_use]
-    pub fn cluster(&self) -> Option<ClusterState> {
-        let control = self.control.as_ref()?;
-        Some(ClusterState {
-            metadata: Arc::clone(control.copy.running()),
-            view: control.exchange.view().clone(),
-        })
-    }
-
-    /// Returns true once after [`In::Stale`](crate::In::Stale), when every eventual replica has logged that
-    /// it is stale.
-    pub fn take_marked_stale(&mut self) -> bool {
-        self.control.as_mut().is_some_and(|control| std::mem::take(&mut control.marked_stale))
-    }
-
-    /// A fault for the simulator: newer metadata is not adopted while this is set.
-    #[cfg(feature = "mutations")]
-    pub fn delay_metadata(&mut self, delayed: bool) {
-        self.notify_control(|control| control.delayed = delayed);
-    }
-
-    /// Passes an event to the control plane, which runs at the end of the turn.
-    pub(crate) fn notify_control(&mut self, event: impl FnOnce(&mut Control)) {
-        if let Some(control) = &mut self.control {
-            event(control);
-            control.deadline = Mono(0);
-        }
-    }
-
-    pub(crate) fn administer(
-        &mut self,
-        ticket: Ticket,
-        command: Command,
-        dry_run: bool,
-        turn: &mut Turn<'_>,
-    ) {
-        let now = turn.now.mono;
-        let outcome = match &self.control {
-            None => Err(Error::invalid("the layout of this node is fixed")),
-            Some(_) if command != Command::Recover => {
-                return self.notify_control(|control| {
-                    control.updates.push(Update::Admin { ticket, command, dry_run }, now);
-                });
-            }
-            Some(control) if control.copy.is_gateway() => {
-                Err(Error::invalid("a gateway cannot recover a cluster: ask a surviving data node"))
-            }
-            Some(control) => {
-                apply(control.copy.newest(), control.exchange.view(), &control.policy, &command)
-            }
-        };
-        match outcome {
-            // While the group has its majority, a recovery must not overwrite a concurrent change.
-            Ok(plan)
-                if !dry_run
-                    && keeps_voters(&plan.metadata)
-                    && plan.metadata.version() > self.layout.version() =>
-            {
-                self.notify_control(|control| {
-                    control.updates.push(Update::Admin { ticket, command, dry_run }, now);
-                });
-            }
-            // Otherwise it has no quorum to commit to. It spreads from this node's copy.
-            Ok(plan) if !dry_run => self.notify_control(|control| {
-                control.offer(Arc::clone(&plan.metadata));
-                control.answers.push(Answer { ticket, plan, timeout: now + SPREAD_TIMEOUT });
-            }),
-            outcome => turn.out.push(Out::Admin { ticket, outcome: outcome.map(Box::new) }),
-        }
-    }
-
-    /// Pauses a busy reconciler for a peer's write of the metadata. The compare-and-set of a distant
-    /// node would otherwise lose every retry, for as long as moves run.
-    pub(crate) fn yield_to_command(&mut self, now: Mono) {
-        let round_trip = self.pace.farthest(self.layout.nodes());
-        if let Some(leading) = self.control.as_mut().and_then(|control| control.leading.as_mut())
-            && now < leading.proposed + CONTENTION
-        {
-            leading.not_before = now + RECONCILE_INTERVAL + COMMAND_ROUND_TRIPS * round_trip;
-        }
-    }
-
-    /// Whether the replicas of a keyspace take no request.
-    pub(crate) fn is_sealed(&self, keyspace: KeyspaceId) -> bool {
-        self.control.as_ref().is_some_and(|control| control.seals.contains(keyspace))
-            && !mutated!(self.options, Mutation::IgnoreSeals)
-    }
-
-    /// Whether a seal keeps a peer's message from its replica.
-    pub(crate) fn is_fenced(&self, partition: PartitionId, message: &Message, now: Mono) -> bool {
-        let Some(control) =
-            self.control.as_ref().filter(|_| !mutated!(self.options, Mutation::IgnoreSeals))
-        else {
-            return false;
-        };
-        // A retired keyspace has drained under its seal, so only a node that is behind writes to it.
-        let is_late = |keyspace| {
-            control.feature_level() >= SEALING_LEVEL
-                && self.layout.keyspace(keyspace).is_some_and(Keyspace::is_retired)
-        };
-        match message {
-            Message::Write { record, kind: WriteKind::Client, .. } if is_late(record.keyspace) => {
-                true
-            }
-            _ => control.seals.blocks(&self.layout, partition, message, now),
-        }
-    }
-
-    /// Counts a request to a local strong group.
-    pub(crate) fn count_load(&mut self, group: usize, request: &Request) {
-        let (Some(entry), Some(control)) = (self.groups.get_mut(group), &mut self.control) else {
-            return;
-        };
-        for op in request.op.parts() {
-            entry.operations += 1;
-            if spans_slots(op) && entry.leads(self.options.me).is_some() {
-                control.reporter.count_cross_slot(request.keyspace);
-            }
-        }
-    }
-
-    /// Switches to the newest metadata, as far as the log has room. Returns whether anything changed.
-    pub(crate) fn adopt_metadata(&mut self, turn: &mut Turn<'_>) -> bool {
-        let next = self
-            .control
-            .as_mut()
-            .filter(|control| !control.delayed || control.is_opening())
-            .and_then(|control| control.copy.begin(&self.options, turn.store));
-        if let Some(metadata) = &next {
-            self.notify_control(|control| {
-                control.exchange.on_metadata(metadata);
-                control.seals.adopt(metadata, turn.now.mono);
-            });
-            self.time.set_nodes(&self.options, &timekeepers(metadata));
-            turn.out.push(Out::Metadata(Arc::clone(metadata)));
-            self.switch_layout(&metadata.layout, turn);
-        }
-        let Some(control) = &mut self.control else { return false };
-        if !control.copy.finish(self.options.me, turn.store) {
-            return next.is_some();
-        }
-        control.reporter.hasten();
-        let opened = self.groups.open(&self.options, &self.layout);
-        if control.loss.distrusts_new_replicas() {
-            self.rebuild(&opened, turn);
-        } else if control.stale.distrusts_new_replicas() {
-            self.mark_stale(&opened, turn);
-        }
-        // A replica must have read its state before it is reported.
-        for partition in opened {
-            if let Some(group) = self.groups.index(partition) {
-                self.local.push_back((group, Input::Deadline));
-            }
-        }
-        true
-    }
-
-    /// Does the control plane's work of this turn, if there is any.
-    pub(crate) fn run_control(&mut self, turn: &mut Turn<'_>) {
-        let me = self.options.me;
-        let now = turn.now.mono;
-        let Some(control) = self.control.as_mut().filter(|control| control.deadline <= now) else {
-            return;
-        };
-        control.copy.follow_replica(turn.store);
-        // Replicas finish their turn under a new layout before they are reported.
-        if !self.adopt_metadata(turn) {
-            self.observe_replicas(turn);
-        }
-        let Some(control) = &mut self.control else { return };
-        let changed = control.exchange.take_changed();
-        if changed {
-            turn.out.push(Out::ViewChanged);
-        }
-        let term = self.groups.of(PartitionId::METADATA).and_then(|entry| entry.leads(me));
-        control.reconcile(term, changed, self.options.seed, now);
-        let request = control.advance_updates(self.options.raft.lease, turn);
-        control.exchange.send(&control.copy, now, &mut self.links, turn.out);
-        if self.held.must_wait(Some(control.copy.written())).is_none() {
-            control.release_answers(turn);
-        }
-        control.schedule(now);
-        if let Some(mut request) = request {
-            if let Op::Txn(txn) = &mut request.op
-                && mutated!(self.options, Mutation::BlindMetadataWrite)
-            {
-                txn.compare.clear();
-            }
-            self.submit(Origin::Client(CONTROL_TICKET), request, None, turn);
-        }
-    }
-
-    /// Reports the state of the replicas, and follows their return from a data loss.
-    fn observe_replicas(&mut self, turn: &mut Turn<'_>) {
-        let Shard { control: Some(control), groups, layout, links, held, .. } = self else {
-            return;
-        };
-        if control.copy.is_gateway() || !control.copy.is_current() {
-            return;
-        }
-        let me = self.options.me;
-        let now = turn.now.mono;
-        let is_durable = |lsn| held.must_wait(Some(lsn)).is_none();
-        if control.reporter.deadline().is_some_and(|at| at <= now) {
-            control.reporter.poll(me, layout, groups, links, turn.store, now);
-        }
-        if control.seals.are_drained(control.reporter.version(), now)
-            && let Some(report) = control.reporter.take(is_durable)
-        {
-            control.exchange.publish(me, report);
-        }
-        if [control.loss, control.stale].contains(&DataLoss::Unconfirmed) {
-            control.confirm_copy(me, now);
-        }
-        let is_reset = || groups.iter().all(|entry| entry.group.has_recorded_loss());
-        let is_rebuilt = || {
-            groups.iter().all(|entry| {
-                !entry.is_rebuilding() || !layout.replicas(entry.partition).contains(&me)
-            })
-        };
-        if control.stale.has_reset(layout.version(), is_reset) {
-            control.stale = DataLoss::None;
-            control.marked_stale = true;
-        }
-        while let Some(step) =
-            control.loss.advance(layout.version(), is_reset, is_rebuilt, is_durable, turn.store)
-        {
-            turn.out.push(step);
-        }
-        if layout
-            .assignment(PartitionId::METADATA)
-            .is_some_and(|one| one.current == [me] && one.forced != layout.version())
-            && groups.of(PartitionId::METADATA).is_some_and(|entry| entry.is_rebuilding())
-            && let Some(restored) =
-                Reconciler::restore_sole_voter(control.copy.running(), control.exchange.view())
-        {
-            control.offer(Arc::new(restored));
-        }
-    }
-}
-
 /// Whether a version leaves the metadata group unforced.
 fn keeps_voters(metadata: &Metadata) -> bool {
     metadata
@@ -549,7 +544,7 @@ fn keeps_voters(metadata: &Metadata) -> bool {
 }
 
 /// The nodes whose clocks define cluster time. A drained or evicted node may be gone for good.
-fn timekeepers(metadata: &Metadata) -> Vec<NodeId> {
+pub(crate) fn timekeepers(metadata: &Metadata) -> Vec<NodeId> {
     let active = metadata.nodes.iter().filter(|(_, node)| node.state == NodeState::Active);
     let hosts = metadata.layout.assignments().flat_map(|(_, one)| &one.current);
     let nodes: BTreeSet<NodeId> = active.map(|(id, _)| id).chain(hosts).copied().collect();

@@ -7,11 +7,7 @@
 use std::collections::VecDeque;
 
 use kvorum_core::{Mono, NodeId, PartitionId, Store};
-use kvorum_replication::{Input, Message};
-
-use crate::peers::not_a_replica;
-use crate::shard::{Shard, Turn};
-use crate::wire::Envelope;
+use kvorum_replication::Message;
 
 /// What a waiting write occupies besides its key and value.
 const OVERHEAD: usize = size_of::<DeferredWrite>();
@@ -25,15 +21,15 @@ pub(crate) struct DeferredWrites {
 }
 
 #[derive(Debug)]
-struct DeferredWrite {
-    from: NodeId,
-    partition: PartitionId,
-    message: Message,
-    since: Mono,
+pub(crate) struct DeferredWrite {
+    pub(crate) from: NodeId,
+    pub(crate) partition: PartitionId,
+    pub(crate) message: Message,
+    pub(crate) since: Mono,
 }
 
 impl DeferredWrite {
-    fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         match &self.message {
             Message::Write { record, .. } => OVERHEAD + record.weight(),
             _ => OVERHEAD,
@@ -75,7 +71,7 @@ impl DeferredWrites {
     }
 
     /// The oldest write, if the open frame has room for it.
-    fn pop(&mut self, store: &mut dyn Store) -> Option<DeferredWrite> {
+    pub(crate) fn pop(&mut self, store: &mut dyn Store) -> Option<DeferredWrite> {
         if let Message::Write { record, .. } = &self.queue.front()?.message
             && !store.fits_in_frame(record)
         {
@@ -84,32 +80,5 @@ impl DeferredWrites {
         let write = self.queue.pop_front()?;
         self.bytes -= write.weight();
         Some(write)
-    }
-}
-
-impl Shard {
-    /// Delivers the waiting writes that fit now. The layout and the seals may have changed meanwhile.
-    pub(crate) fn resume_writes(&mut self, turn: &mut Turn<'_>) {
-        for _ in 0..self.deferred.count() {
-            let Some(write) = self.deferred.pop(turn.store) else { return };
-            let weight = write.weight();
-            let DeferredWrite { from, partition, mut message, since } = write;
-            message.age(turn.now.mono.since(since));
-            let group = self.groups.index(partition);
-            if let Some(group) = group
-                && !self.is_fenced(partition, &message, turn.now.mono)
-            {
-                self.deliver(group, Input::Message { from, message }, weight, turn);
-                continue;
-            }
-            let Some(message) = not_a_replica(&message) else { continue };
-            if from != self.options.me {
-                self.links.push(from, &Envelope::Group { partition, message }, turn.out);
-            } else if let Some(group) = group {
-                self.local.push_back((group, Input::Message { from, message }));
-            } else {
-                self.orphans.on_parent_answer(partition, from, &message);
-            }
-        }
     }
 }

@@ -11,7 +11,7 @@ use kvorum_core::{Change, Hlc, Layout, Mode, Mono, NodeId, PartitionId, Store, m
 use kvorum_replication::{Group, Leadership, Root};
 
 pub(crate) use self::hosted::Hosted;
-use crate::{Mutation, Options, Shard};
+use crate::{Mutation, Options};
 
 /// Makes the group of a partition that `layout` gives to this node.
 pub(crate) type Factory = fn(&Options, &Layout, PartitionId) -> Option<Box<dyn Group + Send>>;
@@ -63,6 +63,27 @@ impl Groups {
     pub(crate) fn index(&self, partition: PartitionId) -> Option<usize> {
         let placement = self.indices.get(&partition.placement)?;
         *placement.get(usize::from(partition.number))?
+    }
+
+    /// The partitions whose replica on this node lost data and does not count in quorums yet.
+    pub(crate) fn rebuilding(&self, me: NodeId, layout: &Layout) -> BTreeSet<PartitionId> {
+        let has_lost_data = |entry: &&Entry| {
+            let Some(assignment) = layout.assignment(entry.partition) else { return false };
+            // A move or a split adds and removes replicas that have lost nothing.
+            let changing = !assignment.target().contains(&me)
+                || is_splitting(layout, entry.partition.placement);
+            assignment.current.contains(&me) && (entry.rebuild.is_some() || !changing)
+        };
+        self.iter()
+            .filter(|entry| entry.is_rebuilding())
+            .filter(has_lost_data)
+            .map(|entry| entry.partition)
+            .collect()
+    }
+
+    /// The group with an index.
+    pub(crate) fn get(&self, index: usize) -> Option<&Entry> {
+        self.entries.get(index)?.as_ref()
     }
 
     /// The group with an index.
@@ -291,28 +312,6 @@ pub(crate) fn teardown(
         }
     }
     changes
-}
-
-impl Shard {
-    /// The partitions whose replica on this node lost data and does not count in quorums yet.
-    #[must_use]
-    pub fn rebuilding(&self) -> BTreeSet<PartitionId> {
-        let layout = self.layout();
-        let me = self.options.me;
-        let has_lost_data = |entry: &&Entry| {
-            let Some(assignment) = layout.assignment(entry.partition) else { return false };
-            // A move or a split adds and removes replicas that have lost nothing.
-            let changing = !assignment.target().contains(&me)
-                || is_splitting(layout, entry.partition.placement);
-            assignment.current.contains(&me) && (entry.rebuild.is_some() || !changing)
-        };
-        self.groups
-            .iter()
-            .filter(|entry| entry.is_rebuilding())
-            .filter(has_lost_data)
-            .map(|entry| entry.partition)
-            .collect()
-    }
 }
 
 /// The replica of a partition, as the mode of its keyspaces wants it.

@@ -15,46 +15,33 @@
 mod admission;
 mod api;
 mod broker;
-mod brokering;
-mod clock_sync;
 mod control;
 mod deferred;
-mod effects;
-mod forwarding;
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::panic)]
 pub mod fuzzing;
 mod groups;
 mod held;
-mod leaders;
 mod links;
 mod local_lease;
-mod locality;
 mod mutation;
-mod orphans;
-mod peers;
-mod pending;
-mod quarantine;
-mod reconfigure;
-mod relay;
 mod rounds;
+mod router;
 mod shard;
-mod shedding;
-mod single;
 mod time;
+mod turn;
 mod wire;
 
 #[cfg(test)]
 mod tests;
 
-pub use api::{Class, ControlOptions, GroupStats, In, Options, Out, Stats};
+pub use api::{Class, Comparison, ControlOptions, GroupStats, In, Options, Out, Stats};
 pub use broker::{
     Broker, BrokerStats, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Origin,
     Preparation, Subscriber, Topic, TopicKind,
 };
 pub use frame::messages;
 pub use mutation::Mutation;
-pub use rounds::Comparison;
 pub use shard::Shard;
 pub use time::TimeBase;

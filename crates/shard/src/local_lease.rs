@@ -9,11 +9,10 @@
 use std::collections::BTreeMap;
 
 use kvorum_control::LOCAL_LEASE;
-use kvorum_core::{Consistency, Error, NodeId, Now, mutated};
+use kvorum_core::{Consistency, Error, Layout, NodeId, Now, mutated};
 
-use crate::Mutation;
 use crate::admission::Route;
-use crate::shard::Shard;
+use crate::{Mutation, Options};
 
 /// When the last clock probe that each peer answered was sent, by this machine's own clocks.
 #[derive(Debug, Default)]
@@ -36,7 +35,7 @@ impl Contacts {
 
     /// Lets the answers count of those peers whose metadata this node has. When a cut heals, the
     /// first answers arrive before the news of a replacement.
-    fn confirm(&mut self, has_metadata_of: impl Fn(NodeId) -> bool) {
+    pub(crate) fn confirm(&mut self, has_metadata_of: impl Fn(NodeId) -> bool) {
         self.answered.extend(self.pending.extract_if(.., |node, _| has_metadata_of(*node)));
     }
 
@@ -47,41 +46,33 @@ impl Contacts {
                 && u128::from(now.wall_ms.saturating_sub(sent.wall_ms)) < LOCAL_LEASE.as_millis()
         })
     }
-}
 
-impl Shard {
-    pub(crate) fn renew_local_lease(&mut self) {
-        let control = self.control.as_deref();
-        let version = self.layout.version();
-        self.contacts.confirm(|node| {
-            control.is_none_or(|control| {
-                control.version_of(node).is_some_and(|theirs| theirs <= version)
-            })
-        });
-    }
-
-    /// Checks that this replica may coordinate a request.
+    /// Checks that this replica may coordinate a request. `now` is by this machine's own clocks.
     ///
     /// # Errors
     /// It would be the whole local quorum, and has no lease; nothing was executed.
-    pub(crate) fn check_local_lease(&self, route: Route) -> Result<(), Error> {
-        if route.level != Consistency::LocalQuorum
-            || mutated!(self.options, Mutation::IgnoreLocalLease)
+    pub(crate) fn check_lease(
+        &self,
+        route: Route,
+        options: &Options,
+        layout: &Layout,
+        now: Now,
+    ) -> Result<(), Error> {
+        if route.level != Consistency::LocalQuorum || mutated!(options, Mutation::IgnoreLocalLease)
         {
             return Ok(());
         }
-        let me = self.options.me;
-        let regions = self.layout.regions();
+        let me = options.me;
+        let regions = layout.regions();
         let region = regions.of(me);
-        let replicas = self.layout.replicas(route.partition);
+        let replicas = layout.replicas(route.partition);
         if regions.within(region, replicas).count() > 1 {
             return Ok(());
         }
-        let now = self.time.system_now();
-        let in_contact = |node: NodeId| node == me || self.contacts.is_recent(node, now);
+        let in_contact = |node: NodeId| node == me || self.is_recent(node, now);
         let live = replicas.iter().filter(|node| in_contact(**node)).count();
         let need = replicas.len() / 2 + 1;
-        if live >= need || regions.within(region, self.layout.nodes()).all(in_contact) {
+        if live >= need || regions.within(region, layout.nodes()).all(in_contact) {
             return Ok(());
         }
         Err(Error::Unavailable { need, live })

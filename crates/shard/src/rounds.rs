@@ -11,13 +11,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::{Hlc, Mode, Mono, NodeId, PartitionId};
-use kvorum_replication::{Input, Peers, Root};
+use kvorum_core::{Hlc, Mono, NodeId, PartitionId};
+use kvorum_replication::Root;
 
-use crate::held::Effect;
-use crate::links::Incarnation;
-use crate::shard::{Shard, Turn};
-use crate::wire::Envelope;
+use crate::Comparison;
+use crate::wire::{Envelope, Run};
 
 /// How many roots one envelope holds.
 const ROOTS: usize = 4096;
@@ -53,36 +51,14 @@ struct Peer {
     unequal: usize,
 }
 
-/// Statistics of the rounds with one peer, for metrics and status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Comparison {
-    /// The node.
-    pub with: NodeId,
-    /// How many rounds were answered on this connection.
-    pub rounds: u64,
-    /// How many partitions differed, or changed just then, in the last one.
-    pub unequal: usize,
-    /// A round is in flight.
-    pub in_flight: bool,
-}
-
-/// Roots of consecutive partitions of a placement.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
-    /// The first partition.
-    pub(crate) first: PartitionId,
-    /// The hashes; [`NO_ROOT`] of a replica without.
-    pub(crate) hashes: Vec<u64>,
-}
-
 /// A comparison result that waits for the log to be durable.
 #[derive(Debug)]
 pub(crate) struct PendingResult {
     epoch: u64,
     /// When the roots here were taken.
-    taken: Mono,
+    pub(crate) taken: Mono,
     /// For each partition the write fence under which the roots were equal, if they were.
-    equal: Vec<(PartitionId, Option<Hlc>)>,
+    pub(crate) equal: Vec<(PartitionId, Option<Hlc>)>,
 }
 
 impl Rounds {
@@ -134,6 +110,72 @@ impl Rounds {
         self.peers.iter().map(comparison).collect()
     }
 
+    /// The nodes with which a round is due.
+    pub(crate) fn due(&self, now: Mono) -> Vec<NodeId> {
+        let due = self.peers.iter().filter(|(_, peer)| peer.next.is_some_and(|at| at <= now));
+        due.map(|(node, _)| *node).collect()
+    }
+
+    /// A round that is due cannot begin now.
+    pub(crate) fn postpone(&mut self, node: NodeId, now: Mono) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.next = Some(now + LATER);
+        }
+    }
+
+    /// Begins a round, and returns the envelopes that carry these roots.
+    pub(crate) fn begin(
+        &mut self,
+        node: NodeId,
+        roots: &[(PartitionId, Option<Root>)],
+        layout: u64,
+        now: Mono,
+    ) -> Vec<Envelope> {
+        let next = self.after(now, node, self.interval);
+        let Some(peer) = self.peers.get_mut(&node) else { return Vec::new() };
+        *peer = Peer { next, began: now, rounds: peer.rounds, ..Peer::default() };
+        let mut envelopes = Vec::new();
+        for roots in roots.chunks(ROOTS) {
+            self.begun += 1;
+            let asked = roots.iter().map(|(partition, root)| Some((*partition, (*root)?)));
+            peer.asked.insert(self.begun, asked.collect());
+            envelopes.push(Envelope::Roots { round: self.begun, layout, runs: runs(roots) });
+        }
+        envelopes
+    }
+
+    /// The result of comparing a peer's roots with those taken here at `taken`.
+    pub(crate) const fn result(
+        &self,
+        taken: Mono,
+        equal: Vec<(PartitionId, Option<Hlc>)>,
+    ) -> PendingResult {
+        PendingResult { epoch: self.epoch, taken, equal }
+    }
+
+    /// Takes the answer to roots that were sent. Nothing if that round was discarded.
+    pub(crate) fn on_answer(
+        &mut self,
+        from: NodeId,
+        round: u64,
+        equal: &[bool],
+    ) -> Option<PendingResult> {
+        let peer = self.peers.get_mut(&from)?;
+        let asked = peer.asked.remove(&round)?;
+        peer.rounds += u64::from(peer.asked.is_empty());
+        peer.unequal += equal.iter().filter(|equal| !**equal).count();
+        let equal = asked.into_iter().zip(equal).filter_map(|(asked, equal)| {
+            let (partition, root) = asked?;
+            Some((partition, equal.then_some(root.fence)))
+        });
+        Some(PendingResult { epoch: self.epoch, taken: peer.began, equal: equal.collect() })
+    }
+
+    /// Whether nothing has invalidated a result since its roots were taken.
+    pub(crate) const fn is_current(&self, result: &PendingResult) -> bool {
+        result.epoch == self.epoch
+    }
+
     /// A time about `span` from now; none if there are no rounds, or the other node begins them. Not
     /// all should meet at the same time for ever, so it is up to an eighth more or less.
     fn after(&self, now: Mono, node: NodeId, span: Duration) -> Option<Mono> {
@@ -144,154 +186,8 @@ impl Rounds {
     }
 }
 
-impl Shard {
-    /// Begins the rounds whose time has come.
-    pub(crate) fn begin_rounds(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now.mono;
-        let due =
-            self.rounds.peers.iter().filter(|(_, peer)| peer.next.is_some_and(|at| at <= now));
-        let due: Vec<NodeId> = due.map(|(node, _)| *node).collect();
-        for node in due {
-            let next = match self.begin_round(node, turn) {
-                true => self.rounds.after(now, node, self.rounds.interval),
-                false => Some(now + LATER),
-            };
-            if let Some(peer) = self.rounds.peers.get_mut(&node) {
-                peer.next = next;
-            }
-        }
-    }
-
-    /// Sends the roots of all partitions held here and there. False if that cannot be done now.
-    fn begin_round(&mut self, node: NodeId, turn: &mut Turn<'_>) -> bool {
-        let Some(incarnation) = self.links.incarnation(node).filter(|_| self.links.has_room(node))
-        else {
-            return false;
-        };
-        let Ok(after) = turn.store.commit(&[]) else { return false };
-        let layout = self.layout().version();
-        let roots = self.roots_with(node, turn);
-        if let Some(peer) = self.rounds.peers.get_mut(&node) {
-            peer.asked.clear();
-            peer.began = turn.now.mono;
-            peer.unequal = 0;
-        }
-        for roots in roots.chunks(ROOTS) {
-            self.rounds.begun += 1;
-            let round = self.rounds.begun;
-            let envelope = Envelope::Roots { round, layout, runs: runs(roots) };
-            let asked = roots.iter().map(|(partition, root)| Some((*partition, (*root)?)));
-            let asked = asked.collect();
-            if let Some(peer) = self.rounds.peers.get_mut(&node) {
-                peer.asked.insert(round, asked);
-            }
-            self.when_durable(
-                Some(after),
-                0,
-                Effect::Peer { to: node, incarnation, envelope },
-                turn,
-            );
-        }
-        true
-    }
-
-    /// The leaderless partitions that this node and another one hold, and their roots.
-    fn roots_with(&self, node: NodeId, turn: &Turn<'_>) -> Vec<(PartitionId, Option<Root>)> {
-        let layout = self.layout();
-        let eventual = layout.keyspaces().iter().filter(|ks| ks.mode == Mode::Eventual);
-        let eventual: Vec<u16> = eventual.map(|keyspace| keyspace.placement).collect();
-        let shared = layout.assignments().filter(|(partition, one)| {
-            eventual.contains(&partition.placement)
-                && one.current.contains(&node)
-                && one.current.contains(&self.options.me)
-        });
-        shared.map(|(partition, _)| (partition, self.root(partition, turn))).collect()
-    }
-
-    fn root(&self, partition: PartitionId, turn: &Turn<'_>) -> Option<Root> {
-        self.groups.root(self.groups.index(partition)?, turn.store)
-    }
-
-    /// Takes the roots of another node.
-    pub(crate) fn on_roots(
-        &mut self,
-        from: NodeId,
-        incarnation: Incarnation,
-        (round, layout): (u64, u64),
-        runs: &[Run],
-        turn: &mut Turn<'_>,
-    ) {
-        // Who holds what must be the same, or the numbers mean something else.
-        if layout != self.layout().version() {
-            return;
-        }
-        let Ok(after) = turn.store.commit(&[]) else { return };
-        let mut equal = Vec::new();
-        for run in runs {
-            for (number, hash) in (u32::from(run.first.number)..).zip(&run.hashes) {
-                let Ok(number) = u16::try_from(number) else { return };
-                let partition = PartitionId { number, ..run.first };
-                if !self.layout().replicas(partition).contains(&from) {
-                    return;
-                }
-                let root = self.root(partition, turn).filter(|root| hash_of(Some(*root)) == *hash);
-                equal.push((partition, root.map(|root| root.fence)));
-            }
-        }
-        let bits = equal.iter().map(|(_, fence)| fence.is_some()).collect();
-        let result = PendingResult { epoch: self.rounds.epoch, taken: turn.now.mono, equal };
-        self.when_durable(
-            Some(after),
-            0,
-            Effect::Compared { with: from, incarnation, result },
-            turn,
-        );
-        let envelope = Envelope::RootsCompared { round, equal: bits };
-        self.when_durable(Some(after), 0, Effect::Peer { to: from, incarnation, envelope }, turn);
-    }
-
-    /// Takes the answer to roots that were sent.
-    pub(crate) fn on_roots_compared(
-        &mut self,
-        from: NodeId,
-        round: u64,
-        equal: &[bool],
-        turn: &mut Turn<'_>,
-    ) {
-        let Some(peer) = self.rounds.peers.get_mut(&from) else { return };
-        let Some(asked) = peer.asked.remove(&round) else { return };
-        peer.rounds += u64::from(peer.asked.is_empty());
-        peer.unequal += equal.iter().filter(|equal| !**equal).count();
-        let equal = asked.into_iter().zip(equal).filter_map(|(asked, equal)| {
-            let (partition, root) = asked?;
-            Some((partition, equal.then_some(root.fence)))
-        });
-        let epoch = self.rounds.epoch;
-        let taken = peer.began;
-        let result = PendingResult { epoch, taken, equal: equal.collect() };
-        self.tell_compared(from, result, turn);
-    }
-
-    /// Tells the replicas here what a round has shown.
-    pub(crate) fn tell_compared(
-        &mut self,
-        with: NodeId,
-        result: PendingResult,
-        turn: &mut Turn<'_>,
-    ) {
-        if result.epoch != self.rounds.epoch {
-            return;
-        }
-        for (partition, equal) in result.equal {
-            if let Some(group) = self.groups.index(partition) {
-                let compared = Input::Compared { with, taken: result.taken, equal };
-                self.handle(group, compared, 0, turn);
-            }
-        }
-    }
-}
-
-fn hash_of(root: Option<Root>) -> u64 {
+/// The hash that stands for a root on the wire.
+pub(crate) fn hash_of(root: Option<Root>) -> u64 {
     root.map_or(NO_ROOT, |root| root.hash.max(1))
 }
 

@@ -1,32 +1,42 @@
 //! The shard state machine: requests, frames and durable LSNs in; replies and frames out.
+//!
+//! The shard only connects its components, each of which owns its state and knows nothing of the shard.
+//! Each submodule here connects one of them.
 
-use std::collections::VecDeque;
+mod anti_entropy;
+mod brokering;
+mod clock_sync;
+mod control_plane;
+mod effects;
+mod peers;
+mod reconfigure;
+mod routing;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use kvorum_control::Metadata;
 use kvorum_core::{
-    Error, Executed, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, Op,
-    Outcome, PartitionId, Queue, Reply, Request, RequestId, Slot, Store, limits, mirror, mutated,
+    Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId, Now, PartitionId, Refused, Slot,
+    Store, Version, mirror,
 };
+use kvorum_replication::leaderless::quarantine::{self, Discarded};
 use kvorum_replication::pace::Pace;
-use kvorum_replication::{Event, Input, LeaderPreference, Outbox, Peers, Ticket};
+use kvorum_replication::{Input, LeaderPreference, Outbox, Peers};
 
-use crate::admission::{self, Route};
-use crate::control::{CONTROL_TICKET, Control};
+use crate::control::Control;
 use crate::deferred::DeferredWrites;
 use crate::groups::{self, Factory, Groups};
 use crate::held::{Effect, Held};
-use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_lease::Contacts;
-use crate::orphans::Orphans;
-use crate::pending::{Origin, Pending, Requests, Stage};
-use crate::relay::Relays;
 use crate::rounds::Rounds;
-use crate::shedding::Shedding;
-use crate::time::{ClusterClock, DelayedRequest, DelayedRequests};
+use crate::router::{Origin, Router};
+use crate::time::ClusterClock;
+use crate::turn::Turn;
 use crate::wire::Envelope;
-use crate::{Broker, ControlOptions, GroupStats, In, Mutation, Options, Out, Stats};
+use crate::{Broker, ControlOptions, GroupStats, In, Options, Out, Stats};
 
 /// How often a step or the end of a turn goes through the work that groups cause themselves. Time
 /// stands still meanwhile, so a group that waited for it in a loop would never end the turn.
@@ -36,47 +46,34 @@ const MAX_PASSES: usize = 64;
 #[derive(Debug)]
 pub struct Shard {
     pub(crate) options: Options,
-    pub(crate) layout: Arc<Layout>,
+    layout: Arc<Layout>,
     /// This node's region; empty if it has none.
     pub(crate) region: String,
     /// Absent with a fixed layout.
-    pub(crate) control: Option<Box<Control>>,
+    control: Option<Box<Control>>,
     pub(crate) clock: HybridClock,
-    pub(crate) time: ClusterClock,
-    pub(crate) contacts: Contacts,
-    pub(crate) delayed: DelayedRequests,
+    time: ClusterClock,
+    contacts: Contacts,
     slow_disk: bool,
     leaving: bool,
     /// A group reached its own bound in the last turn.
     has_group_cut_turn: bool,
-    pub(crate) groups: Groups,
-    pub(crate) links: Links,
-    pub(crate) requests: Requests,
-    pub(crate) orphans: Orphans,
-    pub(crate) held: Held,
+    groups: Groups,
+    links: Links,
+    router: Router,
+    held: Held,
     pub(crate) deferred: DeferredWrites,
-    pub(crate) pace: Pace,
-    shedding: Shedding,
+    pace: Pace,
     /// What groups are to be told by this node itself, before the step ends.
-    pub(crate) local: VecDeque<(usize, Input)>,
-    pub(crate) leaders: Leaders,
-    pub(crate) relays: Relays,
-    pub(crate) rounds: Rounds,
-    pub(crate) broker: Broker,
-    pub(crate) outbox: Outbox,
+    local: VecDeque<(usize, Input)>,
+    rounds: Rounds,
+    broker: Broker,
+    outbox: Outbox,
     /// Lists that are empty between steps and only keep their memory.
-    pub(crate) decoded: Vec<Envelope>,
-    pub(crate) released: Vec<Effect>,
+    decoded: Vec<Envelope>,
+    released: Vec<Effect>,
     /// Records that were sent to other leaderless replicas.
-    pub(crate) sent_records: u64,
-}
-
-/// The context of one step.
-pub(crate) struct Turn<'a> {
-    /// In cluster time.
-    pub(crate) now: Now,
-    pub(crate) store: &'a mut dyn Store,
-    pub(crate) out: &'a mut Vec<Out>,
+    sent_records: u64,
 }
 
 impl Shard {
@@ -122,7 +119,8 @@ impl Shard {
     ) -> Shard {
         let groups = Groups::new(factory);
         let links = Links::new(&options, layout.version());
-        let Options { max_wait, overload_interval, seed, background, .. } = options;
+        let router = Router::new(&options);
+        let Options { seed, background, .. } = options;
         let rounds = Rounds::new(options.me, options.anti_entropy_interval, seed);
         let time = ClusterClock::new(&options, layout.nodes());
         let mut pace = Pace::new(background);
@@ -136,21 +134,16 @@ impl Shard {
             clock,
             time,
             contacts: Contacts::default(),
-            delayed: DelayedRequests::default(),
             slow_disk: false,
             leaving: false,
             has_group_cut_turn: false,
             groups,
             links,
-            requests: Requests::default(),
-            orphans: Orphans::default(),
+            router,
             held: Held::default(),
             deferred: DeferredWrites::default(),
             pace,
-            shedding: Shedding::new(max_wait, overload_interval, seed),
             local: VecDeque::new(),
-            leaders: Leaders::default(),
-            relays: Relays::default(),
             rounds,
             broker: Broker::default(),
             outbox: Outbox::default(),
@@ -169,12 +162,16 @@ impl Shard {
         self.resume_writes(turn);
         match input {
             In::Request { ticket, request } => {
-                self.submit(Origin::Client(ticket), request, None, turn);
+                self.route(turn, |router, ctx| {
+                    router.submit(Origin::Client(ticket), request, None, ctx);
+                });
             }
-            In::ReadAt { node, ticket, request } => self.submit_to(node, ticket, request, turn),
+            In::ReadAt { node, ticket, request } => {
+                self.route(turn, |router, ctx| router.submit_to(node, ticket, request, ctx));
+            }
             In::Frame { from, body, arrived } => self.receive(from, body, arrived, turn),
             In::Waited(span) => {
-                self.shedding.waited(now.mono, span);
+                self.router.waited(now.mono, span);
                 self.pace.background.waited(now.mono, span);
             }
             In::Durable(lsn) => self.release(lsn, turn),
@@ -182,7 +179,7 @@ impl Shard {
                 self.disconnect(node, turn);
                 self.links.up(node);
                 self.broker.on_link(node, true);
-                self.leaders.connected(node);
+                self.router.connected(node);
                 self.notify_control(|control| control.on_link(node, true));
                 if self.is_member(node) {
                     self.time.on_peer_up();
@@ -244,7 +241,7 @@ impl Shard {
     }
 
     /// Whether this node should lead.
-    pub(crate) const fn leader_preference(&self) -> LeaderPreference {
+    const fn leader_preference(&self) -> LeaderPreference {
         if self.leaving {
             LeaderPreference::Leaving
         } else if self.slow_disk || self.time.is_skewed() {
@@ -317,7 +314,7 @@ impl Shard {
         // Last, so that each frame carries all that the steps above have sent to its peer.
         self.links.flush(out);
         self.held.end_of_turn();
-        self.requests.replied_bytes = 0;
+        self.router.end_of_turn();
     }
 
     /// When [`In::Deadline`] is wanted next; sometimes earlier than anything is due, never later
@@ -325,14 +322,13 @@ impl Shard {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let groups = self.groups.next_wakeup();
-        let requests = self.requests.next_deadline();
+        let requests = self.router.next_deadline();
         let deadlines = [
             groups,
             requests,
             self.rounds.next(),
             self.control.as_ref().map(|control| control.deadline()),
             self.time.next_deadline(),
-            self.delayed.deadline(),
             self.broker.next_deadline(),
             self.has_unfinished_turn().then_some(Mono(0)),
         ];
@@ -340,7 +336,7 @@ impl Shard {
     }
 
     /// Whether a node is one of the cluster's; else it is a gateway.
-    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+    fn is_member(&self, node: NodeId) -> bool {
         self.layout.nodes().binary_search(&node).is_ok()
     }
 
@@ -399,9 +395,10 @@ impl Shard {
             groups.unapplied += told.unapplied;
             groups.log_bytes += told.log_bytes;
         }
+        let (pending_requests, pending_bytes) = self.router.pending();
         Stats {
-            pending_requests: self.requests.count(),
-            pending_bytes: self.requests.bytes(),
+            pending_requests,
+            pending_bytes,
             waiting_for_log: self.held.count() + self.deferred.count(),
             peer_bytes: self.links.in_flight(),
             comparisons: self.rounds.comparisons(),
@@ -413,198 +410,45 @@ impl Shard {
         }
     }
 
-    /// Takes a request of a client, or of a peer that does not hold the partition and may have named
-    /// it.
-    pub(crate) fn submit(
-        &mut self,
-        origin: Origin,
-        mut request: Request,
-        attempt: Option<RequestId>,
-        turn: &mut Turn<'_>,
-    ) {
-        request.deadline = request.deadline.min(turn.now.mono + limits::MAX_DEADLINE);
-        if let Err(error) = self.admit(origin, request, attempt, turn) {
-            self.answer(origin, Err(error), turn);
-        }
-    }
-
-    fn admit(
-        &mut self,
-        origin: Origin,
-        request: Request,
-        attempt: Option<RequestId>,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), Error> {
-        let route = admission::route(&request, attempt, &self.layout, turn.now.mono)?;
-        if self.must_delay() {
-            return self.delay(DelayedRequest { origin, request, attempt });
-        }
-        // Adding nodes is the cure for overload.
-        if request.keyspace != KeyspaceId::METADATA && self.shedding.sheds() {
-            turn.out.push(Out::Count(Event::Refused));
-            return Err(Error::Overloaded { what: Queue::Turn, executed: Executed::No });
-        }
-        let weight = admission::weight(&request, route, &self.layout, turn.store);
-        let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
-        self.check_pending_limits(replied + weight)?;
-        // Whoever takes it says where it stands.
-        let stage = Stage::Backoff { until: turn.now.mono };
-        let pending = Pending {
-            is_write: request.op.is_write(),
-            is_feed: matches!(request.op, Op::Feed(_)),
-            attempt,
-            ..Pending::new(origin, stage, weight)
-        };
-        self.dispatch(pending, route, request, turn)
-    }
-
-    /// Passes an admitted request to a local group or to a peer.
-    pub(crate) fn dispatch(
-        &mut self,
-        mut pending: Pending,
-        mut route: Route,
-        mut request: Request,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), Error> {
-        // A peer has chosen this replica for being in its own region.
-        let is_forwarded = matches!(pending.origin, Origin::Peer { .. });
-        if !is_forwarded {
-            self.localize(&mut route, &mut request)?;
-        }
-        (pending.need, pending.strong_partition) =
-            (route.need, route.strong.then_some(route.partition));
-        if route.strong {
-            // Groups of strong partitions know no defaults.
-            request.consistency = Some(route.level);
-            self.route_to_leader(pending, request, turn);
-            return Ok(());
-        }
-        if !self.layout.replicas(route.partition).contains(&self.options.me)
-            || (route.level.is_local()
-                && !is_forwarded
-                && self.layout.regions().of(self.options.me) != self.region)
-            || (pending.is_write && self.must_not_stamp())
-            || self.needs_other_coordinator(&pending, route, turn.now.mono)
-        {
-            // Another node's clock could stamp it below its first version.
-            return if pending.stamped.is_some() {
-                Err(Error::StaleLayout)
-            } else {
-                self.forward(pending, route, request, turn)
-            };
-        }
-        let Some(group) = self.groups.index(route.partition) else {
-            self.await_layout(pending, request, turn);
-            return Ok(());
-        };
-        self.check_local_lease(route)?;
-        (pending.stage, pending.request) = (Stage::Group(group), Some(Box::new(request.clone())));
-        let ticket = self.requests.insert(pending);
-        self.handle(group, Input::Request { ticket, request, attempt: None }, 0, turn);
-        Ok(())
-    }
-
-    pub(crate) const fn must_not_stamp(&self) -> bool {
-        self.time.is_ahead() && !mutated!(self.options, Mutation::TrustSuspectClock)
-    }
-
     /// Whether no request is pending that a stopping node waits for. Readers of the change feed
     /// continue elsewhere.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.requests.all_read_feed()
+        self.router.is_drained()
     }
 
-    /// Fails if one more pending request of `bytes` would exceed the node's limits.
-    pub(crate) const fn check_pending_limits(&self, bytes: usize) -> Result<(), Error> {
-        if self.requests.count() >= self.options.max_pending_requests
-            || self.requests.bytes() + bytes > self.options.max_pending_bytes
-        {
-            return Err(Error::Overloaded { what: Queue::Pending, executed: Executed::No });
-        }
-        Ok(())
+    /// The partitions whose replica on this node lost data and does not count in quorums yet.
+    #[must_use]
+    pub fn rebuilding(&self) -> BTreeSet<PartitionId> {
+        self.groups.rebuilding(self.options.me, &self.layout)
     }
 
-    /// Answers a request, unless that has been done.
-    pub(crate) fn settle(&mut self, ticket: Ticket, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
-        let Some(pending) = self.requests.take(ticket) else { return };
-        match outcome {
-            // A peer that misses a keyspace may only be behind; this node's layout decides.
-            Err(error) if error == Error::StaleLayout || matches!(error, Error::NoKeyspace(_)) => {
-                self.retry_stale(pending, turn);
-            }
-            Err(Error::Overloaded { what: Queue::ToReplica, executed: Executed::No })
-                if pending.may_await_window(turn.now.mono) =>
-            {
-                self.await_window(pending, turn);
-            }
-            Err(error) if Shard::is_retryable(&pending, &error) => {
-                self.retry_at_leader(pending, error, turn);
-            }
-            Err(error) if Shard::may_try_next_replica(&pending, &error) => {
-                self.try_next_replica(pending, error, turn);
-            }
-            outcome => {
-                self.learn_from_reply(&pending, &outcome);
-                let mut outcome = outcome.map_err(|error| pending.overall_error(error));
-                if let Some(first) = pending.stamped {
-                    self.orphans.correct(first, &mut outcome);
-                }
-                self.answer(pending.origin, outcome, turn);
-            }
-        }
+    /// How many records lie in quarantine, and how many bytes they take. The first time it looks at
+    /// each of them.
+    pub fn quarantined(&mut self, store: &mut dyn Store) -> (u64, usize) {
+        (quarantine::len(store), self.pace.quarantine.bytes(store))
     }
 
-    /// Lets an eventual request wait for room in the send windows. One large frame can fill a window,
-    /// and its acknowledgement empties it.
-    fn await_window(&mut self, mut pending: Pending, turn: &Turn<'_>) {
-        pending.stage = Stage::Backoff { until: turn.now.mono + pending.window_backoff() };
-        pending.window_waits = pending.window_waits.saturating_add(1);
-        self.requests.insert(pending);
-    }
-
-    pub(crate) fn answer(&mut self, origin: Origin, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
-        if let Ok(reply @ (Reply::Found(_) | Reply::Txn(_) | Reply::Batch(_))) = &outcome {
-            self.requests.replied_bytes += reply.weight();
-        }
-        match origin {
-            Origin::Client(ticket) => self.reply(ticket, outcome, turn),
-            Origin::Session { ticket, partition, seq } => {
-                self.complete_write(partition, seq, &outcome);
-                self.reply(ticket, outcome, turn);
-            }
-            Origin::Peer { node: to, id, incarnation } => {
-                let envelope = Envelope::Forwarded { id, outcome };
-                self.carry_out(Effect::Peer { to, incarnation, envelope }, turn);
-            }
-        }
-    }
-
-    fn reply(&mut self, ticket: Ticket, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
-        if ticket == CONTROL_TICKET {
-            self.notify_control(|control| control.on_reply(outcome));
-        } else {
-            if let Ok(reply) = &outcome {
-                self.publish_from(reply);
-            }
-            turn.out.push(Out::Reply { ticket, outcome });
-        }
+    /// Drops the records of these versions from quarantine, the first thousand of them.
+    ///
+    /// # Errors
+    /// The frame of this turn is full.
+    pub fn discard(
+        &mut self,
+        store: &mut dyn Store,
+        versions: &RangeInclusive<Version>,
+    ) -> Result<Discarded, Refused> {
+        quarantine::discard(store, &mut self.pace.quarantine, versions)
     }
 
     fn wake(&mut self, turn: &mut Turn<'_>) {
-        for _ in 0..self.requests.count() {
-            let Some(ticket) = self.requests.overdue(turn.now.mono) else { break };
-            let Some(pending) = self.requests.take(ticket) else { break };
-            if matches!(pending.stage, Stage::Backoff { .. }) {
-                self.retry_after_backoff(pending, turn);
-                continue;
+        let (pending, _) = self.router.pending();
+        for _ in 0..pending {
+            if !self.route(turn, Router::expire_one) {
+                break;
             }
-            let need = pending.need;
-            let executed = pending.executed_if_lost();
-            let error = Error::Timeout { need, acked: 0, executed };
-            self.answer(pending.origin, Err(error), turn);
         }
-        self.orphans.expire(turn.now.mono);
+        self.router.expire_orphans(turn.now.mono);
         self.begin_rounds(turn);
         for group in self.groups.due(turn.now.mono) {
             self.handle(group, Input::Deadline, 0, turn);
@@ -634,7 +478,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn mark_stale(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
+    fn mark_stale(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
         self.rounds.forget();
         for &partition in partitions {
             let is_eventual =
@@ -648,7 +492,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn rebuild(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
+    fn rebuild(&mut self, partitions: &[PartitionId], turn: &mut Turn<'_>) {
         self.rounds.forget();
         for &partition in partitions {
             let Some(group) = self.groups.index(partition) else { continue };

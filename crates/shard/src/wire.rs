@@ -30,15 +30,13 @@ use kvorum_core::{Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId};
 use kvorum_replication::wire::{self, WireError};
 use kvorum_replication::{Found, Message, Ticket, raft};
 
-use crate::rounds::Run;
+use crate::broker::BrokerMessage;
 use crate::time::ClockMessage;
 
-mod broker;
 mod control;
 mod outcome;
 mod request;
 
-pub(crate) use broker::{BrokerMessage, Position, StreamItem};
 pub(crate) use control::ControlMessage;
 
 #[cfg(test)]
@@ -284,6 +282,15 @@ fn reply_weight(reply: &Reply) -> usize {
         Reply::Feed(_) | Reply::Dump(_) => reply.weight(),
         Reply::Missing(_) | Reply::Written { .. } | Reply::Count(_) => 0,
     }
+}
+
+/// Roots of consecutive partitions of a placement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Run {
+    /// The first partition.
+    pub(crate) first: PartitionId,
+    /// The hashes; zero for a replica without a root.
+    pub(crate) hashes: Vec<u64>,
 }
 
 /// The counts are untrusted, so nothing is preallocated.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_core::{Mono, Publication};
 
-use crate::wire::StreamItem;
+use super::message::StreamItem;
 
 /// How long both ends wait for a lost stream to be replaced.
 pub(crate) const RESEND_TIMEOUT: Duration = Duration::from_secs(10);

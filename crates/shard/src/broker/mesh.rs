@@ -13,9 +13,9 @@ use kvorum_core::{Mono, NodeId, Publication};
 
 use super::backlog::Backlog;
 use super::epochs::Epochs;
+use super::message::{BrokerMessage, Position, StreamItem};
 use super::sources::Source;
 use super::topics::Counts;
-use crate::wire::{BrokerMessage, Position, StreamItem};
 
 /// A stream asks for an acknowledgement after this many bytes.
 const SYNC_BYTES: u64 = 1 << 20;

@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, proptest};
 
 use super::world::id;
-use crate::wire::BrokerMessage;
+use crate::broker::BrokerMessage;
 use crate::{Broker, Subscriber, Topic, TopicKind};
 
 const NODES: std::ops::RangeInclusive<usize> = 1..=3;

@@ -6,8 +6,7 @@ use kvorum_core::{Hlc, KeyspaceId, Op, PartitionId, Slot, Store};
 use kvorum_replication::Report;
 
 use super::world::{PARTITIONS, World, id, key_in, put};
-use crate::rounds::Run;
-use crate::wire::Envelope;
+use crate::wire::{Envelope, Run};
 use crate::{In, Out};
 
 /// Whether two nodes hold the same version of a key.

@@ -10,6 +10,7 @@ use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 use proptest::{collection, option, prop_oneof};
 
 use super::*;
+use crate::broker::{Position, StreamItem};
 use crate::time::Reading;
 
 fn bytes() -> impl Strategy<Value = Bytes> {

@@ -4,11 +4,13 @@ use kvorum_core::format::{COLLECTIONS_LEVEL, SEALING_LEVEL};
 use kvorum_core::{Answer, NodeId, Output, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
 
+use super::Shard;
 use crate::Broker;
+use crate::broker::BrokerMessage;
 use crate::control::Control;
 use crate::links::Links;
-use crate::shard::{Shard, Turn};
-use crate::wire::{BrokerMessage, Envelope};
+use crate::turn::Turn;
+use crate::wire::Envelope;
 
 impl Shard {
     /// The handle through which sessions publish, subscribe and cache scripts.
@@ -25,13 +27,13 @@ impl Shard {
     }
 
     /// Takes a peer's message, which proves the feature level even if this node has not learned it.
-    pub(crate) fn on_broker_message(&self, from: NodeId, message: BrokerMessage) {
+    pub(super) fn on_broker_message(&self, from: NodeId, message: BrokerMessage) {
         self.start_broker();
         self.broker.receive(from, message);
     }
 
     /// Moves the broker's messages to the links, as far as they have room.
-    pub(crate) fn run_broker(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn run_broker(&mut self, turn: &mut Turn<'_>) {
         let level = self.control.as_ref().map_or(0, |control| control.feature_level());
         if level < COLLECTIONS_LEVEL && !self.broker.is_started() {
             return;
@@ -56,7 +58,7 @@ impl Shard {
     }
 
     /// Delivers the messages that the scripts and transactions of a request have published.
-    pub(crate) fn publish_from(&self, reply: &Reply) {
+    pub(super) fn publish_from(&self, reply: &Reply) {
         match reply {
             Reply::Txn(answer) => self.publish_steps(answer),
             Reply::Batch(replies) => replies.iter().for_each(|reply| self.publish_from(reply)),
@@ -80,10 +82,10 @@ impl Shard {
 }
 
 /// What groups know of the other processes.
-pub(crate) struct PeerView<'a> {
-    pub(crate) links: &'a Links,
-    pub(crate) broker: &'a Broker,
-    pub(crate) control: Option<&'a Control>,
+pub(super) struct PeerView<'a> {
+    pub(super) links: &'a Links,
+    pub(super) broker: &'a Broker,
+    pub(super) control: Option<&'a Control>,
 }
 
 impl Peers for PeerView<'_> {

@@ -2,7 +2,7 @@
 
 use kvorum_core::{Mono, Request, RequestId};
 
-use crate::pending::Origin;
+use super::pending::Origin;
 
 /// A request that has not been admitted yet.
 #[derive(Debug)]

@@ -6,14 +6,13 @@
 //! That node assigns each write a request id. If the target is lost, the write is retried under the
 //! same id and the replicas deduplicate it. The client sees an unknown outcome only on timeout.
 //!
-//! A leader that is not connected is reached through a [relay](crate::relay). An attempt may
+//! A leader that is not connected is reached through a [relay](super::relay). An attempt may
 //! therefore arrive after its retry, which the replicas deduplicate too.
 
 mod session;
 mod unblocked;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_core::layout::Assignment;
@@ -21,14 +20,14 @@ use kvorum_core::{
     Error, Executed, Hlc, Layout, Mono, NodeId, Outcome, PartitionId, Queue, Reply, Request,
     RequestId, Version, mutated,
 };
-use kvorum_replication::{Input, LeaderPreference, Peers};
+use kvorum_replication::{LeaderPreference, Peers};
 
 use self::session::Session;
 use self::unblocked::Unblocked;
+use super::pending::{Origin, Pending, Stage};
+use super::relay::Path;
+use super::{Context, Decision, Router};
 use crate::Mutation;
-use crate::pending::{Origin, Pending, Stage};
-use crate::relay::Path;
-use crate::shard::{Shard, Turn};
 
 /// The pause before a retry while no leader is known.
 const LEADER_BACKOFF: Duration = Duration::from_millis(20);
@@ -72,25 +71,25 @@ impl Leaders {
     }
 }
 
-impl Shard {
+impl Router {
     /// Hands a request to the local replica of its partition, or forwards it towards the leader.
-    pub(crate) fn route_to_leader(
+    pub(super) fn route_to_leader(
         &mut self,
         mut pending: Pending,
         mut request: Request,
-        turn: &mut Turn<'_>,
+        ctx: &mut Context<'_>,
     ) {
         let Some(partition) = pending.strong_partition else { return };
         if matches!(pending.origin, Origin::Client(_))
-            && self.leaders.unblocked.note(&request.op, turn.now.mono)
+            && self.leaders.unblocked.note(&request.op, ctx.now)
         {
             // The unblock logs the new epoch, which makes every later leader return the attempts of
             // the round that are in flight.
             self.leaders.session.fence();
         }
         self.leaders.unblocked.cancel(&mut request.op);
-        let here = self.groups.index(partition);
-        self.prepare_attempt(&mut pending, partition, here);
+        let here = ctx.groups.index(partition);
+        self.prepare_attempt(&mut pending, partition, here, ctx);
         let leader = self.leaders.leaders.get(&partition).copied();
         // A read that any replica may answer goes to the nearest first; if that one cannot, to the
         // leader like the others.
@@ -99,43 +98,43 @@ impl Shard {
             || match leader {
                 // A leaving node is not asked, so it cannot name its successor, which may be here.
                 Some(leader)
-                    if self.links.leader_preference(leader) == LeaderPreference::Leaving =>
+                    if ctx.links.leader_preference(leader) == LeaderPreference::Leaving =>
                 {
                     pending.hops.is_multiple_of(REDIRECTS_PER_BACKOFF)
                 }
-                Some(leader) => leader == self.me(),
-                None => pending.hops == 0 || !self.may_miss_leader(partition),
+                Some(leader) => leader == ctx.options.me,
+                None => pending.hops == 0 || !ctx.may_miss_leader(partition),
             };
         if matches!(pending.origin, Origin::Peer { .. }) || local {
             if let Some(group) = here {
-                self.count_load(group, &request);
-                if partition == PartitionId::METADATA
-                    && pending.is_write
-                    && matches!(pending.origin, Origin::Peer { .. })
-                {
-                    self.yield_to_command(turn.now.mono);
-                }
+                let from_peer = matches!(pending.origin, Origin::Peer { .. });
                 pending.stage = Stage::Group(group);
-                pending.request = Shard::copy_for_retry(&pending, &request);
+                pending.request = (!from_peer).then(|| Box::new(request.clone()));
                 let attempt = pending.attempt;
                 let ticket = self.requests.insert(pending);
-                self.local.push_back((group, Input::Request { ticket, request, attempt }));
+                self.decisions.push_back(Decision::Evaluate {
+                    group,
+                    ticket,
+                    request,
+                    attempt,
+                    from_peer,
+                });
                 return;
             }
             if matches!(pending.origin, Origin::Peer { .. }) {
-                self.answer(pending.origin, Err(Error::StaleLayout), turn);
+                self.answer(pending.origin, Err(Error::StaleLayout), ctx);
                 return;
             }
         }
         // A node that is leaving may be gone before it answers.
         let path = |node: NodeId| {
-            self.path_to(node, turn.now.mono).filter(|path| {
-                self.links.leader_preference(path.next_hop) < LeaderPreference::Leaving
+            self.path_to(node, ctx).filter(|path| {
+                ctx.links.leader_preference(path.next_hop) < LeaderPreference::Leaving
             })
         };
-        let has_room = |path: &Path| self.links.has_room(path.next_hop);
+        let has_room = |path: &Path| ctx.links.has_room(path.next_hop);
         let others = || {
-            self.layout()
+            ctx.layout
                 .assignment(partition)
                 .into_iter()
                 .flat_map(Assignment::hosts)
@@ -147,25 +146,13 @@ impl Shard {
             let turns = usize::from(pending.hops).checked_rem(others().count())?;
             direct().chain(others().filter(|path| path.relay_to.is_some())).nth(turns)
         };
-        let rank = |path: &Path| (self.distance(path.next_hop), Some(path.next_hop) == leader);
+        let rank = |path: &Path| (ctx.distance(path.next_hop), Some(path.next_hop) == leader);
         let nearest = anywhere.then(|| direct().min_by_key(rank));
         // If the leader's window is full, wait: the other replicas would only redirect.
         match nearest.flatten().or_else(|| path(leader?)).or_else(next).filter(has_room) {
-            Some(path) => self.send_along(path, pending, request, turn),
-            None => self.back_off(pending, request, turn),
+            Some(path) => self.send_along(path, pending, request, ctx),
+            None => self.back_off(pending, request, ctx),
         }
-    }
-
-    /// Whether there may be a leader that the local replica cannot hear.
-    fn may_miss_leader(&self, partition: PartitionId) -> bool {
-        let (Some(entry), Some(assignment)) =
-            (self.groups.of(partition), self.layout().assignment(partition))
-        else {
-            return true;
-        };
-        let connected = assignment.current.iter().all(|node| self.links.is_up(*node));
-        entry.group.leadership().and_then(|one| one.leader).is_none()
-            && (!connected || entry.is_rebuilding() || !assignment.next.is_empty())
     }
 
     /// Gives a client's write its request id, up to date for the attempt that is about to be sent.
@@ -174,6 +161,7 @@ impl Shard {
         pending: &mut Pending,
         partition: PartitionId,
         here: Option<usize>,
+        ctx: &Context<'_>,
     ) {
         let session = &mut self.leaders.session;
         let seq = match pending.origin {
@@ -187,40 +175,46 @@ impl Shard {
         };
         let first = session.first_incomplete(partition);
         let first_incomplete = first
-            .filter(|_| !mutated!(self.options, Mutation::AcknowledgeIncomplete))
+            .filter(|_| !mutated!(ctx.options, Mutation::AcknowledgeIncomplete))
             .unwrap_or(seq);
         let epoch = session.epoch();
         let since = pending.attempt.and_then(|attempt| attempt.since);
-        let session = self.options.seed ^ u64::from(self.clock.writer().0);
+        let session = ctx.session;
         pending.attempt = Some(RequestId { session, seq, since, first_incomplete, epoch });
         if since.is_none() {
             let reached = || self.leaders.reached.get(&partition).copied().unwrap_or_default();
-            pending.known = here.map_or_else(reached, |group| self.groups.reached(group));
+            pending.known = here.map_or_else(reached, |group| ctx.groups.reached(group));
         }
     }
 
     /// Records the final outcome of a write of this node's session.
-    pub(crate) fn complete_write(
+    pub(super) fn complete_write(
         &mut self,
         partition: PartitionId,
         seq: u64,
         outcome: &Outcome<Reply>,
+        ctx: &Context<'_>,
     ) {
         let unknown = outcome.as_ref().is_err_and(|error| error.executed() == Executed::Unknown);
         self.leaders.session.complete(
             partition,
             seq,
-            unknown && !mutated!(self.options, Mutation::KeepEpoch),
+            unknown && !mutated!(ctx.options, Mutation::KeepEpoch),
         );
     }
 
     /// Learns from an answer the leader behind a relay, and the clock of a log that is not here.
-    pub(crate) fn learn_from_reply(&mut self, pending: &Pending, outcome: &Outcome<Reply>) {
+    pub(super) fn learn_from_reply(
+        &mut self,
+        pending: &Pending,
+        outcome: &Outcome<Reply>,
+        ctx: &Context<'_>,
+    ) {
         let Some(partition) = pending.strong_partition else { return };
         if let (Stage::Forwarded { relay_to: Some(target), .. }, Ok(_)) = (pending.stage, outcome) {
             self.leaders.leaders.entry(partition).or_insert(target);
         }
-        if self.groups.index(partition).is_none()
+        if ctx.groups.index(partition).is_none()
             && let Some(version) = outcome.as_ref().ok().and_then(newest_version)
         {
             let reached = self.leaders.reached.entry(partition).or_default();
@@ -230,11 +224,11 @@ impl Shard {
 
     /// Retries a request that a replica has refused, or whose outcome is unknown. A peer that has
     /// forwarded the request retries by itself, and gets the error.
-    pub(crate) fn retry_at_leader(
+    pub(super) fn retry_at_leader(
         &mut self,
         mut pending: Pending,
         error: Error,
-        turn: &mut Turn<'_>,
+        ctx: &mut Context<'_>,
     ) {
         if error.executed() == Executed::Unknown {
             pending.mark_maybe_executed();
@@ -246,81 +240,59 @@ impl Shard {
             // A replica that knows no leader may only be cut off from it.
             let asked = match pending.stage {
                 Stage::Forwarded { to, relay_to, .. } => relay_to.unwrap_or(to),
-                Stage::Group(_) | Stage::Backoff { .. } => self.me(),
+                Stage::Group(_) | Stage::Backoff { .. } => ctx.options.me,
             };
             let cached = self.leaders.leaders.get(&partition).copied();
-            leader = told
-                .or(cached
-                    .filter(|&node| node != asked && self.path_to(node, turn.now.mono).is_some()));
-            self.leaders.learn(partition, leader.filter(|&leader| leader != self.me()));
+            leader =
+                told.or(cached.filter(|&node| node != asked && self.path_to(node, ctx).is_some()));
+            self.leaders.learn(partition, leader.filter(|&leader| leader != ctx.options.me));
         }
         let Some(request) = pending.request.take() else {
-            self.answer(pending.origin, Err(error), turn);
+            self.answer(pending.origin, Err(error), ctx);
             return;
         };
         pending.hop();
         let stale = pending.attempt.is_some_and(|id| id.epoch < self.leaders.session.epoch());
-        let follow = leader.is_some_and(|leader| leader != self.me() || stale)
+        let follow = leader.is_some_and(|leader| leader != ctx.options.me || stale)
             && !pending.hops.is_multiple_of(REDIRECTS_PER_BACKOFF);
         if follow {
-            self.reroute(pending, *request, turn);
+            self.reroute(pending, *request, ctx);
         } else {
-            self.back_off(pending, *request, turn);
+            self.back_off(pending, *request, ctx);
         }
     }
 
     /// Routes a request again whose backoff is over.
-    pub(crate) fn retry_after_backoff(&mut self, mut pending: Pending, turn: &mut Turn<'_>) {
+    pub(super) fn retry_after_backoff(&mut self, mut pending: Pending, ctx: &mut Context<'_>) {
         if let Some(request) = pending.request.take() {
-            self.reroute(pending, *request, turn);
-        }
-    }
-
-    /// Whether an answer means that the request has to be sent again.
-    pub(crate) fn is_retryable(pending: &Pending, error: &Error) -> bool {
-        let named = pending.attempt.is_some() && pending.request.is_some();
-        match error {
-            _ if pending.strong_partition.is_none() => false,
-            Error::NotLeader { .. } => true,
-            Error::CoordinatorLost { executed: Executed::Unknown } => named,
-            // The relay has lost its connection, or its send window is full.
-            Error::CoordinatorLost { .. }
-            | Error::Unavailable { .. }
-            | Error::Overloaded { what: Queue::Peer, executed: Executed::No }
-                if matches!(pending.stage, Stage::Forwarded { relay_to: Some(_), .. }) =>
-            {
-                true
-            }
-            Error::Timeout { .. } | Error::KeyReused | Error::CrossSlot => false,
-            // This attempt did nothing, which says nothing of the one before.
-            error => named && pending.is_maybe_executed() && error.executed() == Executed::No,
+            self.reroute(pending, *request, ctx);
         }
     }
 
     /// Delays the next attempt, or fails the request if no leader can be reached before its deadline.
-    fn back_off(&mut self, mut pending: Pending, request: Request, turn: &mut Turn<'_>) {
-        let too_late = request.deadline <= turn.now.mono + LEADER_BACKOFF;
+    fn back_off(&mut self, mut pending: Pending, request: Request, ctx: &mut Context<'_>) {
+        let too_late = request.deadline <= ctx.now + LEADER_BACKOFF;
         if too_late || matches!(pending.origin, Origin::Peer { .. }) {
-            let error = pending.overall_error(self.timeout_error(&pending, turn.now.mono));
-            self.answer(pending.origin, Err(error), turn);
+            let error = pending.overall_error(self.timeout_error(&pending, ctx));
+            self.answer(pending.origin, Err(error), ctx);
             return;
         }
         // A write that may have been executed keeps waiting: the next leader knows its outcome.
         let not_executed = pending.strong_partition.filter(|_| !pending.is_maybe_executed());
         if let Some(error) =
-            not_executed.and_then(|partition| self.unavailable_error(partition, turn.now.mono))
+            not_executed.and_then(|partition| self.unavailable_error(partition, ctx))
         {
-            self.answer(pending.origin, Err(error), turn);
+            self.answer(pending.origin, Err(error), ctx);
             return;
         }
-        pending.stage = Stage::Backoff { until: turn.now.mono + LEADER_BACKOFF };
+        pending.stage = Stage::Backoff { until: ctx.now + LEADER_BACKOFF };
         pending.request = Some(Box::new(request));
         self.requests.insert(pending);
     }
 
     /// The error of a request that has not reached a leader in time.
-    fn timeout_error(&self, pending: &Pending, now: Mono) -> Error {
-        if pending.strong_partition.is_some_and(|partition| self.is_congested(partition, now)) {
+    fn timeout_error(&self, pending: &Pending, ctx: &Context<'_>) -> Error {
+        if pending.strong_partition.is_some_and(|partition| self.is_congested(partition, ctx)) {
             Error::Overloaded { what: Queue::Peer, executed: Executed::No }
         } else {
             Error::NotLeader { leader: None }
@@ -328,41 +300,46 @@ impl Shard {
     }
 
     /// Whether the send window on the way to some replica is full.
-    pub(crate) fn is_congested(&self, partition: PartitionId, now: Mono) -> bool {
-        let replicas = self.layout().replicas(partition).iter();
+    pub(super) fn is_congested(&self, partition: PartitionId, ctx: &Context<'_>) -> bool {
+        let replicas = ctx.layout.replicas(partition).iter();
         replicas
-            .filter_map(|node| self.path_to(*node, now))
-            .any(|path| !self.links.has_room(path.next_hop))
+            .filter_map(|node| self.path_to(*node, ctx))
+            .any(|path| !ctx.links.has_room(path.next_hop))
     }
 
     /// The error for a partition whose majority has been unreachable from this node for a
     /// while. Other nodes may reach them, so the client is told at once.
-    fn unavailable_error(&mut self, partition: PartitionId, now: Mono) -> Option<Error> {
+    fn unavailable_error(&mut self, partition: PartitionId, ctx: &Context<'_>) -> Option<Error> {
         // A replica behind a full send window may be the leader.
-        if self.is_congested(partition, now) {
+        if self.is_congested(partition, ctx) {
             return None;
         }
-        let layout = Arc::clone(self.layout());
+        let now = ctx.now;
         // During a move only the group knows its voters.
-        let replicas = &layout.assignment(partition).filter(|one| one.next.is_empty())?.current;
+        let replicas = &ctx.layout.assignment(partition).filter(|one| one.next.is_empty())?.current;
         let mut live = replicas.len();
-        for &node in replicas.iter().filter(|node| !self.links.is_up(**node)) {
+        for &node in replicas.iter().filter(|node| !ctx.links.is_up(**node)) {
             let since = *self.leaders.missed.entry(node).or_insert(now);
             live -= usize::from(
-                now.since(since) >= UNREACHABLE_AFTER && self.path_to(node, now).is_none(),
+                now.since(since) >= UNREACHABLE_AFTER && self.path_to(node, ctx).is_none(),
             );
         }
         let need = replicas.len() / 2 + 1;
         (live < need).then_some(Error::Unavailable { need, live })
     }
+}
 
-    /// A copy of the request for retries, unless a peer has forwarded it.
-    fn copy_for_retry(pending: &Pending, request: &Request) -> Option<Box<Request>> {
-        (!matches!(pending.origin, Origin::Peer { .. })).then(|| Box::new(request.clone()))
-    }
-
-    const fn me(&self) -> NodeId {
-        self.options.me
+impl Context<'_> {
+    /// Whether there may be a leader that the local replica cannot hear.
+    fn may_miss_leader(&self, partition: PartitionId) -> bool {
+        let (Some(entry), Some(assignment)) =
+            (self.groups.of(partition), self.layout.assignment(partition))
+        else {
+            return true;
+        };
+        let connected = assignment.current.iter().all(|node| self.links.is_up(*node));
+        entry.group.leadership().and_then(|one| one.leader).is_none()
+            && (!connected || entry.is_rebuilding() || !assignment.next.is_empty())
     }
 }
 

@@ -1,11 +1,11 @@
 //! Drives the cluster clock: exchanges its messages and delays requests while it is unconfirmed.
 
-use kvorum_core::{Error, Executed, NodeId, Queue, limits};
+use kvorum_core::{NodeId, limits};
 use kvorum_replication::Peers;
 
-use crate::pending::Origin;
-use crate::shard::{Shard, Turn};
-use crate::time::{ClockMessage, DelayedRequest, TimeBase};
+use super::Shard;
+use crate::time::{ClockMessage, TimeBase};
+use crate::turn::Turn;
 use crate::wire::Envelope;
 
 impl Shard {
@@ -34,7 +34,7 @@ impl Shard {
     }
 
     /// Sends the probes that are due and submits the requests whose delay is over.
-    pub(crate) fn sync_clock(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn sync_clock(&mut self, turn: &mut Turn<'_>) {
         if self.time.tick() {
             let is_peer = |node: &NodeId| *node != self.options.me && self.links.is_up(*node);
             let peers: Vec<_> = self.time.nodes().iter().copied().filter(is_peer).collect();
@@ -46,32 +46,22 @@ impl Shard {
         }
         self.renew_local_lease();
         turn.now = self.time.now();
-        let due = |deadline| deadline <= turn.now.mono || !self.time.delays_requests();
-        if !self.delayed.deadline().is_some_and(due) {
-            return;
-        }
-        for DelayedRequest { origin, request, attempt } in self.delayed.take() {
-            // A peer that has lost its connection has already retried or failed the request.
-            let lost = matches!(origin, Origin::Peer { node, incarnation, .. }
-                if self.links.incarnation(node) != Some(incarnation));
-            if !lost {
-                self.submit(origin, request, attempt, turn);
-            }
+        for delayed in self.router.take_delayed(&self.time, turn.now.mono) {
+            self.route(turn, |router, ctx| router.resubmit(delayed, ctx));
         }
     }
 
-    /// Whether a new request must wait for the clock, or behind others that did.
-    pub(crate) const fn must_delay(&self) -> bool {
-        self.time.delays_requests() || !self.delayed.is_empty()
+    fn renew_local_lease(&mut self) {
+        let control = self.control.as_deref();
+        let version = self.layout.version();
+        self.contacts.confirm(|node| {
+            control.is_none_or(|control| {
+                control.version_of(node).is_some_and(|theirs| theirs <= version)
+            })
+        });
     }
 
-    pub(crate) fn delay(&mut self, delayed: DelayedRequest) -> Result<(), Error> {
-        let room = self.options.max_pending_bytes.saturating_sub(self.requests.bytes());
-        let full = Error::Overloaded { what: Queue::Pending, executed: Executed::No };
-        self.delayed.push(delayed, room).then_some(()).ok_or(full)
-    }
-
-    pub(crate) fn on_clock_message(
+    pub(super) fn on_clock_message(
         &mut self,
         from: NodeId,
         message: ClockMessage,

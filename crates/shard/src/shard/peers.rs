@@ -8,9 +8,10 @@ use kvorum_core::{
 };
 use kvorum_replication::{Event, Found, Input, Message, Status};
 
+use super::Shard;
 use crate::links::Received;
-use crate::pending::{Origin, Stage};
-use crate::shard::{Shard, Turn};
+use crate::router::Origin;
+use crate::turn::Turn;
 use crate::wire::Envelope;
 use crate::{Mutation, Out};
 
@@ -41,7 +42,7 @@ fn prefetch(envelopes: &[Envelope], store: &dyn Store) {
 
 impl Shard {
     /// Takes a frame of a peer.
-    pub(crate) fn receive(
+    pub(super) fn receive(
         &mut self,
         from: NodeId,
         frame: Bytes,
@@ -98,13 +99,11 @@ impl Shard {
                     self.on_roots_compared(from, round, &equal, turn);
                 }
                 Envelope::Forwarded { id, outcome } => {
-                    // Only the node that the request was last sent to may answer it.
-                    let stage = self.requests.get(id).map(|pending| pending.stage);
-                    if matches!(stage, Some(Stage::Forwarded { to, .. }) if to == from) {
-                        self.settle(id, outcome, turn);
-                    }
+                    self.route(turn, |router, ctx| router.on_forwarded(from, id, outcome, ctx));
                 }
-                Envelope::Unreachable { id } => self.on_unreachable(from, id, turn),
+                Envelope::Unreachable { id } => {
+                    self.route(turn, |router, ctx| router.on_unreachable(from, id, ctx));
+                }
                 // The link has consumed it.
                 Envelope::Barrier { .. } => {}
                 Envelope::Forward { id, timeout, attempt, relay_to, mut request } => {
@@ -114,14 +113,15 @@ impl Shard {
                     // is left.
                     request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
-                        Capacity::Enough => match relay_to {
-                            None => self.submit(origin, request, attempt, turn),
+                        Capacity::Enough => self.route(turn, |router, ctx| match relay_to {
+                            None => router.submit(origin, request, attempt, ctx),
                             Some(to) => {
-                                if let Err(error) = self.relay(to, origin, request, attempt, turn) {
-                                    self.answer(origin, Err(error), turn);
+                                if let Err(error) = router.relay(to, origin, request, attempt, ctx)
+                                {
+                                    router.answer(origin, Err(error), ctx);
                                 }
                             }
-                        },
+                        }),
                         Capacity::Full => self.refuse(origin, Queue::Held, turn),
                         // A refusal can be retried; a dropped request ends in a timeout.
                         Capacity::Choked if self.links.takes_small_messages(from) => {
@@ -138,7 +138,8 @@ impl Shard {
 
     fn refuse(&mut self, origin: Origin, what: Queue, turn: &mut Turn<'_>) {
         turn.out.push(Out::Count(Event::Shed));
-        self.answer(origin, Err(Error::Overloaded { what, executed: Executed::No }), turn);
+        let error = Error::Overloaded { what, executed: Executed::No };
+        self.route(turn, |router, ctx| router.answer(origin, Err(error), ctx));
     }
 
     fn take_message(
@@ -154,7 +155,7 @@ impl Shard {
         if !message.asks() {
             match group {
                 Some(group) => self.handle(group, Input::Message { from, message }, 0, turn),
-                None => self.orphans.on_parent_answer(partition, from, &message),
+                None => self.router.on_parent_answer(partition, from, &message),
             }
             return;
         }
@@ -201,38 +202,8 @@ impl Shard {
 
     /// The connection to a node is lost, or begins again: nothing sent or received on it so far
     /// will be answered.
-    pub(crate) fn disconnect(&mut self, node: NodeId, turn: &mut Turn<'_>) {
-        let mut failed = Vec::new();
-        // Whoever leads next is asked under the same name, so nothing is done twice.
-        let mut seeking = Vec::new();
-        let mut elsewhere = Vec::new();
-        let lost = |stage: &Stage| matches!(stage, Stage::Forwarded { to, .. } if *to == node);
-        for ticket in self.requests.tickets(lost) {
-            let Some(mut pending) = self.requests.take(ticket) else { continue };
-            let Stage::Forwarded { place, .. } = pending.stage else { continue };
-            // An attempt whose frame never left this node was certainly not executed.
-            let left = self.links.has_left(node, place);
-            if pending.strong_partition.is_some() {
-                if let Origin::Session { ticket, .. } = pending.origin
-                    && mutated!(self.options, Mutation::ResendAsNew)
-                {
-                    pending.origin = Origin::Client(ticket);
-                } else if left {
-                    pending.mark_maybe_executed();
-                }
-                seeking.push(pending);
-                continue;
-            }
-            let error = if left {
-                Error::CoordinatorLost { executed: pending.executed_if_lost() }
-            } else {
-                Error::Unavailable { need: pending.need, live: 0 }
-            };
-            match Shard::may_try_next_replica(&pending, &error) {
-                true => elsewhere.push((pending, error)),
-                false => failed.push((pending.origin, error)),
-            }
-        }
+    pub(super) fn disconnect(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+        let stranded = self.router.strand(node, &self.links, &self.options);
         // Mark the link as down before the retries, or they would choose it again.
         let was_up = self.links.down(node);
         self.broker.on_link(node, false);
@@ -240,17 +211,9 @@ impl Shard {
         self.notify_control(|control| control.on_link(node, false));
         self.pace.forget(node);
         self.deferred.forget(node);
-        for pending in seeking {
-            self.retry_at_leader(pending, Error::NotLeader { leader: None }, turn);
-        }
-        for (pending, error) in elsewhere {
-            self.try_next_replica(pending, error, turn);
-        }
-        for (origin, error) in failed {
-            self.answer(origin, Err(error), turn);
-        }
+        self.route(turn, |router, ctx| router.retry_stranded(stranded, ctx));
         if was_up {
-            self.orphans.on_peer_lost(node);
+            self.router.on_peer_lost(node);
             // Strong groups drop the blocked commands of a gateway.
             let groups =
                 if self.is_member(node) { self.groups.pending() } else { self.groups.strong() };
@@ -262,7 +225,7 @@ impl Shard {
 }
 
 /// The answer to a request for a partition that is not here.
-pub(crate) fn not_a_replica(request: &Message) -> Option<Message> {
+pub(super) fn not_a_replica(request: &Message) -> Option<Message> {
     match *request {
         Message::Write { op, .. } => Some(Message::Written { op, status: Status::NotReplica }),
         Message::Read { op, .. } | Message::Scan { op, .. } => {

@@ -1,25 +1,25 @@
 //! Single-replica reads that bypass the quorum, for operators who compare replicas.
 
 use kvorum_core::{Consistency, Error, Executed, NodeId, Queue, Request};
-use kvorum_replication::{Input, Peers, Ticket};
+use kvorum_replication::{Peers, Ticket};
 
+use super::pending::{Origin, Pending, Stage};
+use super::{Context, Decision, Router};
 use crate::admission;
-use crate::pending::{Origin, Pending, Stage};
-use crate::shard::{Shard, Turn};
 use crate::wire::Envelope;
 
-impl Shard {
+impl Router {
     /// Has a read answered by the replica on `node` alone.
     pub(crate) fn submit_to(
         &mut self,
         node: NodeId,
         ticket: Ticket,
         request: Request,
-        turn: &mut Turn<'_>,
+        ctx: &mut Context<'_>,
     ) {
         let origin = Origin::Client(ticket);
-        if let Err(error) = self.ask_single(node, origin, request, turn) {
-            self.answer(origin, Err(error), turn);
+        if let Err(error) = self.ask_single(node, origin, request, ctx) {
+            self.answer(origin, Err(error), ctx);
         }
     }
 
@@ -28,36 +28,36 @@ impl Shard {
         node: NodeId,
         origin: Origin,
         mut request: Request,
-        turn: &mut Turn<'_>,
+        ctx: &mut Context<'_>,
     ) -> Result<(), Error> {
         request.consistency = None;
-        let route = admission::route(&request, None, self.layout(), turn.now.mono)?;
-        if request.op.is_write() || !self.layout().replicas(route.partition).contains(&node) {
+        let route = admission::route(&request, None, ctx.layout, ctx.now)?;
+        if request.op.is_write() || !ctx.layout.replicas(route.partition).contains(&node) {
             return Err(Error::invalid(format!("node {node} holds no replica that can be asked")));
         }
         // It answers by itself, however old what it holds is.
         let alone =
             if route.strong { Consistency::Stale { max_ms: u32::MAX } } else { Consistency::One };
         request.consistency = Some(alone);
-        let weight = admission::weight(&request, route, self.layout(), turn.store);
+        let weight = admission::weight(&request, route, ctx.layout, ctx.store);
         // The request is not routed to a leader, so a refusal is final. Its receiver sets the stage.
-        let pending = Pending::new(origin, Stage::Backoff { until: turn.now.mono }, weight);
-        if node == self.options.me {
+        let pending = Pending::new(origin, Stage::Backoff { until: ctx.now }, weight);
+        if node == ctx.options.me {
             let nobody = || Error::NotServing("it does not know its partitions yet".into());
-            let group = self.groups.index(route.partition).ok_or_else(nobody)?;
+            let group = ctx.groups.index(route.partition).ok_or_else(nobody)?;
             let ticket = self.requests.insert(Pending { stage: Stage::Group(group), ..pending });
-            self.local.push_back((group, Input::Request { ticket, request, attempt: None }));
+            self.decisions.push_back(Decision::Inspect { group, ticket, request });
             return Ok(());
         }
-        if !self.links.is_up(node) {
+        if !ctx.links.is_up(node) {
             return Err(Error::Unavailable { need: 1, live: 0 });
         }
         let deadline = request.deadline;
-        let timeout = deadline.since(turn.now.mono);
+        let timeout = deadline.since(ctx.now);
         let id = self.requests.next_ticket();
         let envelope = Envelope::Forward { id, timeout, attempt: None, relay_to: None, request };
         let full = Error::Overloaded { what: Queue::Peer, executed: Executed::No };
-        let place = self.links.push(node, &envelope, turn.out).ok_or(full)?;
+        let place = ctx.links.push(node, &envelope, ctx.out).ok_or(full)?;
         self.requests.insert(Pending {
             stage: Stage::Forwarded { to: node, relay_to: None, place, deadline },
             ..pending

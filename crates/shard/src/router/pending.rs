@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, PartitionId, Request, RequestId};
+use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, PartitionId, Queue, Request, RequestId};
 use kvorum_replication::Ticket;
 
 use crate::links::{FramePosition, Incarnation};
@@ -111,6 +111,42 @@ impl Pending {
         let until = now + self.window_backoff();
         matches!(self.stage, Stage::Group(_))
             && self.request.as_ref().is_some_and(|request| until < request.deadline)
+    }
+
+    /// Whether an answer means that the request has to be sent again.
+    pub(super) fn is_retryable(&self, error: &Error) -> bool {
+        let named = self.attempt.is_some() && self.request.is_some();
+        match error {
+            _ if self.strong_partition.is_none() => false,
+            Error::NotLeader { .. } => true,
+            Error::CoordinatorLost { executed: Executed::Unknown } => named,
+            // The relay has lost its connection, or its send window is full.
+            Error::CoordinatorLost { .. }
+            | Error::Unavailable { .. }
+            | Error::Overloaded { what: Queue::Peer, executed: Executed::No }
+                if matches!(self.stage, Stage::Forwarded { relay_to: Some(_), .. }) =>
+            {
+                true
+            }
+            Error::Timeout { .. } | Error::KeyReused | Error::CrossSlot => false,
+            // This attempt did nothing, which says nothing of the one before.
+            error => named && self.is_maybe_executed() && error.executed() == Executed::No,
+        }
+    }
+
+    /// Whether another replica may succeed where a forwarded request was not executed.
+    pub(super) fn may_try_next_replica(&self, error: &Error) -> bool {
+        let cannot = matches!(
+            error,
+            Error::NotServing(_)
+                | Error::Unavailable { .. }
+                | Error::ClockSkew { executed: Executed::No }
+                | Error::CoordinatorLost { executed: Executed::No }
+        );
+        cannot
+            && matches!(self.stage, Stage::Forwarded { .. })
+            && self.strong_partition.is_none()
+            && self.request.is_some()
     }
 
     /// An attempt may have taken effect; whatever is sent from now on says so.
@@ -301,7 +337,6 @@ mod tests {
     use kvorum_core::{IdempotencyKey, Identity, KeyspaceId, Op};
 
     use super::*;
-    use crate::shard::Shard;
 
     fn client(n: u64) -> Pending {
         let stage = Stage::Group(0);
@@ -329,11 +364,10 @@ mod tests {
     #[test]
     fn a_reused_idempotency_key_is_never_retried() {
         let pending = unsure();
-        assert!(!Shard::is_retryable(&pending, &Error::KeyReused));
+        assert!(!pending.is_retryable(&Error::KeyReused));
         assert_eq!(pending.overall_error(Error::KeyReused), Error::KeyReused);
-        let full =
-            Error::Overloaded { what: kvorum_core::Queue::Other("queue"), executed: Executed::No };
-        assert!(Shard::is_retryable(&pending, &full));
+        let full = Error::Overloaded { what: Queue::Pending, executed: Executed::No };
+        assert!(pending.is_retryable(&full));
         assert_eq!(pending.overall_error(full).executed(), Executed::Unknown);
     }
 

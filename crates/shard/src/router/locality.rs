@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use kvorum_core::{Consistency, Error, NodeId, Request};
+use kvorum_replication::Peers;
 
+use super::Context;
 use crate::admission::Route;
-use crate::shard::Shard;
 
 /// Round-trip times in one step of this size count as equal.
 const DISTANCE_STEP: Duration = Duration::from_millis(20);
 
-impl Shard {
+impl Context<'_> {
     /// Limits a client's request at a local level to the replicas of this node's region.
     ///
     /// # Errors
     /// There are none; nothing was executed.
-    pub(crate) fn localize(&self, route: &mut Route, request: &mut Request) -> Result<(), Error> {
+    pub(super) fn localize(&self, route: &mut Route, request: &mut Request) -> Result<(), Error> {
         if !route.level.is_local() {
             // A count has its own level, whatever the request names.
             request.consistency = request.consistency.map(Consistency::global);
@@ -34,7 +35,7 @@ impl Shard {
             return Ok(());
         }
         let placement = self.layout.placement(route.partition.placement);
-        let planned = placement.is_some_and(|one| one.regions.replicas.contains_key(&self.region));
+        let planned = placement.is_some_and(|one| one.regions.replicas.contains_key(self.region));
         if planned || !regions.in_use() {
             let text = format!(
                 "region {} has no replica of the key yet; `kvorum cluster status` shows the progress",
@@ -44,7 +45,7 @@ impl Shard {
         }
         let level = route.level;
         let global = route.level.global();
-        Err(Error::invalid(match self.region.as_str() {
+        Err(Error::invalid(match self.region {
             "" => format!("{level} needs a node with a region; set --region, or use {global}"),
             region => format!(
                 "the key has no replica in region {region}, which {level} needs; use {global}, or \
@@ -54,7 +55,7 @@ impl Shard {
     }
 
     /// The replicas that count for a request of this node's clients, those of its region first.
-    pub(crate) fn counted_replicas(&self, route: Route) -> impl Iterator<Item = NodeId> + Clone {
+    pub(super) fn counted_replicas(&self, route: Route) -> impl Iterator<Item = NodeId> + Clone {
         let regions = self.layout.regions();
         let all = self.layout.replicas(route.partition);
         let remote = if route.level.is_local() || !regions.in_use() { &[] } else { all };
@@ -65,8 +66,12 @@ impl Shard {
         all.iter().copied().filter(near).chain(remote.iter().copied().filter(move |n| !near(n)))
     }
 
+    pub(super) fn connected_replicas(&self, route: Route) -> impl Iterator<Item = NodeId> {
+        self.counted_replicas(route).filter(|node| self.links.is_up(*node))
+    }
+
     /// Orders nodes: those of this region first, then by round-trip time.
-    pub(crate) fn distance(&self, node: NodeId) -> (bool, u128) {
+    pub(super) fn distance(&self, node: NodeId) -> (bool, u128) {
         let steps = self.pace.round_trip(node).as_millis() / DISTANCE_STEP.as_millis();
         (self.layout.regions().of(node) != self.region, steps)
     }

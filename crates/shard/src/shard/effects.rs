@@ -3,17 +3,20 @@
 use kvorum_core::{Error, Lsn, PartitionId};
 use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
 
+use super::Shard;
+use super::brokering::PeerView;
+use super::peers::not_a_replica;
 use crate::Out;
-use crate::brokering::PeerView;
 use crate::control::Control;
+use crate::deferred::DeferredWrite;
 use crate::held::Effect;
-use crate::shard::{Shard, Turn};
+use crate::turn::Turn;
 use crate::wire::Envelope;
 
 impl Shard {
     /// Hands an input to a group and carries out what follows. `cause` is how many bytes a peer
     /// makes this node hold if that has to wait for the log.
-    pub(crate) fn handle(&mut self, group: usize, input: Input, cause: usize, turn: &mut Turn<'_>) {
+    pub(super) fn handle(&mut self, group: usize, input: Input, cause: usize, turn: &mut Turn<'_>) {
         match input {
             Input::Message { from, message } if self.deferred.must_wait(&message, turn.store) => {
                 if let Some(entry) = self.groups.get_mut(group) {
@@ -25,7 +28,7 @@ impl Shard {
     }
 
     /// [`Shard::handle`] for an input that need not wait for a log frame.
-    pub(crate) fn deliver(
+    pub(super) fn deliver(
         &mut self,
         group: usize,
         input: Input,
@@ -36,18 +39,44 @@ impl Shard {
             && self.is_sealed(request.keyspace)
         {
             // The node that received it retries until the seal is lifted or the keyspace is gone.
-            return self.settle(*ticket, Err(Error::StaleLayout), turn);
+            return self
+                .route(turn, |router, ctx| router.settle(*ticket, Err(Error::StaleLayout), ctx));
         }
         if input.is_awaited() {
             self.pace.background.asked(turn.now.mono);
         }
-        self.observe_answer(group, &input);
+        self.router.observe_answer(group, &input, &self.groups);
         self.groups.gather(group);
         self.drive(group, cause, turn, |group, context| group.handle(context, input));
     }
 
+    /// Delivers the waiting writes that fit now. The layout and the seals may have changed meanwhile.
+    pub(super) fn resume_writes(&mut self, turn: &mut Turn<'_>) {
+        for _ in 0..self.deferred.count() {
+            let Some(write) = self.deferred.pop(turn.store) else { return };
+            let weight = write.weight();
+            let DeferredWrite { from, partition, mut message, since } = write;
+            message.age(turn.now.mono.since(since));
+            let group = self.groups.index(partition);
+            if let Some(group) = group
+                && !self.is_fenced(partition, &message, turn.now.mono)
+            {
+                self.deliver(group, Input::Message { from, message }, weight, turn);
+                continue;
+            }
+            let Some(message) = not_a_replica(&message) else { continue };
+            if from != self.options.me {
+                self.links.push(from, &Envelope::Group { partition, message }, turn.out);
+            } else if let Some(group) = group {
+                self.local.push_back((group, Input::Message { from, message }));
+            } else {
+                self.router.on_parent_answer(partition, from, &message);
+            }
+        }
+    }
+
     /// Lets a group act and carries out what follows.
-    pub(crate) fn drive(
+    pub(super) fn drive(
         &mut self,
         group: usize,
         mut cause: usize,
@@ -134,7 +163,7 @@ impl Shard {
 
     /// Does something once `after` is durable. Returns how much of `cause`, which is what a peer makes
     /// this node hold, was counted for it.
-    pub(crate) fn when_durable(
+    pub(super) fn when_durable(
         &mut self,
         after: Option<Lsn>,
         cause: usize,
@@ -154,9 +183,11 @@ impl Shard {
     }
 
     /// Does what waits for nothing any more.
-    pub(crate) fn carry_out(&mut self, effect: Effect, turn: &mut Turn<'_>) {
+    pub(super) fn carry_out(&mut self, effect: Effect, turn: &mut Turn<'_>) {
         match effect {
-            Effect::Reply { ticket, outcome } => self.settle(ticket, outcome, turn),
+            Effect::Reply { ticket, outcome } => {
+                self.route(turn, |router, ctx| router.settle(ticket, outcome, ctx));
+            }
             Effect::Local { group, input } => self.local.push_back((group, input)),
             Effect::Peer { to, incarnation, envelope } => {
                 if self.links.incarnation(to) == Some(incarnation) {
@@ -178,7 +209,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn release(&mut self, durable: Lsn, turn: &mut Turn<'_>) {
+    pub(super) fn release(&mut self, durable: Lsn, turn: &mut Turn<'_>) {
         self.links.set_durable(durable);
         if let Some(control) = &mut self.control {
             control.on_durable(durable);

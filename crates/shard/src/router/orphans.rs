@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use kvorum_core::{Mono, NodeId, Outcome, PartitionId, Reply, limits};
 use kvorum_replication::{Input, Message, OpId, PriorState, SentWrite, Status, Ticket};
 
-use crate::shard::Shard;
+use super::Router;
+use crate::groups::Groups;
 
 /// Collects the answers to those writes. It has one entry per request that was pending at a split.
 #[derive(Debug, Default)]
@@ -81,9 +82,9 @@ impl Orphans {
     }
 }
 
-impl Shard {
+impl Router {
     /// Lets the orphans see an answer before its group does. That group may have been dropped.
-    pub(crate) fn observe_answer(&mut self, group: usize, input: &Input) {
+    pub(crate) fn observe_answer(&mut self, group: usize, input: &Input, groups: &Groups) {
         let Input::Message { from, message: message @ Message::Written { op, status } } = input
         else {
             return;
@@ -91,7 +92,7 @@ impl Shard {
         if self.orphans.writes.is_empty() {
             return;
         }
-        if let Some(entry) = self.groups.get_mut(group) {
+        if let Some(entry) = groups.get(group) {
             let pending =
                 entry.group.write_ticket(*op).and_then(|ticket| self.requests.get(ticket));
             if let Some(first) = pending.and_then(|pending| pending.stamped) {

@@ -10,10 +10,10 @@ use std::time::Duration;
 use kvorum_core::{Error, Executed, Mono, NodeId, Op, Queue, Request, RequestId, mutated};
 use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
+use super::pending::{Origin, Pending, Stage};
+use super::{Context, Router};
 use crate::Mutation;
 use crate::admission;
-use crate::pending::{Origin, Pending, Stage};
-use crate::shard::{Shard, Turn};
 use crate::wire::Envelope;
 
 /// How long a relay is not tried again for a target that it could not reach.
@@ -34,47 +34,46 @@ pub(crate) struct Relays {
     failed: BTreeMap<(NodeId, NodeId), Mono>,
 }
 
-impl Shard {
+impl Router {
     /// The route to another node. A relay is kept for as long as it works.
-    pub(crate) fn path_to(&self, target: NodeId, now: Mono) -> Option<Path> {
-        if self.links.is_up(target) {
-            return (target != self.options.me)
-                .then_some(Path { next_hop: target, relay_to: None });
+    pub(super) fn path_to(&self, target: NodeId, ctx: &Context<'_>) -> Option<Path> {
+        if ctx.links.is_up(target) {
+            return (target != ctx.options.me).then_some(Path { next_hop: target, relay_to: None });
         }
-        if mutated!(self.options, Mutation::NoRelay) {
+        if mutated!(ctx.options, Mutation::NoRelay) {
             return None;
         }
-        let relays = self.layout().nodes().iter().copied().filter(|&node| {
-            node != self.options.me
-                && self.links.is_up(node)
-                && self.links.leader_preference(node) < LeaderPreference::Leaving
+        let relays = ctx.layout.nodes().iter().copied().filter(|&node| {
+            node != ctx.options.me
+                && ctx.links.is_up(node)
+                && ctx.links.leader_preference(node) < LeaderPreference::Leaving
         });
-        let regions = self.layout().regions();
-        let is_detour = |node| ![&*self.region, regions.of(target)].contains(&regions.of(node));
+        let regions = ctx.layout.regions();
+        let is_detour = |node| ![ctx.region, regions.of(target)].contains(&regions.of(node));
         let rank = |node| (self.relays.failed.get(&(node, target)), is_detour(node), node);
         let (failed, _, next_hop) = relays.map(rank).min()?;
         failed
-            .is_none_or(|at| now.since(*at) >= RETRY_AFTER)
+            .is_none_or(|at| ctx.now.since(*at) >= RETRY_AFTER)
             .then_some(Path { next_hop, relay_to: Some(target) })
     }
 
-    /// Forwards a request along a path from [`Shard::path_to`], and keeps a client's for a retry.
-    pub(crate) fn send_along(
+    /// Forwards a request along a path from [`Router::path_to`], and keeps a client's for a retry.
+    pub(super) fn send_along(
         &mut self,
         path: Path,
         mut pending: Pending,
         request: Request,
-        turn: &mut Turn<'_>,
+        ctx: &mut Context<'_>,
     ) {
         let Path { next_hop: to, relay_to } = path;
         let deadline = request.deadline;
-        let timeout = deadline.since(turn.now.mono);
+        let timeout = deadline.since(ctx.now);
         let id = self.requests.next_ticket();
         let attempt = pending.attempt;
         let envelope = Envelope::Forward { id, timeout, attempt, relay_to, request };
-        let Some(place) = self.links.push(to, &envelope, turn.out) else {
+        let Some(place) = ctx.links.push(to, &envelope, ctx.out) else {
             let error = pending.overall_error(Error::Unavailable { need: pending.need, live: 0 });
-            return self.answer(pending.origin, Err(error), turn);
+            return self.answer(pending.origin, Err(error), ctx);
         };
         if let Envelope::Forward { request, .. } = envelope
             && !matches!(pending.origin, Origin::Peer { .. })
@@ -95,49 +94,48 @@ impl Shard {
         origin: Origin,
         request: Request,
         attempt: Option<RequestId>,
-        turn: &mut Turn<'_>,
+        ctx: &mut Context<'_>,
     ) -> Result<(), Error> {
-        let route = admission::route(&request, attempt, self.layout(), turn.now.mono)?;
-        if target == self.options.me
-            || !self.layout().assignment(route.partition).is_some_and(|one| one.is_on(target))
+        let route = admission::route(&request, attempt, ctx.layout, ctx.now)?;
+        if target == ctx.options.me
+            || !ctx.layout.assignment(route.partition).is_some_and(|one| one.is_on(target))
         {
             return Err(Error::StaleLayout);
         }
         if let Origin::Peer { node, id, .. } = origin
-            && !self.links.is_up(target)
+            && !ctx.links.is_up(target)
         {
-            self.links.push(node, &Envelope::Unreachable { id }, turn.out);
+            ctx.links.push(node, &Envelope::Unreachable { id }, ctx.out);
             return Ok(());
         }
-        if !self.links.has_room(target) {
+        if !ctx.links.has_room(target) {
             return Err(Error::Overloaded { what: Queue::Peer, executed: Executed::No });
         }
-        let weight = admission::weight(&request, route, self.layout(), turn.store);
-        self.check_pending_limits(weight)?;
+        let weight = admission::weight(&request, route, ctx.layout, ctx.store);
+        self.check_pending_limits(weight, ctx)?;
         let pending = Pending {
-            is_write: request.op.is_write()
-                && !mutated!(self.options, Mutation::RelayLossAsRefusal),
+            is_write: request.op.is_write() && !mutated!(ctx.options, Mutation::RelayLossAsRefusal),
             is_feed: matches!(request.op, Op::Feed(_)),
             need: route.need,
-            attempt: attempt.filter(|_| !mutated!(self.options, Mutation::RelayWithoutId)),
-            ..Pending::new(origin, Stage::Backoff { until: turn.now.mono }, weight)
+            attempt: attempt.filter(|_| !mutated!(ctx.options, Mutation::RelayWithoutId)),
+            ..Pending::new(origin, Stage::Backoff { until: ctx.now }, weight)
         };
-        self.send_along(Path { next_hop: target, relay_to: None }, pending, request, turn);
+        self.send_along(Path { next_hop: target, relay_to: None }, pending, request, ctx);
         Ok(())
     }
 
     /// Reroutes a request that the relay `from` could not pass on.
-    pub(crate) fn on_unreachable(&mut self, from: NodeId, id: Ticket, turn: &mut Turn<'_>) {
+    pub(crate) fn on_unreachable(&mut self, from: NodeId, id: Ticket, ctx: &mut Context<'_>) {
         let target = match self.requests.get(id).map(|pending| pending.stage) {
             Some(Stage::Forwarded { to, relay_to: Some(target), .. }) if to == from => target,
             _ => return,
         };
-        self.relays.failed.insert((from, target), turn.now.mono);
+        self.relays.failed.insert((from, target), ctx.now);
         match self.requests.take(id) {
             Some(pending) if pending.strong_partition.is_some() => {
-                self.retry_after_backoff(pending, turn);
+                self.retry_after_backoff(pending, ctx);
             }
-            Some(pending) => self.forward_again(pending, None, turn),
+            Some(pending) => self.forward_again(pending, None, ctx),
             None => {}
         }
     }

@@ -9,7 +9,8 @@ use kvorum_core::codec::{
 use kvorum_core::{NodeId, Publication};
 use kvorum_replication::wire::WireError;
 
-use crate::broker::{Script, Sha, Topic, TopicKind};
+use super::scripts::{Script, Sha};
+use super::topics::{Topic, TopicKind};
 
 /// A message between the brokers at the ends of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +89,7 @@ impl BrokerMessage {
         }
     }
 
-    pub(super) fn encode(&self, out: &mut BytesMut) {
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self {
             BrokerMessage::Restart => out.put_u8(1),
             BrokerMessage::Neighbors(nodes) => {
@@ -111,7 +112,7 @@ impl BrokerMessage {
         }
     }
 
-    pub(super) fn decode(input: &mut Bytes) -> Result<BrokerMessage, WireError> {
+    pub(crate) fn decode(input: &mut Bytes) -> Result<BrokerMessage, WireError> {
         Ok(match input.try_get_u8()? {
             1 => BrokerMessage::Restart,
             2 => BrokerMessage::Neighbors(

@@ -1,0 +1,77 @@
+//! Runs the router, and carries out its decisions.
+
+use kvorum_core::{Outcome, PartitionId, Reply};
+use kvorum_replication::{Input, Ticket};
+
+use super::Shard;
+use crate::Out;
+use crate::control::CONTROL_TICKET;
+use crate::router::{Context, Decision, Router};
+use crate::turn::Turn;
+
+impl Shard {
+    /// Lets the router act, and carries out what it decides.
+    pub(super) fn route<T>(
+        &mut self,
+        turn: &mut Turn<'_>,
+        act: impl FnOnce(&mut Router, &mut Context<'_>) -> T,
+    ) -> T {
+        let mut context = Context {
+            now: turn.now.mono,
+            options: &self.options,
+            layout: &self.layout,
+            region: &self.region,
+            session: self.options.seed ^ u64::from(self.clock.writer().0),
+            time: &self.time,
+            contacts: &self.contacts,
+            groups: &self.groups,
+            pace: &self.pace,
+            store: turn.store,
+            links: &mut self.links,
+            out: turn.out,
+        };
+        let result = act(&mut self.router, &mut context);
+        while let Some(decision) = self.router.next_decision() {
+            self.execute(decision, turn);
+        }
+        result
+    }
+
+    fn execute(&mut self, decision: Decision, turn: &mut Turn<'_>) {
+        match decision {
+            Decision::Reply { ticket, outcome } => self.reply(ticket, outcome, turn),
+            Decision::Evaluate { group, ticket, request, attempt, from_peer } => {
+                if let (Some(entry), Some(control)) =
+                    (self.groups.get_mut(group), &mut self.control)
+                {
+                    control.count_load(entry, &request, self.options.me);
+                    if entry.partition == PartitionId::METADATA
+                        && from_peer
+                        && request.op.is_write()
+                    {
+                        let round_trip = self.pace.farthest(self.layout.nodes());
+                        control.yield_to_command(round_trip, turn.now.mono);
+                    }
+                }
+                self.local.push_back((group, Input::Request { ticket, request, attempt }));
+            }
+            Decision::Coordinate { group, ticket, request } => {
+                self.handle(group, Input::Request { ticket, request, attempt: None }, 0, turn);
+            }
+            Decision::Inspect { group, ticket, request } => {
+                self.local.push_back((group, Input::Request { ticket, request, attempt: None }));
+            }
+        }
+    }
+
+    fn reply(&mut self, ticket: Ticket, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
+        if ticket == CONTROL_TICKET {
+            self.notify_control(|control| control.on_reply(outcome));
+        } else {
+            if let Ok(reply) = &outcome {
+                self.publish_from(reply);
+            }
+            turn.out.push(Out::Reply { ticket, outcome });
+        }
+    }
+}
