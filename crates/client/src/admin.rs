@@ -37,6 +37,9 @@ pub enum Change {
         /// Required by [`Client::apply`].
         accept_data_loss: bool,
     },
+    /// Recovers and accepts the data loss, but only if these nodes are all reachable. Pass the
+    /// [`Plan::members`] of the dry run, so that no more is lost than it showed.
+    RecoverKeeping(Vec<u32>),
     /// Creates a keyspace.
     CreateKeyspace(String, KeyspaceSettings),
     /// Changes settings of a keyspace.
@@ -179,7 +182,10 @@ async fn send(
         Change::Rebalance => rpc.rebalance(v1::RebalanceRequest { dry_run }).await,
         Change::Upgrade => rpc.upgrade(v1::UpgradeRequest { dry_run }).await,
         Change::Recover { accept_data_loss } => {
-            rpc.recover(v1::RecoverRequest { dry_run, accept_data_loss }).await
+            rpc.recover(v1::RecoverRequest { dry_run, accept_data_loss, keep: Vec::new() }).await
+        }
+        Change::RecoverKeeping(keep) => {
+            rpc.recover(v1::RecoverRequest { dry_run, accept_data_loss: true, keep }).await
         }
         Change::CreateKeyspace(name, settings) => {
             rpc.create_keyspace(keyspace(name, settings)).await

@@ -103,6 +103,8 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// The partitions in which a recovery may lose writes.
     pub losses: Vec<Loss>,
+    /// The nodes that are members afterwards; empty from a node of an older release.
+    pub members: Vec<u32>,
 }
 
 /// A partition that has lost its majority.
@@ -224,6 +226,7 @@ pub(crate) fn plan(plan: v1::Plan) -> Plan {
         notes: plan.notes,
         moves: plan.moves.into_iter().map(replica_move).collect(),
         losses: plan.losses.into_iter().map(loss).collect(),
+        members: plan.members,
     }
 }
 

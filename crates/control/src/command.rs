@@ -79,7 +79,10 @@ pub enum Command {
         new: Bytes,
     },
     /// Continues with the reachable nodes after the loss of a majority. It needs no quorum.
-    Recover,
+    Recover {
+        /// It is refused unless all these are reachable: the members of the plan that was agreed to.
+        keep: Vec<NodeId>,
+    },
     /// Drops or replaces keyspaces even if their [`Barrier`](crate::Barrier) cannot be passed.
     AcceptDataLoss(Box<Command>),
 }
@@ -132,7 +135,8 @@ pub fn apply(
             | Command::RecordBackup(_)
             | Command::SetAccess { .. }
     );
-    if places && *command != Command::Recover {
+    let recovers = matches!(command, Command::Recover { .. });
+    if places && !recovers {
         // A script may run this right after a join, before the reconciler has reacted.
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
@@ -168,9 +172,9 @@ pub fn apply(
                 draft.metadata.access = new.clone();
             }
         }
-        Command::Recover => losses = recover::recover(&mut draft, view)?,
+        Command::Recover { keep } => losses = recover::recover(&mut draft, view, keep)?,
     }
-    if *command != Command::Recover && draft.peak_bytes() > size_before {
+    if !recovers && draft.peak_bytes() > size_before {
         draft.check_size(view)?;
     }
     if *command == Command::Rebalance {

@@ -325,7 +325,7 @@ impl Control {
         turn: &mut Turn<'_>,
     ) {
         let now = turn.now.mono;
-        if command != Command::Recover {
+        if !matches!(command, Command::Recover { .. }) {
             self.updates.push(Update::Admin { ticket, command, dry_run }, now);
             return self.wake();
         }

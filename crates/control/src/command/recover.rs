@@ -13,7 +13,11 @@ use crate::view::ClusterView;
 use crate::{eventual, lifecycle, moves};
 
 /// Rebuilds the layout on the reachable nodes, if any partition has lost its majority.
-pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss>> {
+pub(super) fn recover(
+    draft: &mut Draft,
+    view: &ClusterView,
+    keep: &[NodeId],
+) -> Outcome<Vec<Loss>> {
     let old = draft.metadata.clone();
     let mut view = view.clone();
     view.reports.retain(|&node, _| old.state(node) != NodeState::Removed);
@@ -23,6 +27,12 @@ pub(super) fn recover(draft: &mut Draft, view: &ClusterView) -> Outcome<Vec<Loss
     if lost.is_empty() {
         draft.note("no partition has lost its majority, so there is nothing to recover");
         return Ok(Vec::new());
+    }
+    // A node that went down after the dry run would take writes with it that nobody agreed to lose.
+    if let Some(node) = keep.iter().find(|node| !view.reaches(**node)) {
+        let why =
+            format!("node {node} was to be kept, but is unreachable; start it, or plan again");
+        return Err(Error::NotServing(why.into()));
     }
     // Reports can be compared only if all describe the same layout.
     if let Some((node, _)) = view.reports.iter().find(|(_, one)| one.version != old.version()) {

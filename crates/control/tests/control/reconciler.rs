@@ -272,7 +272,7 @@ fn act(cluster: &mut Cluster, action: u8, choice: u32) {
         ),
         6 => Command::SplitKeyspace(name, partitions * 2),
         7 => Command::DropKeyspace(name),
-        8 => Command::Recover,
+        8 => Command::Recover { keep: Vec::new() },
         9 => Command::Rebalance,
         10 => return drop(cluster.join()),
         11 => return cluster.down.extend([node]),

@@ -10,7 +10,7 @@ fn nothing_is_recovered_while_every_majority_stands() {
     let mut cluster = Cluster::new(3, 16);
     cluster.down.insert(1);
     let version = cluster.metadata.version();
-    let plan = cluster.run(&Command::Recover);
+    let plan = cluster.run(&Command::Recover { keep: Vec::new() });
     assert_eq!(plan.metadata.version(), version);
     assert!(plan.notes[0].contains("nothing to recover"));
 }
@@ -21,8 +21,24 @@ fn a_node_that_a_survivor_still_reaches_is_not_removed() {
     cluster.down.insert(1);
     let mut view = cluster.view();
     view.reports.remove(&id(2));
-    let error = apply(&cluster.metadata, &view, &cluster.policy, &Command::Recover).unwrap_err();
+    let error =
+        apply(&cluster.metadata, &view, &cluster.policy, &Command::Recover { keep: Vec::new() })
+            .unwrap_err();
     assert!(error.to_string().contains("node 2 is still connected"), "{error}");
+}
+
+#[test]
+fn a_recovery_keeps_its_planned_members() {
+    let mut cluster = Cluster::new(5, 16);
+    cluster.down.extend([1, 2]);
+    let dry_run = Command::Recover { keep: Vec::new() };
+    let plan = apply(&cluster.metadata, &cluster.view(), &cluster.policy, &dry_run).unwrap();
+    let agreed = Command::Recover { keep: plan.metadata.layout.nodes().to_vec() };
+    cluster.down.insert(3);
+    let error = apply(&cluster.metadata, &cluster.view(), &cluster.policy, &agreed).unwrap_err();
+    assert!(error.to_string().contains("node 3 was to be kept"), "{error}");
+    cluster.down.remove(&3);
+    assert_eq!(cluster.run(&agreed).losses, plan.losses);
 }
 
 #[test]
@@ -30,7 +46,7 @@ fn diverging_recoveries_get_different_epochs() {
     let recover = |lost: [u32; 2]| {
         let mut cluster = Cluster::new(3, 1);
         cluster.down.extend(lost);
-        let recovered = cluster.run(&Command::Recover).metadata;
+        let recovered = cluster.run(&Command::Recover { keep: Vec::new() }).metadata;
         cluster.settle();
         assert_eq!(cluster.metadata.recovery_id(), recovered.recovery_id());
         recovered.epoch()
@@ -44,7 +60,7 @@ fn the_survivors_continue_and_regrow_with_a_replacement() {
     cluster.create("e", spec(Mode::Eventual, 3, 16));
     cluster.down.extend([1, 2, 3]);
     cluster.refuses(&Command::Remove(id(1)), "cluster recover");
-    let plan = cluster.run(&Command::Recover);
+    let plan = cluster.run(&Command::Recover { keep: Vec::new() });
     assert_eq!((plan.losses[0].partition, plan.losses[0].sources.len()), (FIRST, 0));
     assert_eq!((plan.metadata.epoch(), cluster.node_state(1)), (4, NodeState::Removed));
     assert_eq!(plan.metadata.survivors, [(id(4), 4), (id(5), 5)]);
@@ -77,7 +93,10 @@ fn the_complete_replica_with_the_newest_log_wins_and_the_others_start_afresh() {
             (replica.rebuilding, replica.progress.last.1, replica.keys) = states[node as usize - 1];
             replica.leads = None;
         });
-        assert_eq!(cluster.run(&Command::Recover).losses[0].sources, [id(best)]);
+        assert_eq!(
+            cluster.run(&Command::Recover { keep: Vec::new() }).losses[0].sources,
+            [id(best)]
+        );
         let new = cluster.assignment(FIRST);
         let version = cluster.metadata.version();
         assert_eq!((&new.current[..], new.forced), (&[id(best)][..], version));
@@ -95,7 +114,7 @@ fn a_complete_replica_outranks_one_in_the_middle_of_a_snapshot() {
         (replica.progress.last, replica.leads) = ((2, node.into()), None);
         replica.awaits_snapshot = node == 3;
     });
-    assert_eq!(cluster.run(&Command::Recover).losses[0].sources, [id(1)]);
+    assert_eq!(cluster.run(&Command::Recover { keep: Vec::new() }).losses[0].sources, [id(1)]);
 }
 
 #[test]
@@ -107,7 +126,7 @@ fn a_leader_outranks_a_follower_whose_position_was_sampled_later() {
     cluster.edit = Box::new(|node, _, replica| {
         (replica.progress.last, replica.leads) = ((2, node.into()), (node == 1).then_some(2));
     });
-    assert_eq!(cluster.run(&Command::Recover).losses[0].sources, [id(1)]);
+    assert_eq!(cluster.run(&Command::Recover { keep: Vec::new() }).losses[0].sources, [id(1)]);
 }
 
 #[test]
@@ -117,7 +136,7 @@ fn a_move_is_recovered_if_either_set_has_lost_its_majority() {
         cluster.run(&Command::Drain(id(1)));
         cluster.wait(1);
         cluster.down.extend(down);
-        cluster.run(&Command::Recover);
+        cluster.run(&Command::Recover { keep: Vec::new() });
         assert_eq!(cluster.assignment(FIRST).forced, cluster.metadata.version());
         cluster.settle();
         assert_eq!(cluster.replicas(FIRST).len(), 2);
@@ -133,7 +152,7 @@ fn uninitialized_children_continue_on_the_survivor_of_their_parent() {
             (replica.rebuilding, replica.progress.last, replica.leads) = (true, (0, 0), None);
         }
     });
-    cluster.run(&Command::Recover);
+    cluster.run(&Command::Recover { keep: Vec::new() });
     assert!(cluster.metadata.layout.assignments().all(|(_, one)| one.hosts().eq([id(2)])));
 }
 

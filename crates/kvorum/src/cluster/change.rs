@@ -87,7 +87,11 @@ impl ChangeFlags {
             confirm(question)?;
         }
         let goal = Goal::of(change).filter(|_| !self.no_wait);
-        match runtime.block_on(session.apply(change)) {
+        let agreed = match change {
+            Change::Recover { .. } => Change::RecoverKeeping(plan.members.clone()),
+            _ => change.clone(),
+        };
+        match runtime.block_on(session.apply(&agreed)) {
             Ok(applied) => {
                 // Replicas may fail between the plan and their seal.
                 let is_riskier = matches!(change, Change::DropKeyspaceAcceptingDataLoss(_))

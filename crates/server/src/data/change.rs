@@ -16,7 +16,7 @@ pub enum Change {
     Replace(u32, Option<u32>),
     Rebalance,
     Upgrade,
-    Recover { accept_data_loss: bool },
+    Recover { accept_data_loss: bool, keep: Vec<u32> },
     CreateKeyspace(String, KeyspaceSettings),
     AlterKeyspace(String, KeyspaceSettings),
     SplitKeyspace(String, u32),
@@ -47,7 +47,9 @@ impl Change {
             }
             Change::Rebalance => Command::Rebalance,
             Change::Upgrade => Command::Upgrade,
-            Change::Recover { accept_data_loss } if accept_data_loss || dry_run => Command::Recover,
+            Change::Recover { accept_data_loss, keep } if accept_data_loss || dry_run => {
+                Command::Recover { keep: keep.into_iter().map(node_id).collect::<Outcome<_>>()? }
+            }
             Change::Recover { .. } => {
                 let text = "recovery can lose acknowledged writes and needs accept_data_loss";
                 return Err(Error::invalid(text));

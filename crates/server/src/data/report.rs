@@ -100,6 +100,8 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// The partitions in which a recovery may lose writes.
     pub losses: Vec<Loss>,
+    /// The nodes that are members afterwards.
+    pub members: Vec<u32>,
 }
 
 /// A partition that has lost its majority.
@@ -161,6 +163,7 @@ impl Plan {
             notes: plan.notes,
             moves: plan.moves.into_iter().map(planned).collect(),
             losses: losses.collect(),
+            members: ids(plan.metadata.layout.nodes()),
         }
     }
 }

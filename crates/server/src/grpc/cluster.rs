@@ -78,8 +78,9 @@ impl Cluster for ClusterService {
     }
 
     async fn recover(&self, request: Request<v1::RecoverRequest>) -> RpcResult<v1::Plan> {
-        let (author, v1::RecoverRequest { accept_data_loss, dry_run }) = self.open(request)?;
-        self.run(author, Change::Recover { accept_data_loss }, dry_run).await
+        let (author, v1::RecoverRequest { accept_data_loss, keep, dry_run }) =
+            self.open(request)?;
+        self.run(author, Change::Recover { accept_data_loss, keep }, dry_run).await
     }
 
     async fn create_keyspace(&self, request: Request<v1::KeyspaceRequest>) -> RpcResult<v1::Plan> {
@@ -191,6 +192,7 @@ pub(super) fn plan(plan: report::Plan) -> v1::Plan {
         notes: plan.notes,
         moves: plan.moves.into_iter().map(replica_move).collect(),
         losses: plan.losses.into_iter().map(loss).collect(),
+        members: plan.members,
     }
 }
 

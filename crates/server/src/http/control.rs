@@ -114,8 +114,8 @@ async fn upgrade_cluster(call: AdminCall, payload: Payload) -> Planned {
 }
 
 async fn recover_cluster(call: AdminCall, payload: Payload) -> Planned {
-    let RecoverRequest { accept_data_loss } = payload.optional_json().await?;
-    call.run(Change::Recover { accept_data_loss }).await
+    let RecoverRequest { accept_data_loss, keep } = payload.optional_json().await?;
+    call.run(Change::Recover { accept_data_loss, keep }).await
 }
 
 async fn drain_node(call: AdminCall, path: Path, payload: Payload) -> Planned {

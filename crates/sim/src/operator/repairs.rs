@@ -93,7 +93,11 @@ impl World {
         {
             let via = self.host_of(host.id);
             self.delay_metadata(via, false);
-            self.send_command(via, Command::Recover, Purpose::PlanRecovery { via });
+            self.send_command(
+                via,
+                Command::Recover { keep: Vec::new() },
+                Purpose::PlanRecovery { via },
+            );
         }
     }
 
@@ -120,8 +124,9 @@ impl World {
         };
         if self.hosts.iter().all(is_right) {
             self.versions.forget_after(epoch);
+            let keep = plan.metadata.layout.nodes().to_vec();
             self.operator.confirmed = Some(plan);
-            self.send_command(via, Command::Recover, Purpose::Recover);
+            self.send_command(via, Command::Recover { keep }, Purpose::Recover);
         }
     }
 

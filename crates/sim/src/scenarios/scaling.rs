@@ -186,7 +186,10 @@ pub(super) fn two_disks_lost(world: &mut World) -> anyhow::Result<()> {
     // A recovery invalidates all cursors. The checkers are not told of it, so they excuse nothing for
     // the readers that start after it.
     world.end_readers();
-    ensure!(!world.administer(via, Command::Recover)?.losses.is_empty(), "the plan names no loss");
+    ensure!(
+        !world.administer(via, Command::Recover { keep: Vec::new() })?.losses.is_empty(),
+        "the plan names no loss"
+    );
     world.begin_readers();
     world.settle()?;
     fill(world, 16..32)?;

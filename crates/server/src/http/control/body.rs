@@ -55,6 +55,8 @@ pub struct ReplaceRequest {
 pub struct RecoverRequest {
     /// Required, except in a dry run. It also confirms that all unreachable nodes are stopped.
     pub accept_data_loss: bool,
+    /// The `members` of the dry run. The recovery is refused if one of them is unreachable by now.
+    pub keep: Vec<u32>,
 }
 
 /// The body of a command without arguments. A misplaced `dry_run` must not be ignored.
