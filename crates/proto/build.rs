@@ -2,6 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+/// The messages of `kvorum.v1` that are also responses of the REST API.
+const JSON_MESSAGES: [&str; 6] = ["ClusterStatus", "Member", "Move", "Plan", "Loss", "StopCheck"];
+const DERIVE_JSON: &str =
+    r#"#[cfg_attr(feature = "json", derive(serde::Serialize, schemars::JsonSchema))]"#;
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new("proto");
     println!("cargo:rerun-if-changed={}", root.display());
@@ -11,7 +16,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut compiler = protox::Compiler::new([root])?;
     compiler.include_imports(true).include_source_info(true).open_files(&files)?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    tonic_prost_build::configure()
+    let mut builder = tonic_prost_build::configure();
+    for message in JSON_MESSAGES {
+        builder = builder.message_attribute(format!(".kvorum.v1.{message}"), DERIVE_JSON);
+    }
+    builder
         .bytes(".")
         .codec_path("crate::codec::BoundedCodec")
         .compile_fds(compiler.file_descriptor_set())?;

@@ -1,6 +1,6 @@
 //! The HTTP front end: REST, health, metrics, and the interfaces of the reference systems.
 //!
-//! Handlers only translate. [`api::Api`] registers each route together with its OpenAPI entry, and
+//! Handlers only translate. [`api::Api`] registers each route together with its privilege and its OpenAPI entry, and
 //! schemas are derived from the body types, so the document follows the code.
 
 mod activity;
@@ -79,12 +79,18 @@ impl Http {
         metrics: Metrics,
         watches: Watches,
     ) -> Http {
-        let (router, document) = every_route().finish(authenticator.is_required());
+        let (router, privileges, document) = every_route().finish(authenticator.is_required());
         let history = History::default();
-        let app =
-            App::new(data.clone(), authenticator, metrics, document, history.clone(), watches);
+        let app = App::new(
+            data.clone(),
+            authenticator,
+            metrics,
+            privileges,
+            document,
+            history.clone(),
+            watches,
+        );
         let router = router
-            .merge(ui::routes())
             .fallback(problem::unknown_path)
             .method_not_allowed_fallback(problem::wrong_method)
             .layer(from_fn_with_state(app.clone(), middleware::run))
@@ -147,6 +153,7 @@ fn every_route() -> Api {
         users::routes,
         health::routes,
         compat::routes,
+        ui::routes,
     ];
     sections.into_iter().fold(Api::new(), |api, section| section(api))
 }

@@ -4,17 +4,19 @@ use super::source::names_path;
 use super::{Report, Rule, Tree};
 
 /// Where generated protocol buffer types may be named.
-const GENERATED_TYPES: [&str; 7] = [
+const GENERATED_TYPES: [&str; 8] = [
     "crates/proto",
     "crates/client",
     "crates/kvorum/src/bench/etcd.rs",
+    "crates/server/src/data/report.rs",
     "crates/server/src/grpc",
     "crates/server/src/grpc.rs",
     "crates/node/src/peer",
     "crates/node/src/peer.rs",
 ];
 
-/// Generated types stay in proto's conversions and in the modules that speak gRPC.
+/// Generated types stay in proto's conversions, in the modules that speak gRPC, and in the one that
+/// builds the administrative responses for both APIs.
 #[derive(Debug)]
 pub struct GeneratedTypes;
 

@@ -13,7 +13,7 @@ use kvorum_core::{
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::report::Plan;
+use super::report::{self, Plan};
 use super::{Data, Scan, ScanPage, answer};
 
 /// The timeout of one request of a backup or restore.
@@ -126,7 +126,7 @@ impl Data {
             }
             data.backend.administer(Command::RecordBackup(time_ms), false).await
         });
-        Ok(Plan::new(plan.await?, false))
+        Ok(report::plan(plan.await?, false))
     }
 
     /// Gives a following backup, if there is one, the time to archive these keyspaces up to now. Their

@@ -50,7 +50,7 @@ impl Data {
         if let Some(name) = keyspace {
             self.await_propagation(&name, plan.metadata.version()).await;
         }
-        Ok(Plan::new(plan, dry_run))
+        Ok(report::plan(plan, dry_run))
     }
 
     /// Members and moves, from the committed metadata if `linearizable`, else from the local copy.
@@ -59,7 +59,7 @@ impl Data {
     /// [`Error::NotServing`] before the node knows its cluster, and those of a metadata read.
     pub async fn cluster_status(&self, linearizable: bool) -> Outcome<ClusterStatus> {
         let state = if linearizable { self.committed_state().await? } else { self.local_state()? };
-        Ok(ClusterStatus::new(self.status().id, &state))
+        Ok(report::cluster_status(self.status().id, &state))
     }
 
     /// Checks that every partition keeps its quorum without a node.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::backup::{BULK_TIMEOUT, current};
 use super::change::{acceptance, accepting, bounded};
 use super::control::check_acl_level;
-use super::report::Plan;
+use super::report::{self, Plan};
 use super::{Data, KeyspaceSettings, answer};
 
 /// How long a restore to an eventual keyspace waits for cluster time to pass the backup's versions.
@@ -144,7 +144,7 @@ impl Data {
             plan.notes.append(&mut notes);
             Ok(plan)
         });
-        Ok(Plan::new(plan.await?, false))
+        Ok(report::plan(plan.await?, false))
     }
 
     /// Drops those of the staging keyspaces that exist.
@@ -166,7 +166,7 @@ impl Data {
             }
             data.backend.administer(Command::Read, false).await
         });
-        Ok(Plan::new(plan.await?, false))
+        Ok(report::plan(plan.await?, false))
     }
 
     /// Puts the versions of a staging keyspace above `newest` and those of the keyspace `name`.

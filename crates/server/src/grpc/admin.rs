@@ -4,7 +4,7 @@ mod keys;
 mod quarantine;
 mod repair;
 
-use kvorum_auth::Privilege;
+use kvorum_auth::{Privilege};
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, PendingHints, Serving, Status};
 use kvorum_proto::convert;
@@ -15,6 +15,16 @@ use tonic::{Request, Response};
 use super::RpcResult;
 use super::caller::{Caller, Gate};
 use super::status::refuse;
+
+/// What a method of this service needs.
+pub(super) fn privilege(method: &str) -> Privilege {
+    match method {
+        "Status" | "ListNodes" | "ListKeyspaces" | "Layout" | "Route" => Privilege::User,
+        "RepairStatus" => Privilege::Metrics,
+        "ListQuarantined" | "GetQuarantined" | "KeyStatus" => Privilege::Insight,
+        _ => Privilege::Admin,
+    }
+}
 
 /// The service.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ use kvorum_core::Error;
 
 use super::login_timeout::LoggedIn;
 use super::status::refuse;
+use super::{admin, backup, cluster, users};
 
 /// The policy generation under which a request was authenticated.
 #[derive(Clone, Copy, Debug)]
@@ -51,25 +52,17 @@ pub async fn admit<F: Future<Output = Response>>(
     }
 }
 
-/// What a method needs. One that is not named here is for administrators.
+/// What a method needs. That of an unknown service is for administrators.
 fn need(path: &str) -> Privilege {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     match (service, method) {
         // Nodes prove themselves by their certificates.
         ("grpc.health.v1.Health" | "kvorum.peer.v1.Introduction", _) => Privilege::Nothing,
         ("kvorum.v1.Kv" | "kv.KeyValue" | "kv.KVStore" | "kv.Replicator", _) => Privilege::User,
-        ("kvorum.v1.Admin", "Status" | "ListNodes" | "ListKeyspaces" | "Layout" | "Route") => {
-            Privilege::User
-        }
-        ("kvorum.v1.Admin", "RepairStatus") => Privilege::Metrics,
-        ("kvorum.v1.Admin", "ListQuarantined" | "GetQuarantined" | "KeyStatus") => {
-            Privilege::Insight
-        }
-        ("kvorum.v1.Cluster", "GetClusterStatus" | "CanStop") => Privilege::User,
-        // A backup reads all data and password hashes, and a restore writes them.
-        ("kvorum.v1.Backup", _) => Privilege::Everything,
-        // Who manages users can give themselves any permission.
-        ("kvorum.v1.Users", _) => Privilege::Everything,
+        ("kvorum.v1.Admin", method) => admin::privilege(method),
+        ("kvorum.v1.Cluster", method) => cluster::privilege(method),
+        ("kvorum.v1.Backup", _) => backup::PRIVILEGE,
+        ("kvorum.v1.Users", _) => users::PRIVILEGE,
         (service, _) if service.starts_with("grpc.reflection.") => Privilege::User,
         _ => Privilege::Admin,
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_auth::Author;
+use kvorum_auth::{Author, Privilege};
 use kvorum_control::{NodeState, RestoredKeyspace};
 use kvorum_core::{
     Error, FeedRead, Hlc, Keyspace, KeyspaceId, Layout, Outcome, SLOTS, Slot, limits,
@@ -13,9 +13,12 @@ use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use super::caller::Gate;
-use super::cluster::{plan, settings};
+use super::cluster::settings;
 use super::status::refuse;
 use crate::data::{BackupUsers, Catalog};
+
+/// A backup reads all data and password hashes, and a restore writes them.
+pub(super) const PRIVILEGE: Privilege = Privilege::Everything;
 
 /// The longest request: the largest log entry, after a full batch of others.
 pub const MAX_MESSAGE: usize = 2 * limits::HARD_MAX_VALUE + (4 << 20);
@@ -123,7 +126,7 @@ impl Backup for BackupService {
     async fn report_backup(&self, request: Request<v1::BackupReport>) -> RpcResult<v1::Plan> {
         let (author, v1::BackupReport { time_ms, following }) = self.open(request)?;
         let outcome = self.gate.data.record_backup(author, time_ms, following).await;
-        Ok(Response::new(plan(outcome.map_err(refuse)?)))
+        outcome.map(Response::new).map_err(refuse)
     }
 
     async fn begin_restore(
@@ -167,7 +170,7 @@ impl Backup for BackupService {
             .data
             .commit_restore(author, keyspaces, users, replace, accept_data_loss)
             .await;
-        Ok(Response::new(plan(outcome.map_err(refuse)?)))
+        outcome.map(Response::new).map_err(refuse)
     }
 
     async fn abort_restore(
@@ -176,7 +179,7 @@ impl Backup for BackupService {
     ) -> RpcResult<v1::Plan> {
         let (author, v1::AbortRestoreRequest { staging }) = self.open(request)?;
         let outcome = self.gate.data.abort_restore(author, staging).await;
-        Ok(Response::new(plan(outcome.map_err(refuse)?)))
+        outcome.map(Response::new).map_err(refuse)
     }
 }
 

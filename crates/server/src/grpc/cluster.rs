@@ -1,6 +1,6 @@
 //! `kvorum.v1.Cluster`.
 
-use kvorum_auth::Author;
+use kvorum_auth::{Author, Privilege};
 use kvorum_core::{Error, Outcome};
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::cluster_server::Cluster;
@@ -9,7 +9,15 @@ use tonic::{Request, Response, Status};
 use super::RpcResult;
 use super::caller::Gate;
 use super::status::refuse;
-use crate::data::{Change, KeyspaceSettings, report};
+use crate::data::{Change, KeyspaceSettings};
+
+/// What a method of this service needs.
+pub(super) fn privilege(method: &str) -> Privilege {
+    match method {
+        "GetClusterStatus" | "CanStop" => Privilege::User,
+        _ => Privilege::Admin,
+    }
+}
 
 /// The service.
 #[derive(Debug)]
@@ -28,7 +36,7 @@ impl ClusterService {
 
     async fn run(&self, author: Author, change: Change, dry_run: bool) -> RpcResult<v1::Plan> {
         let outcome = self.gate.data.administer(author, change, dry_run).await;
-        Ok(Response::new(plan(outcome.map_err(refuse)?)))
+        outcome.map(Response::new).map_err(refuse)
     }
 }
 
@@ -39,12 +47,12 @@ impl Cluster for ClusterService {
         request: Request<v1::ClusterStatusRequest>,
     ) -> RpcResult<v1::ClusterStatus> {
         let status = self.gate.data.cluster_status(request.get_ref().linearizable).await;
-        Ok(Response::new(cluster_status(status.map_err(refuse)?)))
+        status.map(Response::new).map_err(refuse)
     }
 
     async fn can_stop(&self, request: Request<v1::CanStopRequest>) -> RpcResult<v1::StopCheck> {
         let check = self.gate.data.can_stop(request.get_ref().node).await;
-        Ok(Response::new(stop_check(check.map_err(refuse)?)))
+        check.map(Response::new).map_err(refuse)
     }
 
     async fn drain_node(&self, request: Request<v1::NodeRequest>) -> RpcResult<v1::Plan> {
@@ -135,76 +143,4 @@ pub(super) fn settings(request: &v1::KeyspaceRequest) -> Outcome<KeyspaceSetting
         write_consistency: request.write_consistency.clone(),
         database,
     })
-}
-
-fn cluster_status(status: report::ClusterStatus) -> v1::ClusterStatus {
-    v1::ClusterStatus {
-        node: status.node,
-        cluster_id: status.cluster_id,
-        version: status.version,
-        feature_level: status.feature_level,
-        voters: status.voters,
-        leader: status.leader,
-        settled: status.settled,
-        waiting_for: status.waiting_for,
-        under_replicated: status.under_replicated,
-        unready_keyspaces: status.unready_keyspaces,
-        nodes: status.nodes.into_iter().map(member).collect(),
-        moves: status.moves.into_iter().map(replica_move).collect(),
-        advice: status.advice,
-    }
-}
-
-fn member(member: report::Member) -> v1::Member {
-    v1::Member {
-        id: member.id,
-        name: member.name,
-        address: member.address,
-        state: member.state,
-        up: member.up,
-        region: member.region,
-        zone: member.zone,
-        weight: member.weight,
-        replicas: member.replicas,
-        vacant: member.vacant,
-        used_bytes: member.used_bytes,
-        max_feature_level: member.max_feature_level,
-    }
-}
-
-fn replica_move(one: report::Move) -> v1::Move {
-    v1::Move {
-        keyspace: one.keyspace,
-        partition: one.partition,
-        from: one.from,
-        to: one.to,
-        stage: one.stage,
-        bytes: one.bytes,
-        copied_bytes: one.copied_bytes,
-        blocked: one.blocked,
-    }
-}
-
-pub(super) fn plan(plan: report::Plan) -> v1::Plan {
-    v1::Plan {
-        dry_run: plan.dry_run,
-        version: plan.version,
-        notes: plan.notes,
-        moves: plan.moves.into_iter().map(replica_move).collect(),
-        losses: plan.losses.into_iter().map(loss).collect(),
-        members: plan.members,
-    }
-}
-
-fn loss(loss: report::Loss) -> v1::Loss {
-    v1::Loss {
-        keyspace: loss.keyspace,
-        partition: loss.partition,
-        sources: loss.sources,
-        keys: loss.keys,
-    }
-}
-
-fn stop_check(check: report::StopCheck) -> v1::StopCheck {
-    v1::StopCheck { safe: check.safe, reason: check.reason }
 }

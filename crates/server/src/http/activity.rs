@@ -19,6 +19,7 @@ const DEFAULT_LINES: u64 = 200;
 const MAX_LINES: u64 = 1000;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Insight, User};
     let json = "application/json";
     let problems =
         Doc::new("Cluster problems, as this node sees them.").answers::<body::Problems>(json);
@@ -33,10 +34,10 @@ pub fn routes(api: Api) -> Api {
         .query("text", "Only lines that contain this.")
         .query("limit", "How many lines at most, the newest: 1 to 1000, 200 when absent.")
         .answers::<body::Log>(json);
-    api.route(Verb::Get, "/v1/problems", list_problems, &problems)
-        .route(Verb::Get, "/v1/history", show_history, &history)
-        .route(Verb::Get, "/v1/activity", show_activity, &activity)
-        .route(Verb::Get, "/v1/log", read_log, &log)
+    api.route(Verb::Get, "/v1/problems", User, list_problems, &problems)
+        .route(Verb::Get, "/v1/history", User, show_history, &history)
+        .route(Verb::Get, "/v1/activity", Insight, show_activity, &activity)
+        .route(Verb::Get, "/v1/log", Insight, read_log, &log)
 }
 
 async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json<body::Problems> {

@@ -3,7 +3,7 @@
 use axum::extract::{MatchedPath, Request};
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, StatusCode};
 use kvorum_auth::{Privilege, client_of, on_behalf_of};
 
 use super::app::App;
@@ -21,7 +21,7 @@ pub async fn admit<F: Future<Output = Response>>(
 ) -> Response {
     app.authenticator().resolve_client(&mut request);
     let path = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
-    let need = need(request.method(), path);
+    let need = app.privileges().of(request.method(), path);
     if need != Privilege::Nothing
         && let Err(error) = app.authenticator().charge_address(client_of(request.extensions()))
     {
@@ -47,64 +47,6 @@ pub async fn admit<F: Future<Output = Response>>(
             }
             response
         }
-    }
-}
-
-/// What a route needs. One that is not named here is for administrators.
-pub(super) fn need(method: &Method, path: Option<&str>) -> Privilege {
-    let Some(path) = path else { return Privilege::User };
-    match path {
-        "/healthz" | "/livez" | "/readyz" => Privilege::Nothing,
-        // The page by which people log in holds no data.
-        "/" | "/ui" | "/ui/" | "/ui/{file}" => Privilege::Nothing,
-        "/metrics"
-        | "/api/anti-entropy/events"
-        | "/api/metrics/summary"
-        | "/api/nodes/resources"
-        | "/api/cluster/pod-lifecycle" => Privilege::Metrics,
-        "/v1/repair" if method == Method::GET => Privilege::Metrics,
-        "/v1/keyspaces/{ks}/keys/{key}"
-        | "/v1/keyspaces/{ks}/keys"
-        | "/v1/keyspaces/{ks}/collections/{key}"
-        | "/v1/keyspaces/{ks}/batch"
-        | "/v1/keyspaces/{ks}/txn"
-        | "/v1/keyspaces/{ks}/keys/{key}/replicas"
-        | "/v1/keyspaces/{ks}/watch" => Privilege::User,
-        "/v1/keyspaces"
-        | "/v1/keyspaces/{ks}"
-        | "/v1/cluster/rebalance"
-        | "/v1/cluster/nodes/{id}/can-stop"
-            if method == Method::GET =>
-        {
-            Privilege::User
-        }
-        "/v1/nodes" | "/v1/layout" | "/v1/route" | "/v1/problems" | "/v1/history" => {
-            Privilege::User
-        }
-        "/openapi.json" | "/v1/whoami" => Privilege::User,
-        "/v1/users"
-        | "/v1/users/{user}"
-        | "/v1/users/{user}/password"
-        | "/v1/users/{user}/roles"
-        | "/v1/users/{user}/roles/{role}"
-        | "/v1/users/{user}/tokens"
-        | "/v1/roles/{role}"
-        | "/v1/roles/{role}/grants"
-        | "/v1/tokens/{id}" => Privilege::Everything,
-        // The interfaces of the reference systems. What is posted there about nodes changes nothing.
-        "/api/kv/{key}"
-        | "/kv/{key}"
-        | "/put"
-        | "/get"
-        | "/membership"
-        | "/gossip"
-        | "/nodes"
-        | "/mapping"
-        | "/heartbeat"
-        | "/api/cluster/nodes"
-        | "/api/cluster/health" => Privilege::User,
-        _ if method == Method::GET => Privilege::Insight,
-        _ => Privilege::Admin,
     }
 }
 

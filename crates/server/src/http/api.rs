@@ -1,5 +1,7 @@
 //! Route registration and the OpenAPI document.
 
+use std::collections::BTreeMap;
+
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
@@ -10,7 +12,6 @@ use schemars::schema::Schema;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::admission::need;
 use super::app::App;
 use super::body;
 use super::schema;
@@ -153,10 +154,27 @@ fn content_of<T: JsonSchema>(media: &'static str) -> Content {
     (media, SchemaGenerator::subschema_for::<T>)
 }
 
+/// The privilege that each route needs, by its path pattern.
+#[derive(Debug, Default)]
+pub struct Privileges(BTreeMap<&'static str, Vec<(Method, Privilege)>>);
+
+impl Privileges {
+    /// What a request needs. `path` is the pattern that it has matched, if any.
+    pub fn of(&self, method: &Method, path: Option<&str>) -> Privilege {
+        let Some(path) = path else { return Privilege::User };
+        let routes = self.0.get(path).map_or(&[][..], Vec::as_slice);
+        let find = |wanted: &Method| routes.iter().find(|(method, _)| method == wanted);
+        // HEAD runs the handler of GET. Any other method without a route only gets 405.
+        let route = find(method).or_else(|| find(&Method::GET)).or(routes.first());
+        route.map_or(Privilege::Admin, |(_, privilege)| *privilege)
+    }
+}
+
 /// Collects the routes.
 #[derive(Debug)]
 pub struct Api {
     router: Router<App>,
+    privileges: Privileges,
     paths: Map<String, Value>,
     schemas: SchemaGenerator,
 }
@@ -165,32 +183,62 @@ impl Api {
     pub fn new() -> Api {
         let mut settings = SchemaSettings::draft2019_09();
         settings.definitions_path = "#/components/schemas/".into();
-        Api { router: Router::new(), paths: Map::new(), schemas: settings.into_generator() }
+        Api {
+            router: Router::new(),
+            privileges: Privileges::default(),
+            paths: Map::new(),
+            schemas: settings.into_generator(),
+        }
     }
 
-    /// Adds a route and its documentation.
-    pub fn route<H, T>(mut self, verb: Verb, path: &'static str, handler: H, doc: &Doc) -> Api
+    /// Adds a route that is open to all and meant for people, so that the document does not have it.
+    pub fn page<H: Handler<T, App>, T: 'static>(self, path: &'static str, handler: H) -> Api {
+        self.register(Verb::Get, path, Privilege::Nothing, handler)
+    }
+
+    fn register<H, T>(
+        mut self,
+        verb: Verb,
+        path: &'static str,
+        privilege: Privilege,
+        handler: H,
+    ) -> Api
     where
         H: Handler<T, App>,
         T: 'static,
     {
         self.router = self.router.route(path, on(verb.filter(), handler));
+        self.privileges.0.entry(path).or_default().push((verb.method(), privilege));
+        self
+    }
+
+    /// Adds a route, the privilege that it needs and its documentation.
+    pub fn route<H, T>(
+        mut self,
+        verb: Verb,
+        path: &'static str,
+        privilege: Privilege,
+        handler: H,
+        doc: &Doc,
+    ) -> Api
+    where
+        H: Handler<T, App>,
+        T: 'static,
+    {
         let methods = self.paths.entry(path).or_insert_with(|| Value::Object(Map::new()));
         if let Value::Object(methods) = methods {
             let method = verb.method();
             let mut operation = doc.operation(path, &mut self.schemas);
-            if let (Value::Object(fields), Privilege::Nothing) =
-                (&mut operation, need(&method, Some(path)))
-            {
+            if let (Value::Object(fields), Privilege::Nothing) = (&mut operation, privilege) {
                 fields.insert("security".to_owned(), json!([]));
             }
             methods.insert(method.as_str().to_ascii_lowercase(), operation);
         }
-        self
+        self.register(verb, path, privilege, handler)
     }
 
-    /// The router and the OpenAPI document of everything that was added.
-    pub fn finish(self, login_required: bool) -> (Router<App>, Value) {
+    /// The router, the privileges and the OpenAPI document of everything that was added.
+    pub fn finish(self, login_required: bool) -> (Router<App>, Privileges, Value) {
         let mut security =
             vec![json!({ "basic": [] }), json!({ "bearer": [] }), json!({ "mutualTLS": [] })];
         if !login_required {
@@ -209,6 +257,6 @@ impl Api {
             "security": security,
             "components": { "schemas": schemas, "securitySchemes": security_schemes() },
         });
-        (self.router, document)
+        (self.router, self.privileges, document)
     }
 }

@@ -9,6 +9,7 @@ use kvorum_core::Identity;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use super::api::Privileges;
 use super::measure::Meters;
 use super::payload;
 use crate::data::Data;
@@ -26,6 +27,7 @@ struct Inner {
     authenticator: Authenticator,
     metrics: Metrics,
     meters: Meters,
+    privileges: Privileges,
     document: Value,
     history: History,
     watches: Watches,
@@ -37,6 +39,7 @@ impl App {
         data: Data,
         authenticator: Authenticator,
         metrics: Metrics,
+        privileges: Privileges,
         document: Value,
         history: History,
         watches: Watches,
@@ -47,6 +50,7 @@ impl App {
             authenticator,
             metrics,
             meters: Meters::default(),
+            privileges,
             document,
             history,
             watches,
@@ -72,6 +76,11 @@ impl App {
     /// The metrics of requests.
     pub fn meters(&self) -> &Meters {
         &self.0.meters
+    }
+
+    /// What each route needs.
+    pub fn privileges(&self) -> &Privileges {
+        &self.0.privileges
     }
 
     /// The OpenAPI document.

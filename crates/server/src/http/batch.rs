@@ -21,6 +21,7 @@ use super::uri::{Path, Query};
 use crate::data::{Reservation, StepResult, Written, put};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let batch = Doc::new("Run operations that are independent of each other.")
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .takes::<Batch>("application/json")
@@ -31,9 +32,10 @@ pub fn routes(api: Api) -> Api {
     .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
     .takes::<Transaction>("application/json")
     .answers::<body::TxnResults>("application/json");
-    api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", run, &run_headers(batch)).route(
+    api.route(Verb::Post, "/v1/keyspaces/{ks}/batch", User, run, &run_headers(batch)).route(
         Verb::Post,
         "/v1/keyspaces/{ks}/txn",
+        User,
         transact,
         &run_headers(txn),
     )

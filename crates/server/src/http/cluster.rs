@@ -14,6 +14,7 @@ use super::problem::Problem;
 use super::uri::Query;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let json = "application/json";
     let nodes = Doc::new("The nodes and gateways of the cluster, as this node sees them.")
         .answers::<body::Nodes>(json);
@@ -25,11 +26,11 @@ pub fn routes(api: Api) -> Api {
         .query("keyspace", "default when absent.")
         .query("key", "The key.")
         .answers::<body::Route>(json);
-    api.route(Verb::Get, "/v1/nodes", list_nodes, &nodes)
-        .route(Verb::Get, "/v1/keyspaces", list_keyspaces, &keyspaces)
-        .route(Verb::Get, "/v1/layout", show_layout, &layout)
-        .route(Verb::Get, "/v1/route", find_route, &route)
-        .route(Verb::Get, "/openapi.json", document, &Doc::new("This document."))
+    api.route(Verb::Get, "/v1/nodes", User, list_nodes, &nodes)
+        .route(Verb::Get, "/v1/keyspaces", User, list_keyspaces, &keyspaces)
+        .route(Verb::Get, "/v1/layout", User, show_layout, &layout)
+        .route(Verb::Get, "/v1/route", User, find_route, &route)
+        .route(Verb::Get, "/openapi.json", User, document, &Doc::new("This document."))
 }
 
 async fn list_nodes(State(app): State<App>) -> Json<body::Nodes> {

@@ -16,6 +16,7 @@ use super::{body, list, text};
 use crate::data::{CollectionPage, Contents, Element, Paging};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let doc = Doc::new("The elements of a hash, list, set, sorted set or stream, page by page.")
         .query(
             "limit",
@@ -23,7 +24,7 @@ pub fn routes(api: Api) -> Api {
         )
         .query("cursor", "The cursor of the previous page.")
         .answers::<body::Collection<'_>>("application/json");
-    api.route(Verb::Get, "/v1/keyspaces/{ks}/collections/{key}", read, &run_headers(doc))
+    api.route(Verb::Get, "/v1/keyspaces/{ks}/collections/{key}", User, read, &run_headers(doc))
 }
 
 async fn read(

@@ -22,6 +22,7 @@ const JSON: &str = "application/json";
 type Planned = Result<Json<Plan>, Problem>;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Admin, User};
     let command = |text| {
         Doc::new(text).query("dry_run", "true: only plan the command.").answers::<Plan>(JSON)
     };
@@ -46,20 +47,20 @@ pub fn routes(api: Api) -> Api {
         "accept_data_loss",
         "true: even if unreachable replicas may go on acknowledging writes.",
     );
-    api.route(Verb::Get, "/v1/cluster/rebalance", cluster_status, &status)
-        .route(Verb::Post, "/v1/cluster/rebalance", rebalance_cluster, &rebalance)
-        .route(Verb::Post, "/v1/rebalance", rebalance_cluster, &rebalance)
-        .route(Verb::Post, "/v1/cluster/upgrade", upgrade_cluster, &upgrade)
-        .route(Verb::Post, "/v1/cluster/recover", recover_cluster, &recover)
-        .route(Verb::Get, "/v1/cluster/nodes/{id}/can-stop", can_stop, &stop)
-        .route(Verb::Post, "/v1/cluster/nodes/{id}/drain", drain_node, &drain)
-        .route(Verb::Post, "/v1/cluster/nodes/{id}/undrain", undrain_node, &undrain)
-        .route(Verb::Post, "/v1/cluster/nodes/{id}/remove", remove_node, &remove)
-        .route(Verb::Post, "/v1/cluster/nodes/{id}/replace", replace_node, &replace)
-        .route(Verb::Post, "/v1/keyspaces", create_keyspace, &create)
-        .route(Verb::Patch, "/v1/keyspaces/{ks}", alter_keyspace, &alter)
-        .route(Verb::Delete, "/v1/keyspaces/{ks}", drop_keyspace, &drop)
-        .route(Verb::Post, "/v1/keyspaces/{ks}/split", split_keyspace, &split)
+    api.route(Verb::Get, "/v1/cluster/rebalance", User, cluster_status, &status)
+        .route(Verb::Post, "/v1/cluster/rebalance", Admin, rebalance_cluster, &rebalance)
+        .route(Verb::Post, "/v1/rebalance", Admin, rebalance_cluster, &rebalance)
+        .route(Verb::Post, "/v1/cluster/upgrade", Admin, upgrade_cluster, &upgrade)
+        .route(Verb::Post, "/v1/cluster/recover", Admin, recover_cluster, &recover)
+        .route(Verb::Get, "/v1/cluster/nodes/{id}/can-stop", User, can_stop, &stop)
+        .route(Verb::Post, "/v1/cluster/nodes/{id}/drain", Admin, drain_node, &drain)
+        .route(Verb::Post, "/v1/cluster/nodes/{id}/undrain", Admin, undrain_node, &undrain)
+        .route(Verb::Post, "/v1/cluster/nodes/{id}/remove", Admin, remove_node, &remove)
+        .route(Verb::Post, "/v1/cluster/nodes/{id}/replace", Admin, replace_node, &replace)
+        .route(Verb::Post, "/v1/keyspaces", Admin, create_keyspace, &create)
+        .route(Verb::Patch, "/v1/keyspaces/{ks}", Admin, alter_keyspace, &alter)
+        .route(Verb::Delete, "/v1/keyspaces/{ks}", Admin, drop_keyspace, &drop)
+        .route(Verb::Post, "/v1/keyspaces/{ks}/split", Admin, split_keyspace, &split)
 }
 
 /// The parts of a request that all commands share.

@@ -10,13 +10,14 @@ use super::body;
 use super::problem::Problem;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Admin, Insight};
     let answers = |text| Doc::new(text).answers::<body::Encryption>("application/json");
     let show = answers("The node's encryption keys and the progress of a rotation.");
     let rotate = answers("Rotate the data key and re-encrypt existing data in the background.");
     let rewrap = answers("Rewrap the data keys with the currently configured master key.");
-    api.route(Verb::Get, "/v1/encryption", status, &show)
-        .route(Verb::Post, "/v1/encryption/rotate", begin_rotate, &rotate)
-        .route(Verb::Post, "/v1/encryption/rewrap", begin_rewrap, &rewrap)
+    api.route(Verb::Get, "/v1/encryption", Insight, status, &show)
+        .route(Verb::Post, "/v1/encryption/rotate", Admin, begin_rotate, &rotate)
+        .route(Verb::Post, "/v1/encryption/rewrap", Admin, begin_rewrap, &rewrap)
 }
 
 async fn status(State(app): State<App>) -> Json<body::Encryption> {

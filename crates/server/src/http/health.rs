@@ -18,15 +18,16 @@ use super::schema;
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Metrics, Nothing};
     let healthz = Doc::new("Whether the process answers at all.");
     let livez =
         Doc::new("Whether the node's event loop responds; restart the node if it does not.");
     let readyz = Doc::new("Whether the node takes requests and all its replicas can vote.");
     let metrics = Doc::new("Metrics for Prometheus.").answers::<schema::Text>("text/plain");
-    api.route(Verb::Get, "/healthz", health, &healthz)
-        .route(Verb::Get, "/livez", live, &livez)
-        .route(Verb::Get, "/readyz", ready, &readyz)
-        .route(Verb::Get, "/metrics", render, &metrics)
+    api.route(Verb::Get, "/healthz", Nothing, health, &healthz)
+        .route(Verb::Get, "/livez", Nothing, live, &livez)
+        .route(Verb::Get, "/readyz", Nothing, ready, &readyz)
+        .route(Verb::Get, "/metrics", Metrics, render, &metrics)
 }
 
 async fn health() -> Json<Value> {

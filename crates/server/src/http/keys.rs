@@ -48,6 +48,7 @@ const IF_NONE_MATCH_MEANS: &str =
     "Not over a value with one of these ETags, or over none with *; needs a strong keyspace.";
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let get = run_headers(Doc::new("Read a string: JSON, or raw bytes if Accept asks for them."))
         .header("X-Kvorum-Min-Version", "An answer older than this version is not accepted.")
         .header("If-Match", "412 unless the value has one of these ETags.")
@@ -66,9 +67,10 @@ pub fn routes(api: Api) -> Api {
         .header("If-None-Match", IF_NONE_MATCH_MEANS)
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
         .answers::<body::Written>(JSON);
-    api.route(Verb::Get, KEY, read, &get).route(Verb::Put, KEY, store, &put).route(
+    api.route(Verb::Get, KEY, User, read, &get).route(Verb::Put, KEY, User, store, &put).route(
         Verb::Delete,
         KEY,
+        User,
         remove,
         &delete,
     )

@@ -20,13 +20,14 @@ const DEFAULT_LIMIT: u64 = 100;
 const MAX_LIMIT: u64 = 1000;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let doc = Doc::new("Keys that begin with a prefix, in the order of their slots, page by page.")
         .query("prefix", "The key prefix.")
         .query("limit", "How many keys at most: 1 to 1000, 100 when absent.")
         .query("cursor", "The cursor of the previous page.")
         .query("values", "true for the values as well.")
         .answers::<body::Page<'_>>("application/json");
-    api.route(Verb::Get, "/v1/keyspaces/{ks}/keys", list, &run_headers(doc))
+    api.route(Verb::Get, "/v1/keyspaces/{ks}/keys", User, list, &run_headers(doc))
 }
 
 async fn list(

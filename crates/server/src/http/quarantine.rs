@@ -21,6 +21,7 @@ const ALL: &str = "/v1/repair/quarantine";
 const ONE: &str = "/v1/repair/quarantine/{version}";
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Admin, Insight};
     let list = Doc::new("The records in quarantine on the node, in the order of their versions.")
         .query("from", "The version from which to go on: `next` of the page before.")
         .query("limit", "How many records at most: 1 to 1000, 100 when absent.")
@@ -38,11 +39,11 @@ pub fn routes(api: Api) -> Api {
     )
     .query("replace", "true to do so even if the key has a value now.")
     .answers::<body::Written>("application/json");
-    api.route(Verb::Get, ALL, page, &list)
-        .route(Verb::Delete, ALL, discard_all, &clear)
-        .route(Verb::Get, ONE, one, &show)
-        .route(Verb::Delete, ONE, discard, &remove)
-        .route(Verb::Post, "/v1/repair/quarantine/{version}/restore", restore, &again)
+    api.route(Verb::Get, ALL, Insight, page, &list)
+        .route(Verb::Delete, ALL, Admin, discard_all, &clear)
+        .route(Verb::Get, ONE, Insight, one, &show)
+        .route(Verb::Delete, ONE, Admin, discard, &remove)
+        .route(Verb::Post, "/v1/repair/quarantine/{version}/restore", Admin, restore, &again)
 }
 
 async fn page(

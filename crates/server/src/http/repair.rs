@@ -15,6 +15,7 @@ use super::uri::Query;
 use crate::data::{KeyspaceStatus, PeerStatus};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Admin, Metrics};
     let show = Doc::new("The anti-entropy status of the node.")
         .query("keyspace", "Of an eventual keyspace only; of all when absent.")
         .query("since", "Counts what was compared since this reading of the node's `clock`.")
@@ -22,7 +23,13 @@ pub fn routes(api: Api) -> Api {
     let run = Doc::new("Run anti-entropy now.")
         .query("peer", "Only with the node of this id.")
         .answers::<body::RepairBegun>("application/json");
-    api.route(Verb::Get, "/v1/repair", status, &show).route(Verb::Post, "/v1/repair", begin, &run)
+    api.route(Verb::Get, "/v1/repair", Metrics, status, &show).route(
+        Verb::Post,
+        "/v1/repair",
+        Admin,
+        begin,
+        &run,
+    )
 }
 
 async fn status(State(app): State<App>, query: Query) -> Result<Json<body::Repair>, Problem> {

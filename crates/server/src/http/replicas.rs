@@ -13,13 +13,15 @@ use super::uri::{Path, Query};
 use crate::data::ReplicaState;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let json = "application/json";
     let replicas =
         Doc::new("The state of a key on each of its replicas.").answers::<body::Replicas>(json);
     let one = Doc::new("A keyspace, and how many keys it has.").answers::<body::Keyspace>(json);
-    api.route(Verb::Get, "/v1/keyspaces/{ks}/keys/{key}/replicas", list, &replicas).route(
+    api.route(Verb::Get, "/v1/keyspaces/{ks}/keys/{key}/replicas", User, list, &replicas).route(
         Verb::Get,
         "/v1/keyspaces/{ks}",
+        User,
         describe,
         &one,
     )

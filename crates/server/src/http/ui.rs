@@ -6,18 +6,16 @@
 
 use std::sync::LazyLock;
 
-use axum::Router;
 use axum::extract::Path;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::get;
 use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_NONE_MATCH,
     REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use sha2::{Digest, Sha256};
 
-use super::app::App;
+use super::api::Api;
 use super::problem::unknown_path;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -61,13 +59,9 @@ fn digest(content: &str) -> String {
     digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The paths of the UI. They are for people, so the document of the API does not have them.
-pub fn routes() -> Router<App> {
-    Router::new()
-        .route("/", get(home))
-        .route("/ui", get(home))
-        .route("/ui/", get(page))
-        .route("/ui/{file}", get(file))
+/// The paths of the UI. They need no login, because the page by which people log in holds no data.
+pub fn routes(api: Api) -> Api {
+    api.page("/", home).page("/ui", home).page("/ui/", page).page("/ui/{file}", file)
 }
 
 async fn page(headers: HeaderMap) -> Response {

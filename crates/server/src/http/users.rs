@@ -20,6 +20,7 @@ use super::problem::Problem;
 use super::uri::{Path, Query};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Everything, User};
     let json = "application/json";
     let answers = |text| Doc::new(text).answers::<body::Users>(json);
     let who = Doc::new(
@@ -47,21 +48,21 @@ pub fn routes(api: Api) -> Api {
         .query("keyspaces", "The keyspace pattern of the grant; required.")
         .query("prefix", "The key prefix of the grant; empty by default.")
         .query("verbs", "Comma-separated; by default the whole grant is removed.");
-    api.route(Verb::Get, "/v1/whoami", whoami, &who)
-        .route(Verb::Get, "/v1/users", list_users, &list)
-        .route(Verb::Put, "/v1/users/{user}", add_user, &add)
-        .route(Verb::Delete, "/v1/users/{user}", remove_user, &remove)
-        .route(Verb::Put, "/v1/users/{user}/password", set_password, &password)
-        .route(Verb::Put, "/v1/users/{user}/roles", set_roles, &roles)
-        .route(Verb::Post, "/v1/users/{user}/tokens", issue_token, &issue)
-        .route(Verb::Delete, "/v1/users/{user}/tokens", revoke_tokens_of, &revoke_all)
-        .route(Verb::Put, "/v1/users/{user}/roles/{role}", grant_role, &give)
-        .route(Verb::Delete, "/v1/users/{user}/roles/{role}", revoke_role, &take)
-        .route(Verb::Put, "/v1/roles/{role}", add_role, &new_role)
-        .route(Verb::Delete, "/v1/roles/{role}", remove_role, &old_role)
-        .route(Verb::Post, "/v1/roles/{role}/grants", add_grant, &grant)
-        .route(Verb::Delete, "/v1/roles/{role}/grants", remove_grant, &ungrant)
-        .route(Verb::Delete, "/v1/tokens/{id}", revoke_token, &revoke)
+    api.route(Verb::Get, "/v1/whoami", User, whoami, &who)
+        .route(Verb::Get, "/v1/users", Everything, list_users, &list)
+        .route(Verb::Put, "/v1/users/{user}", Everything, add_user, &add)
+        .route(Verb::Delete, "/v1/users/{user}", Everything, remove_user, &remove)
+        .route(Verb::Put, "/v1/users/{user}/password", Everything, set_password, &password)
+        .route(Verb::Put, "/v1/users/{user}/roles", Everything, set_roles, &roles)
+        .route(Verb::Post, "/v1/users/{user}/tokens", Everything, issue_token, &issue)
+        .route(Verb::Delete, "/v1/users/{user}/tokens", Everything, revoke_tokens_of, &revoke_all)
+        .route(Verb::Put, "/v1/users/{user}/roles/{role}", Everything, grant_role, &give)
+        .route(Verb::Delete, "/v1/users/{user}/roles/{role}", Everything, revoke_role, &take)
+        .route(Verb::Put, "/v1/roles/{role}", Everything, add_role, &new_role)
+        .route(Verb::Delete, "/v1/roles/{role}", Everything, remove_role, &old_role)
+        .route(Verb::Post, "/v1/roles/{role}/grants", Everything, add_grant, &grant)
+        .route(Verb::Delete, "/v1/roles/{role}/grants", Everything, remove_grant, &ungrant)
+        .route(Verb::Delete, "/v1/tokens/{id}", Everything, revoke_token, &revoke)
 }
 
 impl FromRequestParts<App> for Author {

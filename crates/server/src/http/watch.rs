@@ -21,6 +21,7 @@ use super::{schema, text};
 use crate::watch::{Changes, WatchRequest};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let doc = Doc::new("Watch a key or prefix, as server-sent events; needs a strong keyspace.")
         .query("key", "The key to watch, instead of a prefix.")
         .query("prefix", "The key prefix; all keys when absent.")
@@ -30,7 +31,7 @@ pub fn routes(api: Api) -> Api {
         .query("header_only", "true to omit the values.")
         .header("Last-Event-ID", "Like cursor, which it overrides.")
         .answers::<WatchMessage<'_>>(MEDIA_TYPE);
-    api.route(Verb::Get, "/v1/keyspaces/{ks}/watch", watch, &doc)
+    api.route(Verb::Get, "/v1/keyspaces/{ks}/watch", User, watch, &doc)
 }
 
 /// The data of one message, whose id is the cursor. A message of type `error` has a problem instead.

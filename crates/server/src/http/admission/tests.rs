@@ -14,12 +14,13 @@ async fn no_route_but_health_is_open_to_strangers_or_to_who_may_do_nothing() {
     let admin = basic("admin", "password");
     let document = page.send("GET", "/openapi.json", &[("authorization", &admin)], "").await.json();
     let nobody = basic("nobody", "password");
+    let (_, privileges, _) = crate::http::every_route().finish(true);
     let mut refused = 0;
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
             let uri = path.replace("{ks}", "default").replace("{key}", "k");
             let stranger = page.send(&method, &uri, &[], "").await;
-            if need(&method.parse().unwrap(), Some(path.as_str())) == Privilege::Nothing {
+            if privileges.of(&method.parse().unwrap(), Some(path)) == Privilege::Nothing {
                 assert!(["/healthz", "/livez", "/readyz"].contains(&path.as_str()), "{path}");
                 assert_eq!(stranger.status, StatusCode::OK, "{path}");
                 continue;
@@ -35,6 +36,17 @@ async fn no_route_but_health_is_open_to_strangers_or_to_who_may_do_nothing() {
     }
     assert!(refused > 25);
     assert_eq!(page.get("/nothing").await.status, StatusCode::UNAUTHORIZED);
+}
+
+#[test]
+fn a_method_without_a_route_needs_what_get_needs() {
+    let (_, privileges, _) = crate::http::every_route().finish(true);
+    let of = |method: &str, path| privileges.of(&method.parse().unwrap(), Some(path));
+    assert_eq!(of("HEAD", "/readyz"), Privilege::Nothing);
+    assert_eq!(of("HEAD", "/v1/users"), Privilege::Everything);
+    assert_eq!(of("HEAD", "/v1/keyspaces"), Privilege::User);
+    assert_eq!(of("POST", "/v1/keyspaces"), Privilege::Admin);
+    assert_eq!(of("GET", "/v1/cluster/recover"), Privilege::Admin);
 }
 
 #[tokio::test]

@@ -15,12 +15,13 @@ use super::super::app::App;
 const METHODS: [&str; 3] = ["Put", "Get", "Replicate"];
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::Metrics;
     let summary = Doc::new("Counters of this node since its start (a3.store).");
     let resources = Doc::new("Cores and bytes of memory in use, by node (a3.store).");
     let lifecycle = Doc::new("Which nodes run, and how often they were restarted (a3.store).");
-    api.route(Verb::Get, "/api/metrics/summary", metrics_summary, &summary)
-        .route(Verb::Get, "/api/nodes/resources", node_resources, &resources)
-        .route(Verb::Get, "/api/cluster/pod-lifecycle", pod_lifecycle, &lifecycle)
+    api.route(Verb::Get, "/api/metrics/summary", Metrics, metrics_summary, &summary)
+        .route(Verb::Get, "/api/nodes/resources", Metrics, node_resources, &resources)
+        .route(Verb::Get, "/api/cluster/pod-lifecycle", Metrics, pod_lifecycle, &lifecycle)
 }
 
 async fn metrics_summary(State(app): State<App>) -> Json<Value> {

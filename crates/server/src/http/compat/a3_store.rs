@@ -19,6 +19,7 @@ use super::refusal::{Detailed, Failed};
 use super::{get_text, invalid};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Metrics, User};
     let put = Doc::new("Store a text (a3.store).").takes::<Document>("application/json");
     let get = Doc::new("Read a text; 200 also when there is none (a3.store).");
     let members = Doc::new("The nodes that are not down (a3.store).");
@@ -31,14 +32,14 @@ pub fn routes(api: Api) -> Api {
          50 (a3.store).",
     )
     .answers::<body::AntiEntropyEvents>("application/json");
-    api.route(Verb::Put, "/api/kv/{key}", store, &put)
-        .route(Verb::Post, "/api/kv/{key}", store, &put)
-        .route(Verb::Get, "/api/kv/{key}", read, &get)
-        .route(Verb::Get, "/membership", membership, &members)
-        .route(Verb::Post, "/gossip", gossip_message, &gossip)
-        .route(Verb::Get, "/api/cluster/nodes", cluster_nodes, &nodes)
-        .route(Verb::Get, "/api/cluster/health", cluster_health, &health)
-        .route(Verb::Get, "/api/anti-entropy/events", anti_entropy_events, &events)
+    api.route(Verb::Put, "/api/kv/{key}", User, store, &put)
+        .route(Verb::Post, "/api/kv/{key}", User, store, &put)
+        .route(Verb::Get, "/api/kv/{key}", User, read, &get)
+        .route(Verb::Get, "/membership", User, membership, &members)
+        .route(Verb::Post, "/gossip", User, gossip_message, &gossip)
+        .route(Verb::Get, "/api/cluster/nodes", User, cluster_nodes, &nodes)
+        .route(Verb::Get, "/api/cluster/health", User, cluster_health, &health)
+        .route(Verb::Get, "/api/anti-entropy/events", Metrics, anti_entropy_events, &events)
 }
 
 async fn store(

@@ -18,6 +18,7 @@ use super::refusal::Detailed;
 use crate::data::{Change, sixteenth};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::{Admin, User};
     let mapping =
         Doc::new("Primary and replicas of a key (Cloud-Distributed-DB).").query("key", "The key.");
     let nodes = Doc::new("The nodes, alive or dead (Cloud-Distributed-DB).");
@@ -25,10 +26,10 @@ pub fn routes(api: Api) -> Api {
         .takes::<schema::Object>("application/json");
     let rebalancing = Doc::new("Plan the placement again (Cloud-Distributed-DB).")
         .takes::<schema::Object>("application/json");
-    api.route(Verb::Get, "/mapping", map_key, &mapping)
-        .route(Verb::Get, "/nodes", list_nodes, &nodes)
-        .route(Verb::Post, "/heartbeat", beat, &heartbeat)
-        .route(Verb::Post, "/rebalance", rebalance, &rebalancing)
+    api.route(Verb::Get, "/mapping", User, map_key, &mapping)
+        .route(Verb::Get, "/nodes", User, list_nodes, &nodes)
+        .route(Verb::Post, "/heartbeat", User, beat, &heartbeat)
+        .route(Verb::Post, "/rebalance", Admin, rebalance, &rebalancing)
 }
 
 async fn map_key(State(app): State<App>, query: Query) -> Result<Json<Value>, Detailed> {

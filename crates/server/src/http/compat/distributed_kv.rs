@@ -17,10 +17,11 @@ use super::refusal::Failed;
 use super::{get_text, invalid};
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let put = Doc::new("Store a text, whatever the Content-Type (distributed-kv).")
         .takes::<schema::Object>("application/json");
     let get = Doc::new("Read a text (distributed-kv).").query("key", "The key.");
-    api.route(Verb::Post, "/put", store, &put).route(Verb::Get, "/get", read, &get)
+    api.route(Verb::Post, "/put", User, store, &put).route(Verb::Get, "/get", User, read, &get)
 }
 
 #[derive(Debug, Deserialize)]

@@ -20,10 +20,17 @@ use crate::data::Stale;
 const FIRST_VERSION: u32 = 1;
 
 pub fn routes(api: Api) -> Api {
+    use kvorum_auth::Privilege::User;
     let put = Doc::new("Store a text with a version of one's own (Cloud-Distributed-DB); in a strong keyspace not over a larger one.")
         .takes::<schema::Object>("application/json");
     let get = Doc::new("Read a text and its version (Cloud-Distributed-DB).");
-    api.route(Verb::Put, "/kv/{key}", store, &put).route(Verb::Get, "/kv/{key}", read, &get)
+    api.route(Verb::Put, "/kv/{key}", User, store, &put).route(
+        Verb::Get,
+        "/kv/{key}",
+        User,
+        read,
+        &get,
+    )
 }
 
 async fn store(
