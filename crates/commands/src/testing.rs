@@ -1,17 +1,15 @@
 //! A client for tests, on an in-memory store.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use kvorum_core::digest::Seed;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    Access, Action, Change, Cursor, Error, Frame, Hlc, Intent, KeyspaceId, Lsn, Notification, Page,
-    ReadError, Record, Refused, SLOTS, ScanLimit, Slot, Store, Stored, Want, WriteBatch, limits,
+    Access, Action, Change, Error, Frame, Hlc, KeyspaceId, Notification, SLOTS, Slot, Store,
+    WriteBatch, limits,
 };
 
 use crate::{
-    Deletions, Environment, ErrorReply, Evaluation, FullKey, Invocation, Overlay, Runtime,
-    command_version, find,
+    Deletions, Environment, ErrorReply, Evaluation, Invocation, Overlay, Runtime, command_version,
+    find,
 };
 
 /// Runs commands as a leader does, each in an entry of its own unless `gathers`.
@@ -23,7 +21,7 @@ pub(crate) struct Client {
     pub(crate) sharded: bool,
     pub(crate) max_bytes: Option<usize>,
     pub(crate) access: Option<Access>,
-    pub(crate) store: Records,
+    pub(crate) store: MemoryStore,
     pub(crate) overlay: Overlay,
     pub(crate) runtime: Runtime,
     /// The notifications of the last entry, each as `event key`.
@@ -74,6 +72,7 @@ impl Client {
         self.store
             .commit(&[Change::Apply { slot: Slot::default(), key: Bytes::new(), batch }])
             .unwrap();
+        self.store.sync();
         self.overlay.release(self.stamp);
         self.ordinal = 0;
         bytes
@@ -132,118 +131,5 @@ pub(crate) fn text(frame: &Frame) -> String {
         Frame::Keyed(pairs) => {
             list(pairs.iter().map(|(a, b)| list(vec![text(a), text(b)])).collect())
         }
-    }
-}
-
-/// As much of a store as evaluation uses.
-#[derive(Default)]
-pub(crate) struct Records {
-    pub(crate) records: BTreeMap<FullKey, Record>,
-    pub(crate) reads: usize,
-}
-
-fn stored(record: &Record) -> Stored {
-    Stored { header: record.header(), pending: None, corrupt: false }
-}
-
-impl Store for Records {
-    fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
-        self.records.get(&(keyspace, slot, Bytes::copy_from_slice(key))).map(stored)
-    }
-
-    fn value(
-        &mut self,
-        keyspace: KeyspaceId,
-        slot: Slot,
-        key: &[u8],
-    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
-        self.reads += 1;
-        let record = self.records.get(&(keyspace, slot, Bytes::copy_from_slice(key)));
-        Ok(record.map(|record| (stored(record), record.value.clone().unwrap())))
-    }
-
-    fn page(
-        &mut self,
-        keyspace: KeyspaceId,
-        from: &Cursor,
-        last: Slot,
-        prefix: &[u8],
-        limit: ScanLimit,
-        _: Want,
-    ) -> Page {
-        let rest =
-            self.records.range((keyspace, from.slot, from.key.clone())..).map(|(_, record)| record);
-        let mut rest = rest
-            .take_while(|r| r.keyspace == keyspace && r.slot <= last)
-            .filter(|r| r.key.starts_with(prefix));
-        let items = rest
-            .by_ref()
-            .take(limit.items)
-            .map(|record| (record.clone(), stored(record)))
-            .collect();
-        Page {
-            items,
-            next: rest.next().map(|record| Cursor { slot: record.slot, key: record.key.clone() }),
-        }
-    }
-
-    fn live(&self, keyspace: KeyspaceId, _: Slot, _: Slot) -> u64 {
-        self.records.keys().filter(|key| key.0 == keyspace).count() as u64
-    }
-
-    fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
-        for change in changes.iter().flat_map(Change::flatten) {
-            match change {
-                Change::Put(record) => drop(
-                    self.records.insert((record.keyspace, record.slot, record.key.clone()), record),
-                ),
-                Change::Remove { keyspace, slot, from, .. } => {
-                    drop(self.records.remove(&(keyspace, slot, from)));
-                }
-                Change::Clear { keyspace, .. } => self.records.retain(|key, _| key.0 != keyspace),
-                Change::Stage { .. } | Change::Apply { .. } => unreachable!(),
-            }
-        }
-        Ok(Lsn(0))
-    }
-
-    fn tombstones(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
-        unreachable!()
-    }
-
-    fn next_purgeable(&self, _: KeyspaceId, _: Slot, _: Slot) -> Option<Slot> {
-        unreachable!()
-    }
-
-    fn digest_seed(&self) -> Seed {
-        unreachable!()
-    }
-
-    fn sum(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
-        unreachable!()
-    }
-
-    fn bucket_bits(&self, _: KeyspaceId, _: Slot) -> u8 {
-        unreachable!()
-    }
-
-    fn bucket_sums(&self, _: KeyspaceId, _: Slot, _: u8) -> Vec<u64> {
-        unreachable!()
-    }
-
-    fn put(&mut self, _: Record) -> Result<Lsn, Refused> {
-        unreachable!()
-    }
-
-    fn commit_unawaited(&mut self, _: &[Change]) -> Result<Lsn, Refused> {
-        unreachable!()
-    }
-
-    fn max_commit_bytes(&self) -> usize {
-        unreachable!()
-    }
-
-    fn room_for(&self, _: Intent, _: usize, _: usize) -> Result<(), Refused> {
-        unreachable!()
     }
 }

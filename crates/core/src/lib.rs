@@ -26,6 +26,9 @@ mod identity;
 mod keyspace;
 pub mod layout;
 pub mod limits;
+#[cfg(feature = "testing")]
+#[allow(clippy::indexing_slicing, clippy::panic, reason = "only tests use it")]
+pub mod memory_store;
 pub mod mirror;
 mod mutation;
 mod node;

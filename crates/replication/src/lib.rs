@@ -18,10 +18,6 @@ mod group;
 pub mod leaderless;
 #[cfg(any(test, feature = "mutations", feature = "testing"))]
 pub mod linearizability;
-#[cfg(any(test, feature = "testing"))]
-#[cfg_attr(not(test), allow(dead_code))]
-#[allow(clippy::indexing_slicing, clippy::panic)]
-mod memory_store;
 mod message;
 pub mod pace;
 mod prior_state;

@@ -18,6 +18,5 @@ mod scripts;
 mod sessions;
 mod single;
 mod stats;
-mod store;
 mod time;
 mod world;

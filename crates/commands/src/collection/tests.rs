@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kvorum_core::{Frame, Hlc, KeyspaceId, Slot};
+use kvorum_core::{Change, Frame, Hlc, KeyspaceId, Slot, Store};
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config;
 
@@ -17,13 +17,9 @@ fn word(number: u32) -> String {
 }
 
 fn pages(client: &Client) -> Vec<Bytes> {
-    client
-        .store
-        .records
-        .keys()
-        .filter(|key| key.0 == KeyspaceId::DEFAULT.pages())
-        .map(|key| key.2.clone())
-        .collect()
+    let records = client.store.records();
+    let pages = records.filter(|record| record.keyspace == KeyspaceId::DEFAULT.pages());
+    pages.map(|record| record.key.clone()).collect()
 }
 
 /// Does what the sweep does.
@@ -33,8 +29,9 @@ fn collect_garbage(client: &mut Client) {
     let is_garbage = |key: &Bytes| {
         key.starts_with(GARBAGE) || markers.iter().any(|prefix| key.starts_with(prefix))
     };
+    let garbage = client.store.records().filter(|record| is_garbage(&record.key));
     let keys: Vec<_> =
-        client.store.records.keys().filter(|key| is_garbage(&key.2)).cloned().collect();
+        garbage.map(|record| (record.keyspace, record.slot, record.key.clone())).collect();
     // A marker stays while it has pages, so it takes a second pass.
     for _ in 0..2 {
         for key in keys.iter().cloned() {
@@ -48,7 +45,7 @@ fn collect_garbage(client: &mut Client) {
 fn assert_no_leak(client: &mut Client, key: &str) {
     client.apply();
     collect_garbage(client);
-    let records = client.store.records.values();
+    let records = client.store.records();
     let stored: usize = records.map(|record| 64 + record.value.as_ref().unwrap().len()).sum();
     let expected = if stored == 0 { "nil".to_owned() } else { (stored + key.len()).to_string() };
     assert_eq!(client.run(&format!("MEMORY USAGE {key}")), expected);
@@ -193,13 +190,13 @@ fn a_sorted_set_with_an_outdated_tree_is_torn() {
     client.apply();
     let key = (KeyspaceId::DEFAULT, Slot::of(b"z"), Bytes::from_static(b"z"));
     assert!(verify_collection(&mut client.store, &key).is_ok());
-    let mut old_pages = client.store.records.clone();
-    old_pages.remove(&key);
+    let old_pages = client.store.records().filter(|record| record.keyspace != key.0);
+    let old_pages: Vec<Change> = old_pages.cloned().map(Change::Put).collect();
 
     // No count and no size changes.
     client.run("ZINCRBY z 1.5 member-010");
     client.apply();
-    client.store.records.extend(old_pages);
+    client.store.commit(&old_pages).unwrap();
     assert_eq!(verify_collection(&mut client.store, &key), Err(Defect::Torn));
 }
 

@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use kvorum_commands::{
     Deletions, Environment, Evaluation, Overlay, Reader, Runtime, command_version, ends_batch,
 };
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Change, Error, Hlc, KeyspaceId, Op, Outcome, Reply, Request, SLOTS, Slot, Store, WriteBatch,
 };
 
-use crate::memory_store::MemoryStore;
 use crate::raft::options::Limits;
 
 /// An unreplicated strong keyspace.

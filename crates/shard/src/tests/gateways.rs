@@ -48,7 +48,7 @@ fn a_gateway_stamps_nothing_and_every_key_is_reached_through_it() {
         assert_eq!(value(ask(&mut world, gateways[1], get(&key))), "v");
     }
     for gateway in gateways {
-        assert_eq!(world.node(gateway).store.records(), 0);
+        assert_eq!(world.node(gateway).store.client_records(), 0);
     }
 }
 
@@ -171,5 +171,5 @@ fn a_gateway_that_acts_as_a_replica_is_disconnected() {
     world.turn(id(1), In::Frame { from: gateway, body: frame, arrived });
     let bad = |other: &(NodeId, Out)| matches!(other, (at, Out::BadFrame { from, .. }) if *at == id(1) && *from == gateway);
     assert!(world.others.iter().any(bad));
-    assert_eq!(world.node(id(1)).store.records(), 0);
+    assert_eq!(world.node(id(1)).store.client_records(), 0);
 }

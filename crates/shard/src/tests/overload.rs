@@ -100,7 +100,7 @@ fn writes_that_find_the_log_frame_full_wait_for_the_next() {
         assert!(matches!(answer, Some(Ok(Reply::Written { .. }))), "{answer:?}");
     }
     for node in 1..=3 {
-        assert_eq!(world.node(id(node)).store.records(), 40);
+        assert_eq!(world.node(id(node)).store.client_records(), 40);
     }
 }
 

@@ -114,5 +114,5 @@ fn does_nothing_that_waited_too_long(broken: Option<Mutation>) -> bool {
     let given_up = Error::Timeout { need: 2, acked: 0, executed: Executed::Unknown };
     assert_eq!(world.answer(write), Some(Err(given_up)));
     world.turn(id(2), In::Frame { from: id(1), body: frame, arrived });
-    world.node(id(2)).store.records() == 0
+    world.node(id(2)).store.client_records() == 0
 }

@@ -310,7 +310,7 @@ fn a_rebuilt_partition_is_reported_when_it_is_durable() {
     world.ask(id(1), put(&key, "v"));
     world.end_turn(id(1));
     world.settle();
-    world.node(id(3)).store.forget();
+    world.node(id(3)).store.wipe();
     let partition = PartitionId { placement: 0, number: 0 };
     world.turn(id(3), In::Rebuild(vec![partition]));
     assert_eq!(world.nodes[2].shard.stats().rebuilding, 1);
@@ -335,7 +335,7 @@ fn a_rebuild_ordered_again_is_not_ended_by_the_one_before() {
     world.ask(id(1), put(&key, "v"));
     world.end_turn(id(1));
     world.settle();
-    world.node(id(3)).store.forget();
+    world.node(id(3)).store.wipe();
     let partition = PartitionId { placement: 0, number: 0 };
     world.turn(id(3), In::Rebuild(vec![partition]));
     for _ in 0..4 {

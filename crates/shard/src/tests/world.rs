@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::layout::Placement;
 use kvorum_core::layout::Regions;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Consistency, Hlc, HybridClock, Identity, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now,
     Op, Outcome, PartitionId, Reply, Request, Writer,
 };
 use kvorum_replication::Ticket;
 
-use super::store::MemoryStore;
 use crate::{Class, In, Options, Out, Shard};
 
 /// How long clients wait.
@@ -175,7 +175,7 @@ impl World {
             self.disconnect(node, *other);
         }
         let Node { shard, store } = self.node(node);
-        store.forget();
+        store.wipe();
         let clock = HybridClock::new(Writer::new(node, 2), Hlc::default());
         let clock_sync_interval = shard.options.clock_sync_interval;
         let seed = shard.options.seed + 1;
@@ -239,7 +239,8 @@ impl World {
 
     /// The log of a node becomes durable.
     pub(super) fn sync(&mut self, node: NodeId) {
-        let durable = self.node(node).store.sync();
+        self.node(node).store.sync();
+        let durable = self.node(node).store.durable();
         self.turn(node, In::Durable(durable));
     }
 

@@ -178,7 +178,7 @@ fn the_full_description_lists_groups_and_consumers() {
 #[test]
 fn groups_are_independent_and_leave_nothing_behind() {
     let mut client = filled(3);
-    let records = client.store.records.len();
+    let records = client.store.records().count();
     let long = "n".repeat(200);
     // Numbers from 128 on take two bytes.
     for group in 0..150 {
@@ -190,7 +190,7 @@ fn groups_are_independent_and_leave_nothing_behind() {
         assert_eq!(pending, format!("[3 1-0 3-0 [[{long} 3]]]"));
         assert_eq!(client.run(&format!("XGROUP DESTROY s {long}{group}")), "1");
     }
-    assert_eq!(client.store.records.len(), records);
+    assert_eq!(client.store.records().count(), records);
 }
 
 #[test]

@@ -207,7 +207,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::memory_store::MemoryStore;
+    use kvorum_core::memory_store::MemoryStore;
 
     const PARTITION: PartitionId = PartitionId { placement: 3, number: 12 };
 
@@ -286,7 +286,7 @@ mod tests {
         dirty.mark(slot(1), Mono(1));
         dirty.save(&mut store, Mono(1));
         store.sync();
-        store.corruption_all(KeyspaceId::LOCAL);
+        store.corrupt_all(KeyspaceId::LOCAL);
         assert_eq!(loaded(&mut store, &(slot(0)..=slot(9))).len(), 10);
     }
 

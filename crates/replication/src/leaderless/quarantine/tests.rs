@@ -1,7 +1,7 @@
 //! Tests of operator actions on the quarantine.
 
 use super::*;
-use crate::memory_store::MemoryStore;
+use kvorum_core::memory_store::MemoryStore;
 
 fn version(count: u64) -> Version {
     Version { hlc: Hlc(count), writer: Writer(1) }

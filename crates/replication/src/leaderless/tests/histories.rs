@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Consistency, Executed, Intent, Item, KeyspaceId, NodeId, Op, Outcome, Reply, Slot, Store as _,
     Version, Want,
@@ -37,7 +38,6 @@ use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use super::world::{Flight, World, delete, expiring, get, put, scan};
 use crate::leaderless::{Limits, Mutation};
-use crate::memory_store::MemoryStore;
 use crate::{Message, Ticket};
 
 const KEYS: [&str; 2] = ["a", "b"];
@@ -316,7 +316,7 @@ impl History {
             94 if self.faults.corruption => {
                 let key = self.key().as_bytes();
                 let node = self.world.node(node);
-                node.corrupted |= node.store.corruption(KeyspaceId::DEFAULT, key);
+                node.corrupted |= node.store.corrupt(KeyspaceId::DEFAULT, key);
             }
             95 if self.faults.full => {
                 let full = self.dice.one_in(3);

@@ -149,7 +149,7 @@ fn a_read_during_a_move_repairs_the_next_set() {
 fn the_target_takes_an_intact_copy_of_a_corrupt_value() {
     let world = &mut cluster(None);
     ask(world, &ALL, put("a", "1"), Quorum).unwrap();
-    assert!(world.node(id(3)).store.corruption(KeyspaceId::DEFAULT, b"a"));
+    assert!(world.node(id(3)).store.corrupt(KeyspaceId::DEFAULT, b"a"));
     adopt(world, &ALL, CatchUp);
     adopt(world, &ALL, Cleanup);
     assert!(matches!(ask(world, &[4], get("a"), One), Ok(Reply::Found(item)) if item.value == "1"));

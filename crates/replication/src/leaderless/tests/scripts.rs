@@ -176,7 +176,7 @@ fn execute(world: &mut World, written: &[Version], words: &[&str], mutation: Opt
         ["press", n] => world.node(node(n)).store.rejects = Some(Intent::NewKey),
         ["free", n] => world.node(node(n)).store.full = false,
         ["damage", n, key] => {
-            assert!(world.node(node(n)).store.corruption(KeyspaceId::DEFAULT, key.as_bytes()));
+            assert!(world.node(node(n)).store.corrupt(KeyspaceId::DEFAULT, key.as_bytes()));
         }
         ["scrub", n, key] => {
             world.input(node(n), Input::Corrupt(KeyspaceId::DEFAULT, Slot::of(key.as_bytes())));

@@ -1,11 +1,11 @@
 //! Replicas whose original disk returns after an empty one has served in its place.
 
 use kvorum_core::Consistency::Quorum;
+use kvorum_core::memory_store::MemoryStore;
 
 use super::moves::{ask, collect, holds, run};
 use super::world::{World, delete, id, put};
 use crate::Group;
-use crate::memory_store::MemoryStore;
 
 #[test]
 fn a_stale_replica_waits_for_a_member_that_is_down_and_resurrects_nothing() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::layout::{Assignment, Placement, Regions};
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Change, Consistency, Cursor, Header, Hlc, HybridClock, Identity, Keyspace, KeyspaceId, Layout,
     Lsn, Mode, Mono, NodeId, Now, Op, Outcome, PartitionId, Record, Reply, Request, SLOTS,
@@ -13,7 +14,6 @@ use kvorum_core::{
 
 use super::text;
 use crate::leaderless::{HorizonMessage, Limits, Mutation, Options, Replica};
-use crate::memory_store::MemoryStore;
 use crate::pace::{Pace, PendingHints};
 use crate::{
     Context, Effect, Event, Group, Input, LeaderPreference, Message, Outbox, Peers, Ticket,

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::layout::{Assignment, LayoutParts, MoveStage, Placement};
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Change, Error, Expiry, Hlc, HybridClock, Identity, Layout, Mono, NodeId, Now, Op, Outcome,
     PartitionId, Reply, Request, RequestId, Slot, Store, Want, Writer,
 };
 
 use super::world::{KEYSPACE, PARTITION, WALL_MS, bootstrap};
-use crate::memory_store::MemoryStore;
 use crate::pace::Pace;
 use crate::raft::{Limits, Mutation, Options, Replica, teardown};
 use crate::{Context, Effect, Event, Group, Input, LeaderPreference, Outbox, Peers, Ticket};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Cursor, Error, Executed, Frame, IdempotencyKey, KeyspaceId, NodeId, Op, Outcome, Output, Reply,
     RequestId, SLOTS, ScanLimit, Slot, Store, Want,
@@ -10,7 +11,6 @@ use kvorum_core::{
 
 use super::cluster::{Cluster, catches, request};
 use super::world::{KEYSPACE, PARTITION, World};
-use crate::memory_store::MemoryStore;
 use crate::raft::Mutation;
 use crate::{Event, Input};
 
@@ -182,7 +182,7 @@ fn a_snapshot_without_pages_removes_those_of_its_receiver() {
 /// Corrupts all pages on some replicas.
 fn damage(world: &mut World, ids: &[u32]) {
     for &id in ids {
-        store(world, id).corruption_all(KEYSPACE.pages());
+        store(world, id).corrupt_all(KEYSPACE.pages());
     }
 }
 
@@ -240,7 +240,7 @@ fn the_pages_of_a_collection_with_unreadable_metadata_are_swept_and_no_others() 
         run(&mut world, &format!("RPUSH {{t}}lost {}", elements(0..300)));
         world.run(SECOND);
         for id in 1..=3 {
-            assert!(store(&mut world, id).corruption(KEYSPACE, b"{t}lost"));
+            assert!(store(&mut world, id).corrupt(KEYSPACE, b"{t}lost"));
         }
         run(&mut world, end);
         // The other list keeps moving from one end of the slot to the other.
@@ -262,7 +262,7 @@ fn an_audit_spares_the_pages_of_other_unreadable_metadata() {
     for key in ["{t}lost", "{t}repairable"] {
         run(&mut world, &format!("RPUSH {key} {}", elements(0..300)));
         world.run(SECOND);
-        assert!(store(&mut world, 1).corruption(KEYSPACE, key.as_bytes()));
+        assert!(store(&mut world, 1).corrupt(KEYSPACE, key.as_bytes()));
     }
     let before = pages(&mut world)[0];
     run(&mut world, "DEL {t}lost");

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Action, Consistency, Cursor, Error, Executed, Expiry, KeyspaceId, NodeId, Op, Outcome, Reply,
     RequestId, ScanLimit, Slot, Step, Txn, Want,
 };
 
 use super::world::{KEYSPACE, PARTITION, World, stored};
-use crate::memory_store::MemoryStore;
 use crate::raft::Mutation;
 use crate::{Event, Input};
 
@@ -61,7 +61,7 @@ fn group(mutation: Option<Mutation>, compacts: bool) -> World {
 
 fn damage(world: &mut World, ids: &[u32]) {
     for &id in ids {
-        assert!(store(world, id).corruption(KEYSPACE, &KEY));
+        assert!(store(world, id).corrupt(KEYSPACE, &KEY));
     }
 }
 

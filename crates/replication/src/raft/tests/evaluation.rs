@@ -251,7 +251,7 @@ fn watch_needs_the_history_of_deletions_and_distrusts_it_after_a_restart() {
 fn a_corrupt_value_on_a_follower_does_not_stop_apply() {
     let world = &mut world(None);
     concurrently(world, [put("k", "1")]).unwrap();
-    assert!(world.nodes.get_mut(&node(2)).unwrap().store.corruption(KEYSPACE, b"k"));
+    assert!(world.nodes.get_mut(&node(2)).unwrap().store.corrupt(KEYSPACE, b"k"));
     concurrently(world, [Op::Txn(Txn::always(Step::new("k".into(), Action::Add(1))))]).unwrap();
     assert_eq!(stored(world, b"k"), vec![Some(b"2".to_vec()); 3]);
     assert_eq!(world.given_up, []);

@@ -1,5 +1,6 @@
 //! Forced recovery after the loss of a majority.
 
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Change, Cursor, Hlc, PartitionId, Record, Reply, SLOTS, ScanLimit, Slot, Store, Want,
 };
@@ -8,7 +9,6 @@ use super::cluster::{Cluster, catches, request};
 use super::collections::{command, text};
 use super::world::{KEYSPACE, PARTITION, WALL_MS};
 use crate::Group;
-use crate::memory_store::MemoryStore;
 use crate::raft::Mutation;
 
 /// Only node 3 is left. It does not know that its last entry is committed.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use kvorum_core::format::SEALING_LEVEL;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{Expiry, NodeId, Op};
 use raft::eraftpb::ConfState;
 
 use super::cluster::Cluster;
 use super::world::{PARTITION, World};
-use crate::memory_store::MemoryStore;
 use crate::raft::log::{Log, LogKeys};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -211,7 +211,7 @@ fn a_value_that_is_corrupted_comes_again_though_its_version_is_the_same() {
     world.run(Duration::from_secs(1));
     world.crash(node(3));
     let store = &mut world.nodes.get_mut(&node(3)).unwrap().store;
-    assert!(store.corruption(KEYSPACE, b"k7"));
+    assert!(store.corrupt(KEYSPACE, b"k7"));
     world.corrupt_log(node(3));
     world.restart(node(3));
     world.run(Duration::from_secs(5));

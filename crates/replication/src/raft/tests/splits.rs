@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Action, Consistency, Error, IdempotencyKey, Op, PartitionId, Reply, Request, RequestId, Slot,
     Step, Store, Txn, Want,
@@ -10,7 +11,6 @@ use kvorum_core::{
 use super::cluster::{Cluster, catches, get, is_value, put, request};
 use super::world::{KEYSPACE, PARTITION};
 use crate::Group;
-use crate::memory_store::MemoryStore;
 use crate::raft::Mutation;
 use crate::raft::log::{LogKeys, PAGE};
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kvorum_core::layout::Placement;
+use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
     Consistency, Hlc, HybridClock, Identity, Keyspace, KeyspaceId, Layout, Lsn, Mode, Mono, NodeId,
     Now, Op, Outcome, PartitionId, Reply, Request, RequestId, Slot, Store, Writer,
@@ -17,7 +18,6 @@ use super::super::message::RaftMessage;
 use super::super::random::Random;
 use super::super::replica::recover;
 use super::super::{Limits, Mutation, Options, Replica};
-use crate::memory_store::MemoryStore;
 use crate::pace::Pace;
 use crate::{
     Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Message, Outbox, Peers,
@@ -559,7 +559,7 @@ impl World {
 
     /// Corrupts everything that a node holds of its log.
     pub(super) fn corrupt_log(&mut self, node: NodeId) {
-        self.nodes.get_mut(&node).unwrap().store.corruption_all(KeyspaceId::RAFT);
+        self.nodes.get_mut(&node).unwrap().store.corrupt_all(KeyspaceId::RAFT);
     }
 
     /// Tells a node's replicas apart.

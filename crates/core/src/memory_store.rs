@@ -1,30 +1,35 @@
-//! A store in memory that keeps the contract of the real one and nothing more.
+//! An in-memory [`Store`] for the tests of the pure crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use kvorum_core::{
+use crate::{
     Change, Cursor, Header, Hlc, Intent, KeyspaceId, Lsn, Page, ReadError, Record, Refused,
     ScanLimit, Slot, Store, Stored, Want, digest,
 };
+use bytes::Bytes;
 
 type Place = (KeyspaceId, Slot, Bytes);
 
 /// A log and an index over it. What is not synced is lost in a crash.
 #[derive(Clone, Debug)]
-pub(crate) struct MemoryStore {
+pub struct MemoryStore {
     log: Vec<Change>,
     index: BTreeMap<Place, Lsn>,
     corrupted: BTreeSet<Lsn>,
     durable: Lsn,
-    pub(crate) full: bool,
+    /// Every put is refused.
+    pub full: bool,
     ambiguous_tail: bool,
     /// The store is under pressure and has no room for this intent and the earlier ones.
-    pub(crate) rejects: Option<Intent>,
+    pub rejects: Option<Intent>,
     /// What a commit may weigh.
-    pub(crate) max_commit: usize,
+    pub max_commit: usize,
     /// How many records were looked at, one by one or in pages.
-    pub(crate) looked: usize,
+    pub looked: usize,
+    /// How many values were read by key.
+    pub reads: usize,
+    /// How many puts a log frame takes, if that is limited. A sync begins the next frame.
+    pub frame_records: Option<u64>,
 }
 
 impl Default for MemoryStore {
@@ -39,35 +44,40 @@ impl Default for MemoryStore {
             rejects: None,
             max_commit: 16 << 20,
             looked: 0,
+            reads: 0,
+            frame_records: None,
         }
     }
 }
 
 impl MemoryStore {
-    pub(crate) fn durable(&self) -> Lsn {
+    /// The newest durable record.
+    pub fn durable(&self) -> Lsn {
         self.durable
     }
 
-    pub(crate) fn sync(&mut self) {
+    /// Makes everything durable.
+    pub fn sync(&mut self) {
         self.durable = Lsn(self.log.len() as u64);
     }
 
     /// The newest record.
-    pub(crate) fn last(&self) -> Lsn {
+    pub fn last(&self) -> Lsn {
         Lsn(self.log.len() as u64)
     }
 
     /// The changes behind `lsn`.
-    pub(crate) fn since(&self, lsn: Lsn) -> &[Change] {
+    pub fn since(&self, lsn: Lsn) -> &[Change] {
         &self.log[lsn.0 as usize..]
     }
 
     /// What was written up to `lsn` is durable.
-    pub(crate) fn sync_to(&mut self, lsn: Lsn) {
+    pub fn sync_to(&mut self, lsn: Lsn) {
         self.durable = self.durable.max(lsn);
     }
 
-    pub(crate) fn crash(&mut self) {
+    /// Loses what is not durable.
+    pub fn crash(&mut self) {
         self.log.truncate(self.durable.0 as usize);
         self.index.clear();
         for (lsn, change) in (1..).map(Lsn).zip(&self.log) {
@@ -76,38 +86,58 @@ impl MemoryStore {
     }
 
     /// Damages the stored bytes of a key, if they are on disk; tells whether they are.
-    pub(crate) fn corruption(&mut self, keyspace: KeyspaceId, key: &[u8]) -> bool {
+    pub fn corrupt(&mut self, keyspace: KeyspaceId, key: &[u8]) -> bool {
         let place = (keyspace, Slot::of(key), Bytes::copy_from_slice(key));
         let on_disk = self.index.get(&place).filter(|&&lsn| lsn <= self.durable);
         on_disk.is_some_and(|&lsn| self.corrupted.insert(lsn))
     }
 
     /// Damages the Raft records whose keys match.
-    pub(crate) fn corrupt_raft(&mut self, matches: impl Fn(&[u8]) -> bool) {
+    pub fn corrupt_raft(&mut self, matches: impl Fn(&[u8]) -> bool) {
         let found =
             self.index.iter().filter(|((ks, _, key), _)| *ks == KeyspaceId::RAFT && matches(key));
         self.corrupted.extend(found.map(|(_, lsn)| *lsn));
     }
 
     /// The number of current records that are corrupt.
-    pub(crate) fn corrupt_records(&self) -> usize {
+    pub fn corrupt_records(&self) -> usize {
         self.index.values().filter(|lsn| self.corrupted.contains(lsn)).count()
     }
 
     /// Drops the durable changes after `lsn`, as recovery does with a rotten last frame.
-    pub(crate) fn drop_tail(&mut self, lsn: Lsn) {
-        (self.durable, self.ambiguous_tail) = (lsn, true);
+    pub fn drop_tail(&mut self, lsn: Lsn) {
+        self.durable = lsn;
+        self.ambiguous_tail = true;
         self.crash();
     }
 
     /// Damages everything of a keyspace that is on disk.
-    pub(crate) fn corruption_all(&mut self, keyspace: KeyspaceId) {
+    pub fn corrupt_all(&mut self, keyspace: KeyspaceId) {
         let there = self.index.iter().filter(|((ks, ..), _)| *ks == keyspace);
         let on_disk = there.map(|(_, lsn)| *lsn).filter(|lsn| *lsn <= self.durable);
         self.corrupted.extend(on_disk);
     }
 
-    pub(crate) fn highest(&self) -> Hlc {
+    /// The current records, in key order.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        self.index.values().map(|lsn| self.record(*lsn))
+    }
+
+    /// How many current records belong to clients.
+    pub fn client_records(&self) -> usize {
+        self.records().filter(|record| !record.keyspace.is_local()).count()
+    }
+
+    /// Loses all records, as a wiped disk does. LSNs keep rising.
+    pub fn wipe(&mut self) {
+        let slots: BTreeSet<_> = self.records().map(|it| (it.keyspace, it.slot)).collect();
+        for (keyspace, slot) in slots {
+            self.append(Change::Clear { keyspace, first: slot, last: slot });
+        }
+    }
+
+    /// The highest timestamp in the log.
+    pub fn highest(&self) -> Hlc {
         let version = |change: &Change| match change {
             Change::Put(record) => Some(record.version.hlc),
             _ => None,
@@ -173,9 +203,14 @@ fn index(index: &mut BTreeMap<Place, Lsn>, lsn: Lsn, change: &Change) {
         Change::Clear { keyspace, first, last } => {
             index.retain(|(ks, slot, _), _| ks != keyspace || slot < first || slot > last);
         }
-        Change::Remove { keyspace, slot, from, to } => index.retain(|(ks, at, key), _| {
-            (*ks, *at) != (*keyspace, *slot) || *key < *from || *key >= *to
-        }),
+        Change::Remove { keyspace, slot, from, to } => {
+            let rest = index.range((*keyspace, *slot, from.clone())..).map(|(place, _)| place);
+            let end = (*keyspace, *slot, to.clone());
+            let removed: Vec<Place> = rest.take_while(|place| **place < end).cloned().collect();
+            for place in &removed {
+                index.remove(place);
+            }
+        }
     }
 }
 
@@ -192,6 +227,7 @@ impl Store for MemoryStore {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
         self.looked += 1;
+        self.reads += 1;
         let place = (keyspace, slot, Bytes::copy_from_slice(key));
         let Some(&lsn) = self.index.get(&place) else { return Ok(None) };
         let stored = self.stored(lsn);
@@ -268,10 +304,21 @@ impl Store for MemoryStore {
         self.sums(keyspace, slot, slot, bits.min(self.bucket_bits(keyspace, slot)))
     }
 
+    fn fits_in_frame(&mut self, _: &Record) -> bool {
+        self.frame_records.is_none_or(|most| self.last().0 - self.durable.0 < most)
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.records().map(|record| record.weight() as u64).sum()
+    }
+
     fn put(&mut self, record: Record) -> Result<Lsn, Refused> {
         let is_value = record.value.is_some() && !record.keyspace.is_local();
         if self.full || (is_value && self.rejects >= Some(Intent::Value)) {
             return Err(Refused::DiskFull);
+        }
+        if !record.keyspace.is_local() && !self.fits_in_frame(&record) {
+            return Err(Refused::FrameFull);
         }
         if let Some(stored) = self.header(record.keyspace, record.slot, &record.key) {
             let version = stored.header.version;
