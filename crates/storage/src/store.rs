@@ -1,5 +1,6 @@
 //! The store: the log, the index and their interface to the node's driver.
 
+mod capacity;
 mod checkpoint;
 mod commit;
 mod compaction;
@@ -155,7 +156,7 @@ impl Store {
         let live_bytes = kvorum_core::Store::live_bytes(self);
         let used: u64 = self.segments.values().map(Segment::used).sum();
         Stats {
-            disk_bytes: self.used_bytes(),
+            disk_bytes: self.capacity().used_bytes(),
             disk_limit_bytes: self.options.max_disk_bytes,
             free_bytes: self.disk.free_bytes().unwrap_or(0),
             disk_full: self.space.full,

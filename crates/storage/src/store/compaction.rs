@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kvorum_core::{KeyspaceId, PREFETCHED, Slot, Store as _, mutated};
 
 use super::Store;
-use super::space::{LOG_PER_DELETES, Tier};
+use super::capacity::{LOG_PER_DELETES, Tier};
 use super::work::{Chunk, Extent, Purpose, Task};
 use crate::index::{Address, Entry, Search, Table};
 use crate::log::record::{Kind, Layout, RecordRef};
@@ -86,10 +86,10 @@ impl Store {
         let most = (self.options.frame_bytes() / 4).saturating_sub(copied);
         // When nothing gets through, nobody has to wait for the copies; and the fewer frames they
         // are in, the less of what is won goes into padding.
-        let urgent = !self.has_room(Tier::Tombstone);
+        let urgent = !self.capacity().has_room(Tier::Tombstone);
         let owed = if urgent { most } else { owed };
         let mut budget = (self.options.compaction_turn_bytes as usize + owed).min(most);
-        while budget > 0 && self.has_room(Tier::Copy) {
+        while budget > 0 && self.capacity().has_room(Tier::Copy) {
             match self.copy_next(&mut compaction) {
                 Some(Progress::Copied(bytes)) => {
                     compaction.copied += bytes;
@@ -364,11 +364,12 @@ impl Store {
         let live: u64 = self.segments.values().map(|segment| segment.live_bytes).sum();
         let percent = u64::from(self.options.compaction_dead_percent);
         let mostly_dead = used.saturating_sub(live) * 100 > used * percent;
-        let urgent = self.must_reclaim(mostly_dead);
+        let urgent = self.capacity().must_reclaim(mostly_dead);
         if !mostly_dead && !urgent {
             return;
         }
-        let least = if self.has_room(Tier::Tombstone) { LEAST_GAIN } else { LOG_PER_DELETES };
+        let least =
+            if self.capacity().has_room(Tier::Tombstone) { LEAST_GAIN } else { LOG_PER_DELETES };
         let worth = |segment: &&Segment| {
             // A restart closes a segment however little of it is used.
             segment.live_bytes * 8 < u64::from(segment.header.bytes)
@@ -450,7 +451,7 @@ impl Store {
         let keep = bytes == self.space.segment_bytes()
             && !damaged
             && self.keys.may_recycle(key, &self.options)
-            && self.space.spares.len() < self.max_spares();
+            && self.space.spares.len() < self.capacity().max_spares();
         let spare = keep.then(|| self.space.spare_name());
         Some(Task::Free { name: segment::name(number), spare })
     }

@@ -124,7 +124,7 @@ impl Store {
     /// While writes are about to be refused, compaction reads on in the same work that frees its
     /// last segment or writes a checkpoint. Otherwise it would stand still for a whole checkpoint.
     fn urgent_compaction_beside(&mut self, task: &Task) -> Option<Task> {
-        if !self.is_nearly_full() {
+        if !self.capacity().is_nearly_full() {
             return None;
         }
         match task {
@@ -167,7 +167,7 @@ impl Store {
     }
 
     fn spare_task(&mut self, now: Mono) -> Option<Task> {
-        if self.space.spares.len() >= self.wanted_spares() {
+        if self.space.spares.len() >= self.capacity().wanted_spares() {
             self.space.full = false;
             return None;
         }
@@ -177,8 +177,8 @@ impl Store {
         if !soon && now < self.maintenance.spare_not_before {
             return None;
         }
-        let bytes = self.segment_bytes();
-        if !self.may_allocate(bytes) {
+        let bytes = self.capacity().segment_bytes();
+        if !self.capacity().may_allocate(bytes) {
             self.space.full = true;
             return None;
         }

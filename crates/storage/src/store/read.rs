@@ -162,11 +162,11 @@ impl kvorum_core::Store for Store {
     }
 
     fn room_for(&self, intent: Intent, commits: usize, bytes: usize) -> Result<(), Refused> {
-        self.admit_later(intent, commits, bytes)
+        self.capacity().admit_later(intent, commits, bytes)
     }
 
     fn is_under_pressure(&self) -> bool {
-        self.is_short_of_space()
+        self.capacity().is_short_of_space()
     }
 }
 
