@@ -41,31 +41,45 @@ pub struct Catalog {
     pub encrypted: bool,
 }
 
+/// What a backup reads from the cluster and records in it.
+#[derive(Clone, Copy)]
+pub struct Backups<'a> {
+    data: &'a Data,
+}
+
 impl Data {
+    /// What a backup reads from the cluster and records in it.
+    #[must_use]
+    pub fn backups(&self) -> Backups<'_> {
+        Backups { data: self }
+    }
+}
+
+impl Backups<'_> {
     /// Reads the metadata linearizably, and with `raises_level` enables the other methods.
     ///
     /// # Errors
     /// Those of [`Data::enable_feed`].
-    pub async fn catalog(&self, author: Author, raises_level: bool) -> Outcome<Catalog> {
-        let plan = self.audited(author, "read the backup catalog".into(), async move |data| {
+    pub async fn catalog(self, author: Author, raises_level: bool) -> Outcome<Catalog> {
+        let plan = self.data.audited(author, "read the backup catalog".into(), async move |data| {
             let command = if raises_level { Command::EnableFeed } else { Command::Read };
             data.backend.administer(command, false).await
         });
         let metadata = plan.await?.metadata;
         let mut counts = JoinSet::new();
         for keyspace in metadata.layout.keyspaces().iter().filter(|one| !one.is_staging()) {
-            let data = self.clone();
+            let data = self.data.clone();
             let layout = Arc::clone(&metadata.layout);
             let keyspace = keyspace.clone();
             counts.spawn(async move {
                 // An unavailable keyspace must not prevent the backup or restore of another.
-                let keys = data.estimate_keys(&layout, &keyspace).await.unwrap_or(1);
+                let keys = data.backups().estimate_keys(&layout, &keyspace).await.unwrap_or(1);
                 (keyspace, keys)
             });
         }
         let mut keyspaces = counts.join_all().await;
         keyspaces.sort_by_key(|(keyspace, _)| keyspace.id);
-        let reports = &self.local_state()?.view.reports;
+        let reports = &self.data.local_state()?.view.reports;
         if reports.is_empty() {
             return Err(Error::NotServing("waiting for the reports of the nodes".into()));
         }
@@ -77,10 +91,10 @@ impl Data {
     ///
     /// # Errors
     /// [`Error::Invalid`] for a cursor that no dump returned, and those of a read.
-    pub async fn dump(&self, id: KeyspaceId, cursor: &Bytes) -> Outcome<(Bytes, Bytes)> {
+    pub async fn dump(self, id: KeyspaceId, cursor: &Bytes) -> Outcome<(Bytes, Bytes)> {
         let mut next = Some(decode_cursor(cursor)?);
         let (layout, keyspace) = self.published(id)?;
-        self.enable_feed().await?;
+        self.data.enable_feed().await?;
         let mut records = BytesMut::new();
         let enough = Instant::now() + limits::DEFAULT_DEADLINE;
         while let Some(from) = next.take_if(|_| records.len() < DUMP_BYTES) {
@@ -99,8 +113,8 @@ impl Data {
     ///
     /// # Errors
     /// [`Error::NotServing`] before the layout is known, [`Error::NoKeyspace`].
-    pub fn published(&self, id: KeyspaceId) -> Outcome<(Arc<Layout>, Keyspace)> {
-        let layout = self.layout()?;
+    pub fn published(self, id: KeyspaceId) -> Outcome<(Arc<Layout>, Keyspace)> {
+        let layout = self.data.layout()?;
         let found = layout.keyspaces().iter().find(|one| one.id == id && !one.is_staging());
         let keyspace = found.cloned().ok_or_else(|| Error::NoKeyspace(format!("#{}", id.0)))?;
         Ok((layout, keyspace))
@@ -110,15 +124,10 @@ impl Data {
     ///
     /// # Errors
     /// Those of [`Data::enable_feed`].
-    pub async fn record_backup(
-        &self,
-        author: Author,
-        time_ms: u64,
-        following: bool,
-    ) -> Outcome<Plan> {
+    pub async fn record(self, author: Author, time_ms: u64, following: bool) -> Outcome<Plan> {
         // A time in the future would silence the alert.
-        let time_ms = time_ms.min(self.wall_ms());
-        let plan = self.audited(author, "record a backup".into(), async move |data| {
+        let time_ms = time_ms.min(self.data.wall_ms());
+        let plan = self.data.audited(author, "record a backup".into(), async move |data| {
             if following {
                 let value = data.wall_ms().to_string();
                 let command = Command::Set { name: FOLLOWED_AT.to_owned(), value };
@@ -131,12 +140,13 @@ impl Data {
 
     /// Gives a following backup, if there is one, the time to archive these keyspaces up to now. Their
     /// feed ends when they are dropped or replaced.
-    pub(super) async fn await_follower(&self, keyspaces: &[String]) {
-        let Some(state) = self.backend.cluster() else { return };
+    pub(super) async fn await_follower(self, keyspaces: &[String]) {
+        let Some(state) = self.data.backend.cluster() else { return };
         let Metadata { layout, settings, .. } = &*state.metadata;
         let reported_ms = settings.get(FOLLOWED_AT).and_then(|time| time.parse().ok());
-        let is_followed = reported_ms
-            .is_some_and(|time_ms| self.wall_ms().saturating_sub(time_ms) < FOLLOWER_TIMEOUT_MS);
+        let is_followed = reported_ms.is_some_and(|time_ms| {
+            self.data.wall_ms().saturating_sub(time_ms) < FOLLOWER_TIMEOUT_MS
+        });
         let mut existing = keyspaces.iter().filter_map(|name| layout.keyspace_named(name));
         if is_followed && existing.any(|one| one.mode == Mode::Strong && !one.is_staging()) {
             tokio::time::sleep(FOLLOWER_GRACE).await;
@@ -145,7 +155,7 @@ impl Data {
 
     /// Whether a keyspace has a live key at a consistency level.
     pub(super) async fn holds_keys(
-        &self,
+        self,
         layout: &Layout,
         id: KeyspaceId,
         level: Consistency,
@@ -160,8 +170,8 @@ impl Data {
         }
     }
 
-    async fn estimate_keys(&self, layout: &Layout, keyspace: &Keyspace) -> Outcome<u64> {
-        match self.count_in(&Identity::ANONYMOUS, layout, keyspace.id).await? {
+    async fn estimate_keys(self, layout: &Layout, keyspace: &Keyspace) -> Outcome<u64> {
+        match self.data.count_in(&Identity::ANONYMOUS, layout, keyspace.id).await? {
             // The replicas that counted may be behind.
             0 => self.holds_keys(layout, keyspace.id, current(keyspace.mode)).await.map(u64::from),
             keys => Ok(keys),
@@ -169,14 +179,14 @@ impl Data {
     }
 
     async fn dump_strong(
-        &self,
+        self,
         id: KeyspaceId,
         from: Dump,
         records: &mut BytesMut,
     ) -> Outcome<Option<Dump>> {
         let pages = from.pages;
-        let request = self.internal_request(id, Op::Dump(from), BULK_TIMEOUT);
-        let Reply::Dump(page) = self.backend.run(request).await? else {
+        let request = self.data.internal_request(id, Op::Dump(from), BULK_TIMEOUT);
+        let Reply::Dump(page) = self.data.backend.run(request).await? else {
             return Err(answer::lost(false));
         };
         records.extend_from_slice(page.batch.bytes());
@@ -187,7 +197,7 @@ impl Data {
     }
 
     async fn dump_eventual(
-        &self,
+        self,
         layout: &Layout,
         keyspace: KeyspaceId,
         from: Cursor,
@@ -204,13 +214,14 @@ impl Data {
 
     /// One page, with the keys of all users.
     async fn scan_whole(
-        &self,
+        self,
         layout: &Layout,
         id: KeyspaceId,
         scan: &Scan,
         timeout: Duration,
     ) -> Outcome<ScanPage> {
-        self.scan_in(&Identity::ANONYMOUS, scan, layout, id, self.backend.now().mono + timeout)
+        self.data
+            .scan_in(&Identity::ANONYMOUS, scan, layout, id, self.data.backend.now().mono + timeout)
             .await
     }
 }

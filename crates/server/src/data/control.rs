@@ -173,7 +173,7 @@ impl Data {
             let work = work(data.clone());
             async move {
                 erasure.log_intent();
-                data.await_follower(&erasure.keyspaces).await;
+                data.backups().await_follower(&erasure.keyspaces).await;
                 let outcome = work.await;
                 erasure.log_outcome(outcome.as_ref().err().map(Error::executed));
                 outcome

@@ -43,14 +43,28 @@ impl QuarantinedRecord {
     }
 }
 
+/// The node's quarantined records.
+#[derive(Clone, Copy)]
+pub struct Quarantine<'a> {
+    data: &'a Data,
+}
+
 impl Data {
+    /// The node's quarantined records.
+    #[must_use]
+    pub fn quarantine(&self) -> Quarantine<'_> {
+        Quarantine { data: self }
+    }
+}
+
+impl Quarantine<'_> {
     /// The records in quarantine on this node in the order of their versions, from `from` on, and the
     /// version from which to go on if there are more. Who may not list a key does not learn it.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an impossible limit, [`Error::NotServing`].
-    pub async fn quarantine(
-        &self,
+    pub async fn list(
+        self,
         identity: &Identity,
         from: Option<Version>,
         limit: Option<u64>,
@@ -60,7 +74,7 @@ impl Data {
             || Error::invalid(format!("limit is {limit}; it must be between 1 and {MAX_LIMIT}"));
         let items = usize::try_from(limit).ok().filter(|_| (1..=MAX_LIMIT).contains(&limit));
         let limit = ScanLimit { items: items.ok_or_else(wrong)?, bytes: PAGE_BYTES };
-        let page = self.backend.quarantined(from.unwrap_or_default(), limit).await?;
+        let page = self.data.backend.quarantined(from.unwrap_or_default(), limit).await?;
         let told = |one| {
             let mut told = self.with_keyspace(one);
             if !identity.may(&told.keyspace, &told.record.key, Verbs::SCAN) {
@@ -75,8 +89,8 @@ impl Data {
     ///
     /// # Errors
     /// [`Error::Forbidden`], [`Error::NotServing`].
-    pub async fn quarantined(
-        &self,
+    pub async fn get(
+        self,
         identity: &Identity,
         version: Version,
     ) -> Outcome<Option<QuarantinedRecord>> {
@@ -90,9 +104,9 @@ impl Data {
         Ok(found)
     }
 
-    async fn in_quarantine(&self, version: Version) -> Outcome<Option<QuarantinedRecord>> {
+    async fn in_quarantine(self, version: Version) -> Outcome<Option<QuarantinedRecord>> {
         let one = ScanLimit { items: 1, bytes: PAGE_BYTES };
-        let found = self.backend.quarantined(version, one).await?.records.pop();
+        let found = self.data.backend.quarantined(version, one).await?.records.pop();
         let found = found.filter(|found| found.header.version == version);
         Ok(found.map(|found| self.with_keyspace(found)))
     }
@@ -105,7 +119,7 @@ impl Data {
     /// Those of the write; [`Error::Invalid`] if the record cannot be written again, or not without
     /// `replace`.
     pub async fn restore(
-        &self,
+        self,
         identity: &Identity,
         version: Version,
         replace: bool,
@@ -116,17 +130,17 @@ impl Data {
             return Ok(None);
         };
         let call = |op| Call { timeout, ..Call::new(keyspace.clone(), op) };
-        let again = again(&record, self.wall_ms())?;
+        let again = again(&record, self.data.wall_ms())?;
         if !replace {
             let read = Op::Get { key: record.key, want: Want::Header };
-            if let Lookup::Found(item) = self.run(identity, call(read)).await?.try_into()? {
+            if let Lookup::Found(item) = self.data.run(identity, call(read)).await?.try_into()? {
                 return Err(Error::invalid(format!(
                     "the key has a value of version {} now; say \"replace\" to change that",
                     item.header.version
                 )));
             }
         }
-        let written = self.run(identity, call(again)).await?.try_into()?;
+        let written = self.data.run(identity, call(again)).await?.try_into()?;
         // The write has been done, whatever becomes of the record.
         self.discard(version).await.map_err(|_| answer::lost(true))?;
         Ok(Some(written))
@@ -136,20 +150,20 @@ impl Data {
     ///
     /// # Errors
     /// [`Error::NotServing`], [`Error::Overloaded`].
-    pub async fn discard(&self, version: Version) -> Outcome<bool> {
-        Ok(self.backend.discard(version..=version).await? > 0)
+    pub async fn discard(self, version: Version) -> Outcome<bool> {
+        Ok(self.data.backend.discard(version..=version).await? > 0)
     }
 
     /// Drops all records from quarantine on this node. Tells how many there were.
     ///
     /// # Errors
-    /// As [`Data::discard`]; some may have been dropped.
-    pub async fn discard_all(&self) -> Outcome<u64> {
-        self.backend.discard(ALL).await
+    /// As [`Quarantine::discard`]; some may have been dropped.
+    pub async fn discard_all(self) -> Outcome<u64> {
+        self.data.backend.discard(ALL).await
     }
 
-    fn with_keyspace(&self, record: Quarantined) -> QuarantinedRecord {
-        let layout = self.backend.layout();
+    fn with_keyspace(self, record: Quarantined) -> QuarantinedRecord {
+        let layout = self.data.backend.layout();
         let name = layout.and_then(|it| Some(it.keyspace(record.keyspace)?.name.clone()));
         QuarantinedRecord {
             keyspace: name.unwrap_or_else(|| record.keyspace.0.to_string()),

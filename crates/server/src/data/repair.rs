@@ -75,16 +75,30 @@ pub struct PeerStatus {
     pub bytes: u64,
 }
 
+/// The anti-entropy rounds of this node.
+#[derive(Clone, Copy)]
+pub struct Repairs<'a> {
+    data: &'a Data,
+}
+
 impl Data {
+    /// The anti-entropy rounds of this node.
+    #[must_use]
+    pub fn repairs(&self) -> Repairs<'_> {
+        Repairs { data: self }
+    }
+}
+
+impl Repairs<'_> {
     /// How repair of a keyspace goes, of all eventual ones when it has no name; counts what has been
     /// compared since `since`, a reading of the node's clock.
     ///
     /// # Errors
-    /// As [`Data::repaired_placement`].
-    pub fn repair_status(&self, keyspace: &str, since: Mono) -> Outcome<RepairStatus> {
+    /// As [`Repairs::repaired_placement`].
+    pub fn status(self, keyspace: &str, since: Mono) -> Outcome<RepairStatus> {
         let placement = self.repaired_placement(keyspace)?;
-        let status = self.status();
-        let Now { mono: now, wall_ms } = self.backend.now();
+        let status = self.data.status();
+        let Now { mono: now, wall_ms } = self.data.backend.now();
         let keyspaces = status.repair.keyspaces.iter();
         let keyspaces = keyspaces.filter(|one| placement.is_none_or(|it| it == one.placement));
         let is_up = |node| status.nodes.iter().any(|one: &NodeStatus| one.id == node && one.up);
@@ -106,19 +120,19 @@ impl Data {
 
     /// Compares this node's copies of eventual keyspaces with those of `peer`, or of all nodes, and
     /// repairs what differs. Returns the reading of the clock before it began, for
-    /// [`Data::repair_status`].
+    /// [`Repairs::status`].
     ///
     /// # Errors
     /// [`Error::NotServing`]; [`Error::Invalid`] if there is no other node of that id.
-    pub async fn repair(&self, peer: Option<u32>) -> Outcome<Mono> {
+    pub async fn start(self, peer: Option<u32>) -> Outcome<Mono> {
         let with = peer.map(|id| self.other_node(id)).transpose()?;
-        let clock = self.backend.now().mono;
-        self.backend.repair(with).await?;
+        let clock = self.data.backend.now().mono;
+        self.data.backend.repair(with).await?;
         Ok(clock)
     }
 
-    fn other_node(&self, id: u32) -> Outcome<NodeId> {
-        let status = self.status();
+    fn other_node(self, id: u32) -> Outcome<NodeId> {
+        let status = self.data.status();
         let mut others = status.nodes.iter().map(|node| node.id).filter(|one| *one != status.id);
         let found = others.find(|one| one.get() == id);
         found.ok_or_else(|| Error::invalid(format!("node {} has no peer {id}", status.id)))
@@ -129,11 +143,11 @@ impl Data {
     /// # Errors
     /// [`Error::NoKeyspace`], [`Error::NotServing`] before the layout is known, [`Error::Invalid`] if
     /// the keyspace is strong.
-    fn repaired_placement(&self, name: &str) -> Outcome<Option<u16>> {
+    fn repaired_placement(self, name: &str) -> Outcome<Option<u16>> {
         if name.is_empty() {
             return Ok(None);
         }
-        let (layout, id) = self.keyspace(name)?;
+        let (layout, id) = self.data.keyspace(name)?;
         let keyspace = layout.keyspace(id).filter(|keyspace| keyspace.mode == Mode::Eventual);
         let strong = || format!("keyspace {name:?} is strong: its replicas need no repair");
         keyspace.map(|keyspace| Some(keyspace.placement)).ok_or_else(|| Error::invalid(strong()))
@@ -142,9 +156,9 @@ impl Data {
     /// What comparing and repairing copies has come to in the last quarter of an hour, the newest
     /// first.
     #[must_use]
-    pub fn repair_events(&self) -> Vec<RepairEvent> {
-        let oldest = self.wall_ms().saturating_sub(RECENT.as_millis() as u64);
-        let status = self.status();
+    pub fn events(self) -> Vec<RepairEvent> {
+        let oldest = self.data.wall_ms().saturating_sub(RECENT.as_millis() as u64);
+        let status = self.data.status();
         let events = status.repair.events.iter();
         events.filter(|event| event.at_ms >= oldest).cloned().collect()
     }

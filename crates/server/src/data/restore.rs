@@ -39,30 +39,44 @@ pub struct BackupUsers {
     pub replace: bool,
 }
 
+/// The steps of a restore.
+#[derive(Clone, Copy)]
+pub struct Restores<'a> {
+    data: &'a Data,
+}
+
 impl Data {
+    /// The steps of a restore.
+    #[must_use]
+    pub fn restores(&self) -> Restores<'_> {
+        Restores { data: self }
+    }
+}
+
+impl Restores<'_> {
     /// Creates the staging keyspace for `name`, whose versions will lie above `newest`. Returns its
     /// name, and notes for the operator.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an impossible keyspace, and those of a write to the metadata.
-    pub async fn begin_restore(
-        &self,
+    pub async fn begin(
+        self,
         author: Author,
         name: String,
         settings: KeyspaceSettings,
         newest: Hlc,
     ) -> Outcome<(String, Vec<String>)> {
         let entry = format!("begin a restore of keyspace {name:.64}{settings}");
-        let begun = self.audited(author, entry, async move |data| {
+        let begun = self.data.audited(author, entry, async move |data| {
             let command = Command::Stage(bounded("name", name.clone())?, settings.validate()?);
             let mut plan = data.backend.administer(command, false).await?;
             let staging = staged(&plan.metadata).ok_or(answer::lost(true))?;
             data.await_propagation(&staging.name, plan.metadata.version()).await;
-            match data.prepare(&plan.metadata.layout, staging, &name, newest).await {
+            match data.restores().prepare(&plan.metadata.layout, staging, &name, newest).await {
                 Ok(note) => plan.notes.extend(note),
                 Err(error) => {
                     // If this fails too, the catalog lists the keyspace as abandoned.
-                    let _ = data.drop_staging(&staging.name).await;
+                    let _ = data.restores().drop_staging(&staging.name).await;
                     return Err(error);
                 }
             }
@@ -71,18 +85,18 @@ impl Data {
         begun.await
     }
 
-    /// The notes of [`Data::begin_restore`] on the keyspace's settings, without any change.
+    /// The notes of [`Restores::begin`] on the keyspace's settings, without any change.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an impossible keyspace, and those of a read of the metadata.
-    pub async fn plan_restore(
-        &self,
+    pub async fn plan(
+        self,
         author: Author,
         name: String,
         settings: KeyspaceSettings,
     ) -> Outcome<Vec<String>> {
         let entry = format!("begin a restore of keyspace {name:.64}{settings} (dry run)");
-        let plan = self.audited(author, entry, async move |data| {
+        let plan = self.data.audited(author, entry, async move |data| {
             let command = Command::Stage(bounded("name", name)?, settings.validate()?);
             data.backend.administer(command, true).await
         });
@@ -95,8 +109,8 @@ impl Data {
     /// [`Error::Invalid`] if a keyspace holds keys and `replace` is not set, or if it cannot be sealed
     /// and `accept_data_loss` is not set, and those of a write to the metadata. After an unknown
     /// outcome, call it again.
-    pub async fn commit_restore(
-        &self,
+    pub async fn commit(
+        self,
         author: Author,
         keyspaces: Vec<RestoredKeyspace>,
         users: BackupUsers,
@@ -117,7 +131,7 @@ impl Data {
         );
         let caller = author.identity.user().map(str::to_owned);
         let erased = ("restore", keyspaces.iter().map(|one| one.name.clone()).collect());
-        let plan = self.erasing(author, entry, erased, async move |data| {
+        let plan = self.data.erasing(author, entry, erased, async move |data| {
             let before = data.backend.administer(Command::Read, false).await?.metadata;
             let users = UsersRestore::plan(
                 &before.access,
@@ -131,7 +145,7 @@ impl Data {
             }
             let mut notes = users.notes();
             for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
-                data.check_replacement(&before.layout, one, replace).await?;
+                data.restores().check_replacement(&before.layout, one, replace).await?;
             }
             let access = users.merged.map(|merged| (before.access.clone(), merged));
             let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access };
@@ -139,7 +153,7 @@ impl Data {
             let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;
             for one in &keyspaces {
-                notes.extend(data.dispose_of_replaced(&plan.metadata.layout, one).await);
+                notes.extend(data.restores().dispose_of_replaced(&plan.metadata.layout, one).await);
             }
             plan.notes.append(&mut notes);
             Ok(plan)
@@ -151,10 +165,10 @@ impl Data {
     ///
     /// # Errors
     /// [`Error::Invalid`] for the name of another keyspace, and those of a write to the metadata.
-    pub async fn abort_restore(&self, author: Author, staging: Vec<String>) -> Outcome<Plan> {
+    pub async fn abort(self, author: Author, staging: Vec<String>) -> Outcome<Plan> {
         check_count(staging.len())?;
         let entry = format!("abort the restore into {:.1024}", staging.join(","));
-        let plan = self.audited(author, entry, async move |data| {
+        let plan = self.data.audited(author, entry, async move |data| {
             let is_staging = |name: &&String| {
                 name.starts_with(Keyspace::STAGING) && !name.starts_with(Keyspace::RETIRED)
             };
@@ -162,7 +176,7 @@ impl Data {
                 return Err(Error::invalid(format!("{name:.64} is not a staging keyspace")));
             }
             for name in staging {
-                data.drop_staging(&bounded("name", name)?).await?;
+                data.restores().drop_staging(&bounded("name", name)?).await?;
             }
             data.backend.administer(Command::Read, false).await
         });
@@ -172,7 +186,7 @@ impl Data {
     /// Puts the versions of a staging keyspace above `newest` and those of the keyspace `name`.
     /// Returns a note if that is impossible.
     async fn prepare(
-        &self,
+        self,
         layout: &Layout,
         staging: &Keyspace,
         name: &str,
@@ -182,7 +196,8 @@ impl Data {
         if staging.mode == Mode::Strong {
             return self.raise_clocks(layout, staging, floor).await.map(|()| None);
         }
-        let ahead = Duration::from_millis((floor.wall_ms() + 1).saturating_sub(self.wall_ms()));
+        let ahead =
+            Duration::from_millis((floor.wall_ms() + 1).saturating_sub(self.data.wall_ms()));
         if ahead > MAX_CLOCK_WAIT {
             return Ok(Some(format!(
                 "earlier versions of eventual keyspace {name} lie {} s in the future; until then, \
@@ -196,7 +211,7 @@ impl Data {
 
     /// Refuses to replace keys unasked, and keeps the versions rising across the replacement.
     async fn check_replacement(
-        &self,
+        self,
         layout: &Layout,
         restored: &RestoredKeyspace,
         replace: bool,
@@ -205,7 +220,7 @@ impl Data {
         let new = layout.keyspace_named(staging).filter(|one| one.is_staging());
         let new = new.ok_or_else(|| Error::NoKeyspace(staging.clone()))?;
         let Some(old) = layout.keyspace_named(name) else { return Ok(()) };
-        if !replace && self.holds_keys(layout, old.id, current(old.mode)).await? {
+        if !replace && self.data.backups().holds_keys(layout, old.id, current(old.mode)).await? {
             let text = format!("keyspace {name} holds keys; --replace overwrites it");
             return Err(Error::invalid(text));
         }
@@ -218,7 +233,7 @@ impl Data {
     /// Drops the retired predecessor of a keyspace if it is empty. Otherwise gives it a name that
     /// clients can use, and returns a note.
     async fn dispose_of_replaced(
-        &self,
+        self,
         layout: &Layout,
         restored: &RestoredKeyspace,
     ) -> Option<String> {
@@ -236,53 +251,55 @@ impl Data {
         let keyspace =
             RestoredKeyspace { staging: old.name.clone(), name: visible.clone(), database: None };
         let rename = Command::Publish(Restore { keyspaces: vec![keyspace], ..Restore::default() });
-        let renamed = self.backend.administer(rename, false).await;
+        let renamed = self.data.backend.administer(rename, false).await;
         let kept = if renamed.is_ok() { &visible } else { &old.name };
         Some(format!("the former keyspace {name} {reason}; it is kept as {kept}"))
     }
 
-    async fn is_left_empty(&self, layout: &Layout, retired: &Keyspace) -> Outcome<bool> {
+    async fn is_left_empty(self, layout: &Layout, retired: &Keyspace) -> Outcome<bool> {
         if retired.mode == Mode::Strong {
             // A leader takes this only once it refuses clients, and commits it after their writes.
             self.raise_clocks(layout, retired, Hlc(0)).await?;
-        } else if let Ok(found) = self.holds_keys(layout, retired.id, Consistency::All).await {
+        } else if let Ok(found) =
+            self.data.backups().holds_keys(layout, retired.id, Consistency::All).await
+        {
             // Only this level sees a write that one replica has acknowledged.
             return Ok(!found);
         }
-        Ok(!self.holds_keys(layout, retired.id, current(retired.mode)).await?)
+        Ok(!self.data.backups().holds_keys(layout, retired.id, current(retired.mode)).await?)
     }
 
     /// A reading above the versions of a strong keyspace, as far as its partitions answer: a restore
     /// must be able to replace one that is unavailable.
-    async fn clock_of(&self, layout: &Layout, name: &str) -> Hlc {
+    async fn clock_of(self, layout: &Layout, name: &str) -> Hlc {
         let Some(keyspace) = layout.keyspace_named(name).filter(|one| one.mode == Mode::Strong)
         else {
             return Hlc(0);
         };
         let head = |slot| {
             let op = Op::Feed(FeedRead::head(slot));
-            self.internal_request(keyspace.id, op, limits::DEFAULT_DEADLINE)
+            self.data.internal_request(keyspace.id, op, limits::DEFAULT_DEADLINE)
         };
         let requests = first_slots(layout, keyspace).map(head).collect();
-        let positions = self.backend.run_all(requests).await.into_iter().filter_map(|reply| {
+        let positions = self.data.backend.run_all(requests).await.into_iter().filter_map(|reply| {
             if let Ok(Reply::Feed(page)) = reply { Some(page.through) } else { None }
         });
         match positions.max().unwrap_or_default() {
-            clock if clock.wall_ms() <= self.wall_ms() => clock,
+            clock if clock.wall_ms() <= self.data.wall_ms() => clock,
             ahead => Hlc::from_wall_ms(ahead.wall_ms() + CLOCK_MARGIN_MS),
         }
     }
 
     /// Commits an empty load in every partition, with retries while they elect their leaders.
-    async fn raise_clocks(&self, layout: &Layout, staging: &Keyspace, floor: Hlc) -> Outcome<()> {
+    async fn raise_clocks(self, layout: &Layout, staging: &Keyspace, floor: Hlc) -> Outcome<()> {
         let deadline = Instant::now() + BULK_TIMEOUT;
         let raise = |slot| {
             let load = Load { slot, floor, batch: WriteBatch::default() };
-            self.internal_request(staging.id, Op::Load(Box::new(load)), BULK_TIMEOUT)
+            self.data.internal_request(staging.id, Op::Load(Box::new(load)), BULK_TIMEOUT)
         };
         loop {
             let requests = first_slots(layout, staging).map(&raise).collect();
-            match self.backend.run_all(requests).await.into_iter().find_map(Result::err) {
+            match self.data.backend.run_all(requests).await.into_iter().find_map(Result::err) {
                 None => return Ok(()),
                 Some(error @ Error::Invalid(_)) => return Err(error),
                 Some(error) if Instant::now() >= deadline => return Err(error),
@@ -291,8 +308,8 @@ impl Data {
         }
     }
 
-    async fn drop_staging(&self, name: &str) -> Outcome<()> {
-        match self.backend.administer(Command::DropKeyspace(name.to_owned()), false).await {
+    async fn drop_staging(self, name: &str) -> Outcome<()> {
+        match self.data.backend.administer(Command::DropKeyspace(name.to_owned()), false).await {
             Ok(_) | Err(Error::NoKeyspace(_)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -4,7 +4,7 @@ mod keys;
 mod quarantine;
 mod repair;
 
-use kvorum_auth::{Privilege};
+use kvorum_auth::Privilege;
 use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, PendingHints, Serving, Status};
 use kvorum_proto::convert;
@@ -124,14 +124,14 @@ impl Admin for AdminService {
         request: Request<v1::RepairStatusRequest>,
     ) -> RpcResult<v1::RepairStatusResponse> {
         let v1::RepairStatusRequest { since, keyspace } = request.into_inner();
-        let status = self.gate.data.repair_status(&keyspace, Mono(since)).map_err(refuse)?;
+        let status = self.gate.data.repairs().status(&keyspace, Mono(since)).map_err(refuse)?;
         Ok(Response::new(repair::status(status)))
     }
 
     async fn repair(&self, request: Request<v1::RepairRequest>) -> RpcResult<v1::RepairResponse> {
         let v1::RepairRequest { peer } = request.into_inner();
         let peer = Some(peer).filter(|peer| *peer > 0);
-        let clock = self.gate.data.repair(peer).await.map_err(refuse)?;
+        let clock = self.gate.data.repairs().start(peer).await.map_err(refuse)?;
         Ok(Response::new(v1::RepairResponse { clock: clock.0 }))
     }
 
@@ -143,7 +143,7 @@ impl Admin for AdminService {
         let v1::ListQuarantinedRequest { from_version, limit } = request.into_inner();
         let from = convert::version(&from_version).map_err(refuse)?;
         let limit = Some(limit.into()).filter(|limit| *limit > 0);
-        let page = self.gate.data.quarantine(&identity, from, limit).await;
+        let page = self.gate.data.quarantine().list(&identity, from, limit).await;
         let (records, next) = page.map_err(refuse)?;
         Ok(Response::new(v1::ListQuarantinedResponse {
             records: records.iter().map(quarantine::listed).collect(),
@@ -157,7 +157,7 @@ impl Admin for AdminService {
     ) -> RpcResult<v1::GetQuarantinedResponse> {
         let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
         let version = quarantine::named(&request.into_inner().version).map_err(refuse)?;
-        let found = self.gate.data.quarantined(&identity, version).await.map_err(refuse)?;
+        let found = self.gate.data.quarantine().get(&identity, version).await.map_err(refuse)?;
         let record = found.as_ref().map(quarantine::whole);
         Ok(Response::new(v1::GetQuarantinedResponse { record }))
     }
@@ -170,7 +170,8 @@ impl Admin for AdminService {
         let v1::RestoreQuarantinedRequest { version, replace, timeout_ms } = request.into_inner();
         let version = quarantine::named(&version).map_err(refuse)?;
         let timeout = caller.timeout(timeout_ms);
-        let restored = self.gate.data.restore(&caller.identity, version, replace, timeout).await;
+        let restored =
+            self.gate.data.quarantine().restore(&caller.identity, version, replace, timeout).await;
         let written = restored.map_err(refuse)?;
         Ok(Response::new(v1::RestoreQuarantinedResponse {
             version: convert::wire_version(written.map(|written| written.version)),
@@ -183,8 +184,8 @@ impl Admin for AdminService {
         request: Request<v1::DropQuarantinedRequest>,
     ) -> RpcResult<v1::DropQuarantinedResponse> {
         let dropped = match quarantine::dropped(request.get_ref()).map_err(refuse)? {
-            Some(version) => self.gate.data.discard(version).await.map(u64::from),
-            None => self.gate.data.discard_all().await,
+            Some(version) => self.gate.data.quarantine().discard(version).await.map(u64::from),
+            None => self.gate.data.quarantine().discard_all().await,
         };
         Ok(Response::new(v1::DropQuarantinedResponse { dropped: dropped.map_err(refuse)? }))
     }

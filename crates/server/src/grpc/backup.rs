@@ -46,7 +46,7 @@ impl BackupService {
         let (author, _) = self.open(request)?;
         // Whatever was acknowledged before this time is in the catalog, and in later dumps.
         let time_ms = self.gate.data.wall_ms();
-        let found = self.gate.data.catalog(author, raises_level).await.map_err(refuse)?;
+        let found = self.gate.data.backups().catalog(author, raises_level).await.map_err(refuse)?;
         Ok(Response::new(catalog(&found, time_ms)))
     }
 
@@ -55,7 +55,7 @@ impl BackupService {
         let slot = u16::try_from(request.slot).ok().and_then(Slot::new).ok_or_else(|| {
             Error::invalid(format!("slot is {}; the last is {}", request.slot, SLOTS - 1))
         })?;
-        let (_, keyspace) = data.published(KeyspaceId(request.keyspace_id))?;
+        let (_, keyspace) = data.backups().published(KeyspaceId(request.keyspace_id))?;
         data.enable_feed().await?;
         let after = request.after.map(Hlc);
         let wait = Duration::from_millis(request.wait_ms.into());
@@ -111,7 +111,7 @@ impl Backup for BackupService {
 
     async fn dump(&self, request: Request<v1::DumpRequest>) -> RpcResult<v1::DumpResponse> {
         let v1::DumpRequest { keyspace_id, cursor } = request.into_inner();
-        let page = self.gate.data.dump(KeyspaceId(keyspace_id), &cursor).await;
+        let page = self.gate.data.backups().dump(KeyspaceId(keyspace_id), &cursor).await;
         let (records, cursor) = page.map_err(refuse)?;
         Ok(Response::new(v1::DumpResponse { records, cursor }))
     }
@@ -125,7 +125,7 @@ impl Backup for BackupService {
 
     async fn report_backup(&self, request: Request<v1::BackupReport>) -> RpcResult<v1::Plan> {
         let (author, v1::BackupReport { time_ms, following }) = self.open(request)?;
-        let outcome = self.gate.data.record_backup(author, time_ms, following).await;
+        let outcome = self.gate.data.backups().record(author, time_ms, following).await;
         outcome.map(Response::new).map_err(refuse)
     }
 
@@ -137,13 +137,13 @@ impl Backup for BackupService {
         let definition = definition.unwrap_or_default();
         let settings = settings(&definition).map_err(refuse)?;
         if definition.dry_run {
-            let notes = self.gate.data.plan_restore(author, definition.name, settings).await;
+            let notes = self.gate.data.restores().plan(author, definition.name, settings).await;
             return Ok(Response::new(v1::Restore {
                 staging: String::new(),
                 notes: notes.map_err(refuse)?,
             }));
         }
-        let begun = self.gate.data.begin_restore(author, definition.name, settings, Hlc(newest));
+        let begun = self.gate.data.restores().begin(author, definition.name, settings, Hlc(newest));
         let (staging, notes) = begun.await.map_err(refuse)?;
         Ok(Response::new(v1::Restore { staging, notes }))
     }
@@ -168,7 +168,8 @@ impl Backup for BackupService {
         let outcome = self
             .gate
             .data
-            .commit_restore(author, keyspaces, users, replace, accept_data_loss)
+            .restores()
+            .commit(author, keyspaces, users, replace, accept_data_loss)
             .await;
         outcome.map(Response::new).map_err(refuse)
     }
@@ -178,7 +179,7 @@ impl Backup for BackupService {
         request: Request<v1::AbortRestoreRequest>,
     ) -> RpcResult<v1::Plan> {
         let (author, v1::AbortRestoreRequest { staging }) = self.open(request)?;
-        let outcome = self.gate.data.abort_restore(author, staging).await;
+        let outcome = self.gate.data.restores().abort(author, staging).await;
         outcome.map(Response::new).map_err(refuse)
     }
 }

@@ -53,7 +53,8 @@ async fn page(
 ) -> Result<StreamedJson, Problem> {
     query.only(&["from", "limit"])?;
     let from = query.text("from")?.map(|text| version(&text)).transpose()?;
-    let (records, next) = app.data().quarantine(&identity, from, query.number("limit")?).await?;
+    let (records, next) =
+        app.data().quarantine().list(&identity, from, query.number("limit")?).await?;
     let records = records.iter().map(|one| record(one, false)).collect();
     let next = next.map(|next| next.to_string());
     Ok(StreamedJson(json!(body::Quarantine { next, records })))
@@ -67,7 +68,7 @@ async fn one(
 ) -> Result<StreamedJson, Problem> {
     query.only(&[])?;
     let version = version(&path.text("version")?)?;
-    let found = app.data().quarantined(&identity, version).await?;
+    let found = app.data().quarantine().get(&identity, version).await?;
     found.map(|found| StreamedJson(json!(record(&found, true)))).ok_or_else(|| not_there(version))
 }
 
@@ -79,7 +80,8 @@ async fn restore(
 ) -> Result<Json<body::Written>, Problem> {
     query.only(&["replace"])?;
     let version = version(&path.text("version")?)?;
-    let restored = app.data().restore(&identity, version, query.flag("replace")?, None).await?;
+    let restored =
+        app.data().quarantine().restore(&identity, version, query.flag("replace")?, None).await?;
     let written = restored.ok_or_else(|| not_there(version))?;
     Ok(Json(written.into()))
 }
@@ -91,7 +93,7 @@ async fn discard(
 ) -> Result<Json<body::Dropped>, Problem> {
     query.only(&[])?;
     let version = version(&path.text("version")?)?;
-    match app.data().discard(version).await? {
+    match app.data().quarantine().discard(version).await? {
         true => Ok(Json(body::Dropped { dropped: 1 })),
         false => Err(not_there(version)),
     }
@@ -102,7 +104,7 @@ async fn discard_all(State(app): State<App>, query: Query) -> Result<Json<body::
     if !query.flag("all")? {
         return Err(Error::invalid("pass all=true to drop every record in quarantine").into());
     }
-    Ok(Json(body::Dropped { dropped: app.data().discard_all().await? }))
+    Ok(Json(body::Dropped { dropped: app.data().quarantine().discard_all().await? }))
 }
 
 fn version(text: &str) -> Outcome<Version> {

@@ -36,7 +36,7 @@ async fn status(State(app): State<App>, query: Query) -> Result<Json<body::Repai
     query.only(&["keyspace", "since"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
     let since = Mono(query.number("since")?.unwrap_or_default());
-    let status = app.data().repair_status(&name, since)?;
+    let status = app.data().repairs().status(&name, since)?;
     Ok(Json(body::Repair {
         node: status.node.get(),
         clock: status.clock.0,
@@ -45,14 +45,14 @@ async fn status(State(app): State<App>, query: Query) -> Result<Json<body::Repai
         scrub_bytes_per_second: status.scrub_bytes_per_second,
         last_scrub_s: status.scrubbed.map(seconds),
         quarantined: status.quarantined,
-        events: app.data().repair_events().iter().map(event).collect(),
+        events: app.data().repairs().events().iter().map(event).collect(),
     }))
 }
 
 async fn begin(State(app): State<App>, query: Query) -> Result<Json<body::RepairBegun>, Problem> {
     query.only(&["peer"])?;
     let peer = query.number("peer")?.map(|id| u32::try_from(id).unwrap_or(u32::MAX));
-    let clock = app.data().repair(peer).await?;
+    let clock = app.data().repairs().start(peer).await?;
     Ok(Json(body::RepairBegun { clock: clock.0 }))
 }
 

@@ -154,7 +154,7 @@ async fn anti_entropy_events(State(app): State<App>) -> Json<body::AntiEntropyEv
         keys: event.keys,
         timestamp: event.at_ms,
     };
-    Json(body::AntiEntropyEvents(app.data().repair_events().into_iter().map(event).collect()))
+    Json(body::AntiEntropyEvents(app.data().repairs().events().into_iter().map(event).collect()))
 }
 
 const fn step_name(step: RepairStep) -> &'static str {
