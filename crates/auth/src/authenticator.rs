@@ -115,7 +115,18 @@ struct Inner {
 }
 
 /// The reason for a failed login, for the audit log.
-type Reason = String;
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    /// The policy denies the login.
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    /// The policy denies the login of a token's user.
+    #[error("{0:?}: {1}")]
+    TokenDenied(String, Denied),
+    /// The credential is not genuine, or logins are suspended.
+    #[error("{0}")]
+    Other(String),
+}
 
 impl Authenticator {
     /// Lets everybody in, as anonymous.
@@ -213,7 +224,12 @@ impl Authenticator {
             }
             Credentials::Bearer(token) => {
                 let found = self.by_token(&token, from).await;
-                (None, found.inspect_err(|reason| self.warn("token refused", from, reason)))
+                (
+                    None,
+                    found.inspect_err(|reason| {
+                        self.warn("token refused", from, &reason.to_string());
+                    }),
+                )
             }
             Credentials::Certified(certificate) => {
                 (Some(certificate.user.to_string()), self.by_certificate(&certificate))
@@ -227,13 +243,13 @@ impl Authenticator {
         };
         found.map_err(|reason| {
             // Its holder has a genuine credential, which may be new, and has to know how to get a valid one.
-            let advice = Denied::WithinSkew.to_string();
-            let error = if reason.ends_with(&advice) {
-                Error::Unauthenticated(advice.into())
-            } else {
-                invalid()
+            let error = match reason {
+                Reason::Denied(Denied::WithinSkew) | Reason::TokenDenied(_, Denied::WithinSkew) => {
+                    Error::Unauthenticated(Denied::WithinSkew.to_string().into())
+                }
+                _ => invalid(),
             };
-            self.record("login_failed", user, from, reason);
+            self.record("login_failed", user, from, reason.to_string());
             error
         })
     }
@@ -252,7 +268,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_certificate(&self, certificate: &UserCertificate) -> Result<Login, Reason> {
-        self.suspension().map_or(Ok(()), Err)?;
+        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
         self.policy().log_in_by_certificate(certificate).map_err(|denied| {
             if denied == Denied::WithinSkew {
                 // A Redis client is only told to log in.
@@ -262,7 +278,7 @@ impl Authenticator {
                     &format!("{:?}: {denied}", certificate.user),
                 );
             }
-            denied.to_string()
+            Reason::Denied(denied)
         })
     }
 
@@ -271,8 +287,8 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_name(&self, user: &str) -> Result<Login, Reason> {
-        self.suspension().map_or(Ok(()), Err)?;
-        self.policy().log_in(user).map_err(|denied| denied.to_string())
+        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
+        self.policy().log_in(user).map_err(Reason::Denied)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use kvorum_node::{Files, NodeTls, PeerAddress, Secret};
+use kvorum_tls::TlsError;
 
 use crate::{Config, ConfigError, Setting, optional, parse};
 
@@ -78,12 +79,11 @@ impl Config {
         let unnamed =
             !self.seeds().is_empty() && self.name.is_none() && self.is_default("node_num");
         tls.map(Some).map_err(|error| {
-            let why = error.to_string();
-            ConfigError::together(match why.split_once(", and this is ").filter(|_| unnamed) {
-                Some((holder, _)) => {
-                    format!("{holder}: to join with it, set name and cluster to match")
+            ConfigError::together(match error {
+                TlsError::OtherHolder { found, .. } if unnamed => {
+                    format!("{found}: to join with it, set name and cluster to match")
                 }
-                None => why,
+                error => error.to_string(),
             })
         })
     }

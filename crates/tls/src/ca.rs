@@ -64,7 +64,7 @@ impl CertificateAuthority {
         let certificate = Certificate::read_all(cert)?.into_iter().next();
         let cluster = certificate.as_ref().and_then(|certificate| certificate.signs_for.clone());
         let (Some(certificate), Some(cluster)) = (certificate, cluster) else {
-            return Err(TlsError("not the CA certificate of a cluster".to_owned()));
+            return Err(TlsError::Unusable("not the CA certificate of a cluster".to_owned()));
         };
         let key = KeyPair::from_pem(key).map_err(failed)?;
         let issuer = Issuer::from_ca_cert_pem(cert, key).map_err(failed)?;
@@ -107,7 +107,8 @@ impl CertificateAuthority {
     ) -> Result<String, TlsError> {
         let chain = certificates(former)?;
         let leaf = chain.first().and_then(|der| X509Certificate::from_der(der).ok());
-        let (_, leaf) = leaf.ok_or_else(|| TlsError("cannot parse a certificate".to_owned()))?;
+        let (_, leaf) =
+            leaf.ok_or_else(|| TlsError::Unusable("cannot parse a certificate".to_owned()))?;
         let key = SubjectPublicKeyInfo::from_der(leaf.public_key().raw).map_err(failed)?;
         self.sign(holder, hosts, lifetime, &key)
     }
@@ -136,7 +137,7 @@ impl CertificateAuthority {
 
 #[allow(clippy::needless_pass_by_value, reason = "it stands in map_err")]
 fn failed(error: rcgen::Error) -> TlsError {
-    TlsError(format!("cannot create a certificate: {error}"))
+    TlsError::Unusable(format!("cannot create a certificate: {error}"))
 }
 
 fn uri(text: String) -> Result<SanType, TlsError> {
@@ -160,7 +161,7 @@ pub(crate) fn serial_prefix(issued: SystemTime) -> Vec<u8> {
 /// The parameters of a certificate that is valid from now on, and a number of its own.
 fn validity(lifetime: Duration, most: Option<SystemTime>) -> Result<CertificateParams, TlsError> {
     let now = SystemTime::now();
-    let wrong = || TlsError("the certificate lifetime is out of range".to_owned());
+    let wrong = || TlsError::Unusable("the certificate lifetime is out of range".to_owned());
     let until = now.checked_add(lifetime).ok_or_else(wrong)?;
     let until = most.map_or(until, |most| most.min(until));
     let date = |time: SystemTime| {
@@ -169,7 +170,8 @@ fn validity(lifetime: Duration, most: Option<SystemTime>) -> Result<CertificateP
     };
     let mut random = [0; 11];
     let drawn = provider().secure_random.fill(&mut random);
-    drawn.map_err(|_| TlsError("the system random number generator failed".to_owned()))?;
+    drawn
+        .map_err(|_| TlsError::Unusable("the system random number generator failed".to_owned()))?;
     let number = [serial_prefix(now), random.to_vec()].concat();
     let mut params = CertificateParams::default();
     params.not_before = date(now - BACKDATED).ok_or_else(wrong)?;

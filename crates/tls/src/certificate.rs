@@ -56,7 +56,7 @@ impl Certificate {
 
     /// Reads one certificate.
     pub(crate) fn of(der: &CertificateDer<'_>) -> Result<Certificate, TlsError> {
-        let wrong = |why: String| TlsError(format!("cannot parse a certificate: {why}"));
+        let wrong = |why: String| TlsError::Unusable(format!("cannot parse a certificate: {why}"));
         let (_, parsed) =
             X509Certificate::from_der(der).map_err(|error| wrong(error.to_string()))?;
         let names = parsed.subject_alternative_name().map_err(|error| wrong(error.to_string()))?;

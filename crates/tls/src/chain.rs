@@ -37,8 +37,8 @@ impl Chain {
     /// Checks that a handshake at `time` would accept the chain.
     pub(crate) fn verify_at(&self, time: UnixTime) -> Result<(), TlsError> {
         let Chain { leaf, intermediates, roots, client_auth } = self;
-        let parsed =
-            ParsedCertificate::try_from(leaf).map_err(|error| TlsError(error.to_string()))?;
+        let parsed = ParsedCertificate::try_from(leaf)
+            .map_err(|error| TlsError::Unusable(error.to_string()))?;
         let algorithms = provider().signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, time, algorithms)
             .map_err(|error| {
@@ -47,7 +47,7 @@ impl Chain {
         if *client_auth {
             WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
                 .build()
-                .map_err(|error| TlsError(error.to_string()))?
+                .map_err(|error| TlsError::Unusable(error.to_string()))?
                 .verify_client_cert(leaf, intermediates, time)
                 .map_err(|error| {
                     explain(&error, "clientAuth, which a node needs to join its peers")
@@ -58,7 +58,7 @@ impl Chain {
 }
 
 fn explain(error: &Error, usage: &str) -> TlsError {
-    TlsError(match error {
+    TlsError::Unusable(match error {
         Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         ) => format!("its chain lacks the extended key usage {usage}"),

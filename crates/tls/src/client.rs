@@ -52,7 +52,8 @@ impl ClientTls {
                 let chain = certificates(&read(cert)?).map_err(about(cert))?;
                 let secret = key(&read(its_key)?).map_err(about(its_key))?;
                 let config = builder.with_client_auth_cert(chain, secret);
-                config.map_err(|error| TlsError(format!("{}: {error}", cert.display())))?
+                config
+                    .map_err(|error| TlsError::Unusable(format!("{}: {error}", cert.display())))?
             }
         };
         Ok(ClientTls::offering(protocols, config))
@@ -134,7 +135,9 @@ fn trusting(
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions();
-    Ok(builder.map_err(|error| TlsError(error.to_string()))?.with_root_certificates(roots))
+    Ok(builder
+        .map_err(|error| TlsError::Unusable(error.to_string()))?
+        .with_root_certificates(roots))
 }
 
 /// Opens a connection with this configuration to a server that is called `host`.

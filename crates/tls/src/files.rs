@@ -14,8 +14,19 @@ const LONGEST: u64 = 1 << 20;
 
 /// An unusable certificate, key or TLS connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct TlsError(pub(crate) String);
+pub enum TlsError {
+    /// The certificate is valid for somebody else.
+    #[error("{found}, and this is {expected}")]
+    OtherHolder {
+        /// A sentence that names the certificate's holder.
+        found: String,
+        /// The holder that it should name.
+        expected: String,
+    },
+    /// Any other reason.
+    #[error("{0}")]
+    Unusable(String),
+}
 
 /// Paths of a node's certificate, private key and CA bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +58,8 @@ impl Files {
 /// # Errors
 /// It cannot be read, or exceeds 1 MiB.
 pub fn read(path: &Path) -> Result<String, TlsError> {
-    let failed = |why: String| TlsError(format!("{} cannot be read: {why}", path.display()));
+    let failed =
+        |why: String| TlsError::Unusable(format!("{} cannot be read: {why}", path.display()));
     let mut bytes = Vec::new();
     let length = File::open(path).and_then(|file| file.take(LONGEST + 1).read_to_end(&mut bytes));
     if length.map_err(|error| failed(error.to_string()))? as u64 > LONGEST {
@@ -65,19 +77,23 @@ pub fn read(path: &Path) -> Result<String, TlsError> {
 pub(crate) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     match all {
-        Ok(all) if all.is_empty() => Err(TlsError("the file contains no certificate".to_owned())),
+        Ok(all) if all.is_empty() => {
+            Err(TlsError::Unusable("the file contains no certificate".to_owned()))
+        }
         Ok(all) => Ok(all),
-        Err(error) => Err(TlsError(format!("not a PEM certificate file: {error}"))),
+        Err(error) => Err(TlsError::Unusable(format!("not a PEM certificate file: {error}"))),
     }
 }
 
 /// The key of a PEM file.
 pub(crate) fn key(pem: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
     if pem.contains("Proc-Type: 4,ENCRYPTED") || pem.starts_with("-----BEGIN ENCRYPTED") {
-        return Err(TlsError("the key has a passphrase; remove it with `openssl pkey`".to_owned()));
+        return Err(TlsError::Unusable(
+            "the key has a passphrase; remove it with `openssl pkey`".to_owned(),
+        ));
     }
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes());
-    key.map_err(|error| TlsError(format!("not a PEM private key file: {error}")))
+    key.map_err(|error| TlsError::Unusable(format!("not a PEM private key file: {error}")))
 }
 
 /// The CAs of a PEM file.
@@ -85,7 +101,7 @@ pub(crate) fn authorities(pem: &str) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(pem)? {
         let added = roots.add(certificate);
-        added.map_err(|error| TlsError(format!("invalid CA certificate: {error}")))?;
+        added.map_err(|error| TlsError::Unusable(format!("invalid CA certificate: {error}")))?;
     }
     Ok(roots)
 }
@@ -99,10 +115,14 @@ pub(crate) fn authorities_of_the_system() -> Result<RootCertStore, TlsError> {
         return Ok(roots);
     }
     let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
-    Err(TlsError(format!("this system has no CA certificates{why}")))
+    Err(TlsError::Unusable(format!("this system has no CA certificates{why}")))
 }
 
 /// An error, with the file it is about.
 pub(crate) fn about(path: &Path) -> impl Fn(TlsError) -> TlsError + use<'_> {
-    |TlsError(why)| TlsError(format!("{}: {why}", path.display()))
+    |mut error| {
+        let (TlsError::OtherHolder { found: text, .. } | TlsError::Unusable(text)) = &mut error;
+        *text = format!("{}: {text}", path.display());
+        error
+    }
 }

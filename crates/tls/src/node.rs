@@ -179,8 +179,9 @@ impl Current {
         let (verified, until) =
             check(&chain, &roots, us, client_auth).map_err(about(&files.cert))?;
         let provider = provider();
-        let unusable =
-            |error: &dyn std::fmt::Display| TlsError(format!("{}: {error}", files.cert.display()));
+        let unusable = |error: &dyn std::fmt::Display| {
+            TlsError::Unusable(format!("{}: {error}", files.cert.display()))
+        };
         let secret = || key(&contents.key).map_err(about(&files.key));
 
         let demand = |optional: bool| {
@@ -237,12 +238,13 @@ fn check(
     client_auth: bool,
 ) -> Result<(Chain, SystemTime), TlsError> {
     let [own, between @ ..] = chain else {
-        return Err(TlsError("the file contains no certificate".to_owned()));
+        return Err(TlsError::Unusable("the file contains no certificate".to_owned()));
     };
     let certificate = Certificate::of(own)?;
     if certificate.holder.as_ref() != Some(us) {
         let whom = certificate.holder.map_or("nobody".to_owned(), |other| other.to_string());
-        return Err(TlsError(format!("the certificate is for {whom}, and this is {us}")));
+        let found = format!("the certificate is for {whom}");
+        return Err(TlsError::OtherHolder { found, expected: us.to_string() });
     }
     let chain = Chain {
         leaf: own.clone(),

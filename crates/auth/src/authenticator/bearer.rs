@@ -69,7 +69,7 @@ impl Authenticator {
     ) -> Result<(Login, HeldToken), Reason> {
         let VerifiedToken { claims, keys, login, .. } = self.verify_token(token, from).await?;
         if user.is_some_and(|user| user != claims.sub) {
-            return Err(format!("it belongs to another user, {:?}", claims.sub));
+            return Err(Reason::Other(format!("it belongs to another user, {:?}", claims.sub)));
         }
         Ok((login, HeldToken { text: token.into(), claims, keys }))
     }
@@ -90,15 +90,15 @@ impl Authenticator {
         let (claims, keys) = match known {
             Some(known) if known.generation == generation => return Ok(known),
             Some(known) => (known.claims, known.keys),
-            None => self.check(token).await.map_err(|error| error.to_string())?,
+            None => self.check(token).await.map_err(|error| Reason::Other(error.to_string()))?,
         };
         let user = &claims.sub;
         let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
-            Denied::Unknown => {
-                format!("{user:?} is not in users_file, and it lacks jwt_roles_claim")
-            }
+            Denied::Unknown => Reason::Other(format!(
+                "{user:?} is not in users_file, and it lacks jwt_roles_claim"
+            )),
             Denied::Disabled | Denied::Revoked | Denied::Superseded | Denied::WithinSkew => {
-                format!("{user:?}: {denied}")
+                Reason::TokenDenied(user.to_string(), denied)
             }
         })?;
         if let Some(roles) = &claims.roles
@@ -122,8 +122,8 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_claims(&self, claims: &Claims) -> Result<Login, Reason> {
-        self.suspension().map_or(Ok(()), Err)?;
-        self.policy().log_in_with(claims).map_err(|denied| denied.to_string())
+        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
+        self.policy().log_in_with(claims).map_err(Reason::Denied)
     }
 
     /// Returns the claims, and the key set that they were checked with.

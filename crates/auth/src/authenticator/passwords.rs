@@ -77,7 +77,7 @@ impl Authenticator {
                     }
                     return Ok(Some((found, Some(token))));
                 }
-                Err(reason) => self.warn("token refused", login.from, &reason),
+                Err(reason) => self.warn("token refused", login.from, &reason.to_string()),
             }
         }
         // A password may look like a token. This also throttles, counts and records the failure.
@@ -132,7 +132,7 @@ impl Authenticator {
             // The password may have been replaced meanwhile.
             Some(hash) if self.hash_of(&user).as_ref() == Some(&hash) => {
                 self.check_suspension()?;
-                self.by_name(&user)
+                self.by_name(&user).map_err(|reason| reason.to_string())
             }
             _ => Err("no such user, or not its secret".to_owned()),
         };

@@ -229,7 +229,7 @@ async fn a_login_during_startup_is_checked_against_the_users_of_the_cluster() {
     let remove = |editor: &mut Editor| editor.remove_user("ann");
     running.authenticator.change_users(author, String::new(), remove).await.unwrap();
     starting.authenticator.suspend("starting");
-    assert_eq!(starting.authenticator.by_name("ann").unwrap_err(), "starting");
+    assert_eq!(starting.authenticator.by_name("ann").unwrap_err().to_string(), "starting");
     let load = async {
         tokio::task::yield_now().await;
         starting.authenticator.adopt(running.authenticator.directory().snapshot().clone()).unwrap();
