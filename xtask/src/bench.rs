@@ -3,6 +3,7 @@
 
 pub mod backup;
 mod chart;
+mod cluster;
 pub mod collections;
 mod comparisons;
 pub mod convergence;
@@ -14,7 +15,6 @@ mod h2load;
 pub mod import;
 mod load;
 pub mod moves;
-mod nodes;
 mod page;
 pub mod peers;
 mod program;

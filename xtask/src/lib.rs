@@ -14,7 +14,6 @@
 
 pub mod bench;
 pub mod coverage;
-mod http;
 pub mod monitoring;
 pub mod redis_suite;
 mod server;

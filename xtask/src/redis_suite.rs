@@ -49,7 +49,7 @@ const UNITS: [(&str, &str); 20] = [
 ];
 
 /// The cluster takes values of some megabytes, as some cases need.
-const FLAGS: [&str; 2] = ["--max-value", "8MiB"];
+const SETTINGS: [(&str, &str); 1] = [("max_value", "8MiB")];
 
 /// Runs the units, or those that are named, and prints the outcome of their cases. Returns whether
 /// exactly the listed cases failed.
@@ -72,7 +72,7 @@ pub fn run(root: &Path, only: &[&str]) -> Result<bool> {
 fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Result<bool> {
     let suite = fetch::suite(scratch)?;
     fs::write(suite.join("tests/hooks.tcl"), include_str!("redis_suite/hooks.tcl"))?;
-    let cluster = Server::cluster(root, &scratch.join("cluster"), &FLAGS)?;
+    let cluster = Server::cluster(root, &scratch.join("cluster"), &SETTINGS)?;
     let mut reports = Vec::new();
     let mut is_as_listed = true;
     for (unit, denied) in UNITS.iter().filter(|(unit, _)| only.is_empty() || only.contains(unit)) {

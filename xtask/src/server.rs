@@ -1,17 +1,16 @@
 //! The systems under test: started, awaited, their CPU time read, stopped.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Node, Plan, PortBlock, Process, http, until};
 
-/// How long a system may take to serve.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many nodes a cluster starts with.
+pub(crate) const NODES: u32 = 3;
 
 /// The kernel reports CPU time in ticks of this length to programs (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -22,36 +21,29 @@ pub(crate) struct Server {
     pub(crate) port: u16,
     /// Where clients connect that are spread over its nodes.
     pub(crate) ports: Vec<u16>,
-    children: Vec<Child>,
+    /// The nodes, if the system is kvorum.
+    cluster: Option<Cluster>,
+    /// The processes of any other system, and the ports that they hold.
+    children: Vec<(Process, PortBlock)>,
+}
+
+/// A cluster of our own build, or of the binary that `KVORUM_BIN` names, with its data in `folder`.
+pub(crate) fn plan(root: &Path, folder: &Path) -> Result<Plan> {
+    fs::create_dir_all(folder)?;
+    Ok(Plan::nodes(NODES).below(folder).binary(&binary(root)?))
 }
 
 impl Server {
-    /// Three nodes of a build of our own (or of the binary that `KVORUM_BIN` names) with these flags,
-    /// every write synced on a majority.
-    pub(crate) fn cluster(root: &Path, folder: &Path, flags: &[&str]) -> Result<Server> {
-        let offset = free_offset()?;
-        let mut command = Command::new(binary(root)?);
-        command.args(["dev", "--nodes", "3", "--base-port-offset", &offset.to_string()]);
-        command.arg("--data-dir").arg(folder).arg("--").args(flags);
-        let server = Server::start(6379 + offset, &command, folder)?;
-        for http in [8001, 8002, 8003] {
-            await_http(http + offset, "/readyz")?;
+    /// Three nodes with these settings and the keyspaces of `kvorum dev`, every write synced on a
+    /// majority.
+    pub(crate) fn cluster(root: &Path, folder: &Path, settings: &[(&str, &str)]) -> Result<Server> {
+        let mut cluster = plan(root, folder)?.with("showcase", "true").prepare();
+        for (name, value) in settings {
+            cluster.set(name, value);
         }
-        Ok(server)
-    }
-
-    /// A gateway in front of this cluster, and its HTTP port.
-    pub(crate) fn gateway(&self, root: &Path, directory: &Path) -> Result<(Server, u16)> {
-        let peers = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", self.port - 6379 + 50050 + id));
-        let mut command = Command::new(binary(root)?);
-        command.args(["server", "--weight", "0", "--peers", &peers.join(",")]);
-        let first = free_block(5)?;
-        for (name, port) in ["resp", "http", "grpc", "peer", "gossip"].iter().zip(first..) {
-            command.arg(format!("--{name}-port={port}"));
-        }
-        let gateway = Server::start(first, &command, directory)?;
-        await_http(first + 1, "/readyz")?;
-        Ok((gateway, first + 1))
+        cluster.start_all();
+        let port = cluster.node(1).ports().resp;
+        Ok(Server { port, ports: vec![port], cluster: Some(cluster), children: Vec::new() })
     }
 
     /// One redis-server that syncs every write before it answers.
@@ -74,12 +66,13 @@ impl Server {
     }
 
     fn like_redis(program: &str, folder: &Path, flags: &[&str]) -> Result<Server> {
-        let port = free_port()?;
+        let block = PortBlock::take();
+        let port = block.of(1).resp;
         let mut command = Command::new(program);
         command.args(["--port", &port.to_string(), "--save", "", "--dir"]).arg(folder).args(flags);
-        let server = Server::start(port, &command, folder)?;
-        await_answer(port, "PING\r\n", "PONG")?;
-        Ok(server)
+        let children = vec![(spawn(&command, folder)?, block)];
+        await_answer(port, &["PING"], &Answer::Simple("PONG".to_owned()));
+        Ok(Server { port, ports: vec![port], cluster: None, children })
     }
 
     /// A redis-server with two replicas, all of which sync every write before they answer.
@@ -93,24 +86,23 @@ impl Server {
             let mut replica = Server::redis_with(&folder.join(name), &flags)?;
             primary.children.append(&mut replica.children);
         }
-        await_answer(primary.port, "WAIT 2 100\r\n", ":2")?;
+        await_answer(primary.port, &["WAIT", "2", "100"], &Answer::Integer(2));
         Ok(primary)
     }
 
     /// Three members of etcd, which syncs every write on a majority.
     pub(crate) fn etcd(folder: &Path) -> Result<Server> {
-        let mut ports = [0; 6];
-        for port in &mut ports {
-            *port = free_port()?;
-        }
-        let [a, b, c, peers @ ..] = ports;
-        let clients = [a, b, c];
+        let blocks = [PortBlock::take(), PortBlock::take(), PortBlock::take()];
+        let clients = blocks.each_ref().map(|block| block.of(1).grpc);
+        let peers = blocks.each_ref().map(|block| block.of(1).peer);
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let members = || clients.into_iter().zip(peers);
         let named = members().map(|(client, peer)| format!("m{client}={}", url(peer)));
         let cluster = named.collect::<Vec<_>>().join(",");
-        let mut server = Server { port: a, ports: clients.to_vec(), children: Vec::new() };
-        for (client, peer) in members() {
+        let [port, ..] = clients;
+        let mut server =
+            Server { port, ports: clients.to_vec(), cluster: None, children: Vec::new() };
+        for ((client, peer), block) in members().zip(blocks) {
             let mut command = Command::new("etcd");
             command.args(["--name", &format!("m{client}"), "--initial-cluster", &cluster]);
             command.args(["--listen-client-urls", &url(client)]);
@@ -122,10 +114,10 @@ impl Server {
             command.args(["--logger", "zap", "--log-level", "error", "--data-dir"]);
             let folder = folder.join(client.to_string());
             command.arg(&folder);
-            server.children.push(spawn(&command, &folder).context("Debian: etcd-server")?);
+            server.children.push((spawn(&command, &folder).context("Debian: etcd-server")?, block));
         }
         for port in clients {
-            await_http(port, "/health")?;
+            await_http(port, "/health");
         }
         Ok(server)
     }
@@ -133,54 +125,24 @@ impl Server {
     /// The client port of the member of etcd that leads.
     pub(crate) fn etcd_leader(&self) -> Result<u16> {
         let leads = |port: &u16| {
-            crate::http::get(*port, "/metrics")
-                .is_ok_and(|it| it.contains("\netcd_server_is_leader 1"))
+            get(*port, "/metrics").is_ok_and(|it| it.contains("\netcd_server_is_leader 1"))
         };
         self.ports.iter().copied().find(leads).context("etcd has no leader")
     }
 
-    fn start(port: u16, command: &Command, folder: &Path) -> Result<Server> {
-        let children = vec![spawn(command, folder)?];
-        Ok(Server { port, ports: vec![port], children })
-    }
-
-    /// Where a node of the cluster speaks the Redis protocol.
-    pub(crate) fn resp_port(&self, node: u32) -> Result<u16> {
-        Ok(self.port + u16::try_from(node)? - 1)
-    }
-
-    /// Where a node of the cluster speaks HTTP.
-    pub(crate) fn http_port(&self, node: u32) -> Result<u16> {
-        Ok(self.resp_port(node)? - 6379 + 8001)
+    /// The nodes of a system that is kvorum.
+    pub(crate) fn nodes(&self) -> Result<&Cluster> {
+        self.cluster.as_ref().context("the system is not kvorum")
     }
 
     /// Where a node of the cluster speaks gRPC.
     pub(crate) fn grpc_port(&self, node: u32) -> Result<u16> {
-        Ok(self.resp_port(node)? - 6379 + 50051)
+        Ok(self.nodes()?.node(node).ports().grpc)
     }
 
-    /// Kills a node of the cluster as `kill -9` does; `kvorum dev` starts it again.
-    pub(crate) fn kill(&self, node: u32) -> Result<()> {
-        let number = ["--node-num".to_owned(), node.to_string()];
-        let parents = self.processes();
-        for entry in fs::read_dir("/proc")?.flatten() {
-            // Whatever cannot be read is not a process of ours, or has just ended.
-            let read = |name| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
-            let ours =
-                Stat::parse(&read("stat")).is_some_and(|stat| parents.contains(&stat.parent));
-            let words: Vec<String> = read("cmdline").split('\0').map(str::to_owned).collect();
-            if ours && words.windows(2).any(|pair| *pair == number) {
-                let id = entry.file_name();
-                let killed = Command::new("kill").arg("-KILL").arg(id).status()?;
-                ensure!(killed.success(), "node {node} cannot be killed");
-                return Ok(());
-            }
-        }
-        bail!("node {node} is not running")
-    }
-
-    pub(crate) fn processes(&self) -> Vec<u32> {
-        self.children.iter().map(Child::id).collect()
+    fn processes(&self) -> Vec<u32> {
+        let nodes = self.cluster.iter().flat_map(Cluster::running).map(Node::process);
+        nodes.chain(self.children.iter().map(|(process, _)| process)).map(Process::id).collect()
     }
 
     /// CPU seconds, user and system, that its processes have used so far.
@@ -243,37 +205,22 @@ fn family(processes: &[u32]) -> Result<Vec<(u32, Stat)>> {
 }
 
 /// Starts a server; the kernel ends it if this process ends without doing so.
-fn spawn(command: &Command, folder: &Path) -> Result<Child> {
+pub(super) fn spawn(command: &Command, folder: &Path) -> Result<Process> {
     fs::create_dir_all(folder)?;
     let log = File::create(folder.with_extension("log"))?;
     let program = command.get_program();
     let missing = || format!("starting {}", program.display());
     Command::new(program).arg("--version").output().with_context(missing)?;
-    Command::new("setpriv")
-        .args(["--pdeathsig", "TERM"])
-        .arg(program)
-        .args(command.get_args())
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .spawn()
-        .context("running setpriv (Debian: util-linux)")
+    let mut setpriv = Command::new("setpriv");
+    setpriv.args(["--pdeathsig", "TERM"]).arg(program).args(command.get_args());
+    Ok(Process::start(setpriv.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log)))
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        for child in &mut self.children {
-            let id = child.id().to_string();
-            // SIGTERM lets `kvorum dev` stop its nodes; there is nobody to tell if that fails.
-            let asked = Command::new("kill").args(["-TERM", &id]).status();
-            if !asked.is_ok_and(|status| status.success()) {
-                let _ = child.kill();
-            }
-        }
-        for child in &mut self.children {
-            let _ = child.wait();
-        }
-        // There is none if nothing was limited.
+        // Only an empty group can be removed. There is none if nothing was limited.
+        self.cluster = None;
+        self.children.clear();
         let _ = fs::remove_dir(self.group());
     }
 }
@@ -331,56 +278,24 @@ pub(super) fn local(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind(local(0))?.local_addr()?.port())
-}
-
-/// The first of so many ports that nobody uses now, and that the kernel does not hand out: a node
-/// that was stopped finds its ports free when it starts again.
-pub(super) fn free_block(ports: u16) -> Result<u16> {
-    let free = |port: u16| TcpListener::bind(local(port)).is_ok();
-    let mut blocks = (24_000..30_000).step_by(usize::from(ports));
-    blocks.find(|first| (0..ports).all(|port| free(first + port))).context("no free ports")
-}
-
-/// An offset at which three nodes find their ports free.
-fn free_offset() -> Result<u16> {
-    let free = |port: u16| TcpListener::bind(local(port)).is_ok();
-    let mut offsets = (20..40).map(|hundreds| hundreds * 100);
-    let all_free = |offset: &u16| {
-        let bases = [6379, 7001, 8001, 50051, 51051];
-        bases.iter().all(|base| (0..3).all(|node| free(base + offset + node)))
-    };
-    offsets.find(all_free).context("no free ports for three nodes")
+/// The body of a successful GET. Any other status is an error.
+pub(super) fn get(port: u16, path: &str) -> Result<String> {
+    let response = http::get(port, path).with_context(|| format!("GET {path} on port {port}"))?;
+    ensure!(response.status == 200, "GET {path}: {}: {}", response.status, response.text());
+    Ok(response.text())
 }
 
 /// Polls until a GET of `path` succeeds.
-pub(super) fn await_http(port: u16, path: &str) -> Result<()> {
-    await_start(port, || crate::http::get(port, path).is_ok())
+pub(super) fn await_http(port: u16, path: &str) {
+    until(&format!("port {port} serves {path}"), || get(port, path).ok());
 }
 
-/// Polls until the reply to a Redis command contains `wanted`.
-pub(super) fn await_answer(port: u16, command: &str, wanted: &str) -> Result<()> {
-    await_start(port, || ask(port, command, wanted).unwrap_or(false))
-}
-
-fn await_start(port: u16, is_ready: impl Fn() -> bool) -> Result<()> {
-    let end = Instant::now() + START_TIMEOUT;
-    while !is_ready() {
-        ensure!(Instant::now() < end, "port {port} is not ready after {START_TIMEOUT:?}");
-        thread::sleep(Duration::from_millis(50));
-    }
-    Ok(())
-}
-
-fn ask(port: u16, question: &str, wanted: &str) -> Result<bool> {
-    let mut stream = TcpStream::connect_timeout(&local(port), Duration::from_secs(1))?;
-    stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-    stream.write_all(question.as_bytes())?;
-    let mut answer = [0_u8; 512];
-    let length = stream.read(&mut answer)?;
-    let text = String::from_utf8_lossy(answer.get(..length).unwrap_or_default());
-    Ok(text.contains(wanted))
+/// Polls until a Redis command gets this reply.
+pub(super) fn await_answer(port: u16, command: &[&str], wanted: &Answer) {
+    let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
+    until(&format!("port {port} answers {command:?} with {wanted:?}"), || {
+        Resp::connect(port).ok()?.call(&words).ok().filter(|answer| answer == wanted)
+    });
 }
 
 #[cfg(test)]

@@ -19,13 +19,15 @@ pub struct Plan {
     nodes: u32,
     settings: Vec<(String, String)>,
     data_dirs: Vec<(u32, PathBuf)>,
+    parent: Option<PathBuf>,
+    binary: Option<PathBuf>,
 }
 
 impl Plan {
     /// A cluster of so many nodes with the default settings.
     #[must_use]
     pub const fn nodes(nodes: u32) -> Plan {
-        Plan { nodes, settings: Vec::new(), data_dirs: Vec::new() }
+        Plan { nodes, settings: Vec::new(), data_dirs: Vec::new(), parent: None, binary: None }
     }
 
     /// Changes a setting of all nodes.
@@ -48,6 +50,20 @@ impl Plan {
         self
     }
 
+    /// Puts the cluster's files below an existing directory instead of the temporary one.
+    #[must_use]
+    pub fn below(mut self, parent: &Path) -> Plan {
+        self.parent = Some(parent.to_owned());
+        self
+    }
+
+    /// Runs the nodes and [`Cluster::cli`] with this binary instead of the one under test.
+    #[must_use]
+    pub fn binary(mut self, path: &Path) -> Plan {
+        self.binary = Some(path.to_owned());
+        self
+    }
+
     /// Starts the cluster and waits until all of it serves.
     ///
     /// # Panics
@@ -65,7 +81,8 @@ impl Plan {
     /// There is no place for its files.
     #[must_use]
     pub fn prepare(self) -> Cluster {
-        let directory = tempfile::Builder::new().prefix("kvorum-e2e-").tempdir();
+        let parent = self.parent.unwrap_or_else(std::env::temp_dir);
+        let directory = tempfile::Builder::new().prefix("kvorum-e2e-").tempdir_in(parent);
         let directory = directory.expect("a temporary directory");
         let ports = PortBlock::take();
         let peers: Vec<String> =
@@ -80,10 +97,11 @@ impl Plan {
             for (name, value) in &self.settings {
                 node.set(name, value);
             }
+            self.binary.iter().for_each(|binary| node.set_binary(binary));
             node
         };
         let nodes = (1..=self.nodes).map(node).collect();
-        Cluster { nodes, settings: self.settings, ports, directory }
+        Cluster { nodes, settings: self.settings, binary: self.binary, ports, directory }
     }
 }
 
@@ -93,6 +111,7 @@ impl Plan {
 pub struct Cluster {
     nodes: Vec<Node>,
     settings: Vec<(String, String)>,
+    binary: Option<PathBuf>,
     ports: PortBlock,
     directory: TempDir,
 }
@@ -124,6 +143,17 @@ impl Cluster {
     /// Node `id`, counted from one.
     pub fn node_mut(&mut self, id: u32) -> &mut Node {
         &mut self.nodes[id as usize - 1]
+    }
+
+    /// The nodes that are running.
+    pub fn running(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.is_up())
+    }
+
+    /// Changes a setting of all nodes from their next start on.
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.nodes.iter_mut().for_each(|node| node.set(name, value));
+        self.settings.push((name.to_owned(), value.to_owned()));
     }
 
     /// A directory of this cluster, for whatever a test needs.
@@ -158,6 +188,7 @@ impl Cluster {
         for (name, value) in &self.settings {
             node.set(name, value);
         }
+        self.binary.iter().for_each(|binary| node.set_binary(binary));
         self.nodes.push(node);
         self.node_mut(id)
     }
@@ -167,7 +198,8 @@ impl Cluster {
     /// # Panics
     /// It fails.
     pub fn cli(&self, at: u32, words: &[&str]) -> String {
-        let mut command = binary::command(words[0]);
+        let program = self.binary.as_deref().unwrap_or_else(|| binary::kvorum());
+        let mut command = binary::command_with(&[], program, words[0]);
         command.args(&words[1..]).args(["--endpoint", &self.node(at).endpoint()]);
         let output = command.output().expect("the command runs");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -198,6 +230,7 @@ impl Cluster {
         let mut gateway = Node::new(place, self.ports.of(place), &self.peers(), data_dir, log);
         gateway.set_flag("weight", "0");
         gateway.set_flag("name", &name);
+        self.binary.iter().for_each(|binary| gateway.set_binary(binary));
         gateway
     }
 

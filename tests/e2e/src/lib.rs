@@ -1,9 +1,9 @@
-//! The harness of the end-to-end tests: real processes, sockets and disks.
+//! The harness of the end-to-end tests and the benchmarks: real processes, sockets and disks.
 //!
 //! A [`Cluster`] starts `kvorum server` processes on ports and directories of its own, kills,
 //! pauses and restarts them, and ends them with itself, also when a test panics. What a test says
 //! to them goes through small clients that belong to the tests alone ([`resp`], [`http`]) or
-//! through the real one ([`Rpc`]). A [`Load`] writes while things go wrong and keeps a ledger of
+//! through the real one (`Rpc`). A [`Load`] writes while things go wrong and keeps a ledger of
 //! what it was told; [`Ledger::verify`] holds every node to it.
 //!
 //! Disks and networks of their own fail as those of machines do ([`LoopDisk`], [`Tmpfs`],
@@ -37,6 +37,7 @@ mod ports;
 mod process;
 mod pulse;
 pub mod resp;
+#[cfg(feature = "grpc")]
 mod rpc;
 mod tmpfs;
 
@@ -55,5 +56,6 @@ pub use poll::{PATIENCE, until, within};
 pub use ports::{NodePorts, PortBlock};
 pub use process::{Process, is_running};
 pub use pulse::{Pulse, Tally};
+#[cfg(feature = "grpc")]
 pub use rpc::{Rpc, chunk_hash, increment_named};
 pub use tmpfs::Tmpfs;

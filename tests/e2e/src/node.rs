@@ -15,6 +15,7 @@ use crate::poll::until;
 use crate::ports::NodePorts;
 use crate::process::Process;
 use crate::resp::Resp;
+#[cfg(feature = "grpc")]
 use crate::rpc::Rpc;
 
 /// How much of a log is shown when a test fails.
@@ -404,6 +405,7 @@ impl Node {
     }
 
     /// A gRPC client.
+    #[cfg(feature = "grpc")]
     #[must_use]
     pub fn rpc(&self) -> Rpc {
         Rpc::new(self.ports.grpc)

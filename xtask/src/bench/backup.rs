@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use kvorum_e2e::resp::Answer;
 
 use super::generator::{Generator, Protocol};
 use super::section;
@@ -16,7 +17,7 @@ use crate::server::{self, Server};
 
 const SIZES: [u32; 2] = [1_000_000, 10_000_000];
 /// The default limit of the index is too small for ten million keys.
-const FLAGS: [&str; 1] = ["--index-limit=8GiB"];
+const SETTINGS: [(&str, &str); 1] = [("index_limit", "8GiB")];
 /// The length of one measurement of the clients' throughput.
 const WINDOW: Duration = Duration::from_secs(5);
 /// The windows with a backup. Each lies between two without.
@@ -62,7 +63,7 @@ pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
 fn row(root: &Path, folder: &Path, keys: u32) -> Result<String> {
     let binary = server::binary(root)?;
     let location = folder.join("backup");
-    let source = Server::cluster(root, &folder.join("source"), &FLAGS)?;
+    let source = Server::cluster(root, &folder.join("source"), &SETTINGS)?;
     let began = Instant::now();
     Client::connect(source.port)?.fill_random(0..keys)?;
     let sets = began.elapsed().as_secs_f64();
@@ -72,10 +73,9 @@ fn row(root: &Path, folder: &Path, keys: u32) -> Result<String> {
     drop(source);
     fs::remove_dir_all(folder.join("source"))?;
 
-    let target = Server::cluster(root, &folder.join("target"), &FLAGS)?;
+    let target = Server::cluster(root, &folder.join("target"), &SETTINGS)?;
     let restore = backup(&binary, &target, &["restore"], &location, || false)?;
-    let counted = server::await_answer(target.port, "DBSIZE\r\n", &format!(":{keys}\r\n"));
-    counted.with_context(|| format!("the restored cluster does not have {keys} keys"))?;
+    server::await_answer(target.port, &["DBSIZE"], &Answer::Integer(keys.into()));
     let cells = |Cost { seconds, peak_mib }: &Cost| {
         format!("{seconds:.1} | {:.2} | {peak_mib:.0}", seconds * 1e6 / f64::from(keys))
     };

@@ -1,13 +1,12 @@
 //! Measures what adding an element costs, beside a SET and by the size of the collection.
 
 use std::fmt::Write as _;
-use std::io::{BufRead, BufReader, Write as _};
-use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use kvorum_e2e::resp::Resp;
 
 use super::load::{KEYS, VALUE_BYTES, median};
 use super::{Options, section};
@@ -126,29 +125,23 @@ fn encode(words: &[String]) -> Vec<u8> {
 }
 
 /// Connections that each keep one pipeline in flight.
-struct Clients(Vec<(BufReader<TcpStream>, usize)>);
+struct Clients(Vec<(Resp, usize)>);
 
 impl Clients {
     fn connect(port: u16) -> Result<Clients> {
-        let connect = |_| -> Result<_> {
-            let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-            stream.set_nodelay(true)?;
-            Ok((BufReader::new(stream), 0))
-        };
-        (0..CLIENTS).map(connect).collect::<Result<_>>().map(Clients)
+        (0..CLIENTS).map(|_| Ok((Resp::connect(port)?, 0))).collect::<Result<_>>().map(Clients)
     }
 
-    /// Sends requests whose replies are one line, and waits for all of them.
+    /// Sends encoded requests, and waits for all of them.
     fn send(&mut self, depth: usize, requests: impl AsRef<[Vec<u8>]>) -> Result<()> {
         let pipelines = requests.as_ref().chunks(depth).chain([&[][..]; CLIENTS]);
         for (pipeline, client) in pipelines.zip((0..CLIENTS).cycle()) {
             let (stream, pending) = self.0.get_mut(client).context("no such client")?;
             for _ in 0..std::mem::replace(pending, pipeline.len()) {
-                let mut line = String::new();
-                stream.read_line(&mut line)?;
-                ensure!(line.starts_with(['+', ':']), "a request failed: {line}");
+                let answer = stream.receive()?;
+                ensure!(answer.error().is_none(), "a request failed: {answer:?}");
             }
-            stream.get_mut().write_all(&pipeline.concat())?;
+            stream.send_raw(&pipeline.concat())?;
         }
         Ok(())
     }

@@ -5,15 +5,16 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use kvorum_e2e::Cluster;
 
 use super::Options;
+use super::cluster;
 use super::generator::{Generator, Protocol};
 use super::h2load::{self, Api};
 use super::load::{self, Case, KEYS};
-use super::nodes::{NODES, Nodes};
 use super::table::{Sample, Table};
 use super::writer::Client;
-use crate::server::{self, Server};
+use crate::server::{self, NODES, Server};
 
 /// The workloads of 50 clients.
 pub(super) const CASES: [Case; 4] = [
@@ -48,22 +49,24 @@ pub(super) struct Compared {
 /// A server, and the port that the load goes to.
 #[derive(Clone, Copy)]
 pub(super) enum Target<'a> {
-    Node(&'a Nodes, usize),
+    Node(&'a Cluster, u32),
     Other(&'a Server),
 }
 
 impl Target<'_> {
-    fn port(self) -> Result<u16> {
+    fn port(self) -> u16 {
         match self {
-            Target::Node(nodes, node) => nodes.resp(node),
-            Target::Other(server) => Ok(server.port),
+            Target::Node(nodes, node) => nodes.node(node).ports().resp,
+            Target::Other(server) => server.port,
         }
     }
 
     /// CPU time of all processes, and of the node's shard thread.
     fn cpu(self) -> Result<[Duration; 2]> {
         Ok(match self {
-            Target::Node(nodes, node) => [nodes.cpu()?, nodes.shard_cpu(node)?],
+            Target::Node(nodes, node) => {
+                [cluster::cpu(nodes)?, cluster::thread_cpu(nodes.node(node), "kvorum-shard")?]
+            }
             Target::Other(server) => {
                 [Duration::from_secs_f64(server.cpu_seconds()?), Duration::ZERO]
             }
@@ -73,7 +76,7 @@ impl Target<'_> {
     /// Runs a load of so many requests, which returns their rate.
     fn sample(self, requests: u32, load: impl FnOnce(u16) -> Result<f64>) -> Result<Sample> {
         let [all, shard] = self.cpu()?;
-        let per_second = load(self.port()?)?;
+        let per_second = load(self.port())?;
         let [all_after, shard_after] = self.cpu()?;
         let micros = |after: Duration, before| {
             after.saturating_sub(before).as_secs_f64() * 1e6 / f64::from(requests)
@@ -104,7 +107,7 @@ impl Target<'_> {
     }
 
     pub(super) fn fill(self, keys: u32) -> Result<()> {
-        Client::connect(self.port()?)?.fill(0..keys)
+        Client::connect(self.port())?.fill(0..keys)
     }
 }
 
@@ -119,9 +122,9 @@ pub(super) fn work(Case { command, clients, pipeline, .. }: &Case) -> String {
 }
 
 pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<Compared> {
-    let mut nodes = Nodes::new(root, &scratch.join("unsharded"))?;
-    nodes.start_all()?;
-    let leader = nodes.leader()?;
+    let mut nodes = server::plan(root, &scratch.join("unsharded"))?.prepare();
+    nodes.start_all();
+    let leader = cluster::settled_leader(&nodes);
     let resp = resp(&nodes, leader, scratch, options)?;
     let replicated = replicated(root, Target::Node(&nodes, leader), scratch, options)?;
     let grpc = grpc(&nodes, leader, scratch, options)?;
@@ -129,12 +132,12 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     Ok(Compared { resp, replicated, grpc, modes: modes(root, scratch, options)? })
 }
 
-fn resp(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Result<Table> {
+fn resp(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Result<Table> {
     let redis = Server::redis(&scratch.join("redis"))?;
     let valkey = Server::valkey(&scratch.join("valkey"))?;
     let targets = [
         Target::Node(nodes, leader),
-        Target::Node(nodes, (leader + 1) % NODES),
+        Target::Node(nodes, leader % NODES + 1),
         Target::Other(&redis),
         Target::Other(&valkey),
     ];
@@ -181,7 +184,7 @@ fn replicated(root: &Path, leader: Target<'_>, scratch: &Path, options: &Options
     Ok(table)
 }
 
-fn grpc(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Result<Table> {
+fn grpc(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Result<Table> {
     let etcd = Server::etcd(&scratch.join("etcd"))?;
     let body = scratch.join("body");
     let etcd_leader = etcd.etcd_leader()?;
@@ -193,11 +196,12 @@ fn grpc(nodes: &Nodes, leader: usize, scratch: &Path, options: &Options) -> Resu
                 target.sample(requests, |_| h2load::run(api, port, puts, requests, &body))
             };
             let ours = |node| {
-                let port = if api == Api::Grpc { nodes.grpc(node) } else { nodes.http(node) }?;
+                let ports = nodes.node(node).ports();
+                let port = if api == Api::Grpc { ports.grpc } else { ports.http };
                 run(Target::Node(nodes, node), api, port, 25_000)
             };
             let direct = || ours(leader);
-            let forwarded = || ours((leader + 1) % NODES);
+            let forwarded = || ours(leader % NODES + 1);
             let theirs = || run(Target::Other(&etcd), Api::Etcd, etcd_leader, 8000);
             let work = format!("{name} {verb}");
             match api {
@@ -213,16 +217,18 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
     let mut table =
         Table::new(if options.baseline.is_some() { &["kvorum", "baseline"] } else { &["kvorum"] });
     for (name, setting, value) in
-        [("sharded", "DEFAULT_PARTITIONS", "16"), ("eventual", "DEFAULT_MODE", "eventual")]
+        [("sharded", "default_partitions", "16"), ("eventual", "default_mode", "eventual")]
     {
         let start = |folder: String, binary: Option<&Path>| {
-            let mut nodes = Nodes::new(root, &scratch.join(folder))?.of_binary(binary);
+            let plan = server::plan(root, &scratch.join(folder))?;
+            let mut nodes =
+                if let Some(binary) = binary { plan.binary(binary) } else { plan }.prepare();
             // Builds without `default_partitions` always have 16.
             if binary.map_or(Ok(true), |binary| has_setting(binary, setting))? {
                 nodes.set(setting, value);
             }
-            nodes.start_all()?;
-            Target::Node(&nodes, 0).fill(KEYS)?;
+            nodes.start_all();
+            Target::Node(&nodes, 1).fill(KEYS)?;
             anyhow::Ok(nodes)
         };
         let ours = start(name.to_owned(), None)?;
@@ -231,10 +237,10 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
         let baseline = baseline.transpose()?;
         for case in &CASES {
             for nodes in std::iter::once(&ours).chain(&baseline) {
-                Target::Node(nodes, 0).warm_up(case, KEYS, options)?;
+                Target::Node(nodes, 1).warm_up(case, KEYS, options)?;
             }
             let case = &Case { requests: case.requests / 2, ..*case };
-            let run = |nodes| move || Target::Node(nodes, 0).benchmark(case, KEYS, options);
+            let run = |nodes| move || Target::Node(nodes, 1).benchmark(case, KEYS, options);
             let work = format!("{name} {}", work(case));
             match &baseline {
                 Some(baseline) => {
@@ -247,9 +253,9 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
     Ok(table)
 }
 
-/// Whether a build knows the setting of this environment variable, without its prefix.
+/// Whether a build knows a setting.
 fn has_setting(binary: &Path, setting: &str) -> Result<bool> {
     let help = Command::new(binary).args(["server", "--help"]).output()?.stdout;
-    let flag = format!("--{}", setting.to_lowercase().replace('_', "-"));
+    let flag = format!("--{}", setting.replace('_', "-"));
     Ok(String::from_utf8_lossy(&help).contains(&flag))
 }

@@ -12,10 +12,12 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use kvorum_e2e::{Cluster, Node, within};
+use serde_json::Value;
 
-use super::nodes::{self, Nodes};
 use super::section;
+use crate::server;
 
 /// The heading of the section of the page.
 const HEADING: &str = "Anti-entropy";
@@ -32,13 +34,13 @@ pub fn run(root: &Path, scale: f64) -> Result<()> {
 }
 
 fn measure(root: &Path, scratch: &Path, scale: f64) -> Result<String> {
-    let mut nodes = Nodes::new(root, &scratch.join("nodes"))?;
-    nodes.set("DEFAULT_MODE", "eventual");
+    let mut nodes = server::plan(root, &scratch.join("nodes"))?.prepare();
+    nodes.set("default_mode", "eventual");
     let rounds = rounds::measure(&mut nodes, scale)?;
-    nodes.stop_all()?;
+    nodes.stop_all();
     drop(nodes);
-    let mut nodes = Nodes::new(root, &scratch.join("absence"))?;
-    nodes.set("DEFAULT_MODE", "eventual");
+    let mut nodes = server::plan(root, &scratch.join("absence"))?.prepare();
+    nodes.set("default_mode", "eventual");
     let absences = absence::measure(&mut nodes, scale)?;
     Ok(rounds + "\n" + &absences)
 }
@@ -61,23 +63,17 @@ fn progress(what: &str) -> Result<()> {
 }
 
 /// Waits until all nodes hold the same.
-fn await_equal(nodes: &Nodes) -> Result<()> {
-    nodes::await_that("all replicas are equal", PATIENCE, || {
-        let mut digests = (0..nodes::NODES).map(|node| digest(nodes, node));
-        let first = digests.next().transpose()?;
-        for other in digests {
-            if Some(other?) != first {
-                return Ok(None);
-            }
-        }
-        Ok(Some(()))
-    })
+fn await_equal(nodes: &Cluster) {
+    within(PATIENCE, "all replicas are equal", || {
+        let digests = nodes.running().map(|node| repair_status(node, "digest").ok());
+        let digests: Vec<Value> = digests.collect::<Option<_>>()?;
+        digests.iter().all(|digest| Some(digest) == digests.first()).then_some(())
+    });
 }
 
-/// A sum over all that a node holds of its eventual keyspace.
-fn digest(nodes: &Nodes, node: usize) -> Result<String> {
-    let page = nodes.get(node, "/v1/repair")?;
-    let rest = page.split_once("\"digest\":\"").map(|(_, rest)| rest);
-    let digest = rest.and_then(|rest| rest.split_once('"')).map(|(digest, _)| digest.to_owned());
-    digest.ok_or_else(|| anyhow::anyhow!("a node tells no digest: {page}"))
+/// A field of what a node reports about its eventual keyspace.
+fn repair_status(node: &Node, field: &str) -> Result<Value> {
+    let page: Value = serde_json::from_str(&server::get(node.ports().http, "/v1/repair")?)?;
+    let value = page.pointer(&format!("/keyspaces/0/{field}")).cloned();
+    value.with_context(|| format!("a node reports no {field}: {page}"))
 }

@@ -6,19 +6,19 @@
 //! SET may be. What is measured is the longest time between two acknowledgements of a key, around
 //! each death: of the keys that the killed node led, and of all others.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Node, until};
 
 use super::section;
-use crate::http;
-use crate::server::{self, Server};
+use crate::server;
 
 /// How often a leader is killed.
 const KILLS: u32 = 20;
@@ -28,8 +28,6 @@ const NODES: [u32; 3] = [1, 2, 3];
 const KEYS: usize = 12;
 /// How long the clients write before a leader is killed, and after all writes go on again.
 const CALM: Duration = Duration::from_secs(1);
-/// How long anything may take that is waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The pause before a write is sent again.
 const AGAIN: Duration = Duration::from_millis(5);
 /// How long a client waits for an answer: longer than the deadline of a request.
@@ -58,15 +56,15 @@ pub fn run(root: &Path) -> Result<()> {
 }
 
 fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
-    let cluster = Server::cluster(root, &scratch.join("cluster"), &["--default-partitions=16"])?;
+    let mut cluster = server::plan(root, scratch)?.with("default_partitions", "16").start();
     let keys: Vec<String> = (0..KEYS).map(|n| format!("key{n}")).collect();
     let mut measured = Measured::default();
     for round in 0..KILLS {
         let victim = round % 3 + 1;
         let witness = victim % 3 + 1;
-        let led = await_leaders(&cluster, &keys, witness)?;
+        let led = await_leaders(cluster.node(witness), &keys);
         let stop = Arc::new(AtomicBool::new(false));
-        let port = cluster.resp_port(witness)?;
+        let port = cluster.node(witness).ports().resp;
         let clients: Vec<_> = keys
             .iter()
             .map(|key| {
@@ -76,9 +74,10 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
             })
             .collect();
         thread::sleep(CALM);
-        cluster.kill(victim)?;
+        cluster.node_mut(victim).kill();
         // Whoever leads now is seen by the witness; then the clients go on for a while.
-        await_others(&cluster, &keys, victim, witness)?;
+        await_others(cluster.node(witness), &keys, victim);
+        cluster.node_mut(victim).start();
         thread::sleep(CALM);
         let end = Instant::now();
         stop.store(true, Ordering::Relaxed);
@@ -110,21 +109,15 @@ impl Measured {
 /// Writes a key until it is told to stop. Only a node that is not killed is asked, so a connection
 /// that fails ends the measurement.
 fn write_all_the_time(port: u16, key: &str, stop: &AtomicBool) -> Result<Writes> {
-    let stream = TcpStream::connect(server::local(port))?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-    let mut stream = BufReader::new(stream);
+    let mut client = Resp::connect(port)?;
+    client.set_answer_limit(ANSWER_LIMIT)?;
     let mut writes = Writes::new();
-    let mut line = String::new();
     while !stop.load(Ordering::Relaxed) {
         let began = Instant::now();
-        stream.get_mut().write_all(format!("SET {key} value\r\n").as_bytes())?;
-        line.clear();
-        stream.read_line(&mut line)?;
-        match line.as_bytes().first() {
-            Some(b'+') => writes.push((began, Instant::now())),
-            Some(b'-') => thread::sleep(AGAIN),
-            _ => bail!("a node answered {line:?}"),
+        match client.call(&[b"SET", key.as_bytes(), b"value"])? {
+            Answer::Simple(_) => writes.push((began, Instant::now())),
+            Answer::Error(_) => thread::sleep(AGAIN),
+            answer => bail!("a node answered {answer:?}"),
         }
     }
     Ok(writes)
@@ -132,43 +125,22 @@ fn write_all_the_time(port: u16, key: &str, stop: &AtomicBool) -> Result<Writes>
 
 /// Waits until every node leads some of the keys, so that whoever was killed before is whole again,
 /// and tells who leads each.
-fn await_leaders(cluster: &Server, keys: &[String], witness: u32) -> Result<Vec<u32>> {
-    await_that("every node leads some of the keys", || {
-        let leaders = leaders(cluster, keys, witness)?;
-        Ok(leaders.filter(|leaders| NODES.iter().all(|node| leaders.contains(node))))
+fn await_leaders(witness: &Node, keys: &[String]) -> Vec<u32> {
+    until("every node leads some of the keys", || {
+        leaders(witness, keys).filter(|leaders| NODES.iter().all(|node| leaders.contains(node)))
     })
 }
 
 /// Waits until all keys are led by others than the victim.
-fn await_others(cluster: &Server, keys: &[String], victim: u32, witness: u32) -> Result<()> {
-    await_that("others lead what the victim led", || {
-        let leaders = leaders(cluster, keys, witness)?;
-        Ok(leaders.filter(|leaders| !leaders.contains(&victim)).map(drop))
-    })
+fn await_others(witness: &Node, keys: &[String], victim: u32) {
+    until("others lead what the victim led", || {
+        leaders(witness, keys).filter(|leaders| !leaders.contains(&victim))
+    });
 }
 
 /// Who leads the keys, as a node sees it; nothing if it does not know of one.
-fn leaders(cluster: &Server, keys: &[String], witness: u32) -> Result<Option<Vec<u32>>> {
-    let port = cluster.http_port(witness)?;
-    let leader = |key: &String| {
-        let path = format!("/v1/route?key={key}");
-        let answer = http::get(port, &path)?;
-        let rest = answer.split_once("\"leader\":").context("a route names a leader")?.1;
-        let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
-        Ok(digits.parse::<u32>().ok())
-    };
-    keys.iter().map(leader).collect()
-}
-
-fn await_that<T>(what: &str, ask: impl Fn() -> Result<Option<T>>) -> Result<T> {
-    let end = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = ask()? {
-            return Ok(found);
-        }
-        ensure!(Instant::now() < end, "waited {PATIENCE:?} in vain: {what}");
-        thread::sleep(Duration::from_millis(50));
-    }
+fn leaders(witness: &Node, keys: &[String]) -> Option<Vec<u32>> {
+    keys.iter().map(|key| witness.leader_of(key)).collect()
 }
 
 fn render(Measured { mut led, mut others }: Measured) -> Result<String> {

@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use kvorum_e2e::resp::{Answer, Resp};
 
 use super::backup::peak_rss_mib;
 use super::section;
@@ -17,7 +17,7 @@ use crate::server::{self, Server};
 
 const SIZES: [u32; 2] = [1_000_000, 10_000_000];
 /// The default limit of the index is too small for ten million keys.
-const FLAGS: [&str; 1] = ["--index-limit=8GiB"];
+const SETTINGS: [(&str, &str); 1] = [("index_limit", "8GiB")];
 const VALUE_BYTES: usize = 100;
 /// The values in one command that fills the source.
 const VALUES_PER_COMMAND: usize = 1000;
@@ -63,20 +63,19 @@ fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<Strin
     fill(&redis, shape, count)?;
     let file = directory.join("redis/dump.rdb").display().to_string();
     let url = format!("redis://{}", server::local(redis.port));
-    let (question, clusters) = match shape {
+    let (question, clusters): (&[&str], _) = match shape {
         Shape::Strings => (
-            "DBSIZE\r\n",
+            &["DBSIZE"],
             vec![vec![("RDB file", &file), ("RDB file, rerun", &file)], vec![("live Redis", &url)]],
         ),
-        Shape::OneList => ("LLEN list\r\n", vec![vec![("RDB file with one list", &file)]]),
+        Shape::OneList => (&["LLEN", "list"], vec![vec![("RDB file with one list", &file)]]),
     };
     let mut text = String::new();
     for imports in clusters {
-        let cluster = Server::cluster(root, &directory.join("cluster"), &FLAGS)?;
+        let cluster = Server::cluster(root, &directory.join("cluster"), &SETTINGS)?;
         for (name, source) in imports {
             let (seconds, peak_mib) = import(&binary, &cluster, source)?;
-            let counted = server::await_answer(cluster.port, question, &format!(":{count}\r\n"));
-            counted.with_context(|| format!("{name}: the cluster does not have {count} values"))?;
+            server::await_answer(cluster.port, question, &Answer::Integer(count.into()));
             let micros = seconds * 1e6 / f64::from(count);
             writeln!(text, "| {name} | {count} | {seconds:.1} | {micros:.2} | {peak_mib:.0} |")?;
         }
@@ -88,7 +87,9 @@ fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<Strin
 
 /// Writes random values, and saves the RDB file.
 fn fill(redis: &Server, shape: Shape, count: u32) -> Result<()> {
-    let mut connection = BufReader::new(TcpStream::connect(server::local(redis.port))?);
+    let mut connection = Resp::connect(redis.port)?;
+    // SAVE writes the whole file before it answers.
+    connection.set_answer_limit(Duration::from_secs(600))?;
     let mut random = BufReader::new(fs::File::open("/dev/urandom")?);
     for first in (0..count).step_by(VALUES_PER_COMMAND) {
         let mut words = match shape {
@@ -108,18 +109,9 @@ fn fill(redis: &Server, shape: Shape, count: u32) -> Result<()> {
     call(&mut connection, &[b"SAVE".to_vec()])
 }
 
-/// Sends a command whose reply is one line.
-fn call(connection: &mut BufReader<TcpStream>, words: &[Vec<u8>]) -> Result<()> {
-    let mut request = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        write!(request, "${}\r\n", word.len())?;
-        request.extend(word);
-        request.extend(b"\r\n");
-    }
-    connection.get_mut().write_all(&request)?;
-    let mut reply = String::new();
-    connection.read_line(&mut reply)?;
-    ensure!(reply.starts_with(['+', ':']), "redis-server answers {reply:?}");
+fn call(connection: &mut Resp, words: &[Vec<u8>]) -> Result<()> {
+    let answer = connection.call(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+    ensure!(answer.error().is_none(), "redis-server answers {answer:?}");
     Ok(())
 }
 

@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 use std::path::Path;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use anyhow::{Context, Result};
+use kvorum_e2e::Cluster;
 
+use super::cluster::{self, await_settled};
 use super::generator::{Generator, Protocol};
-use super::nodes::{NODES, Nodes};
-use super::scale::resident;
 use super::section;
 use crate::server;
 
@@ -49,20 +49,17 @@ fn filled(
     folder: &Path,
     mode: &str,
     keys: u32,
-) -> Result<(Nodes, impl Fn() -> Generator + use<>)> {
-    if folder.exists() {
-        fs::remove_dir_all(folder)?;
-    }
-    let mut nodes = Nodes::new(root, folder)?;
-    nodes.set("DEFAULT_MODE", mode);
-    nodes.set("EVICT_AFTER", "10s");
+) -> Result<(Cluster, impl Fn() -> Generator + use<>)> {
+    let mut nodes = server::plan(root, folder)?.prepare();
+    nodes.set("default_mode", mode);
+    nodes.set("evict_after", "10s");
     if mode == "strong" {
-        nodes.set("DEFAULT_PARTITIONS", "16");
+        nodes.set("default_partitions", "16");
     }
-    nodes.start_all()?;
-    nodes.await_settled()?;
+    nodes.start_all();
+    await_settled(&nodes);
     let binary = server::binary(root)?;
-    let ports: Vec<u16> = (0..NODES).map(|node| nodes.resp(node)).collect::<Result<_>>()?;
+    let ports = nodes.resp_ports();
     let generator = move || {
         Generator::new(&binary, Protocol::Redis(0), &ports)
             .with("keys", keys)
@@ -74,15 +71,14 @@ fn filled(
 
 fn heal(root: &Path, folder: &Path, mode: &str) -> Result<String> {
     let (mut nodes, _) = filled(root, folder, mode, HEALED_KEYS)?;
-    nodes.start(NODES)?;
-    nodes.await_ready(NODES)?;
-    nodes.await_settled()?;
+    let joined = nodes.join();
+    await_settled(&nodes);
     let least = f64::from(HEALED_KEYS * VALUE_BYTES) * 0.75;
-    let traffic = nodes.metric_of(NODES, "kvorum_peer_received_bytes_total")? / least;
+    let traffic = nodes.node(joined).metric("kvorum_peer_received_bytes_total") / least;
     let killed = Instant::now();
-    nodes.kill(1)?;
+    nodes.node_mut(2).kill();
     thread::sleep(Duration::from_secs(1));
-    nodes.await_settled()?;
+    await_settled(&nodes);
     Ok(format!("{traffic:.2} | {:.0}", killed.elapsed().as_secs_f64()))
 }
 
@@ -94,25 +90,27 @@ fn join_under_load(root: &Path, folder: &Path, mode: &str) -> Result<String> {
         .round();
     let p99 = || Ok(load().with("rate", rate).run()?.p99_ms);
     let before = median((0..5).map(|_| p99()).collect::<Result<_>>()?)?;
-    let mut baseline = memory(&nodes)?;
+    let mut baseline = memory(&nodes);
     let began = Instant::now();
-    nodes.start(NODES)?;
-    nodes.await_ready(NODES)?;
+    nodes.join();
     // All of the new node's memory is growth.
     baseline.push(0.0);
     let mut windows = Vec::new();
     let mut growth = 0.0_f64;
     let took = thread::scope(|scope| {
-        let settled = scope.spawn(|| nodes.await_settled().map(|()| began.elapsed()));
+        let settled = scope.spawn(|| {
+            await_settled(&nodes);
+            began.elapsed()
+        });
         while !settled.is_finished() {
             windows.push(p99()?);
-            growth = memory(&nodes)?
+            growth = memory(&nodes)
                 .iter()
                 .zip(&baseline)
                 .map(|(now, then)| now - then)
                 .fold(growth, f64::max);
         }
-        settled.join().ok().context("the wait panicked")?
+        settled.join().ok().context("the cluster did not settle")
     })?;
     Ok(format!(
         "{rate} | {:.0} | {before:.1} | {:.2} | {:.0}",
@@ -123,13 +121,8 @@ fn join_under_load(root: &Path, folder: &Path, mode: &str) -> Result<String> {
 }
 
 /// The RSS of each node without its index.
-fn memory(nodes: &Nodes) -> Result<Vec<f64>> {
-    let of = |(node, process)| {
-        let rss =
-            resident(&fs::read_to_string(format!("/proc/{process}/status"))?).context("no RSS")?;
-        Ok(rss - nodes.metric_of(node, "kvorum_index_bytes")?)
-    };
-    nodes.processes().into_iter().enumerate().map(of).collect()
+fn memory(nodes: &Cluster) -> Vec<f64> {
+    nodes.running().map(|node| cluster::memory(node) - node.metric("kvorum_index_bytes")).collect()
 }
 
 fn median(mut values: Vec<f64>) -> Result<f64> {

@@ -1,19 +1,20 @@
 //! How memory, restarts and the cost of a request grow with the number of keys.
 
 use std::fmt::Write as _;
-use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use kvorum_e2e::Cluster;
 
 use super::Options;
+use super::cluster::{self, settled_leader};
 use super::comparisons::{CASES, Target, work};
 use super::load::median;
-use super::nodes::{NODES, Nodes};
 use super::table::{Ratio, Table};
+use crate::server::{self, NODES};
 
 const FEW: u32 = 1_000_000;
 const MANY: u32 = 10_000_000;
@@ -23,7 +24,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 /// A cluster and what its keys cost.
 struct Loaded {
-    nodes: Nodes,
+    nodes: Cluster,
     keys: u32,
     /// A row of the table.
     row: String,
@@ -33,8 +34,9 @@ struct Loaded {
 pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
     let load = |name, binary, keys| {
         let keys = options.scaled(keys);
-        let nodes = Nodes::new(root, &scratch.join(format!("{name}-{keys}")))?;
-        load(name, nodes.of_binary(binary), keys, options.rounds)
+        let plan = server::plan(root, scratch)?;
+        let plan = if let Some(binary) = binary { plan.binary(binary) } else { plan };
+        load(name, plan.prepare(), keys, options.rounds)
     };
     let mut text = "| | keys | idle CPU, % | idle memory, MiB | bytes per key | restart, s |\n\
                     |---|--:|--:|--:|--:|--:|\n"
@@ -47,7 +49,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let many = load("kvorum", None, MANY)?;
     writeln!(text, "{}{}{baseline}", few.row, many.row)?;
     let mut table = Table::new(&["fewer keys", "more keys"]);
-    let leaders = [few.nodes.leader()?, many.nodes.leader()?];
+    let leaders = [settled_leader(&few.nodes), settled_leader(&many.nodes)];
     for case in &CASES {
         for (it, leader) in [&few, &many].into_iter().zip(leaders) {
             Target::Node(&it.nodes, leader).warm_up(case, it.keys, options)?;
@@ -64,25 +66,25 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     Ok(text + &table.render(&[Ratio { title: "CPU ratio", of: 1, to: 0, figure: |it| it.cpu }])?)
 }
 
-fn load(name: &str, mut nodes: Nodes, keys: u32, rounds: usize) -> Result<Loaded> {
-    nodes.set("INDEX_LIMIT", "4GiB");
-    nodes.start_all()?;
-    let leader = nodes.leader()?;
-    let before = nodes.cpu()?;
+fn load(name: &str, mut nodes: Cluster, keys: u32, rounds: usize) -> Result<Loaded> {
+    nodes.set("index_limit", "4GiB");
+    nodes.start_all();
+    let leader = settled_leader(&nodes);
+    let before = cluster::cpu(&nodes)?;
     sleep(SETTLE);
-    let idle_cpu = (nodes.cpu()? - before).div_duration_f64(SETTLE) * 100.0;
-    let idle = memory(&nodes)?;
+    let idle_cpu = (cluster::cpu(&nodes)? - before).div_duration_f64(SETTLE) * 100.0;
+    let idle = memory(&nodes);
     Target::Node(&nodes, leader).fill(keys)?;
     sleep(SETTLE);
-    let per_key = (memory(&nodes)? - idle) / f64::from(keys);
-    let mut restart = |node| {
-        nodes.stop(node)?;
+    let per_key = (memory(&nodes) - idle) / f64::from(keys);
+    let restart = |node| {
+        nodes.node_mut(node).stop();
         let begun = Instant::now();
-        nodes.start(node)?;
-        nodes.await_ready(node)?;
-        Ok(begun.elapsed().as_secs_f64())
+        nodes.node_mut(node).start();
+        nodes.node_mut(node).await_whole();
+        begun.elapsed().as_secs_f64()
     };
-    let restarts = (0..rounds).map(|round| restart(round % NODES)).collect::<Result<_>>()?;
+    let restarts = (1..=NODES).cycle().take(rounds).map(restart).collect();
     let restart = median(restarts).context("no rounds")?;
     let mib = idle / f64::from(1 << 20);
     let row =
@@ -92,17 +94,6 @@ fn load(name: &str, mut nodes: Nodes, keys: u32, rounds: usize) -> Result<Loaded
 }
 
 /// The memory of the largest node, in bytes.
-fn memory(nodes: &Nodes) -> Result<f64> {
-    let of = |id: &u32| {
-        let status = fs::read_to_string(format!("/proc/{id}/status"))?;
-        resident(&status).context("a process tells its memory")
-    };
-    nodes.processes().iter().map(of).try_fold(0.0, |most: f64, one| Ok(most.max(one?)))
-}
-
-/// The resident memory that `/proc/PID/status` tells (proc(5)), in bytes.
-pub(super) fn resident(status: &str) -> Option<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib * 1024.0)
+fn memory(nodes: &Cluster) -> f64 {
+    nodes.running().map(cluster::memory).fold(0.0, f64::max)
 }

@@ -1,15 +1,11 @@
 //! Clients that write many keys, over the Redis protocol.
 
-use std::fmt::Write as _;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-
-use crate::server;
+use anyhow::{Result, bail, ensure};
+use kvorum_e2e::resp::{Answer, Resp};
 
 /// The length of a value, in bytes.
 pub(super) const VALUE_BYTES: u32 = 100;
@@ -20,8 +16,6 @@ const AHEAD: u32 = 256;
 const FILLED_AHEAD: u32 = 2000;
 /// A saturated machine may time out or shed some writes of a long fill.
 const FILL_ATTEMPTS: u32 = 20;
-/// How long a client waits for an answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// What is done with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,17 +26,13 @@ pub(super) enum Act {
 
 /// A connection to one node.
 pub(super) struct Client {
-    stream: BufReader<TcpStream>,
-    value: String,
+    connection: Resp,
+    value: Vec<u8>,
 }
 
 impl Client {
     pub(super) fn connect(port: u16) -> Result<Client> {
-        let stream = TcpStream::connect(server::local(port))?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-        let value = "v".repeat(VALUE_BYTES as usize);
-        Ok(Client { stream: BufReader::new(stream), value })
+        Ok(Client { connection: Resp::connect(port)?, value: vec![b'v'; VALUE_BYTES as usize] })
     }
 
     /// Writes all keys of a range, and fails unless all are acknowledged.
@@ -60,34 +50,30 @@ impl Client {
 
     /// Writes these keys of redis-benchmark, in deep pipelines.
     pub(super) fn fill(&mut self, keys: Range<u32>) -> Result<()> {
-        self.fill_with(keys, |client, key| client.set(key).into_bytes())
+        let value = self.value.clone();
+        self.fill_with(keys, |_| value.clone())
     }
 
     /// As [`Client::fill`], with random values, which do not compress.
     pub(super) fn fill_random(&mut self, keys: Range<u32>) -> Result<()> {
         let hasher = RandomState::new();
-        self.fill_with(keys, |_, key| {
-            let head = format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:{key:012}\r\n${VALUE_BYTES}\r\n");
+        self.fill_with(keys, |key| {
             let random =
                 (0..VALUE_BYTES).flat_map(|word| hasher.hash_one((key, word)).to_le_bytes());
-            head.bytes().chain(random.take(VALUE_BYTES as usize)).chain(*b"\r\n").collect()
+            random.take(VALUE_BYTES as usize).collect()
         })
     }
 
-    fn fill_with(&mut self, keys: Range<u32>, set: impl Fn(&Client, u32) -> Vec<u8>) -> Result<()> {
+    fn fill_with(&mut self, keys: Range<u32>, value: impl Fn(u32) -> Vec<u8>) -> Result<()> {
         for from in keys.clone().step_by(FILLED_AHEAD as usize) {
             let keys = from..keys.end.min(from + FILLED_AHEAD);
-            let commands: Vec<u8> = keys.clone().flat_map(|key| set(self, key)).collect();
             for attempt in 1.. {
-                let mut is_whole = true;
-                self.ask(&commands, keys.len(), |line| {
-                    is_whole &= line == "+OK\r\n";
-                    ensure!(is_whole || attempt < FILL_ATTEMPTS, "SET was answered {line:?}");
-                    Ok(())
-                })?;
-                if is_whole {
-                    break;
+                for key in keys.clone() {
+                    self.connection.push(&[b"SET", benchmark_key(key).as_bytes(), &value(key)]);
                 }
+                let answers = self.answers(keys.len())?;
+                let Some(refusal) = answers.iter().find(|answer| !answer.is_ok()) else { break };
+                ensure!(attempt < FILL_ATTEMPTS, "SET was answered {refusal:?}");
                 std::thread::sleep(Duration::from_millis(500));
             }
         }
@@ -96,19 +82,14 @@ impl Client {
 
     /// Sends one pipeline of alternating SET and GET, on different keys that were [filled](Self::fill).
     pub(super) fn alternate(&mut self, count: u32) -> Result<()> {
-        let mut commands = String::new();
         for key in (0..count).step_by(2) {
-            write!(commands, "{}*2\r\n$3\r\nGET\r\n$16\r\nkey:{:012}\r\n", self.set(key), key + 1)?;
+            self.connection.push(&[b"SET", benchmark_key(key).as_bytes(), &self.value]);
+            self.connection.push(&[b"GET", benchmark_key(key + 1).as_bytes()]);
         }
-        // A value takes two lines.
-        self.ask(&commands, count as usize / 2 * 3, |line| {
-            ensure!(!line.starts_with('-'), "a command was answered {line:?}");
-            Ok(())
-        })
-    }
-
-    fn set(&self, key: u32) -> String {
-        format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:{key:012}\r\n${VALUE_BYTES}\r\n{}\r\n", self.value)
+        for answer in self.answers(count as usize)? {
+            ensure!(answer.error().is_none(), "a command was answered {answer:?}");
+        }
+        Ok(())
     }
 
     /// Does so much per second for so long; returns how much was acknowledged.
@@ -134,53 +115,42 @@ impl Client {
 
     /// Sends commands ahead of their answers; returns how many were acknowledged.
     fn run(&mut self, acts: &[(u32, Act)]) -> Result<usize> {
-        let mut commands = String::new();
         for (key, act) in acts {
             match act {
-                Act::Set => write!(commands, "SET {} {}\r\n", name(*key), self.value)?,
-                Act::Delete => write!(commands, "DEL {}\r\n", name(*key))?,
+                Act::Set => self.connection.push(&[b"SET", name(*key).as_bytes(), &self.value]),
+                Act::Delete => self.connection.push(&[b"DEL", name(*key).as_bytes()]),
             }
         }
-        let mut done = 0;
-        self.ask(&commands, acts.len(), |line| {
-            done += usize::from(line.starts_with(['+', ':']));
-            Ok(())
-        })?;
-        Ok(done)
+        Ok(self.answers(acts.len())?.iter().filter(|answer| answer.error().is_none()).count())
     }
 
     /// How many of these keys the node finds.
     pub(super) fn exists(&mut self, keys: &[u32]) -> Result<usize> {
         let mut there = 0;
         for chunk in keys.chunks(AHEAD as usize) {
-            let mut commands = String::new();
             for key in chunk {
-                write!(commands, "EXISTS {}\r\n", name(*key))?;
+                self.connection.push(&[b"EXISTS", name(*key).as_bytes()]);
             }
-            self.ask(&commands, chunk.len(), |line| {
-                let count = line.trim().strip_prefix(':').and_then(|n| n.parse::<usize>().ok());
-                there += count.with_context(|| format!("EXISTS was answered {line:?}"))?;
-                Ok(())
-            })?;
+            for answer in self.answers(chunk.len())? {
+                let Answer::Integer(count) = answer else {
+                    bail!("EXISTS was answered {answer:?}")
+                };
+                there += usize::try_from(count)?;
+            }
         }
         Ok(there)
     }
 
-    fn ask(
-        &mut self,
-        commands: &impl AsRef<[u8]>,
-        answers: usize,
-        mut take: impl FnMut(&str) -> Result<()>,
-    ) -> Result<()> {
-        self.stream.get_mut().write_all(commands.as_ref())?;
-        let mut line = String::new();
-        for _ in 0..answers {
-            line.clear();
-            ensure!(self.stream.read_line(&mut line)? > 0, "a node closed the connection");
-            take(&line)?;
-        }
-        Ok(())
+    /// Sends the pushed commands and reads their answers.
+    fn answers(&mut self, count: usize) -> Result<Vec<Answer>> {
+        self.connection.flush()?;
+        (0..count).map(|_| Ok(self.connection.receive()?)).collect()
     }
+}
+
+/// A key as redis-benchmark names it.
+fn benchmark_key(key: u32) -> String {
+    format!("key:{key:012}")
 }
 
 fn name(key: u32) -> String {

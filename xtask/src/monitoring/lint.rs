@@ -6,11 +6,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::http;
+use crate::server;
 
 /// Lints the metrics of the node or gateway with this HTTP port.
 pub(super) fn check(port: u16, scratch: &Path) -> Result<()> {
-    let body = http::get(port, "/metrics")?;
+    let body = server::get(port, "/metrics")?;
     ensure!(body.contains("kvorum_build_info"), "port {port} exports no metrics: {body}");
     let path = scratch.join("metrics.txt");
     fs::write(&path, body)?;

@@ -1,36 +1,34 @@
 //! Asks a real Prometheus, which watches a real cluster, everything that dashboard and rules ask.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::fs;
+use std::io::Write;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use kvorum_e2e::{Node, PortBlock, Process};
 use serde_json::Value;
 
 use super::dashboard::ROWS;
 use super::lint;
-use crate::http;
-use crate::server::{self, Server};
+use crate::server;
 
 /// Where the rules lie, below the root of the repository.
 const RULES: &str = "deploy/prometheus/rules.yml";
 /// Deletions are forgotten after half a minute at the earliest, and one series tells since when.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// What makes every series appear soon.
-const HASTE: [&str; 6] = ["--gc-lag", "31", "--gc-interval", "1", "--anti-entropy-interval", "1"];
-/// Writes, reads and deletions in both keyspaces.
-const COMMANDS: &[u8] =
-    b"SELECT 0\r\nSET k v\r\nGET k\r\nDEL k\r\nSELECT 1\r\nSET k v\r\nGET k\r\nDEL k\r\n";
+const HASTE: [(&str, &str); 3] =
+    [("gc_lag", "31"), ("gc_interval", "1"), ("anti_entropy_interval", "1")];
 
 /// A running Prometheus; stopped when dropped.
 struct Prometheus {
     port: u16,
-    child: Child,
+    _process: Process,
+    _ports: PortBlock,
 }
 
 /// Starts a cluster and Prometheus, and waits until every query of the dashboard has an answer and
@@ -46,19 +44,26 @@ pub fn check(root: &Path) -> Result<()> {
 }
 
 fn check_in(root: &Path, scratch: &Path) -> Result<()> {
-    let cluster = Server::cluster(root, &scratch.join("nodes"), &HASTE)?;
-    let ports = (1..=3).map(|node| cluster.http_port(node)).collect::<Result<Vec<u16>>>()?;
+    let mut cluster = server::plan(root, scratch)?.with("showcase", "true").prepare();
+    for (name, value) in HASTE {
+        cluster.set(name, value);
+    }
+    cluster.start_all();
+    let ports: Vec<u16> = cluster.running().map(|node| node.ports().http).collect();
     let prometheus = Prometheus::start(root, scratch, &ports)?;
     let end = Instant::now() + PATIENCE;
     loop {
-        work(cluster.resp_port(1)?)?;
+        work(cluster.node(1))?;
         let missing = missing(&prometheus)?;
         if missing.is_empty() {
             let queries = ROWS.iter().flat_map(|row| row.panels).map(|panel| panel.queries.len());
             let queries = queries.sum::<usize>();
             writeln!(std::io::stdout(), "monitoring: {queries} queries and all rules find data")?;
-            let (gateway, http) = cluster.gateway(root, &scratch.join("gateway"))?;
-            work(gateway.port)?;
+            let mut gateway = cluster.gateway(1);
+            gateway.start();
+            gateway.await_whole();
+            work(&gateway)?;
+            let http = gateway.ports().http;
             ports.iter().chain([&http]).try_for_each(|port| lint::check(*port, scratch))?;
             writeln!(std::io::stdout(), "monitoring: promtool accepts nodes and gateway")?;
             return Ok(());
@@ -105,15 +110,16 @@ fn metrics(query: &str) -> impl Iterator<Item = &str> {
         .filter(|word| ["kv_", "kvorum_", "kvorum:"].iter().any(|ours| word.starts_with(ours)))
 }
 
-/// Gives the cluster something to count.
-fn work(port: u16) -> Result<()> {
-    let mut stream = TcpStream::connect(server::local(port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(COMMANDS)?;
-    stream.write_all(b"QUIT\r\n")?;
-    let mut replies = String::new();
-    stream.read_to_string(&mut replies)?;
-    ensure!(!replies.contains("\n-"), "a command failed: {replies}");
+/// Gives the cluster something to count: writes, reads and deletions in both keyspaces.
+fn work(node: &Node) -> Result<()> {
+    let mut client = node.resp();
+    for database in ["0", "1"] {
+        for command in [&["SELECT", database][..], &["SET", "k", "v"], &["GET", "k"], &["DEL", "k"]]
+        {
+            let answer = client.say(command);
+            ensure!(answer.error().is_none(), "{command:?} failed: {answer:?}");
+        }
+    }
     Ok(())
 }
 
@@ -131,36 +137,25 @@ impl Prometheus {
         );
         let config = scratch.join("prometheus.yml");
         fs::write(&config, text)?;
-        let port = server::free_block(1)?;
-        let log = File::create(scratch.join("prometheus.log"))?;
-        let child = Command::new("prometheus")
+        let block = PortBlock::take();
+        let port = block.of(1).http;
+        let mut command = Command::new("prometheus");
+        command
             .arg(format!("--config.file={}", config.display()))
             .arg(format!("--storage.tsdb.path={}", scratch.join("series").display()))
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .context("starting prometheus (Debian: prometheus)")?;
-        let prometheus = Prometheus { port, child };
-        server::await_http(port, "/-/ready")?;
-        Ok(prometheus)
+            .arg(format!("--web.listen-address=127.0.0.1:{port}"));
+        let process = server::spawn(&command, &scratch.join("prometheus"));
+        let process = process.context("Debian: prometheus")?;
+        server::await_http(port, "/-/ready");
+        Ok(Prometheus { port, _process: process, _ports: block })
     }
 
     fn ask(&self, path: &str) -> Result<Value> {
-        let body = http::get(self.port, &format!("/api/v1/{path}"))?;
+        let body = server::get(self.port, &format!("/api/v1/{path}"))?;
         let value: Value = serde_json::from_str(&body).with_context(|| body.clone())?;
         let done = value.pointer("/status").is_some_and(|status| status == "success");
         ensure!(done, "Prometheus does not understand {path}: {body}");
         Ok(value)
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        // It has nothing to keep, and there is nobody to tell if it is gone already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

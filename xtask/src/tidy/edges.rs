@@ -110,7 +110,7 @@ const ALLOWED: &[Row] = &[
     ),
     ("kvorum-operator", &["kvorum-client", "kvorum-tls"]),
     ("kvorum-e2e", &["kvorum-core", "kvorum-proto", "kvorum-client"]),
-    ("xtask", &[]),
+    ("xtask", &["kvorum-e2e"]),
     ("protobuf-build", &[]),
     (
         "kvorum-fuzz",

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use kvorum_e2e::{Cluster, within};
 
-use super::{PATIENCE, await_equal, progress, scaled};
-use crate::bench::nodes::{self, NODES, Nodes};
+use super::{PATIENCE, await_equal, progress, repair_status, scaled};
 use crate::bench::writer::{Act, Client};
 
 /// How many keys are written.
@@ -19,20 +19,20 @@ const AWAY_SECONDS: u32 = 60;
 /// Of so many keys one is deleted in each absence, and not written again.
 const DELETED: u32 = 10;
 /// The node that is away.
-const AWAY: usize = NODES - 1;
+const AWAY: u32 = 3;
 
-pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
+pub(super) fn measure(nodes: &mut Cluster, scale: f64) -> Result<String> {
     let seconds = scaled(AWAY_SECONDS, scale);
     let keys = scaled(KEYS, scale);
     // More than the longest deadline of a request.
-    nodes.set("GC_LAG", "31");
-    nodes.set("GC_INTERVAL", "5");
-    nodes.start_all()?;
-    Client::connect(nodes.resp(0)?)?.write_all(0..keys)?;
+    nodes.set("gc_lag", "31");
+    nodes.set("gc_interval", "5");
+    nodes.start_all();
+    Client::connect(nodes.node(1).ports().resp)?.write_all(0..keys)?;
     let hints = absence(nodes, seconds, keys, 0)?.as_secs_f64();
-    nodes.stop_all()?;
-    nodes.set("HINTED_HANDOFF", "false");
-    nodes.start_all()?;
+    nodes.stop_all();
+    nodes.set("hinted_handoff", "false");
+    nodes.start_all();
     let alone = absence(nodes, seconds, keys, 1)?.as_secs_f64();
     let removed = removed(nodes, keys, 1)?;
     let mut text = format!(
@@ -50,9 +50,9 @@ pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
 
 /// Takes a node away, writes, and brings it back. Returns how long it takes from its start until
 /// all are equal. What is deleted, in this and all earlier absences, are the keys up to a remainder.
-fn absence(nodes: &mut Nodes, seconds: u32, keys: u32, remainder: u32) -> Result<Duration> {
+fn absence(nodes: &mut Cluster, seconds: u32, keys: u32, remainder: u32) -> Result<Duration> {
     progress(&format!("a node is away for {seconds} s"))?;
-    nodes.stop(AWAY)?;
+    nodes.node_mut(AWAY).stop();
     let mut key = 0;
     let next = || {
         // It has no divisor in common with the number of keys, so that each has its turn.
@@ -60,12 +60,12 @@ fn absence(nodes: &mut Nodes, seconds: u32, keys: u32, remainder: u32) -> Result
         (key, if key % DELETED <= remainder { Act::Delete } else { Act::Set })
     };
     let span = Duration::from_secs(seconds.into());
-    let done = Client::connect(nodes.resp(0)?)?.pace(PER_SECOND, span, next)?;
+    let done = Client::connect(nodes.node(1).ports().resp)?.pace(PER_SECOND, span, next)?;
     ensure!(done > 0, "nothing was acknowledged");
     let back = Instant::now();
-    nodes.start(AWAY)?;
-    nodes.await_ready(AWAY)?;
-    await_equal(nodes)?;
+    nodes.node_mut(AWAY).start();
+    nodes.node_mut(AWAY).await_whole();
+    await_equal(nodes);
     let took = back.elapsed();
     none_is_back(nodes, keys, remainder)?;
     Ok(took)
@@ -73,32 +73,26 @@ fn absence(nodes: &mut Nodes, seconds: u32, keys: u32, remainder: u32) -> Result
 
 /// Waits until nothing is left of the deletions, and looks for what was deleted. Returns how many
 /// keys that are.
-fn removed(nodes: &Nodes, keys: u32, remainder: u32) -> Result<usize> {
+fn removed(nodes: &Cluster, keys: u32, remainder: u32) -> Result<usize> {
     ensure!(tombstones(nodes)?.iter().all(|kept| *kept > 0), "the deletions are gone too early");
     progress("waiting until the deletions are removed")?;
-    nodes::await_that("no deletion is left", PATIENCE, || {
-        Ok(tombstones(nodes)?.iter().all(|kept| *kept == 0).then_some(()))
-    })?;
+    within(PATIENCE, "no deletion is left", || {
+        tombstones(nodes).ok()?.iter().all(|kept| *kept == 0).then_some(())
+    });
     none_is_back(nodes, keys, remainder)
 }
 
 /// How many deletions each node keeps.
-fn tombstones(nodes: &Nodes) -> Result<Vec<u64>> {
-    let of = |node| {
-        let page = nodes.get(node, "/v1/repair")?;
-        let rest = page.split_once("\"tombstones\":").map(|(_, rest)| rest);
-        let digits = rest.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
-        let kept = digits.and_then(|digits| digits.parse().ok());
-        kept.with_context(|| format!("a node tells nothing of its deletions: {page}"))
-    };
-    (0..NODES).map(of).collect()
+fn tombstones(nodes: &Cluster) -> Result<Vec<u64>> {
+    let of = |node| repair_status(node, "tombstones")?.as_u64().context("it is no number");
+    nodes.running().map(of).collect()
 }
 
 /// Looks for deleted keys through every node.
-fn none_is_back(nodes: &Nodes, keys: u32, remainder: u32) -> Result<usize> {
+fn none_is_back(nodes: &Cluster, keys: u32, remainder: u32) -> Result<usize> {
     let deleted: Vec<u32> = (0..keys).filter(|key| key % DELETED <= remainder).collect();
-    for node in 0..NODES {
-        let there = Client::connect(nodes.resp(node)?)?.exists(&deleted)?;
+    for node in nodes.running() {
+        let there = Client::connect(node.ports().resp)?.exists(&deleted)?;
         ensure!(there == 0, "{there} deleted keys are there again");
     }
     Ok(deleted.len())

@@ -7,10 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use kvorum_e2e::Cluster;
 
 use super::{PATIENCE, await_equal, progress, scaled};
+use crate::bench::cluster;
 use crate::bench::load::median;
-use crate::bench::nodes::{NODES, Nodes};
 use crate::bench::writer::{Client, NAME_BYTES, VALUE_BYTES};
 
 /// Keys that are there before anything is measured.
@@ -28,7 +29,7 @@ const PAIRS: u32 = 3;
 /// Younger writes are under way for the nodes, and no difference.
 const SETTLE: Duration = Duration::from_secs(6);
 /// The node that misses writes.
-const AWAY: usize = NODES - 1;
+const AWAY: u32 = 3;
 /// Count what comparing has brought to one node or the other.
 const REPAIRED: [&str; 2] =
     ["kvorum_sync_sent_records_total", "kvorum_sync_received_records_total"];
@@ -40,19 +41,19 @@ struct Work {
     cpu_ms: f64,
 }
 
-pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
+pub(super) fn measure(nodes: &mut Cluster, scale: f64) -> Result<String> {
     let keys = scaled(KEYS, scale);
-    nodes.set("HINTED_HANDOFF", "false");
-    nodes.set("ANTI_ENTROPY_INTERVAL", "0");
-    nodes.start_all()?;
+    nodes.set("hinted_handoff", "false");
+    nodes.set("anti_entropy_interval", "0");
+    nodes.start_all();
     progress(&format!("writing {keys} keys"))?;
-    Client::connect(nodes.resp(0)?)?.write_all(0..keys)?;
+    Client::connect(nodes.node(1).ports().resp)?.write_all(0..keys)?;
     let seconds = scaled(IDLE_SECONDS, scale.max(0.2));
     progress("watching idle nodes that do not compare")?;
-    restart(nodes, "0")?;
+    restart(nodes, "0");
     let without = watch(nodes, seconds)?;
     progress("watching idle nodes that compare every second")?;
-    restart(nodes, "1")?;
+    restart(nodes, "1");
     let with = watch(nodes, seconds)?;
     let rounds = f64::from(seconds * PAIRS);
     let bytes = (with.bytes - without.bytes) / rounds;
@@ -86,41 +87,40 @@ pub(super) fn measure(nodes: &mut Nodes, scale: f64) -> Result<String> {
     Ok(text)
 }
 
-fn restart(nodes: &mut Nodes, interval: &str) -> Result<()> {
-    nodes.stop_all()?;
-    nodes.set("ANTI_ENTROPY_INTERVAL", interval);
-    nodes.start_all()?;
-    await_equal(nodes)?;
+fn restart(nodes: &mut Cluster, interval: &str) {
+    nodes.stop_all();
+    nodes.set("anti_entropy_interval", interval);
+    nodes.start_all();
+    await_equal(nodes);
     // What a start leaves to be done, a checkpoint for example, is over then.
     thread::sleep(Duration::from_secs(10));
-    Ok(())
 }
 
-fn sent(nodes: &Nodes) -> Result<f64> {
-    nodes.metric("kvorum_peer_sent_bytes_total")
+fn sent(nodes: &Cluster) -> f64 {
+    cluster::metric(nodes, "kvorum_peer_sent_bytes_total")
 }
 
 /// What the nodes do by themselves in some time.
-fn watch(nodes: &Nodes, seconds: u32) -> Result<Work> {
-    let bytes = sent(nodes)?;
-    let cpu = nodes.cpu()?;
+fn watch(nodes: &Cluster, seconds: u32) -> Result<Work> {
+    let bytes = sent(nodes);
+    let cpu = cluster::cpu(nodes)?;
     thread::sleep(Duration::from_secs(seconds.into()));
-    let cpu_ms = (nodes.cpu()? - cpu).as_secs_f64() * 1e3;
-    Ok(Work { bytes: sent(nodes)? - bytes, cpu_ms })
+    let cpu_ms = (cluster::cpu(nodes)? - cpu).as_secs_f64() * 1e3;
+    Ok(Work { bytes: sent(nodes) - bytes, cpu_ms })
 }
 
 /// One node misses writes of these keys. Returns how many bytes the nodes send each other from its
 /// start until it has them.
-fn miss(nodes: &mut Nodes, keys: Range<u32>) -> Result<f64> {
+fn miss(nodes: &mut Cluster, keys: Range<u32>) -> Result<f64> {
     progress(&format!("a node misses the writes of {} keys", keys.len()))?;
-    nodes.stop(AWAY)?;
-    Client::connect(nodes.resp(0)?)?.write_all(keys)?;
+    nodes.node_mut(AWAY).stop();
+    Client::connect(nodes.node(1).ports().resp)?.write_all(keys)?;
     thread::sleep(SETTLE);
-    let before = sent(nodes)?;
-    nodes.start(AWAY)?;
-    nodes.await_ready(AWAY)?;
-    await_equal(nodes)?;
-    Ok(sent(nodes)? - before)
+    let before = sent(nodes);
+    nodes.node_mut(AWAY).start();
+    nodes.node_mut(AWAY).await_whole();
+    await_equal(nodes);
+    Ok(sent(nodes) - before)
 }
 
 /// Writes per second while a node is sent what it missed, and after that.
@@ -131,22 +131,22 @@ struct Rates {
 }
 
 /// Measures both equally often, so that what else the machine does meets them alike.
-fn under_load(nodes: &mut Nodes, keys: u32) -> Result<Rates> {
+fn under_load(nodes: &mut Cluster, keys: u32) -> Result<Rates> {
     progress(&format!("a node is sent {keys} keys while others are written"))?;
-    nodes.stop(AWAY)?;
-    Client::connect(nodes.resp(0)?)?.write_all(0..keys)?;
-    let before = repaired(nodes)?;
-    nodes.start(AWAY)?;
-    nodes.await_ready(AWAY)?;
+    nodes.node_mut(AWAY).stop();
+    Client::connect(nodes.node(1).ports().resp)?.write_all(0..keys)?;
+    let before = repaired(nodes);
+    nodes.node_mut(AWAY).start();
+    nodes.node_mut(AWAY).await_whole();
     let mut rates = Rates::default();
     let wanted = before + f64::from(keys) * 0.98;
     let end = Instant::now() + PATIENCE;
     while (rates.after.len() < rates.during.len() || rates.during.is_empty())
         && Instant::now() < end
     {
-        let begun = repaired(nodes)?;
+        let begun = repaired(nodes);
         let rate = sets_per_second(nodes)?;
-        let ended = repaired(nodes)?;
+        let ended = repaired(nodes);
         if begun >= wanted {
             rates.after.push(rate);
         } else if begun > before && ended < wanted {
@@ -157,13 +157,23 @@ fn under_load(nodes: &mut Nodes, keys: u32) -> Result<Rates> {
 }
 
 /// How many records comparing has brought to a node that lacked them.
-fn repaired(nodes: &Nodes) -> Result<f64> {
-    REPAIRED.iter().map(|name| nodes.metric(name)).sum()
+fn repaired(nodes: &Cluster) -> f64 {
+    REPAIRED.iter().map(|name| cluster::metric(nodes, name)).sum()
 }
 
-fn sets_per_second(nodes: &Nodes) -> Result<f64> {
+fn sets_per_second(nodes: &Cluster) -> Result<f64> {
     let output = Command::new("redis-benchmark")
-        .args(["-p", &nodes.resp(0)?.to_string(), "-t", "set", "--csv", "-n", "40000", "-c", "50"])
+        .args([
+            "-p",
+            &nodes.node(1).ports().resp.to_string(),
+            "-t",
+            "set",
+            "--csv",
+            "-n",
+            "40000",
+            "-c",
+            "50",
+        ])
         .args(["-d", &VALUE_BYTES.to_string(), "-r", "100000"])
         .stderr(Stdio::inherit())
         .output()

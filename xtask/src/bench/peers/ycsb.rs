@@ -37,7 +37,7 @@ pub(super) fn measure(
                     |---|---|---|---|---|\n"
         .to_owned();
     for (letter, name, has_redis) in WORKLOADS {
-        let grpc = cluster.port - 6379 + 50051;
+        let grpc = cluster.grpc_port(1)?;
         let (protocol, port) =
             if has_redis { (Protocol::Redis(0), cluster.port) } else { (Protocol::Grpc, grpc) };
         let ours = cells(&binary, letter, protocol, port, options)?;

@@ -3,16 +3,13 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use kvorum_e2e::until;
 
 use crate::bench::load::{self, Case, Figures};
-use crate::bench::nodes::{self, NODES, Nodes};
-use crate::server;
+use crate::server::{self, NODES};
 
-/// How long a cluster may take until it serves on all nodes.
-const START_LIMIT: Duration = Duration::from_secs(60);
 /// What makes sure that a cluster serves: it writes to many partitions.
 const GREETING: Case = Case { command: "set", clients: 10, pipeline: 1, requests: 200 };
 const USER: &str = "bench";
@@ -94,7 +91,7 @@ fn run(binary: &Path, arguments: &[&str], input: &str) -> Result<String> {
 pub(super) struct Cluster {
     /// What it is called on the page.
     pub(super) name: &'static str,
-    nodes: Nodes,
+    nodes: kvorum_e2e::Cluster,
     options: Vec<String>,
 }
 
@@ -106,21 +103,21 @@ impl Cluster {
         name: &'static str,
         protection: &Protection,
     ) -> Result<Cluster> {
-        let mut nodes = Nodes::new(root, folder)?;
-        for (setting, value) in &protection.settings {
-            nodes.set(setting, value);
+        let mut nodes = server::plan(root, folder)?.prepare();
+        for node in nodes.nodes_mut() {
+            for (setting, value) in &protection.settings {
+                node.set(setting, &value.replace("{node}", &node.id().to_string()));
+            }
+            node.start();
         }
-        (0..NODES).try_for_each(|node| nodes.start(node))?;
-        (0..NODES).try_for_each(|node| nodes.await_said_ready(node))?;
         let cluster = Cluster { name, nodes, options: protection.options.clone() };
-        for node in 0..NODES {
-            let mut refusal = None;
-            let served = nodes::await_that("a node serves clients", START_LIMIT, || {
-                // Partitions without a leader refuse requests for a while.
-                let greeted = cluster.load(node, &GREETING, GREETING.requests);
-                Ok(greeted.map_err(|error| refusal = Some(error)).ok())
+        for node in cluster.nodes.running() {
+            // Unlike the HTTP port, the log can be read whatever protects the node.
+            until("a node says that it serves", || node.log().contains("\nready").then_some(()));
+            // Partitions without a leader refuse requests for a while.
+            until(&format!("{name}: node {} serves clients", node.id()), || {
+                cluster.load(node.id(), &GREETING, GREETING.requests).ok()
             });
-            served.with_context(|| format!("{name}, node {}: {refusal:?}", node + 1))?;
         }
         Ok(cluster)
     }
@@ -128,19 +125,19 @@ impl Cluster {
     /// Measures so many requests to the first node. What it takes to open the connections is found out
     /// just before, and is not in the CPU time.
     pub(super) fn measure(&self, case: &Case, requests: u32) -> Result<Figures> {
-        let processes = self.nodes.processes();
+        let processes: Vec<u32> = self.nodes.running().map(|node| node.process().id()).collect();
         // So many that each connection is used once.
         let few = case.clients * case.pipeline;
         let begun = server::cpu_seconds(&processes)?;
-        self.load(0, case, few)?;
+        self.load(1, case, few)?;
         let opened = server::cpu_seconds(&processes)?;
-        let mut figures = self.load(0, case, few + requests)?;
+        let mut figures = self.load(1, case, few + requests)?;
         let used = server::cpu_seconds(&processes)? - opened - (opened - begun);
         figures.cpu_seconds = used * 1e6 / f64::from(requests);
         Ok(figures)
     }
 
-    fn load(&self, node: usize, case: &Case, requests: u32) -> Result<Figures> {
-        load::redis_benchmark(case, requests, self.nodes.resp(node)?, &self.options)
+    fn load(&self, node: u32, case: &Case, requests: u32) -> Result<Figures> {
+        load::redis_benchmark(case, requests, self.nodes.node(node).ports().resp, &self.options)
     }
 }
