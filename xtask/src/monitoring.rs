@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dashboard_in_the_repository_is_the_one_that_is_generated() {
+    fn committed_dashboard_matches_generated_one() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let kept = fs::read_to_string(root.join(DASHBOARD)).unwrap();
         assert!(kept == dashboard().unwrap(), "run `cargo xtask monitoring`");

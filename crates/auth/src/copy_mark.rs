@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_keeps_its_format_and_a_truncated_one_is_none() {
+    fn format_is_stable_and_truncation_is_rejected() {
         let line = "# kvorum copied an online change to this file; keep this line: \
                     AQAAAAAAAAD//////////w 2a 17.";
         let mark = CopyMark {

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_holds_a_token_or_a_user_with_a_password() {
+    fn parses_bearer_and_basic_headers() {
         assert_eq!(of("bearer  abc"), Credentials::Bearer("abc".to_owned()));
         let password = |user: &str, password: &[u8]| Credentials::Password {
             user: user.to_owned(),

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_denials_are_grouped_until_a_minute_passes_without_one() {
+    fn equal_denials_group_until_idle_for_minute() {
         let denials = Denials::default();
         let start = Instant::now();
         for (object, client, second) in

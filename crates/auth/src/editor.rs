@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_grows_by_users_and_roles_and_keeps_what_people_wrote() {
+    fn edits_users_and_roles_preserving_comments() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("users.toml");
         let grant = RoleGrant {
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_makes_no_sense_is_not_written() {
+    fn invalid_change_is_not_written() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("users.toml");
         edit(&path, |file| file.add_user("ann", None, &["admin".to_owned()]).unwrap()).unwrap();

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ten_failures_are_free_and_time_pays_for_more() {
+    fn allows_ten_failures_then_refills_over_time() {
         let failures = LoginThrottle::default();
         // Ahead of the clock, so that the time which the test takes drains nothing.
         let now = Instant::now() + Duration::from_secs(3600);

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_knows_its_password_after_being_written_and_read() {
+    fn hash_verifies_after_text_round_trip() {
         let hash = Hash::of(b"correct horse").unwrap();
         let text = hash.to_string();
         assert!(text.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{text}");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_hash_or_costs_too_much_is_refused() {
+    fn malformed_or_too_costly_hash_is_rejected() {
         let good = Hash::of_nobody().to_string();
         for (from, to) in [
             ("argon2id", "argon2i"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_remembered_for_a_minute_and_for_one_hash_only() {
+    fn cache_entry_is_per_hash_and_expires() {
         let memory = PasswordCache::new();
         let now = Instant::now();
         let hash = Hash::of_nobody();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_with_a_bom_matches_hashes_made_with_or_without_it() {
+    fn bom_input_matches_hash_with_or_without_bom() {
         let marked = "\u{feff}secret".as_bytes();
         let mut hash = Hash::of(marked).unwrap();
         assert!(hash.is_of(b"secret") && hash.is_of(marked));

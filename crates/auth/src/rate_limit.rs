@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_may_be_used_at_once_and_then_as_much_as_time_brings() {
+    fn allows_one_second_burst_then_refills() {
         let rate_limit = RateLimit::new(Some(10), None, None);
         let at = Duration::from_millis;
         let taken = |now| (0..20).filter(|_| rate_limit.take(now, 1, 1 << 30)).count();
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_free_again_when_its_connection_ends() {
+    fn closed_connection_frees_its_slot() {
         let rate_limit = Arc::new(RateLimit::new(None, None, Some(2)));
         let one = rate_limit.connect();
         let _two = rate_limit.connect();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_request_passes_and_is_paid_for_afterwards() {
+    fn oversized_request_passes_and_incurs_debt() {
         let rate_limit = RateLimit::new(None, Some(1000), None);
         assert!(rate_limit.take(Duration::ZERO, 1, 5000));
         assert!(!rate_limit.take(Duration::from_secs(3), 1, 1));

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_removal_of_a_namesake_in_the_backup_does_not_revoke_the_callers_tokens() {
+    fn removed_namesake_does_not_revoke_caller_tokens() {
         let revoked = |users: &[&str]| {
             let ids = users
                 .iter()
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_users_change_only_on_request_and_the_caller_never_does() {
+    fn overwrite_is_opt_in_and_spares_caller() {
         for (overwrite, ann, kept) in [
             (false, "metrics", "overrides that): user ann, user me, role mine"),
             (true, "admin", "logged in with them: user me, role mine"),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_selection_revives_nothing_even_where_the_backup_wins() {
+    fn selection_revives_nothing_even_with_overwrite() {
         for current in [stored(CURRENT), after_removals()] {
             let plan = UsersRestore::plan(&current, &stored(BACKUP), false, None).unwrap();
             let forced = UsersRestore::plan(&current, &plan.selection, true, None).unwrap();
@@ -226,14 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_learns_the_removals_of_the_backup() {
+    fn new_cluster_inherits_backup_tombstones() {
         let first = UsersRestore::plan(&Bytes::new(), &after_removals(), false, None).unwrap();
         let second = UsersRestore::plan(&first.merged.unwrap(), &stored(BACKUP), false, None);
         assert_eq!(second.unwrap().added, [""; 0]);
     }
 
     #[test]
-    fn a_cluster_that_has_forgotten_removals_adds_nobody_unasked() {
+    fn adds_nobody_by_default_after_tombstone_gc() {
         let mut access = Access::decode(after_removals()).unwrap();
         let many: Vec<_> = (0..8192).map(|number| format!("users.u{number}.roles = []")).collect();
         access.replace(Entries::parse(&many.join("\n")).unwrap(), None);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_without_users_changes_nothing_and_a_damaged_one_is_refused() {
+    fn empty_backup_is_noop_and_corrupt_is_rejected() {
         let restore = |backup| UsersRestore::plan(&stored(CURRENT), &backup, true, None);
         let plan = restore(Bytes::new()).unwrap();
         assert_eq!((plan.notes(), plan.merged), (Vec::new(), None));

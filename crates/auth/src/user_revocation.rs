@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_old_removals_of_absent_users_make_room_and_they_raise_the_floor() {
+    fn compaction_folds_old_absent_users_into_horizon() {
         let removed = (0..MAX_USERS).map(|n| (id(&format!("u{n}"), 100 + n as u64), IMPLIED_S));
         let mut revoked = Revoked::from_iter(removed);
         revoked.extend([

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_keeps_the_rate_or_the_share_of_time() {
+    fn pause_enforces_rate_or_duty_cycle() {
         let ms = Duration::from_millis;
         let limited = Rate::Limited(NonZeroU64::new(1000).unwrap());
         assert_eq!(

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_usable_backup_and_those_being_written_stay() {
+    fn keeps_last_usable_and_in_progress_backups() {
         assert_eq!(pruned("CCDUU", 0, 0), "-CD-U");
         assert_eq!(pruned("NFDCC", 1, 0), "NF--C");
         assert_eq!(pruned("AACCPP", 1, 0), "-A-C-P");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_backup_of_a_keyspace_stays_until_a_newer_one_of_all() {
+    fn keeps_last_keyspace_backup_until_newer_full_one() {
         assert_eq!(pruned("yyxx", 2, 0), "-yxx");
         assert_eq!(pruned("bbx", 1, 0), "-bx");
         assert_eq!(pruned("bxy", 1, 0), "-xy");

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn unavailable_partitions_hold_up_no_other_and_return_a_few_at_a_time() {
+    async fn unavailable_partitions_block_nothing_and_resume_throttled() {
         const UNAVAILABLE: u32 = 40;
         const BACK: u32 = 50;
         let reads = Reads::new();

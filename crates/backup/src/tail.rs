@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slots_that_a_split_leaves_over_continue_from_the_position_before_it() {
+    fn split_off_slots_resume_from_presplit_position() {
         let mut feed = Feed::new([7].into_iter(), 0);
         let page = |first_slot, last_slot, through| ChangesResponse {
             first_slot,

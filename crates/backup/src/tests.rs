@@ -141,7 +141,7 @@ async fn format_1_stays_readable() {
 }
 
 #[tokio::test]
-async fn a_truncated_altered_or_swapped_file_is_refused_by_name() {
+async fn corrupt_or_swapped_file_is_rejected_by_name() {
     for kind in ["plain", "encrypted"] {
         let fixture = Fixture::copy(kind).await;
         let files = fixture.files();
@@ -205,7 +205,7 @@ async fn a_forgery_with_a_valid_checksum_is_refused() {
 }
 
 #[tokio::test]
-async fn only_a_key_file_with_the_right_key_decrypts() {
+async fn decryption_requires_matching_key() {
     let mut fixture = Fixture::copy("encrypted").await;
     let other = "ab".repeat(32);
     for keys in [None, Keys::parse(&other)] {
@@ -220,7 +220,7 @@ async fn only_a_key_file_with_the_right_key_decrypts() {
 }
 
 #[tokio::test]
-async fn a_newer_format_and_an_oversized_body_are_refused() {
+async fn newer_format_and_oversized_body_are_rejected() {
     let fixture = Fixture::copy("plain").await;
     let manifest = fixture.path(Name::Manifest);
     let mut content = without_checksum(&manifest);
@@ -248,7 +248,7 @@ async fn deleting_a_backup_leaves_the_files_of_others() {
 }
 
 #[tokio::test]
-async fn a_backup_without_an_end_expires_only_after_a_day_of_silence() {
+async fn unfinished_backup_expires_after_one_idle_day() {
     let fixture = Fixture::copy("plain").await;
     let whole = fixture.listing().await;
     let expires = async |hours: u64| {

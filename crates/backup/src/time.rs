@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_notation_of_an_instant_gives_the_same_time() {
+    fn equivalent_notations_parse_to_same_instant() {
         for text in [
             "2026-03-01T14:30:00.250Z",
             "2026-03-01t14:30:00.25z",

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_requests_of_others_make_a_cluster_busy() {
+    fn own_requests_do_not_make_cluster_busy() {
         let traffic = Traffic::default();
         let second = |pages, rate| {
             (0..pages).for_each(|_| traffic.count_page(4096, 600 << 10));

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_queues_share_one_limit_until_one_is_dropped() {
+    async fn queues_share_byte_limit_until_dropped() {
         let root = TempDir::new().unwrap();
         let location = Location::open(root.path().to_str().unwrap(), |_| ()).await.unwrap();
         let queued = QueuedBytes::default();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn segments_outlast_a_failure_and_nothing_is_written_after_the_lease() {
+    async fn segments_retry_after_failure_until_lease_expires() {
         let root = TempDir::new().unwrap();
         let location = Location::open(root.path().to_str().unwrap(), |_| ()).await.unwrap();
         let directory = root.path().join("id");

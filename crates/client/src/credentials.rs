@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_shown_to_servers_and_to_nobody_else() {
+    fn sent_in_header_and_redacted_in_debug() {
         let header = |credentials: &Credentials| {
             let mut authorization = Authorization::new(credentials).unwrap();
             assert!(!format!("{credentials:?}{authorization:?}").contains("secret"));

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_go_round_and_leave_out_an_endpoint_that_failed() {
+    async fn round_robin_skips_failed_endpoint() {
         let options = Options::new(["127.0.0.1:1", "127.0.0.1:2", "http://127.0.0.1:3"]);
         let endpoints = Endpoints::new(&options, 0).unwrap();
         let now = Instant::now();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn when_all_have_failed_they_are_all_tried_again() {
+    async fn retries_all_endpoints_when_all_failed() {
         let endpoints = Endpoints::new(&Options::new(["127.0.0.1:1", "127.0.0.1:2"]), 0).unwrap();
         let now = Instant::now();
         for _ in 0..2 {

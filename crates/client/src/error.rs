@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_failure_says_whether_it_may_have_happened() {
+    fn server_error_reports_whether_request_executed() {
         let error = Error::from_status(&named("TIMEOUT", "unknown"), Effect::Writes);
         assert_eq!((error.executed(), error.code()), (Executed::Unknown, "TIMEOUT"));
         assert!(!error.is_worth_repeating(false) && error.is_worth_repeating(true));
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_to_repeat_a_request_leaves_its_first_attempt_in_doubt() {
+    fn rejected_retry_keeps_outcome_unknown() {
         let doubt = Error::timeout(Effect::Writes);
         for (code, executed) in [("NOPERM", "no"), ("OVERLOAD", "no"), ("TIMEOUT", "unknown")] {
             let last = Error::from_status(&named(code, executed), Effect::Writes);
@@ -247,14 +247,14 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_the_service_is_the_wrong_one_and_has_executed_nothing() {
+    fn unimplemented_service_is_unreachable_and_not_executed() {
         let error = Error::from_status(&Status::unimplemented(""), Effect::Writes);
         assert_eq!((error.executed(), error.code()), (Executed::No, UNREACHABLE));
         assert!(!error.to_string().is_empty() && error.blames_endpoint());
     }
 
     #[test]
-    fn a_lost_connection_leaves_a_write_unknown_and_a_read_undone() {
+    fn lost_connection_leaves_only_writes_in_doubt() {
         let lost = Status::unavailable("connection reset");
         assert_eq!(Error::from_status(&lost, Effect::Writes).executed(), Executed::Unknown);
         assert_eq!(Error::from_status(&lost, Effect::Reads).executed(), Executed::No);

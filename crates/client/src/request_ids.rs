@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_under_way_together_have_sessions_of_their_own_that_are_used_again() {
+    fn concurrent_writes_get_distinct_reusable_sessions() {
         let request_ids = RequestIds::default();
         let text = |id: &RequestId<'_>| id.metadata().unwrap().to_str().unwrap().to_owned();
         let one = request_ids.take().unwrap();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keyspace_that_refuses_request_ids_is_sent_none() {
+    fn no_ids_sent_after_keyspace_rejects_them() {
         let request_ids = RequestIds::default();
         request_ids.note_refusal();
         assert!(request_ids.take().is_none());

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_up_to_a_limit_and_are_jittered() {
+    fn backoff_grows_to_cap_with_jitter() {
         assert_eq!(pause(0, 10_000), Duration::from_millis(10));
         assert_eq!(pause(3, 80_000), Duration::from_millis(80));
         assert_eq!(pause(60, 640_000), LONGEST_PAUSE);

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_routed_by_its_slot_or_that_of_its_hash_tag() {
+    fn key_routes_by_slot_honoring_hash_tag() {
         let table = table(&[1, 2, 3, 1]);
         let keys = ["foo", "bar", "{bar}foo", "x{foo}{bar}", "foo{}{bar}"];
         let routes = keys.map(|key| Route::to_leader(key.as_bytes()));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_route_without_a_table_a_leader_or_its_endpoint() {
+    fn route_needs_table_leader_and_endpoint() {
         assert_eq!(leader_of_slot(&Table::default(), 0), None);
         let mut table = table(&[0, 1, 7, 0]);
         let leaders = [0, 4096, 8192, 16383].map(|slot| leader_of_slot(&table, slot));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_failed_is_left_out_until_it_serves_again() {
+    fn failed_endpoint_is_skipped_until_serving_again() {
         let mut table = table(&[2]);
         table.note_failure(1);
         assert_eq!(leader_of_slot(&table, 0), None);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_is_due_at_the_second_request_by_age_and_sooner_after_a_failure() {
+    fn refresh_due_on_second_request_age_or_failure() {
         let mut table = Table::default();
         let now = Instant::now();
         assert_eq!([now; 3].map(|now| table.start_refresh(now)), [false, true, false]);

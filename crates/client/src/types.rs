@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_type_is_a_string_and_an_unknown_one_is_not() {
+    fn empty_type_is_string_and_unknown_is_collection() {
         assert_eq!([value_type(""), value_type("zset")], [ValueType::STRING, ValueType::ZSET]);
         assert!(value_type("graph").is_collection());
     }

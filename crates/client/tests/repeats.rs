@@ -240,7 +240,7 @@ async fn what_was_not_executed_is_repeated() {
 }
 
 #[tokio::test]
-async fn a_write_to_an_eventual_keyspace_whose_outcome_is_unknown_is_never_repeated() {
+async fn in_doubt_eventual_write_is_never_retried() {
     let (server, address) = serve_eventual(vec![failure("TIMEOUT", "unknown")]).await;
     let client = Client::new(Options::new([address])).unwrap();
     let error = client.put("k", "v").await.unwrap_err();
@@ -255,7 +255,7 @@ async fn a_write_to_an_eventual_keyspace_whose_outcome_is_unknown_is_never_repea
 }
 
 #[tokio::test]
-async fn a_batch_of_which_an_eventual_keyspace_refuses_the_names_is_sent_without() {
+async fn eventual_batch_is_resent_without_request_ids() {
     let (server, address) = serve_eventual(vec![]).await;
     let client = Client::new(Options::new([address])).unwrap();
     let put = Operation::Put { key: "b".into(), value: "v".into(), options: PutOptions::default() };
@@ -267,7 +267,7 @@ async fn a_batch_of_which_an_eventual_keyspace_refuses_the_names_is_sent_without
 }
 
 #[tokio::test]
-async fn a_write_of_unknown_outcome_is_repeated_under_its_name_and_the_next_has_another() {
+async fn retry_reuses_request_id_next_write_does_not() {
     let script = vec![failure("TIMEOUT", "unknown"), failure("UNAVAILABLE", "no")];
     let (server, address) = serve(script).await;
     let client = Client::new(Options::new([address])).unwrap();
@@ -280,7 +280,7 @@ async fn a_write_of_unknown_outcome_is_repeated_under_its_name_and_the_next_has_
 }
 
 #[tokio::test]
-async fn a_write_in_doubt_stays_in_doubt_when_its_repetition_is_refused() {
+async fn write_stays_in_doubt_after_rejected_retry() {
     let mut script = vec![failure("COORDINATORLOST", "unknown")];
     script.extend(vec![failure("UNAVAILABLE", "no"); 100]);
     let (server, address) = serve(script).await;
@@ -305,7 +305,7 @@ async fn without_repetitions_a_write_has_no_name() {
 }
 
 #[tokio::test]
-async fn what_reads_and_writes_in_one_step_is_repeated_like_a_write() {
+async fn read_modify_write_is_retried_like_write() {
     let script = vec![failure("UNAVAILABLE", "no"), failure("TIMEOUT", "unknown")];
     let (server, address) = serve(script).await;
     let client = Client::new(Options::new([address])).unwrap();
@@ -337,7 +337,7 @@ async fn what_is_wrong_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_cannot_be_reached_is_passed_over_even_for_writes() {
+async fn unreachable_endpoint_is_skipped_even_for_writes() {
     let (server, address) = serve(vec![]).await;
     let client = Client::new(Options::new([nobody().await, address])).unwrap();
     for _ in 0..4 {
@@ -347,7 +347,7 @@ async fn an_endpoint_that_cannot_be_reached_is_passed_over_even_for_writes() {
 }
 
 #[tokio::test]
-async fn what_may_be_repeated_is_asked_elsewhere_when_a_node_hangs_and_no_other_write() {
+async fn only_retryable_requests_fail_over_from_hung_node() {
     let (server, address) = serve(vec![]).await;
     // The kernel accepts connections here; nobody ever reads from them.
     let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -372,7 +372,7 @@ async fn what_may_be_repeated_is_asked_elsewhere_when_a_node_hangs_and_no_other_
 }
 
 #[tokio::test]
-async fn without_any_endpoint_the_request_is_not_executed_and_ends_before_its_deadline() {
+async fn all_endpoints_unreachable_fails_promptly_as_not_executed() {
     let mut options = Options::new([nobody().await]);
     options.timeout = Duration::from_secs(1);
     let client = Client::new(options).unwrap();
@@ -409,7 +409,7 @@ async fn a_batch_has_a_result_for_each_operation() {
 }
 
 #[tokio::test]
-async fn a_scan_goes_on_where_a_broken_stream_ended() {
+async fn scan_resumes_after_broken_stream() {
     let (server, address) = serve(vec![failure("COORDINATORLOST", "no")]).await;
     let client = Client::new(Options::new([address])).unwrap();
     let mut scan = client.scan("k");

@@ -141,7 +141,7 @@ mod tests {
     const FIRST: Challenge = Challenge { dialling: [1; 32], answering: [2; 32] };
 
     #[test]
-    fn nodes_that_share_a_secret_know_each_other_also_while_it_changes() {
+    fn shared_secret_authenticates_nodes_during_rotation() {
         let before = secrets(OLD, None);
         let between = secrets(NEW, Some(OLD));
         let after = secrets(NEW, None);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_good_for_one_connection_and_one_side() {
+    fn proof_is_bound_to_connection_and_side() {
         let ours = secrets(OLD, None);
         let proofs = FIRST.prove(&ours);
         for other in [

@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_level_needs_a_quorum_in_each_region_within_reach() {
+    fn local_level_needs_quorum_in_each_reachable_region() {
         let mut parts = layout(6, 6).to_parts();
         parts.keyspaces.retain(|keyspace| keyspace.mode == Mode::Eventual);
         (parts.keyspaces[0].read, parts.keyspaces[0].write) =
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_counted_by_the_quorums_of_their_mode() {
+    fn partition_counts_use_quorum_of_their_mode() {
         // There are 256 eventual partitions, and 16 strong ones (32 with five nodes).
         for (states, led, partitions, nodes) in [
             ("uuu", true, (0, 0, 0), (0, 0)),
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_partitions_that_two_losses_share_lose_their_quorum() {
+    fn quorum_lost_only_where_two_losses_overlap() {
         let three = layout(3, 3);
         let lost = |partition: PartitionId, node: NodeId| {
             partition.placement == 0

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_and_url_schemes_do_not_change_the_list() {
+    fn parsing_ignores_separator_style_and_url_scheme() {
         for text in [
             "a:1 [::1]:2",
             "a:1, [::1]:2,",

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_over_an_expired_key_announces_the_expiry_first() {
+    fn write_over_expired_key_emits_expired_first() {
         let mut client = Client::default();
         client.now_ms = 2_000_000_000_000;
         client.check(&[("PSETEX a 5 v", "OK"), ("PSETEX b 5 v", "OK"), ("PSETEX c 5 v", "OK")]);

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_given_anywhere_is_given_again_but_for_what_changes() {
+    fn rebuilds_arguments_from_inputs_with_overrides() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let given = Inputs {
             flags: vec![pair("resp_port", "7001"), pair("insecure", "true")],

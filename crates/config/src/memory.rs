@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_on_the_way_to_the_root_counts() {
+    fn lowest_cgroup_ancestor_limit_applies() {
         assert_eq!(limit_with("0::/\n", &[("memory.max", "1024\n")]), Some(1024));
         assert_eq!(limit_with("0::/\n", &[("memory.max", "max\n")]), None);
         let nested =
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_lowers_the_defaults_and_no_explicit_setting() {
+    fn limit_lowers_defaults_not_explicit_settings() {
         let in_mib = |limit: u64, flags: &[(&str, &str)]| {
             let flags = flags.iter().map(|&(name, text)| (name.into(), text.into())).collect();
             let given = Inputs { flags, memory_limit: Some(limit), ..Inputs::default() };

@@ -25,7 +25,7 @@ fn shown(config: &Config, name: &str) -> String {
 }
 
 #[test]
-fn the_defaults_of_the_table_are_the_defaults_in_force() {
+fn documented_defaults_match_effective_defaults() {
     let config = Config::defaults();
     for setting in settings() {
         let told = setting.default.replace("{node_num}", "1").replace("{http_port}", "8001");
@@ -50,7 +50,7 @@ fn what_a_setting_shows_can_be_read_again() {
 }
 
 #[test]
-fn pages_of_all_sites_are_let_in_only_where_nobody_logs_in() {
+fn cors_wildcard_requires_auth_off() {
     for origin in ["http://localhost:5173", "https://shop.example", "*"] {
         let config = environment(&[("CORS_ALLOWED_ORIGIN", origin)]).unwrap();
         assert_eq!(shown(&config, "cors_origin"), origin);
@@ -115,7 +115,7 @@ fn the_names_of_the_reference_systems_are_understood() {
 }
 
 #[test]
-fn gossip_addresses_lead_to_the_nodes_where_there_is_no_other_list() {
+fn gossip_peers_are_fallback_for_peers() {
     let list = ("GOSSIP_PEERS", "a:8001,b:8001");
     let listed = |variables: &[(&str, &str)]| {
         let options = environment(variables).unwrap().node_options();
@@ -126,7 +126,7 @@ fn gossip_addresses_lead_to_the_nodes_where_there_is_no_other_list() {
 }
 
 #[test]
-fn impossible_values_are_named_with_their_place_and_what_is_possible() {
+fn invalid_value_error_names_source_and_range() {
     for (name, text, message) in [
         ("GRPC_PORT", "abc", "grpc_port = \"abc\" (environment GRPC_PORT): a port is a number"),
         ("KVORUM_HTTP_PORT", "0", "a port is a number from 1 to 65535"),
@@ -150,7 +150,7 @@ fn impossible_values_are_named_with_their_place_and_what_is_possible() {
 }
 
 #[test]
-fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
+fn secret_loads_from_env_or_file_redacted() {
     let secret = "a secret of the cluster";
     let config = environment(&[("KVORUM_CLUSTER_SECRET", secret)]).unwrap();
     assert!(config.node_options().cluster_secret.is_some());
@@ -179,7 +179,7 @@ fn the_secret_comes_from_the_environment_or_a_file_and_is_never_shown() {
 }
 
 #[test]
-fn gossip_uses_the_number_of_the_http_port_unless_told_otherwise() {
+fn gossip_port_defaults_to_http_port() {
     let port = |variables| {
         let options = environment(variables).unwrap().node_options();
         assert_eq!(options.advertised.gossip_port, options.gossip_listen.port());
@@ -222,7 +222,7 @@ fn settings_that_do_not_go_together_are_refused() {
 }
 
 #[test]
-fn what_others_can_reach_needs_certificates_and_says_how_to_make_them() {
+fn public_bind_requires_certificates_with_hint() {
     let refusal = |variables: &[(&str, &str)]| environment(variables).unwrap_err().to_string();
     let bind = ("KVORUM_BIND", "10.0.0.1");
     let text = refusal(&[bind]);
@@ -252,7 +252,7 @@ fn a_container_advertises_its_host_name() {
 }
 
 #[test]
-fn files_with_mistakes_are_named_with_the_line_or_the_setting() {
+fn file_errors_name_line_or_setting() {
     for (text, message) in [
         ("grpc_port = 1\nhttp_port = \n", "line 2: "),
         ("\ngrpc_port =\u{a0}1\n", "no-break space"),
@@ -271,13 +271,13 @@ fn files_with_mistakes_are_named_with_the_line_or_the_setting() {
 }
 
 #[test]
-fn a_list_in_the_file_is_a_list_of_peers() {
+fn peers_accept_toml_array() {
     let (_file, given) = file("peers = [\"1=a:1\", \"2=b:2\"]\n");
     assert_eq!(Config::load(&given).unwrap().peers.len(), 2);
 }
 
 #[test]
-fn unknown_variables_with_our_prefix_are_told_and_do_no_harm() {
+fn unknown_prefixed_variables_only_warn() {
     let config = environment(&[
         ("KVORUM_BINDS", "10.0.0.1"),
         ("KVORUM_CONFIG", ""),
@@ -305,7 +305,7 @@ fn the_documents_are_in_step_with_the_table() {
 }
 
 #[test]
-fn the_example_is_a_valid_file_when_its_settings_are_taken_in() {
+fn uncommented_example_file_is_valid() {
     let live: String = example()
         .lines()
         .filter_map(|line| line.strip_prefix('#'))
@@ -318,7 +318,7 @@ fn the_example_is_a_valid_file_when_its_settings_are_taken_in() {
 }
 
 #[test]
-fn a_node_without_weight_is_a_gateway_and_needs_the_others() {
+fn zero_weight_means_gateway_and_needs_peers() {
     assert!(!Config::defaults().node_options().gateway);
     let alone = environment(&[("KVORUM_WEIGHT", "0")]).unwrap_err().to_string();
     assert!(alone.contains("needs the nodes of its cluster"), "{alone}");
@@ -329,7 +329,7 @@ fn a_node_without_weight_is_a_gateway_and_needs_the_others() {
 }
 
 #[test]
-fn eviction_takes_at_least_ten_seconds_or_is_off() {
+fn evict_after_under_ten_seconds_rejected_unless_zero() {
     for (text, seconds) in [("0", Some(0)), ("10s", Some(10)), ("1h", Some(3600)), ("9s", None)] {
         let config = environment(&[("KVORUM_EVICT_AFTER", text)]).ok();
         assert_eq!(config.map(|config| config.evict_after.as_secs()), seconds, "{text}");
@@ -371,7 +371,7 @@ fn values_are_read_as_people_write_them() {
 }
 
 #[test]
-fn a_mistyped_limit_is_refused_without_advice_to_drop_it() {
+fn mistyped_limit_rejected_without_remedy() {
     for (name, typos) in [
         (
             "KVORUM_MAX_DISK",
@@ -407,7 +407,7 @@ fn kubernetes_service_variables_are_ignored_without_a_warning() {
 }
 
 #[test]
-fn a_bom_neither_changes_a_cluster_secret_nor_invalidates_one() {
+fn bom_neither_alters_nor_invalidates_cluster_secret() {
     assert_eq!(
         parse::secret("\u{feff}sixteen letters!").unwrap(),
         parse::secret("sixteen letters!").unwrap()
@@ -417,7 +417,7 @@ fn a_bom_neither_changes_a_cluster_secret_nor_invalidates_one() {
 }
 
 #[test]
-fn only_a_busy_default_port_of_a_node_with_a_local_peer_moves() {
+fn only_busy_default_port_moves_with_local_peer() {
     let holder = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let busy = holder.local_addr().unwrap().port();
     let chosen = |peers, resp_port| {

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_sets_both_fences_and_waits_for_a_dead_source_only_to_hand_over() {
+    fn move_awaits_dead_source_only_for_handoff() {
         let view = view(&[1, 2, 4], &[]);
         let stages: Vec<_> =
             std::iter::successors(Some(moving(MoveStage::Joint)), |old| step(old, &view, &[]))
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn no_barrier_passes_without_a_fenced_majority_whoever_is_abandoned() {
+    fn barrier_needs_fenced_majority_despite_abandoned_nodes() {
         for stage in [MoveStage::Joint, MoveStage::CatchUp, MoveStage::Swap, MoveStage::Fenced] {
             assert_eq!(step(&moving(stage), &view(&[1, 4], &[2]), &[2, 3]), None);
             assert_eq!(step(&moving(stage), &view(&[1, 2, 3], &[4]), &[]), None);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_target_or_an_unavailable_next_set_rolls_the_move_back() {
+    fn lost_target_or_next_quorum_rolls_back_move() {
         let back = Some(Assignment { version: 6, ..Assignment::initial(ids(&[1, 2, 3])) });
         for stage in [MoveStage::Joint, MoveStage::Fenced] {
             assert_eq!(step(&moving(stage), &view(&[1, 2, 3], &[]), &[4]), back);
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_of_two_replicas_ends_when_the_retained_one_is_abandoned() {
+    fn two_replica_move_ends_when_retained_replica_abandoned() {
         let copying =
             Assignment { current: ids(&[1, 2]), next: ids(&[1, 4]), ..moving(MoveStage::CatchUp) };
         let cleaning = Assignment {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_keeps_every_survivor_and_forces_only_if_writes_may_be_lost() {
+    fn recovery_keeps_survivors_forces_only_on_possible_loss() {
         let run = |stage, view: ClusterView| {
             let new = recover(PARTITION, &moving(stage), &view, ids(&[7])[0], 9).unwrap();
             assert!(is_merging(&new));

@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_round_trip_and_a_partial_one_is_refused() {
+    fn operations_round_trip_and_reject_truncation() {
         let version = Version { hlc: Hlc(7), writer: Writer(8) };
         let header = Header {
             version,

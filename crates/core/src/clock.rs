@@ -87,7 +87,7 @@ mod tests {
     use crate::NodeId;
 
     #[test]
-    fn a_reading_from_the_future_affects_only_the_versions_that_must_exceed_it() {
+    fn future_timestamp_affects_only_dependent_versions() {
         let now_ms = 1_700_000_000_000;
         let future = Hlc::from_wall_ms(now_ms + 86_400_000);
         let mut clock = HybridClock::new(Writer::default(), future);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn no_reading_is_stamped_twice_when_time_reaches_those_from_the_future() {
+    fn timestamps_stay_unique_when_time_catches_up() {
         let now_ms = 1_700_000_000_000;
         let soon = Hlc::from_wall_ms(now_ms + 5000);
         let mut clock = HybridClock::new(Writer::default(), soon);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn it_never_goes_back_when_the_wall_clock_does() {
+    fn monotonic_when_wall_clock_goes_back() {
         let writer = Writer::new(NodeId::new(3).unwrap(), 1);
         let mut clock = HybridClock::new(writer, Hlc::default());
         let first = clock.tick(1_700_000_000_000);

@@ -579,7 +579,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_are_little_endian_and_a_short_read_consumes_nothing() {
+    fn little_endian_and_short_read_consumes_nothing() {
         let mut reader = Reader::new(&[1, 2, 3, 4, 5, 6, 7]);
         assert_eq!(reader.u16(), Ok(0x0201));
         assert_eq!(reader.u64(), Err(TRUNCATED));
@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placement_that_no_keyspace_uses_yet_is_not_lost() {
+    fn unused_placement_survives_round_trip() {
         let nodes = vec![NodeId::FIRST];
         let placement = Placement::new(vec![nodes.clone(); 2]).unwrap();
         let layout = Layout::new(1, nodes, Vec::new(), vec![placement]).unwrap();

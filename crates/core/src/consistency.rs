@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_without_meaning_is_refused_with_those_that_have_one() {
+    fn unsupported_level_error_lists_valid_levels() {
         let read = Op::Get { key: "k".into(), want: Want::Value };
         let write = Op::Delete { key: "k".into() };
         let known = |mode, op: &Op| {

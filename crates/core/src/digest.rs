@@ -148,7 +148,7 @@ mod tests {
 
     /// Nodes of different builds compare these hashes.
     #[test]
-    fn hashes_do_not_change_between_versions_of_the_program() {
+    fn hashes_are_stable_across_releases() {
         assert_eq!(key_hash(SEED, b"key"), 2_716_753_337_528_975_820);
         assert_eq!(hash(SEED, KeyspaceId::DEFAULT, b"key", &header()), 7_911_424_934_520_993_067);
     }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_divided_when_a_bucket_would_hold_too_many() {
+    fn slot_splits_when_bucket_would_overflow() {
         assert_eq!([0, 1, 32, 33, 256, 257].map(bits_for), [0, 0, 0, 3, 3, 6]);
         assert_eq!([32 << 6, (32 << 6) + 1, usize::MAX].map(bits_for), [6, 9, 9]);
     }

@@ -194,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_segment_version_waits_for_the_highest_feature_level() {
+    fn newest_segment_version_needs_highest_feature_level() {
         assert_eq!(segment_version(FEATURE_LEVELS.1), SEGMENT.current);
         assert!(segment_version(FEATURE_LEVELS.1 - 1) < SEGMENT.current);
         assert_eq!(segment_version(FEED_LEVEL), 8, "a4e0787 reads no later version");
     }
 
     #[test]
-    fn released_versions_stay_readable_and_later_ones_are_unknown() {
+    fn released_versions_accepted_and_newer_rejected() {
         for &(_, _, replicated, local) in GENERATIONS {
             for (format, &version) in
                 REPLICATED.iter().zip(replicated).chain(LOCAL.iter().zip(local))

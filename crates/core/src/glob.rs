@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_literal_prefix_ends_at_the_first_special_byte() {
+    fn literal_prefix_ends_at_first_metacharacter() {
         for (pattern, prefix) in [("user:*", "user:"), ("*", ""), ("a\\*", "a"), ("key", "key")] {
             assert_eq!(literal_prefix(pattern.as_bytes()), prefix.as_bytes());
         }

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn every_slot_lies_in_exactly_the_partition_that_claims_it() {
+    fn every_slot_maps_to_owning_partition() {
         for partitions in [1, 16, 256, 16384] {
             let layout = layout(partitions);
             for slot in (0..SLOTS).filter_map(Slot::new) {
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn no_keyspace_has_an_id_that_is_reserved_or_taken() {
+    fn rejects_reserved_or_duplicate_keyspace_ids() {
         let refused = |ids: &[KeyspaceId]| with_keyspaces(1, ids).is_err();
         assert!(refused(&[KeyspaceId::LOCAL]));
         assert!(refused(&[KeyspaceId::DEFAULT, KeyspaceId::RAFT]));

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_needs_its_class_and_its_kind_of_channel() {
+    fn message_needs_class_and_channel_flags() {
         let one = Notification { event: NotifyEvent::HSet, key: "k".into() };
         let messages = |flags| Vec::from_iter(NotifyFlags::parse(flags).unwrap().messages(3, &one));
         assert_eq!(messages("Kh"), [("__keyspace@3__:k".into(), "hset".into())]);
@@ -245,7 +245,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_is_read_back_and_stays_within_its_weight(
+        fn record_round_trips_within_its_weight(
             drawn in prop::collection::vec((prop::sample::select(EVENTS), "[ab]|c{200}"), 0..20),
         ) {
             let all = drawn.into_iter().map(|(event, key)| Notification { event, key: key.into() });

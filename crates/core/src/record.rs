@@ -168,7 +168,7 @@ mod tests {
     use crate::Writer;
 
     #[test]
-    fn only_what_shows_nothing_any_more_may_be_purged() {
+    fn only_old_tombstones_and_expired_values_are_purgeable() {
         let now = 1_700_000_000_000;
         let horizon = Hlc::from_wall_ms(now);
         let version = |hlc| Version { hlc, writer: Writer(1) };

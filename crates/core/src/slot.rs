@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_crc_matches_its_bitwise_definition_at_every_length() {
+    fn crc_matches_bitwise_reference_at_every_length() {
         let bytes: Vec<u8> = (0..=255_u8).map(|n| n.wrapping_mul(167)).collect();
         let mut crc = 0_u16;
         for (len, &byte) in bytes.iter().enumerate() {

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_encoding_with_a_bom_gives_the_same_text() {
+    fn all_bom_encodings_decode_identically() {
         let marked = "\u{feff}pässword 🔑\r\n";
         let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
         let files: [Vec<u8>; 3] = [marked.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_and_endless_input_are_refused_with_the_cause() {
+    fn rejects_bad_encodings_and_endless_input() {
         for (bytes, cause) in [
             (&b"a\n\xe4"[..], "line 2 is not valid UTF-8"),
             (b"\xff\xfea", "not valid UTF-16"),

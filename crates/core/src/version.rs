@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_form_round_trips_and_sorts_like_the_version() {
+    fn text_form_round_trips_and_preserves_order() {
         let older = Version { hlc: Hlc::from_wall_ms(1_700_000_000_000), writer: Writer(7) };
         let newer = Version { hlc: older.hlc.next(), writer: Writer(1) };
         assert!(older < newer);

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_index_has_no_room_and_its_limit_outlasts_an_aborted_move() {
+    fn index_limit_estimate_survives_aborted_move() {
         let mut room = IndexRoom::default();
         let mut estimate = |live_bytes, index_bytes| {
             room.estimate(&Stats {

@@ -53,7 +53,7 @@ fn put(n: u8, batch: &mut dyn Batch) -> io::Result<()> {
 }
 
 #[test]
-fn transactions_are_whole_ordered_and_there_after_a_restart() {
+fn transactions_are_atomic_ordered_and_durable() {
     let directory = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
     for opener in all(directory.path()) {
@@ -184,7 +184,7 @@ fn used_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn a_flipped_bit_in_the_files_of_a_library_loses_nothing() {
+fn bit_flip_in_engine_files_loses_nothing() {
     for trial in 0..30 {
         let directory = tempfile::tempdir().unwrap();
         let engine = &all(directory.path())[trial % 3];
@@ -254,7 +254,7 @@ fn a_long_read_keeps_nobody_from_reading() {
 }
 
 #[test]
-fn redb_is_read_while_and_after_a_transaction_finds_the_disk_full() {
+fn redb_stays_readable_on_full_disk() {
     let disk = SimDisk::new();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let engine = Redb { cache_bytes: 64 << 10 }.open(&shared, false).unwrap();
@@ -286,7 +286,7 @@ fn resident() -> usize {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_transaction_of_fjall_is_not_held_in_memory() {
+fn fjall_transaction_is_not_buffered_in_memory() {
     let directory = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
     let opener = Fjall { path: directory.path().join("fjall"), cache_bytes: CACHE as u64 };
@@ -305,7 +305,7 @@ fn a_transaction_of_fjall_is_not_held_in_memory() {
 }
 
 #[test]
-fn a_corrupted_file_is_an_error_and_no_panic() {
+fn corrupt_file_errors_without_panic() {
     let directory = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
     let opener = Sqlite { path: directory.path().join("sqlite"), cache_bytes: CACHE };

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_directory_is_found_and_refused_to_others_until_it_is_given_back() {
+    fn claim_is_discoverable_and_exclusive_until_released() {
         let directory = tempfile::tempdir().unwrap();
         let claim = Claim::take(directory.path()).unwrap();
         assert_eq!(running_in(directory.path()), None);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_description_of_a_cluster_that_was_killed_is_ignored() {
+    fn stale_description_of_killed_cluster_ignored() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join(LOCK), "").unwrap();
         let text = serde_json::to_vec(&cluster(directory.path())).unwrap();

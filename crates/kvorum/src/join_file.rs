@@ -178,7 +178,7 @@ ZW5fc2VjcmV0IjpudWxsfX1ku62v
     }
 
     #[test]
-    fn a_file_is_read_however_its_white_space_was_changed() {
+    fn decoding_tolerates_whitespace_changes() {
         let written = sample().encode().unwrap();
         assert!(written.ends_with(FORMAT_1), "{written}");
         for text in [

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_key_is_one_that_a_node_takes_and_another_each_time() {
+    fn generated_keys_are_valid_and_distinct() {
         let one = new().unwrap();
         let other = new().unwrap();
         assert_ne!(one, other);

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn examples_are_shown_line_by_line_and_remarks_as_text() {
+    fn examples_render_verbatim_and_notes_as_paragraphs() {
         let page = notes("Examples:\n  kvorum a\n  kvorum b -- c\n\nOne\nremark.\n\nAnother.");
         let expected = ".SH NOTES\nOne\nremark.\n.PP\nAnother.\n\
                         .SH EXAMPLES\n.nf\nkvorum a\nkvorum b \\-\\- c\n.fi\n";

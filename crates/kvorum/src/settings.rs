@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_stands_alone_and_takes_nothing_from_what_follows() {
+    fn switch_does_not_consume_next_argument() {
         let switch = settings().iter().find(|setting| setting.switch).unwrap();
         let line = ["kvorum", &format!("--{}", switch.flag()), "--grpc-port", "1"];
         let flags = flags_of(&line);

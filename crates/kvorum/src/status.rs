@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_mentioned_from_two_weeks_before_its_end_on() {
+    fn warns_two_weeks_before_certificate_expiry() {
         let now = SystemTime::UNIX_EPOCH + 100 * EXPIRES_SOON;
         let said = |until| {
             let status = NodeStatus { certificate_until: Some(until), ..serving() };
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_node_is_told_and_no_problem() {
+    fn pending_hints_are_shown_but_not_problems() {
         let waiting = vec![Waiting { node: 2, keys: 7, bytes: 2048, dirty_slots: 3 }];
         let rows = [row(1, Some(NodeStatus { waiting, ..serving() }))];
         assert_eq!(problems(&rows), []);
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_counted_as_the_best_connected_node_sees_them() {
+    fn partition_counts_come_from_best_connected_node() {
         let view = |unavailable, quorum_lost| {
             let mut health = PartitionHealth::default();
             (health.total, health.under_replicated) = (16, 16);

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_find_the_local_cluster_or_the_default_port() {
+    fn defaults_to_local_cluster_or_default_port() {
         assert_eq!(choose(nodes(), None, false).unwrap(), ["grpc1", "grpc2"]);
         assert_eq!(choose(nodes(), Some(2), true).unwrap(), ["resp2"]);
         assert_eq!(choose(None, None, false).unwrap(), ["127.0.0.1:50051"]);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_exist_is_wrong_usage() {
+    fn unknown_node_is_usage_error() {
         assert!(choose(nodes(), Some(3), false).unwrap_err().to_string().contains("are 1, 2"));
         assert!(choose(None, Some(1), false).is_err());
     }

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_a_line_and_one_that_is_gone_no_figures() {
+    fn down_node_has_row_without_statistics() {
         let pulse = Pulse { reads: 120, p99: Duration::from_micros(2345), ..Pulse::default() };
         let node = NodeInfo {
             id: 1,

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_use_of_a_feature_waits_for_the_first_report() {
+    async fn first_feature_use_awaits_first_report() {
         let keyspace = Keyspace {
             id: KeyspaceId::DEFAULT,
             name: "default".into(),

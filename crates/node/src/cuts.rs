@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_is_silence_and_what_it_held_back_arrives_afterwards() {
+    async fn cut_link_delays_data_until_healed() {
         let peer = NodeId::new(2).unwrap();
         let cuts = Cuts::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

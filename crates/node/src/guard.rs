@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_to_plain_http_has_the_length_it_says() {
+    fn plain_http_response_has_correct_content_length() {
         let answer = std::str::from_utf8(plain_answer(ListenerKind::Http)).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{head}");
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_that_know_the_secret_greet_each_other_and_clients_pass_by() {
+    async fn shared_secret_authenticates_nodes_but_not_clients() {
         let secrets = |text: &'static str| {
             let current = kvorum_cluster::membership::Secret::new(text.into()).unwrap();
             Guard::Secret(Arc::new(Secrets { current, former: None }))

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_inbox_lets_others_wait_until_it_is_worked_off() {
+    async fn full_inbox_applies_backpressure_until_released() {
         let inbox = Inbox::default();
         inbox.push(frame(CAPACITY_BYTES));
         inbox.capacity().await;

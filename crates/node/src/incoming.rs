@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_without_a_place_is_told_so_and_a_freed_place_is_given_again() {
+    async fn connection_limit_rejects_until_slot_is_freed() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut incoming = Incoming::new("test", listener, 1, b"full\n");
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_has_no_more_connections_than_it_may() {
+    async fn per_address_connection_limit_is_enforced() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut incoming = Incoming::new("test", listener, 9, b"full\n").per_address(1);

@@ -135,7 +135,7 @@ mod tests {
     const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191A1B1C1D1E1F";
 
     #[test]
-    fn a_key_is_64_digits_and_no_error_repeats_them() {
+    fn parses_hex_keys_without_leaking_them() {
         let bytes: [u8; 32] = std::array::from_fn(|at| at as u8);
         assert_eq!(MasterKeySource::parse(KEY).unwrap(), [MasterKey::new(&bytes)]);
         assert_eq!(MasterKeySource::parse(&format!(" {KEY}\n{KEY}\n")).unwrap().len(), 2);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn keys_come_from_files_and_commands_and_an_error_names_the_setting() {
+    async fn loads_keys_from_file_or_command() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, KEY).unwrap();
         let path = file.path().to_owned();

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_empty_while_it_is_not_known_and_ipv6_has_brackets() {
+    fn advertised_address_handles_unknown_and_ipv6() {
         let at = |host: &str, grpc_port| {
             Advertised { host: host.to_owned(), grpc_port, ..Advertised::default() }.grpc()
         };

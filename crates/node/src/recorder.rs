@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn each_executed_operation_of_a_batch_is_counted_logged_and_traced() {
+    fn executed_batch_operations_are_recorded_individually() {
         let (tracer, mut spans) = Tracer::new(1.0, "resp").unwrap();
         let mut recorder = Recorder::new(1, Some(tracer));
         let get = |key: &'static str| Op::Get { key: key.into(), want: Want::Value };

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn about_as_many_requests_are_traced_as_was_asked_for() {
+    fn sampling_follows_configured_ratio() {
         let traced = |ratio| {
             let (tracer, _spans) = Tracer::new(ratio, "resp").unwrap();
             (0..10_000).filter_map(|_| tracer.sample("http")).count()
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_drops_spans_until_some_are_taken() {
+    async fn full_queue_drops_spans_until_drained() {
         let (tracer, mut spans) = Tracer::new(1.0, "resp").unwrap();
         let context = tracer.sample("http").unwrap();
         let fit = QUEUED_BYTES / span(context).weight();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_runs_within_a_span_knows_it_and_nothing_else_does() {
+    async fn span_context_is_visible_only_in_scope() {
         let (tracer, _spans) = Tracer::new(1.0, "resp").unwrap();
         let context = tracer.within(1, 2, "http");
         assert_eq!(context.scope(async { SpanContext::current() }).await, Some(context));

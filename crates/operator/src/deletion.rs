@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_record_is_due_only_if_its_resource_went_while_its_crd_stayed() {
+    async fn due_only_when_resource_deleted_and_crd_remains() {
         let uid = |uid| json!({"uid": uid});
         assert!(is_due(Value::Null, uid("d1")).await);
         assert!(is_due(uid("r2"), uid("d1")).await);

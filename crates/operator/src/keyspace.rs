@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn local_levels_are_set_and_regions_that_left_the_spec_are_cleared() {
+    fn sets_local_consistency_and_clears_dropped_regions() {
         let mut actual = existing();
         actual.regions.insert("eu".into(), 3);
         let spec = spec(json!({"readConsistency": "local_one"}));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_resource_does_not_take_over_a_managed_keyspace() {
+    fn second_resource_cannot_claim_managed_keyspace() {
         let mut all = ["a", "b"].map(|name| KvorumKeyspace::new(name, spec(json!({"name": "x"}))));
         all[1].status = Some(Status { id: Some(7), ..Status::default() });
         assert_eq!((rival(&all[0], &all), rival(&all[1], &all)), (Some("b".into()), None));

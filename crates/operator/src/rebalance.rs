@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_ends_with_the_state_of_its_node() {
+    fn command_phase_follows_node_state() {
         for (action, state, vacant, phase) in [
             (Action::Drain, "draining", false, Phase::Running),
             (Action::Drain, "draining", true, Phase::Succeeded),

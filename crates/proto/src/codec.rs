@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_message_is_encoded_into_a_buffer_of_its_size() {
+    fn large_message_gets_exactly_sized_buffer() {
         #[derive(Message)]
         struct Values {
             #[prost(bytes = "vec", repeated, tag = "1")]

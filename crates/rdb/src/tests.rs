@@ -44,7 +44,7 @@ fn a_file_has_what_its_server_says() {
 }
 
 #[test]
-fn a_small_limit_skips_large_elements_and_no_key() {
+fn size_limit_skips_elements_but_not_keys() {
     for name in SERVERS.into_iter().filter(|name| !name.ends_with("cluster")) {
         let all = describe(&fixture(name), LIMIT).unwrap();
         let limited = describe(&fixture(name), 128).unwrap();

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_a_lost_write_and_a_doubled_one_are_noticed() {
+    fn detects_stale_reads_lost_and_duplicate_writes() {
         let stale =
             [answered(1, 2, Write(1)), answered(3, 4, Write(2)), answered(5, 6, Read(Some(1)))];
         assert!(!holds(&stale));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_answer_may_happen_late_or_never() {
+    fn unanswered_operation_may_apply_late_or_never() {
         let before = answered(2, 3, Read(None));
         let after = answered(4, 5, Read(Some(1)));
         assert!(holds(&[unanswered(1, Write(1)), before.clone(), after.clone()]));

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_faster_node_is_asked_first_until_its_queue_outweighs_that() {
+    fn faster_node_is_preferred_until_overloaded() {
         let mut pace = Pace::default();
         let now = Mono(1_000_000);
         assert_eq!(first(&pace, [0, 0], now), 0, "nothing is known");
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_avoided_and_tried_again_after_a_while() {
+    fn silent_node_is_avoided_then_retried() {
         let mut pace = Pace::default();
         let mut now = Mono(1_000_000);
         for peer in [2, 3] {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_grows_the_steps_of_a_transfer_and_one_slow_sample_does_not() {
+    fn transfer_step_scales_with_rtt_ignoring_outliers() {
         let mut pace = Pace::default();
         let nearby = ScanLimit { items: 1, bytes: 10 };
         for millis in [1, 900] {

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_quorum_needs_both_of_two_disjoint_sets_of_the_largest_size() {
+    fn joint_quorum_needs_both_maximal_disjoint_sets() {
         let members: Vec<NodeId> = (1..=16).filter_map(NodeId::new).collect();
         let mut quorum = Quorum::new(16, Rule::new([MemberSet(0xff), MemberSet(0xff00)], |_| 5));
         members[..12].iter().for_each(|node| quorum.accept(&members, *node));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_strangers_and_repeated_answers_do_not_count() {
+    fn non_member_and_duplicate_replies_are_ignored() {
         let members = members();
         let mut quorum = Quorum::new(3, Rule::new([MemberSet(0b111), MemberSet::EMPTY], |_| 2));
         quorum.accept(&members, members[0]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_impossible_once_too_few_members_are_left() {
+    fn impossible_once_too_few_members_remain() {
         let members = members();
         let mut quorum = Quorum::new(3, Rule::new([MemberSet(0b111), MemberSet::EMPTY], |_| 2));
         quorum.refuse(&members, members[0]);

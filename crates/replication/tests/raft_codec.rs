@@ -13,7 +13,7 @@ fn an_unknown_enum_value_is_a_decoding_error() {
 
 /// The reason why deny.toml ignores RUSTSEC-2024-0437.
 #[test]
-fn nested_groups_are_a_decoding_error_and_not_a_stack_overflow() {
+fn nested_groups_fail_decoding_without_stack_overflow() {
     // The tags that start and end a group in the unknown field 15.
     let groups = |depth| [vec![0x7b; depth], vec![0x7c; depth]].concat();
     assert!(ConfChangeV2::parse_from_bytes(&groups(1)).is_ok());

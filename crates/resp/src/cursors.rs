@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_resumes_after_its_key_or_at_the_start_of_its_slot() {
+    fn resumes_after_key_or_at_slot_start() {
         let mut cursors = Cursors::default();
         for slot in [slot(0), slot(16383)] {
             let number = cursors.issue(KEYSPACE, slot, Some(b"k"), &SlotSet::all());
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_cursors_are_searched_for_and_impossible_ones_are_refused() {
+    fn resume_searches_unknown_and_rejects_invalid() {
         let mut cursors = Cursors::default();
         let number = cursors.issue(KEYSPACE, slot(7), Some(b"key"), &SlotSet::all());
         let search = Some(Resume::Search(slot(7), key_id(b"key")));

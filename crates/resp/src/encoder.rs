@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn each_version_has_its_own_nulls_maps_and_texts() {
+    fn nulls_maps_and_text_follow_resp_version() {
         let write = |out: &mut Encoder| {
             out.map(1);
             out.null();

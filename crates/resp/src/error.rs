@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn every_error_has_its_code_and_says_what_was_executed() {
+    fn replies_carry_code_and_execution_outcome() {
         for (error, code) in table() {
             let reply = ErrorReply::from(&error);
             assert_eq!(reply.code, code, "{error:?}");

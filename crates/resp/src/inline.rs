@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn words_quotes_and_escapes_are_read_as_redis_reads_them() {
+    fn quotes_and_escapes_parse_like_redis() {
         for (line, expected) in [
             ("", Some(vec![])),
             ("  get \t key ", Some(vec!["get", "key"])),

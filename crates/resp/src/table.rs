@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_for_users_names_every_command_and_says_which_are_refused() {
+    fn docs_list_every_command_and_mark_strong_only() {
         let page = include_str!("../../../docs/protocols.md");
         for command in COMMANDS.iter() {
             let name = format!("`{}`", command.name.to_uppercase());

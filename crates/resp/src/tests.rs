@@ -226,7 +226,7 @@ fn repetition(text: &str) -> Option<(Vec<u8>, &str)> {
 }
 
 #[test]
-fn every_dialogue_goes_as_written_however_its_bytes_are_split() {
+fn dialogues_pass_with_any_chunk_size() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/dialogues");
     let mut count = 0;
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -245,7 +245,7 @@ fn every_dialogue_goes_as_written_however_its_bytes_are_split() {
 }
 
 #[test]
-fn replies_follow_the_order_of_the_commands_when_answers_do_not() {
+fn replies_keep_order_despite_reordered_completions() {
     let world = World::new();
     let sent = "SET a 1\r\nGET a\r\nPING\r\nDEL a b\r\nMGET a b\r\nFOO\r\nGET a\r\nWAIT 1 0\r\n";
     let replies = talk(&world, sent.as_bytes());
@@ -257,7 +257,7 @@ fn replies_follow_the_order_of_the_commands_when_answers_do_not() {
 }
 
 #[test]
-fn in_a_strong_keyspace_reads_and_writes_do_not_overtake_each_other() {
+fn strong_pipeline_preserves_read_write_order() {
     let world = World::new();
     let mut connection = Connection::open(&mut protocol(6379, Authenticator::open()));
     connection.receive(b"", &world);
@@ -283,7 +283,7 @@ fn in_a_strong_keyspace_reads_and_writes_do_not_overtake_each_other() {
 }
 
 #[test]
-fn in_an_eventual_keyspace_commands_on_one_key_do_not_overtake_each_other() {
+fn eventual_pipeline_preserves_per_key_order() {
     let world = World::new();
     let mut connection = Connection::open(&mut protocol(6379, Authenticator::open()));
     connection.receive(b"SELECT 1\r\n", &world);
@@ -303,7 +303,7 @@ fn in_an_eventual_keyspace_commands_on_one_key_do_not_overtake_each_other() {
 }
 
 #[test]
-fn a_transaction_is_one_request_with_its_watched_versions() {
+fn transaction_is_one_request_with_watched_versions() {
     let world = World::new();
     talk(&world, b"WATCH {t}a\r\nMULTI\r\nSET {t}a 1\r\nINCR {t}b\r\nEXEC\r\n");
     let seen = world.seen.borrow();
@@ -312,7 +312,7 @@ fn a_transaction_is_one_request_with_its_watched_versions() {
 }
 
 #[test]
-fn a_transaction_over_several_slots_is_refused_as_soon_as_that_is_known() {
+fn cross_slot_transaction_is_rejected_early() {
     let world = World::new();
     let queued = talk(&world, b"MULTI\r\nSET a 1\r\nSET b 1\r\nEXEC\r\nGET a\r\n");
     let lines: Vec<&str> = queued.split("\\r\\n").collect();
@@ -374,7 +374,7 @@ fn a_long_pipeline_is_executed_within_its_limits() {
 }
 
 #[test]
-fn a_client_that_does_not_read_gets_no_more_commands_executed() {
+fn unread_replies_pause_command_execution() {
     let world = World::new();
     let mut connection = Connection::open(&mut protocol(6379, Authenticator::open()));
     let value = "v".repeat(100_000);
@@ -431,7 +431,7 @@ fn the_chosen_consistency_goes_with_every_request() {
 }
 
 #[test]
-fn a_large_value_is_stored_whole_and_a_larger_one_not_at_all() {
+fn value_size_limit_is_exact() {
     let world = World::new();
     world.max_value.set(200_000);
     for (len, stored) in [(199_999, true), (200_000, true), (200_001, false)] {

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_beyond_the_burst_is_paid_with_a_bounded_pause() {
+    fn exceeding_burst_causes_bounded_pause() {
         let budget = TimeBudget::default();
         let at = |ms| Mono(0) + Duration::from_millis(ms);
         let pause_ms = |ms| budget.pause(at(ms)).map(|pause| pause.as_millis());

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_on_a_lost_node_depends_on_its_replicas_and_on_the_majority() {
+    fn lost_node_advice_depends_on_replicas_and_quorum() {
         let down = |id| NodeObservation { answers: false, ..well(id) };
         assert_eq!(problems(&[well(1), NodeObservation { vacant: true, ..down(2) }]), []);
         assert!(problems(&[well(1), well(2), down(3)])[0].advice.contains("cluster remove"));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_secret_is_blamed_on_the_minority_whichever_node_was_asked() {
+    fn secret_mismatch_blames_minority() {
         let other = |id| NodeObservation { other_secret: true, ..well(id) };
         let blamed = |nodes: &[NodeObservation]| -> Vec<u32> {
             problems(nodes).iter().map(|problem| problem.node).collect()
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_is_advised_only_for_a_rebuild_that_can_finish() {
+    fn advises_waiting_only_if_rebuild_can_finish() {
         let rebuilding = || NodeObservation { rebuilding: 7, ..well(2) };
         assert!(problems(&[rebuilding()])[0].advice.starts_with("wait"));
         for (node, cause) in [
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_a_node_from_its_part_is_told() {
+    fn reports_why_node_is_unhealthy() {
         for (node, expected) in [
             (
                 NodeObservation { answers: false, grpc: String::new(), ..well(2) },

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_json_has_no_controls_and_keeps_its_meaning() {
+    fn json_round_trips_without_control_characters() {
         let all: String = ('\0'..'\u{3000}').collect();
         let escaped = text(&serde_json::to_vec(&all).unwrap());
         assert!(!escaped.contains(char::is_control));

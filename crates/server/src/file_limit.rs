@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_leave_a_quarter_of_the_files_to_the_store() {
+    fn connections_leave_quarter_of_descriptors_to_store() {
         assert_eq!(share(1024, 10_000), Ok(192));
         assert_eq!(share(1 << 20, 10_000), Ok(10_000));
         assert_eq!(share(u64::MAX, 7), Ok(7));

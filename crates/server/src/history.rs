@@ -68,7 +68,7 @@ mod tests {
     use crate::backend::memory::Memory;
 
     #[test]
-    fn ten_minutes_are_kept_of_the_nodes_that_were_alive() {
+    fn keeps_ten_minutes_of_live_node_samples() {
         let memory = Memory::new();
         memory.change_status(|status| status.nodes[2].standing = MemberState::Suspect);
         let backend: &dyn Backend = &*memory;

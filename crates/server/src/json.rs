@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn values_of_every_kind_come_back_as_they_were_sent() {
+    async fn values_of_every_type_round_trip() {
         let json = interface();
         let say = async |action: &str, rest: &str| {
             let token = token();

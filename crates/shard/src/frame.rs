@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_frame_opens_to_what_was_put_in() {
+    fn seal_and_open_round_trip() {
         for count in [0, 1, 5] {
             let (header, frame) = frame(count);
             let (opened, body) = open(frame).unwrap();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_does_not_match_the_envelopes_is_refused() {
+    fn envelope_count_mismatch_is_rejected() {
         let (_, frame) = frame(2);
         let (_, body) = open(frame).unwrap();
         let mut envelopes = Vec::new();

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_are_released_in_order_and_never_before_their_lsn() {
+    fn effects_release_in_order_once_lsn_is_durable() {
         let mut held = Held::default();
         held.hold(Lsn(1), 10, effect(1));
         held.hold(Lsn(3), 10, effect(3));

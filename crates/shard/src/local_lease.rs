@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_counts_once_the_peers_metadata_is_adopted() {
+    fn answer_counts_after_adopting_peer_metadata() {
         let peer = NodeId::new(2).unwrap();
         let sent = Now { mono: Mono(1), wall_ms: 1 };
         let mut contacts = Contacts::default();

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hit_is_the_right_value_and_memory_stays_within_the_limit() {
+    fn hits_are_correct_and_memory_is_bounded() {
         for limit in [0, 100, 512, 7000, 100_000] {
             let mut cache = ValueCache::new(limit);
             let mut random = limit;

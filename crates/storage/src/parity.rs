@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_one_block_is_rebuilt_and_two_are_left_alone() {
+    fn repairs_one_bad_block_but_not_two() {
         for len in [1, BLOCK - CHECKSUM, BLOCK - CHECKSUM + 1, 3 * BLOCK] {
             let mut stripe: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
             append(&mut stripe, BLOCK, 5);

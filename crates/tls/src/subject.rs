@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_holder_is_read_as_it_is_written_and_nothing_else_is_one() {
+    fn uri_round_trips_and_rejects_malformed_input() {
         for uri in ["spiffe://kvorum/node/node-1", "spiffe://a.b/user/alice"] {
             assert_eq!(Subject::of_uri(uri).unwrap().uri(), uri);
         }

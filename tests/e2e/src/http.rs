@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_with_a_length_and_in_chunks_are_understood() {
+    fn parses_content_length_and_chunked_responses() {
         let plain =
             parse(b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\nX-A: b\r\n\r\nno").unwrap();
         assert_eq!((plain.status, plain.text().as_str()), (404, "no"));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_are_cut_or_no_http_are_not_taken() {
+    fn rejects_truncated_and_malformed_responses() {
         for text in ["", "-ERR what\r\n", "HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nab"] {
             assert_eq!(parse(text.as_bytes()), None, "{text:?}");
         }

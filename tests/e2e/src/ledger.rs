@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_acknowledged_value_is_right_and_older_ones_are_not() {
+    fn only_last_acknowledged_value_is_valid() {
         let entry = written(&[Outcome::Acknowledged, Outcome::Acknowledged]);
         let judge = |number| entry.judge(Some(&entry.value(number)), entry.acknowledged());
         assert_eq!(judge(2), Ok(2));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_unknown_outcome_may_be_there_or_not() {
+    fn indeterminate_write_may_be_present_or_absent() {
         let entry = written(&[Outcome::Acknowledged, Outcome::Unknown]);
         assert!(entry.is_doubtful());
         for number in [1, 2] {

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ports_of_a_node_are_all_different_and_free() {
+    fn node_ports_are_distinct_and_free() {
         let block = PortBlock::take();
         for (_, port) in block.of(1).all().into_iter().chain(block.of(2).all()) {
             assert!(TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());

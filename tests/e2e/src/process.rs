@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_ends_with_the_value_that_owns_it() {
+    fn drop_kills_child_process() {
         let process = Process::start(Command::new("sleep").arg("600"));
         let id = process.id();
         assert!(is_running(id));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_asked_to_stop_tells_how_it_ended() {
+    fn stop_and_wait_return_exit_status() {
         let process = Process::start(Command::new("sleep").arg("600"));
         assert_eq!(process.stop().code(), None, "ended by the signal");
         let process = Process::start(Command::new("sh").args(["-c", "exit 78"]));

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_sent_in_one_go_and_answered_in_order() {
+    fn pipeline_returns_replies_in_order() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let expected = b"*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\n";

@@ -36,7 +36,7 @@ fn an_index_on_disk_is_upgraded_under_load() {
 }
 
 #[test]
-fn a_restore_through_the_old_release_revives_no_user_and_refuses_to_on_request() {
+fn restore_through_old_release_never_revives_users() {
     let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
     let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);
     let mut cluster = plan.with("cluster_secret", secret).prepare();

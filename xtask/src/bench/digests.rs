@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_added_time_is_shown_beside_a_put_and_beside_a_set_on_all_nodes() {
+    fn overhead_shown_relative_to_put_and_set() {
         let page = format!("x\n{CHEAPEST} 168k (7.5) | 90.0k (12.0) | 0.62 |\ny\n");
         let text = render(&[("a new key".to_owned(), [500.0, 525.0])], &page).unwrap();
         assert_eq!(text.lines().last(), Some("| a new key | 500 | 525 | 5.0 % | 1.0 % |"));
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_without_the_time_of_a_set_is_an_error() {
+    fn page_without_set_time_is_error() {
         assert!(render(&[("a new key".to_owned(), [500.0, 525.0])], "").is_err());
     }
 }

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_gap_of_a_key_counts_and_so_does_one_that_does_not_end() {
+    fn longest_gap_per_key_includes_unfinished_gap() {
         let zero = Instant::now();
         let at = |ms| zero + Duration::from_millis(ms);
         let writes = [(at(0), at(10)), (at(90), at(110)), (at(120), at(400)), (at(401), at(402))];

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_found_by_the_names_of_their_columns() {
+    fn statistics_are_parsed_by_column_name() {
         let text = "\"test\",\"rps\",\"avg_latency_ms\",\"min_latency_ms\",\"p50_latency_ms\",\
                     \"p95_latency_ms\",\"p99_latency_ms\",\"max_latency_ms\"\n\
                     \"SET\",\"50761.42\",\"0.1\",\"0.2\",\"0.3\",\"0.4\",\"0.5\",\"0.6\"\n";
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_the_server_is_not_a_figure() {
+    fn server_error_yields_no_statistics() {
         assert_eq!(parse("Error from server: UNAVAILABLE\n"), None);
     }
 

@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_work_has_its_name_and_a_system_that_cannot_do_it_a_dash() {
+    fn workloads_named_uniquely_and_unsupported_shown_as_dash() {
         let names: std::collections::BTreeSet<String> = works().iter().map(Work::name).collect();
         assert_eq!(names.len(), 36);
         assert!(names.contains("SET 64 KiB, 200 clients, pipelining 16"));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_section_is_added_and_replaced_and_the_others_stay() {
+    fn add_and_replace_preserve_other_sections() {
         let page = "# Page\n\nfirst\n";
         let one = replaced(page, "One", "1\n");
         assert_eq!(one, "# Page\n\nfirst\n\n## One\n\n1\n");

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_cluster_is_compared_with_the_plain_one_of_the_same_round() {
+    fn clusters_compared_with_plain_baseline_per_round() {
         let figures =
             |x: f64| Figures { per_second: x, p50_ms: 1.0, p99_ms: 1.0, cpu_seconds: 1e4 / x };
         // The machine was slower in the second round, and disturbed in the third.

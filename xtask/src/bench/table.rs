@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systems_take_turns_and_ratios_are_taken_within_rounds() {
+    fn systems_alternate_and_ratios_are_per_round() {
         let cpus = RefCell::new([2.0, 1.0, 9.0, 3.0, 4.0, 8.0].into_iter());
         let run = || {
             let cpu = cpus.borrow_mut().next().unwrap();

@@ -150,7 +150,7 @@ unknown command
 ";
 
     #[test]
-    fn every_case_of_the_runners_output_is_counted_once() {
+    fn each_runner_output_case_counted_once() {
         let report = Report::read("unit/incr", OUTPUT);
         let failed = "INCR of a list in tests/unit/incr.tcl\n           unknown command";
         let expected = [
@@ -175,7 +175,7 @@ unknown command
     }
 
     #[test]
-    fn the_page_lists_cases_with_their_units_and_reasons() {
+    fn page_lists_cases_with_units_and_reasons() {
         let page = "text\n| unit | case | reason |\n|---|---|---|\n| `unit/a` | `x: y` | lists |\n";
         let listed = Listed::read(page).unwrap();
         assert_eq!(listed.names("unit/a").collect::<Vec<_>>(), ["x: y"]);

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn one_front_end_that_uses_another_is_reported_however_it_is_imported() {
+    fn reports_cross_front_end_import_in_any_form() {
         let path = "crates/server/src/http/keys.rs";
         let direct = "use kvorum_resp::Reply;\n";
         let grouped = "use crate::{\n    config::Config,\n    resp::{Reply, http},\n};\n";
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_front_end_may_use_itself_and_libraries_of_the_same_name() {
+    fn allows_self_import_and_same_named_libraries() {
         let path = "crates/server/src/resp/keys.rs";
         let text =
             "use crate::resp::Reply;\nuse http::StatusCode;\nuse crate::{config};\nlet http = 1;\n";

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_package_that_the_architecture_does_not_mention_is_reported() {
+    fn reports_package_missing_from_architecture() {
         let manifest = "[package]\nname = \"kvorum-core\"\n";
         let mut files: Vec<(&str, &str)> = PAGES.iter().map(|page| (page.path, "")).collect();
         files.push(("crates/core/Cargo.toml", manifest));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_wrong_link_to_the_protocol_is_reported() {
+    fn reports_missing_or_wrong_protocol_link() {
         let protocol = ("a/proto/kvorum/v1/kv.proto", "");
         assert_eq!(violations_of(&ProtoLink, &[protocol]), ["proto:1"]);
         assert_eq!(violations_of(&ProtoLink, &[protocol, ("proto", "a/b")]), ["proto:1"]);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_outside_the_index_or_without_a_number_is_reported() {
+    fn reports_unindexed_or_unnumbered_decision() {
         let files = [
             ("docs/design/README.md", "[one](0001-one.md)\n"),
             ("docs/design/0001-one.md", ""),

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_edge_that_is_not_in_the_table_is_reported_at_its_line() {
+    fn reports_unlisted_edge_with_line() {
         let shard = manifest("kvorum-shard", "[dependencies]\nkvorum-storage.workspace = true\n");
         let seen = violations_of(&Edges, &[("crates/shard/Cargo.toml", &shard)]);
         assert_eq!(seen, ["crates/shard/Cargo.toml:4"]);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_may_use_packages_without_io_and_nothing_above() {
+    fn dev_dependencies_may_add_only_pure_packages() {
         let pure =
             manifest("kvorum-shard", "[dev-dependencies]\nkvorum-storage.workspace = true\n");
         assert!(violations_of(&Edges, &[("crates/shard/Cargo.toml", &pure)]).is_empty());
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_package_that_nobody_put_into_the_table_is_reported() {
+    fn reports_package_missing_from_table() {
         let stranger = manifest("kvorum-stranger", "");
         assert_eq!(violations_of(&Edges, &[("crates/s/Cargo.toml", &stranger)]).len(), 1);
     }

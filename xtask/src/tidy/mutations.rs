@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_product_with_the_switches_built_in_is_reported() {
+    fn reports_feature_enabled_in_production_build() {
         let node = manifest("kvorum-node", &format!("[dependencies]\n{ON}"));
         let storage = manifest("kvorum-storage", "[features]\ndefault = [\"x/mutations\"]");
         let root = format!("[workspace.dependencies]\n{ON}\n");

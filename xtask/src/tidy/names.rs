@@ -48,7 +48,7 @@ mod tests {
     use crate::tidy::violations_of;
 
     #[test]
-    fn files_folders_modules_and_packages_with_empty_names_are_reported() {
+    fn reports_banned_file_directory_module_and_package_names() {
         let manifest = "[package]\nname = \"kvorum-common\"\n";
         let files = [
             ("crates/a/Cargo.toml", manifest),
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_only_contain_such_a_word_are_fine() {
+    fn allows_names_merely_containing_banned_word() {
         let files = [("crates/a/src/utilisation.rs", "mod shared_log;\n")];
         assert!(violations_of(&BannedNames, &files).is_empty());
     }

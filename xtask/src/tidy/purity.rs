@@ -191,7 +191,7 @@ mod tests {
     use crate::tidy::violations_of;
 
     #[test]
-    fn an_asynchronous_runtime_in_a_pure_crate_is_reported() {
+    fn reports_async_runtime_in_pure_crate() {
         let manifest = "[package]\nname = \"kvorum-shard\"\n[dependencies]\nbytes.workspace = true\n\
                         tokio.workspace = true\n[dev-dependencies]\nproptest.workspace = true\n";
         let seen = violations_of(&PureDependencies, &[("crates/shard/Cargo.toml", manifest)]);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_files_and_sockets_in_pure_sources_are_reported() {
+    fn reports_clocks_files_and_sockets_in_pure_sources() {
         let text = "use std::time::Duration;\nuse std::time::{Duration, Instant};\nuse std::fs;\n\
                     fn f() { let x = SystemTime::now(); }\nuse std::{net, io};\nuse std::io;\n";
         let seen = violations_of(&PureSources, &[("crates/core/src/a.rs", text)]);

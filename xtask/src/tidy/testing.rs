@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn only_tests_of_real_processes_may_poll_and_only_with_a_reason() {
+    fn sleep_allowed_only_in_e2e_with_reason() {
         let with_reason = "// Sleep, because a stopped process tells nobody.\nthread::sleep(x);\n";
         let without = "thread::sleep(x);\n";
         let e2e = "tests/e2e/src/a.rs";

@@ -97,7 +97,7 @@ mod tests {
     use crate::tidy::violations_of;
 
     #[test]
-    fn a_path_of_one_machine_is_reported_in_sources_and_documents() {
+    fn reports_machine_specific_paths_in_sources_and_docs() {
         let text = concat!("see `/", "root/notes`\nand \"/", "tmp/x\"\n");
         for path in ["docs/a.md", "crates/a/src/b.rs", ".ci/run"] {
             let expected = [format!("{path}:1"), format!("{path}:2")];

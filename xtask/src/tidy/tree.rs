@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_tells_each_dependency_with_its_kind_and_line() {
+    fn manifest_lists_dependencies_with_kind_and_line() {
         let manifest = "[package]\nname = \"a\"\n[dependencies]\nb.workspace = true\n\
                         [target.'cfg(unix)'.dependencies]\nc = { package = \"d\", version = \"1\" }\n\
                         [dev-dependencies]\ne = \"1\"\n";
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_that_links_a_worktree_to_its_repository_is_left_out() {
+    fn worktree_git_file_is_ignored() {
         let root = tempfile::tempdir().unwrap();
         for name in [".git", "README.md"] {
             fs::write(root.path().join(name), "gitdir: elsewhere\n").unwrap();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_a_link_is_where_it_leads() {
+    fn symlink_text_is_its_target() {
         let root = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("crates/proto/proto", root.path().join("proto")).unwrap();
         let tree = Tree::read(root.path()).unwrap();
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_exists_when_a_file_lies_in_it() {
+    fn directory_exists_when_it_contains_file() {
         let tree = Tree::of(&[("docs/a.md", "")]).unwrap();
         assert!(tree.exists("docs"));
         assert!(tree.exists("docs/a.md"));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_of_a_folder_do_not_include_a_folder_whose_name_begins_alike() {
+    fn sources_exclude_sibling_directory_with_same_prefix() {
         let tree = Tree::of(&[("crates/a/x.rs", ""), ("crates/ab/x.rs", "")]).unwrap();
         assert_eq!(tree.sources("crates/a").count(), 1);
         assert_eq!(tree.sources("").count(), 2);

@@ -40,7 +40,7 @@ fn run(script: &str) -> Access {
 }
 
 #[test]
-fn a_new_file_adds_only_what_the_cluster_has_never_had() {
+fn new_file_adds_only_never_seen_users() {
     run("start 1 ann:a:metrics bob:a:admin eva::admin
          api - ann:a:metrics eva::admin
          start 2 ann:b:admin bob:b:admin joe:a:admin
@@ -48,7 +48,7 @@ fn a_new_file_adds_only_what_the_cluster_has_never_had() {
 }
 
 #[test]
-fn only_the_edited_fields_of_a_stale_file_apply() {
+fn stale_file_applies_only_edited_fields() {
     run("start 1 ann:a:admin bob:a:admin eva:a:admin joe::admin
          api - ann:a:metrics bob:b:admin new:a:admin
          edit 1 ann:c:admin bob:a:operator eva:a:metrics joe::metrics
@@ -58,7 +58,7 @@ fn only_the_edited_fields_of_a_stale_file_apply() {
 }
 
 #[test]
-fn an_old_copy_restores_no_user_and_no_password() {
+fn old_file_restores_no_user_or_password() {
     for verb in ["edit", "start"] {
         run(&format!(
             "start 1 ann:a:admin bob:a:admin eva::admin
@@ -74,7 +74,7 @@ fn an_old_copy_restores_no_user_and_no_password() {
 }
 
 #[test]
-fn a_stale_file_adds_nobody_once_removals_have_been_forgotten() {
+fn stale_file_adds_nobody_after_tombstone_gc() {
     let mut access = run("start 1 ann:a:admin\nedit 1");
     let many = (0..MAX_TOMBSTONES).map(|number| (format!("u{number}"), Table::new()));
     access.replace(Entries { users: many.collect(), ..Entries::default() }, None);
@@ -93,7 +93,7 @@ fn a_stale_file_adds_nobody_once_removals_have_been_forgotten() {
 }
 
 #[test]
-fn an_old_copy_restores_no_password_whose_tombstone_was_dropped() {
+fn old_password_not_restored_after_tombstone_gc() {
     let mut access = run("start 1 ann:a:admin\napi - ann:b:admin\nedit 1 ann:b:admin");
     let current = access.entries.clone();
     let mut crowded = current.clone();
@@ -120,7 +120,7 @@ fn a_start_with_a_restored_file_reverts_nothing() {
 }
 
 #[test]
-fn a_file_undoes_its_own_edit_but_none_made_elsewhere() {
+fn file_can_undo_only_its_own_edits() {
     run("start 1 ann:a:admin eva::admin
          start 2
          edit 1
@@ -157,7 +157,7 @@ fn an_edit_of_a_shared_file_applies_once() {
 }
 
 #[test]
-fn a_removed_role_is_taken_from_users_of_other_files() {
+fn role_removal_affects_users_of_other_files() {
     let mut access = Access::default();
     let with_user = Entries::parse("roles.shop.grants = []\nusers.ann.roles = ['shop']").unwrap();
     merge(&mut access, 1, 1, Entries::parse("roles.shop.grants = []").unwrap(), false);

@@ -16,7 +16,7 @@ fn record(path: &Path, events: &[Event]) {
 }
 
 #[test]
-fn the_chain_goes_on_after_a_restart_and_after_a_line_that_was_cut_off() {
+fn hash_chain_survives_restart_and_torn_line() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     record(&path, &[event("admin", "one"), event("admin", "two")]);
@@ -31,7 +31,7 @@ fn the_chain_goes_on_after_a_restart_and_after_a_line_that_was_cut_off() {
 }
 
 #[test]
-fn a_line_that_was_changed_removed_or_moved_is_found() {
+fn verify_detects_altered_removed_or_reordered_lines() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     record(&path, &["one", "two", "three"].map(|detail| event("admin", detail)));
@@ -51,7 +51,7 @@ fn a_line_that_was_changed_removed_or_moved_is_found() {
 }
 
 #[test]
-fn a_storm_of_refusals_is_counted_and_hides_nothing_else() {
+fn refusal_flood_is_summarized_keeping_other_events() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     let (events, waiting) = sync_channel(WAITING);
@@ -76,7 +76,7 @@ fn a_storm_of_refusals_is_counted_and_hides_nothing_else() {
 }
 
 #[test]
-fn a_log_that_failed_goes_on_and_tells_how_much_was_lost() {
+fn failed_log_recovers_and_reports_lost_events() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     record(&path, &[event("admin", "one")]);

@@ -36,7 +36,7 @@ async fn admitted(world: &World, value: &str, need: Privilege) -> Outcome<Option
 }
 
 #[tokio::test]
-async fn a_request_passes_with_the_right_credentials_and_permissions() {
+async fn request_needs_valid_credentials_and_permissions() {
     let world = World::new();
     for (value, need, expected) in [
         (String::new(), Privilege::Nothing, Ok("")),
@@ -67,7 +67,7 @@ async fn a_request_passes_with_the_right_credentials_and_permissions() {
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_all_refused_in_the_same_words() {
+async fn wrong_credentials_all_get_same_error() {
     let world = World::new();
     let mut told = Vec::new();
     for value in [basic("ann", "x"), basic("eve", "x"), "Bearer x".to_owned()] {
@@ -77,7 +77,7 @@ async fn wrong_credentials_are_all_refused_in_the_same_words() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_guesses_passwords_is_not_listened_to_any_more() {
+async fn password_guessing_is_throttled_per_address() {
     let world = World::new();
     let from = Some(IpAddr::from([10, 0, 0, 1]));
     let guess = async |password: &str, from| {
@@ -106,7 +106,7 @@ fn password_login(
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_guesses_are_throttled_and_concurrent_logins_are_not() {
+async fn throttles_concurrent_guesses_but_not_valid_logins() {
     let world = World::new();
     let logins = (0..100).map(|_| password_login(&world, "password".to_owned(), 1));
     assert!(JoinSet::from_iter(logins).join_all().await.iter().all(Result::is_ok));
@@ -121,7 +121,7 @@ async fn concurrent_guesses_are_throttled_and_concurrent_logins_are_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guess_that_misses_the_cache_counts_even_if_its_client_leaves() {
+async fn uncached_guess_counts_even_when_cancelled() {
     let world = World::new();
     password_login(&world, "password".to_owned(), 1).await.unwrap();
     let busy = world.authenticator.0.hashing.acquire_many(2).await.unwrap();
@@ -135,7 +135,7 @@ async fn a_guess_that_misses_the_cache_counts_even_if_its_client_leaves() {
 }
 
 #[tokio::test]
-async fn a_token_that_was_verified_while_its_key_was_withdrawn_is_refused() {
+async fn token_verified_during_key_withdrawal_is_rejected() {
     let world = World::new();
     let pairs = Pairs::new();
     let authenticator = &world.authenticator;
@@ -150,7 +150,7 @@ async fn a_token_that_was_verified_while_its_key_was_withdrawn_is_refused() {
 }
 
 #[tokio::test]
-async fn an_emptied_users_file_removes_nobody_unless_it_says_so() {
+async fn blank_users_file_removes_nobody() {
     let world = World::new();
     for (text, keeps) in [("", true), ("\n# Users.\n", true), ("[users]\n", false)] {
         std::fs::write(world.file(), text).unwrap();
@@ -160,7 +160,7 @@ async fn an_emptied_users_file_removes_nobody_unless_it_says_so() {
 }
 
 #[tokio::test]
-async fn changes_of_the_file_are_in_force_at_once_and_mistakes_change_nothing() {
+async fn reload_applies_valid_edits_and_rejects_invalid() {
     let world = World::new();
     let bearer = format!("Bearer {}", token(|_| {}));
     assert!(admitted(&world, &bearer, Privilege::User).await.is_ok());
@@ -186,7 +186,7 @@ async fn changes_of_the_file_are_in_force_at_once_and_mistakes_change_nothing() 
 }
 
 #[test]
-fn a_mistake_in_the_file_of_users_keeps_no_key_in_force() {
+fn invalid_users_file_does_not_block_key_reload() {
     let world = World::new();
     let keys = world.file().with_extension("keys");
     let set = |id: &str| {
@@ -207,7 +207,7 @@ fn a_mistake_in_the_file_of_users_keeps_no_key_in_force() {
 }
 
 #[tokio::test]
-async fn keys_come_from_a_server_and_a_new_one_is_fetched_when_a_token_names_it() {
+async fn key_set_is_fetched_from_server() {
     use axum::routing::get;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -222,7 +222,7 @@ async fn keys_come_from_a_server_and_a_new_one_is_fetched_when_a_token_names_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_login_during_startup_is_checked_against_the_users_of_the_cluster() {
+async fn login_during_startup_waits_for_cluster_users() {
     let running = World::new();
     let starting = World::new();
     let author = Author { identity: Identity::named("admin"), from: None };

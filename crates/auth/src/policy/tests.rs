@@ -34,7 +34,7 @@ fn claims(name: &str, roles: Option<&[&str]>, id: &str) -> Claims {
 }
 
 #[test]
-fn a_user_may_do_what_its_roles_allow_together() {
+fn user_permissions_are_union_of_roles() {
     let policy = Policy::parse(TEXT).unwrap();
     let ann = policy.log_in("ann").unwrap();
     assert!(reads(&ann, "shop-eu", "a:1") && reads(&ann, "default", "b"));
@@ -48,7 +48,7 @@ fn a_user_may_do_what_its_roles_allow_together() {
 }
 
 #[test]
-fn the_roles_of_every_cluster_are_there_and_the_operator_sees_no_data() {
+fn builtin_roles_exist_and_operator_cannot_read() {
     let text = "[users.op]\nroles = [\"operator\"]\n[users.root]\nroles = [\"admin\"]\n";
     let policy = Policy::parse(text).unwrap();
     let operator = policy.log_in("op").unwrap();
@@ -58,7 +58,7 @@ fn the_roles_of_every_cluster_are_there_and_the_operator_sees_no_data() {
 }
 
 #[test]
-fn the_roles_of_a_token_count_instead_of_those_of_the_file() {
+fn token_roles_override_file_roles() {
     let policy = Policy::parse(TEXT).unwrap();
     let shop = policy.log_in_with(&claims("stranger", Some(&["shop"]), "1")).unwrap();
     assert!(reads(&shop, "shop-eu", "a:1"));
@@ -75,7 +75,7 @@ fn the_roles_of_a_token_count_instead_of_those_of_the_file() {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_line_and_without_secrets() {
+fn parse_error_names_line_without_leaking_secrets() {
     for (text, fault) in [
         ("\n[users.ann]\nroles = [\"nobody\"]\n", "line 3: there is no role \"nobody\""),
         ("[users.ann]\npassword = \"hunter2\"\n", "line 2: not an argon2id hash"),

@@ -55,7 +55,7 @@ fn a_token_that_was_issued_is_accepted() {
 }
 
 #[test]
-fn whoever_accepts_tokens_by_a_secret_can_issue_them() {
+fn shared_secret_issues_and_verifies_tokens() {
     let tokens = Tokens::new(Some(SECRET), "kvorum", "shop");
     let (token, claims) = tokens.issue("ann", Duration::from_secs(60)).unwrap();
     assert_eq!((&*claims.sub, claims.exp), ("ann", claims.nbf + 60));
@@ -65,7 +65,7 @@ fn whoever_accepts_tokens_by_a_secret_can_issue_them() {
 }
 
 #[test]
-fn every_wrong_token_is_refused_for_its_own_reason() {
+fn each_invalid_token_gets_specific_error() {
     let header = json!({ "alg": "HS256", "typ": "JWT" });
     let of = |claims: Value| hs256(SECRET, &header, &claims);
     let mut no_end = claims();
@@ -146,7 +146,7 @@ impl Pairs {
 }
 
 #[test]
-fn a_key_of_a_set_is_used_with_its_own_algorithm_only() {
+fn key_verifies_only_its_own_algorithm() {
     let pairs = Pairs::new();
     let keys = KeySet::parse(pairs.set.to_string().as_bytes()).unwrap();
     let tokens = Tokens::new(Some(SECRET), "kvorum", "shop");
@@ -169,7 +169,7 @@ fn a_key_of_a_set_is_used_with_its_own_algorithm_only() {
 }
 
 #[test]
-fn a_set_without_a_key_of_use_is_refused() {
+fn key_set_without_usable_key_is_rejected() {
     let secret = r#"{"keys":[{"kty":"oct","k":"AAAA","alg":"HS256"}]}"#;
     let encryption = r#"{"keys":[{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#;
     for text in ["", "{}", r#"{"keys":[]}"#, secret, encryption] {
@@ -178,7 +178,7 @@ fn a_set_without_a_key_of_use_is_refused() {
 }
 
 #[test]
-fn the_tokens_of_the_reference_system_need_no_end_and_no_long_secret() {
+fn legacy_tokens_allow_no_expiry_and_short_secret() {
     let header = json!({ "alg": "HS256" });
     let of = |claims: Value| {
         legacy_claims(b"key", &hs256(b"key", &header, &claims)).map(|claims| claims.sub)
@@ -219,7 +219,7 @@ fn check_mapped(names: [&str; 3], mut payload: Value) -> Result<Claims, TokenErr
 }
 
 #[test]
-fn user_roles_and_audience_come_from_the_configured_claims() {
+fn configured_claims_supply_user_roles_and_audience() {
     let keycloak = json!({
         "sub": "7f3a", "aud": "account", "azp": "shop", "preferred_username": "ann",
         "realm_access": { "roles": ["a", "b"] },
@@ -247,7 +247,7 @@ fn user_roles_and_audience_come_from_the_configured_claims() {
 }
 
 #[test]
-fn the_default_claims_do_not_stand_in_for_configured_ones() {
+fn configured_claims_never_fall_back_to_defaults() {
     let check = |names| check_mapped(names, with("roles", json!(["admin"])));
     assert_eq!(check(["email", "roles", "aud"]), Err(TokenError::MissingClaim("email".into())));
     assert_eq!(check(["sub", "roles", "azp"]), Err(TokenError::MissingClaim("azp".into())));
@@ -255,7 +255,7 @@ fn the_default_claims_do_not_stand_in_for_configured_ones() {
 }
 
 #[test]
-fn an_unverified_email_address_is_not_a_user_name() {
+fn unverified_email_is_rejected_as_user_name() {
     let check = |verified: Value| {
         let payload = json!({ "aud": "shop", "email": "a@x.io", "email_verified": verified });
         check_mapped(["email", "roles", "aud"], payload).map(|claims| claims.sub)
@@ -266,7 +266,7 @@ fn an_unverified_email_address_is_not_a_user_name() {
 }
 
 #[test]
-fn a_secret_with_a_bom_verifies_tokens_signed_with_or_without_it() {
+fn bom_secret_verifies_with_or_without_bom() {
     let header = json!({ "alg": "HS256" });
     let marked = [text::BOM.as_bytes(), SECRET].concat();
     let tokens = Tokens::new(Some(&marked), "kvorum", "shop");

@@ -26,7 +26,7 @@ fn grant(prefix: &str, verbs: &str) -> RoleGrant {
 }
 
 #[test]
-fn a_role_gains_and_loses_verbs_on_exactly_the_named_keys() {
+fn grant_and_revoke_affect_only_named_prefix() {
     let mut editor = editor();
     let shop = || "shop".to_owned();
     for (change, expected) in [
@@ -86,7 +86,7 @@ fn a_change_without_its_effect_is_refused() {
 }
 
 #[test]
-fn a_stored_grant_with_a_control_character_can_be_narrowed_and_removed() {
+fn stored_grant_with_control_character_is_revocable() {
     let text = USERS.replace("'a:'", "\"a\\t\"");
     let mut editor = Editor::in_memory(Path::new("users"), &text).unwrap();
     for verbs in ["scan", ""] {
@@ -105,7 +105,7 @@ fn a_revocation_cannot_be_shortened() {
 }
 
 #[test]
-fn the_tokens_of_a_removed_user_stay_revoked_when_its_name_is_used_again() {
+fn tokens_stay_revoked_when_name_is_reused() {
     let mut editor = editor();
     let now_s = || UNIX_EPOCH.elapsed().unwrap().as_secs();
     let old = Claims { sub: "ann".to_owned(), nbf: now_s(), ..Claims::default() };
@@ -121,7 +121,7 @@ fn the_tokens_of_a_removed_user_stay_revoked_when_its_name_is_used_again() {
 }
 
 #[test]
-fn a_revocation_that_makes_room_for_others_stays_in_force() {
+fn compacted_revocation_stays_in_force() {
     let line =
         |n: u64| format!("'{}' = {IMPLIED_S}\n", user_revocation::id(&format!("u{n}"), 1000 + n));
     let removals: String = (0..1024).map(line).collect();
@@ -139,7 +139,7 @@ fn a_revocation_that_makes_room_for_others_stays_in_force() {
 }
 
 #[test]
-fn only_the_removal_of_a_user_revokes_its_certificates() {
+fn only_user_removal_revokes_certificates() {
     let mut editor = editor();
     let issued_s = UNIX_EPOCH.elapsed().unwrap().as_secs();
     let old = UserCertificate { user: "ann".into(), issued_s };

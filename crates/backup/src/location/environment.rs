@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_trimmed_and_unusable_ones_are_named_without_being_shown() {
+    fn values_are_trimmed_and_errors_hide_them() {
         let builder = with("AWS_SESSION_TOKEN", " secret\r\n").unwrap();
         assert_eq!(builder.get_config_value(&Key::Token).unwrap(), "secret");
         for (name, value) in [
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn uploads_have_a_checksum_unless_that_is_turned_off() {
+    fn upload_checksum_is_on_unless_disabled() {
         let checksum = |value| {
             with(CHECKSUM_CALCULATION, value).unwrap().get_config_value(&Key::Checksum).is_some()
         };

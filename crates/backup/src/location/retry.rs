@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_transfer_gets_more_time_and_a_hung_one_fails() {
+    async fn slow_transfer_succeeds_and_hung_one_fails() {
         for (seconds, succeeds) in [(200, true), (3600, false)] {
             let request = async || {
                 sleep(Duration::from_secs(seconds)).await;

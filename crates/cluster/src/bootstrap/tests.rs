@@ -195,7 +195,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_at_bootstrap_every_node_serves_the_same_cluster(
+    fn any_schedule_converges_on_one_cluster(
         nodes in 1u32..5,
         steps in proptest::collection::vec(any::<(u8, u8, u8)>(), 0..80),
     ) {
@@ -211,7 +211,7 @@ proptest! {
     }
 
     #[test]
-    fn a_wiped_node_never_serves_before_it_rebuilds_and_rebuilds_once(
+    fn wiped_node_rebuilds_once_before_serving(
         nodes in 2u32..5,
         wiped in any::<proptest::sample::Index>(),
         before in proptest::collection::vec(any::<(u8, u8, u8)>(), 0..40),
@@ -242,7 +242,7 @@ proptest! {
 
     /// A node that loses its disk while the others found the cluster makes their accounts differ.
     #[test]
-    fn all_nodes_key_their_digests_alike_even_if_a_disk_is_lost_during_the_bootstrap(
+    fn nodes_agree_on_digest_seed_despite_disk_loss(
         nodes in 2u32..5,
         wiped in any::<proptest::sample::Index>(),
         before in proptest::collection::vec(any::<(u8, u8, u8)>(), 0..40),
@@ -262,7 +262,7 @@ proptest! {
     }
 
     #[test]
-    fn an_older_image_of_a_disk_is_found_out(
+    fn old_disk_image_is_detected(
         nodes in 2u32..5,
         at in any::<proptest::sample::Index>(),
         restarts in 0u8..3,
@@ -331,7 +331,7 @@ fn cluster() -> Vec<Bootstrap> {
 }
 
 #[test]
-fn a_member_of_another_cluster_of_the_same_name_and_nodes_harms_nobody() {
+fn member_of_lookalike_cluster_is_rejected_harmlessly() {
     let mut ours = World::new(3);
     let mut theirs = World::new(3);
     (0..3).for_each(|at| theirs.wipe(at));
@@ -367,7 +367,7 @@ fn a_node_alone_bootstraps_at_once() {
 }
 
 #[test]
-fn nothing_is_told_of_a_bootstrap_that_is_not_durable() {
+fn hello_announces_bootstrap_only_once_durable() {
     let mut a = bootstrap(1, 2);
     let b = bootstrap(2, 2);
     assert!(matches!(a.decide(Mono(0)), Decision::Wait { missing, .. } if missing == [id(2)]));
@@ -413,7 +413,7 @@ fn strangers_are_refused_with_one_sentence() {
 }
 
 #[test]
-fn a_directory_of_another_node_or_cluster_is_refused() {
+fn foreign_data_directory_is_rejected() {
     let membership = cluster()[0].membership().unwrap().clone();
     let open = |node, nodes, change: &dyn Fn(&mut Membership)| {
         let mut found = membership.clone();
@@ -431,7 +431,7 @@ fn a_directory_of_another_node_or_cluster_is_refused() {
 }
 
 #[test]
-fn a_lost_tail_is_found_out_and_settled_by_one_rebuild() {
+fn lost_log_tail_causes_exactly_one_rebuild() {
     let mut all = cluster();
     let membership = Some(all[1].membership().unwrap().encode());
     for at in [0, 2] {
@@ -480,7 +480,7 @@ fn a_lost_tail_is_found_out_and_settled_by_one_rebuild() {
 }
 
 #[test]
-fn a_corrupted_log_is_rebuilt_whether_or_not_its_id_has_changed() {
+fn corrupted_log_rebuilds_regardless_of_log_id() {
     let all = cluster();
     let membership = Some(all[1].membership().unwrap().encode());
     for (log_id, corrupted) in [(2, true), (77, false), (77, true)] {
@@ -507,7 +507,7 @@ fn a_corrupted_log_is_rebuilt_whether_or_not_its_id_has_changed() {
 }
 
 #[test]
-fn a_member_without_company_serves_after_a_while_unless_it_is_refused() {
+fn lone_member_serves_after_timeout_unless_refused() {
     let membership = Some(cluster()[1].membership().unwrap().encode());
     let mut node = start(2, 9, 3, Persisted { membership, watermarks: None }).unwrap();
     let Decision::Wait { missing, until: Some(until) } = node.decide(Mono(0)) else {
@@ -521,7 +521,7 @@ fn a_member_without_company_serves_after_a_while_unless_it_is_refused() {
 }
 
 #[test]
-fn two_processes_under_one_id_are_told_apart_from_a_restart() {
+fn duplicate_node_id_is_distinguished_from_restart() {
     let mut all = cluster();
     let seconds = |s: u64| Mono(s * 1_000_000);
     let membership = Some(all[1].membership().unwrap().encode());
@@ -602,7 +602,7 @@ fn a_node_born_corrupted_rebuilds() {
 }
 
 #[test]
-fn who_does_not_know_to_whom_it_speaks_has_not_been_met() {
+fn unaddressed_hello_does_not_count_as_contact() {
     let all = cluster();
     let membership = Some(all[1].membership().unwrap().encode());
     let mut node = start(2, 9, 3, Persisted { membership, watermarks: None }).unwrap();
@@ -612,7 +612,7 @@ fn who_does_not_know_to_whom_it_speaks_has_not_been_met() {
 }
 
 #[test]
-fn a_refusal_for_a_moment_is_forgotten_and_one_for_good_is_not() {
+fn transient_refusal_clears_but_fatal_one_persists() {
     let refuse = |kind| Refusal { kind, reason: String::new() };
     let mut node = bootstrap(1, 3);
     node.refused(refuse(RefusalKind::Busy));
@@ -627,7 +627,7 @@ fn a_refusal_for_a_moment_is_forgotten_and_one_for_good_is_not() {
 }
 
 #[test]
-fn a_replaced_node_does_not_hold_the_bootstrap_against_one_replaced_twice() {
+fn replaced_peer_does_not_rebuild_twice_replaced_node() {
     let mut world = World::new(3);
     world.everybody_meets();
     for replaced in [0, 0, 2] {
@@ -650,7 +650,7 @@ impl World {
 }
 
 #[test]
-fn no_start_number_is_used_twice_however_often_a_node_loses_its_disk() {
+fn start_numbers_stay_unique_across_disk_losses() {
     let mut world = World::new(3);
     world.everybody_meets();
     let mut used = 0;
@@ -676,7 +676,7 @@ fn no_start_number_is_used_twice_however_often_a_node_loses_its_disk() {
 }
 
 #[test]
-fn an_older_image_of_a_disk_repeats_no_start_number() {
+fn old_disk_image_reuses_no_start_number() {
     let mut world = World::new(3);
     world.everybody_meets();
     let image = world.disks[1].clone();
@@ -692,7 +692,7 @@ fn an_older_image_of_a_disk_repeats_no_start_number() {
 }
 
 #[test]
-fn when_start_numbers_repeat_nothing_is_stamped_before_the_log_is_past() {
+fn start_number_wraparound_waits_for_clock_past_log() {
     let begun = |start| {
         let me = Candidate {
             cluster: "test".to_owned(),

@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_settled_loss_is_forgiven_and_only_that_one() {
+    fn only_the_settled_loss_is_ignored() {
         let settled = |log_id, nonce| [Settled { log_id, nonce }];
         assert_eq!(loss(8, 6, 0, &settled(7, 1)), None, "the log was replaced as a whole");
         assert_eq!(loss(7, 6, 0, &settled(7, 70)), None);
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_process_that_is_known_moves_its_watermark() {
+    fn only_known_process_advances_its_watermark() {
         let node = NodeId::new(2).unwrap();
         let mut marks = Watermarks::default();
         marks.marks.insert(node, KNOWN);

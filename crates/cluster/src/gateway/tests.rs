@@ -66,7 +66,7 @@ fn member(bootstrapped: bool) -> Bootstrap {
 }
 
 #[test]
-fn a_gateway_learns_the_layout_that_all_members_share() {
+fn learns_layout_shared_by_all_members() {
     let mut gateway = gateway();
     assert!(gateway.admitted().is_none());
     gateway.receive(&admission(1, 3)).unwrap();
@@ -87,7 +87,7 @@ fn members_of_different_clusters_are_not_served_together() {
 }
 
 #[test]
-fn a_cluster_that_was_bootstrapped_anew_is_another_one() {
+fn rebootstrapped_cluster_is_treated_as_foreign() {
     let mut gateway = gateway();
     gateway.receive(&pass_of(1, 1, 3)).unwrap();
     assert!(gateway.receive(&pass_of(2, 1, 3)).is_err() && gateway.is_lost());
@@ -128,7 +128,7 @@ fn a_gateway_refuses_a_diverged_recovery() {
 }
 
 #[test]
-fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
+fn member_admits_own_gateways_without_changing_layout() {
     let registration = gateway().registration().clone();
     assert_eq!(member(false).admit(&registration), Ok(None));
     let member = member(true);
@@ -142,7 +142,7 @@ fn a_member_admits_gateways_of_its_cluster_and_counts_them_nowhere() {
 }
 
 #[test]
-fn the_ids_of_gateways_lie_in_the_upper_half() {
+fn ids_lie_in_upper_half() {
     for drawn in [0, 1, u64::from(FIRST_ID) - 1, u64::from(FIRST_ID), u64::MAX] {
         assert!((FIRST_ID..=NodeId::MAX).contains(&id_of(drawn).get()));
     }

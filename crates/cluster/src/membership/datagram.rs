@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_has_a_length_and_is_not_shown() {
+    fn secret_has_minimum_length_and_is_redacted() {
         assert_eq!(Secret::new(Bytes::from_static(b"fifteen letters")), None);
         assert_eq!(format!("{:?}", secret("sixteen letters!")), "Secret(..)");
         let sealer = format!("{:?}", Sealer::new(Some(&secret("sixteen letters!"))));

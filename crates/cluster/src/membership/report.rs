@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn statistics_of_other_releases_are_passed_over_or_zero() {
+    fn extra_statistics_ignored_and_missing_ones_zero() {
         let load = report(1).health.load;
         let later = [&load.statistics()[..], &[99]].concat();
         assert_eq!((Load::of(&later), load.starts), (load, 12));

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_read_as_they_were_written_and_strangers_are_not() {
+    fn member_codec_round_trips_and_rejects_unknown_nodes() {
         for state in [State::Alive, State::Suspect, State::Down] {
             let mut bytes = BytesMut::new();
             codec().encode_member(&Member::new(id(2), 5, state), &mut bytes).unwrap();

@@ -47,7 +47,7 @@ fn assert_within(
 }
 
 #[test]
-fn nodes_find_each_other_in_any_order_and_tell_how_they_are() {
+fn nodes_discover_each_other_and_gossip_health() {
     for nodes in [1, 2, 3, 5, 12] {
         let mut world = settled(nodes, 7);
         let health = HealthReport { disk_percent: 5, serving: true, ..HealthReport::default() };
@@ -61,7 +61,7 @@ fn nodes_find_each_other_in_any_order_and_tell_how_they_are() {
 }
 
 #[test]
-fn a_dead_node_is_suspect_and_then_down_for_all_others() {
+fn dead_node_becomes_suspect_then_down() {
     for seed in 0..SEEDS {
         for nodes in [3, 5] {
             let mut world = settled(nodes, seed);
@@ -86,7 +86,7 @@ fn a_dead_node_is_suspect_and_then_down_for_all_others() {
 }
 
 #[test]
-fn a_live_node_is_not_down_however_bad_the_network() {
+fn packet_loss_never_marks_live_node_down() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);
         world.lost_per_mille = 300;
@@ -100,7 +100,7 @@ fn a_live_node_is_not_down_however_bad_the_network() {
 }
 
 #[test]
-fn a_minority_calls_nobody_down_and_a_majority_does() {
+fn only_majority_side_marks_nodes_down() {
     for seed in 0..SEEDS {
         for (nodes, away) in [(2, vec![2]), (3, vec![3]), (5, vec![4, 5]), (4, vec![3, 4])] {
             let mut world = settled(nodes, seed);
@@ -127,7 +127,7 @@ fn a_minority_calls_nobody_down_and_a_majority_does() {
 }
 
 #[test]
-fn cut_directions_and_pairs_take_nobody_away_whom_others_reach() {
+fn partial_partition_marks_nobody_down() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);
         world.cut.insert((id(1), id(2)));
@@ -142,7 +142,7 @@ fn cut_directions_and_pairs_take_nobody_away_whom_others_reach() {
 }
 
 #[test]
-fn a_node_that_hears_nobody_calls_nobody_down_and_is_called_down() {
+fn deaf_node_is_marked_down_but_only_suspects() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);
         world.cut.extend([(id(1), id(3)), (id(2), id(3))]);
@@ -158,7 +158,7 @@ fn a_node_that_hears_nobody_calls_nobody_down_and_is_called_down() {
 }
 
 #[test]
-fn a_restarted_node_is_alive_at_once_whatever_its_disk_remembers() {
+fn restarted_node_rejoins_promptly_even_with_blank_disk() {
     for seed in 0..SEEDS {
         for (away, start) in [(0, 2), (20, 2), (0, 1), (20, 1)] {
             let mut world = settled(3, seed);
@@ -187,7 +187,7 @@ fn a_restarted_node_is_alive_at_once_whatever_its_disk_remembers() {
 }
 
 #[test]
-fn a_stopped_process_is_noticed_and_blames_nobody_when_it_goes_on() {
+fn paused_node_is_detected_and_resumes_suspecting_nobody() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);
         world.pause(id(3));
@@ -207,7 +207,7 @@ fn a_stopped_process_is_noticed_and_blames_nobody_when_it_goes_on() {
 }
 
 #[test]
-fn a_process_that_repeats_a_start_number_is_heard() {
+fn process_reusing_start_number_is_heard() {
     for seed in 0..SEEDS {
         let mut world = settled(3, seed);
         let start = world.kill(id(3));
@@ -221,7 +221,7 @@ fn a_process_that_repeats_a_start_number_is_heard() {
 }
 
 #[test]
-fn removed_nodes_do_not_count_towards_the_majority_that_calls_a_node_down() {
+fn down_majority_excludes_removed_nodes() {
     for seed in 0..SEEDS {
         let mut world = settled(5, seed);
         let members = [1, 2, 3].map(id);
@@ -283,7 +283,7 @@ fn without_udp_busy_nodes_still_answer_each_other() {
 }
 
 #[test]
-fn a_cluster_that_starts_without_udp_is_whole_all_the_same() {
+fn cluster_forms_without_udp() {
     for seed in 0..SEEDS {
         let mut world = World::new(3, seed);
         world.lost_per_mille = 1000;
@@ -312,7 +312,7 @@ fn the_same_seed_gives_the_same_story() {
 }
 
 #[test]
-fn a_secret_keeps_out_whoever_does_not_know_it() {
+fn node_with_wrong_secret_is_rejected() {
     let secret = |text: &'static [u8]| Secret::new(Bytes::from_static(text));
     let mut world = World::new(3, 1);
     world.secret = secret(b"a secret of the cluster");
@@ -355,7 +355,7 @@ fn target() -> (Gossip, Header, Sealer) {
 }
 
 #[test]
-fn what_is_not_meant_for_a_node_is_refused_by_its_reason_and_changes_nothing() {
+fn each_invalid_datagram_gets_specific_refusal() {
     let (mut gossip, header, sealer) = target();
     let mut take =
         |header: &Header| gossip.receive(Now::default(), Path::Udp, &sealer.seal(header, &[0; 8]));
@@ -388,7 +388,7 @@ fn one_vote_calls_nobody_down() {
 }
 
 #[test]
-fn the_sleep_of_a_process_is_not_held_against_the_others() {
+fn local_pause_does_not_make_peers_suspect() {
     let (mut gossip, ..) = target();
     gossip.tick(Mono(0));
     gossip.heard(id(2), Mono(0), 1);

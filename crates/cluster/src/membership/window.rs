@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_datagram_is_taken_once_and_only_while_it_is_recent() {
+    fn rejects_replayed_and_too_old_datagrams() {
         let life = Incarnation::of_start(3);
         let mut window = ReplayWindow::default();
         let mut take = |number| window.take(9, life, number);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_process_begins_anew_and_an_earlier_one_is_over() {
+    fn newer_incarnation_resets_window_and_fences_older() {
         let mut window = ReplayWindow::default();
         assert!(window.take(9, Incarnation::of_start(3), 1000));
         assert!(window.take(9, Incarnation { start: 3, renewal: 4 }, 1001));

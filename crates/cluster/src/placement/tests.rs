@@ -31,7 +31,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn placements_are_complete_balanced_and_the_same_in_any_order(
+    fn complete_balanced_and_independent_of_node_order(
         ids in proptest::collection::btree_set(1u32..100_000, 1..24),
         replication in 1usize..6,
     ) {
@@ -51,7 +51,7 @@ proptest! {
     }
 
     #[test]
-    fn a_new_node_moves_little_more_than_its_own_share(
+    fn adding_node_moves_at_most_twice_its_share(
         ids in proptest::collection::btree_set(1u32..100_000, 4..24),
         newcomer in 100_000u32..200_000,
         replication in 1usize..4,
@@ -65,7 +65,7 @@ proptest! {
 }
 
 #[test]
-fn the_number_of_partitions_follows_the_number_of_nodes() {
+fn partition_count_scales_with_node_count() {
     let nodes = [1, 3, 8, 9, 16, 17, 100, 128, 129, 100_000];
     let of = |mode| nodes.map(|nodes| partitions(mode, nodes));
     assert_eq!(of(Mode::Eventual), [256, 256, 256, 512, 512, 1024, 4096, 4096, 4096, 4096]);
@@ -97,7 +97,7 @@ fn a_new_cluster_has_sensible_defaults() {
 }
 
 #[test]
-fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an_eventual_one() {
+fn initial_keyspaces_follow_default_mode_and_showcase() {
     let keyspaces = |default_mode, showcase| {
         let bootstrap_options =
             BootstrapOptions { default_mode, showcase, ..BootstrapOptions::default() };
@@ -121,7 +121,7 @@ fn the_default_keyspace_is_strong_unless_wished_otherwise_and_a_showcase_adds_an
 }
 
 #[test]
-fn default_is_unsharded_where_every_node_holds_every_key_unless_overridden() {
+fn fully_replicated_default_is_unsharded_unless_overridden() {
     let counts = |count, replication, default_partitions| {
         let options = BootstrapOptions {
             replication,

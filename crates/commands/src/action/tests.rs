@@ -48,7 +48,7 @@ fn set_range(offset: u64, text: &str) -> Action {
 }
 
 #[test]
-fn what_builds_on_a_value_keeps_its_expiry_and_its_tag() {
+fn modifying_value_keeps_expiry_and_tag() {
     let old = value("10", NOW_MS + 5);
     for (action, left, output) in [
         (Action::Add(-3), "7", Output::Integer(7)),
@@ -63,7 +63,7 @@ fn what_builds_on_a_value_keeps_its_expiry_and_its_tag() {
 }
 
 #[test]
-fn what_builds_on_nothing_begins_with_zero_or_no_bytes() {
+fn missing_value_starts_as_zero_or_empty() {
     for (action, left, output) in [
         (Action::Add(-3), "-3", Output::Integer(-3)),
         (Action::AddDecimal(bytes("0.50")), "0.5", Output::Value(bytes("0.5"))),
@@ -76,7 +76,7 @@ fn what_builds_on_nothing_begins_with_zero_or_no_bytes() {
 }
 
 #[test]
-fn sums_of_what_is_no_integer_or_too_large_are_refused() {
+fn add_rejects_non_integer_and_overflow() {
     let refusal = |by, old: &str| context().outcome(&Action::Add(by), Some(&value(old, 0)));
     for text in ["", "a", "1.0", " 1", "01", "+1", "-0", "9223372036854775808"] {
         assert_eq!(refusal(1, text), Err(Refusal::NotAnInteger), "{text:?}");
@@ -113,7 +113,7 @@ fn an_empty_range_writes_nothing_wherever_it_begins() {
 }
 
 #[test]
-fn bits_are_counted_from_the_highest_of_the_first_byte() {
+fn bit_offsets_start_at_most_significant_bit() {
     let old = value("\u{1}", 0);
     assert_eq!(put(&Action::SetBit { offset: 7, on: true }, Some(&old)).3, Output::Integer(1));
     assert_eq!(put(&Action::SetBit { offset: 0, on: false }, Some(&old)).3, Output::Integer(0));
@@ -122,7 +122,7 @@ fn bits_are_counted_from_the_highest_of_the_first_byte() {
 }
 
 #[test]
-fn a_put_decides_the_expiry_by_the_time_of_the_log() {
+fn put_computes_expiry_from_log_time() {
     let old = value("old", NOW_MS + 5);
     let with = |expiry| Action::Put { value: bytes("new"), expiry, tag: 4 };
     let after = |span| Some(Expiry::After(Duration::from_millis(span)));
@@ -143,7 +143,7 @@ fn a_put_decides_the_expiry_by_the_time_of_the_log() {
 }
 
 #[test]
-fn an_expiry_is_changed_if_all_that_is_asked_of_the_present_one_holds() {
+fn expire_applies_only_if_all_conditions_hold() {
     let in_ms = |ms| Expiry::At(NOW_MS + ms);
     let expiring = value("v", NOW_MS + 50);
     let immortal = value("v", 0);

@@ -112,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn a_hash_behaves_like_a_map_and_a_scan_misses_nothing_that_stays(steps in steps()) {
+    fn hash_matches_model_and_scan_is_complete(steps in steps()) {
         let mut client = Client::default();
         let mut model = BTreeMap::new();
         let mut cursor = "0".to_owned();
@@ -159,7 +159,7 @@ fn fill(client: &mut Client, command: &str, count: u32, words: impl Fn(u32) -> S
 }
 
 #[test]
-fn one_element_costs_a_few_pages_whatever_the_size() {
+fn single_element_access_touches_few_pages() {
     let mut client = Client::default();
     fill(&mut client, "RPUSH l", 100_000, |n| format!("element:{n}"));
     fill(&mut client, "HSET h", 100_000, |n| format!("field:{n} value"));
@@ -183,7 +183,7 @@ fn one_element_costs_a_few_pages_whatever_the_size() {
 }
 
 #[test]
-fn a_sorted_set_with_an_outdated_tree_is_torn() {
+fn sorted_set_with_stale_tree_is_torn() {
     let mut client = Client::default();
     let members: Vec<_> = (0..100).map(|n| format!("{n} member-{n:03}")).collect();
     client.run(&format!("ZADD z {}", members.join(" ")));
@@ -201,7 +201,7 @@ fn a_sorted_set_with_an_outdated_tree_is_torn() {
 }
 
 #[test]
-fn an_entry_logs_only_the_last_state_of_a_page() {
+fn entry_logs_only_final_page_state() {
     let mut client = Client::default();
     client.gathers = true;
     for number in 0..100 {
@@ -211,7 +211,7 @@ fn an_entry_logs_only_the_last_state_of_a_page() {
 }
 
 #[test]
-fn every_way_of_losing_a_collection_frees_its_pages() {
+fn every_kind_of_removal_frees_pages() {
     for line in [
         "DEL l",
         "SET l x",
@@ -233,7 +233,7 @@ fn every_way_of_losing_a_collection_frees_its_pages() {
 }
 
 #[test]
-fn a_copy_is_independent_and_a_rename_within_a_slot_moves_no_page() {
+fn copy_is_independent_and_rename_keeps_pages() {
     let mut client = Client::default();
     client.now_ms = 1_800_000_000_000;
     fill(&mut client, "RPUSH {a}1", 1000, word);

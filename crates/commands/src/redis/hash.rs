@@ -185,7 +185,7 @@ mod tests {
     use crate::testing::Client;
 
     #[test]
-    fn a_small_hash_keeps_insertion_order_and_disappears_with_its_last_field() {
+    fn small_hash_keeps_insertion_order() {
         Client::default().check(&[
             ("HSET h b 1 a 2 b 3", "2"),
             ("HSETNX h a 9", "0"),

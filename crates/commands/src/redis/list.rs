@@ -373,7 +373,7 @@ mod tests {
     use crate::testing::Client;
 
     #[test]
-    fn elements_are_pushed_found_and_moved_at_both_ends() {
+    fn push_find_and_move_at_both_ends() {
         Client::default().check(&[
             ("LPUSHX l a", "0"),
             ("LPUSH l b a", "2"),

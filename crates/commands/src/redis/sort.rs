@@ -270,7 +270,7 @@ mod tests {
     use crate::testing::Client;
 
     #[test]
-    fn elements_are_sorted_by_themselves_or_by_other_keys() {
+    fn orders_by_value_or_external_keys() {
         Client::default().check(&[
             ("RPUSH l 10 2 1.5 02", "4"),
             ("SORT l", "[1.5 02 2 10]"),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_constant_pattern_keeps_the_order_of_the_type() {
+    fn constant_pattern_keeps_native_order() {
         Client::default().check(&[
             ("ZADD z 1 c 2 a 3 b", "3"),
             ("SORT z BY nosort DESC LIMIT 0 2", "[b a]"),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_must_stay_in_the_slot_of_a_sharded_keyspace() {
+    fn patterns_must_share_slot_when_sharded() {
         let mut client = Client::default();
         client.sharded = true;
         client.check(&[
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_declared_destination_is_the_one_that_is_written() {
+    fn declared_keys_include_effective_store_destination() {
         for (line, expected) in [
             ("SORT k STORE a STORE b", "k b"),
             ("SORT k BY store GET store", "k"),

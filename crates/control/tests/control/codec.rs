@@ -14,7 +14,7 @@ fn genesis_and_its_encoding_never_change() {
 }
 
 #[test]
-fn truncated_or_newer_metadata_is_refused_and_no_damage_panics() {
+fn truncated_or_corrupt_metadata_detected_without_panic() {
     let mut cluster = Cluster::new(3, 16);
     cluster.join();
     cluster.wait(1);
@@ -30,7 +30,7 @@ fn truncated_or_newer_metadata_is_refused_and_no_damage_panics() {
 }
 
 #[test]
-fn a_report_of_an_earlier_or_later_release_is_read() {
+fn report_decodes_across_releases() {
     let report = Cluster::new(3, 16).view().reports[&id(1)].as_ref().clone();
     let encoded = NodeReport { encrypted: true, ..report.clone() }.encode();
     assert!(NodeReport::decode(encoded.clone()).unwrap().encrypted);

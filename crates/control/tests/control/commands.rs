@@ -81,7 +81,7 @@ fn a_repeated_command_changes_nothing() {
 }
 
 #[test]
-fn a_dead_node_without_replicas_can_be_removed_unless_a_drain_needs_it() {
+fn empty_dead_node_removable_unless_drain_needs_it() {
     let mut cluster = Cluster::new(4, 1);
     cluster.run(&Command::Drain(id(1)));
     cluster.down.insert(4);
@@ -102,7 +102,7 @@ fn a_dead_node_without_replicas_can_be_removed_unless_a_drain_needs_it() {
 }
 
 #[test]
-fn a_new_keyspace_avoids_nodes_that_are_down_if_it_can() {
+fn new_keyspace_prefers_live_nodes() {
     for nodes in [3, 4] {
         let mut cluster = Cluster::new(nodes, 1);
         cluster.down.insert(nodes);
@@ -113,7 +113,7 @@ fn a_new_keyspace_avoids_nodes_that_are_down_if_it_can() {
 }
 
 #[test]
-fn the_plan_of_a_split_shows_what_it_weakens_and_what_moves() {
+fn split_plan_shows_crossslot_warning_and_moves() {
     let mut cluster = Cluster::new(4, 1);
     cluster.node(1).cross_slot = vec![(KeyspaceId::DEFAULT, 40), (KeyspaceId(9), 1)];
     cluster.node(2).cross_slot = vec![(KeyspaceId::DEFAULT, 2)];
@@ -124,7 +124,7 @@ fn the_plan_of_a_split_shows_what_it_weakens_and_what_moves() {
 }
 
 #[test]
-fn dropping_a_keyspace_keeps_the_partitions_that_another_shares() {
+fn drop_keyspace_keeps_shared_partitions() {
     let mut parts = bootstrap(3, 16).to_parts();
     parts.keyspaces[0].mode = Mode::Eventual;
     let other = Keyspace {
@@ -142,7 +142,7 @@ fn dropping_a_keyspace_keeps_the_partitions_that_another_shares() {
 }
 
 #[test]
-fn the_feature_level_rises_only_by_command_and_when_every_node_supports_it() {
+fn feature_level_needs_command_and_unanimous_support() {
     let mut cluster = Cluster::new(3, 1);
     assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 1);
     cluster.node(1).info.feature_levels = (1, 3);
@@ -158,7 +158,7 @@ fn the_feature_level_rises_only_by_command_and_when_every_node_supports_it() {
 }
 
 #[test]
-fn a_new_cluster_takes_the_highest_common_level_once_every_founder_has_reported() {
+fn bootstrap_takes_highest_common_level_after_all_report() {
     let mut cluster = Cluster::new(3, 1);
     cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
     for (node, highest) in [(1, 5), (2, 5), (3, 4)] {
@@ -177,7 +177,7 @@ fn a_new_cluster_takes_the_highest_common_level_once_every_founder_has_reported(
 }
 
 #[test]
-fn one_directory_of_an_older_release_keeps_a_cluster_without_reports_at_its_level() {
+fn older_data_directory_blocks_automatic_level_raise() {
     let mut cluster = Cluster::new(3, 1);
     cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
     for (node, initial_level) in [(1, 5), (2, 5), (3, 0)] {
@@ -190,7 +190,7 @@ fn one_directory_of_an_older_release_keeps_a_cluster_without_reports_at_its_leve
 }
 
 #[test]
-fn collections_are_enabled_once_every_recorded_release_supports_them() {
+fn collections_need_support_from_every_recorded_release() {
     let mut cluster = Cluster::new(3, 1);
     cluster.node(1).info.feature_levels = (1, 3);
     cluster.node(3).info.feature_levels = (1, 3);
@@ -204,7 +204,7 @@ fn collections_are_enabled_once_every_recorded_release_supports_them() {
 }
 
 #[test]
-fn the_first_use_of_any_feature_takes_a_new_cluster_to_its_highest_level() {
+fn first_use_raises_new_cluster_to_highest_level() {
     for command in [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)] {
         let mut cluster = Cluster::new(3, 1);
         for node in 1..=3 {
@@ -217,7 +217,7 @@ fn the_first_use_of_any_feature_takes_a_new_cluster_to_its_highest_level() {
 }
 
 #[test]
-fn a_stop_is_unsafe_if_it_leaves_writes_to_a_full_node_or_they_need_all_replicas() {
+fn stop_unsafe_with_full_node_or_write_all() {
     let mut cluster = Cluster::new(3, 1);
     let all = KeyspaceSpec { write: Some(Consistency::All), ..spec(Mode::Eventual, 3, 1) };
     cluster.node(2).used_bytes = 1;

@@ -10,7 +10,7 @@ use proptest::test_runner::RngSeed;
 use crate::cluster::{Cluster, FIRST, id, spec};
 
 #[test]
-fn a_new_cluster_moves_nothing_and_then_commits_nothing() {
+fn new_cluster_stays_idle_without_moves() {
     for nodes in 1..=9 {
         let mut cluster = Cluster::new(nodes, 16);
         cluster.wait(60);
@@ -20,7 +20,7 @@ fn a_new_cluster_moves_nothing_and_then_commits_nothing() {
 }
 
 #[test]
-fn joins_and_drains_stay_even_and_copy_little_more_than_the_minimum() {
+fn joins_and_drains_balance_with_near_minimal_moves() {
     for (nodes, partitions) in
         [(3, 16), (3, 32), (3, 256), (4, 16), (5, 32), (6, 64), (9, 64), (20, 128)]
     {
@@ -68,7 +68,7 @@ fn the_totals_of_all_keyspaces_are_even() {
 }
 
 #[test]
-fn unsharded_keyspaces_spread_at_creation_and_by_rebalance_but_not_by_a_join() {
+fn unsharded_keyspaces_spread_on_create_and_rebalance_only() {
     let mut cluster = Cluster::new(5, 1);
     let spread = |cluster: &Cluster| {
         let keyspaces = cluster.metadata.layout.keyspaces();
@@ -89,7 +89,7 @@ fn unsharded_keyspaces_spread_at_creation_and_by_rebalance_but_not_by_a_join() {
 }
 
 #[test]
-fn a_node_gets_no_more_than_its_disk_takes() {
+fn moves_respect_free_disk_space() {
     let mut cluster = Cluster::new(3, 16);
     cluster.join();
     cluster.node(4).free_bytes = 5000;
@@ -98,7 +98,7 @@ fn a_node_gets_no_more_than_its_disk_takes() {
 }
 
 #[test]
-fn a_command_that_needs_an_unreachable_node_names_it_and_may_be_retried() {
+fn unreachable_node_gives_retryable_error_naming_it() {
     let mut cluster = Cluster::new(4, 16);
     let widen = KeyspaceSpec { replication: Some(4), ..KeyspaceSpec::default() };
     let widen = Command::AlterKeyspace("default".into(), widen);
@@ -113,7 +113,7 @@ fn a_command_that_needs_an_unreachable_node_names_it_and_may_be_retried() {
 }
 
 #[test]
-fn a_successor_inherits_exactly_the_replicas_of_the_node_it_replaces() {
+fn successor_inherits_exactly_replaced_nodes_replicas() {
     let mut cluster = Cluster::new(6, 1);
     cluster.run(&Command::Replace(id(2), Some(id(5))));
     cluster.settle();
@@ -129,7 +129,7 @@ fn a_successor_inherits_exactly_the_replicas_of_the_node_it_replaces() {
 }
 
 #[test]
-fn fifty_nodes_heal_a_lost_zone_and_use_it_again() {
+fn fifty_nodes_heal_and_reuse_lost_zone() {
     let mut cluster = Cluster::new(50, 256);
     for node in 1..=50 {
         cluster.node(node).info.zone = (node % 3).to_string();
@@ -150,7 +150,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn every_node_is_within_one_replica_of_its_weighted_share(
+    fn nodes_within_one_replica_of_weighted_share(
         nodes in proptest::collection::vec((0u32..6, 1u32..6), 4..14),
     ) {
         let mut cluster = Cluster::new(nodes.len() as u32, 64);

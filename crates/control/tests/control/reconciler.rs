@@ -11,7 +11,7 @@ use proptest::test_runner::RngSeed;
 use crate::cluster::{Cluster, FIRST, bootstrap, id, spec, split};
 
 #[test]
-fn a_single_node_grows_to_three_replicas_and_five_voters() {
+fn single_node_grows_to_three_replicas_five_voters() {
     for (factor, most) in [(None, 3), (Some(1), 1)] {
         let mut cluster = Cluster::with(&bootstrap(1, 1), factor);
         for (nodes, voters) in (2..).zip([1, 3, 3, 3, 3, 5]) {
@@ -24,7 +24,7 @@ fn a_single_node_grows_to_three_replicas_and_five_voters() {
 }
 
 #[test]
-fn five_replicas_get_five_voters_which_an_outage_does_not_reduce() {
+fn five_replicas_keep_five_voters_through_outage() {
     let mut cluster = Cluster::new(5, 16);
     cluster.create("wide", spec(Mode::Strong, 5, 1));
     cluster.settle();
@@ -35,7 +35,7 @@ fn five_replicas_get_five_voters_which_an_outage_does_not_reduce() {
 }
 
 #[test]
-fn a_dead_node_is_evicted_in_a_few_rounds_and_gets_its_share_back() {
+fn dead_node_evicted_then_regains_share() {
     let mut cluster = Cluster::new(4, 16);
     cluster.create("e", spec(Mode::Eventual, 3, 256));
     cluster.down.insert(1);
@@ -50,7 +50,7 @@ fn a_dead_node_is_evicted_in_a_few_rounds_and_gets_its_share_back() {
 }
 
 #[test]
-fn eviction_needs_spare_nodes_disk_space_and_the_setting() {
+fn eviction_needs_spare_nodes_space_and_setting() {
     for (nodes, used_bytes, seconds) in [(3, 0, 10), (4, 1 << 20, 10), (4, 0, 0)] {
         let mut cluster = Cluster::new(nodes, 16);
         cluster.policy.evict_after = Duration::from_secs(seconds);
@@ -63,7 +63,7 @@ fn eviction_needs_spare_nodes_disk_space_and_the_setting() {
 }
 
 #[test]
-fn a_node_that_only_the_leader_cannot_reach_stays() {
+fn node_unreachable_only_from_leader_stays() {
     let mut cluster = Cluster::new(4, 16);
     let mut view = cluster.view();
     view.reports.remove(&id(2));
@@ -72,7 +72,7 @@ fn a_node_that_only_the_leader_cannot_reach_stays() {
 }
 
 #[test]
-fn large_partitions_move_two_at_a_time_and_repairs_first() {
+fn large_moves_limited_to_two_repairs_first() {
     let mut cluster = Cluster::new(3, 16);
     cluster.create("pair", spec(Mode::Strong, 2, 4));
     cluster.edit = Box::new(|_, _, replica| (replica.bytes, replica.progress.done) = (1 << 30, 0));
@@ -87,7 +87,7 @@ fn large_partitions_move_two_at_a_time_and_repairs_first() {
 }
 
 #[test]
-fn a_move_whose_target_dies_goes_elsewhere_without_an_eviction() {
+fn move_retargets_without_eviction_when_target_dies() {
     let mut cluster = Cluster::new(5, 1);
     cluster.create("e", spec(Mode::Eventual, 3, 16));
     cluster.policy.evict_after = Duration::ZERO;
@@ -103,7 +103,7 @@ fn a_move_whose_target_dies_goes_elsewhere_without_an_eviction() {
 }
 
 #[test]
-fn a_drain_ends_while_another_node_is_down_but_waits_for_its_own_hand_over() {
+fn drain_waits_only_for_own_node() {
     for (down, ends) in [(5, true), (4, false)] {
         let mut cluster = Cluster::new(5, 16);
         cluster.create("e", spec(Mode::Eventual, 3, 16));
@@ -117,7 +117,7 @@ fn a_drain_ends_while_another_node_is_down_but_waits_for_its_own_hand_over() {
 }
 
 #[test]
-fn the_only_spare_node_replaces_a_dead_replica_before_a_draining_one() {
+fn spare_replaces_dead_replica_before_draining_one() {
     let mut cluster = Cluster::new(6, 1);
     cluster.run(&Command::Remove(id(1)));
     cluster.run(&Command::Drain(id(2)));
@@ -128,7 +128,7 @@ fn the_only_spare_node_replaces_a_dead_replica_before_a_draining_one() {
 }
 
 #[test]
-fn a_split_waits_for_running_moves_and_its_parent_for_the_children() {
+fn split_awaits_moves_and_parent_awaits_children() {
     let mut cluster = Cluster::new(3, 16);
     cluster.join();
     cluster.wait(1);
@@ -146,7 +146,7 @@ fn a_split_waits_for_running_moves_and_its_parent_for_the_children() {
 }
 
 #[test]
-fn a_sharded_keyspace_splits_when_the_cluster_outgrows_it() {
+fn sharded_keyspace_splits_as_cluster_grows() {
     let mut cluster = Cluster::new(11, 16);
     for partitions in [16, 64] {
         cluster.join();
@@ -156,7 +156,7 @@ fn a_sharded_keyspace_splits_when_the_cluster_outgrows_it() {
 }
 
 #[test]
-fn leaders_follow_sustained_and_substantial_load_and_then_stay() {
+fn leaders_rebalance_only_on_sustained_heavy_load() {
     let mut cluster = Cluster::new(3, 16);
     let version = cluster.metadata.version();
     // Node 1 leads every third partition.
@@ -184,7 +184,7 @@ fn a_lagging_node_keeps_the_cluster_unsettled() {
 }
 
 #[test]
-fn a_voter_that_awaits_a_snapshot_makes_no_quorum() {
+fn voter_awaiting_snapshot_excluded_from_quorum() {
     let mut cluster = Cluster::new(3, 1);
     cluster.edit = Box::new(|node, partition, replica| {
         replica.awaits_snapshot = node == 3 && partition == FIRST;
@@ -196,7 +196,7 @@ fn a_voter_that_awaits_a_snapshot_makes_no_quorum() {
 }
 
 #[test]
-fn lost_replicas_do_not_shrink_a_quorum_that_cannot_commit_their_demotion() {
+fn lost_replicas_cannot_shrink_quorum_before_demotion() {
     let mut cluster = Cluster::new(5, 1);
     cluster.create("wide", spec(Mode::Strong, 5, 1));
     cluster.settle();
@@ -210,7 +210,7 @@ fn lost_replicas_do_not_shrink_a_quorum_that_cannot_commit_their_demotion() {
 }
 
 #[test]
-fn a_stop_must_leave_a_quorum_of_both_sets_and_of_the_metadata_group() {
+fn stop_must_preserve_joint_and_metadata_quorums() {
     let mut cluster = Cluster::new(4, 1);
     assert_eq!(cluster.state().can_stop(id(2)), Ok(()));
     assert!(cluster.state().can_stop(id(9)).is_err());

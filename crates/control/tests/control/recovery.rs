@@ -16,7 +16,7 @@ fn nothing_is_recovered_while_every_majority_stands() {
 }
 
 #[test]
-fn a_node_that_a_survivor_still_reaches_is_not_removed() {
+fn refused_while_survivor_still_reaches_node() {
     let mut cluster = Cluster::new(3, 1);
     cluster.down.insert(1);
     let mut view = cluster.view();
@@ -82,7 +82,7 @@ fn the_survivors_continue_and_regrow_with_a_replacement() {
 }
 
 #[test]
-fn the_complete_replica_with_the_newest_log_wins_and_the_others_start_afresh() {
+fn complete_replica_with_newest_log_wins() {
     for (states, best) in [
         ([(false, 5, 1), (true, 9, 9), (true, 0, 0)], 1),
         ([(true, 5, 9), (true, 9, 1), (true, 0, 0)], 2),
@@ -105,7 +105,7 @@ fn the_complete_replica_with_the_newest_log_wins_and_the_others_start_afresh() {
 }
 
 #[test]
-fn a_complete_replica_outranks_one_in_the_middle_of_a_snapshot() {
+fn complete_replica_outranks_one_awaiting_snapshot() {
     let mut cluster = Cluster::new(4, 1);
     cluster.run(&Command::Drain(id(1)));
     cluster.wait(1);
@@ -118,7 +118,7 @@ fn a_complete_replica_outranks_one_in_the_middle_of_a_snapshot() {
 }
 
 #[test]
-fn a_leader_outranks_a_follower_whose_position_was_sampled_later() {
+fn leader_outranks_follower_sampled_later() {
     let mut cluster = Cluster::new(4, 1);
     cluster.run(&Command::Drain(id(1)));
     cluster.wait(1);
@@ -130,7 +130,7 @@ fn a_leader_outranks_a_follower_whose_position_was_sampled_later() {
 }
 
 #[test]
-fn a_move_is_recovered_if_either_set_has_lost_its_majority() {
+fn move_recovered_when_either_set_loses_majority() {
     for down in [[1, 2], [2, 4]] {
         let mut cluster = Cluster::new(4, 1);
         cluster.run(&Command::Drain(id(1)));
@@ -144,7 +144,7 @@ fn a_move_is_recovered_if_either_set_has_lost_its_majority() {
 }
 
 #[test]
-fn uninitialized_children_continue_on_the_survivor_of_their_parent() {
+fn uninitialized_children_use_parents_survivor() {
     let mut cluster = Cluster::new(3, 1);
     cluster.run(&split(2));
     cluster.edit = Box::new(|node, partition, replica| {
@@ -157,7 +157,7 @@ fn uninitialized_children_continue_on_the_survivor_of_their_parent() {
 }
 
 #[test]
-fn a_sole_voter_is_restored_once_and_only_with_the_reports_of_all_members() {
+fn sole_voter_restored_once_after_all_report() {
     let mut cluster = Cluster::new(2, 1);
     cluster.down.insert(2);
     assert_eq!(Reconciler::restore_sole_voter(&cluster.metadata, &cluster.view()), None);
@@ -169,7 +169,7 @@ fn a_sole_voter_is_restored_once_and_only_with_the_reports_of_all_members() {
 }
 
 #[test]
-fn a_removal_without_a_quorum_advises_recovery_before_more_nodes() {
+fn removal_without_quorum_advises_recover_command() {
     let mut cluster = Cluster::new(2, 1);
     cluster.down.insert(2);
     cluster.refuses(&Command::Remove(id(2)), "cluster recover");

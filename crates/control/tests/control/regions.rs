@@ -74,7 +74,7 @@ fn replicas_and_voters_spread_over_regions_by_default() {
 }
 
 #[test]
-fn regions_wait_for_the_last_upgrade_and_keep_the_old_format_until_then() {
+fn old_format_kept_until_last_node_upgrades() {
     let mut cluster = Cluster::new(6, 16);
     for node in 1..=6 {
         assert_eq!((cluster.metadata.feature_level, cluster.metadata.encode()[0]), (1, 1));
@@ -88,7 +88,7 @@ fn regions_wait_for_the_last_upgrade_and_keep_the_old_format_until_then() {
 }
 
 #[test]
-fn labelling_the_nodes_of_one_region_in_turn_moves_nothing() {
+fn rolling_labelling_of_one_region_moves_nothing() {
     let mut cluster = Cluster::new(6, 16);
     (1..=6).for_each(|node| cluster.node(node).info.feature_levels = (1, 2));
     for node in 1..=6 {
@@ -115,7 +115,7 @@ fn regional_metadata_and_reports_survive_their_encoding() {
 }
 
 #[test]
-fn the_factor_per_region_holds_through_alter_and_split() {
+fn regional_factors_hold_through_alter_and_split() {
     let mut cluster = three_regions(12);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 3), ("us", 3), ("ap", 3)]));
     assert_counts(&cluster, "carts", [3, 3, 3]);
@@ -183,7 +183,7 @@ fn impossible_regions_are_refused_with_the_reason() {
 }
 
 #[test]
-fn an_empty_dead_node_stays_while_a_drain_in_its_region_needs_it() {
+fn empty_dead_node_kept_for_regional_drain() {
     let mut cluster = three_regions(6);
     let regions = [("eu", 1), ("us", 1), ("ap", 1)];
     cluster.create("carts", KeyspaceSpec { partitions: Some(1), ..pinned(Mode::Strong, &regions) });
@@ -195,7 +195,7 @@ fn an_empty_dead_node_stays_while_a_drain_in_its_region_needs_it() {
 }
 
 #[test]
-fn a_node_is_evicted_within_its_region_but_a_local_majority_never() {
+fn eviction_stays_regional_and_spares_local_majority() {
     let mut cluster = three_regions(12);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 3), ("us", 3), ("ap", 3)]));
     for down in [&[1, 4, 7, 10][..], &[1, 4]] {
@@ -212,7 +212,7 @@ fn a_node_is_evicted_within_its_region_but_a_local_majority_never() {
 }
 
 #[test]
-fn the_replicas_of_a_cut_off_region_are_dropped_only_with_its_nodes() {
+fn isolated_region_keeps_replicas_until_nodes_removed() {
     let mut cluster = three_regions(12);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 3), ("us", 3), ("ap", 3)]));
     cluster.down = [3, 6, 9, 12].into();
@@ -230,7 +230,7 @@ fn the_replicas_of_a_cut_off_region_are_dropped_only_with_its_nodes() {
 }
 
 #[test]
-fn a_move_that_a_cut_interrupts_waits_for_the_region_at_every_stage() {
+fn interrupted_move_waits_for_isolated_region() {
     for seconds in 1..=5 {
         let mut cluster = three_regions(9);
         cluster.create("carts", pinned(Mode::Eventual, &[("eu", 3), ("us", 3), ("ap", 3)]));
@@ -248,7 +248,7 @@ fn a_move_that_a_cut_interrupts_waits_for_the_region_at_every_stage() {
 }
 
 #[test]
-fn replacing_a_regions_only_replica_waits_out_its_lease() {
+fn replacing_sole_regional_replica_awaits_lease_expiry() {
     let mut cluster = three_regions(6);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 1), ("us", 1), ("ap", 1)]));
     cluster.run(&Command::Remove(id(1)));
@@ -275,7 +275,7 @@ fn replacing_a_regions_only_replica_waits_out_its_lease() {
 }
 
 #[test]
-fn a_node_that_reports_again_may_have_renewed_a_lease() {
+fn returning_node_restarts_lease_wait() {
     let mut cluster = three_regions(9);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 1), ("us", 1), ("ap", 1)]));
     cluster.run(&Command::Remove(id(1)));
@@ -306,7 +306,7 @@ fn a_node_that_reports_again_may_have_renewed_a_lease() {
 }
 
 #[test]
-fn a_node_that_a_cut_off_region_does_not_know_replaces_none_of_its_replicas() {
+fn node_unknown_to_isolated_region_replaces_no_replica() {
     let mut cluster = three_regions(4);
     cluster.create("carts", pinned(Mode::Eventual, &[("eu", 1), ("us", 1), ("ap", 1)]));
     cluster.down = [1].into();
@@ -344,7 +344,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn any_factors_are_met_in_as_many_zones_as_possible(
+    fn any_factors_met_with_maximal_zone_spread(
         zones in prop::collection::vec(0..3u8, 12),
         steps in prop::collection::vec([0..=4u8, 0..=4u8, 1..=4u8], 1..4),
         strong in any::<bool>(),

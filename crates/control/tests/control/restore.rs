@@ -40,7 +40,7 @@ fn named(cluster: &Cluster, name: &str) -> Keyspace {
 }
 
 #[test]
-fn nothing_of_the_feed_level_is_accepted_while_a_node_is_older() {
+fn feed_commands_refused_while_any_node_is_older() {
     let mut cluster = upgraded(3);
     cluster.node(2).info.feature_levels = (1, FEED_LEVEL - 1);
     let stage = Command::Stage("a".into(), KeyspaceSpec::default());
@@ -52,7 +52,7 @@ fn nothing_of_the_feed_level_is_accepted_while_a_node_is_older() {
 }
 
 #[test]
-fn only_settings_need_version_3_and_the_last_backup_never_goes_back() {
+fn settings_need_v3_and_backup_time_is_monotonic() {
     let mut cluster = upgraded(3);
     for (command, version) in [(set("a", "b"), 3), (set("a", ""), 1), (Command::RecordBackup(9), 3)]
     {
@@ -86,7 +86,7 @@ fn a_definition_is_reduced_to_the_cluster() {
 }
 
 #[test]
-fn a_keyspace_that_is_restored_into_one_node_gets_its_replicas_as_nodes_join() {
+fn single_node_restore_gains_replicas_on_join() {
     let mut cluster = upgraded(1);
     let wanted =
         [("default", Mode::Strong, 3), ("two", Mode::Eventual, 2), ("one", Mode::Strong, 1)];
@@ -107,7 +107,7 @@ fn a_keyspace_that_is_restored_into_one_node_gets_its_replicas_as_nodes_join() {
 }
 
 #[test]
-fn a_replacement_has_no_fewer_replicas_than_its_predecessor() {
+fn replacement_keeps_predecessors_replication_factor() {
     let mut cluster = upgraded(3);
     for (name, replicas, note) in [("default", 3, "keeps"), ("new", 1, "below the cluster's")] {
         let (restored, notes) = stage(&mut cluster, name, spec(Mode::Strong, 1, 1));
@@ -117,7 +117,7 @@ fn a_replacement_has_no_fewer_replicas_than_its_predecessor() {
 }
 
 #[test]
-fn a_restored_default_has_a_new_id_and_the_old_rules() {
+fn restored_default_gets_new_id_keeps_restrictions() {
     let mut cluster = upgraded(3);
     let (restored, _) = stage(&mut cluster, "default", spec(Mode::Eventual, 3, 16));
     let database = KeyspaceSpec { database: Some(Some(5)), ..KeyspaceSpec::default() };
@@ -167,7 +167,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn restores_keep_names_and_databases_unique_and_can_be_repeated(
+    fn publish_is_idempotent_and_keeps_names_unique(
         restores in prop::collection::vec(
             (prop::collection::btree_map(0..4_usize, prop::option::of(0..3_u16), 1..4), any::<bool>()),
             1..5,

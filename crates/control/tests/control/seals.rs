@@ -49,7 +49,7 @@ fn passes_without(cluster: &mut Cluster, down: &[u32]) -> bool {
 }
 
 #[test]
-fn a_drop_needs_a_majority_of_each_partition_or_the_operators_consent() {
+fn drop_needs_majorities_or_accept_data_loss() {
     for mode in [Mode::Strong, Mode::Eventual] {
         let mut cluster = three(mode);
         assert!(passes_without(&mut cluster, &[3]));
@@ -65,7 +65,7 @@ fn a_drop_needs_a_majority_of_each_partition_or_the_operators_consent() {
 }
 
 #[test]
-fn an_eventual_keyspace_needs_every_local_quorum_and_at_one_every_replica() {
+fn eventual_drop_needs_overlap_with_every_write_quorum() {
     let eventual = spec(Mode::Eventual, 3, 1);
     let one = KeyspaceSpec { write: Some(Consistency::One), ..eventual.clone() };
     assert!(!passes_without(&mut cluster(SEALING_LEVEL, &[""; 3], one), &[3]));
@@ -80,7 +80,7 @@ fn an_eventual_keyspace_needs_every_local_quorum_and_at_one_every_replica() {
 }
 
 #[test]
-fn a_default_of_one_is_not_raised_while_a_replica_would_go_on_using_it() {
+fn raising_default_from_one_needs_every_replica() {
     let one = KeyspaceSpec { write: Some(Consistency::One), ..spec(Mode::Eventual, 3, 1) };
     let mut cluster = cluster(SEALING_LEVEL, &[""; 3], one);
     let quorum = KeyspaceSpec { write: Some(Consistency::Quorum), ..KeyspaceSpec::default() };
@@ -92,7 +92,7 @@ fn a_default_of_one_is_not_raised_while_a_replica_would_go_on_using_it() {
 }
 
 #[test]
-fn a_moving_strong_partition_is_not_dropped_without_a_node_that_may_be_its_only_voter() {
+fn drop_during_move_needs_possible_sole_voter() {
     let mut cluster = three(Mode::Strong);
     let single = KeyspaceSpec { replication: Some(1), ..KeyspaceSpec::default() };
     cluster.run(&Command::AlterKeyspace("k".into(), single));
@@ -121,7 +121,7 @@ fn only_replicas_that_have_adopted_the_seal_count() {
 }
 
 #[test]
-fn an_abandoned_seal_is_lifted_and_its_command_can_no_longer_commit() {
+fn abandoned_seal_lifts_and_blocks_late_commit() {
     let mut cluster = three(Mode::Strong);
     let mut late = announce(&mut cluster);
     late.observe(&cluster.view());
@@ -139,7 +139,7 @@ fn an_abandoned_seal_is_lifted_and_its_command_can_no_longer_commit() {
 }
 
 #[test]
-fn below_the_sealing_level_the_replicas_confirm_a_version_without_a_seal() {
+fn below_sealing_level_replicas_confirm_version_only() {
     let mut cluster = cluster(SEALING_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
     let before = Arc::clone(&cluster.metadata);
     announce(&mut cluster);
@@ -151,7 +151,7 @@ fn below_the_sealing_level_the_replicas_confirm_a_version_without_a_seal() {
 }
 
 #[test]
-fn the_removal_of_an_unreachable_eventual_replica_warns_of_lost_writes() {
+fn removing_unreachable_eventual_replica_warns_of_loss() {
     let mut cluster = Cluster::new(4, 1);
     cluster.create("k", spec(Mode::Eventual, 3, 1));
     cluster.settle();
@@ -165,7 +165,7 @@ fn the_removal_of_an_unreachable_eventual_replica_warns_of_lost_writes() {
 }
 
 #[test]
-fn a_keyspace_keeps_its_database_number_while_a_majority_is_cut_off() {
+fn database_renumbering_needs_reachable_majority() {
     let number = |number| {
         let spec = KeyspaceSpec { database: Some(number), ..KeyspaceSpec::default() };
         Command::AlterKeyspace("k".into(), spec)

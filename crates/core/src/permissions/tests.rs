@@ -40,7 +40,7 @@ fn admits(permissions: &Permissions, keyspace: &str, op: &Op) -> bool {
 }
 
 #[test]
-fn who_has_no_permissions_is_refused_everything_and_who_is_nobody_nothing() {
+fn empty_grants_deny_all_and_anonymous_allows_all() {
     let partition = PartitionId { placement: 0, number: 0 };
     let txn = Txn::always(Step::read("k".into()));
     let delete = Op::Delete { key: "k".into() };
@@ -54,7 +54,7 @@ fn who_has_no_permissions_is_refused_everything_and_who_is_nobody_nothing() {
 }
 
 #[test]
-fn a_right_ends_at_its_keyspace_and_its_prefix() {
+fn grant_is_scoped_to_keyspace_and_prefix() {
     let own = permissions(&[("shop-*", "a:", Verbs::READ), ("shop-eu", "a:b:", Verbs::WRITE)]);
     assert!(admits(&own, "shop-eu", &get("a:1")) && admits(&own, "shop-", &get("a:")));
     for (keyspace, op) in
@@ -67,7 +67,7 @@ fn a_right_ends_at_its_keyspace_and_its_prefix() {
 }
 
 #[test]
-fn all_grants_that_cover_a_key_count_and_no_others() {
+fn exactly_the_covering_grants_apply() {
     // One verb each, so that it shows which of them count.
     let prefixes = ["aba", "a", "", "b", "ab", "a", "aa"];
     let keys = ["", "a", "aa", "aac", "ab", "aba", "abab", "abb", "ac", "b", "bab", "c"];
@@ -95,7 +95,7 @@ fn a_star_stands_for_any_characters() {
 }
 
 #[test]
-fn a_transaction_needs_what_each_of_its_steps_needs() {
+fn transaction_needs_permissions_of_every_step() {
     let may = |verbs| permissions(&[("*", "a:", verbs)]);
     let write = Verbs::WRITE;
     let txn = Verbs::TXN;
@@ -137,7 +137,7 @@ fn only_a_transaction_of_several_operations_needs_txn() {
 }
 
 #[test]
-fn a_denial_names_only_the_missing_verbs_and_where_they_are_missing() {
+fn denial_names_missing_verbs_and_scope() {
     let own = permissions(&[("*", "a:", Verbs::READ)]);
     let three = Verbs::READ | Verbs::WRITE | Verbs::DELETE;
     let text = |checked: Result<(), Denial>| checked.unwrap_err().to_string();
@@ -165,7 +165,7 @@ fn a_denial_names_only_the_missing_verbs_and_where_they_are_missing() {
 }
 
 #[test]
-fn a_scan_is_narrowed_to_what_may_be_seen() {
+fn scan_narrows_to_permitted_prefix() {
     let own = permissions(&[
         ("*", "a:x1", Verbs::SCAN),
         ("*", "a:x2", Verbs::SCAN | Verbs::READ),
@@ -194,7 +194,7 @@ fn verbs_are_shown_by_their_names() {
 }
 
 #[test]
-fn the_place_where_a_scan_goes_on_names_no_hidden_key() {
+fn scan_cursor_leaks_no_hidden_key() {
     let own = permissions(&[
         ("*", "ann:", Verbs::SCAN),
         ("*", "zed:", Verbs::SCAN | Verbs::READ),

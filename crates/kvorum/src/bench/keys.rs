@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hottest_of_the_latest_keys_is_the_newest() {
+    fn latest_distribution_favours_newest_key() {
         let chooser = KeyChooser::new(Distribution::Latest, 100);
         assert_eq!(chooser.fresh(), 100);
         let mut random = Random::new(3, 0);

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_those_of_the_latencies_to_three_digits() {
+    fn percentiles_accurate_to_three_digits() {
         let seen = recorder(Kind::Read, 1..=10_000).percentiles(Kind::Read).unwrap();
         assert_eq!(seen.count, 10_000);
         for (value, expected) in [
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_latency_beyond_the_longest_is_kept_as_the_longest() {
+    fn latency_above_maximum_is_clamped() {
         let mut recorder = Recorder::default();
         recorder.success(Kind::Read, Duration::from_secs(600));
         recorder.success(Kind::Read, Duration::ZERO);

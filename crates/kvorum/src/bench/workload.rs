@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mixed_load_has_the_share_of_reads_it_was_told() {
+    fn mixed_load_honours_read_percentage() {
         for percent in [0, 30, 100] {
             let counts = shares(Workload::Mixed, u64::from(percent));
             assert_share(&counts, Kind::Read, percent);

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drain_ends_with_its_node_even_if_the_cluster_is_not_settled() {
+    fn drain_completes_before_cluster_settles() {
         let reached = |goal: Goal<'_>, state: &str, vacant| {
             let mut status = ClusterStatus::default();
             let mut node = Member::default();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_eta_follows_the_work_done_and_yields_to_a_blocked_move() {
+    fn eta_tracks_progress_unless_move_blocked() {
         let mut estimate = Estimate::default();
         let mut line = |count, seconds, blocked: Option<&str>| {
             let mut status = ClusterStatus::default();

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_given_as_base64() {
+    fn binary_keys_are_shown_as_base64() {
         assert_eq!(found(&item(b"k", None), ValueType::STRING, true)["key"], "k");
         let document = found(&item(b"\xff", None), ValueType::STRING, false);
         assert_eq!(document["key_base64"], "/w==");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_to_live_counts_from_the_clock_of_this_machine() {
+    fn ttl_counts_from_local_clock() {
         let at = UNIX_EPOCH + Duration::from_millis(1000);
         let text = |expiry| time_to_live(&item(b"k", expiry), at).text;
         assert_eq!(text(Some(3_250)), b"2.250 s");

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_is_one_for_both_sides_and_no_others() {
+    fn cut_is_symmetric_and_spares_other_nodes() {
         let mut cuts = Cuts::default();
         cuts.add(&[3], &[1, 2]);
         cuts.add(&[1], &[3]);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_is_cut_off_with_its_region() {
+    fn new_node_inherits_regions_cuts() {
         let mut cuts = Cuts::default();
         cuts.add(&[1, 4], &[2, 5]);
         cuts.add(&[1], &[3]);

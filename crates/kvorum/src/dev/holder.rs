@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_holder_of_a_port_of_ours_is_this_process() {
+    fn own_port_resolves_to_this_process() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let expected = cfg!(target_os = "linux").then(std::process::id);

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_data_of_a_cluster_of_another_size_is_refused() {
+    fn rejects_data_of_different_cluster_size() {
         let directory = tempfile::tempdir().unwrap();
         let load = |nodes| Members::load(directory.path(), Some(nodes), None);
         assert!(load(5).is_ok());
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_set_the_number_of_nodes_and_are_kept() {
+    fn regions_set_node_count_and_persist() {
         let directory = tempfile::tempdir().unwrap();
         let load = |nodes, regions| Members::load(directory.path(), nodes, regions);
         let nodes = |regions| load(None, Some(regions)).unwrap().initial();

@@ -342,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_busy_port_is_named_with_its_holder_and_the_remedy() {
+    fn busy_port_error_names_holder_and_remedy() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let text = busy_ports_text(&[Busy { node: 2, purpose: "resp", port }]);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_flag_that_nodes_would_share_is_refused() {
+    fn rejects_port_flag_shared_by_nodes() {
         let flags = ["--resp-port=7000".into()];
         assert!(port_flags(&flags, 3).unwrap_err().to_string().contains("--base-port-offset"));
         assert!(port_flags(&flags, 1).is_ok());

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn candidate_offsets_share_no_port_of_the_same_kind() {
+    fn candidate_offsets_give_disjoint_ports() {
         for nodes in [1, 3, 32] {
             let mut seen = BTreeSet::new();
             for offset in candidate_offsets(nodes, 0) {

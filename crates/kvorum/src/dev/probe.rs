@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_is_ready_when_it_says_so_and_not_before() {
+    async fn waits_until_node_reports_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let http = Http { address: listener.local_addr().unwrap().to_string(), tls: None };
         let answers = [("503 Service Unavailable", ""), ("200 OK", "")];
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_is_connected_when_it_sees_all_and_not_before() {
+    async fn waits_until_node_sees_all_members() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let http = Http { address: listener.local_addr().unwrap().to_string(), tls: None };
         let answers = [("200 OK", r#"{"node-1":{}}"#), ("200 OK", r#"{"node-1":{},"node-2":{}}"#)];

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_spread_and_a_new_one_joins_the_smallest_region() {
+    fn new_node_joins_smallest_region() {
         let mut regions = Regions::spread(3, 4);
         assert_eq!(["eu", "us", "ap"].map(|name| regions.nodes_in(name).len()), [2, 1, 1]);
         regions.remove(3);

@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_death_is_told_with_its_cause_and_what_happens_next() {
+    fn exit_message_gives_cause_and_next_step() {
         let pause = Next::Restart(Duration::from_secs(1));
         let killed = died_text(2, Termination::Killed(9), pause, &["last line".to_owned()]);
         assert_eq!(killed, "node 2 was killed by signal 9; starting it again in 1 s");
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_announcement_shows_every_endpoint_and_a_first_thing_to_try() {
+    fn banner_shows_endpoints_and_example_command() {
         let node = |id: u32| LocalNode {
             id,
             pid: Some(100 + id),

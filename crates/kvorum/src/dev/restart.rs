@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_doubles_after_five_quick_deaths_up_to_a_minute() {
+    fn backoff_doubles_after_five_crashes_up_to_cap() {
         let mut restarts = Restarts::new(true);
         let pauses: Vec<u64> =
             (0..13).map(|_| pause(restarts.after(KILLED, Duration::from_millis(20)))).collect();

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_keyspaces_fit_every_number_of_regions_and_nodes() {
+    fn keyspaces_fit_any_region_and_node_count() {
         for (count, nodes) in (1..=MAX_REGIONS).flat_map(|n| (n..=32).map(move |nodes| (n, nodes)))
         {
             let regions = Regions::spread(count, nodes);

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_too_long_is_seen_to_be_so_and_the_next_one_is_whole() {
+    fn overlong_line_is_truncated_and_next_intact() {
         let fits = "x".repeat(LINE_BYTES);
         let long = "y".repeat(10 * LINE_BYTES);
         let text = format!("kill 2\n\n{fits}\n{long}\nheal");

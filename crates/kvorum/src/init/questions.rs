@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_is_asked_until_the_answer_makes_sense() {
+    fn reprompts_until_answer_is_valid() {
         let (answer, said) = ask("many\n9\n 5 \n", None, false);
         assert_eq!(answer.unwrap(), 5);
         let asked = "How many? [3] ";
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_line_and_silence_mean_the_default_but_an_end_does_not() {
+    fn empty_line_or_noninteractive_defaults_but_eof_fails() {
         assert_eq!(ask("\n", None, false).0.unwrap(), 3);
         let (answer, said) = ask("", None, true);
         assert_eq!((answer.unwrap(), said.as_str()), (3, ""));

@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_done_only_when_the_node_reports_its_new_key() {
+    fn done_only_when_node_reports_new_key() {
         use KeyChange::{Rewrap, Rotate};
         let old = KeyStatus::default();
         let rotated = KeyStatus { data_key: "new".to_owned(), ..old.clone() };

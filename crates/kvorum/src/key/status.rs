@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_key_is_retired_only_when_no_node_can_need_it() {
+    fn master_key_retired_only_when_unneeded() {
         let with = |master: &str, pending| {
             Some(Some(KeyStatus { master_key: master.to_owned(), pending, ..KeyStatus::default() }))
         };

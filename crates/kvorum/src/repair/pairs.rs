@@ -104,7 +104,7 @@ pub mod tests {
     }
 
     #[test]
-    fn the_node_with_the_lower_id_knows_what_comparisons_came_to() {
+    fn comparison_results_come_from_lower_node_id() {
         let leading = PeerRepair { sent: 5, received: 6, bytes: 7, ..peer(2, 3, 40) };
         let told = [node(2, Some(vec![peer(1, 0, 30)])), node(1, Some(vec![leading]))];
         let pairs = pairs(&told);
@@ -114,7 +114,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_answer_is_known_by_the_other_one() {
+    fn unresponsive_node_falls_back_to_peer_report() {
         let told = [node(1, None), node(2, Some(vec![peer(1, 4, 30)]))];
         assert_eq!(pairs(&told)[&(1, 2)].differing, 4);
     }

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_over_when_all_that_can_be_compared_is_the_same() {
+    fn finishes_when_all_comparable_replicas_match() {
         assert!(is_over(&told(compared(2, 256, 0)), &[3]));
         assert!(!is_over(&told(compared(2, 256, 0)), &[]), "node 3 is still being compared");
         assert!(!is_over(&told(compared(2, 255, 0)), &[3]));

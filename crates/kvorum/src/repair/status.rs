@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_keeps_deletions_from_being_forgotten_is_named() {
+    fn names_node_blocking_tombstone_gc() {
         let keyspace = |floor_s, tombstones, held_up_by: &[u32]| KeyspaceRepair {
             name: "eventual".to_owned(),
             floor_age: Some(Duration::from_secs(floor_s)),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_in_quarantine_is_told_with_the_command_and_is_no_problem() {
+    fn quarantine_count_shown_with_list_command() {
         let mut told = [node(1, Some(Vec::new())), node(2, Some(Vec::new()))];
         told[1].status.as_mut().unwrap().quarantined = 3;
         let shown = text(&told, &pairs(&told), &[]);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_a_line_for_each_two_nodes() {
+    fn table_has_row_per_node_pair() {
         let told = [node(1, Some(vec![peer(2, 0, 300)])), node(2, None)];
         let shown = text(&told, &pairs(&told), &[]);
         let line = "  1-2             256       0  1 s ago      5 min ago            0        0        0 B";

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gateways_are_told_apart_from_nodes_and_only_if_there_are_any() {
+    fn listed_separately_and_only_when_present() {
         assert_eq!(text(&[]), "");
         let gateway = NodeInfo {
             id: 600_000,

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_never_scrolls_and_keeps_full_rows_whole() {
+    fn frame_never_scrolls_and_keeps_full_rows() {
         let expected = "\x1b[Hfull\n\x1b[K\nwrapped\x1b[K\n\x1b[J";
         assert_eq!(frame("full\n\nwrapped\nmore", 4, 5), expected);
     }

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_name_is_a_valid_key_in_the_same_slot() {
+    fn temporary_name_is_valid_in_same_slot() {
         let late_tag = format!("{}{{tag}}", "k".repeat(MAX_KEY - 5));
         for key in ["plain", "{tag}:1", "a{b", "a}b", "{}x", "{}{x}", &late_tag] {
             let name = temporary_name(key.as_bytes(), u64::MAX);

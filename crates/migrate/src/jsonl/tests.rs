@@ -27,7 +27,7 @@ fn every_type_is_written_as_it_was_read() {
 }
 
 #[test]
-fn encodings_line_endings_and_spellings_of_integers_change_nothing() {
+fn tolerates_encodings_line_endings_and_integer_forms() {
     let marked = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
     let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
     let variants: [Vec<u8>; 7] = [
@@ -48,7 +48,7 @@ fn encodings_line_endings_and_spellings_of_integers_change_nothing() {
 }
 
 #[test]
-fn a_bad_line_is_reported_by_number_with_the_reason() {
+fn bad_line_error_gives_number_and_reason() {
     let stream = |value: &str| format!(r#"{{"key":"k","type":"stream","value":{value}}}"#);
     let entry = r#"{"id":"5-0","fields":{"a":"b"}}"#;
     for (line, reason) in [

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_names_a_database_only_with_a_number() {
+    fn database_is_set_only_by_explicit_number() {
         let parse = |url| Source::new(url, None, None).unwrap();
         assert_eq!(parse("redis://h/").database, None);
         assert_eq!(parse("redis://h/0").database, Some(0));

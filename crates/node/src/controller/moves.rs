@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_stalls_until_it_gets_further_than_before() {
+    fn only_new_progress_resets_stall_time() {
         let planned = PlannedMove {
             keyspace: String::new(),
             partition: PartitionId::METADATA,

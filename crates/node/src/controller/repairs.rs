@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_of_an_eventual_keyspace_is_paired_with_its_other_replicas() {
+    fn eventual_partitions_pair_with_peer_replicas() {
         let repair = Repairs::new().snapshot(node(1), Some(&layout()));
         let pairs = repair.peers.iter().map(|peer| (peer.node.get(), peer.pairs.len()));
         assert_eq!(pairs.collect::<Vec<_>>(), [(2, 2), (3, 1)]);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_as_clean_as_its_partition_that_was_clean_longest_ago() {
+    fn peer_clean_time_is_oldest_of_partitions() {
         let mut repairs = Repairs::new();
         let clean = Report::Clean { with: node(2), through: Hlc(5) };
         repairs.take(at(1), partition(0), &clean);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_repairs_is_counted_and_its_partition_differs_until_it_is_clean() {
+    fn repaired_partition_differs_until_clean_session() {
         let mut repairs = Repairs::new();
         let with = node(2);
         let chunks = repaired(&[(3, 5)]);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_that_overlap_are_told_as_one_for_each_chunk() {
+    fn overlapping_sessions_merge_events_per_chunk() {
         let mut repairs = Repairs::new();
         let with = node(2);
         let differing = [chunk(9), chunk(4)];
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_are_told_when_they_are_answered_on_whatever_connection() {
+    fn answered_rounds_are_reported_across_reconnects() {
         let mut repairs = Repairs::new();
         let mut steps = |rounds| {
             let with = node(2);

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn handing_over_ends_when_nobody_takes_anything_and_at_the_latest_after_the_limit() {
+    fn leadership_transfer_ends_on_stall_or_deadline() {
         assert!(begun(3).goes_on(3, Mono(3 * SECOND - 1)));
         assert!(!begun(3).goes_on(3, Mono(3 * SECOND)));
         let mut many = begun(100);

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_slow_after_thirty_seconds_of_slow_syncs_and_not_before() {
+    fn disk_is_flagged_after_thirty_slow_seconds() {
         let mut disk = Watched::new();
         assert!(!disk.live(501, 29));
         assert!(disk.live(501, 1));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_must_be_well_for_a_minute() {
+    fn recovery_requires_one_healthy_minute() {
         let mut disk = Watched::new();
         assert!(disk.live(600, 30));
         assert!(disk.live(300, 300), "neither slow nor well");

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_shell_a_program_gets_the_arguments_that_sh_would_pass() {
+    async fn argument_splitting_without_shell_matches_sh() {
         for arguments in [
             "kv get  -field=key\tsecret/kvorum \n",
             r#"'a b' "c d" e\ f '' "" a'b'"c""#,
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn shell_syntax_runs_in_a_shell_and_is_refused_without_one() {
+    async fn shell_syntax_requires_shell() {
         for line in [
             "echo hunter2 | cat",
             "true && echo hunter2",
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_a_shell_an_error_gives_the_reason_but_not_the_command() {
+    async fn errors_without_shell_do_not_leak_command() {
         for (line, reason) in [
             ("/nowhere/hunter2", "cannot start its program"),
             ("echo 'hunter2", "unclosed quote"),

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handshake_is_understood_by_the_node_it_is_meant_for_only() {
+    fn only_intended_compatible_node_accepts_handshake() {
         let one = node(1, "a");
         let two = node(2, "a");
         let said = one.speak(two.me, Class::Bulk, 42);

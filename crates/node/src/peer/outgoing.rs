@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_queue_counts_its_bytes_and_refuses_more_than_it_may_hold() {
+    async fn queue_enforces_byte_limit() {
         let (outgoing, mut frames) = queue();
         outgoing.body(Bytes::from(vec![0; QUEUED_BYTES])).unwrap();
         outgoing.body(Bytes::from_static(b"more")).unwrap();

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hot_key_is_found_with_its_rate_among_thousands_of_others() {
+    fn detects_hot_key_and_estimates_rate() {
         let mut hot = HotKeys::new(7);
         ask(&mut hot, 20_000, 10, 40);
         let list = hot.list();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_nobody_asks_for_any_more_is_forgotten() {
+    fn idle_key_is_forgotten() {
         let mut hot = HotKeys::new(7);
         ask(&mut hot, 100, 2, 10);
         assert_eq!(hot.list().first().unwrap().key, "hot");

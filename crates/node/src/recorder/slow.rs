@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_second_the_slowest_are_remembered_and_the_newest_come_first() {
+    fn keeps_slowest_per_second_newest_first() {
         let mut slow = SlowRequests::default();
         assert!(!slow.is_slow(Duration::from_millis(9)));
         for second in 0..100 {

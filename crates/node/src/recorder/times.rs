@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_and_syncs_count_for_as_long_as_they_overlap_with_a_request() {
+    fn turns_and_syncs_count_only_request_overlap() {
         let ms = Duration::from_millis;
         let at = |ms: u64| Mono(ms * 1000);
         let mut times = Times::default();

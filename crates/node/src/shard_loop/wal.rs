@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_frames_and_slow_disks_are_synced_off_the_shard_thread() {
+    fn large_frames_and_slow_disks_offload_sync() {
         let (completions, _) = tokio::sync::mpsc::unbounded_channel();
         let mut wal = Wal::new(WalSync::Auto, completions).unwrap();
         wal.prefers_inline = true;

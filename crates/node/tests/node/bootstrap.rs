@@ -18,7 +18,7 @@ async fn a_node_without_peers_serves_alone() {
 }
 
 #[tokio::test]
-async fn a_node_that_waits_for_its_peers_says_so_and_executes_nothing() {
+async fn node_awaiting_peers_rejects_requests() {
     let world = World::new(3);
     let first = world.start(1).await;
     let Err(Error::NotServing(why)) = first.put("a", "1").await else { panic!("it served") };
@@ -33,7 +33,7 @@ async fn a_node_that_waits_for_its_peers_says_so_and_executes_nothing() {
 }
 
 #[tokio::test]
-async fn ids_are_learned_where_the_list_of_peers_has_none() {
+async fn missing_peer_ids_are_discovered() {
     let world = World::new(3);
     let mut nodes = Vec::new();
     for id in 1..=3 {
@@ -63,7 +63,7 @@ async fn two_processes_cannot_have_one_directory() {
 }
 
 #[tokio::test]
-async fn the_data_of_another_node_cluster_or_list_is_refused() {
+async fn mismatched_data_directory_is_refused() {
     let world = World::new(1);
     let first = world.start(1).await;
     first.connected(1).await;
@@ -88,7 +88,7 @@ async fn the_data_of_another_node_cluster_or_list_is_refused() {
 }
 
 #[tokio::test]
-async fn nodes_of_two_clusters_do_not_found_one_and_end() {
+async fn cluster_name_mismatch_stops_both_nodes() {
     let world = World::new(2);
     let first = world.start(1).await;
     let mut options = world.options(2);

@@ -6,7 +6,7 @@ use kvorum_node::Serving;
 use crate::world::{Running, World, eventually};
 
 #[tokio::test]
-async fn two_of_three_nodes_go_on_and_the_third_comes_back_with_its_data() {
+async fn majority_serves_while_third_node_restarts() {
     let world = World::new(3);
     let mut nodes = world.start_all().await;
     nodes[0].put("before", "1").await.unwrap();
@@ -41,7 +41,7 @@ async fn all_nodes_restart_and_nothing_is_lost() {
 }
 
 #[tokio::test]
-async fn a_wiped_node_copies_its_data_from_the_others() {
+async fn wiped_node_rebuilds_from_peers() {
     let world = World::new(3);
     let mut nodes = world.start_all().await;
     let requests = (0..300).map(|n| nodes[0].put_request(&format!("key-{n}"), format!("{n}")));
@@ -61,7 +61,7 @@ async fn a_wiped_node_copies_its_data_from_the_others() {
 }
 
 #[tokio::test]
-async fn a_write_to_a_minority_is_refused_and_not_executed() {
+async fn minority_write_is_refused_without_effect() {
     let world = World::new(3);
     let mut nodes = world.start_all().await;
     nodes.remove(2).stop().await;
@@ -75,7 +75,7 @@ async fn a_write_to_a_minority_is_refused_and_not_executed() {
 }
 
 #[tokio::test]
-async fn a_stopped_node_answers_that_it_serves_no_more() {
+async fn stopped_node_returns_not_serving() {
     let world = World::new(1);
     let node = world.start(1).await;
     node.connected(1).await;
@@ -84,7 +84,7 @@ async fn a_stopped_node_answers_that_it_serves_no_more() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_down_keeps_its_name_and_addresses_when_another_one_restarts() {
+async fn down_node_identity_survives_peer_restart() {
     let world = World::new(3);
     let mut named = world.options(3);
     named.name = "third".to_owned();

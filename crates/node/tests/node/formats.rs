@@ -60,7 +60,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-async fn an_unknown_version_of_any_record_stops_the_node_and_changes_no_byte() {
+async fn unknown_version_refuses_start_without_modifying_store() {
     for (format, keyspace, key, value) in RECORDS {
         let world = World::new(1);
         let options = || Options { default_mode: Some(Mode::Strong), ..world.options(1) };

@@ -35,7 +35,7 @@ fn get(key: &str) -> Op {
 }
 
 #[tokio::test]
-async fn gateways_come_and_go_and_the_nodes_count_themselves_alone() {
+async fn transient_gateways_do_not_count_as_nodes() {
     let world = World::new(3);
     let mut nodes = world.start_all().await;
     let first = gateway(&world).await;

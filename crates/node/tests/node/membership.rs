@@ -31,7 +31,7 @@ async fn refusal(options: Options) -> String {
 }
 
 #[tokio::test]
-async fn a_node_waits_for_its_seed_and_can_be_stopped_meanwhile() {
+async fn node_awaiting_seed_can_be_stopped() {
     let world = World::new(2);
     let waiting = start(&world, unlisted(&world, 2, Some(1))).await;
     assert!(matches!(waiting.put("a", "1").await, Err(Error::NotServing(_))));
@@ -106,7 +106,7 @@ async fn settled_level(node: &Running) -> u16 {
 }
 
 #[tokio::test]
-async fn a_cluster_that_an_older_release_has_only_just_founded_keeps_its_feature_level() {
+async fn cluster_bootstrapped_by_old_release_keeps_level() {
     let world = World::new(1);
     run_older_release(&world, true);
     let node = start(&world, unlisted(&world, 1, None)).await;
@@ -115,7 +115,7 @@ async fn a_cluster_that_an_older_release_has_only_just_founded_keeps_its_feature
 }
 
 #[tokio::test]
-async fn a_new_cluster_has_the_highest_level_after_starts_that_founded_nothing() {
+async fn aborted_bootstraps_do_not_lower_feature_level() {
     let world = World::new(2);
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let options = Options { peer_listen: taken.local_addr().unwrap(), ..world.options(1) };
@@ -131,7 +131,7 @@ async fn a_new_cluster_has_the_highest_level_after_starts_that_founded_nothing()
 }
 
 #[tokio::test]
-async fn the_feature_level_rises_once_all_nodes_support_it_and_then_locks_out_old_releases() {
+async fn feature_level_upgrade_requires_all_nodes() {
     let world = World::new(4);
     let release = |id, highest| {
         let mut options = Options { feature_levels: (1, highest), ..world.options(id) };

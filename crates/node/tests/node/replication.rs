@@ -6,7 +6,7 @@ use kvorum_node::WalSync;
 use crate::world::World;
 
 #[tokio::test]
-async fn a_value_written_on_one_node_is_read_on_the_others() {
+async fn write_is_readable_on_every_node() {
     for wal_sync in [WalSync::Inline, WalSync::Thread] {
         let mut world = World::new(3);
         world.wal_sync = wal_sync;
@@ -23,7 +23,7 @@ async fn a_value_written_on_one_node_is_read_on_the_others() {
 }
 
 #[tokio::test]
-async fn many_requests_at_once_are_answered_in_their_order() {
+async fn concurrent_bulk_writes_all_succeed() {
     let world = World::new(3);
     let nodes = world.start_all().await;
     let requests = (0..1000).map(|n| nodes[1].put_request(&format!("key-{n}"), format!("{n}")));

@@ -148,7 +148,7 @@ async fn talk(address: SocketAddr, say: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_session_gets_every_answer_even_after_its_client_has_finished_sending() {
+async fn half_closed_client_receives_all_replies() {
     let world = World::new(1);
     let (node, address) = toy_node(&world).await;
     let heard = talk(address, "put a 1\n").await;
@@ -160,7 +160,7 @@ async fn a_session_gets_every_answer_even_after_its_client_has_finished_sending(
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_session_that_does_not_read_is_woken_and_learns_that_its_client_is_gone() {
+async fn stalled_session_wakes_and_detects_disconnect() {
     let world = World::new(1);
     let (node, address) = toy_node(&world).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -186,7 +186,7 @@ async fn twenty_thousand_pipelined_commands_are_answered() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_gets_all_of_a_large_answer() {
+async fn slow_reader_receives_entire_large_reply() {
     let world = World::new(1);
     let (node, address) = toy_node(&world).await;
     let mut stream = TcpStream::connect(address).await.unwrap();

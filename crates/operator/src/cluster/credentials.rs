@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_renewed_when_it_is_due_or_its_hosts_change() {
+    fn certificate_renews_when_due_or_hosts_change() {
         let ca = new_ca("kv").unwrap();
         let first = renew(&ca, &Files::new(), "10.0.0.1", 0).unwrap();
         assert_eq!(renew(&ca, &first, "10.0.0.1", 59).unwrap(), first);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_address_is_issued_once_however_it_is_spelled() {
+    fn ipv6_spelling_does_not_trigger_reissue() {
         let ca = new_ca("kv").unwrap();
         for host in ["2001:DB8:0:0::1", "::ffff:a00:1"] {
             let host = canonical(host).unwrap();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_ends_with_its_ca_is_not_renewed_in_a_loop() {
+    fn expiring_ca_causes_no_renewal_loop() {
         let ca = CertificateAuthority::found("kv", DAY).unwrap();
         let ca = Files::from([("tls.crt".into(), ca.cert), ("tls.key".into(), ca.key)]);
         let first = renew(&ca, &Files::new(), "a", 0).unwrap();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ca_changes_only_through_a_bundle_of_both() {
+    fn ca_rotation_requires_bundle_of_both() {
         let old = new_ca("kv").unwrap();
         let new = new_ca("kv").unwrap();
         let both = |ca: &Files| {

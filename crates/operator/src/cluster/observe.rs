@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_ends_with_its_own_container_although_a_sidecar_runs() {
+    fn check_result_ignores_sidecar_state() {
         let check = |own: serde_json::Value, sidecar: serde_json::Value| {
             let statuses =
                 json!([{"name": "proxy", "state": sidecar}, {"name": "kvorum", "state": own}]);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_outlasts_its_grace_period_asks_for_fencing() {
+    fn overdue_terminating_pod_asks_for_fencing() {
         let observed = |end: &str| {
             let pod = json!({"metadata": {"deletionTimestamp": end}, "spec": {"containers": [], "nodeName": "m1"}});
             pod_of(&serde_json::from_value(pod).unwrap(), None, None)

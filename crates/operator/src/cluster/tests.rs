@@ -95,7 +95,7 @@ impl Mock {
 }
 
 #[tokio::test]
-async fn a_gated_stop_is_an_eviction_of_the_observed_pod() {
+async fn gated_stop_evicts_observed_pod() {
     let mock = Mock::new();
     let mut state = healthy(3);
     state.revision = "b".into();
@@ -112,7 +112,7 @@ async fn a_gated_stop_is_an_eviction_of_the_observed_pod() {
 }
 
 #[tokio::test]
-async fn the_budget_counts_missing_pods_and_a_drained_node_until_it_stops() {
+async fn disruption_budget_counts_missing_and_drained_pods() {
     let mock = Mock::new();
     let mut state = healthy(4);
     let least = async |state: &State| {
@@ -132,7 +132,7 @@ async fn the_budget_counts_missing_pods_and_a_drained_node_until_it_stops() {
 }
 
 #[tokio::test]
-async fn an_orphan_is_adopted_only_in_a_pass_for_the_live_resource() {
+async fn only_live_resource_adopts_orphans() {
     let mut mock = Mock::new();
     let mut state = healthy(3);
     node(&mut state, 2).orphaned = true;
@@ -166,7 +166,7 @@ async fn a_lost_claim_is_released_without_can_stop() {
 }
 
 #[tokio::test]
-async fn a_claim_is_marked_as_emptied_when_its_drained_node_stops() {
+async fn stopping_drained_node_marks_claim_emptied() {
     let mock = Mock::new();
     let mut state = healthy(4);
     set_member(&mut state, 4, "draining", true);
@@ -186,7 +186,7 @@ async fn the_bootstrap_outlives_a_recreated_claim() {
 }
 
 #[tokio::test]
-async fn a_node_leaves_a_zone_that_the_spec_dropped_before_it_gets_a_claim() {
+async fn node_leaves_dropped_zone_before_claim_creation() {
     let mut mock = Mock::new();
     let mut state = healthy(1);
     mock.resource.spec.zones = vec!["new".into()];
@@ -210,7 +210,7 @@ async fn a_node_leaves_a_zone_that_the_spec_dropped_before_it_gets_a_claim() {
 }
 
 #[tokio::test]
-async fn a_backup_prunes_only_after_it_is_created_and_restarts_no_node() {
+async fn backup_prunes_after_create_without_restarting_nodes() {
     let mut mock = Mock::new();
     let revision = mock.manifests().revision().to_owned();
     let s3 = json!({"url": "s3://bucket/$(a)", "secretName": "s3"});
@@ -233,7 +233,7 @@ async fn a_backup_prunes_only_after_it_is_created_and_restarts_no_node() {
 }
 
 #[tokio::test]
-async fn the_backup_of_an_encrypted_cluster_mounts_only_the_master_key() {
+async fn encrypted_backup_mounts_only_master_key() {
     let mut mock = Mock::new();
     let file = "/etc/kvorum/secrets/master.key";
     mock.resource.spec.settings.insert("master_key_file".into(), file.into());
@@ -248,7 +248,7 @@ async fn the_backup_of_an_encrypted_cluster_mounts_only_the_master_key() {
 }
 
 #[tokio::test]
-async fn an_invalid_backup_is_reported_and_holds_up_no_repair() {
+async fn invalid_backup_is_reported_without_blocking_repair() {
     let mut mock = Mock::new();
     let mut state = healthy(3);
     mock.resource.spec.settings.insert("master_key_command".into(), "vault".into());
@@ -279,12 +279,12 @@ async fn an_invalid_backup_is_reported_and_holds_up_no_repair() {
 
 /// Another revision restarts every node of every cluster when the operator is upgraded.
 #[tokio::test]
-async fn a_spec_keeps_the_revision_that_released_operators_gave_it() {
+async fn revision_is_stable_across_operator_releases() {
     assert_eq!(Mock::new().manifests().revision(), "9224d1b6a415f93e");
 }
 
 #[tokio::test]
-async fn the_check_and_the_backups_get_the_pod_annotations() {
+async fn check_and_backup_pods_inherit_annotations() {
     let mut mock = Mock::new();
     mock.change(json!({"podAnnotations": {"a": "all", "b": "all"}}));
     assert_eq!(mock.manifests().check_pod(1)["metadata"]["annotations"]["a"], "all");
@@ -296,7 +296,7 @@ async fn the_check_and_the_backups_get_the_pod_annotations() {
 }
 
 #[tokio::test]
-async fn a_backup_with_a_service_account_needs_no_static_keys() {
+async fn service_account_backup_needs_no_static_keys() {
     let mut mock = Mock::new();
     let backup =
         json!({"s3": {"url": "s3://b", "secretName": "empty"}, "serviceAccountName": "own"});
@@ -316,7 +316,7 @@ async fn a_backup_with_a_service_account_needs_no_static_keys() {
 }
 
 #[tokio::test]
-async fn a_backup_and_its_prune_trust_the_ca_of_a_private_server() {
+async fn backup_and_prune_trust_private_ca() {
     let mut mock = Mock::new();
     let s3 = json!({"url": "s3://b", "secretName": "s3", "caSecretName": "minio"});
     let cron = mock.schedule(json!({"s3": s3, "keep": 1})).await.unwrap();
@@ -333,7 +333,7 @@ async fn a_backup_and_its_prune_trust_the_ca_of_a_private_server() {
 }
 
 #[tokio::test]
-async fn an_ipv6_cluster_listens_and_is_named_in_that_family() {
+async fn ipv6_family_sets_bind_address_and_service() {
     let mut mock = Mock::new();
     mock.change(json!({"ipFamily": "IPv6"}));
     let env = &mock.manifests().check_pod(1)["spec"]["containers"][0]["env"];
@@ -346,7 +346,7 @@ async fn an_ipv6_cluster_listens_and_is_named_in_that_family() {
 }
 
 #[tokio::test]
-async fn the_network_policy_opens_the_client_ports_of_the_settings() {
+async fn network_policy_opens_configured_client_ports() {
     let mut mock = Mock::new();
     mock.change(json!({"settings": {"resp_cluster_port": "7000", "legacy_json_port": "7001"}}));
     network::provision(&mock.objects, &mock.manifests(), &State::default()).await.unwrap();

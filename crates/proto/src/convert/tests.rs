@@ -17,7 +17,7 @@ fn every_consistency_survives_the_wire() {
 }
 
 #[test]
-fn versions_are_texts_and_an_empty_one_is_none() {
+fn version_strings_round_trip_and_empty_is_none() {
     let stamp = Version { hlc: Hlc(77), writer: Writer(9) };
     assert_eq!(version(&wire_version(Some(stamp))), Ok(Some(stamp)));
     assert_eq!(version(""), Ok(None));
@@ -25,7 +25,7 @@ fn versions_are_texts_and_an_empty_one_is_none() {
 }
 
 #[test]
-fn a_put_takes_one_kind_of_expiry_and_refuses_the_impossible() {
+fn put_converts_expiry_and_rejects_invalid_values() {
     let put = |expiry| Op::try_from(&mut v1::PutRequest { expiry, ..Default::default() });
     let expiry_of = |expiry| match put(expiry) {
         Ok(Op::Put { expiry, .. }) => Ok(expiry),

@@ -36,7 +36,7 @@ fn fields(package: &str, message: &str) -> String {
 }
 
 #[test]
-fn messages_of_the_reference_systems_keep_their_field_numbers() {
+fn reference_messages_keep_field_numbers() {
     let expected = [
         ("PutRequest", "1=key string, 2=value string, 3=modified_at int64"),
         ("PutResponse", "1=ok bool, 2=message string"),

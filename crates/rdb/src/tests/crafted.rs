@@ -66,13 +66,13 @@ fn a_file_before_version_5_has_no_checksum() {
 }
 
 #[test]
-fn the_records_of_redis_enterprise_keep_the_expiry_of_their_key() {
+fn redis_enterprise_records_preserve_key_expiry() {
     let file = file(&[b"\xfc", &7u64.to_le_bytes(), b"\x6b\x05\x79\x41\x00", b"\x00\x01k\x01v"]);
     assert_eq!(describe(&file, LIMIT).unwrap(), ["0 'k' is string 7", "0 'k' 0 'v'"]);
 }
 
 #[test]
-fn a_damaged_length_is_not_allocated_even_without_a_limit() {
+fn corrupt_length_is_rejected_without_allocation() {
     for records in [
         &[b"\x00\x01k", HUGE][..],
         &[b"\x00\x01k\xc3", HUGE, HUGE],
@@ -102,7 +102,7 @@ fn an_endless_collection_is_read_element_by_element() {
 }
 
 #[test]
-fn a_listpack_may_have_more_entries_than_its_header_can_count() {
+fn listpack_entries_may_exceed_header_count() {
     let file = file(&[b"\x12\x01k\x01\x02", &listpack(u16::MAX, &b"\x07\x01".repeat(70_000))]);
     assert_eq!(describe(&file, LIMIT).unwrap().last().unwrap(), "0 'k' 69999 '7'");
 }
@@ -121,7 +121,7 @@ fn a_failing_source_is_reported_with_its_offset() {
 }
 
 #[test]
-fn an_invalid_value_is_refused_despite_a_valid_checksum() {
+fn invalid_value_is_rejected_despite_valid_checksum() {
     let cases: [(u8, &[u8], &str); 12] = [
         (0, b"\xc3\x02\x03\x20\x00", "invalid compressed string"),
         (0, b"\xc3\x02\x02\x00a", "invalid compressed string"),

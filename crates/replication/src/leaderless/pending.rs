@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_woken_in_the_order_of_their_timers() {
+    fn operations_wake_in_timer_order() {
         let mut pending = Pending::default();
         pending.insert(OpId(1), Mono(30), 'a');
         pending.insert(OpId(2), Mono(20), 'b');

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn while_no_request_waits_the_rate_is_the_ceiling_and_a_moment_has_a_slice() {
+    fn uncontended_rate_is_ceiling_with_bounded_burst() {
         let mut background = Background::default();
         let got = greedy(&mut background, Mono(0), Duration::from_micros(1), 1024);
         assert!((LIMITS.slice..=LIMITS.slice + 1024).contains(&got), "{got}");
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn while_all_requests_wait_the_rate_falls_to_the_floor_and_no_further() {
+    fn sustained_queueing_lowers_rate_to_floor() {
         let mut background = Background::new(BackgroundLimits { ceiling: 4 << 20, ..LIMITS });
         let now = requests(&mut background, Mono(0), 6000, Duration::from_millis(6));
         assert!(background.rate(now) < 2 * LIMITS.floor, "{}", background.rate(now));
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn one_request_that_does_not_wait_is_enough_and_a_pause_is_no_waiting() {
+    fn intermittent_queueing_does_not_throttle() {
         let mut background = Background::default();
         let mut now = Mono(0);
         for _ in 0..100 {
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_take_from_it_what_they_cost_and_leave_it_a_part() {
+    fn foreground_load_reduces_rate_down_to_floor() {
         let mut background = Background::default();
         let mut now = Mono(0);
         let mut ask = |background: &mut Background, per_second: u64| {
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_grows_back_within_seconds_once_nobody_waits() {
+    fn rate_recovers_after_queueing_ends() {
         let mut background = Background::default();
         let now = requests(&mut background, Mono(0), 1000, Duration::from_millis(6));
         let low = background.rate(now);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_to_one_node_have_a_rate_of_their_own() {
+    fn hint_rate_limit_is_per_node() {
         let mut background = Background::default();
         let mut now = Mono(0);
         let mut got = [0u64; 2];
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_for_more_than_it_was_is_given_back() {
+    fn cost_correction_adjusts_budget() {
         let mut background = Background::default();
         assert!(background.take(Mono(0), 0, 10 << 20).is_granted());
         assert!(!background.take(Mono(0), 0, 1).is_granted());
@@ -441,7 +441,7 @@ mod tests {
     proptest! {
         /// In no span more than its share and one slice and one piece, and never nothing for ever.
         #[test]
-        fn nobody_gets_more_than_the_ceiling_or_less_than_the_floor(
+        fn throughput_stays_between_floor_and_ceiling(
             piece in 1usize..200_000,
             waits in proptest::collection::vec(0u64..20, 0..200),
             millis in 1u64..5000,

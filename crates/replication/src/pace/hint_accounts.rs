@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_share_the_limits_of_a_target_and_leave_nothing_behind() {
+    fn partitions_share_target_limits_without_leaks() {
         let mut accounts = HintAccounts::default();
         let mut one = accounts.share(node(2));
         let mut other = accounts.share(node(2));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_ends_once_with_the_last_key_of_all_partitions() {
+    fn replay_ends_once_after_all_partitions_drain() {
         let mut accounts = HintAccounts::default();
         let mut one = accounts.share(node(2));
         let mut other = accounts.share(node(2));
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_away_since_it_was_first_missed() {
+    fn target_downtime_starts_at_first_miss() {
         let mut accounts = HintAccounts::default();
         let share = accounts.share(node(2));
         assert_eq!(share.away(Mono(0)), Mono(0));

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_group_kept_is_free_when_it_is_gone() {
+    fn dropping_group_releases_retained_bytes() {
         let all = KeptLogs::default();
         let mut one = all.group();
         let mut other = all.group();

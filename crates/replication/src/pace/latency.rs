@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_rests_where_one_answer_in_a_hundred_takes_longer() {
+    fn tail_converges_to_99th_percentile() {
         // One in two hundred is very slow: the 99th percentile lies among the others.
         let (latency, _) = after(50_000, |n| if n % 200 == 0 { 50_000 } else { 1000 + n % 100 });
         let tail = micros(latency.tail());
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn both_estimates_follow_a_node_that_becomes_slow_within_a_few_answers() {
+    fn mean_and_tail_track_slowdown_quickly() {
         let (mut latency, mut now) = after(5000, |_| 500);
         assert_eq!(micros(latency.mean(now)), 500);
         for _ in 0..40 {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_fades_without_news_and_the_tail_stays() {
+    fn idle_mean_decays_but_tail_stays() {
         let (latency, now) = after(5000, |_| 800);
         let tail = latency.tail();
         assert_eq!(micros(latency.mean(Mono(now.0 + 2_000_000))), 200);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn no_silence_is_too_long_to_be_made_good() {
+    fn mean_recovers_after_long_silence() {
         let (mut latency, now) = after(5000, |_| 800);
         for _ in 0..100 {
             latency.silent(now, Duration::from_secs(3600));

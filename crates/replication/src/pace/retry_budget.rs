@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn at_most_a_twentieth_of_many_reads_is_hurried() {
+    fn at_most_five_percent_of_reads_hedge() {
         let mut retry_budget = RetryBudget::default();
         let hedged = (0..100_000)
             .filter(|_| {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_repeated_is_taken_from_what_may_be() {
+    fn mandatory_retries_consume_hedge_budget() {
         let mut retry_budget = RetryBudget::default();
         for _ in 0..1000 {
             retry_budget.begin(true);

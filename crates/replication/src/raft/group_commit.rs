@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_awaited_no_longer_than_their_entry_took() {
+    fn wait_is_bounded_by_commit_latency() {
         let mut group = GroupCommit::default();
         assert_eq!(commit(&mut group, Mono(0), 16), Some(Mono(2000)));
         assert_eq!(group.waits_until(Mono(1500), false, 29), Some(Mono(2000)));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_clients_never_wait_with_nothing_in_flight() {
+    fn few_clients_never_wait_on_idle_pipeline() {
         let mut group = GroupCommit::default();
         group.proposed(Mono(0), 4, WINDOW);
         assert_eq!(group.waits_until(Mono(500), true, 3), Some(Mono(3000)));
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_do_not_return_are_rarely_awaited_until_they_do() {
+    fn waiting_backs_off_until_clients_return() {
         let mut group = GroupCommit::default();
         let mut times = (0..).map(|entry| Mono(entry * 2000));
         let mut waits = |entries, queued| {

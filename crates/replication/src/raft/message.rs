@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_comes_out_as_it_went_in_and_not_if_it_is_cut() {
+    fn messages_round_trip_and_reject_truncation() {
         let ack = ChunkAck { attempt: 300, number: 2, status: ChunkStatus::Differs };
         let join = Join { generation: 7, complete: false, since: 300 };
         let response = |read_index| {

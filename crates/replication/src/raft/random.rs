@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_seed_gives_one_sequence_and_stays_in_its_range() {
+    fn seeded_sequence_is_deterministic_and_in_range() {
         let draws = |seed| {
             let mut random = Random::new(seed);
             (0..100).map(|_| random.between(15, 30)).collect::<Vec<_>>()

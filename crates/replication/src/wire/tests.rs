@@ -342,7 +342,7 @@ proptest! {
 }
 
 #[test]
-fn a_write_of_a_small_record_costs_little_more_than_its_bytes() {
+fn small_write_has_low_encoding_overhead() {
     let record = Record {
         keyspace: KeyspaceId::DEFAULT,
         slot: Slot::of(b"key"),
@@ -425,7 +425,7 @@ fn command_reply() -> CommandReply {
 }
 
 #[test]
-fn a_truncated_command_or_reply_is_refused_and_a_corrupted_one_causes_no_panic() {
+fn command_codec_rejects_truncation_and_survives_corruption() {
     fn check(encoded: &BytesMut, decodes: impl Fn(&mut Bytes) -> bool) {
         assert!(decodes(&mut encoded.clone().freeze()));
         for at in 0..encoded.len() {

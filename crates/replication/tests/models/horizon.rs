@@ -247,7 +247,7 @@ fn a_disk_may_be_lost() {
 }
 
 #[test]
-fn a_disk_may_be_lost_while_snapshots_are_in_flight() {
+fn disk_loss_with_snapshots_in_flight_is_safe() {
     explore(
         "floor: a lost disk, late snapshots, the first floor",
         Horizon::new(1, 0, 1).only_horizon(1),
@@ -259,7 +259,7 @@ fn a_disk_may_be_lost_while_snapshots_are_in_flight() {
 }
 
 #[test]
-fn a_disk_may_be_lost_between_fence_and_commit() {
+fn disk_loss_between_fence_and_commit_is_safe() {
     explore("floor: a lost disk of four", Horizon::four_that_promised());
 }
 
@@ -276,7 +276,7 @@ fn three_members_would_not_need_the_confirming_question() {
 /// that is deleted. That such a source is asked again makes it plain, not safe: were this to fail,
 /// it would be needed.
 #[test]
-fn pages_of_a_lower_horizon_would_do_no_harm() {
+fn pages_from_lower_horizon_are_harmless() {
     let lower = Mutation::PagesOfALowerHorizonCount;
     let three = Horizon::new(1, 0, 0).put_and_delete().only_horizon(2);
     explore("floor: pages of a lower floor", three.without(lower));

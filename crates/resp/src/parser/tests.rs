@@ -73,7 +73,7 @@ fn violations_are_named_as_redis_names_them() {
 }
 
 #[test]
-fn an_argument_that_is_too_long_is_skipped_and_the_next_command_is_read() {
+fn parsing_resumes_after_oversized_argument() {
     let big = vec![b'v'; MAX_VALUE + 1];
     let mut bytes = encode(&[b"SET".to_vec(), b"k".to_vec(), big.clone(), b"EX".to_vec()]);
     bytes.extend_from_slice(b"PING\r\n");
@@ -85,7 +85,7 @@ fn an_argument_that_is_too_long_is_skipped_and_the_next_command_is_read() {
 }
 
 #[test]
-fn a_command_that_is_too_large_is_skipped_as_a_whole() {
+fn oversized_command_is_skipped_whole() {
     let mut parts = vec![b"MSET".to_vec()];
     parts.resize(60, vec![b'v'; MAX_VALUE]);
     let mut bytes = encode(&parts);
@@ -97,7 +97,7 @@ fn a_command_that_is_too_large_is_skipped_as_a_whole() {
 }
 
 #[test]
-fn a_command_with_too_many_arguments_is_skipped_but_for_its_name() {
+fn too_many_arguments_keeps_only_command_name() {
     let most = usize::try_from(super::MAX_ARGS).unwrap();
     let mut bytes = encode(&vec![b"DEL".to_vec(); most]);
     bytes.extend_from_slice(&encode(&vec![b"DEL".to_vec(); most + 1]));
@@ -156,7 +156,7 @@ fn cut<'a>(mut bytes: &'a [u8], lengths: &[usize]) -> Vec<&'a [u8]> {
 
 proptest! {
     #[test]
-    fn every_split_of_the_same_bytes_gives_the_same_commands(
+    fn parsing_is_independent_of_chunk_boundaries(
         commands in prop::collection::vec(prop::collection::vec(word(), 1..6), 1..6),
         lengths in prop::collection::vec(1_usize..5000, 1..8),
     ) {

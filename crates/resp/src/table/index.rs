@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_is_found_by_its_name_in_any_case() {
+    fn command_lookup_is_case_insensitive() {
         assert!(COMMANDS.len() < PLACES / 2);
         for (index, command) in COMMANDS.iter().enumerate() {
             assert_eq!(index_of(command.name.as_bytes()), Some(index), "{}", command.name);

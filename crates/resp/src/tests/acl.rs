@@ -96,7 +96,7 @@ fn the_rules_that_applications_send_work() {
 }
 
 #[test]
-fn a_rule_that_cannot_be_expressed_is_refused_by_name_and_nothing_changes() {
+fn unsupported_rule_is_named_and_changes_nothing() {
     let mut node = Node::new();
     node.set("on ~app:* +@read");
     let before = node.users.authenticator.users_digest();
@@ -134,7 +134,7 @@ fn a_rule_that_cannot_be_expressed_is_refused_by_name_and_nothing_changes() {
 }
 
 #[test]
-fn a_user_has_one_password_that_can_be_repeated_and_replaced() {
+fn user_has_single_replaceable_password() {
     let mut node = Node::new();
     node.set(">one");
     assert!(!node.accepts("one"), "a new user is off");
@@ -155,7 +155,7 @@ fn a_user_has_one_password_that_can_be_repeated_and_replaced() {
 }
 
 #[test]
-fn users_are_listed_with_rules_that_make_the_same_user() {
+fn listed_rules_recreate_same_user() {
     let mut node = Node::new();
     node.set("+@ALL -keys %R~b* ~a* -@dangerous &n.* -keys on");
     let rules = "on ~a* %R~b* &n.* +@all -@dangerous -keys";
@@ -173,7 +173,7 @@ fn users_are_listed_with_rules_that_make_the_same_user() {
 }
 
 #[test]
-fn rules_do_not_pretend_to_limit_an_ordinary_role() {
+fn rules_cannot_restrict_ordinary_role() {
     let mut node = Node::new();
     assert!(node.say("ACL SETUSER ann -@write").contains("'-@write': ann has the role ann"));
     assert_eq!(node.say("ACL SETUSER ann off\nACL SETUSER ann on"), "+OK +OK");
@@ -184,7 +184,7 @@ fn rules_do_not_pretend_to_limit_an_ordinary_role() {
 }
 
 #[test]
-fn rules_wait_for_the_feature_level_at_which_every_node_enforces_them() {
+fn channel_rules_require_feature_level() {
     let mut node = Node::new();
     node.world.feature_level.set(SEALING_LEVEL - 1);
     let reply = node.say("ACL SETUSER app on &news.* +subscribe");
@@ -194,7 +194,7 @@ fn rules_wait_for_the_feature_level_at_which_every_node_enforces_them() {
 }
 
 #[test]
-fn rules_change_no_other_user_and_bring_back_no_revoked_grant() {
+fn setuser_respects_edited_and_shared_roles() {
     let mut node = Node::new();
     let edit = |users: &Users, change: &dyn Fn(&mut kvorum_auth::Editor)| {
         let mut editor = kvorum_auth::Editor::open(&users.file()).unwrap();
@@ -221,7 +221,7 @@ fn rules_change_no_other_user_and_bring_back_no_revoked_grant() {
 }
 
 #[test]
-fn a_queued_command_is_not_executed_once_the_rules_forbid_it() {
+fn exec_rechecks_permissions_of_queued_commands() {
     let mut node = Node::new();
     node.set("on ~* +@all");
     let mut open = certified(&node.users, "app");
@@ -232,7 +232,7 @@ fn a_queued_command_is_not_executed_once_the_rules_forbid_it() {
 }
 
 #[test]
-fn a_removed_user_is_counted_and_loses_its_role_and_its_connections() {
+fn deluser_removes_role_and_logs_out_connections() {
     let mut node = Node::new();
     node.set("on ~* +@all -@admin");
     let mut open = certified(&node.users, "app");
@@ -312,7 +312,7 @@ fn without_authentication_there_are_no_users_to_change() {
 }
 
 #[test]
-fn getex_needs_write_access_even_if_it_sets_no_expiry() {
+fn getex_always_needs_write_permission() {
     let mut node = Node::new();
     node.set("on %R~a* ~b* +@all");
     node.check(&["GET a", "GETEX b"], &["GETEX a", "GETEX a EX 0", "MULTI\nGETEX a\nEXEC"]);

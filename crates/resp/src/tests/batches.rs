@@ -61,7 +61,7 @@ fn alternating_writes_and_reads_take_few_requests() {
 }
 
 #[test]
-fn a_batch_ends_where_one_request_cannot_express_the_levels() {
+fn batch_splits_at_incompatible_consistency_levels() {
     let world = unsharded();
     talk(&world, b"GET a\r\nREADONLY\r\nGET a\r\nSET a 1\r\nKV.CONSISTENCY READ STALE:5\r\nGET a\r\nDEL a\r\n");
     let seen = world.seen.borrow();
@@ -105,7 +105,7 @@ fn a_refused_operation_fails_alone_at_linear_cost() {
 }
 
 #[test]
-fn an_unknown_outcome_applies_to_the_writes_only_and_nothing_is_resent() {
+fn unknown_outcome_affects_only_writes_without_retry() {
     let executed = Executed::Unknown;
     for error in [
         Error::Timeout { need: 2, acked: 0, executed },
@@ -125,7 +125,7 @@ fn an_unknown_outcome_applies_to_the_writes_only_and_nothing_is_resent() {
 }
 
 #[test]
-fn a_large_value_behind_large_replies_is_not_resent_with_each() {
+fn large_write_after_large_replies_has_bounded_resends() {
     let world = unsharded();
     talk(&world, set("big", 600_000).as_bytes());
     let mut times = 0;
@@ -139,7 +139,7 @@ fn a_large_value_behind_large_replies_is_not_resent_with_each() {
 }
 
 #[test]
-fn an_mget_that_is_repeated_key_by_key_precedes_later_writes() {
+fn per_key_mget_retry_precedes_later_writes() {
     for later in ["DEL big\r\n", "FLUSHDB\r\n", "RESET\r\nDBSIZE\r\nDEL big\r\n"] {
         let world = unsharded();
         let pipeline = format!("{}MGET{}\r\n{later}", set("big", 1_000_000), " big".repeat(10));

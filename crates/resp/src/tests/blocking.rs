@@ -64,7 +64,7 @@ impl Waiter {
 const NO_LEADER: Error = Error::NotLeader { leader: None };
 
 #[test]
-fn a_wait_is_a_series_of_rounds_of_one_waiter() {
+fn wait_runs_in_rounds_with_one_waiter() {
     let mut waiter = Waiter::new("BLPOP q 7\r\nPING");
     let first = waiter.round().unwrap();
     assert_eq!((first.duration, first.renews), (Wait::ROUND, true));
@@ -79,7 +79,7 @@ fn a_wait_is_a_series_of_rounds_of_one_waiter() {
 }
 
 #[test]
-fn a_round_starts_after_the_earlier_commands_and_travels_alone() {
+fn round_is_sent_alone_after_earlier_commands() {
     let mut waiter = Waiter::new("RPUSH q a\r\nBLPOP q 0\r\nLLEN q");
     assert_eq!(waiter.round(), None);
     waiter.answer_after(0);
@@ -88,7 +88,7 @@ fn a_round_starts_after_the_earlier_commands_and_travels_alone() {
 }
 
 #[test]
-fn the_last_id_of_a_stream_is_resolved_once() {
+fn xread_resolves_last_id_once() {
     let mut waiter = Waiter::new("XREAD BLOCK 0 STREAMS s $");
     waiter.other("XADD s 1-1 f old");
     assert_eq!(waiter.round(), None);
@@ -100,7 +100,7 @@ fn the_last_id_of_a_stream_is_resolved_once() {
 }
 
 #[test]
-fn a_disconnect_ends_the_round_and_drops_the_rest_of_the_pipeline() {
+fn disconnect_cancels_round_and_drops_pipeline() {
     let mut waiter = Waiter::new("BLPOP q 0\r\nSET after 1");
     let id = waiter.round().unwrap().waiter;
     waiter.disconnect();
@@ -114,7 +114,7 @@ fn a_disconnect_ends_the_round_and_drops_the_rest_of_the_pipeline() {
 }
 
 #[test]
-fn no_round_starts_for_a_client_that_is_gone() {
+fn no_round_starts_after_disconnect() {
     let overloaded =
         Error::Overloaded { what: kvorum_core::Queue::Other("the queue"), executed: Executed::No };
     for error in [NO_LEADER, overloaded] {
@@ -130,7 +130,7 @@ fn no_round_starts_for_a_client_that_is_gone() {
 }
 
 #[test]
-fn a_wait_outlasts_a_failover_but_not_an_outage() {
+fn wait_survives_failover_but_not_outage() {
     let mut waiter = Waiter::new("BLPOP q 0");
     for _ in 0..2 {
         waiter.complete(Err(NO_LEADER));
@@ -142,7 +142,7 @@ fn a_wait_outlasts_a_failover_but_not_an_outage() {
 }
 
 #[test]
-fn a_round_that_cannot_leave_the_node_is_not_retried_in_a_loop() {
+fn unsendable_round_fails_without_retry_loop() {
     let world = World::new();
     world.obey("fail confirm with unavailable after 0");
     let replies = connect().say("SELECT 5\r\nBLPOP q 0", &world);
@@ -150,14 +150,14 @@ fn a_round_that_cannot_leave_the_node_is_not_retried_in_a_loop() {
 }
 
 #[test]
-fn a_pop_with_an_unknown_outcome_is_not_repeated() {
+fn pop_with_unknown_outcome_is_not_retried() {
     let mut waiter = Waiter::new("BLPOP q 0");
     waiter.complete(Err(Error::Timeout { need: 2, acked: 1, executed: Executed::Unknown }));
     assert!(waiter.replies().ends_with("the outcome is unknown"));
 }
 
 #[test]
-fn a_round_that_the_leader_did_not_hold_is_followed_by_a_pause() {
+fn round_that_returns_early_backs_off() {
     let mut waiter = Waiter::new("BLPOP q 0");
     waiter.answer_after(1);
     waiter.other("RPUSH q a");

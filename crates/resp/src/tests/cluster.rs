@@ -51,7 +51,7 @@ fn at(node: u32, world: &World) -> Connection {
 }
 
 #[test]
-fn a_lone_command_is_redirected_to_a_live_leader_only() {
+fn single_command_redirects_only_to_live_leader() {
     let world = World::new();
     publish(&world, &[1, 2, 3], [1, 1, 2, 3]);
     assert_eq!(at(1, &world).say("INCR foo", &world), "-MOVED 12182 host:2");
@@ -68,7 +68,7 @@ fn a_lone_command_is_redirected_to_a_live_leader_only() {
 }
 
 #[test]
-fn a_pipeline_is_forwarded_unless_it_would_overtake_a_redirected_command() {
+fn pipeline_is_forwarded_unless_overtaking_redirect() {
     let world = World::new();
     publish(&world, &[1, 2, 3], [2; 4]);
     let mut connection = at(1, &world);
@@ -78,7 +78,7 @@ fn a_pipeline_is_forwarded_unless_it_would_overtake_a_redirected_command() {
 }
 
 #[test]
-fn scans_of_the_masters_return_each_key_once_even_if_leaders_change() {
+fn master_scans_return_keys_once_across_leader_changes() {
     let world = World::new();
     let mut keys: Vec<String> = (0..200).map(|n| format!("k{n}")).collect();
     connect().say(&format!("MSET {} v", keys.join(" v ")), &world);
@@ -106,7 +106,7 @@ fn scans_of_the_masters_return_each_key_once_even_if_leaders_change() {
 }
 
 #[test]
-fn the_keys_of_a_slot_are_counted_and_listed_by_its_master() {
+fn slot_master_counts_and_lists_keys() {
     let world = World::new();
     let pairs: String = (0..600).map(|n| format!(" {{foo}}{n} v k{n} v")).collect();
     connect().say(&format!("MSET{pairs}"), &world);

@@ -11,7 +11,7 @@ use super::acl::certified;
 use super::*;
 
 #[test]
-fn the_first_command_that_needs_it_raises_the_feature_level() {
+fn first_use_raises_feature_level() {
     let world = World::new();
     world.feature_level.set(1);
     let mut connection = connect();
@@ -26,7 +26,7 @@ fn the_first_command_that_needs_it_raises_the_feature_level() {
 }
 
 #[test]
-fn a_limited_users_script_raises_the_level_only_of_a_cluster_that_is_known_to_be_new() {
+fn restricted_script_raises_level_only_in_new_cluster() {
     let users = Users::new();
     // The initial level in the report of each of two nodes, if it has arrived.
     for (reported, expected) in [
@@ -56,7 +56,7 @@ fn a_limited_users_script_raises_the_level_only_of_a_cluster_that_is_known_to_be
 }
 
 #[test]
-fn nothing_new_is_sent_while_the_feature_level_cannot_be_raised() {
+fn failed_feature_level_raise_blocks_new_commands() {
     let world = World::new();
     world.feature_level.set(1);
     world.obey("fail create with unavailable after 0");
@@ -73,7 +73,7 @@ fn nothing_new_is_sent_while_the_feature_level_cannot_be_raised() {
 }
 
 #[test]
-fn a_script_creates_an_unassigned_database_only_if_it_writes() {
+fn script_creates_unassigned_database_only_on_write() {
     let world = World::new();
     let mut connection = connect();
     assert_eq!(connection.say("SELECT 5\r\nHGETALL h\r\nZCARD z", &world), "+OK *0 :0");
@@ -86,7 +86,7 @@ fn a_script_creates_an_unassigned_database_only_if_it_writes() {
 }
 
 #[test]
-fn a_transaction_carries_each_script_once_and_routes_it_by_its_keys() {
+fn transaction_deduplicates_scripts_and_routes_by_keys() {
     let world = World::new();
     let lines = "MULTI\r\nEVAL \"return 7\" 0\r\nSET k v\r\nEVAL \"return 7\" 0\r\nEXEC";
     assert_eq!(connect().say(lines, &world), "+OK +QUEUED +QUEUED +QUEUED *3 :7 +OK :7");

@@ -12,7 +12,7 @@ fn in_database(number: u16, world: &World) -> Connection {
 }
 
 #[test]
-fn an_unassigned_database_reads_like_an_empty_one_and_stays_unassigned() {
+fn unassigned_database_reads_empty_without_creation() {
     let reads = "GET a\nMGET a b\nEXISTS a b\nTTL a\nTYPE a\nSTRLEN a\nGETRANGE a 0 1\nLCS a b\n\
                  BITCOUNT a\nOBJECT ENCODING a\nGETEX a\nSCAN 0\nSCAN 77\nKEYS *\nRANDOMKEY\nDBSIZE\n\
                  WATCH a\nMULTI\nGET a\nMGET a b\nEXEC\nMULTI\nSET a 1\nDISCARD\nSET a 1 EX x\nFLUSHDB";
@@ -26,7 +26,7 @@ fn an_unassigned_database_reads_like_an_empty_one_and_stays_unassigned() {
 }
 
 #[test]
-fn the_first_write_creates_the_database_and_keeps_its_place_in_the_pipeline() {
+fn first_write_creates_database_in_pipeline_order() {
     let many: String = (0..2000).map(|n| format!(" k{n} v")).collect();
     for (sent, replies) in [
         ("GET a\nSET a 1\nINCR a\nSELECT 0\nGET a", "$-1 +OK :2 +OK $-1"),
@@ -40,7 +40,7 @@ fn the_first_write_creates_the_database_and_keeps_its_place_in_the_pipeline() {
 }
 
 #[test]
-fn a_first_write_through_another_node_is_seen_at_once() {
+fn first_write_via_other_node_is_immediately_visible() {
     for (sent, replies) in [
         ("EXISTS a", ":1"),
         ("DBSIZE", ":1"),
@@ -56,7 +56,7 @@ fn a_first_write_through_another_node_is_seen_at_once() {
 }
 
 #[test]
-fn without_the_control_plane_commands_fail_as_not_executed() {
+fn control_plane_failure_reports_not_executed() {
     for (step, sent) in
         [("confirm", "GET a"), ("confirm", "KEYS *"), ("confirm", "FLUSHDB"), ("create", "INCR a")]
     {
@@ -80,7 +80,7 @@ fn a_forbidden_write_creates_nothing() {
 }
 
 #[test]
-fn a_connection_stays_with_the_number_or_name_that_it_selected() {
+fn connection_keeps_selected_number_or_name() {
     let world = World::new();
     let renumber = |number| world.edit_layout(|parts| parts.keyspaces[1].database = number);
     let mut low = in_database(1, &world);

@@ -22,7 +22,7 @@ fn ops(world: &World, command: &str) -> Vec<Op> {
 }
 
 #[test]
-fn a_multi_key_command_is_one_transaction_wherever_one_may_span_its_keys() {
+fn multi_key_command_is_atomic_where_possible() {
     for name in ["MSET", "MGET", "DEL", "UNLINK", "EXISTS", "TOUCH"] {
         let atomic =
             |world, args: &str| matches!(*ops(&world, &format!("{name} {args}")), [Op::Txn(_)]);
@@ -36,7 +36,7 @@ fn a_multi_key_command_is_one_transaction_wherever_one_may_span_its_keys() {
 }
 
 #[test]
-fn an_mget_too_large_for_a_transaction_does_not_see_the_writes_after_it() {
+fn oversized_mget_does_not_see_later_writes() {
     let world = unsharded();
     talk(&world, b"SETRANGE big 999999 v\r\nSET k old\r\n");
     let sent = format!("MGET {}k\r\nSET k new\r\n", "big ".repeat(9));

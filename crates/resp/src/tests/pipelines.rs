@@ -174,7 +174,7 @@ proptest! {
 }
 
 #[test]
-fn a_run_of_sets_writes_each_eventual_key_once() {
+fn consecutive_eventual_sets_coalesce_per_key() {
     let world = World::new();
     let replies = super::talk(&world, b"SELECT 1\r\nSET k 1\r\nSET other 2\r\nSET k 3\r\n");
     assert_eq!(replies, "+OK\\r\\n".repeat(4));

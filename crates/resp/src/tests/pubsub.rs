@@ -25,7 +25,7 @@ fn connections<const N: usize>(authenticator: Authenticator) -> [Connection; N] 
 }
 
 #[test]
-fn messages_have_the_form_of_their_subscription_and_protocol() {
+fn message_format_follows_subscription_and_protocol() {
     let world = World::new();
     let [mut old, mut new, mut publisher] = connections(Authenticator::open());
     old.say("SUBSCRIBE a\r\nPSUBSCRIBE a*", &world);
@@ -40,7 +40,7 @@ fn messages_have_the_form_of_their_subscription_and_protocol() {
 }
 
 #[test]
-fn a_message_follows_the_earlier_writes_and_precedes_later_scripts() {
+fn publish_follows_earlier_writes_and_precedes_scripts() {
     let world = World::new();
     let [mut subscriber, mut publisher] = connections(Authenticator::open());
     subscriber.say("SUBSCRIBE a", &world);
@@ -53,7 +53,7 @@ fn a_message_follows_the_earlier_writes_and_precedes_later_scripts() {
 }
 
 #[test]
-fn a_subscriber_that_reads_nothing_is_disconnected_at_the_limit() {
+fn slow_subscriber_is_disconnected_at_limit() {
     let world = World::new();
     let [mut slow, mut publisher] = connections(Authenticator::open());
     slow.say("SUBSCRIBE a", &world);
@@ -69,7 +69,7 @@ fn a_subscriber_that_reads_nothing_is_disconnected_at_the_limit() {
 }
 
 #[test]
-fn grants_limit_channels_and_a_revoked_one_ends_the_subscription() {
+fn grants_restrict_channels_and_revocation_ends_subscription() {
     let users = Users::new();
     let world = World::new();
     let [mut ann, mut admin, mut operator] = connections(users.authenticator.clone());

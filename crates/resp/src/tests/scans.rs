@@ -32,7 +32,7 @@ fn scan(world: &World, mut visit: impl FnMut(&[String])) -> Vec<String> {
 }
 
 #[test]
-fn any_node_resumes_a_scan_without_repeating_a_key() {
+fn any_node_resumes_without_duplicate_keys() {
     for count in [9, 10, 11, 30, 3000] {
         let world = World::new();
         let keys = fill(&world, count);
@@ -43,7 +43,7 @@ fn any_node_resumes_a_scan_without_repeating_a_key() {
 }
 
 #[test]
-fn a_scan_misses_nothing_when_the_key_of_its_cursor_is_deleted() {
+fn deleting_cursor_key_skips_no_keys() {
     let world = World::new();
     let keys = fill(&world, 3000);
     let found = scan(&world, |page| {

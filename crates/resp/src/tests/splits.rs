@@ -48,7 +48,7 @@ proptest! {
 }
 
 #[test]
-fn commands_on_a_whole_keyspace_miss_no_key_whenever_it_is_split() {
+fn keyspace_wide_commands_miss_no_keys() {
     let pairs: String = (0..300).map(|n| format!(" k{n} v")).collect();
     for database in 0..2 {
         for command in ["KEYS *", "SCAN 0 COUNT 1000", "DBSIZE", "FLUSHDB"] {

@@ -107,7 +107,7 @@ fn no_command_reaches_keys_that_belong_to_others() {
 }
 
 #[test]
-fn a_user_works_with_its_own_keys_and_sees_no_others() {
+fn user_accesses_only_own_keys() {
     let users = Users::new();
     let world = World::new();
     let mut admin = Client::logged_in(&users, &world, "admin");
@@ -141,7 +141,7 @@ fn a_user_works_with_its_own_keys_and_sees_no_others() {
 }
 
 #[test]
-fn a_login_answers_late_and_what_follows_it_waits() {
+fn pipelined_commands_wait_for_login() {
     let users = Users::new();
     let world = World::new();
     let mut client = Client::new(&users, &world);
@@ -156,7 +156,7 @@ fn a_login_answers_late_and_what_follows_it_waits() {
 }
 
 #[test]
-fn an_open_connection_loses_its_permissions_as_soon_as_the_file_says_so() {
+fn reload_revokes_permissions_of_open_connection() {
     let users = Users::new();
     let world = World::new();
     let mut ann = Client::logged_in(&users, &world, "ann");
@@ -171,7 +171,7 @@ fn an_open_connection_loses_its_permissions_as_soon_as_the_file_says_so() {
 }
 
 #[test]
-fn an_idle_connection_of_a_removed_user_does_not_become_a_new_user_of_that_name() {
+fn recreated_user_does_not_inherit_idle_connection() {
     let users = Users::new();
     let world = World::new();
     let mut client = Client::logged_in(&users, &world, "ann");
@@ -221,7 +221,7 @@ fn users_are_described_to_administrators_without_their_secrets() {
 }
 
 #[test]
-fn a_user_has_as_many_connections_as_it_may_have() {
+fn per_user_connection_limit_is_enforced() {
     let users = Users::new();
     let world = World::new();
     let first = Client::logged_in(&users, &world, "both");
@@ -235,7 +235,7 @@ fn a_user_has_as_many_connections_as_it_may_have() {
 }
 
 #[test]
-fn a_login_that_began_before_its_user_was_removed_does_not_last() {
+fn user_removal_invalidates_in_flight_login() {
     let users = Users::new();
     let world = World::new();
     let mut client = Client::new(&users, &world);

@@ -63,7 +63,7 @@ fn any_number_of_results_passes_a_protected_call() {
 }
 
 #[test]
-fn a_shebang_sets_flags_and_counts_as_a_line() {
+fn shebang_sets_flags_and_counts_as_line() {
     assert_eq!(flags(b"#!lua flags=allow-oom,no-writes\n"), Ok(Flags { no_writes: true }));
     assert_eq!(flags(b"#!lua flags=\n"), Ok(Flags::default()));
     let mut session = Session::default();

@@ -138,7 +138,7 @@ fn garbage_does_not_count_against_the_limit() {
 }
 
 #[test]
-fn the_cache_of_scripts_does_not_grow_without_end() {
+fn script_cache_is_bounded() {
     let mut session = Session::default();
     let filler = "a".repeat(500_000);
     for number in 0..40 {
@@ -170,7 +170,7 @@ fn a_reply_is_limited_in_depth_and_weight() {
 }
 
 #[test]
-fn recursion_fails_before_it_fills_half_of_a_threads_stack() {
+fn recursion_fails_within_half_of_thread_stack() {
     let recursions = [
         "local function f() return 1 + f() end f()",
         "local function f() ('a'):gsub('a', f) end f()",

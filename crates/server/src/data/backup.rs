@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_round_trips_and_a_foreign_one_is_refused() {
+    fn cursor_round_trips_and_rejects_invalid_bytes() {
         let key = Bytes::from(vec![7; limits::MAX_KEY + 20]);
         for dump in [start(true), Dump { from: Cursor { slot: Slot::of(b"a"), key }, pages: false }]
         {

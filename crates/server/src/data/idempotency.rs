@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_a_structured_string_or_a_bare_one() {
+    fn key_parses_as_structured_or_bare_string() {
         let key = |name: &str, seq| Some((name.to_owned(), seq));
         assert_eq!(parsed("\"8e03978e\""), key("8e03978e", 0));
         assert_eq!(parsed(" 8e03978e "), key("8e03978e", 0));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn users_operations_and_names_have_sessions_of_their_own() {
+    fn sessions_differ_by_user_operation_and_key() {
         let key = |text| ClientKey::parse(text).unwrap();
         let me = Identity::named("me");
         let you = Identity::named("you");

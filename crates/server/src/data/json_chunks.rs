@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_are_bounded_and_add_up_to_what_serde_writes() {
+    fn chunks_are_bounded_and_match_serde_output() {
         let long = "\u{1}\"\\é€𝄞a".repeat(40_000);
         let document = serde_json::json!({
             "a\"": [long, { "b": long, "c": null }, [], ""], "many": vec![1.5; 20_000],

@@ -246,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn divided_and_halved_pieces_stay_in_their_partitions_and_have_the_effect_of_the_batch(
+        fn split_batches_respect_partitions_and_preserve_effect(
             bits in 0..5_u32,
             steps in prop::collection::vec((any::<[u8; 1]>(), 0..SLOTS, 0..SLOTS, 0..4_u8), 1..40),
         ) {
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn an_eventual_keyspace_gets_the_last_live_put_of_each_key() {
+    fn eventual_keyspace_gets_last_live_put_per_key() {
         let ops = [(b"a", b"1", 0), (b"b", b"1", 0), (b"a", b"2", 200), (b"b", b"2", 50)];
         let batch = ops.into_iter().map(|(key, value, at)| put(key, value, 0, at)).collect();
         let expected =

@@ -31,7 +31,7 @@ fn scan(limit: usize) -> Scan {
 }
 
 #[tokio::test]
-async fn a_request_gets_the_default_deadline_and_an_unknown_keyspace_is_named() {
+async fn applies_default_deadline_and_names_unknown_keyspace() {
     let (memory, data) = data();
     data.run(&Identity::ANONYMOUS, put("k")).await.unwrap();
     let deadline = memory.seen()[0].deadline;
@@ -42,7 +42,7 @@ async fn a_request_gets_the_default_deadline_and_an_unknown_keyspace_is_named() 
 }
 
 #[tokio::test]
-async fn a_stale_read_that_names_a_version_is_made_by_a_level_that_cannot_miss_it() {
+async fn min_version_upgrades_stale_read_to_follower() {
     let (memory, data) = data();
     let get = |consistency, min_version| Call {
         consistency,
@@ -59,7 +59,7 @@ async fn a_stale_read_that_names_a_version_is_made_by_a_level_that_cannot_miss_i
 }
 
 #[tokio::test]
-async fn limits_are_enforced_before_the_node_hears_of_the_request() {
+async fn limits_are_enforced_before_dispatch() {
     let (memory, data) = data();
     let value = vec![0; (1 << 20) + 1].into();
     let key = "k".into();
@@ -78,7 +78,7 @@ async fn limits_are_enforced_before_the_node_hears_of_the_request() {
 }
 
 #[tokio::test]
-async fn a_batch_answers_in_order_although_some_never_reach_the_node() {
+async fn batch_keeps_reply_order_despite_rejected_calls() {
     let (_, data) = data();
     let calls = vec![Ok(put("a")), Ok(put("")), Err(Error::invalid("no")), Ok(put("b"))];
     let (answers, _) = data.run_all(&Identity::ANONYMOUS, calls).await.unwrap();
@@ -133,7 +133,7 @@ fn a_route_names_the_replicas_of_the_slot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_fetch_only_what_fits_their_response_and_the_memory_of_the_node() {
+async fn batch_reads_respect_response_and_memory_limits() {
     let (memory, data) = data();
     let get = |key: String| Ok(Call::new("", Op::Get { key: key.into(), want: Want::Value }));
     let value = bytes::Bytes::from(vec![1; 1 << 20]);

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_let_in_before_users_changed_is_not_served_for_ever() {
+    fn user_reload_invalidates_admitted_caller() {
         let world = World::new();
         let data = Data::new(Memory::new() as Arc<_>, "default");
         let gate = Gate::new(data, world.authenticator.clone());
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shorter_of_two_deadlines_counts_and_long_calls_are_cut_to_the_limit() {
+    fn timeout_uses_shorter_deadline_capped_at_limit() {
         let caller =
             |deadline| Caller { identity: Identity::ANONYMOUS, generation: 0, key: None, deadline };
         let second = Duration::from_secs(1);

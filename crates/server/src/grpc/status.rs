@@ -91,7 +91,7 @@ mod tests {
     use crate::backend::memory::every_error;
 
     #[test]
-    fn every_error_has_a_code_and_says_whether_it_was_executed() {
+    fn errors_carry_code_and_execution_outcome() {
         for error in every_error() {
             let status = refuse(error.clone());
             assert!(status.code() != Code::Ok && status.code() != Code::Internal, "{error}");
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_clients_retry_on_their_own_was_never_executed() {
+    fn unavailable_implies_not_executed() {
         for error in every_error() {
             if code(&error) == Code::Unavailable {
                 assert_eq!(error.executed(), Executed::No, "{error}");

@@ -78,7 +78,7 @@ async fn it_serves_until_it_is_told_to_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_on_which_nobody_logs_in_is_closed_and_others_stay() {
+async fn login_timeout_closes_only_unauthenticated_connections() {
     let world = World::new();
     let served = Served::with_users(&world.authenticator).await;
     let connections = || served.connections.load(Ordering::Relaxed);
@@ -100,7 +100,7 @@ async fn a_connection_on_which_nobody_logs_in_is_closed_and_others_stay() {
 }
 
 #[tokio::test]
-async fn reflection_lists_every_public_service_and_can_describe_each() {
+async fn reflection_describes_every_public_service() {
     use tonic_reflection::pb::v1::ServerReflectionRequest;
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
@@ -145,7 +145,7 @@ async fn health_follows_the_node() {
 }
 
 #[tokio::test]
-async fn a_method_that_does_not_exist_is_refused_by_name() {
+async fn unknown_method_returns_unimplemented() {
     let served = Served::start().await;
     // The nodes' introductions are not part of this server.
     let mut introduction = IntroductionClient::new(served.channel.clone());
@@ -172,7 +172,7 @@ async fn a_failure_says_in_its_metadata_what_happened() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_too_long_is_refused_and_the_connection_stays_usable() {
+async fn oversized_message_is_rejected_and_connection_survives() {
     let served = Served::start().await;
     let mut kv = KvClient::new(served.channel.clone());
     let value = vec![0; MIN_MESSAGE + 1].into();
@@ -243,7 +243,7 @@ async fn admin_tells_how_repair_goes() {
 }
 
 #[tokio::test]
-async fn admin_lists_shows_restores_and_drops_what_is_in_quarantine() {
+async fn admin_manages_quarantined_records() {
     let served = Served::start().await;
     let mut admin = AdminClient::new(served.channel.clone());
     let versions = [1, 2, 3].map(|count| format!("{count:016x}-00000001"));
@@ -294,7 +294,7 @@ fn kept(version: Version) -> Quarantined {
 }
 
 #[tokio::test]
-async fn calls_are_counted_under_the_names_of_methods_that_exist() {
+async fn metrics_count_calls_by_known_method() {
     let metrics = crate::telemetry::Metrics::of_process().unwrap();
     let served = Served::start().await;
     let mut health = HealthClient::new(served.channel.clone());
@@ -312,7 +312,7 @@ async fn calls_are_counted_under_the_names_of_methods_that_exist() {
 }
 
 #[tokio::test]
-async fn every_service_accepts_gzip_up_to_the_size_limit() {
+async fn services_accept_gzip_up_to_size_limit() {
     use tower::ServiceExt;
 
     let data = Data::new(Memory::new() as Arc<_>, "default");

@@ -170,7 +170,7 @@ mod tests {
     use crate::backend::memory::WALL_MS;
 
     #[tokio::test]
-    async fn problems_are_told_with_what_to_do_about_them() {
+    async fn problems_include_suggested_command() {
         let page = Page::new();
         let well = page.get("/v1/problems").await.json();
         assert_eq!((&well["node"], &well["problems"]), (&json!(1), &json!([])));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_clients_ask_for_is_told_with_any_bytes() {
+    async fn reports_binary_hot_keys_and_slow_requests() {
         let page = Page::new();
         let activity = page.get("/v1/activity").await.json();
         let hot = json!({ "keyspace": "default", "key_base64": "/2hvdA==", "per_second": 70 });
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_log_is_read_with_a_cursor_and_wrong_filters_are_named() {
+    async fn log_accepts_cursor_and_rejects_invalid_filters() {
         let page = Page::new();
         let log = page.get("/v1/log?level=warn&text=nobody+says+this&after=0&limit=5").await;
         assert_eq!((log.status, &log.json()["lines"]), (StatusCode::OK, &json!([])));

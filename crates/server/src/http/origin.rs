@@ -160,7 +160,7 @@ mod tests {
         }
     }
     #[tokio::test]
-    async fn a_page_that_the_operator_has_named_uses_the_gateway_and_nothing_else() {
+    async fn allowed_origin_reaches_only_gateway() {
         let page = Page::new().open_to("http://dashboard:5173");
         let send = async |method: &str, uri: &str, origin: &str| {
             let headers = [("origin", origin), ("sec-fetch-site", "cross-site")];
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_pages_may_use_the_gateway_if_the_operator_says_so() {
+    async fn wildcard_opens_gateway_to_any_origin() {
         let page = Page::new().open_to("*");
         let answer = page.send("PUT", "/api/kv/k", &[("origin", "null")], r#"{"value":"v"}"#).await;
         let allowed = answer.header("access-control-allow-origin");

@@ -178,7 +178,7 @@ mod tests {
     use crate::backend::memory::every_error;
 
     #[test]
-    fn every_error_has_a_status_and_says_whether_it_was_executed() {
+    fn errors_carry_status_and_execution_outcome() {
         for error in every_error() {
             let problem = Problem::from(error.clone());
             let status = problem.status();

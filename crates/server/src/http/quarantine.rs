@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn records_of_any_key_are_listed_page_by_page_and_shown_with_their_values() {
+    async fn lists_records_in_pages_and_shows_values() {
         let page = Page::new();
         for record in
             [kept(1, b"a", Some("one")), kept(2, b"\xff", Some("two")), kept(3, b"c", None)]
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_may_use_no_data_learns_neither_keys_nor_values() {
+    async fn keys_and_values_are_hidden_without_data_permission() {
         let world = World::new();
         let page = Page::with_users(&world.authenticator);
         page.memory.set_aside(kept(1, b"a", Some("one")));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_restored_is_written_again_and_leaves_the_quarantine() {
+    async fn restore_rewrites_key_and_removes_record() {
         let page = Page::new();
         page.memory.set_aside(kept(1, b"a", Some("old")));
         let restored = page.json("POST", &path(1, "/restore"), &json!(null)).await.json();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_record_that_cannot_be_restored_stays_and_a_value_is_replaced_only_on_demand() {
+    async fn restore_rejects_expired_corrupt_and_unconfirmed_overwrite() {
         let page = Page::new();
         let mut expired = kept(1, b"a", Some("old"));
         expired.header.expire_ms = WALL_MS;
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_that_fails_leaves_the_record_where_it_is() {
+    async fn failed_restore_write_keeps_record() {
         let page = Page::new();
         page.memory.set_aside(kept(1, b"a", Some("old")));
         page.memory.fail_with(Error::Unavailable { need: 2, live: 1 });
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_record_is_dropped_or_all_of_them_if_that_is_said() {
+    async fn drops_one_record_or_explicitly_all() {
         let page = Page::new();
         for count in 1..=3 {
             page.memory.set_aside(kept(count, b"a", Some("old")));

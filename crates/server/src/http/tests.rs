@@ -97,7 +97,7 @@ impl Page {
 }
 
 #[tokio::test]
-async fn a_value_goes_in_raw_and_comes_out_as_json_or_raw() {
+async fn raw_value_reads_back_as_json_or_raw() {
     let page = Page::new();
     let octets = [("Content-Type", "application/octet-stream")];
     let put = page.send("PUT", &format!("{KEY}?ttl_ms=9000"), &octets, "hello").await;
@@ -120,7 +120,7 @@ async fn a_value_goes_in_raw_and_comes_out_as_json_or_raw() {
 }
 
 #[tokio::test]
-async fn a_client_that_holds_the_version_gets_no_body_however_it_names_it() {
+async fn matching_if_none_match_returns_not_modified() {
     let page = Page::new();
     let put = page.json("PUT", KEY, &json!({ "value": "v" })).await;
     let etag = put.header("etag");
@@ -137,7 +137,7 @@ async fn a_client_that_holds_the_version_gets_no_body_however_it_names_it() {
 }
 
 #[tokio::test]
-async fn a_path_without_a_keyspace_does_not_mean_the_default() {
+async fn empty_keyspace_in_path_is_not_default() {
     let page = Page::new();
     page.json("PUT", KEY, &json!({ "value": "v" })).await;
     let got = page.get("/v1/keyspaces//keys/k").await;
@@ -161,7 +161,7 @@ async fn keys_and_values_may_be_any_bytes() {
 }
 
 #[tokio::test]
-async fn a_deleted_key_is_a_problem_that_shows_the_version_of_its_deletion() {
+async fn deleted_key_reports_tombstone_version() {
     let page = Page::new();
     let key = "/v1/keyspaces/eventual/keys/k";
     page.json("PUT", key, &json!({ "value": "v" })).await;
@@ -200,7 +200,7 @@ async fn headers_say_how_a_request_is_run() {
 }
 
 #[tokio::test]
-async fn a_write_with_a_condition_is_done_only_if_it_holds() {
+async fn conditional_write_requires_precondition() {
     let page = Page::new();
     let uri = "/v1/keyspaces/default/keys/k";
     let put = async |header, value: &str, body: &'static str| {
@@ -339,7 +339,7 @@ async fn conditions_transactions_and_watches_need_a_strong_keyspace() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_wrong_are_refused_with_the_reason_and_store_nothing() {
+async fn malformed_bodies_are_rejected_with_reason() {
     let page = Page::new();
     let json_type = ("Content-Type", "application/json; charset=utf-8");
     let deep = "[".repeat(100_000);
@@ -364,7 +364,7 @@ async fn bodies_that_are_wrong_are_refused_with_the_reason_and_store_nothing() {
 }
 
 #[tokio::test]
-async fn long_bodies_are_refused_before_and_while_they_are_read() {
+async fn oversized_bodies_are_rejected_declared_or_streamed() {
     let page = Page::new();
     let long = vec![0; (1 << 20) + 1];
     let announced = page.send("PUT", KEY, &[("Content-Length", "1048577")], long.clone()).await;
@@ -388,14 +388,14 @@ fn endless() -> Body {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_does_not_arrive_is_given_up() {
+async fn stalled_body_times_out() {
     let page = Page::new();
     let answer = page.send("PUT", KEY, &[], endless()).await;
     assert_eq!((answer.status.as_u16(), &answer.json()["code"]), (408, &json!("SLOWBODY")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn bodies_that_arrive_at_once_share_a_bounded_memory() {
+async fn concurrent_bodies_share_memory_budget() {
     let page = Arc::new(Page::new());
     let mut sending = tokio::task::JoinSet::new();
     for _ in 0..65 {
@@ -486,7 +486,7 @@ async fn a_batch_answers_each_operation() {
 }
 
 #[tokio::test]
-async fn every_error_reaches_the_client_with_its_code_and_outcome() {
+async fn errors_reach_client_with_code_and_outcome() {
     let page = Page::new();
     for error in every_error() {
         page.memory.fail_with(error.clone());
@@ -516,7 +516,7 @@ async fn the_cluster_is_described() {
 }
 
 #[tokio::test]
-async fn repair_is_told_with_ages_and_what_was_compared_since_a_time() {
+async fn repair_status_reports_ages_and_honours_since() {
     let page = Page::new();
     let repair = page.get("/v1/repair?since=500000").await.json();
     let peer = json!({
@@ -573,7 +573,7 @@ async fn a_node_that_answers_nothing_is_not_alive() {
 }
 
 #[tokio::test]
-async fn requests_are_counted_under_their_routes_and_never_under_keys() {
+async fn metrics_label_routes_and_never_keys() {
     let page = Page::new();
     page.get("/v1/keyspaces/default/keys/secret-key").await;
     page.send("BREW", "/v1/nodes", &[], Body::empty()).await;
@@ -587,7 +587,7 @@ async fn requests_are_counted_under_their_routes_and_never_under_keys() {
 }
 
 #[tokio::test]
-async fn the_document_describes_every_route_and_all_it_refers_to_exists() {
+async fn openapi_routes_and_references_resolve() {
     let page = Page::new();
     let document = page.get("/openapi.json").await.json();
     let schemas = document["components"]["schemas"].as_object().unwrap();
@@ -609,7 +609,7 @@ async fn the_document_describes_every_route_and_all_it_refers_to_exists() {
 }
 
 #[tokio::test]
-async fn responses_have_the_fields_of_their_schemas_in_alphabetical_order() {
+async fn response_fields_match_schemas_and_are_sorted() {
     let page = Page::new();
     page.send("PUT", KEY, &[], "v").await;
     let document = page.get("/openapi.json").await.json();
@@ -649,7 +649,7 @@ fn collect_references(value: &Value, references: &mut Vec<String>) {
 }
 
 #[tokio::test]
-async fn an_idempotency_key_names_a_write_and_each_operation_of_a_batch() {
+async fn idempotency_key_covers_writes_and_batch_operations() {
     let page = Page::new();
     let named = [("Idempotency-Key", "\"worker 7\"; seq=3"), ("Content-Type", "application/json")];
     page.send("PUT", KEY, &named, json!({ "value": "v" }).to_string()).await;

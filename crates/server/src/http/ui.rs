@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn browsers_are_led_to_the_ui_and_programs_are_not() {
+    async fn root_redirects_only_browsers() {
         let server = Page::new();
         let browser = server.send("GET", "/", &[("Accept", "text/html,*/*;q=0.8")], "").await;
         assert_eq!(browser.header("location"), "/ui/");

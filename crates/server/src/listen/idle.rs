@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_running_handler_or_pure_grpc_suspends_the_timeout() {
+    async fn only_running_handler_or_pure_grpc_suspends_timeout() {
         let activity = Activity::new();
         let limit = Duration::from_secs(30);
         let expires =

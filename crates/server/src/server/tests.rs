@@ -68,7 +68,7 @@ async fn exchange(address: SocketAddr, bytes: &str, until: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_one_front_end_stores_the_others_read_also_after_a_restart() {
+async fn front_ends_share_data_across_restart() {
     let data_dir = tempfile::tempdir().unwrap();
     let server = started(data_dir.path()).await;
     server.ready().await.unwrap();
@@ -101,7 +101,7 @@ async fn what_one_front_end_stores_the_others_read_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_busy_port_refuses_the_start_before_the_data_is_touched() {
+async fn busy_port_fails_start_before_touching_data() {
     let data_dir = tempfile::tempdir().unwrap();
     let config = config(data_dir.path());
     for (address, setting) in [
@@ -123,7 +123,7 @@ async fn a_busy_port_refuses_the_start_before_the_data_is_touched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_configured_keyspace_that_the_cluster_lacks_is_refused() {
+async fn missing_compat_keyspace_fails_readiness() {
     for (showcase, exists) in [("false", false), ("true", true)] {
         let data_dir = tempfile::tempdir().unwrap();
         let more = [("compat_keyspace", "eventual"), ("showcase", showcase)];
@@ -154,7 +154,7 @@ async fn an_introduction_is_short_and_one_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_beyond_the_limit_is_refused_and_told_why() {
+async fn connection_beyond_limit_is_rejected_with_reason() {
     let data_dir = tempfile::tempdir().unwrap();
     let config = config_with(data_dir.path(), &[("max_connections", "1")]);
     let server = Server::start(&config).await.unwrap();
@@ -177,7 +177,7 @@ async fn a_connection_beyond_the_limit_is_refused_and_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_sends_a_body_that_is_too_long_before_it_reads_learns_why() {
+async fn client_reads_413_after_sending_oversized_body() {
     let data_dir = tempfile::tempdir().unwrap();
     let server = Server::start(&config(data_dir.path())).await.unwrap();
     server.ready().await.unwrap();

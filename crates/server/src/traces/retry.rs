@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_codes_of_the_specification_and_broken_connections_are_retried() {
+    async fn only_otlp_retryable_codes_and_resets_are_retried() {
         for code in 1..=16 {
             let (sent, _) = export(Status::new(code.into(), ""), 3).await;
             assert_eq!(sent, [1, 4, 10, 11, 14, 15].contains(&code), "{code}");

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_survives_its_text_and_a_garbled_one_is_refused() {
+    fn text_round_trips_and_rejects_corruption() {
         let mut feed = FeedCursor::new(&Slot::ALL, Hlc(1 << 50));
         feed.advance(&(Slot::of(b"k")..=Slot::of(b"k")), Hlc(1 << 51));
         for (after, recovery_id) in

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_that_are_full_or_stale_are_dropped_and_the_others_miss_nothing() {
+    fn full_or_stale_queues_drop_without_affecting_others() {
         let mut subscribers = Subscribers::new();
         let [fast, full, stale, idle] =
             ["a", "a", "b", "c"].map(|prefix| attached(&mut subscribers, prefix));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_or_failure_affects_only_the_watches_of_its_slots() {
+    fn gap_or_failure_affects_only_overlapping_watches() {
         let mut subscribers = Subscribers::new();
         let target = Target::Key("k".into());
         let other = Target::Key("other".into()).slots();

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn queued_changes_that_the_cursor_covers_are_dropped_slot_by_slot() {
+    fn changes_covered_by_cursor_are_dropped_per_slot() {
         let mut cursor = FeedCursor::new(&slots(0, 9), Hlc(3));
         cursor.advance(&slots(5, 9), Hlc(7));
         let queued = [(3, 1, 1), (4, 2, 2), (5, 0, 9), (7, 6, 6), (8, 7, 7)];
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_from_before_a_split_is_read_whole() {
+    fn pre_split_range_is_read_whole() {
         let mut goal = FeedCursor::new(&slots(0, 9), Hlc(0));
         goal.advance(&slots(5, 9), Hlc(7));
         let mut cursor = FeedCursor::new(&slots(0, 9), Hlc(3));

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_that_opened_a_stream_longest_ago_is_evicted() {
+    fn evicts_process_with_least_recent_stream() {
         let mut epochs = Epochs::default();
         let peer = NodeId::new(1).unwrap();
         assert!((0..MAX_PROCESSES as u64).all(|process| epochs.advance(peer, process, 2)));

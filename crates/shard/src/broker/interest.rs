@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_subscription_to_a_database_waits_for_the_follower() {
+    fn first_database_subscription_waits_for_notifier() {
         let broker = Broker::default();
         let waker = Waker::noop();
         let _news = subscribe(&broker, "news", 0);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_notifications_disconnect_only_the_subscribers_of_their_database() {
+    fn lost_notifications_disconnect_only_that_databases_subscribers() {
         let broker = Broker::default();
         let all =
             ["__keyspace@0__:a", "__keyspace@1__:a", "a"].map(|name| subscribe(&broker, name, 0));

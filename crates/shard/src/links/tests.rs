@@ -67,7 +67,7 @@ fn deliver(from: u32, out: &mut Vec<Out>, links: &mut Links) -> Vec<u64> {
 }
 
 #[test]
-fn envelopes_of_a_turn_share_a_frame_and_large_ones_travel_apart() {
+fn small_envelopes_share_frame_and_large_use_bulk() {
     let (mut a, mut b) = pair();
     let mut out = Vec::new();
     for (id, bytes) in [(1, 10), (2, 600), (3, 10)] {
@@ -96,7 +96,7 @@ fn a_full_frame_is_closed_within_the_turn() {
 }
 
 #[test]
-fn room_ends_at_the_limit_and_comes_back_with_acknowledgements() {
+fn send_window_fills_and_reopens_on_ack() {
     let (mut a, mut b) = pair();
     let mut out = Vec::new();
     let mut sent = 0;
@@ -174,7 +174,7 @@ fn counting_starts_anew_with_every_incarnation() {
 }
 
 #[test]
-fn a_bad_frame_ends_the_use_of_the_link_and_nothing_of_it_is_applied() {
+fn corrupt_frame_is_discarded_and_downs_link() {
     let (mut a, mut b) = pair();
     let mut out = Vec::new();
     for id in 0..2 {
@@ -195,7 +195,7 @@ fn a_bad_frame_ends_the_use_of_the_link_and_nothing_of_it_is_applied() {
 }
 
 #[test]
-fn an_acknowledgement_of_what_was_never_sent_is_refused() {
+fn ack_of_unsent_frame_is_rejected() {
     let (mut a, _) = pair();
     let class = Class::Data;
     let durable = Lsn(0);
@@ -213,7 +213,7 @@ fn an_acknowledgement_of_what_was_never_sent_is_refused() {
 }
 
 #[test]
-fn frames_of_one_layout_version_hold_nothing_of_another() {
+fn frames_never_mix_layout_versions() {
     let (mut a, _) = pair();
     let mut out = Vec::new();
     a.push(node(2), &envelope(1, 10), &mut out);
@@ -226,7 +226,7 @@ fn frames_of_one_layout_version_hold_nothing_of_another() {
 }
 
 #[test]
-fn every_frame_tells_how_far_its_senders_log_is_durable() {
+fn frames_carry_senders_durable_lsn() {
     let (mut a, mut b) = pair();
     let mut out = Vec::new();
     assert_eq!(b.durable(node(1)), Some(Lsn(0)));

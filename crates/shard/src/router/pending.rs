@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_is_taken_once_and_never_valid_again() {
+    fn taken_ticket_is_never_valid_again() {
         let mut requests = Requests::default();
         let first = requests.insert(client(1));
         assert_eq!(requests.next_ticket(), requests.insert(client(2)));

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn two_bursts_with_nothing_between_are_not_one_overload() {
+    fn separate_bursts_are_not_overload() {
         let mut node = Node::new();
         for _ in 0..20 {
             node.turns(1, |_| 900);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standing_queue_has_a_growing_share_refused_and_never_all() {
+    fn standing_queue_sheds_growing_capped_share() {
         let mut node = Node::new();
         let mut shares = Vec::new();
         for _ in 0..7 {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_share_shrinks_when_the_queue_drains_and_is_gone_after_a_pause() {
+    fn refused_share_decays_after_drain_or_pause() {
         let mut node = Node::new();
         node.turns(300, |_| 60);
         let worst = node.refused();

@@ -145,7 +145,7 @@ fn nothing_is_sent_below_the_feature_level() {
 }
 
 #[test]
-fn a_confirmed_subscription_gets_the_next_message_from_anywhere() {
+fn confirmed_subscription_receives_from_any_node() {
     for (at, from) in ALL.flat_map(|at| ALL.map(move |from| (at, from))) {
         let mut world = cluster();
         let subscriber = world.subscribe(at, TopicKind::Channel, "a");
@@ -159,7 +159,7 @@ fn a_confirmed_subscription_gets_the_next_message_from_anywhere() {
 }
 
 #[test]
-fn counts_are_cluster_wide_and_messages_go_only_where_wanted() {
+fn counts_are_global_and_delivery_targeted() {
     let mut world = cluster();
     let _subscribers = [
         world.subscribe(2, TopicKind::Channel, "ab"),
@@ -198,7 +198,7 @@ fn a_silent_peer_delays_one_confirmation() {
 }
 
 #[test]
-fn a_replaced_stream_stays_closed_after_its_successor_is_lost() {
+fn replaced_stream_stays_closed_after_losing_successor() {
     let mut world = cluster();
     let subscriber = world.subscribe(1, TopicKind::Channel, "a");
     let drain =
@@ -220,7 +220,7 @@ fn a_replaced_stream_stays_closed_after_its_successor_is_lost() {
 }
 
 #[test]
-fn messages_in_flight_on_a_failed_link_are_resent_through_a_relay() {
+fn link_failure_resends_messages_via_relay() {
     let mut world = resending_cluster();
     let subscriber = world.subscribe(2, TopicKind::Channel, "a");
     assert_eq!(world.publish(1, "a", "delivered"), 1);
@@ -238,7 +238,7 @@ fn messages_in_flight_on_a_failed_link_are_resent_through_a_relay() {
 }
 
 #[test]
-fn a_subscriber_is_disconnected_if_what_it_missed_cannot_be_resent() {
+fn unrecoverable_gap_disconnects_subscriber() {
     for too_long in [true, false] {
         let mut world = resending_cluster();
         let subscriber = world.subscribe(2, TopicKind::Channel, "a");
@@ -259,7 +259,7 @@ fn a_subscriber_is_disconnected_if_what_it_missed_cannot_be_resent() {
 }
 
 #[test]
-fn a_subscriber_is_disconnected_if_a_process_has_published_before_meeting_its_node() {
+fn publish_before_first_contact_disconnects_subscriber() {
     for restarted in [1, 2] {
         let mut world = resending_cluster();
         world.restart_blank(id(restarted));
@@ -275,7 +275,7 @@ fn a_subscriber_is_disconnected_if_a_process_has_published_before_meeting_its_no
 }
 
 #[test]
-fn a_subscriber_is_disconnected_if_a_full_queue_drops_its_messages() {
+fn queue_overflow_disconnects_subscriber() {
     let mut world = resending_cluster();
     let subscriber = world.subscribe(2, TopicKind::Channel, "a");
     let _flooded = world.subscribe(2, TopicKind::Channel, "flood");
@@ -287,7 +287,7 @@ fn a_subscriber_is_disconnected_if_a_full_queue_drops_its_messages() {
 }
 
 #[test]
-fn the_subscribers_of_a_lost_publisher_are_disconnected_unless_it_stopped_on_purpose() {
+fn ungraceful_publisher_loss_disconnects_subscribers() {
     for stops in [false, true] {
         let mut world = resending_cluster();
         let subscriber = world.subscribe(2, TopicKind::Channel, "a");
@@ -307,7 +307,7 @@ fn the_subscribers_of_a_lost_publisher_are_disconnected_unless_it_stopped_on_pur
 }
 
 #[test]
-fn a_restarted_process_is_not_sent_the_messages_of_its_predecessor() {
+fn restarted_process_gets_no_old_messages() {
     let mut world = resending_cluster();
     let _old = world.subscribe(2, TopicKind::Channel, "a");
     assert_eq!(world.publish(1, "a", "old"), 1);
@@ -321,7 +321,7 @@ fn a_restarted_process_is_not_sent_the_messages_of_its_predecessor() {
 }
 
 #[test]
-fn a_restarted_process_is_heard_although_its_epochs_start_over() {
+fn restarted_publisher_delivers_despite_epoch_reset() {
     let mut world = cluster();
     for _ in 0..10 {
         world.disconnect(id(1), id(2));
@@ -337,7 +337,7 @@ fn a_restarted_process_is_heard_although_its_epochs_start_over() {
 }
 
 #[test]
-fn a_burst_makes_publishers_wait_and_arrives_whole_and_in_order() {
+fn burst_applies_backpressure_and_arrives_in_order() {
     let mut world = cluster();
     let subscriber = world.subscribe(5, TopicKind::Channel, "a");
     let sent: Vec<Bytes> =
@@ -353,7 +353,7 @@ fn a_burst_makes_publishers_wait_and_arrives_whole_and_in_order() {
 }
 
 #[test]
-fn the_queue_to_a_peer_that_reads_nothing_is_bounded() {
+fn queue_to_stalled_peer_is_bounded() {
     let mut world = cluster();
     let subscriber = world.subscribe(2, TopicKind::Channel, "a");
     let large = Bytes::from(vec![0; 1 << 20]);
@@ -387,7 +387,7 @@ fn mailboxes_and_the_subscription_table_are_bounded() {
 }
 
 #[test]
-fn scripts_reach_everyone_and_a_flush_outlasts_an_absence() {
+fn scripts_and_flushes_propagate_after_reconnect() {
     let mut world = cluster();
     world.cache(4, 1, b"return 1", true);
     assert_eq!(world.knowing(1), [1, 2, 3, 4, 5]);
@@ -421,7 +421,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn link_failures_never_reorder_or_repeat_and_all_converges(
+    fn link_failures_never_reorder_or_duplicate(
         events in vec((0..8, 1..=3_usize, ALL), 0..200),
     ) {
         let mut world = cluster();

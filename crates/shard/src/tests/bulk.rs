@@ -52,7 +52,7 @@ pub(super) fn keeps_the_data_stream_free(broken: Option<Mutation>) -> bool {
 }
 
 #[test]
-fn entries_of_mixed_size_are_sent_once_whichever_stream_is_faster() {
+fn mixed_size_entries_are_sent_once() {
     for classes in [[Class::Data, Class::Bulk], [Class::Bulk, Class::Data]] {
         for window in [8 << 20, 2 * LARGE] {
             let sizes = [10, LARGE].repeat(8);

@@ -162,7 +162,7 @@ fn writes_in_flight_during_a_split_run_once() {
 }
 
 #[test]
-fn eventual_writes_in_flight_during_a_split_report_whether_the_key_existed() {
+fn eventual_writes_report_existence_during_split() {
     let mut world = with_control(World::new(4, |options| options.leaderless.hints = false));
     let key = |round: usize| format!("k{round}");
     for round in 0..200 {
@@ -203,7 +203,7 @@ fn eventual_writes_in_flight_during_a_split_report_whether_the_key_existed() {
 }
 
 #[test]
-fn a_partition_is_unavailable_while_its_quorum_awaits_a_snapshot() {
+fn partition_unavailable_while_quorum_awaits_snapshot() {
     let mut world = with_control(World::strong(4, |options| {
         (options.raft.kept_log_bytes, options.raft.least_dropped) = (0, 1);
         options.raft.piece.items = 1;
@@ -240,7 +240,7 @@ fn a_partition_is_unavailable_while_its_quorum_awaits_a_snapshot() {
 }
 
 #[test]
-fn a_report_counts_what_was_stored_since_the_capacity_was_measured() {
+fn capacity_report_includes_writes_since_measurement() {
     let mut world = cluster(None);
     let used_bytes = world.nodes[0].store.live_bytes();
     world.turn(id(1), In::Capacity { used_bytes, free_bytes: 100_000 });

@@ -33,7 +33,7 @@ fn ask(world: &mut World, at: NodeId, op: Op) -> Option<Outcome<Reply>> {
 }
 
 #[test]
-fn a_gateway_stamps_nothing_and_every_key_is_reached_through_it() {
+fn routes_all_keys_without_stamping_versions() {
     let mut world = World::new(5, |_| {});
     let gateways = [world.add_gateway(), world.add_gateway()];
     for partition in 0..16 {
@@ -75,7 +75,7 @@ fn a_gateway_holds_up_neither_comparisons_nor_majorities() {
 }
 
 #[test]
-fn a_lost_node_costs_a_read_nothing_and_leaves_a_write_in_doubt() {
+fn node_loss_retries_read_leaves_write_unknown() {
     let mut world = World::new(3, |_| {});
     let gateway = world.add_gateway();
     let key = key_in(0);
@@ -95,7 +95,7 @@ fn a_lost_node_costs_a_read_nothing_and_leaves_a_write_in_doubt() {
 }
 
 #[test]
-fn what_no_replica_can_do_is_answered_after_each_was_asked_once() {
+fn reports_unavailable_when_all_replicas_fail() {
     let mut world = World::new(3, |_| {});
     let gateway = world.add_gateway();
     for (one, other) in [(1, 2), (1, 3), (2, 3)] {
@@ -111,7 +111,7 @@ fn what_no_replica_can_do_is_answered_after_each_was_asked_once() {
 }
 
 #[test]
-fn a_restart_with_the_same_id_and_start_number_is_a_new_session() {
+fn restart_with_same_identity_starts_new_session() {
     let mut world = World::strong(3, |_| {});
     world.live(Duration::from_secs(1));
     let gateway = world.add_gateway();
@@ -160,7 +160,7 @@ fn what_gateways_send_again_is_done_once() {
 }
 
 #[test]
-fn a_gateway_that_acts_as_a_replica_is_disconnected() {
+fn gateway_acting_as_replica_is_disconnected() {
     let mut world = World::new(3, |_| {});
     let gateway = world.add_gateway();
     world.ask(id(2), put(&key_in(0), "v"));

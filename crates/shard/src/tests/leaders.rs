@@ -38,7 +38,7 @@ fn four() -> (World, String) {
 }
 
 #[test]
-fn a_leader_is_there_before_anybody_asks_for_it() {
+fn leader_is_elected_before_first_request() {
     let (mut world, key) = four();
     let ticket = world.ask(id(1), get(&key));
     world.end_turn(id(1));
@@ -47,7 +47,7 @@ fn a_leader_is_there_before_anybody_asks_for_it() {
 }
 
 #[test]
-fn every_node_finds_the_leader_and_nothing_is_executed_twice() {
+fn writes_via_any_node_execute_once() {
     let (mut world, key) = four();
     for _ in 0..5 {
         for node in 1..=4 {
@@ -62,7 +62,7 @@ fn every_node_finds_the_leader_and_nothing_is_executed_twice() {
 }
 
 #[test]
-fn a_request_waits_for_a_leader_as_long_as_its_client_does_and_is_answered_once() {
+fn request_waits_for_leader_until_deadline() {
     let (mut world, key) = four();
     // Nobody can lead, and two of three replicas are there.
     for (one, other) in [(1, 2), (1, 3), (2, 3), (4, 1)] {
@@ -80,7 +80,7 @@ fn a_request_waits_for_a_leader_as_long_as_its_client_does_and_is_answered_once(
 }
 
 #[test]
-fn who_asks_a_node_that_has_been_cut_off_for_a_second_is_told_at_once() {
+fn isolated_node_fails_fast_after_one_second() {
     let (mut world, key) = four();
     for other in [1, 2, 3] {
         world.disconnect(id(4), id(other));
@@ -100,7 +100,7 @@ fn who_asks_a_node_that_has_been_cut_off_for_a_second_is_told_at_once() {
 }
 
 #[test]
-fn who_waits_for_nodes_that_take_nothing_more_is_told_so() {
+fn full_peer_queues_report_overload() {
     let mut world = World::strong(4, |options| options.max_peer_bytes = 4000);
     world.live(Duration::from_secs(1));
     let key = key_in(0);
@@ -114,7 +114,7 @@ fn who_waits_for_nodes_that_take_nothing_more_is_told_so() {
 }
 
 #[test]
-fn a_request_is_answered_when_another_leads_that_was_not_known_before() {
+fn request_finds_newly_elected_leader() {
     let (mut world, key) = four();
     for other in [2, 3, 4] {
         world.disconnect(id(1), id(other));
@@ -127,7 +127,7 @@ fn a_request_is_answered_when_another_leads_that_was_not_known_before() {
 }
 
 #[test]
-fn who_looks_at_the_time_in_the_turn_that_loses_the_leader_misses_it_at_once() {
+fn leader_loss_after_same_turn_tick_is_detected() {
     let (mut world, key) = four();
     world.now = world.now.next_multiple(Duration::from_millis(400));
     for node in [2, 3].map(id) {
@@ -145,7 +145,7 @@ fn who_looks_at_the_time_in_the_turn_that_loses_the_leader_misses_it_at_once() {
 }
 
 #[test]
-fn what_has_left_is_sent_again_under_its_name_and_done_once() {
+fn resent_request_is_deduplicated_by_id() {
     let (mut world, key) = four();
     // Node 4 knows who leads.
     world.ask(id(4), put(&key, "1"));
@@ -168,7 +168,7 @@ fn what_has_left_is_sent_again_under_its_name_and_done_once() {
 }
 
 #[test]
-fn what_may_have_been_done_is_unknown_when_nobody_could_say_in_time() {
+fn unconfirmed_write_is_unknown_at_deadline() {
     let (mut world, key) = four();
     world.ask(id(4), put(&key, "1"));
     world.end_turn(id(4));
@@ -185,7 +185,7 @@ fn what_may_have_been_done_is_unknown_when_nobody_could_say_in_time() {
 }
 
 #[test]
-fn a_write_of_a_lost_leader_is_answered_by_the_next_one() {
+fn new_leader_answers_lost_leaders_write() {
     let (mut world, key) = four();
     world.ask(id(4), put(&key, "1"));
     world.end_turn(id(4));
@@ -213,7 +213,7 @@ fn led_by(world: &mut World, node: usize) -> usize {
 }
 
 #[test]
-fn a_node_that_leaves_hands_over_everything_and_goes_on_answering() {
+fn leaving_node_transfers_leadership_and_keeps_serving() {
     let (mut world, key) = four();
     assert_eq!((led_by(&mut world, 1), world.node(id(1)).shard.to_hand_over()), (4, 4));
     world.turn(id(1), In::Leave);
@@ -237,7 +237,7 @@ fn a_node_that_leaves_hands_over_everything_and_goes_on_answering() {
 }
 
 #[test]
-fn nodes_that_all_leave_have_nothing_to_hand_over_to_each_other() {
+fn no_leadership_transfer_when_all_nodes_leave() {
     let (mut world, _) = four();
     for node in 1..=4 {
         world.turn(id(node), In::Leave);
@@ -249,7 +249,7 @@ fn nodes_that_all_leave_have_nothing_to_hand_over_to_each_other() {
 }
 
 #[test]
-fn a_node_whose_disk_is_slow_leads_nothing_until_it_is_well() {
+fn slow_disk_yields_leadership_until_recovered() {
     let (mut world, _) = four();
     world.turn(id(1), In::SlowDisk(true));
     world.live(Duration::from_secs(8));
@@ -260,7 +260,7 @@ fn a_node_whose_disk_is_slow_leads_nothing_until_it_is_well() {
 }
 
 #[test]
-fn a_strong_partition_that_is_given_up_counts_as_rebuilding_until_it_is_whole() {
+fn discarded_strong_replica_counts_as_rebuilding() {
     let mut world = World::strong(3, |_| {});
     world.live(Duration::from_secs(1));
     let ticket = world.ask(id(1), put(&key_in(0), "v"));
@@ -297,7 +297,7 @@ fn frame(outcome: Option<Outcome<Reply>>) -> Frame {
 }
 
 #[test]
-fn an_unblocked_round_pops_nothing_under_the_next_leader() {
+fn unblocked_waiter_pops_nothing_after_failover() {
     let (mut world, key) = four();
     let waiter = WaiterId { node: id(4), number: 1 };
     let unblock = Txn::always(Step::new(key.clone().into(), Action::Unblock(waiter)));

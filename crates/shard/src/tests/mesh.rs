@@ -198,7 +198,7 @@ impl Network {
 }
 
 #[test]
-fn a_link_restart_closes_the_relayed_streams_that_were_in_flight() {
+fn link_restart_closes_in_flight_relayed_streams() {
     let mut network = Network::new(false);
     // The start of a stream from 1 to 3 is in flight from the relay when 3 restarts that link.
     network.disconnect(1, 3);
@@ -224,7 +224,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
-    fn restarts_and_one_sided_failures_keep_order_and_converge(
+    fn order_survives_restarts_and_asymmetric_failures(
         events in vec((0..24, NODES, 0..2_usize, 1..6_usize), 0..200),
         resends: bool,
     ) {
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn no_message_is_lost_while_its_publisher_and_its_subscriber_run(
+    fn no_message_loss_without_process_restarts(
         events in vec((0..24, NODES, 0..2_usize, 1..6_usize), 0..200),
     ) {
         let mut network = Network::new(true);

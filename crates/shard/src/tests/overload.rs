@@ -18,7 +18,7 @@ fn wait(world: &mut World, waited: Duration) {
 }
 
 #[test]
-fn clients_are_refused_while_requests_wait_too_long_and_replicas_are_not() {
+fn queue_delay_sheds_clients_not_replicas() {
     let mut world = World::new(3, |_| {});
     wait(&mut world, Duration::from_millis(250));
     let tickets: Vec<_> = (0..100).map(|_| world.ask(id(1), put("k", "v"))).collect();
@@ -86,7 +86,7 @@ fn the_pages_of_all_scans_together_are_bounded() {
 }
 
 #[test]
-fn writes_that_find_the_log_frame_full_wait_for_the_next() {
+fn writes_wait_when_log_frame_is_full() {
     let mut world = World::new(3, |_| {});
     for node in 1..=3 {
         world.sync(id(node));
@@ -105,7 +105,7 @@ fn writes_that_find_the_log_frame_full_wait_for_the_next() {
 }
 
 #[test]
-fn waiting_writes_are_bounded_and_end_with_their_connection() {
+fn deferred_writes_are_bounded_and_dropped_on_disconnect() {
     let mut world = World::new(3, |options| options.max_pending_bytes = 20_000);
     world.sync(id(2));
     world.node(id(2)).store.frame_records = Some(1);
@@ -135,7 +135,7 @@ fn with_full_window() -> World {
 }
 
 #[test]
-fn a_request_waits_for_room_in_the_send_window() {
+fn request_waits_for_send_window() {
     let mut world = with_full_window();
     let tickets = [world.ask(id(1), get("k")), world.ask(id(1), put("k", "v"))];
     world.end_turn(id(1));
@@ -147,7 +147,7 @@ fn a_request_waits_for_room_in_the_send_window() {
 }
 
 #[test]
-fn a_send_window_that_stays_full_is_reported_as_overload() {
+fn stalled_send_window_reports_overload() {
     let mut world = with_full_window();
     let ticket = world.ask(id(1), put("k", "v"));
     world.end_turn(id(1));

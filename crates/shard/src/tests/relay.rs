@@ -52,7 +52,7 @@ pub(super) fn serves_across_a_cut(broken: Option<Mutation>) -> bool {
 }
 
 #[test]
-fn no_single_cut_costs_a_request_or_an_election() {
+fn single_link_cut_causes_no_failure_or_election() {
     for nodes in [3, 5] {
         // The layout is symmetric, so these cuts cover all pairs of roles. The last is a gateway's.
         for other in [2, 3, nodes + 1] {
@@ -88,7 +88,7 @@ fn one_working_relay_is_enough_in_both_modes() {
 }
 
 #[test]
-fn a_relay_that_is_cut_off_too_is_skipped() {
+fn unreachable_relay_is_skipped() {
     let mut world = strong(5, None);
     world.disconnect(id(1), id(5));
     world.disconnect(id(1), id(2));
@@ -96,7 +96,7 @@ fn a_relay_that_is_cut_off_too_is_skipped() {
 }
 
 #[test]
-fn a_replica_that_reaches_all_others_coordinates_for_one_that_does_not() {
+fn fully_connected_replica_takes_over_coordination() {
     let mut world = World::new(3, |_| {});
     world.disconnect(id(1), id(2));
     assert!((1..=3).all(|node| serves(&mut world, node, 0, [Some(Consistency::All); 2])));
@@ -152,7 +152,7 @@ pub(super) fn reports_a_lost_write_as_unknown(broken: Option<Mutation>) -> bool 
 }
 
 #[test]
-fn a_full_send_window_at_the_relay_delays_a_request_without_failing_it() {
+fn full_relay_window_only_delays_request() {
     let mut world = strong(3, None);
     world.disconnect(id(1), id(2));
     assert!(serves(&mut world, 2, 0, [None; 2]));

@@ -6,7 +6,7 @@ use super::world::{get, layout, put, request};
 use crate::admission::route;
 
 #[test]
-fn a_retired_keyspace_takes_no_write_from_a_client() {
+fn retired_keyspace_rejects_client_writes() {
     let mut parts = layout(3, 1).to_parts();
     parts.keyspaces[0].name = format!("{}2", Keyspace::RETIRED);
     parts.keyspaces[0].mode = Mode::Strong;

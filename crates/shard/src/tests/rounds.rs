@@ -21,7 +21,7 @@ fn agree(world: &mut World, key: &str) -> bool {
 }
 
 #[test]
-fn a_round_of_256_equal_partitions_takes_less_than_four_kibibytes() {
+fn round_of_256_equal_partitions_fits_4_kib() {
     let first = PartitionId { placement: 0, number: 0 };
     let runs = vec![Run { first, hashes: vec![u64::MAX; 256] }];
     let round = u64::from(u32::MAX);
@@ -34,7 +34,7 @@ fn a_round_of_256_equal_partitions_takes_less_than_four_kibibytes() {
 }
 
 #[test]
-fn a_write_that_one_node_has_missed_reaches_it_without_a_read() {
+fn missed_write_is_repaired_without_read() {
     let mut world = World::new(3, |options| options.leaderless.hints = false);
     let key = key_in(0);
     world.disconnect(id(1), id(3));
@@ -73,7 +73,7 @@ fn equal_nodes_compare_and_move_nothing() {
 }
 
 #[test]
-fn a_slot_known_to_differ_is_compared_with_whoever_differs_and_with_nobody_else() {
+fn dirty_slot_syncs_only_with_divergent_replica() {
     let mut world = World::new(3, |options| options.leaderless.hint_keys = 0);
     let key = key_in(0);
     world.disconnect(id(1), id(3));
@@ -100,7 +100,7 @@ fn a_slot_known_to_differ_is_compared_with_whoever_differs_and_with_nobody_else(
 }
 
 #[test]
-fn a_round_that_is_asked_for_begins_at_once_whoever_is_asked() {
+fn requested_round_starts_immediately_on_any_node() {
     for asked in 1..=3 {
         let mut world = World::new(3, |options| {
             options.leaderless.hints = false;
@@ -121,7 +121,7 @@ fn a_round_that_is_asked_for_begins_at_once_whoever_is_asked() {
 }
 
 #[test]
-fn an_eventual_partition_that_has_lost_its_fence_counts_as_rebuilding_until_it_is_whole() {
+fn replica_with_lost_fence_counts_as_rebuilding() {
     let mut world = World::new(3, |options| {
         options.leaderless.gc_lag = Duration::from_secs(1);
         options.leaderless.gc_interval = Duration::from_secs(5);

@@ -53,7 +53,7 @@ fn any_node_takes_any_request() {
 }
 
 #[test]
-fn all_requests_of_a_turn_share_one_frame_per_peer() {
+fn turn_batches_one_frame_per_peer() {
     let mut world = World::new(3, |_| {});
     for n in 0..50 {
         world.ask(id(1), put(&format!("k{n}"), "v"));
@@ -66,7 +66,7 @@ fn all_requests_of_a_turn_share_one_frame_per_peer() {
 }
 
 #[test]
-fn requests_that_make_no_sense_are_answered_at_once() {
+fn invalid_requests_are_rejected_immediately() {
     let mut world = World::new(3, |_| {});
     let deadline = world.now + TIMEOUT;
     let scan = |partition, slot, items| Op::Scan {
@@ -103,7 +103,7 @@ fn requests_that_make_no_sense_are_answered_at_once() {
 }
 
 #[test]
-fn a_lost_coordinator_leaves_writes_unknown_and_reads_unexecuted() {
+fn coordinator_loss_leaves_writes_unknown_reads_unexecuted() {
     let (mut world, key) = four();
     let write = world.ask(id(4), put(&key, "v"));
     let read = world.ask(id(4), get(&key));
@@ -120,7 +120,7 @@ fn a_lost_coordinator_leaves_writes_unknown_and_reads_unexecuted() {
 }
 
 #[test]
-fn what_never_left_was_not_executed_and_another_replica_does_it() {
+fn unsent_write_fails_over_to_another_replica() {
     let (mut world, key) = four();
     let write = world.ask(id(4), put(&key, "v"));
     world.disconnect(id(4), id(1));
@@ -129,7 +129,7 @@ fn what_never_left_was_not_executed_and_another_replica_does_it() {
 }
 
 #[test]
-fn requests_go_to_the_next_replica_that_is_up() {
+fn requests_go_to_next_live_replica() {
     let (mut world, key) = four();
     world.disconnect(id(4), id(1));
     let write = world.ask(id(4), put(&key, "v"));
@@ -143,7 +143,7 @@ fn requests_go_to_the_next_replica_that_is_up() {
 }
 
 #[test]
-fn a_forwarded_request_times_out_here_even_if_its_coordinator_is_silent() {
+fn forwarded_request_times_out_on_silent_coordinator() {
     let (mut world, key) = four();
     let write = world.ask(id(4), put(&key, "v"));
     let read = world.ask(id(4), get(&key));
@@ -157,7 +157,7 @@ fn a_forwarded_request_times_out_here_even_if_its_coordinator_is_silent() {
 }
 
 #[test]
-fn who_took_a_request_asks_the_replicas_and_none_of_them_sends_it_on() {
+fn forwarded_request_is_never_forwarded_again() {
     let (mut world, key) = four();
     // Node 1 believes that it holds nothing any more; node 4 does not know.
     let all = layout(4, 2);
@@ -181,7 +181,7 @@ fn who_took_a_request_asks_the_replicas_and_none_of_them_sends_it_on() {
 }
 
 #[test]
-fn a_layout_that_takes_a_partition_away_fails_its_pending_writes_and_retries_its_reads() {
+fn partition_removal_fails_writes_and_retries_reads() {
     let mut world = World::new(3, |_| {});
     let write = world.ask(id(1), put(&key_in(0), "v"));
     let read = world.ask(id(1), get(&key_in(0)));
@@ -269,7 +269,7 @@ fn a_slow_log_refuses_what_peers_want_stored() {
 }
 
 #[test]
-fn acknowledgements_of_a_former_connection_are_not_sent_on_the_next() {
+fn pending_acks_are_dropped_on_reconnect() {
     let mut world = World::new(3, |_| {});
     world.ask(id(1), put("k", "v"));
     world.end_turn(id(1));
@@ -282,7 +282,7 @@ fn acknowledgements_of_a_former_connection_are_not_sent_on_the_next() {
 }
 
 #[test]
-fn a_corrupted_frame_is_reported_once_and_not_applied() {
+fn corrupt_frame_is_reported_once_and_dropped() {
     let mut world = World::new(3, |_| {});
     let write = world.ask(id(1), put("k", "v"));
     world.end_turn(id(1));
@@ -304,7 +304,7 @@ fn a_corrupted_frame_is_reported_once_and_not_applied() {
 }
 
 #[test]
-fn a_rebuilt_partition_is_reported_when_it_is_durable() {
+fn rebuild_is_reported_only_when_durable() {
     let mut world = World::new(3, |_| {});
     let key = key_in(0);
     world.ask(id(1), put(&key, "v"));
@@ -329,7 +329,7 @@ fn a_rebuilt_partition_is_reported_when_it_is_durable() {
 }
 
 #[test]
-fn a_rebuild_ordered_again_is_not_ended_by_the_one_before() {
+fn restarted_rebuild_ignores_earlier_completion() {
     let mut world = World::new(3, |_| {});
     let key = key_in(0);
     world.ask(id(1), put(&key, "v"));
@@ -393,7 +393,7 @@ fn groups_learn_of_a_lost_peer() {
 }
 
 #[test]
-fn a_peer_that_takes_no_answers_gets_none_made() {
+fn reads_from_stalled_peer_are_shed() {
     let mut world = World::new(3, |options| options.max_peer_bytes = 4000);
     let value = "v".repeat(1000);
     world.ask(id(2), put("k", &value));

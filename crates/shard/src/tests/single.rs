@@ -39,7 +39,7 @@ fn each_replica_tells_what_it_holds_itself() {
 }
 
 #[test]
-fn followers_of_a_strong_partition_answer_too_and_strangers_do_not() {
+fn strong_followers_answer_but_non_replicas_refuse() {
     let mut world = World::strong(4, |_| {});
     world.live(Duration::from_secs(1));
     let key = key_in(0);

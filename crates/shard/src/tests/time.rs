@@ -110,7 +110,7 @@ pub(super) fn leaves_stamping_to_the_earlier_clock(broken: Option<Mutation>) -> 
 }
 
 #[test]
-fn a_step_of_any_one_clock_changes_no_expiry() {
+fn single_clock_step_does_not_affect_expiry() {
     for mode in MODES {
         for node in 1..=3 {
             for skew_ms in [HOURS_MS, -HOURS_MS, 400] {
@@ -121,7 +121,7 @@ fn a_step_of_any_one_clock_changes_no_expiry() {
 }
 
 #[test]
-fn small_steps_do_not_add_up_even_with_a_node_down() {
+fn small_steps_do_not_accumulate_with_node_down() {
     for (mode, step_ms) in MODES.into_iter().flat_map(|mode| [(mode, 8), (mode, -200)]) {
         let world = &mut start(mode, &[0; 3], None);
         run(world, 1, expiring("k", 60_000)).unwrap();
@@ -136,7 +136,7 @@ fn small_steps_do_not_add_up_even_with_a_node_down() {
 }
 
 #[test]
-fn a_minority_and_a_gateway_may_start_with_wrong_clocks() {
+fn tolerates_skewed_minority_and_gateway_at_start() {
     for mode in MODES {
         let world = &mut start(mode, &[HOURS_MS, HOURS_MS, 0, 0, 0], None);
         world.skews_ms.push(HOURS_MS);
@@ -150,7 +150,7 @@ fn a_minority_and_a_gateway_may_start_with_wrong_clocks() {
 }
 
 #[test]
-fn one_synchronized_peer_is_enough_to_learn_the_time() {
+fn one_synchronized_peer_provides_time() {
     for skews_ms in [[0, 0, HOURS_MS], [HOURS_MS, 0, 0]] {
         let world = &mut start(Mode::Eventual, &[0, 0, skews_ms[2]], None);
         isolate(world, 3);
@@ -176,7 +176,7 @@ fn time_follows_a_majority_without_shortening_new_ttls() {
 }
 
 #[test]
-fn two_clocks_that_disagree_from_the_start_grant_no_ttl_until_a_third_decides() {
+fn disagreeing_clocks_refuse_ttl_until_third_decides() {
     for mode in MODES {
         let world = &mut start(mode, &[0, -HOURS_MS, 0], None);
         isolate(world, 3);
@@ -208,7 +208,7 @@ fn an_unsynchronized_node_reports_nothing_as_expired() {
 }
 
 #[test]
-fn an_isolated_node_keeps_time_by_its_monotonic_clock() {
+fn isolated_node_uses_monotonic_clock() {
     let world = &mut start(Mode::Eventual, &[0; 3], None);
     run(world, 1, expiring("k", 3000)).unwrap();
     isolate(world, 1);
@@ -223,7 +223,7 @@ fn an_isolated_node_keeps_time_by_its_monotonic_clock() {
 }
 
 #[test]
-fn a_node_whose_stored_versions_are_ahead_still_coordinates_writes() {
+fn node_with_future_versions_still_coordinates_writes() {
     let world = &mut start(Mode::Eventual, &[0; 3], None);
     isolate(world, 1);
     let ahead = Hlc::from_wall_ms(world.clocks(id(1)).wall_ms + HOURS_MS.unsigned_abs());
@@ -233,7 +233,7 @@ fn a_node_whose_stored_versions_are_ahead_still_coordinates_writes() {
 }
 
 #[test]
-fn a_version_from_a_fast_clock_takes_only_its_own_key_into_the_future() {
+fn future_version_affects_only_its_key() {
     let world = &mut start(Mode::Eventual, &[HOURS_MS, 0, 0], None);
     isolate(world, 1);
     run_at(world, 1, put("alone", "old"), Some(Consistency::One)).unwrap();
@@ -263,7 +263,7 @@ fn a_version_from_a_fast_clock_takes_only_its_own_key_into_the_future() {
 }
 
 #[test]
-fn delayed_requests_keep_their_deadline_and_are_limited_in_bytes() {
+fn delayed_requests_obey_deadline_and_byte_limit() {
     let world = &mut start(Mode::Eventual, &[0; 3], None);
     world.node(id(1)).shard.options.max_pending_bytes = 15_000;
     let soon = Duration::from_millis(50);
@@ -277,7 +277,7 @@ fn delayed_requests_keep_their_deadline_and_are_limited_in_bytes() {
 }
 
 #[test]
-fn a_peer_whose_clocks_both_run_fast_is_not_followed_while_the_third_node_is_down() {
+fn fast_peer_is_not_followed_without_majority() {
     let options = Options::new(id(1));
     let mut clock = ClusterClock::new(&options, &[1, 2, 3].map(id));
     for round in 1..100 {

@@ -102,7 +102,7 @@ fn a_deletion_that_comes_back_is_found() {
 }
 
 #[test]
-fn nothing_is_left_of_a_deletion_that_all_have_agreed_to_forget() {
+fn purged_tombstone_may_read_as_absent() {
     // Versions begin in 2020; the world begins two seconds later.
     let epoch_ms = Hlc(0).wall_ms() + 2_000;
     let world = RunFacts { epoch_ms, ..circumstances(200) };
@@ -119,7 +119,7 @@ fn nothing_is_left_of_a_deletion_that_all_have_agreed_to_forget() {
 }
 
 #[test]
-fn a_write_to_one_replica_survives_while_disks_do() {
+fn detects_lost_single_replica_write() {
     let write = at(Consistency::One, put(1, 1, 5, 10));
     let look = at(Consistency::All, missing(None, 60, 61));
     assert_eq!(markers(&[write, look], 50), [Property::NoAcknowledgedWriteLost]);
@@ -135,7 +135,7 @@ fn a_read_that_goes_back_is_found() {
 }
 
 #[test]
-fn a_later_write_or_one_after_a_read_has_the_larger_version() {
+fn later_write_must_have_larger_version() {
     let smaller = [put(1, 1, 5, 10), put(2, 6, 7, 9)];
     assert_eq!(markers(&smaller, 200), [Property::LaterWritesWin]);
     let below_a_read = [put(1, 1, 90, 10), get(1, 10, 3, 4), put(2, 6, 7, 9)];
@@ -171,7 +171,7 @@ fn a_version_names_one_write() {
 }
 
 #[test]
-fn what_was_not_executed_is_never_seen_and_what_is_unknown_may_be() {
+fn only_unknown_failures_may_become_visible() {
     let failed = |executed| operation(written(1, 0), 1, 5, Completion::Failed(executed));
     let wrong = [Property::ReadsReturnWhatWasWritten];
     assert_eq!(markers(&[failed(Executed::No), get(1, 10, 6, 7)], 200), wrong);
@@ -180,7 +180,7 @@ fn what_was_not_executed_is_never_seen_and_what_is_unknown_may_be() {
 }
 
 #[test]
-fn a_value_that_lasts_does_not_vanish_under_its_own_version() {
+fn detects_unexpired_value_vanishing() {
     let wrong = [Property::ReadsReturnWhatWasWritten];
     assert_eq!(markers(&[put(1, 1, 5, 10), missing(Some(10), 6, 7)], 200), wrong);
     let unknown = [put(1, 1, 5, 10), missing(Some(12), 6, 7)];
@@ -229,7 +229,7 @@ fn concurrent_operations_may_see_either() {
 }
 
 #[test]
-fn a_recovery_excuses_only_earlier_writes_to_the_keys_that_it_names() {
+fn recovery_excuses_only_earlier_writes_to_named_keys() {
     let is_clean = |key, at| {
         let mut history = History::default();
         history.invoke(put(1, 10, 20, 10));
@@ -261,7 +261,7 @@ fn local_quorums_bind_only_their_own_region() {
 }
 
 #[test]
-fn a_local_quorum_outlasts_a_disk_unless_its_region_is_exposed() {
+fn local_quorum_write_must_survive_unless_region_exposed() {
     let violations = |exposed: usize| {
         let mut history = History::default();
         history.invoke(local(1, put(1, 0, 10, 5)));

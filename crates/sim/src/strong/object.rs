@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_does_what_it_was_asked_or_was_told_otherwise() {
+    fn transaction_model_rejects_inconsistent_responses() {
         let swap = Invocation::transaction(
             vec![(0, Some(written(7)))],
             vec![TxnStep::Put(0, written(8)), TxnStep::Delete(1)],

@@ -18,22 +18,22 @@ fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) -> anyho
 }
 
 #[test]
-fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
+fn one_flipped_bit_per_node_loses_nothing() {
     sweep("one_flipped_bit", COMBINATIONS, trial).unwrap();
 }
 
 #[test]
-fn one_bad_block_anywhere_on_any_number_of_nodes_loses_nothing() {
+fn one_bad_block_per_node_loses_nothing() {
     sweep("one_bad_block", BLOCK_COMBINATIONS, block_trial).unwrap();
 }
 
 #[test]
-fn one_bad_block_under_an_on_disk_index_loses_nothing() {
+fn bad_block_with_disk_index_loses_nothing() {
     sweep("under_an_on_disk_index", TABLE_COMBINATIONS, table_trial).unwrap();
 }
 
 #[test]
-fn a_replica_that_loses_its_last_frames_elects_no_leader_without_them() {
+fn replica_with_lost_tail_elects_no_stale_leader() {
     for seed in 0..4 {
         lost_tail(seed, None).unwrap();
         let trusting = Mutation::Raft(kvorum_replication::raft::Mutation::TrustTail);
@@ -43,7 +43,7 @@ fn a_replica_that_loses_its_last_frames_elects_no_leader_without_them() {
 }
 
 #[test]
-fn a_value_lost_in_an_unapplied_entry_costs_only_its_key() {
+fn lost_unapplied_value_affects_only_its_key() {
     for seed in 0..4 {
         lost_value(seed, 1).unwrap();
         lost_value(seed, 3).unwrap();

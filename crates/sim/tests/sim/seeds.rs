@@ -39,7 +39,7 @@ fn a_store_that_skips_its_syncs_is_noticed() {
 }
 
 #[test]
-fn a_coordinator_that_counts_newer_versions_at_once_is_noticed() {
+fn detects_counting_superseded_acks_in_first_attempt() {
     let mutation = Some(Mutation::named("CountSupersededInFirstAttempt").unwrap());
     // About one seed in sixteen shows it, the first of these among them.
     let noticed = (348..400).any(|seed| !run(seed, 30, mutation).unwrap().violations.is_empty());
@@ -54,7 +54,7 @@ fn a_sweep_that_leaks_pages_is_noticed() {
 }
 
 #[test]
-fn a_turn_that_does_not_end_within_a_raft_replica_is_noticed() {
+fn detects_endless_turn_in_raft_replica() {
     let mutation = Some(Mutation::named("ConfirmInEveryPass").unwrap());
     let violations = run(16, 1, mutation).unwrap().violations;
     assert!(violations.iter().any(|violation| violation.property.number() == "A6"));
@@ -72,7 +72,7 @@ fn a_turn_that_does_not_end_is_noticed() {
 }
 
 #[test]
-fn a_write_that_overtakes_a_long_del_is_noticed() {
+fn detects_write_overtaking_long_del() {
     let mutation = Some(Mutation::named("OvertakeLongCommands").unwrap());
     let noticed = (1..=20).any(|seed| {
         let violations = run(seed, 30, mutation).unwrap().violations;

@@ -109,7 +109,7 @@ fn load(file: Arc<dyn DiskFile>, keyring: &Keyring) -> io::Result<Option<bool>> 
 }
 
 #[test]
-fn a_large_slot_is_loaded_and_verified_without_a_copy_of_it_in_memory() {
+fn large_slot_loads_with_bounded_reads() {
     for keyring in [Keyring::plain(), Keyring::plain().with_new_key(&Secret::new([5; 32]))] {
         let file = observe(&write(&keyring), None);
         assert_eq!(load(file.clone(), &keyring).unwrap(), Some(false));
@@ -120,7 +120,7 @@ fn a_large_slot_is_loaded_and_verified_without_a_copy_of_it_in_memory() {
 }
 
 #[test]
-fn a_wrong_bit_of_a_large_slot_is_corrected() {
+fn flipped_bit_in_large_slot_is_corrected() {
     let keyring = Keyring::plain();
     let file = write(&keyring);
     let mut byte = [0];
@@ -132,7 +132,7 @@ fn a_wrong_bit_of_a_large_slot_is_corrected() {
 }
 
 #[test]
-fn no_failed_read_of_a_large_slot_yields_wrong_keys_or_passes_for_corruption() {
+fn large_slot_read_fault_is_not_corruption() {
     let keyring = Keyring::plain();
     let file = write(&keyring);
     let intact = observe(&file, None);

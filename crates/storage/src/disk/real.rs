@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_used_up_quota_is_a_full_disk_and_nothing_else_is() {
+    fn exceeded_quota_maps_to_storage_full() {
         let kind = |kind: io::ErrorKind| no_space(kind.into()).kind();
         assert_eq!(kind(io::ErrorKind::QuotaExceeded), io::ErrorKind::StorageFull);
         assert_eq!(kind(io::ErrorKind::StorageFull), io::ErrorKind::StorageFull);

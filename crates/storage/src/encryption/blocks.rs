@@ -237,7 +237,7 @@ mod tests {
     use crate::{Disk as _, SimDisk};
 
     #[test]
-    fn one_flipped_bit_is_corrected_and_more_cost_only_their_block() {
+    fn corrects_one_bit_and_confines_wider_corruption() {
         let disk = SimDisk::new();
         let keyring = Keyring::plain().with_new_key(&Secret::new([1; 32]));
         assert_ne!(keyring.active(), KeyId::NONE);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_sort_like_their_bytes_also_with_trailing_zeros() {
+    fn sorts_bytewise_with_trailing_zeros() {
         let keys: Vec<_> = (0..25)
             .flat_map(|zeros| [&[][..], &[1], &[255]].map(|end| [&vec![0; zeros], end].concat()))
             .collect();
@@ -102,13 +102,13 @@ mod tests {
     }
 
     #[test]
-    fn a_long_key_counts_as_the_block_that_the_allocator_gives_it() {
+    fn heap_bytes_match_allocator_size_classes() {
         let counted = [22, 23, 64, 65, 129, 1024, 1025, 2049, 4096].map(IndexKey::heap_bytes);
         assert_eq!(counted, [0, 32, 64, 80, 160, 1024, 1280, 2560, 4096]);
     }
 
     #[test]
-    fn keys_of_all_lengths_keep_their_bytes_and_order() {
+    fn inline_and_heap_keys_keep_bytes_and_order() {
         assert_eq!(size_of::<IndexKey>(), 24);
         for len in [0, 1, 21, 22, 23, 4096] {
             let bytes = vec![7; len];

@@ -102,7 +102,7 @@ impl World {
 }
 
 #[test]
-fn sums_and_counts_are_right_while_a_slot_grows_and_shrinks() {
+fn sums_and_counts_track_slot_resizing() {
     let mut world = World::seeded();
     let mut seen = [0; MAX_BITS as usize + 1];
     for reach in [40, 400, 3000, 9000, 9000, 3000, 900, 100, 40] {
@@ -125,7 +125,7 @@ fn sums_and_counts_are_right_while_a_slot_grows_and_shrinks() {
 }
 
 #[test]
-fn nothing_is_hashed_before_the_seed_is_known_and_everything_is_then() {
+fn hashing_is_deferred_until_seed_is_known() {
     let mut world = World::default();
     for key in 0..5000 {
         world.put(key);
@@ -144,7 +144,7 @@ fn nothing_is_hashed_before_the_seed_is_known_and_everything_is_then() {
 }
 
 #[test]
-fn a_slot_whose_keys_come_and_go_is_not_hashed_anew_all_the_time() {
+fn key_churn_does_not_rehash_slot_repeatedly() {
     let mut world = World::seeded();
     let kept = |world: &World| {
         world.index.slot(SPACE, SLOT).is_some_and(|slot| slot.sums().heap_bytes() > 0)
@@ -189,7 +189,7 @@ fn a_slot_takes_little_memory() {
 }
 
 #[test]
-fn a_check_finds_wrong_sums_and_puts_them_right() {
+fn check_detects_and_repairs_wrong_sums() {
     let mut world = World::seeded();
     for key in 0..300 {
         world.put(key);
@@ -210,7 +210,7 @@ fn a_check_finds_wrong_sums_and_puts_them_right() {
 }
 
 #[test]
-fn a_check_of_a_very_large_slot_takes_several_steps_unless_it_changes() {
+fn large_slot_check_is_incremental_and_skips_on_change() {
     let mut world = World::seeded();
     for key in 0..40_000 {
         world.put(key);

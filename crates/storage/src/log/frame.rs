@@ -559,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_reads_back_at_its_place_and_nowhere_else() {
+    fn decodes_only_at_own_offset_and_incarnation() {
         let mut buffer = Vec::new();
         begin(&mut buffer, true);
         RecordRef::rebuilt(1).encode(5, &mut buffer);
@@ -584,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_with_lsns_that_no_log_reaches_is_no_frame() {
+    fn out_of_range_lsns_are_rejected() {
         for (first, synced, last, whole) in [
             (10, 9, 8, true),
             (u64::MAX, 9, 8, false),

@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_is_noticed_and_corrected_if_there_are_hashes() {
+    fn bit_flip_is_detected_and_corrected_with_hashes() {
         for layout in [Layout::Legacy, Layout::Plain, Layout::Staged] {
             let intact = encoded(layout);
             for bit in 0..intact.len() * 8 {
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn wider_damage_with_the_syndrome_of_one_bit_is_not_corrected() {
+    fn corruption_mimicking_bit_flip_is_not_corrected() {
         let intact = encoded(Layout::Plain);
         for byte in 4..intact.len() {
             let mut bytes = intact.clone();

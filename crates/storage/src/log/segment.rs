@@ -322,7 +322,7 @@ mod tests {
     use crate::disk::{Disk, SimDisk};
 
     #[test]
-    fn one_corrupted_copy_of_the_header_does_no_harm_and_two_are_noticed() {
+    fn header_survives_one_corrupt_copy_not_two() {
         let disk = SimDisk::new();
         let bytes = 64 << 10;
         for key in [KeyId::NONE, KeyId(9)] {
@@ -351,7 +351,7 @@ mod tests {
 
     /// This is how b5e232b decides that a segment is newer and not corrupt.
     #[test]
-    fn the_first_release_sees_an_intact_header_of_a_later_version() {
+    fn first_release_recognizes_newer_header_as_intact() {
         for key in [KeyId::NONE, KeyId(9)] {
             let epoch = 5;
             let store_id = 7;

@@ -37,7 +37,7 @@ fn files(dir: &TempDir, signer: &CertificateAuthority, who: (Role, &str), truste
 }
 
 #[test]
-fn a_certificate_that_others_would_refuse_is_refused_at_once() {
+fn invalid_own_certificate_is_refused_at_open() {
     let dir = tempfile::tempdir().unwrap();
     let (ours, ca) = authority("a");
     let (theirs, _) = authority("a");
@@ -92,7 +92,7 @@ async fn meet(dials: &NodeTls, answers: &NodeTls) -> (io::Result<Subject>, Optio
 }
 
 #[tokio::test]
-async fn nodes_of_one_cluster_know_each_other_by_name_and_no_others() {
+async fn peers_authenticate_by_name_within_cluster_only() {
     let dir = tempfile::tempdir().unwrap();
     let (ours, ca) = authority("a");
     let (theirs, other_ca) = authority("a");
@@ -156,7 +156,7 @@ async fn a_leaf_dated_before_its_intermediate_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_renewal_that_peers_would_refuse_is_not_adopted() {
+async fn reload_rejects_unusable_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let both = [ServerAuth, ClientAuth];
     let tls = NodeTls::open(chained(&dir, (2021, 2999), &both), "a", "node-1").unwrap();
@@ -182,7 +182,7 @@ fn only_a_node_with_peers_needs_client_auth() {
 }
 
 #[test]
-fn pem_files_are_read_as_editors_and_cat_leave_them() {
+fn pem_parsing_tolerates_encodings_and_concatenation() {
     let dir = tempfile::tempdir().unwrap();
     let variants: [fn(String) -> Vec<u8>; 5] = [
         |pem| pem.replace("-----BEGIN", "\u{feff}-----BEGIN").into(),

@@ -40,7 +40,7 @@ fn names(resp: &mut Resp, words: &[&str]) -> BTreeSet<String> {
 
 /// A command in another category than in Redis would let a rule allow more than it does there.
 #[test]
-fn every_command_has_the_categories_that_it_has_in_redis() {
+fn command_categories_match_redis() {
     if !is_installed("redis-server") {
         return;
     }

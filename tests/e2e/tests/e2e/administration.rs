@@ -52,7 +52,7 @@ fn verify(cluster: &Cluster, at: u32) {
 }
 
 #[test]
-fn a_node_joins_takes_its_share_and_another_one_leaves() {
+fn join_and_removal_rebalance_replicas() {
     let mut cluster = Cluster::start();
     fill(&cluster, 1);
     assert!(cli(&cluster, 1, "cluster drain 1 --yes", 1).contains("replication factor"));
@@ -77,7 +77,7 @@ fn a_node_joins_takes_its_share_and_another_one_leaves() {
 }
 
 #[test]
-fn replicas_move_on_demand_and_stay_in_distinct_zones() {
+fn drain_and_rebalance_keep_zones_distinct() {
     let mut cluster = Plan::nodes(4).with("default_partitions", "4").prepare();
     for (node, zone) in cluster.nodes_mut().iter_mut().zip(["a", "b", "c", "c"]) {
         node.set("zone", zone);
@@ -99,7 +99,7 @@ fn replicas_move_on_demand_and_stay_in_distinct_zones() {
 }
 
 #[test]
-fn a_dead_node_is_evicted_and_the_cluster_is_healthy_again() {
+fn dead_node_eviction_restores_health() {
     let plan = Plan::nodes(4).with("default_partitions", "4");
     let mut cluster = plan.with("evict_after", "10s").start();
     fill(&cluster, 1);

@@ -28,7 +28,7 @@ fn advised_by_status(cluster: &Cluster, at: u32, about: u32) -> String {
 }
 
 #[test]
-fn a_node_with_impossible_settings_starts_with_the_advised_ones() {
+fn advised_command_fixes_invalid_settings() {
     for (setting, value) in [
         ("max_value", "17MiB"),
         ("gossip_interval", "never"),
@@ -46,7 +46,7 @@ fn a_node_with_impossible_settings_starts_with_the_advised_ones() {
 }
 
 #[test]
-fn nothing_is_advised_where_only_a_person_knows_what_was_meant() {
+fn ambiguous_settings_get_no_advised_command() {
     for (setting, value) in [
         ("node_num", "two"),
         ("max_disk", "10GiBB"),
@@ -77,7 +77,7 @@ fn a_file_of_settings_is_corrected_as_advised() {
 }
 
 #[test]
-fn a_node_whose_port_is_busy_starts_with_the_advised_one() {
+fn advised_command_fixes_port_conflict() {
     let mut cluster = Plan::nodes(1).prepare();
     let port = cluster.node(1).ports().resp;
     let _holder = TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -88,7 +88,7 @@ fn a_node_whose_port_is_busy_starts_with_the_advised_one() {
 }
 
 #[test]
-fn a_node_that_is_not_what_its_data_says_starts_as_advised() {
+fn advised_command_fixes_identity_mismatch() {
     let mut cluster = Cluster::start();
     let peers = cluster.peers();
     let two = cluster.node_mut(2);
@@ -104,7 +104,7 @@ fn a_node_that_is_not_what_its_data_says_starts_as_advised() {
 }
 
 #[test]
-fn nodes_that_have_ended_are_started_as_status_advises() {
+fn status_advice_restarts_dead_nodes() {
     let mut cluster = Cluster::start();
     for dead in [&[2][..], &[1, 3]] {
         for &id in dead {
@@ -120,7 +120,7 @@ fn nodes_that_have_ended_are_started_as_status_advises() {
 }
 
 #[test]
-fn a_node_that_has_reached_a_limit_starts_with_a_higher_one_as_status_advises() {
+fn status_advice_raises_exhausted_limit() {
     for (setting, limit, refusal) in
         [("index_limit", "1MiB", "INDEXFULL"), ("max_disk", "4MiB", "DISKFULL")]
     {
@@ -157,7 +157,7 @@ fn a_node_that_has_reached_a_limit_starts_with_a_higher_one_as_status_advises() 
 }
 
 #[test]
-fn a_node_that_hangs_is_replaced_by_one_that_does_not() {
+fn advised_commands_replace_hung_node() {
     let mut cluster = Cluster::start();
     cluster.node(3).freeze();
     let start = advised_by_status(&cluster, 1, 3);

@@ -49,7 +49,7 @@ fn assert_error(answer: &Answer, words: &[&str]) {
 }
 
 #[test]
-fn redis_commands_beyond_the_limits_are_refused_and_the_connection_stays_usable() {
+fn oversized_redis_commands_fail_without_closing_connection() {
     let target = Target::start();
     let client = &mut target.resp();
     let long_key = vec![b'k'; 4097];
@@ -92,7 +92,7 @@ fn redis_commands_beyond_the_limits_are_refused_and_the_connection_stays_usable(
 }
 
 #[test]
-fn broken_redis_frames_are_named_and_end_the_connection() {
+fn malformed_redis_frames_report_error_and_disconnect() {
     let target = Target::start();
     let long_line = [vec![b'a'; 70_000], b"\r\n".to_vec()].concat();
     for (bytes, expected) in [
@@ -115,7 +115,7 @@ fn broken_redis_frames_are_named_and_end_the_connection() {
 }
 
 #[test]
-fn http_on_the_redis_port_and_redis_on_the_http_port_end_with_an_error() {
+fn wrong_protocol_on_port_returns_error() {
     let target = Target::start();
     // A browser that was tricked into posting commands must not get to execute them.
     let post = b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET smuggled yes\r\n";
@@ -135,7 +135,7 @@ fn http_on_the_redis_port_and_redis_on_the_http_port_end_with_an_error() {
 }
 
 #[test]
-fn garbage_on_the_grpc_and_the_peer_port_is_dropped() {
+fn grpc_and_peer_ports_drop_garbage() {
     let target = Target::start();
     let noise: Vec<u8> =
         (0..100_000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
@@ -158,7 +158,7 @@ fn garbage_on_the_grpc_and_the_peer_port_is_dropped() {
 }
 
 #[test]
-fn http_requests_that_make_no_sense_get_a_problem_document_that_says_why() {
+fn invalid_http_requests_get_problem_document() {
     let target = Target::start();
     let json = [("Content-Type", "application/json")];
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
@@ -220,7 +220,7 @@ fn http_requests_that_make_no_sense_get_a_problem_document_that_says_why() {
 }
 
 #[test]
-fn requests_that_announce_much_and_send_little_do_not_make_the_process_grow() {
+fn large_declared_lengths_do_not_grow_memory() {
     const LIMIT: u64 = 96 << 20;
     const CONNECTIONS: usize = 200;
     let target = Target::start();
@@ -251,7 +251,7 @@ fn requests_that_announce_much_and_send_little_do_not_make_the_process_grow() {
 }
 
 #[test]
-fn clients_that_take_every_connection_leave_the_files_of_the_store_alone() {
+fn connection_limit_reserves_file_descriptors_for_store() {
     const FILES: u32 = 400;
     const CONNECTIONS: usize = 120;
     let plan = Plan::nodes(1).with("max_value", "16KiB").with("segment_size", "256KiB");

@@ -3,7 +3,7 @@
 use kvorum_e2e::{Plan, exec, run};
 
 #[test]
-fn every_watcher_counts_each_write_of_its_keys_once() {
+fn watchers_count_each_write_once() {
     let cluster = Plan::nodes(1).start();
     let endpoint = cluster.node(1).endpoint();
     let load = "--workload=put --protocol=grpc --clients=2 --keys=5 --watchers=5 --operations=20";

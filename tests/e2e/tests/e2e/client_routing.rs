@@ -33,7 +33,7 @@ async fn use_key(client: &Client, key: &str) {
 }
 
 #[test]
-fn requests_go_to_the_leader_and_follow_it_when_it_is_killed() {
+fn requests_follow_leader_across_failover() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         cluster.await_spread();

@@ -18,7 +18,7 @@ const STRONG: &str = "0";
 const EVENTUAL: &str = "1";
 
 #[test]
-fn a_jump_of_the_leaders_clock_changes_no_expiry() {
+fn leader_clock_jump_does_not_affect_expiry() {
     with_fake_clocks(|mut cluster| {
         let [leader, follower, other] = cluster.roles("{k}");
         let mut gateway = cluster.gateway(1);
@@ -51,7 +51,7 @@ fn a_jump_of_the_leaders_clock_changes_no_expiry() {
 }
 
 #[test]
-fn ttls_run_out_while_log_time_is_ahead_of_all_clocks() {
+fn ttls_expire_while_log_time_is_ahead() {
     with_fake_clocks(|mut cluster| {
         let [leader, follower, _] = cluster.roles("{k}");
         let client = &mut connect(cluster.node(leader), STRONG);
@@ -76,7 +76,7 @@ fn ttls_run_out_while_log_time_is_ahead_of_all_clocks() {
 }
 
 #[test]
-fn tombstones_are_collected_after_a_node_wrote_alone_with_a_fast_clock() {
+fn tombstone_gc_survives_isolated_fast_clock_write() {
     if faketime().is_none() {
         return eprintln!("skipped: this needs faketime");
     }
@@ -120,7 +120,7 @@ fn tombstones_are_collected_after_a_node_wrote_alone_with_a_fast_clock() {
 }
 
 #[test]
-fn a_recovery_refuses_a_cursor_that_lies_in_the_survivors_future() {
+fn recovery_refuses_cursor_from_survivors_future() {
     with_fake_clocks(|mut cluster| {
         await_writes(cluster.node(3));
         let enable = ["CONFIG", "SET", "notify-keyspace-events", "KA"];

@@ -76,7 +76,7 @@ fn verify(cluster: &Cluster, id: u32) {
 }
 
 #[test]
-fn collections_survive_a_rebuild_a_join_a_split_and_a_restart_on_every_engine_and_encrypted() {
+fn survive_rebuild_join_split_and_restart() {
     let plan = Plan::nodes(3).layout(Layout::Unsharded);
     let plan = plan.with("max_value", "16KiB");
     let mut cluster = plan.with("segment_size", "1MiB").prepare();
@@ -129,7 +129,7 @@ fn collections_survive_a_rebuild_a_join_a_split_and_a_restart_on_every_engine_an
 }
 
 #[test]
-fn a_single_node_answers_a_burst_of_reads_that_it_has_to_throttle() {
+fn single_node_answers_throttled_read_burst() {
     const FIELDS: usize = 20_000;
     let mut cluster = Plan::nodes(1).start();
     let mut writer = cluster.node(1).resp();

@@ -68,7 +68,7 @@ impl Session {
 }
 
 #[test]
-fn nodes_are_killed_paused_and_cut_off_and_all_is_healed() {
+fn kills_pauses_partitions_and_heals_nodes() {
     let mut session = Session::start();
     session.dev.command("kill 4");
     let refused = session.dev.event("refused");
@@ -116,7 +116,7 @@ fn nodes_are_killed_paused_and_cut_off_and_all_is_healed() {
 }
 
 #[test]
-fn a_cluster_that_was_resized_restarts_from_its_directory() {
+fn resized_cluster_restarts_from_its_directory() {
     let directory = tempfile::tempdir().unwrap();
     let flags = "--auto-ports --base-port-offset 11500 --console --no-showcase --secure --data-dir";
     let flags: Vec<&str> = flags.split(' ').chain(directory.path().to_str()).collect();

@@ -22,7 +22,7 @@ fn health(cluster: &Cluster, id: u32, certs: Option<&Path>) -> (i32, String) {
 }
 
 #[test]
-fn a_node_is_healthy_when_it_takes_requests_and_says_why_if_it_does_not() {
+fn health_check_reports_readiness_with_reason() {
     let mut cluster = Plan::nodes(2).prepare();
     let (code, text) = health(&cluster, 1, None);
     assert_eq!((code, text.contains("is not ready")), (1, true), "{text}");
@@ -80,7 +80,7 @@ fn what_secrets_makes_is_all_that_nodes_need() {
 }
 
 #[test]
-fn a_node_with_default_settings_refuses_new_keys_before_its_container_runs_out_of_memory() {
+fn default_settings_refuse_new_keys_before_oom() {
     // With the hash tag all keys are in one slot, like the members of a collection. A checkpoint
     // copies a slot as a whole.
     for prefix in ["", "{tag}"] {

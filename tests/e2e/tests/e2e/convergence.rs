@@ -85,7 +85,7 @@ fn verify(cluster: &Cluster) {
 }
 
 #[test]
-fn a_node_that_was_away_is_sent_what_it_missed() {
+fn hinted_handoff_delivers_missed_writes() {
     let mut cluster = plan().with("anti_entropy_interval", "0").start();
     let old = miss(&mut cluster, 3);
     cluster.node_mut(3).start();
@@ -94,7 +94,7 @@ fn a_node_that_was_away_is_sent_what_it_missed() {
 }
 
 #[test]
-fn without_hints_replicas_find_out_what_one_of_them_misses() {
+fn anti_entropy_repairs_replica_without_hints() {
     let plan = plan().with("hinted_handoff", "false").with("anti_entropy_interval", "5");
     let mut cluster = plan.start();
     let old = miss(&mut cluster, 3);
@@ -104,7 +104,7 @@ fn without_hints_replicas_find_out_what_one_of_them_misses() {
 }
 
 #[test]
-fn what_is_deleted_is_forgotten_by_all_nodes_and_an_old_disk_does_not_bring_it_back() {
+fn old_disk_resurrects_nothing_after_tombstone_gc() {
     let plan = plan().with("anti_entropy_interval", "2");
     let mut cluster = plan.with("gc_lag", "31").with("gc_interval", "2").start();
     let port = cluster.resp_ports()[0];
@@ -170,7 +170,7 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_deletion_of_a_key_that_a_hung_node_holds_reaches_it() {
+fn tombstone_reaches_paused_replica() {
     let cluster = plan().with("anti_entropy_interval", "0").start();
     let port = cluster.resp_ports()[0];
     with_each(port, 0..8, &["SET", "old"]);

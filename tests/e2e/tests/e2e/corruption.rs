@@ -81,7 +81,7 @@ fn a_running_leader_fetches_its_damaged_values() {
 }
 
 #[test]
-fn damage_on_every_stopped_node_is_repaired_without_a_read() {
+fn all_nodes_are_repaired_without_reads() {
     let run = |plan| {
         let mut cluster = filled(plan);
         cluster.kill_all();
@@ -100,7 +100,7 @@ fn damage_on_every_stopped_node_is_repaired_without_a_read() {
 }
 
 #[test]
-fn a_zeroed_block_on_every_stopped_node_loses_nothing() {
+fn zeroed_block_on_every_node_loses_nothing() {
     for plan in [plan(3), plan(3).with("default_mode", "eventual"), plan(1)] {
         let mut cluster = filled(plan);
         cluster.kill_all();
@@ -114,7 +114,7 @@ fn a_zeroed_block_on_every_stopped_node_loses_nothing() {
 }
 
 #[test]
-fn a_run_of_bad_blocks_on_two_nodes_costs_only_its_values_once_the_log_was_idle() {
+fn checkpointed_bad_blocks_on_two_nodes_are_repaired() {
     let mut cluster = filled(Plan::nodes(3));
     for node in cluster.nodes() {
         until("a checkpoint of the keys to damage", || {
@@ -133,7 +133,7 @@ fn a_run_of_bad_blocks_on_two_nodes_costs_only_its_values_once_the_log_was_idle(
 }
 
 #[test]
-fn a_write_outlives_the_zeroed_or_truncated_end_of_one_log() {
+fn write_survives_one_zeroed_or_truncated_log_tail() {
     for truncates in [false, true] {
         let mut cluster = plan(3).start();
         until("a write", || cluster.node(1).resp().say(&["SET", "a", "b"]).is_ok().then_some(()));
@@ -163,7 +163,7 @@ fn a_write_outlives_the_zeroed_or_truncated_end_of_one_log() {
 }
 
 #[test]
-fn a_single_node_corrects_a_flipped_bit_and_serves_every_key() {
+fn single_node_corrects_flipped_bit() {
     on_both_layouts(|layout| {
         let mut cluster = filled(plan(1).layout(layout));
         cluster.kill_all();
@@ -202,7 +202,7 @@ fn a_single_node_loses_only_the_damaged_key() {
 
 /// `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds; 120 in a row cover all combinations.
 #[test]
-fn one_flipped_bit_anywhere_on_any_number_of_nodes_loses_nothing() {
+fn random_bit_flips_lose_nothing() {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     let first: u32 = number("KVORUM_FIRST_TRIAL", 0);
     (first..first + number("KVORUM_TRIALS", 5)).for_each(trial);
@@ -254,7 +254,7 @@ fn assert_rebuilt(cluster: &mut Cluster, ledger: &Ledger, rebuilds: usize) {
 }
 
 #[test]
-fn a_node_that_loses_a_segment_or_its_checkpoint_is_rebuilt() {
+fn node_rebuilds_after_losing_segment_or_checkpoint() {
     let mut cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);
     cluster.node_mut(2).stop();

@@ -35,12 +35,12 @@ pub fn each_node_is_killed_in_turn(keyspace: Keyspace) -> Ledger {
 }
 
 #[test]
-fn killing_each_node_in_turn_loses_nothing_of_an_eventual_keyspace() {
+fn eventual_keyspace_survives_rolling_kills() {
     each_node_is_killed_in_turn(Keyspace::Eventual);
 }
 
 #[test]
-fn killing_each_node_in_turn_loses_nothing_of_a_strong_keyspace() {
+fn strong_keyspace_survives_rolling_kills() {
     on_both_layouts(|layout| drop(each_node_is_killed_in_turn(Keyspace::Strong(layout))));
 }
 
@@ -57,12 +57,12 @@ pub fn all_nodes_are_killed_at_once(keyspace: Keyspace) -> Ledger {
 }
 
 #[test]
-fn killing_all_nodes_at_once_loses_nothing_of_an_eventual_keyspace() {
+fn eventual_keyspace_survives_killing_all_nodes() {
     all_nodes_are_killed_at_once(Keyspace::Eventual);
 }
 
 #[test]
-fn killing_all_nodes_at_once_loses_nothing_of_a_strong_keyspace() {
+fn strong_keyspace_survives_killing_all_nodes() {
     on_both_layouts(|layout| drop(all_nodes_are_killed_at_once(Keyspace::Strong(layout))));
 }
 
@@ -90,7 +90,7 @@ pub fn a_node_hangs(keyspace: Keyspace) -> Ledger {
 }
 
 #[test]
-fn a_node_that_hangs_for_twenty_seconds_under_load_holds_nobody_up_and_rejoins() {
+fn paused_node_blocks_nobody_and_rejoins() {
     a_node_hangs(Keyspace::Eventual);
 }
 
@@ -114,7 +114,7 @@ pub fn a_disk_is_wiped(keyspace: Keyspace) -> (Cluster, Ledger) {
 }
 
 #[test]
-fn a_node_whose_disk_was_wiped_rebuilds_an_eventual_keyspace_from_the_others() {
+fn wiped_node_rebuilds_eventual_keyspace() {
     let (mut cluster, ledger) = a_disk_is_wiped(Keyspace::Eventual);
     // What it has rebuilt is whole: it alone has everything that was acknowledged.
     cluster.node_mut(FOLLOWERS[1]).kill();
@@ -122,6 +122,6 @@ fn a_node_whose_disk_was_wiped_rebuilds_an_eventual_keyspace_from_the_others() {
 }
 
 #[test]
-fn a_node_whose_disk_was_wiped_votes_on_a_strong_keyspace_again() {
+fn wiped_node_votes_again_in_strong_keyspace() {
     on_both_layouts(|layout| drop(a_disk_is_wiped(Keyspace::Strong(layout))));
 }

@@ -20,7 +20,7 @@ fn nodes(ready: &Value) -> Vec<DevNode> {
 }
 
 #[test]
-fn dev_starts_three_nodes_restarts_a_killed_one_and_leaves_nothing_behind() {
+fn starts_cluster_restarts_killed_node_and_cleans_up() {
     let began = Instant::now();
     let dev = start(&["--ephemeral"]);
     let ready = dev.event("ready");
@@ -60,7 +60,7 @@ fn dev_starts_three_nodes_restarts_a_killed_one_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn dev_keeps_its_data_over_a_restart_and_its_nodes_die_with_it() {
+fn kill_stops_nodes_and_keeps_data() {
     let data = tempfile::tempdir().unwrap();
     let arguments = ["--data-dir", data.path().to_str().unwrap()];
     let dev = start(&arguments);
@@ -80,7 +80,7 @@ fn dev_keeps_its_data_over_a_restart_and_its_nodes_die_with_it() {
 }
 
 #[test]
-fn a_second_dev_on_the_same_data_or_the_same_ports_is_refused() {
+fn second_instance_on_same_data_or_ports_fails() {
     let data = tempfile::tempdir().unwrap();
     let data = data.path().to_str().unwrap();
     let dev = start(&["--nodes", "1", "--data-dir", data]);

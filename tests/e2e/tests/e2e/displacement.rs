@@ -85,7 +85,7 @@ fn a_wiped_member_rejoins_without_peers_or_join() {
 }
 
 #[test]
-fn a_wiped_founder_finds_its_cluster_through_peers_or_join() {
+fn wiped_founder_rejoins_through_peers_or_join() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
     // The members call its old port.
@@ -103,7 +103,7 @@ fn a_wiped_founder_finds_its_cluster_through_peers_or_join() {
 }
 
 #[test]
-fn a_blank_node_with_another_id_or_cluster_name_stops_and_its_advice_rejoins() {
+fn misidentified_blank_node_stops_and_rejoins_as_advised() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     for (id, flag, value) in [(3, "node_num", ""), (2, "node_num", "7"), (1, "cluster", "other")] {
         let node = blank(&mut cluster, id);
@@ -122,7 +122,7 @@ fn a_blank_node_with_another_id_or_cluster_name_stops_and_its_advice_rejoins() {
 }
 
 #[test]
-fn a_copy_of_the_first_node_from_before_the_cluster_grew_does_not_serve_alone() {
+fn stale_founder_copy_does_not_serve_alone() {
     let mut cluster = Plan::nodes(1).start();
     let copy = cluster.scratch().join("copy");
     cluster.node_mut(1).stop();
@@ -145,7 +145,7 @@ fn a_copy_of_the_first_node_from_before_the_cluster_grew_does_not_serve_alone() 
 }
 
 #[test]
-fn a_member_that_is_restarted_as_a_gateway_serves_the_data_of_its_cluster() {
+fn member_restarted_as_gateway_serves_cluster_data() {
     let mut cluster = Cluster::start();
     let ledger = Ledger::write(cluster.node(1).ports().resp, 20, 10);
     let node = cluster.node_mut(1);
@@ -156,7 +156,7 @@ fn a_member_that_is_restarted_as_a_gateway_serves_the_data_of_its_cluster() {
 }
 
 #[test]
-fn wiped_founders_bootstrap_no_new_cluster_while_a_later_member_calls() {
+fn later_member_prevents_bootstrap_by_wiped_founders() {
     let mut cluster = Plan::nodes(2).start();
     cluster.join();
     cluster.cli(1, &["cluster", "wait"]);
@@ -175,7 +175,7 @@ fn wiped_founders_bootstrap_no_new_cluster_while_a_later_member_calls() {
 }
 
 #[test]
-fn a_node_that_bootstrapped_before_the_first_call_stops_and_stays_stopped() {
+fn prematurely_bootstrapped_node_stops_and_stays_stopped() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     blank(&mut cluster, 1);
     cluster.kill_all();
@@ -213,7 +213,7 @@ fn bootstrap_in_place_of_first(cluster: &mut Cluster, change: impl FnOnce(&mut N
 }
 
 #[test]
-fn a_node_stops_although_the_members_know_its_address_by_another_host_name() {
+fn node_stops_despite_different_host_name() {
     let (mut cluster, _) = grown(Plan::nodes(1));
     bootstrap_in_place_of_first(&mut cluster, |node| node.set("advertise_host", "localhost"));
     cluster.node_mut(2).start();
@@ -221,7 +221,7 @@ fn a_node_stops_although_the_members_know_its_address_by_another_host_name() {
 }
 
 #[test]
-fn a_restarted_node_that_lacks_the_cluster_name_stops_when_the_members_call() {
+fn restarted_node_without_cluster_name_stops_when_contacted() {
     let (mut cluster, _) = grown(Plan::nodes(1).with("cluster", "prod"));
     bootstrap_in_place_of_first(&mut cluster, |node| node.unset("cluster"));
     cluster.node_mut(1).stop();
@@ -232,7 +232,7 @@ fn a_restarted_node_that_lacks_the_cluster_name_stops_when_the_members_call() {
 }
 
 #[test]
-fn a_node_with_a_cluster_name_of_its_own_yields_only_to_a_majority() {
+fn differently_named_cluster_yields_only_to_majority() {
     let (mut cluster, _) = grown(Plan::nodes(1));
     bootstrap_in_place_of_first(&mut cluster, |node| node.set("cluster", "other"));
     cluster.node_mut(2).start();
@@ -243,7 +243,7 @@ fn a_node_with_a_cluster_name_of_its_own_yields_only_to_a_majority() {
 }
 
 #[test]
-fn a_member_of_another_cluster_with_a_wrong_list_of_peers_stops_nobody() {
+fn misconfigured_foreign_members_stop_no_node() {
     let mut healthy = Plan::nodes(1).prepare();
     healthy.node_mut(1).unset("bootstrap_wait");
     healthy.start_all();
@@ -310,7 +310,7 @@ fn await_suspension(node: &Node) {
 }
 
 #[test]
-fn a_wiped_founder_without_the_secret_serves_only_once_the_members_stop_calling() {
+fn founder_without_secret_is_suspended_while_contacted() {
     let (mut cluster, _) = grown(Plan::nodes(1).with("cluster_secret", SECRET));
     let node = blank(&mut cluster, 1);
     node.unset("cluster_secret");
@@ -334,7 +334,7 @@ fn a_wiped_founder_without_the_secret_serves_only_once_the_members_stop_calling(
 }
 
 #[test]
-fn a_wiped_founder_hears_the_members_whatever_its_credentials() {
+fn wiped_founder_detects_members_with_any_credentials() {
     let mut cluster = Plan::nodes(2).with("cluster_secret", SECRET).start();
     blank(&mut cluster, 1).set("cluster_secret", OTHER_SECRET);
     assert_knocked(&mut cluster);
@@ -352,7 +352,7 @@ fn a_wiped_founder_hears_the_members_whatever_its_credentials() {
 }
 
 #[test]
-fn a_wiped_founder_that_admits_no_peers_hears_the_members() {
+fn wiped_founder_admitting_no_peers_detects_members() {
     let mut cluster = Plan::nodes(2).start();
     let users = cluster.scratch().join("users.toml");
     let users = users.to_str().unwrap();
@@ -365,7 +365,7 @@ fn a_wiped_founder_that_admits_no_peers_hears_the_members() {
 }
 
 #[test]
-fn a_wiped_founder_on_another_grpc_port_does_not_serve_the_members_clients() {
+fn wiped_founder_on_other_grpc_port_is_suspended() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
     let moved = cluster.stranger(4, "").ports().grpc;
@@ -379,7 +379,7 @@ fn a_wiped_founder_on_another_grpc_port_does_not_serve_the_members_clients() {
 }
 
 #[test]
-fn a_joiner_without_the_right_secret_exits_and_does_not_suspend_its_seed() {
+fn joiner_with_wrong_secret_exits_without_suspending_seed() {
     let mut cluster = Plan::nodes(1).with("cluster_secret", SECRET).prepare();
     cluster.node_mut(1).set("bootstrap_wait", "100ms");
     cluster.start_all();

@@ -37,7 +37,7 @@ fn rotate(cluster: &Cluster) {
 }
 
 #[test]
-fn no_file_of_an_encrypted_cluster_holds_a_key_or_a_value() {
+fn files_contain_no_plaintext_keys_or_values() {
     let mut cluster =
         Plan::nodes(3).with("segment_size", "1MiB").with("max_value", "100KiB").start();
     let _ = Ledger::write(cluster.node(1).ports().resp, 200, 1000);
@@ -64,7 +64,7 @@ fn no_file_of_an_encrypted_cluster_holds_a_key_or_a_value() {
 }
 
 #[test]
-fn without_its_master_key_a_node_is_refused_and_says_where_it_looked() {
+fn missing_or_wrong_master_key_prevents_start() {
     let mut cluster = Plan::nodes(1).with("master_key", KEY).start();
     let ledger = Ledger::write(cluster.node(1).ports().resp, 10, 100);
     cluster.stop_all();
@@ -81,7 +81,7 @@ fn without_its_master_key_a_node_is_refused_and_says_where_it_looked() {
 }
 
 #[test]
-fn a_node_that_waits_for_its_seeds_reports_its_master_key() {
+fn node_awaiting_seeds_reports_master_key() {
     let mut cluster = Plan::nodes(1).with("master_key", KEY).prepare();
     let joiner = cluster.joiner(1);
     joiner.set("master_key", KEY);
@@ -93,7 +93,7 @@ fn a_node_that_waits_for_its_seeds_reports_its_master_key() {
 }
 
 #[test]
-fn a_rewrap_succeeds_only_where_it_changed_the_master_key_and_names_the_keys_to_keep() {
+fn rewrap_reports_unchanged_nodes_and_needed_keys() {
     let mut cluster = Plan::nodes(2).prepare();
     let files = [1, 2].map(|id| cluster.scratch().join(format!("master{id}.key")));
     for (id, file) in (1..).zip(&files) {
@@ -139,7 +139,7 @@ fn a_rewrap_succeeds_only_where_it_changed_the_master_key_and_names_the_keys_to_
 }
 
 #[test]
-fn the_answer_to_a_rotation_shows_the_state_after_it() {
+fn rotation_response_shows_new_state() {
     let cluster = Plan::nodes(1).with("master_key", KEY).start();
     let port = cluster.node(1).ports().http;
     let before = http::get(port, "/v1/encryption").unwrap().json();

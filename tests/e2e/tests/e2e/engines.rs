@@ -42,12 +42,12 @@ fn killed(mode: &str) {
 }
 
 #[test]
-fn no_engine_loses_what_an_eventual_keyspace_acknowledged_when_all_nodes_are_killed() {
+fn eventual_writes_survive_killing_all_nodes() {
     killed("eventual");
 }
 
 #[test]
-fn no_engine_loses_what_a_strong_keyspace_acknowledged_when_all_nodes_are_killed() {
+fn strong_writes_survive_killing_all_nodes() {
     killed("strong");
 }
 
@@ -65,7 +65,7 @@ fn set(cluster: &Cluster, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn engines_are_read_on_full_disks_and_written_again_when_there_is_room() {
+fn full_disks_allow_reads_and_writes_resume_later() {
     let disks: Option<Vec<Tmpfs>> = ENGINES.iter().map(|_| Tmpfs::mount(64 << 20)).collect();
     let Some(disks) = disks else {
         eprintln!("skipped: this process may not mount a file system");
@@ -140,7 +140,7 @@ fn nodes_hold_more_keys_than_their_memory_does() {
 }
 
 #[test]
-fn the_engine_is_shown_and_stays_the_one_that_a_node_was_born_with() {
+fn engine_is_reported_and_cannot_be_changed() {
     let mut cluster = start(plan("strong"));
     let endpoint = format!("127.0.0.1:{}", cluster.node(1).ports().grpc);
     let status = exec("status", &["--endpoint", &endpoint]);

@@ -246,44 +246,44 @@ fn try_in_strong(fault: fn(Keyspace) -> Option<Ledger>) {
 }
 
 #[test]
-fn a_leader_whose_disk_fills_up_holds_nobody_up() {
+fn full_leader_disk_blocks_nobody() {
     try_in_strong(a_disk_fills_up);
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_power_cut_of_all_nodes() {
+fn acknowledged_writes_survive_cluster_power_cut() {
     try_in_strong(power_fails);
 }
 
 #[test]
-fn a_node_whose_disk_fails_to_sync_ends_and_the_others_go_on() {
+fn sync_failure_stops_only_affected_node() {
     try_in(Keyspace::Eventual, a_sync_fails);
     try_in_strong(a_sync_fails);
 }
 
 #[test]
-fn a_node_whose_disk_turns_read_only_ends_and_the_others_go_on() {
+fn read_only_disk_stops_only_affected_node() {
     try_in_strong(a_disk_turns_read_only);
 }
 
 #[test]
-fn a_slow_disk_is_noticed_and_holds_nobody_up() {
+fn slow_disk_is_detected_and_blocks_nobody() {
     try_in_strong(a_disk_gets_slow);
 }
 
 #[test]
-fn a_node_that_the_kernel_kills_for_its_memory_loses_nothing() {
+fn oom_kill_loses_nothing() {
     try_in(Keyspace::Eventual, memory_runs_out);
     try_in_strong(memory_runs_out);
 }
 
 #[test]
-fn a_slow_link_of_a_node_holds_up_nobody_else() {
+fn slow_link_blocks_no_other_node() {
     try_in_strong(a_link_is_slow);
 }
 
 #[test]
-fn a_clock_that_is_an_hour_ahead_is_told_and_loses_nothing() {
+fn clock_skew_is_reported_and_loses_nothing() {
     try_in(Keyspace::Eventual, a_clock_is_wrong);
     try_in_strong(a_clock_is_wrong);
 }

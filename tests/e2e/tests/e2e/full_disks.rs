@@ -63,7 +63,7 @@ fn assert_full_and_back(cluster: &Cluster) {
 }
 
 #[test]
-fn a_cluster_that_has_used_up_its_disk_space_refuses_writes_until_deletes_made_room() {
+fn writes_are_refused_until_deletes_free_space() {
     for keyspace in Keyspace::ALL {
         let plan = small(keyspace.plan());
         assert_full_and_back(&plan.with("max_disk", "8MiB").start());
@@ -71,7 +71,7 @@ fn a_cluster_that_has_used_up_its_disk_space_refuses_writes_until_deletes_made_r
 }
 
 #[test]
-fn one_full_file_system_does_not_keep_the_others_from_writing() {
+fn one_full_node_does_not_block_writes() {
     let Some(disk) = Tmpfs::mount(32 << 20) else {
         eprintln!("skipped: this process may not mount a file system");
         return;
@@ -108,7 +108,7 @@ fn drain(client: &mut Resp, line: &str) -> Answer {
 }
 
 #[test]
-fn workers_drain_a_queue_that_has_filled_the_disk() {
+fn workers_drain_queue_that_filled_disk() {
     let job = std::str::from_utf8(&VALUE).unwrap();
     for (nodes, layout) in [(1, Layout::Unsharded), (3, Layout::Unsharded), (3, Layout::Sharded)] {
         let cluster = small(Plan::nodes(nodes)).layout(layout).with("max_disk", "8MiB").start();
@@ -164,7 +164,7 @@ fn fill(disk: &Path) {
 }
 
 #[test]
-fn a_full_btrfs_refuses_writes_and_the_node_starts_again_on_it() {
+fn full_btrfs_refuses_writes_and_allows_restart() {
     let Some(disk) = LoopDisk::mount_btrfs(128 << 20) else {
         eprintln!("skipped: this process cannot make or mount a btrfs");
         return;

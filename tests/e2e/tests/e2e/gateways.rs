@@ -55,12 +55,12 @@ fn every_protocol_works_through_gateways(mode: &str) {
 }
 
 #[test]
-fn a_strong_keyspace_is_served_through_gateways_in_every_protocol() {
+fn serve_strong_keyspace_in_every_protocol() {
     every_protocol_works_through_gateways("strong");
 }
 
 #[test]
-fn an_eventual_keyspace_is_served_through_gateways_in_every_protocol() {
+fn serve_eventual_keyspace_in_every_protocol() {
     every_protocol_works_through_gateways("eventual");
 }
 
@@ -96,17 +96,17 @@ fn nothing_is_lost_through_gateways(mode: &str) {
 }
 
 #[test]
-fn nothing_of_a_strong_keyspace_is_lost_when_nodes_and_gateways_die() {
+fn strong_keyspace_survives_node_and_gateway_kills() {
     nothing_is_lost_through_gateways("strong");
 }
 
 #[test]
-fn nothing_of_an_eventual_keyspace_is_lost_when_nodes_and_gateways_die() {
+fn eventual_keyspace_survives_node_and_gateway_kills() {
     nothing_is_lost_through_gateways("eventual");
 }
 
 #[test]
-fn a_killed_leader_costs_clients_of_gateways_no_count_and_those_of_others_nothing() {
+fn leader_kill_keeps_counts_and_spares_other_partitions() {
     let mut cluster = Plan::nodes(3).layout(Layout::Sharded).start();
     let gateways = [gateway(&cluster, 1), gateway(&cluster, 2)];
     let ports = [gateways[0].ports().resp, gateways[1].ports().resp];
@@ -125,7 +125,7 @@ fn a_killed_leader_costs_clients_of_gateways_no_count_and_those_of_others_nothin
 }
 
 #[test]
-fn everybody_says_what_a_gateway_is_and_counts_it_nowhere() {
+fn gateway_is_listed_but_not_counted_as_node() {
     let mut cluster = Cluster::start();
     let first = gateway(&cluster, 1);
     let second = gateway(&cluster, 2);
@@ -167,7 +167,7 @@ fn everybody_says_what_a_gateway_is_and_counts_it_nowhere() {
 }
 
 #[test]
-fn a_gateway_needs_one_node_in_its_list_and_belongs_in_none() {
+fn gateway_needs_one_peer_and_is_not_one() {
     let cluster = Cluster::start();
     let mut short = cluster.gateway(1);
     short.set_flag("peers", &format!("127.0.0.1:{}", cluster.node(2).ports().grpc));
@@ -188,7 +188,7 @@ fn a_gateway_needs_one_node_in_its_list_and_belongs_in_none() {
 }
 
 #[test]
-fn dev_starts_a_gateway_also_with_certificates_and_users() {
+fn dev_starts_gateway_in_secure_mode() {
     let ports = ["--auto-ports", "--base-port-offset", "12000"];
     let dev = Dev::start(&[&ports[..], &["--secure", "--gateway"]].concat());
     let ready = dev.event("ready");

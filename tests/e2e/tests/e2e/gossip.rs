@@ -29,7 +29,7 @@ fn assert_is_missed(cluster: &Cluster) {
 }
 
 #[test]
-fn a_node_that_was_killed_is_suspect_then_down_and_alive_once_it_is_back() {
+fn killed_node_goes_suspect_down_then_alive() {
     let cluster = &mut Cluster::start();
     cluster.node_mut(2).kill();
     assert_is_missed(cluster);
@@ -43,7 +43,7 @@ fn a_node_that_was_killed_is_suspect_then_down_and_alive_once_it_is_back() {
 
 /// With the names and values that programs of other systems are started with.
 #[test]
-fn nodes_that_know_only_gossip_addresses_find_and_miss_each_other() {
+fn discovery_and_failure_detection_need_only_gossip_addresses() {
     let cluster = &mut Plan::nodes(3).prepare();
     let gossip_ports: Vec<u16> = cluster.nodes().iter().map(|node| node.ports().http).collect();
     for node in cluster.nodes_mut() {
@@ -73,7 +73,7 @@ fn nodes_that_know_only_gossip_addresses_find_and_miss_each_other() {
 }
 
 #[test]
-fn a_node_that_hangs_is_suspect_then_down_and_alive_once_it_goes_on() {
+fn paused_node_goes_suspect_down_then_alive() {
     let cluster = &mut Cluster::start();
     cluster.node(2).freeze();
     assert_is_missed(cluster);

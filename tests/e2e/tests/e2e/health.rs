@@ -13,7 +13,7 @@ const PARTITIONS: u32 = 257;
 const KEYS: i64 = 200;
 
 #[test]
-fn disks_replaced_in_turn_as_soon_as_readyz_allows_lose_nothing() {
+fn rolling_disk_replacement_gated_by_readyz_loses_nothing() {
     let mut cluster = filled_cluster();
     for id in [1, 2, 3, 1] {
         let node = cluster.node_mut(id);
@@ -31,7 +31,7 @@ fn disks_replaced_in_turn_as_soon_as_readyz_allows_lose_nothing() {
 }
 
 #[test]
-fn a_rebuild_that_lacks_a_source_is_never_ready_not_even_after_a_restart() {
+fn rebuild_without_source_never_becomes_ready() {
     let mut cluster = filled_cluster();
     cluster.node_mut(3).kill();
     await_counts(cluster.node(1), [0, PARTITIONS, 0]);
@@ -49,7 +49,7 @@ fn a_rebuild_that_lacks_a_source_is_never_ready_not_even_after_a_restart() {
 }
 
 #[test]
-fn two_lost_disks_are_a_lost_quorum_until_one_of_them_is_put_back() {
+fn two_lost_disks_break_quorum_until_one_returns() {
     let mut cluster = filled_cluster();
     let original = cluster.scratch().join("original");
     cluster.kill_all();
@@ -72,7 +72,7 @@ fn two_lost_disks_are_a_lost_quorum_until_one_of_them_is_put_back() {
 }
 
 #[test]
-fn a_disk_that_comes_back_after_its_replacement_is_rebuilt_before_it_is_ready() {
+fn returning_replaced_disk_is_rebuilt_before_ready() {
     let mut cluster = filled_cluster();
     let original = cluster.scratch().join("original");
     cluster.node_mut(3).kill();
@@ -89,7 +89,7 @@ fn a_disk_that_comes_back_after_its_replacement_is_rebuilt_before_it_is_ready() 
 }
 
 #[test]
-fn replicas_that_were_rebuilt_still_count_after_a_restart_in_mid_rebuild() {
+fn rebuilt_replicas_count_after_restart_mid_rebuild() {
     let (mut cluster, wiped) = cluster_in_mid_rebuild();
     cluster.node_mut(wiped % 3 + 1).kill();
     cluster.node_mut(wiped).stop();
@@ -100,7 +100,7 @@ fn replicas_that_were_rebuilt_still_count_after_a_restart_in_mid_rebuild() {
 }
 
 #[test]
-fn a_disk_that_is_swapped_in_mid_rebuild_stamps_versions_under_a_new_start_number() {
+fn disk_swap_mid_rebuild_uses_new_start_number() {
     let writer = |node: &Node| {
         let path = "/v1/keyspaces/eventual/keys/0";
         let answer = http::request(node.ports().http, "PUT", path, &[], b"0").unwrap().json();
@@ -113,7 +113,7 @@ fn a_disk_that_is_swapped_in_mid_rebuild_stamps_versions_under_a_new_start_numbe
 }
 
 #[test]
-fn info_counts_keys_and_expiries_by_database_on_every_engine() {
+fn info_counts_keys_and_expiries_per_database() {
     for engine in ["log", "redb", "fjall", "sqlite"] {
         let mut cluster = Plan::nodes(1).with("showcase", "true").with("engine", engine).start();
         let expect = |node: &Node, lines: &str| {
@@ -294,7 +294,7 @@ fn status_has_one_count_of_under_replicated_partitions() {
 }
 
 #[test]
-fn a_node_without_a_layout_refuses_strong_commands_with_a_transient_error() {
+fn strong_commands_fail_transiently_without_layout() {
     let mut cluster = Plan::nodes(3).prepare();
     cluster.node_mut(1).start();
     let port = cluster.node(1).ports().resp;

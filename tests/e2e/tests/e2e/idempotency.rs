@@ -47,7 +47,7 @@ fn value(node: &Node, key: &str) -> Value {
 }
 
 #[test]
-fn a_key_repeated_after_a_kill_and_through_other_nodes_applies_once_and_answers_the_same() {
+fn retried_key_applies_once_after_failover() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         cluster.await_spread();
@@ -83,7 +83,7 @@ fn a_key_repeated_after_a_kill_and_through_other_nodes_applies_once_and_answers_
 }
 
 #[test]
-fn the_client_counts_on_while_the_nodes_that_it_asks_are_killed() {
+fn client_increments_exactly_once_across_node_kills() {
     on_both_layouts(|layout| {
         const EACH: i64 = 100;
         let mut cluster = Plan::nodes(3).layout(layout).start();

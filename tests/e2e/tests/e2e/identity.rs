@@ -54,7 +54,7 @@ fn email_addresses_and_service_accounts_are_user_names() {
 }
 
 #[test]
-fn a_refused_token_is_explained_in_the_log_and_accepted_once_its_claims_are_mapped() {
+fn refused_token_is_explained_and_claim_mapping_works() {
     let bearer = format!("Bearer {KEYCLOAK}");
     let cluster = start(Plan::nodes(1));
     assert_eq!(whoami(&cluster, &bearer, "").status, 401);
@@ -76,7 +76,7 @@ fn exhaust_logins(cluster: &Cluster, authorization: &str, client: impl Fn(u8) ->
 }
 
 #[test]
-fn bad_logins_behind_a_trusted_proxy_throttle_only_their_client() {
+fn failed_logins_behind_proxy_throttle_only_their_client() {
     let cluster = start(Plan::nodes(1).with("trusted_proxies", "127.0.0.0/8"));
     exhaust_logins(&cluster, WRONG, |forged| format!("198.51.100.{forged}, 192.0.2.1"));
     assert_eq!(whoami(&cluster, RIGHT, "192.0.2.2").status, 200);
@@ -87,7 +87,7 @@ fn bad_logins_behind_a_trusted_proxy_throttle_only_their_client() {
 }
 
 #[test]
-fn bad_logins_behind_a_proxy_that_hides_the_client_throttle_only_their_user() {
+fn failed_logins_behind_opaque_proxy_throttle_per_user() {
     let cluster = start(Plan::nodes(1).with("trusted_proxies", "127.0.0.1"));
     // `eve:x`
     exhaust_logins(&cluster, "Basic ZXZlOng=", |_| String::new());
@@ -95,6 +95,6 @@ fn bad_logins_behind_a_proxy_that_hides_the_client_throttle_only_their_user() {
 }
 
 #[test]
-fn forwarded_addresses_from_an_untrusted_peer_do_not_lift_the_throttle() {
+fn untrusted_forwarded_addresses_do_not_bypass_throttle() {
     exhaust_logins(&start(Plan::nodes(1)), WRONG, |forged| format!("192.0.2.{forged}"));
 }

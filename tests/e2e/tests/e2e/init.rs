@@ -10,7 +10,7 @@ use std::process::Command;
 use kvorum_e2e::{Plan, exec, kvorum, run_with};
 
 #[test]
-fn three_nodes_that_were_set_up_one_by_one_are_a_cluster_with_users() {
+fn separately_initialized_nodes_form_secure_cluster() {
     let mut cluster = Plan::nodes(3).prepare();
     let secrets = cluster.scratch().join("secrets");
     let secrets = secrets.to_str().unwrap().to_owned();
@@ -42,7 +42,7 @@ fn three_nodes_that_were_set_up_one_by_one_are_a_cluster_with_users() {
 }
 
 #[test]
-fn a_node_on_another_host_waits_for_the_secrets_of_the_first() {
+fn remote_node_waits_for_first_nodes_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let file = path("kvorum.toml");
@@ -75,7 +75,7 @@ fn expect(dir: &Path, line: &str, code: i32, words: &str) {
 }
 
 #[test]
-fn an_invitation_carries_the_shared_settings_and_replaces_nothing_silently() {
+fn invitation_carries_settings_without_silent_overwrite() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| root.path().join(name));
     expect(&first, "init --hosts db1 --yes --secrets vault", 0, "KVORUM_ENDPOINT=db1:50051");
@@ -115,7 +115,7 @@ fn an_invitation_carries_the_shared_settings_and_replaces_nothing_silently() {
 }
 
 #[test]
-fn a_node_that_is_invited_on_the_same_machine_gets_ports_of_its_own() {
+fn invited_node_on_same_host_gets_distinct_ports() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path();
     expect(dir, "init --nodes 1 --secure no --yes", 0, "node 1");
@@ -128,7 +128,7 @@ fn a_node_that_is_invited_on_the_same_machine_gets_ports_of_its_own() {
 }
 
 #[test]
-fn questions_are_asked_and_an_existing_file_is_kept() {
+fn prompts_for_settings_and_keeps_existing_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("kvorum.toml");
     let file = file.to_str().unwrap();

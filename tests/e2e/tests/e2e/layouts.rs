@@ -30,7 +30,7 @@ fn the_layout_is_fixed_at_bootstrap() {
 }
 
 #[test]
-fn nodes_that_disagree_on_the_layout_do_not_bootstrap_until_they_agree() {
+fn layout_mismatch_blocks_bootstrap_until_resolved() {
     let mut cluster = Plan::nodes(2).prepare();
     cluster.node_mut(2).set("default_partitions", "4");
     cluster.nodes_mut().iter_mut().for_each(Node::start);
@@ -45,7 +45,7 @@ fn nodes_that_disagree_on_the_layout_do_not_bootstrap_until_they_agree() {
 }
 
 #[test]
-fn a_node_without_a_replica_serves_an_unsharded_keyspace_also_after_losing_its_disk() {
+fn non_replica_serves_unsharded_keyspace_after_disk_loss() {
     let mut cluster =
         Plan::nodes(2).with("replication_factor", "1").layout(Layout::Unsharded).start();
     let spare = 3 - cluster.leader_of("a");
@@ -100,7 +100,7 @@ fn transactions_span_slots_only_if_unsharded() {
 }
 
 #[test]
-fn no_reader_of_an_unsharded_keyspace_sees_half_an_mset_or_del() {
+fn unsharded_mset_and_del_are_atomic() {
     let cluster = Plan::nodes(3).start();
     let [mut reader, mut writer, _] = cluster.roles("a").map(|id| cluster.node(id).resp());
     let writes = thread::spawn(move || {
@@ -118,7 +118,7 @@ fn no_reader_of_an_unsharded_keyspace_sees_half_an_mset_or_del() {
 }
 
 #[test]
-fn commands_too_large_for_a_transaction_run_key_by_key_and_in_order() {
+fn oversized_commands_run_per_key_in_order() {
     for (segment, count, bytes) in [
         ("256KiB", 40, 8 << 10),
         ("256KiB", 1000, 1),
@@ -147,7 +147,7 @@ fn commands_too_large_for_a_transaction_run_key_by_key_and_in_order() {
 }
 
 #[test]
-fn watch_notices_a_key_that_came_and_went_also_across_a_failover() {
+fn watch_detects_create_then_delete_across_failover() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         let [leader, follower, other] = cluster.roles("k");
@@ -171,7 +171,7 @@ fn watch_notices_a_key_that_came_and_went_also_across_a_failover() {
 }
 
 #[test]
-fn a_flush_reaches_a_replica_that_was_down_and_survives_a_crash() {
+fn flush_reaches_offline_replica_and_survives_crash() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).with("showcase", "true").start();
         let [leader, follower, _] = cluster.roles("k0");

@@ -8,7 +8,7 @@ use kvorum_e2e::{Layout, Load, Plan, Pulse, on_both_layouts, until};
 use crate::keyspaces::ports_without;
 
 #[test]
-fn an_unsharded_keyspace_counts_on_when_one_leader_after_the_other_is_killed() {
+fn unsharded_keyspace_survives_successive_leader_kills() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     for key in ["first", "second", "third"] {
         let victim = cluster.leader_of(key);
@@ -23,7 +23,7 @@ fn an_unsharded_keyspace_counts_on_when_one_leader_after_the_other_is_killed() {
 }
 
 #[test]
-fn partitions_that_others_lead_do_not_notice_that_a_leader_is_killed() {
+fn leader_kill_leaves_other_partitions_unaffected() {
     let mut cluster = Plan::nodes(3).layout(Layout::Sharded).start();
     for victim in 1..=3 {
         cluster.await_spread();
@@ -56,7 +56,7 @@ fn partitions_that_others_lead_do_not_notice_that_a_leader_is_killed() {
 }
 
 #[test]
-fn a_restart_of_one_node_after_the_other_under_load_fails_no_operation() {
+fn rolling_restart_under_load_fails_no_operation() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         cluster.await_spread();
@@ -86,7 +86,7 @@ fn a_restart_of_one_node_after_the_other_under_load_fails_no_operation() {
 }
 
 #[test]
-fn a_node_that_led_and_wakes_up_again_shows_nothing_old() {
+fn resumed_leader_serves_no_stale_reads() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         let load = Load::start(&cluster.resp_ports());

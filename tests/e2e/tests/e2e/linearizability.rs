@@ -182,7 +182,7 @@ pub fn assert_linearizable_during(cluster: &mut Cluster, changes: impl FnOnce(&m
 }
 
 #[test]
-fn what_redis_py_is_told_while_nodes_are_killed_and_hang_is_linearizable() {
+fn redis_py_history_linearizable_under_kills_and_pauses() {
     on_both_layouts(|layout| {
         let Some(python) = python() else {
             eprintln!("skipped: pip install -r tests/e2e/clients/requirements.txt");
@@ -232,7 +232,7 @@ fn the_judge_accepts_a_history_with_unknown_outcomes() {
 }
 
 #[test]
-fn the_judge_refuses_a_history_in_which_one_thing_is_wrong() {
+fn checker_rejects_history_with_single_anomaly() {
     for change in [
         // A stale read.
         (r#""ended": 22, "told": "50""#, r#""ended": 22, "told": "30""#),

@@ -59,7 +59,7 @@ fn await_sees(node: &Node, nodes: usize) {
 }
 
 #[test]
-fn a_single_node_grows_and_all_restart_with_their_original_settings() {
+fn grown_cluster_restarts_with_original_settings() {
     let mut cluster = Plan::nodes(1).with("cluster_secret", "0123456789abcdef").prepare();
     cluster.node_mut(1).unset_flag("peers");
     cluster.start_all();
@@ -145,7 +145,7 @@ fn joins_are_audited_and_impossible_ones_change_nothing() {
 }
 
 #[test]
-fn a_stopped_node_and_gateways_find_the_cluster_after_all_nodes_that_they_knew_have_left() {
+fn stopped_node_and_gateways_survive_full_membership_turnover() {
     let mut cluster = Plan::nodes(1).with("replication_factor", "1").start();
     let mut gateways = [cluster.gateway(4), cluster.gateway(5)];
     gateways[1].unset_flag("peers");
@@ -168,7 +168,7 @@ fn a_stopped_node_and_gateways_find_the_cluster_after_all_nodes_that_they_knew_h
 }
 
 #[test]
-fn members_restart_although_another_cluster_has_the_address_of_a_removed_founder() {
+fn members_restart_despite_foreign_cluster_at_founder_address() {
     let mut cluster = Plan::nodes(2).with("replication_factor", "1").start();
     on_keys(cluster.node(1), 1, "SET", "old");
     cluster.joiner(1);
@@ -196,7 +196,7 @@ fn members_restart_although_another_cluster_has_the_address_of_a_removed_founder
 }
 
 #[test]
-fn a_joiner_that_the_members_cannot_reach_is_not_ready_and_says_why() {
+fn unreachable_joiner_reports_why_not_ready() {
     let mut cluster = Plan::nodes(1).start();
     let joiner = cluster.joiner(1);
     joiner.set_flag("advertise_host", "127.0.0.2");
@@ -209,7 +209,7 @@ fn a_joiner_that_the_members_cannot_reach_is_not_ready_and_says_why() {
 }
 
 #[test]
-fn a_joiner_with_a_certificate_is_told_to_set_its_name() {
+fn joiner_with_certificate_requires_name() {
     let mut cluster = Plan::nodes(1).prepare();
     let dir = cluster.scratch().join("secrets");
     let made =
@@ -226,7 +226,7 @@ fn a_joiner_with_a_certificate_is_told_to_set_its_name() {
 }
 
 #[test]
-fn a_node_restarts_although_its_compat_keyspace_was_dropped() {
+fn node_restarts_after_compat_keyspace_drop() {
     let mut cluster =
         Plan::nodes(1).with("showcase", "true").with("compat_keyspace", "eventual").start();
     cluster.cli(1, &["keyspace", "drop", "eventual", "--yes"]);
@@ -237,7 +237,7 @@ fn a_node_restarts_although_its_compat_keyspace_was_dropped() {
 }
 
 #[test]
-fn a_rebalance_leaves_a_small_node_room_for_writes() {
+fn rebalance_leaves_write_capacity_on_small_node() {
     let plan = Plan::nodes(1).with("replication_factor", "1").with("default_mode", "eventual");
     let mut cluster = plan.with("max_value", "16KiB").with("segment_size", "256KiB").start();
     let mut resp = cluster.node(1).resp();
@@ -256,7 +256,7 @@ fn a_rebalance_leaves_a_small_node_room_for_writes() {
 }
 
 #[test]
-fn a_cluster_that_lost_two_disks_recovers_and_refuses_one_that_returns() {
+fn recovery_from_two_lost_disks_rejects_returning_disk() {
     let mut cluster = both_modes().start();
     on_keys(cluster.node(3), 2, "SET", "old");
     until("the survivor has every key", || {
@@ -280,7 +280,7 @@ fn a_cluster_that_lost_two_disks_recovers_and_refuses_one_that_returns() {
 }
 
 #[test]
-fn copies_taken_one_node_at_a_time_are_restored_on_other_ports_beside_the_original() {
+fn staggered_disk_copies_restore_beside_original_cluster() {
     let mut original = both_modes().start();
     let mut restored = both_modes().prepare();
     on_keys(original.node(3), 2, "SET", "old");

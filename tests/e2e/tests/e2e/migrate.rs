@@ -119,7 +119,7 @@ fn pending(resp: &mut Resp) -> Vec<Vec<Answer>> {
 }
 
 #[test]
-fn every_type_arrives_from_redis_and_survives_export_and_import() {
+fn all_redis_types_survive_export_and_import() {
     if !is_installed("redis-server") {
         return;
     }
@@ -187,7 +187,7 @@ fn every_type_arrives_from_redis_and_survives_export_and_import() {
 }
 
 #[test]
-fn what_is_skipped_is_named_and_existing_keys_need_replace() {
+fn skips_are_reported_and_overwrite_requires_replace() {
     if !is_installed("redis-server") {
         return;
     }
@@ -247,7 +247,7 @@ fn what_is_skipped_is_named_and_existing_keys_need_replace() {
 }
 
 #[test]
-fn a_redis_cluster_is_copied_from_all_masters_or_refused() {
+fn redis_cluster_import_requires_all_masters() {
     if !is_installed("redis-server") {
         return;
     }
@@ -280,7 +280,7 @@ fn a_redis_cluster_is_copied_from_all_masters_or_refused() {
 }
 
 #[test]
-fn a_busy_list_arrives_without_gaps_or_repeats_although_a_node_is_killed() {
+fn busy_list_imports_exactly_once_despite_node_kill() {
     const LEN: usize = 150_000;
     if !is_installed("redis-server") {
         return;
@@ -335,7 +335,7 @@ fn a_busy_list_arrives_without_gaps_or_repeats_although_a_node_is_killed() {
 }
 
 #[test]
-fn json_lines_round_trip_and_a_bad_file_writes_nothing() {
+fn json_lines_round_trip_and_reject_bad_file() {
     let mut cluster = Plan::nodes(1).start();
     let path = cluster.scratch().join("keys.jsonl");
     let file = path.to_str().unwrap();
@@ -386,7 +386,7 @@ fn json_lines_round_trip_and_a_bad_file_writes_nothing() {
 }
 
 #[test]
-fn a_hash_whose_buckets_exceed_a_reply_is_exported_whole() {
+fn hash_exceeding_reply_limit_exports_completely() {
     let cluster = Plan::nodes(1).start();
     let mut resp = cluster.node(1).resp();
     let value = "v".repeat(1_000_000);

@@ -96,7 +96,7 @@ fn subscribe(node: &Node, user: &str, pattern: &str) -> Resp {
 }
 
 #[test]
-fn notifications_reach_every_node_and_gateway_for_the_keys_that_a_user_may_read() {
+fn reach_all_nodes_filtered_by_read_permission() {
     let (cluster, [first, second]) = start();
     edit(&cluster, "role add events --keyspace @channels --prefix __key --allow read");
     edit(&cluster, "role add public --keyspace default --prefix public: --allow read");
@@ -122,7 +122,7 @@ fn notifications_reach_every_node_and_gateway_for_the_keys_that_a_user_may_read(
 }
 
 #[test]
-fn each_write_is_announced_once_and_in_order_across_a_split_and_a_failover() {
+fn delivered_once_in_order_across_split_and_failover() {
     const TAGS: usize = 8;
     let mut cluster = Cluster::start();
     let [leader, subscribed, written] = cluster.roles("key");

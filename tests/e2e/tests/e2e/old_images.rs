@@ -49,7 +49,7 @@ fn assert_rebuilds(cluster: &mut Cluster, ledger: &Ledger) {
 }
 
 #[test]
-fn a_witness_that_crashes_right_after_the_writes_remembers_them() {
+fn witness_watermark_survives_immediate_crash() {
     let mut cluster = without_third_node();
     write(cluster.node(1), 1, Duration::from_millis(300));
     cluster.node(1).freeze();
@@ -64,7 +64,7 @@ fn a_witness_that_crashes_right_after_the_writes_remembers_them() {
 }
 
 #[test]
-fn an_image_that_has_run_and_restarted_rebuilds_when_the_witness_returns() {
+fn restarted_image_rebuilds_when_witness_returns() {
     let mut cluster = without_third_node();
     cluster.node_mut(1).stop();
     let image = take_image(&cluster);
@@ -91,7 +91,7 @@ fn an_image_that_has_run_and_restarted_rebuilds_when_the_witness_returns() {
 }
 
 #[test]
-fn a_majority_does_not_spare_a_restarted_node_from_asking_a_slow_peer() {
+fn restart_waits_for_slow_peer_despite_majority() {
     let mut cluster = Cluster::start();
     cluster.node_mut(1).kill();
     cluster.node(2).freeze();

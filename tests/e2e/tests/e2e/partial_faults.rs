@@ -27,7 +27,7 @@ fn await_serving(node: &Node) {
 }
 
 #[test]
-fn all_nodes_serve_all_keys_while_a_link_to_the_leader_is_cut() {
+fn all_nodes_serve_despite_cut_leader_link() {
     on_both_layouts(|layout| {
         let Some(network) = Network::of(3) else {
             return eprintln!("skipped: needs root, ip (iproute2) and nft (nftables)");
@@ -47,7 +47,7 @@ fn all_nodes_serve_all_keys_while_a_link_to_the_leader_is_cut() {
 }
 
 #[test]
-fn a_node_that_was_paused_leads_again_only_after_a_hold_down() {
+fn paused_node_regains_leadership_only_after_hold_down() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(3).layout(layout).start();
         let [leader, follower, _] = cluster.roles("key");
@@ -64,7 +64,7 @@ fn a_node_that_was_paused_leads_again_only_after_a_hold_down() {
 }
 
 #[test]
-fn pipelined_large_values_cause_no_errors_and_no_elections() {
+fn pipelined_large_values_cause_no_errors_or_elections() {
     let value = vec![b'v'; 1 << 20];
     for layout in Layout::BOTH {
         let cluster = Plan::nodes(3).layout(layout).start();

@@ -70,7 +70,7 @@ fn await_answers(cluster: &Cluster, pairs: &[(u32, u32)]) {
 }
 
 #[test]
-fn where_no_udp_gets_through_nobody_is_missed_and_no_stream_is_closed() {
+fn blocked_udp_causes_no_suspicion_or_disconnect() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
         let cluster = network.start(Plan::nodes(3).layout(layout));
@@ -133,7 +133,7 @@ pub fn a_node_is_cut_off(network: &Network, cluster: &Cluster) -> Ledger {
 }
 
 #[test]
-fn a_strong_keyspace_goes_on_with_the_majority_and_the_rest_catches_up() {
+fn strong_majority_serves_and_minority_catches_up() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
         let mut cluster = network.start(Plan::nodes(3).layout(layout));
@@ -146,7 +146,7 @@ fn a_strong_keyspace_goes_on_with_the_majority_and_the_rest_catches_up() {
 }
 
 #[test]
-fn an_eventual_keyspace_goes_on_with_the_majority_and_the_rest_catches_up() {
+fn eventual_majority_serves_and_minority_catches_up() {
     let Some(network) = network() else { return };
     let cluster = network.start(Plan::nodes(3).with("default_mode", "eventual"));
     let ledger = a_node_is_cut_off(&network, &cluster);
@@ -157,7 +157,7 @@ fn an_eventual_keyspace_goes_on_with_the_majority_and_the_rest_catches_up() {
 }
 
 #[test]
-fn a_node_that_hears_nobody_is_down_and_blames_nobody() {
+fn inbound_cut_marks_only_isolated_node_down() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
         let cluster = network.start(Plan::nodes(3).layout(layout));
@@ -180,7 +180,7 @@ fn a_node_that_hears_nobody_is_down_and_blames_nobody() {
 }
 
 #[test]
-fn one_cut_direction_between_two_nodes_takes_neither_away() {
+fn one_way_cut_keeps_both_nodes_alive() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
         let cluster = network.start(Plan::nodes(3).layout(layout));

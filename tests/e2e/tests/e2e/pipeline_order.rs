@@ -92,7 +92,7 @@ fn under_pipelines(name: &str, clients: [Resp; 2], fault: impl FnOnce(&dyn Fn())
 }
 
 #[test]
-fn pipelines_run_in_order_and_once_while_leaders_are_paused_and_killed() {
+fn ordered_exactly_once_under_leader_faults() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
         let mut gateway = cluster.gateway(1);
@@ -131,7 +131,7 @@ fn pipelines_run_in_order_and_once_while_leaders_are_paused_and_killed() {
 }
 
 #[test]
-fn other_clients_see_pipelined_writes_to_different_keys_in_order() {
+fn writes_across_keys_become_visible_in_order() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(3).layout(layout).start();
         let [data, flag] =
@@ -161,7 +161,7 @@ fn other_clients_see_pipelined_writes_to_different_keys_in_order() {
 }
 
 #[test]
-fn a_command_that_the_node_refuses_leaves_its_pipeline_intact() {
+fn rejected_command_leaves_pipeline_intact() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(1).layout(layout).start();
         cluster.await_spread();

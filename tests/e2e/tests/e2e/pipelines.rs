@@ -22,7 +22,7 @@ fn connect(node: &Node, database: &str) -> Resp {
 }
 
 #[test]
-fn a_write_takes_effect_after_a_long_or_large_write_before_it() {
+fn write_applies_after_preceding_long_or_large_write() {
     let cluster = cluster();
     let keys: Vec<String> = (0..513).map(|n| format!("item:{n}")).collect();
     let last = keys[512].as_bytes();
@@ -42,7 +42,7 @@ fn a_write_takes_effect_after_a_long_or_large_write_before_it() {
 }
 
 #[test]
-fn competing_pipelines_leave_an_eventual_key_with_the_last_write_of_one() {
+fn competing_eventual_pipelines_end_with_a_final_write() {
     let cluster = cluster();
     let mut clients: Vec<Resp> =
         cluster.nodes().iter().map(|node| connect(node, EVENTUAL)).collect();
@@ -95,7 +95,7 @@ fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String
 }
 
 #[test]
-fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
+fn unread_pipeline_buffered_to_limit_then_rejected() {
     let group = MemoryGroup::new();
     let plan = Plan::nodes(1).with("showcase", "true").with("client_buffer_limit", "256MiB");
     let mut cluster = plan.prepare();
@@ -115,7 +115,7 @@ fn an_unread_pipeline_is_buffered_up_to_the_limit_and_refused_beyond_it() {
 }
 
 #[test]
-fn a_lone_client_that_suddenly_reads_large_values_gets_them_all() {
+fn lone_client_receives_burst_of_large_values() {
     let cluster = cluster();
     let mut gateway = cluster.gateway(1);
     gateway.start();

@@ -68,7 +68,7 @@ fn path(key: &str) -> String {
 }
 
 #[test]
-fn what_is_written_on_one_node_is_read_on_every_other_in_every_protocol() {
+fn writes_readable_on_every_node_and_protocol() {
     let cluster = Cluster::start();
     for (writer, from) in PROTOCOLS.iter().zip(cluster.nodes()) {
         let key = format!("by-{}", writer.name);
@@ -117,7 +117,7 @@ fn data_survives_a_restart_of_all_nodes() {
 }
 
 #[test]
-fn with_five_nodes_and_three_copies_every_node_answers_every_key_even_without_one_of_them() {
+fn five_nodes_serve_all_keys_with_one_down() {
     const KEYS: usize = 300;
     let mut cluster = Plan::nodes(5).with("replication_factor", "3").start();
     let keys: Vec<String> = (0..KEYS).map(|number| format!("key{number}")).collect();

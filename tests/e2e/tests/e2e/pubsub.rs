@@ -127,7 +127,7 @@ fn grants_apply(cluster: &Cluster, at: &Node) {
 }
 
 #[test]
-fn messages_and_scripts_reach_every_node_and_gateway_across_restarts() {
+fn messages_and_scripts_propagate_across_restarts() {
     let (mut cluster, [first, second]) = start();
     let sha = say(&mut log_in(&first, "root"), "SCRIPT LOAD return(42)");
     let all = [cluster.node(1), cluster.node(2), cluster.node(3), &first, &second];
@@ -166,7 +166,7 @@ fn messages_and_scripts_reach_every_node_and_gateway_across_restarts() {
 }
 
 #[test]
-fn messages_published_while_a_link_is_cut_arrive_through_the_third_node() {
+fn messages_route_around_cut_link() {
     let Some(network) = Network::of(3) else {
         return eprintln!("skipped: needs root, ip (iproute2) and nft (nftables)");
     };

@@ -114,7 +114,7 @@ fn cluster_clients_follow_an_eventual_keyspace() {
 }
 
 #[test]
-fn the_cluster_port_requires_tls_and_a_login_and_audits_a_new_database() {
+fn cluster_port_enforces_tls_login_and_audit() {
     const PASSWORD: &str = "correct horse battery staple";
     let mut cluster = Plan::nodes(1).with("auth", "required").prepare();
     let dir = cluster.scratch().to_str().unwrap().to_owned();
@@ -156,7 +156,7 @@ fn the_cluster_port_requires_tls_and_a_login_and_audits_a_new_database() {
 }
 
 #[test]
-fn the_first_write_through_any_node_creates_a_database() {
+fn first_write_through_any_node_creates_database() {
     let cluster = Cluster::start();
     if let Some(mut ioredis) = script("database.cjs", &["ioredis"]) {
         assert!(ioredis.arg(cluster.node(2).ports().resp.to_string()).status().unwrap().success());

@@ -153,7 +153,7 @@ fn page(systems: &[System]) -> String {
 }
 
 #[test]
-fn what_the_reference_systems_promise_is_here_row_by_row() {
+fn every_reference_system_claim_holds() {
     let systems = [
         a3_store::system(),
         distributed_kv::system(),

@@ -35,7 +35,7 @@ fn the_data_directory_of_another_cluster_is_refused() {
 }
 
 #[test]
-fn a_node_of_another_cluster_of_the_same_name_is_refused() {
+fn rejects_node_of_same_named_foreign_cluster() {
     let mut one = Cluster::start();
     let mut other = Cluster::start();
     one.node_mut(3).stop();
@@ -46,7 +46,7 @@ fn a_node_of_another_cluster_of_the_same_name_is_refused() {
 }
 
 #[test]
-fn a_second_process_on_the_same_data_directory_is_refused() {
+fn rejects_second_process_on_data_directory() {
     let cluster = Plan::nodes(1).start();
     let mut second = cluster.stranger(1, "");
     second.set_data_dir(cluster.node(1).data_dir());
@@ -54,7 +54,7 @@ fn a_second_process_on_the_same_data_directory_is_refused() {
 }
 
 #[test]
-fn a_node_waits_for_a_process_that_is_only_just_ending() {
+fn startup_waits_for_exiting_process() {
     let mut cluster = Plan::nodes(1).start();
     let node = cluster.node_mut(1);
     node.stop();
@@ -68,7 +68,7 @@ fn a_node_waits_for_a_process_that_is_only_just_ending() {
 }
 
 #[test]
-fn a_node_waits_for_the_lock_that_nfs_shares_between_machines() {
+fn startup_waits_for_nfs_shared_lock() {
     let mut cluster = Plan::nodes(1).start();
     let node = cluster.node_mut(1);
     node.stop();
@@ -81,7 +81,7 @@ fn a_node_waits_for_the_lock_that_nfs_shares_between_machines() {
 }
 
 #[test]
-fn busy_ports_are_refused_and_named_with_their_settings() {
+fn busy_port_errors_name_their_settings() {
     let mut cluster = Plan::nodes(1).prepare();
     for (purpose, port) in cluster.node(1).ports().all() {
         let _holder = TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -92,7 +92,7 @@ fn busy_ports_are_refused_and_named_with_their_settings() {
 }
 
 #[test]
-fn another_list_of_peers_than_the_clusters_is_refused() {
+fn rejects_mismatched_peer_list() {
     let mut cluster = Cluster::start();
     cluster.node_mut(3).stop();
     let longer = format!("{},4=127.0.0.1:1", cluster.peers());
@@ -101,14 +101,14 @@ fn another_list_of_peers_than_the_clusters_is_refused() {
 }
 
 #[test]
-fn a_newcomer_that_is_not_on_the_list_of_peers_is_refused() {
+fn rejects_new_node_missing_from_peer_list() {
     let cluster = Cluster::start();
     let peers = cluster.peers();
     assert_refused(&cluster.stranger(4, &peers), &["peers"]);
 }
 
 #[test]
-fn unknown_settings_and_impossible_values_are_refused_with_their_place() {
+fn rejects_invalid_settings_with_location() {
     let cluster = Plan::nodes(1).prepare();
     let file = cluster.scratch().join("kvorum.toml");
     let refused = |text: &str, words: &[&str]| {
@@ -136,7 +136,7 @@ fn unknown_settings_and_impossible_values_are_refused_with_their_place() {
 }
 
 #[test]
-fn a_directory_that_holds_something_else_is_refused_and_left_alone() {
+fn rejects_foreign_directory_without_modifying_it() {
     let cluster = Plan::nodes(1).prepare();
     let store = cluster.node(1).data_dir().join("store");
     std::fs::create_dir_all(&store).unwrap();

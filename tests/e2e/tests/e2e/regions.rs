@@ -150,7 +150,7 @@ pub fn await_leaders(port: u16, keyspace: &str, among: &[u32]) {
 }
 
 #[test]
-fn local_levels_count_the_replicas_of_one_region_on_every_protocol() {
+fn local_levels_count_one_region_on_every_protocol() {
     let mut cluster = cluster();
     administer(
         &cluster,
@@ -200,7 +200,7 @@ fn local_levels_count_the_replicas_of_one_region_on_every_protocol() {
 }
 
 #[test]
-fn replicas_and_leaders_follow_the_regions_of_a_keyspace() {
+fn replicas_and_leaders_follow_keyspace_regions() {
     let cluster = cluster();
     let port = cluster.node(1).ports().http;
     let assert_placed = |keyspace, expected: &[&str]| {
@@ -250,7 +250,7 @@ fn replicas_and_leaders_follow_the_regions_of_a_keyspace() {
 }
 
 #[test]
-fn dev_runs_regions_cuts_one_off_and_keeps_them_across_restarts() {
+fn dev_regions_support_isolation_and_survive_restart() {
     let directory = tempfile::tempdir().unwrap();
     let flags = "--auto-ports --base-port-offset 12500 --console --data-dir";
     let flags: Vec<&str> = flags.split(' ').chain(directory.path().to_str()).collect();

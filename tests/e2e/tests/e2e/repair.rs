@@ -41,7 +41,7 @@ fn events(cluster: &Cluster, id: u32) -> Vec<Value> {
 }
 
 #[test]
-fn a_repair_that_is_asked_for_makes_the_copies_equal_and_its_events_are_told() {
+fn manual_repair_syncs_replicas_and_emits_events() {
     let mut cluster = cluster();
     cluster.node_mut(3).stop();
     write(&cluster, 1);
@@ -111,7 +111,7 @@ fn quarantine(cluster: &Cluster) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn what_an_old_disk_held_can_be_seen_and_restored_or_dropped() {
+fn quarantined_records_can_be_inspected_restored_or_dropped() {
     let plan = Plan::nodes(3).with("default_mode", "eventual").with("anti_entropy_interval", "2");
     let mut cluster = plan.with("gc_lag", "31").with("gc_interval", "2").start();
     let keys = ["unwanted", "wanted", "whatever"];

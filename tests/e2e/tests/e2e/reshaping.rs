@@ -14,7 +14,7 @@ use crate::linearizability::assert_linearizable_during;
 const SURVIVOR: u32 = 3;
 
 #[test]
-fn a_strong_keyspace_grows_splits_shrinks_and_heals_under_load() {
+fn strong_keyspace_resizes_and_heals_under_load() {
     let mut cluster = Keyspace::Strong(Layout::Unsharded).plan().with("evict_after", "10s").start();
     assert_linearizable_during(&mut cluster, |cluster| {
         under_load(cluster, 16, |client, count| {
@@ -24,7 +24,7 @@ fn a_strong_keyspace_grows_splits_shrinks_and_heals_under_load() {
 }
 
 #[test]
-fn an_eventual_keyspace_grows_splits_shrinks_and_heals_under_load() {
+fn eventual_keyspace_resizes_and_heals_under_load() {
     let mut cluster = Keyspace::Eventual.plan().with("evict_after", "10s").start();
     under_load(&mut cluster, 512, |client, count| {
         let key = format!("key{}", count % 100);

@@ -83,7 +83,7 @@ fn password(user: &str) -> Credentials {
 }
 
 #[test]
-fn strangers_are_refused_on_every_port_and_users_get_what_is_theirs() {
+fn every_port_enforces_authentication_and_permissions() {
     let guarded = Guarded::start(&[]);
     let node = guarded.node();
     let mut resp = node.resp();
@@ -112,7 +112,7 @@ fn strangers_are_refused_on_every_port_and_users_get_what_is_theirs() {
 }
 
 #[test]
-fn tokens_that_are_wrong_in_any_way_are_refused_and_revoked_ones_within_a_moment() {
+fn invalid_and_revoked_tokens_are_rejected() {
     let guarded = Guarded::start(&[]);
     let path = "/v1/keyspaces/default/keys?limit=1";
     let token = guarded.token(&["root"]);
@@ -148,7 +148,7 @@ fn heads_that_never_end_are_cut_off() {
 }
 
 #[test]
-fn ten_thousand_strangers_take_no_memory_and_lose_their_places() {
+fn unauthenticated_flood_is_evicted_with_bounded_memory() {
     let guarded = Guarded::start(&[("max_connections_per_address", "100")]);
     let node = guarded.node();
     let before = node.process().memory();
@@ -171,7 +171,7 @@ fn ten_thousand_strangers_take_no_memory_and_lose_their_places() {
 }
 
 #[test]
-fn secrets_are_in_no_log_no_metric_and_no_argument_and_the_record_is_whole() {
+fn secrets_never_leak_and_audit_log_is_intact() {
     let guarded = Guarded::start(&[("log_level", "debug")]);
     let node = guarded.node();
     let token = guarded.token(&["root"]);
@@ -205,7 +205,7 @@ fn secrets_are_in_no_log_no_metric_and_no_argument_and_the_record_is_whole() {
 }
 
 #[test]
-fn an_address_that_floods_a_node_is_refused_and_still_learns_how_the_node_is() {
+fn rate_limited_address_still_gets_readiness() {
     let cluster = Plan::nodes(1).with("requests_per_address", "20").start();
     let node = cluster.node(1);
     let mut client = node.resp();

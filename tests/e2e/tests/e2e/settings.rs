@@ -34,7 +34,7 @@ fn make_files(dir: &Path) -> impl Fn(&str) -> String + use<> {
 }
 
 #[test]
-fn config_check_refuses_the_files_that_the_server_refuses_in_the_same_words() {
+fn config_check_reports_same_errors_as_server() {
     let mut cluster = Plan::nodes(1).prepare();
     let path = make_files(cluster.scratch());
     let flags = FILES.map(|(setting, file)| {
@@ -58,7 +58,7 @@ fn config_check_refuses_the_files_that_the_server_refuses_in_the_same_words() {
 }
 
 #[test]
-fn config_check_examines_the_audit_log_and_data_paths_without_writing() {
+fn config_check_validates_paths_without_writing() {
     let dir = tempfile::tempdir().unwrap();
     let check = |flag, name| {
         run_with(&["config", "check", flag, dir.path().join(name).to_str().unwrap()], &[], "").0
@@ -74,7 +74,7 @@ fn config_check_examines_the_audit_log_and_data_paths_without_writing() {
 }
 
 #[test]
-fn every_file_works_with_a_bom_and_crlf_in_utf8_and_utf16() {
+fn files_accept_bom_crlf_and_utf16() {
     let encodings: [fn(String) -> Vec<u8>; 2] =
         [String::into_bytes, |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect()];
     for encode in encodings {
@@ -104,13 +104,13 @@ fn every_file_works_with_a_bom_and_crlf_in_utf8_and_utf16() {
 }
 
 #[test]
-fn an_empty_token_file_is_named_as_the_cause() {
+fn empty_token_file_reported_as_cause() {
     let (code, text) = run_with(&["token", "show", "/dev/null"], &[], "");
     assert!(code != 0 && text.contains("/dev/null is empty"), "{text}");
 }
 
 #[test]
-fn three_nodes_on_one_machine_start_without_resp_and_peer_ports() {
+fn colocated_nodes_start_without_resp_and_peer_ports() {
     let mut cluster = Plan::nodes(3).prepare();
     // A loopback address of this test's own, so that nobody else has the default ports.
     let [high, low] = cluster.node(1).ports().grpc.to_be_bytes();
@@ -144,7 +144,7 @@ fn three_nodes_on_one_machine_start_without_resp_and_peer_ports() {
 }
 
 #[test]
-fn dev_gives_each_node_its_own_legacy_json_port() {
+fn dev_assigns_distinct_legacy_json_ports() {
     let block = PortBlock::take();
     let first = block.of(1).resp;
     let secret = tempfile::NamedTempFile::new().unwrap();

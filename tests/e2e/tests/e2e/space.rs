@@ -60,7 +60,7 @@ fn flush(client: &mut Resp) {
 }
 
 #[test]
-fn flushing_gives_the_room_back_whether_or_not_the_leader_is_full() {
+fn flush_reclaims_space_even_with_full_leader() {
     for limited in [&[1, 2, 3][..], &FOLLOWERS] {
         on_all_keyspaces(|keyspace| {
             let cluster = start(keyspace, limited, DISK);
@@ -75,7 +75,7 @@ fn flushing_gives_the_room_back_whether_or_not_the_leader_is_full() {
 }
 
 #[test]
-fn expiring_values_pass_through_a_disk_that_cannot_hold_them_all() {
+fn expiring_values_cycle_through_small_disk() {
     on_all_keyspaces(|keyspace| {
         let cluster = start(keyspace, &[1, 2, 3], DISK);
         store(&mut cluster.node(LEADER).resp(), "", 300, &[b"PX", b"500"]);
@@ -83,7 +83,7 @@ fn expiring_values_pass_through_a_disk_that_cannot_hold_them_all() {
 }
 
 #[test]
-fn the_only_full_replica_serves_again_after_a_flush() {
+fn only_full_replica_serves_again_after_flush() {
     on_all_keyspaces(|keyspace| {
         let mut cluster = start(keyspace, &[3], DISK);
         let mut client = cluster.node(2).resp();
@@ -130,7 +130,7 @@ fn bytes_in(path: &Path) -> u64 {
 }
 
 #[test]
-fn an_empty_cluster_takes_less_than_200_mb_also_after_restarts() {
+fn empty_cluster_under_200_mb_across_restarts() {
     let mut cluster = Plan::nodes(3).with("segment_size", "64MiB").start();
     for _ in 0..2 {
         // Sleep, because spares are allocated one per second.

@@ -47,7 +47,7 @@ fn bulk(text: &str) -> Answer {
 }
 
 #[test]
-fn a_replaced_default_serves_open_connections_with_higher_versions_and_survives_a_restart() {
+fn replaced_default_keeps_connections_and_survives_restart() {
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
@@ -115,7 +115,7 @@ fn a_replaced_default_serves_open_connections_with_higher_versions_and_survives_
 }
 
 #[test]
-fn an_eventual_keyspace_is_copied_with_its_expiry_and_a_gateway_knows_of_encryption() {
+fn eventual_copy_keeps_ttls_and_gateway_reports_encryption() {
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     let plan = Plan::nodes(3).with("default_mode", "eventual");
@@ -144,7 +144,7 @@ fn an_eventual_keyspace_is_copied_with_its_expiry_and_a_gateway_knows_of_encrypt
 }
 
 #[test]
-fn a_write_that_races_with_a_restore_into_an_empty_keyspace_is_never_lost() {
+fn write_racing_restore_into_empty_keyspace_survives() {
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     let cluster = Cluster::start();

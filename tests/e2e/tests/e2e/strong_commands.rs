@@ -58,7 +58,7 @@ fn every_node_goes_on_where_another_one_stopped() {
 }
 
 #[test]
-fn a_transaction_fails_if_another_node_changed_what_it_watches() {
+fn transaction_aborts_on_remote_change_to_watched_key() {
     let cluster = Cluster::start();
     let mut one = cluster.node(1).resp();
     let mut two = cluster.node(2).resp();
@@ -77,7 +77,7 @@ fn a_transaction_fails_if_another_node_changed_what_it_watches() {
 }
 
 #[test]
-fn increments_of_many_clients_on_all_nodes_are_all_different() {
+fn concurrent_increments_return_unique_values() {
     const EACH: i64 = 100;
     let cluster = Cluster::start();
     let clients = [1, 2, 3, 1, 2, 3].map(|id| {
@@ -115,7 +115,7 @@ fn a_pipeline_takes_effect_in_its_order() {
 }
 
 #[test]
-fn the_mode_of_the_default_keyspace_is_fixed_at_birth() {
+fn default_keyspace_mode_fixed_at_bootstrap() {
     let mut cluster = Plan::nodes(1).with("default_mode", "eventual").start();
     let refused = cluster.node(1).resp().say(&["INCR", "n"]);
     assert!(refused.error().is_some_and(|text| text.starts_with("NOTSTRONG ")), "{refused:?}");

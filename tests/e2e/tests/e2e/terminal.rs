@@ -46,7 +46,7 @@ impl Terminal {
 }
 
 #[test]
-fn stored_controls_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
+fn control_characters_escaped_on_tty_but_not_pipe() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
     let value = [HOSTILE.as_bytes(), "\né".as_bytes(), b"\xff"].concat();
@@ -90,7 +90,7 @@ fn the_text_log_escapes_controls_and_newlines() {
 }
 
 #[test]
-fn endless_input_is_refused_at_a_named_limit_within_512_mib() {
+fn endless_input_rejected_within_512_mib() {
     let cluster = Plan::nodes(1).start();
     let mut wrong = Vec::new();
     for line in [
@@ -122,7 +122,7 @@ fn endless_input_is_refused_at_a_named_limit_within_512_mib() {
 }
 
 #[test]
-fn set_stores_standard_input_up_to_the_limit_and_names_the_limit_beyond() {
+fn set_stores_stdin_up_to_reported_limit() {
     let cluster = Plan::nodes(1).with("max_value", "4096").start();
     let at = format!("--endpoint={}", endpoint(cluster.node(1)));
     let set = |len| run_with(&["set", "k", "-", &at, "--timeout=30s"], &[], &"x".repeat(len));
@@ -146,7 +146,7 @@ fn the_help_command_prints_what_the_flag_does() {
 }
 
 #[test]
-fn top_fits_80_columns_and_restores_the_terminal_however_it_quits() {
+fn top_fits_80_columns_and_always_restores_terminal() {
     let cluster = Plan::nodes(1).with("name", &format!("{}-7", "long".repeat(12))).start();
     let line = r#"stty -g; sh -c 'echo $$; exec "$KVORUM" top'; echo "exit $?"; stty -g"#;
     for keys in [Some("xq"), Some("\x03"), None] {

@@ -138,7 +138,7 @@ fn every_client_reaches_a_cluster_with_certificates() {
 }
 
 #[test]
-fn who_does_not_speak_tls_is_told_so_or_sent_away() {
+fn plaintext_clients_get_error_or_disconnect() {
     let (cluster, _certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
     let answer = Resp::connect(ports.resp).unwrap().say(&["PING"]);
@@ -158,7 +158,7 @@ fn who_does_not_speak_tls_is_told_so_or_sent_away() {
 }
 
 #[test]
-fn a_tls_client_names_a_plaintext_port_and_a_rejected_certificate() {
+fn client_reports_plaintext_port_and_rejected_certificate() {
     let plain = Plan::nodes(1).start();
     let (secure, certs) = secure_cluster(1);
     let told = text(&ask(&plain, &certs, "put", &["k", "v", "--timeout", "5s"]).stderr);
@@ -193,7 +193,7 @@ fn healthcheck_works_with_wildcard_certificates() {
 }
 
 #[test]
-fn certificates_of_users_and_of_nobody_do_not_open_the_ports_of_nodes() {
+fn peer_ports_require_node_certificate() {
     let (cluster, certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
     assert!(!curl(&certs, ports.peer, "/", &[]).status.success());
@@ -222,7 +222,7 @@ fn certificates_of_users_and_of_nobody_do_not_open_the_ports_of_nodes() {
 }
 
 #[test]
-fn a_node_of_another_authority_or_with_an_expired_certificate_is_refused() {
+fn rejects_node_with_foreign_or_expired_certificate() {
     let mut cluster = Plan::nodes(3).prepare();
     let certs = Certs::new(cluster.scratch().join("certs"));
     let others = Certs::new(cluster.scratch().join("others"));
@@ -309,7 +309,7 @@ fn shown_end(certs: &Certs, port: u16) -> Option<String> {
 }
 
 #[test]
-fn a_certificate_that_changes_is_served_at_once_and_no_connection_is_lost() {
+fn certificate_reloads_without_dropping_connections() {
     let (cluster, certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
     let mut session = Session::open(&certs, ports.resp);
@@ -341,7 +341,7 @@ fn a_certificate_that_changes_is_served_at_once_and_no_connection_is_lost() {
 }
 
 #[test]
-fn a_second_authority_takes_over_while_the_nodes_run() {
+fn ca_rotates_while_nodes_run() {
     let (mut cluster, certs) = secure_cluster(3);
     let next = Certs::new(cluster.scratch().join("next"));
     let both = [certs.file("ca.crt"), next.file("ca.crt")].map(|path| fs::read(path).unwrap());
@@ -389,7 +389,7 @@ fn listen_in(port: u16, said: &Arc<Mutex<Vec<Vec<u8>>>>) -> u16 {
 }
 
 #[test]
-fn without_tls_nodes_know_each_other_by_their_secret_and_a_recording_proves_nothing() {
+fn cluster_secret_authenticates_plaintext_peers_and_resists_replay() {
     let mut cluster = Plan::nodes(3).with("cluster_secret", "a secret of three nodes").prepare();
     let ports = cluster.node(2).ports();
     let said = Arc::new(Mutex::new(Vec::new()));
@@ -418,7 +418,7 @@ fn without_tls_nodes_know_each_other_by_their_secret_and_a_recording_proves_noth
 }
 
 #[test]
-fn a_wrong_cluster_secret_fails_a_join_and_shows_in_the_status_but_a_rotation_does_not() {
+fn wrong_cluster_secret_fails_join_but_rotation_works() {
     const OLD: &str = "the secret of the cluster";
     const NEW: &str = "the secret of somebody else";
     let mut cluster = Plan::nodes(2).with("cluster_secret", OLD).prepare();

@@ -95,7 +95,7 @@ fn await_user(node: &Node, user: &str) {
 }
 
 #[test]
-fn a_change_reaches_open_connections_gateways_and_nodes_that_were_down_or_join() {
+fn change_reaches_connections_gateways_and_late_nodes() {
     let mut cluster = start();
     let mut gateway = cluster.gateway(2);
     for (name, value) in SETTINGS {
@@ -146,7 +146,7 @@ fn a_change_reaches_open_connections_gateways_and_nodes_that_were_down_or_join()
 }
 
 #[test]
-fn without_a_quorum_logins_work_and_the_file_lets_an_operator_in() {
+fn logins_and_file_fallback_work_without_quorum() {
     let mut cluster = start();
     let backup = fs::read(file(cluster.node(1))).unwrap();
     administer(cluster.node(1), "DELETE", "/v1/users/bob", &Value::Null);
@@ -193,7 +193,7 @@ fn concurrent_changes_through_all_nodes_are_all_kept() {
 }
 
 #[test]
-fn a_node_without_its_cluster_does_not_trust_its_file_and_says_what_it_waits_for() {
+fn unjoined_node_distrusts_file_and_reports_awaited_peers() {
     let mut cluster = prepare();
     cluster.node_mut(1).start();
     let node = cluster.node(1);
@@ -208,7 +208,7 @@ fn a_node_without_its_cluster_does_not_trust_its_file_and_says_what_it_waits_for
 }
 
 #[test]
-fn a_node_that_cannot_confirm_its_users_refuses_clients_until_it_can() {
+fn node_rejects_clients_until_users_confirmed() {
     let mut cluster = prepare();
     cluster.node_mut(1).set("users_max_staleness", "5s");
     cluster.nodes_mut().iter_mut().for_each(Node::start);
@@ -255,7 +255,7 @@ fn a_node_that_cannot_confirm_its_users_refuses_clients_until_it_can() {
 }
 
 #[test]
-fn a_throttled_client_is_told_so_even_if_the_password_is_cached() {
+fn throttle_reported_despite_cached_password() {
     let cluster = start();
     assert!(accepts(cluster.node(1), "ann", "old"));
     let mut resp = cluster.node(1).resp();
@@ -269,7 +269,7 @@ fn a_throttled_client_is_told_so_even_if_the_password_is_cached() {
 }
 
 #[test]
-fn an_emptied_file_is_reported_and_removes_nobody_also_after_a_restart_or_a_change() {
+fn emptied_file_is_reported_and_removes_nobody() {
     let mut cluster = start();
     await_user(cluster.node(1), "ann");
     fs::write(file(cluster.node(1)), "").unwrap();

@@ -74,7 +74,7 @@ fn await_status(cluster: &Cluster, token: &str, key: &str, status: u16) {
 }
 
 #[test]
-fn a_change_through_any_node_is_in_force_on_all_and_fails_clearly_without_a_quorum() {
+fn change_applies_cluster_wide_and_requires_quorum() {
     let mut cluster = start(3);
     let root = |node, line: &str| succeed(as_root(&cluster, node, line, "secret of ann"));
     root(2, "role add shop --prefix cart: --allow read,write");
@@ -122,7 +122,7 @@ fn a_change_through_any_node_is_in_force_on_all_and_fails_clearly_without_a_quor
 }
 
 #[test]
-fn a_revocation_without_a_users_file_reaches_the_cluster_and_is_final() {
+fn revocation_without_users_file_propagates_and_is_final() {
     let cluster = start(1);
     let directory = cluster.scratch();
     let root = |line: &str| succeed(as_root(&cluster, 1, line, "pw"));
@@ -171,7 +171,7 @@ fn a_revocation_without_a_users_file_reaches_the_cluster_and_is_final() {
 }
 
 #[test]
-fn the_certificate_of_a_removed_user_does_not_pass_to_a_new_user_of_that_name() {
+fn recreated_user_does_not_inherit_certificate() {
     let mut cluster = Plan::nodes(1).with("auth", "required").prepare();
     let directory = cluster.scratch().to_owned();
     let local = |line: &str| succeed(run(&directory, line, &[], ""));
@@ -267,7 +267,7 @@ fn the_certificate_of_a_removed_user_does_not_pass_to_a_new_user_of_that_name() 
 }
 
 #[test]
-fn flags_beat_the_environment_and_no_stray_file_is_made_while_a_cluster_is_configured() {
+fn flags_override_environment_without_creating_stray_file() {
     let cluster = Plan::nodes(1).start();
     let directory = cluster.scratch();
     let endpoint = cluster.node(1).endpoint();

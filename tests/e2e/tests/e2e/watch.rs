@@ -169,7 +169,7 @@ fn changes_arrive_in_commit_order_with_transactions_whole() {
 }
 
 #[test]
-fn a_watch_needs_a_strong_keyspace_and_a_cursor_of_its_own() {
+fn requires_strong_keyspace_and_matching_cursor() {
     let cluster = Plan::nodes(1).start();
     let within = |name: &str| Options { keyspace: name.into(), ..options(cluster.nodes()) };
     cluster.cli(1, &["keyspace", "create", "cache", "--mode=eventual"]);
@@ -191,7 +191,7 @@ fn a_watch_needs_a_strong_keyspace_and_a_cursor_of_its_own() {
 }
 
 #[test]
-fn an_initial_state_taken_under_writes_continues_without_a_gap() {
+fn initial_state_under_writes_continues_without_gap() {
     let cluster = Plan::nodes(1).layout(Layout::Sharded).start();
     let node = cluster.node(1);
     let mut expected = Counters::from_iter((0..3000).map(|n| (format!("n-{n}"), 1)));
@@ -214,7 +214,7 @@ fn an_initial_state_taken_under_writes_continues_without_a_gap() {
 }
 
 #[test]
-fn a_cursor_survives_a_failover_a_move_a_split_and_a_restart() {
+fn cursor_survives_failover_move_split_and_restart() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     let mut gateway = cluster.gateway(2);
     gateway.start();
@@ -251,7 +251,7 @@ fn a_cursor_survives_a_failover_a_move_a_split_and_a_restart() {
 }
 
 #[test]
-fn a_key_is_watched_while_other_partitions_are_down() {
+fn key_watch_works_with_other_partitions_down() {
     let mut cluster = Plan::nodes(3).start();
     cluster.cli(1, &["keyspace", "create", "solo", "--partitions=4", "--replication-factor=1"]);
     let solo = Options { keyspace: "solo".into(), ..options([cluster.node(1)]) };
@@ -292,7 +292,7 @@ fn a_slow_watcher_delays_nobody_and_catches_up() {
 }
 
 #[test]
-fn more_watches_than_a_connection_has_streams_leave_room_for_requests() {
+fn watches_beyond_stream_limit_do_not_starve_requests() {
     let cluster = Plan::nodes(1).start();
     Runtime::new().unwrap().block_on(async {
         let client = Client::new(options(cluster.nodes())).unwrap();
@@ -345,7 +345,7 @@ fn a_cursor_older_than_the_history_is_refused() {
 }
 
 #[test]
-fn permissions_filter_a_watch_and_end_it_when_they_are_revoked() {
+fn permissions_filter_events_and_revocation_ends_stream() {
     let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
     let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);
     let mut cluster = plan.with("cluster_secret", secret).prepare();
@@ -419,7 +419,7 @@ fn event_stream(
 }
 
 #[test]
-fn server_sent_events_resume_by_their_id_and_end_at_shutdown() {
+fn sse_resumes_by_id_and_ends_at_shutdown() {
     let mut cluster = Plan::nodes(1).start();
     let data = |message: &BTreeMap<_, String>| message["data"].parse::<Value>().unwrap();
     let mut stream = event_stream(cluster.node(1), "prefix=k", "");
@@ -442,7 +442,7 @@ fn server_sent_events_resume_by_their_id_and_end_at_shutdown() {
 }
 
 #[test]
-fn the_cli_prints_one_line_per_event_and_exits_when_its_pipe_closes() {
+fn cli_prints_event_lines_until_pipe_closes() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
     let watch = |arguments: &[&str]| {
@@ -470,7 +470,7 @@ fn the_cli_prints_one_line_per_event_and_exits_when_its_pipe_closes() {
 }
 
 #[test]
-fn an_event_source_is_told_to_retry_while_the_node_does_not_serve() {
+fn event_source_gets_retry_while_node_not_serving() {
     let mut cluster = Plan::nodes(3).prepare();
     let node = cluster.node_mut(1);
     node.start();
@@ -485,7 +485,7 @@ fn an_event_source_is_told_to_retry_while_the_node_does_not_serve() {
 }
 
 #[test]
-fn an_event_source_gets_no_status_at_the_connection_limit() {
+fn event_source_gets_no_status_at_connection_limit() {
     let plan = Plan::nodes(1).with("max_connections", "4");
     let cluster = plan.with("max_connections_per_address", "4").start();
     let port = cluster.node(1).ports().http;

@@ -27,7 +27,7 @@ fn post(port: u16, path: &str, headers: &[(&str, &str)], body: &Value) -> http::
 }
 
 #[test]
-fn rest_is_served_over_http2_and_no_other_port_reports_success() {
+fn rest_over_http2_succeeds_only_on_http_port() {
     let cluster = Plan::nodes(1).start();
     let ports = cluster.node(1).ports();
     let url = |port| format!("http://127.0.0.1:{port}{KEYSPACE}/keys/a/b");
@@ -83,7 +83,7 @@ fn http2_is_negotiated_by_alpn() {
 }
 
 #[test]
-fn an_atomic_transaction_is_rolled_back_when_a_step_fails() {
+fn atomic_transaction_rolls_back_on_failed_step() {
     let cluster = Cluster::start();
     let rpc = cluster.node(1).rpc();
     rpc.put("{t}word", "abc").unwrap();
@@ -119,7 +119,7 @@ fn an_atomic_transaction_is_rolled_back_when_a_step_fails() {
 }
 
 #[test]
-fn a_repeated_write_with_a_list_of_etags_is_answered_as_before() {
+fn retried_write_with_etag_list_gets_same_response() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
     let [old, now] = ["1", "2"].map(|value| node.rpc().put("k", value).unwrap().version);
@@ -136,7 +136,7 @@ fn a_repeated_write_with_a_list_of_etags_is_answered_as_before() {
 
 /// Where no cgroup can be made, the peak is still checked.
 #[test]
-fn oversized_requests_and_responses_are_handled_within_512_mib() {
+fn oversized_requests_and_responses_stay_within_512_mib() {
     let group = MemoryGroup::new();
     let mut cluster = Plan::nodes(1).prepare();
     if let Some(group) = &group {

@@ -55,7 +55,7 @@ fn resp_ports(nodes: &[&Node]) -> Vec<u16> {
 }
 
 #[test]
-fn with_a_region_cut_off_local_quorums_and_the_majority_go_on() {
+fn local_quorums_and_majority_survive_region_isolation() {
     // The last host is the gateway's.
     let Some(network) = network(&["eu", "eu", "eu", "us", "us", "ap", "eu"], 80) else { return };
     let cluster = network.start(Plan::nodes(6));
@@ -117,7 +117,7 @@ fn with_a_region_cut_off_local_quorums_and_the_majority_go_on() {
 }
 
 #[test]
-fn at_150_ms_a_cluster_bootstraps_grows_and_fails_over() {
+fn bootstrap_growth_and_failover_at_150_ms() {
     let Some(network) = network(&["eu", "us", "ap", "us"], 150) else { return };
     let mut cluster = network.start(Plan::nodes(3));
     administer(&cluster, "keyspace alter default --leader-region eu");

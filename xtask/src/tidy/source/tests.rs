@@ -19,14 +19,14 @@ fn comments_and_literals_are_not_code() {
 }
 
 #[test]
-fn raw_strings_end_at_their_own_hashes_and_raw_identifiers_are_code() {
+fn distinguishes_raw_strings_from_raw_identifiers() {
     assert_eq!(code_of("r#\"a \" b\"# x").trim(), "x");
     assert_eq!(code_of("br\"\\\" x").replace(' ', ""), "bx");
     assert_eq!(code_of("r#type x"), "r#type x");
 }
 
 #[test]
-fn lifetimes_are_code_and_quotes_in_characters_do_not_begin_strings() {
+fn lifetimes_and_quote_chars_do_not_start_strings() {
     assert_eq!(code_of("fn f<'a>(x: &'a str) {}"), "fn f<'a>(x: &'a str) {}");
     assert_eq!(code_of("'\"' x").trim(), "x");
     assert_eq!(code_of("'\\'' x").trim(), "x");
@@ -41,7 +41,7 @@ fn a_test_module_ends_at_its_closing_brace() {
 }
 
 #[test]
-fn a_test_module_in_its_own_file_is_one_line_here_and_wholly_a_test_there() {
+fn out_of_line_test_modules_are_recognized() {
     let source = Source::parse("a.rs", "#[cfg(test)]\nmod tests;\nfn b() {}");
     assert!(source.is_test(2));
     assert!(!source.is_test(3));

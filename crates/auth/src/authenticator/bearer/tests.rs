@@ -30,7 +30,7 @@ async fn edit(world: &World, text: &str) {
 }
 
 #[tokio::test]
-async fn a_token_of_the_json_port_does_not_pass_to_a_new_user_of_its_name() {
+async fn recreated_user_does_not_inherit_legacy_token() {
     let world = World::new();
     let key = EncodingKey::from_secret(SECRET).unwrap();
     let claims = json!({ "username": "ann" });
@@ -45,7 +45,7 @@ async fn a_token_of_the_json_port_does_not_pass_to_a_new_user_of_its_name() {
 }
 
 #[tokio::test]
-async fn deleting_a_user_from_the_file_revokes_its_tokens_with_roles_until_that_is_undone() {
+async fn file_deletion_revokes_role_tokens_until_undone() {
     let world = World::new();
     let token = json!({ "sub": "nobody", "nbf": now_s(), "roles": ["admin"] });
     let whole = std::fs::read_to_string(world.file()).unwrap();
@@ -60,7 +60,7 @@ async fn deleting_a_user_from_the_file_revokes_its_tokens_with_roles_until_that_
 }
 
 #[tokio::test]
-async fn a_user_that_replaces_another_in_one_edit_does_not_get_its_tokens() {
+async fn replacing_user_in_one_edit_revokes_tokens() {
     let world = World::new();
     let token = json!({ "sub": "nobody", "nbf": now_s() - 10 });
     let text = std::fs::read_to_string(world.file()).unwrap();
@@ -71,7 +71,7 @@ async fn a_user_that_replaces_another_in_one_edit_does_not_get_its_tokens() {
 }
 
 #[tokio::test]
-async fn a_revocation_covers_an_issuer_whose_clock_is_ahead() {
+async fn revocation_covers_issuer_with_clock_ahead() {
     let world = World::new();
     let ahead = json!({ "sub": "ann", "iat": now_s() + LEEWAY_S });
     assert!(accepts(&world, ahead.clone()).await);
@@ -80,8 +80,7 @@ async fn a_revocation_covers_an_issuer_whose_clock_is_ahead() {
 }
 
 #[tokio::test]
-async fn a_removal_covers_an_offline_token_from_a_clock_that_is_ahead_but_no_new_one_of_the_cluster()
- {
+async fn removal_revokes_skewed_offline_tokens_not_new_ones() {
     let world = World::new();
     let ahead = json!({ "sub": "ann", "nbf": now_s() + LEEWAY_S });
     assert!(accepts(&world, ahead.clone()).await);
@@ -98,13 +97,13 @@ async fn a_removal_covers_an_offline_token_from_a_clock_that_is_ahead_but_no_new
 }
 
 #[tokio::test]
-async fn a_token_from_further_in_the_future_than_clocks_may_differ_is_refused() {
+async fn future_token_beyond_leeway_is_rejected() {
     let world = World::new();
     assert!(!accepts(&world, json!({ "sub": "ann", "iat": now_s() + 5 * LEEWAY_S })).await);
 }
 
 #[tokio::test]
-async fn a_revocation_on_a_node_whose_clock_is_behind_covers_the_clusters_tokens() {
+async fn revocation_with_lagging_clock_covers_cluster_tokens() {
     let world = World::new();
     let text = std::fs::read_to_string(world.file()).unwrap();
     let (token, _) = world.authenticator.issue_token(&admin(), "ann", 600).await.unwrap();

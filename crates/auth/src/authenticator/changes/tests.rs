@@ -105,7 +105,7 @@ async fn roles_in_force(world: &World) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_does_not_bring_back_a_role_from_a_stale_file() {
+async fn grant_restores_no_role_from_stale_file() {
     let (world, register) = in_cluster().await;
     register.0.lock().unwrap().set_roles(&["ann"]);
     apply(&world, "admin", grant("elsewhere")).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_grant_does_not_bring_back_a_role_from_a_stale_file() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copying_a_change_to_the_file_does_not_undo_a_later_one() {
+async fn write_back_does_not_undo_later_change() {
     let (world, register) = in_cluster().await;
     register.0.lock().unwrap().next_roles = Some(&[]);
     apply(&world, "admin", grant("admin")).await.unwrap();
@@ -166,7 +166,7 @@ async fn merge(node: &Authenticator) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_in_the_file_undoes_no_later_change_after_a_crash_or_on_a_node_that_shares_it() {
+async fn write_back_not_replayed_by_restart_or_sharer() {
     let changes: [fn(&mut Editor); 4] = [
         |editor| editor.set_roles("ann", &["admin".to_owned()]).unwrap(),
         |editor| editor.set_disabled("nobody", false).unwrap(),
@@ -255,7 +255,7 @@ fn committed(register: &Register) -> Entries {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_machine_takes_a_copy_for_no_edit_but_applies_the_edits_after_it() {
+async fn remote_node_skips_write_back_applies_later_edits() {
     let cases = [(NodeId::new(2), SEALING_LEVEL), (None, SEALING_LEVEL), (None, SEALING_LEVEL - 1)];
     for (id, level) in cases {
         let (world, register) = at_level(level).await;
@@ -282,7 +282,7 @@ async fn another_machine_takes_a_copy_for_no_edit_but_applies_the_edits_after_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_overwrites_that_of_another_machine_does_not_undo_its_change() {
+async fn overwritten_write_back_does_not_undo_change() {
     let (world, register) = in_cluster().await;
     let mount = Mount::new(&world, &register, NodeId::new(2)).await;
     let revoke = UsersChange::RevokeRoles("ann".to_owned(), vec!["metrics".to_owned()]);
@@ -297,7 +297,7 @@ async fn a_copy_that_overwrites_that_of_another_machine_does_not_undo_its_change
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_copy_is_made_while_an_old_node_with_another_file_could_take_it_for_an_edit() {
+async fn no_write_back_while_old_node_could_misread() {
     let (world, register) = at_level(SEALING_LEVEL - 1).await;
     let mount = Mount::new(&world, &register, NodeId::new(2)).await;
     apply(&world, "admin", grant("admin")).await.unwrap();
@@ -319,7 +319,7 @@ async fn the_mark_of_another_cluster_hides_no_edit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_role_with_acl_rules_from_a_file_grants_nothing_until_every_node_enforces_them() {
+async fn acl_role_grants_nothing_below_feature_level() {
     const ROLE: &str = "\n[users.app]\nroles = ['acl:app']\n[roles.'acl:app']\ngrants = [\
         { keyspaces = '@acl', prefix = '&* +subscribe', verbs = [] },\
         { keyspaces = '@channels', verbs = ['read'] }]\n";
@@ -345,8 +345,7 @@ async fn a_role_with_acl_rules_from_a_file_grants_nothing_until_every_node_enfor
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_edit_of_the_file_adds_no_control_character_to_a_grant_and_a_stored_one_stays_readable()
-{
+async fn grant_control_characters_rejected_unless_already_stored() {
     let world = World::new();
     let text = std::fs::read_to_string(world.file()).unwrap();
     let text = text.replace("prefix = \"ann:\"", "prefix = \"\\u001b[2J\"");
@@ -374,7 +373,7 @@ async fn nobody_removes_the_last_administrator() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_user_deleted_from_the_file_keeps_its_tokens_only_if_that_edit_is_undone() {
+async fn deleted_user_regains_tokens_only_on_undo() {
     let (world, _register) = in_cluster().await;
     let nbf = UNIX_EPOCH.elapsed().unwrap().as_secs() - 10;
     let token = Claims { sub: "nobody".to_owned(), nbf, ..Claims::default() };

@@ -31,7 +31,7 @@ fn joined(seed: &mut Bootstrap, log_id: u128) -> Bootstrap {
 }
 
 #[test]
-fn a_joined_node_rebuilds_only_with_another_log_and_restarts_from_its_record() {
+fn joined_node_rebuilds_only_with_different_log() {
     for (log_id, rebuilding) in [(4, false), (44, true)] {
         let node = joined(&mut cluster()[0], log_id);
         assert_eq!(node.membership().unwrap().rebuilding, rebuilding);
@@ -42,7 +42,7 @@ fn a_joined_node_rebuilds_only_with_another_log_and_restarts_from_its_record() {
 }
 
 #[test]
-fn a_member_that_missed_a_join_and_a_blank_node_wait_for_the_metadata() {
+fn lagging_member_and_blank_node_await_metadata() {
     let mut all = cluster();
     let full = hello(&joined(&mut all[0], 4), 2);
     for node in [&mut all[1], &mut bootstrap(2, 3)] {
@@ -57,7 +57,7 @@ fn a_member_that_missed_a_join_and_a_blank_node_wait_for_the_metadata() {
 }
 
 #[test]
-fn a_repeated_join_gets_the_same_id_until_that_is_removed() {
+fn join_is_idempotent_until_node_is_removed() {
     let seed = &mut cluster()[0];
     let request = JoinRequest { cluster: "test".to_owned(), log_id: 4, ..JoinRequest::default() };
     assert_eq!(seed.check_join(&request, NOW), Ok(None));
@@ -71,7 +71,7 @@ fn a_repeated_join_gets_the_same_id_until_that_is_removed() {
 }
 
 #[test]
-fn a_log_that_a_recovery_left_out_stops_and_cannot_harm_the_survivors() {
+fn log_excluded_by_recovery_cannot_harm_survivors() {
     let [mut first, mut second, mut old]: [Bootstrap; 3] = cluster().try_into().unwrap();
     first.adopt(&grown(RECOVERED, |metadata| {
         metadata.survivors = vec![(id(1), 1), (id(2), 2), (id(3), 33)];
@@ -104,7 +104,7 @@ fn separately_recovered_nodes_refuse_each_other() {
 }
 
 #[test]
-fn the_watermark_of_a_previous_node_at_an_address_causes_no_rebuild() {
+fn misaddressed_watermark_causes_no_rebuild() {
     let mut all = cluster();
     let misaddressed = hello(&all[0], 3);
     all[1].receive(&misaddressed, NOW).unwrap();
@@ -112,7 +112,7 @@ fn the_watermark_of_a_previous_node_at_an_address_causes_no_rebuild() {
 }
 
 #[test]
-fn a_node_that_is_not_a_member_yet_excludes_nobody() {
+fn joining_node_excludes_nobody() {
     let mut blank = Bootstrap::joining(bootstrap(4, 4).me, grown(RECOVERED, |_| {}), NOW);
     assert_eq!(kind(blank.receive(&hello(&cluster()[0], 4), NOW)), RefusalKind::Behind);
 }

@@ -24,7 +24,7 @@ fn restart(world: &mut World, metadata: &Arc<Metadata>) {
 }
 
 #[test]
-fn an_image_that_has_outgrown_its_watermark_rebuilds_once() {
+fn image_restarted_past_its_watermark_rebuilds_once() {
     for (cold, restarts, asks) in [(false, 2, true), (true, 2, false), (true, 50, true)] {
         let (mut world, metadata, image) = imaged(SEALING_LEVEL, cold);
         world.disks[0] = image;
@@ -46,7 +46,7 @@ fn an_image_that_has_outgrown_its_watermark_rebuilds_once() {
 }
 
 #[test]
-fn no_crash_during_the_first_hellos_loses_the_evidence() {
+fn rollback_evidence_survives_crash_during_first_hellos() {
     const STEPS: u32 = 6;
     let loses_evidence = |schedule: &u32| {
         let (mut world, metadata, image) = imaged(SEALING_LEVEL, false);
@@ -78,7 +78,7 @@ fn no_crash_during_the_first_hellos_loses_the_evidence() {
 }
 
 #[test]
-fn a_witness_follows_an_intact_disk_from_its_second_hello_on() {
+fn witness_tracks_intact_disk_from_second_hello() {
     let (mut world, metadata, _) = imaged(SEALING_LEVEL, true);
     restart(&mut world, &metadata);
     let nonce = world.nonces;
@@ -90,7 +90,7 @@ fn a_witness_follows_an_intact_disk_from_its_second_hello_on() {
 }
 
 #[test]
-fn restarts_on_an_intact_disk_cause_no_rebuild_and_are_forgotten() {
+fn intact_disk_restarts_cause_no_rebuild() {
     let (mut world, metadata, _) = imaged(SEALING_LEVEL, true);
     (0..50).for_each(|_| restart(&mut world, &metadata));
     let format = |world: &World| world.disks[0].persisted.watermarks.as_ref().unwrap()[0];
@@ -109,7 +109,7 @@ fn an_earlier_feature_level_records_no_starts() {
 }
 
 #[test]
-fn a_new_process_and_a_lost_connection_are_persisted_at_once() {
+fn peer_restart_and_disconnect_persist_immediately() {
     let (mut world, metadata, _) = imaged(SEALING_LEVEL, false);
     world.carry_out(1, false);
     restart(&mut world, &metadata);

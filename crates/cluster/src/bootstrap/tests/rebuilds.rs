@@ -39,7 +39,7 @@ fn swap(world: &mut World, disk: Disk) -> Disk {
 }
 
 #[test]
-fn a_restart_resumes_the_rebuild_once_it_has_met_a_majority() {
+fn restart_resumes_rebuild_after_meeting_majority() {
     let (mut world, _) = mid_rebuild(SEALING_LEVEL);
     for _ in 0..2 {
         world.start(2);
@@ -54,7 +54,7 @@ fn a_restart_resumes_the_rebuild_once_it_has_met_a_majority() {
 }
 
 #[test]
-fn an_earlier_feature_level_keeps_its_formats_and_starts_over() {
+fn older_feature_level_keeps_formats_and_restarts_rebuild() {
     let (mut world, _) = mid_rebuild(SEALING_LEVEL - 1);
     assert_eq!(world.disks[2].persisted.membership.as_ref().unwrap()[0], 4);
     assert_eq!(world.disks[0].persisted.watermarks.as_ref().unwrap()[0], 1);
@@ -65,7 +65,7 @@ fn an_earlier_feature_level_keeps_its_formats_and_starts_over() {
 }
 
 #[test]
-fn an_image_from_earlier_in_the_rebuild_is_not_resumed() {
+fn earlier_mid_rebuild_image_is_not_resumed() {
     let (mut world, _) = mid_rebuild(SEALING_LEVEL);
     let image = world.disks[2].clone();
     world.disks[2].durable.0 += 10;
@@ -89,7 +89,7 @@ fn an_image_from_earlier_in_the_rebuild_is_not_resumed() {
 }
 
 #[test]
-fn a_rebuild_is_not_resumed_after_another_disk_has_served() {
+fn no_resume_after_another_disk_served() {
     let (mut world, original) = mid_rebuild(SEALING_LEVEL);
     let first = swap(&mut world, original);
     assert_eq!(decision(&mut world), Decision::Serve, "the complete log may come back");
@@ -105,7 +105,7 @@ fn a_rebuild_is_not_resumed_after_another_disk_has_served() {
 }
 
 #[test]
-fn an_original_disk_is_stale_until_its_replicas_have_logged_that() {
+fn original_disk_is_stale_until_replicas_log_it() {
     let (mut world, mut original) = mid_rebuild(SEALING_LEVEL);
     // Starts that met nobody have taken its start number above that of the other disk.
     original.start += 3;
@@ -132,7 +132,7 @@ fn an_original_disk_is_stale_until_its_replicas_have_logged_that() {
 }
 
 #[test]
-fn a_disk_that_has_finished_its_rebuild_unheard_is_not_stale() {
+fn unannounced_finished_rebuild_is_not_stale() {
     let (mut world, _) = mid_rebuild(SEALING_LEVEL);
     third(&mut world).rebuilt();
     world.carry_out(2, false);
@@ -154,7 +154,7 @@ fn corruption_during_a_rebuild_starts_it_over() {
 }
 
 #[test]
-fn no_disk_that_is_swapped_in_during_a_rebuild_reuses_a_start_number() {
+fn disk_swapped_mid_rebuild_reuses_no_start_number() {
     let (mut world, original) = mid_rebuild(SEALING_LEVEL);
     let mut used = BTreeSet::from([original.start, third(&mut world).start()]);
     let mut serve = |world: &mut World| {

@@ -5,7 +5,7 @@ use kvorum_core::{Access, Grant, Permissions, Verbs};
 use crate::testing::{Client, text};
 
 #[test]
-fn an_error_keeps_earlier_writes_and_a_limit_discards_them() {
+fn error_keeps_writes_but_limit_discards_them() {
     let mut client = Client::default();
     let reply = client.eval("redis.call('rpush', 'l', 'a') redis.call('incr', 'l')");
     assert!(reply.starts_with("-WRONGTYPE"), "{reply}");
@@ -26,7 +26,7 @@ fn an_error_keeps_earlier_writes_and_a_limit_discards_them() {
 }
 
 #[test]
-fn a_script_reaches_only_the_keys_and_channels_of_its_user() {
+fn calls_obey_key_and_channel_permissions() {
     let mut client = Client::default();
     client.check(&[("SET secret 1", "OK"), ("RPUSH own:l ecret", "1")]);
     let verbs = Verbs::READ | Verbs::WRITE | Verbs::DELETE | Verbs::SCAN | Verbs::TXN;
@@ -54,7 +54,7 @@ fn a_script_reaches_only_the_keys_and_channels_of_its_user() {
 }
 
 #[test]
-fn in_a_sharded_keyspace_undeclared_keys_must_share_the_slot() {
+fn undeclared_keys_must_share_slot_when_sharded() {
     let mut client = Client::default();
     client.sharded = true;
     let mut run = |command: &str, key: &str| {

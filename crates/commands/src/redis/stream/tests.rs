@@ -232,7 +232,7 @@ fn commands_that_change_nothing_write_nothing() {
 }
 
 #[test]
-fn names_that_look_like_the_keyword_are_not_keys() {
+fn keys_parse_despite_names_matching_keywords() {
     for line in [
         "XREAD COUNT 1 STREAMS streams k 0 0",
         "XREADGROUP GROUP streams streams STREAMS streams k > >",

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bits_are_counted_and_found_as_one_by_one() {
+    fn count_and_find_match_naive_scan() {
         let bytes = [0b1010_1010, 0b1111_0000, 0b0000_1111];
         let set = |bit: usize| bytes[bit / 8] & (0x80 >> (bit % 8)) != 0;
         for start in 0..24 {

@@ -106,7 +106,7 @@ mod tests {
     use crate::testing::Client;
 
     #[test]
-    fn a_rename_that_exceeds_the_write_limit_keeps_its_source() {
+    fn rename_over_write_limit_keeps_source() {
         for command in ["RENAME", "RENAMENX"] {
             let mut client = Client::default();
             client.run("SET a value");

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_subsequence_is_common_and_no_other_is_longer() {
+    fn finds_longest_common_subsequence() {
         let texts: [&[u8]; 9] =
             [b"", b"a", b"b", b"ohmytext", b"mynewtext", b"aaaa", b"abcabba", b"cbabac", b"xaybzc"];
         for a in texts {

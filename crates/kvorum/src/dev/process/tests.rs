@@ -67,7 +67,7 @@ async fn a_killed_node_is_reported_and_started_again() {
 }
 
 #[tokio::test]
-async fn a_node_that_refuses_to_start_stays_down_and_its_last_words_are_told() {
+async fn startup_refusal_stays_down_and_reports_log_tail() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = start(plan(&directory, "echo the disk is not ours >&2; exit 78"));
     pid_of_next_start(&mut node).await;
@@ -84,7 +84,7 @@ async fn a_node_that_refuses_to_start_stays_down_and_its_last_words_are_told() {
 }
 
 #[tokio::test]
-async fn a_node_is_killed_on_purpose_stays_down_and_is_told_its_cuts_when_it_comes_back() {
+async fn killed_node_stays_down_and_restarts_with_cuts() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = start(plan(&directory, "read cuts; echo $cuts; read cuts; exit 78"));
     let first = pid_of_next_start(&mut node).await;
@@ -111,7 +111,7 @@ async fn a_node_is_killed_on_purpose_stays_down_and_is_told_its_cuts_when_it_com
 }
 
 #[tokio::test]
-async fn a_node_that_will_not_stop_is_killed_when_timeout_ends() {
+async fn node_ignoring_stop_is_killed_after_timeout() {
     let directory = tempfile::tempdir().unwrap();
     let ready = directory.path().join("ready");
     let script =

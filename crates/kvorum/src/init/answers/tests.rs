@@ -24,7 +24,7 @@ fn loaded(answers: &Answers) -> Config {
 }
 
 #[test]
-fn nodes_on_one_machine_have_ports_of_their_own_and_find_each_other() {
+fn local_nodes_get_distinct_ports_and_peers() {
     let options = loaded(&answers(3, 2, None, false)).node_options();
     let ports = options.advertised;
     assert_eq!((ports.resp_port, ports.grpc_port, ports.http_port), (6380, 50052, 8002));
@@ -33,7 +33,7 @@ fn nodes_on_one_machine_have_ports_of_their_own_and_find_each_other() {
 }
 
 #[test]
-fn nodes_on_several_hosts_are_reached_by_their_names() {
+fn remote_nodes_are_addressed_by_host_name() {
     let hosts = ["db1", "db2", "fd00::3"];
     let options = loaded(&answers(3, 1, Some(&hosts), true)).node_options();
     assert_eq!((options.advertised.host.as_str(), options.advertised.grpc_port), ("db1", 50051));
@@ -50,7 +50,7 @@ fn a_node_alone_needs_no_peers() {
 }
 
 #[test]
-fn a_second_host_makes_no_authority_of_its_own() {
+fn second_host_creates_no_ca() {
     let hosts = ["db1", "db2"];
     let refused = |node, hosts: Option<&[&str]>| {
         answers(2, node, hosts, true).may_make_secrets(Path::new("secrets")).err()
@@ -70,7 +70,7 @@ fn each_node_has_one_host() {
 }
 
 #[test]
-fn the_steps_for_other_hosts_depend_on_whether_they_need_secrets() {
+fn steps_for_other_hosts_depend_on_security() {
     let hosts = ["db1", "fd00::2"];
     let steps = answers(2, 1, Some(&hosts), false).other_nodes(Path::new("secrets"), &[]);
     let other =

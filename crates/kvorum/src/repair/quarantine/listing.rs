@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lists_of_all_nodes_become_one_in_which_nothing_is_left_out() {
+    fn merges_node_pages_without_gaps() {
         let whole = merged(&[page(&[1, 4], None), page(&[2, 4], None)], 3);
         let expected = [(version(1), vec![1]), (version(2), vec![2]), (version(4), vec![1, 2])];
         assert_eq!(whole, (expected.to_vec(), None));

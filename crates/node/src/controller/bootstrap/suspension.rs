@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn knocks_suspend_a_secured_node_only_while_it_is_blank() {
+    fn knocks_suspend_secured_node_only_while_blank() {
         let standings = [Standing::Blank, Standing::Single, Standing::Clustered];
         let suspends =
             |is_secured| standings.map(|it| knock(&mut listening(is_secured), it, Mono(0)));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_single_node_of_any_age_is_suspended_until_the_knocks_end() {
+    fn unsecured_single_node_suspended_until_knocks_stop() {
         let mut suspension = listening(false);
         let now = Mono(0) + Duration::from_hours(48);
         suspension.update(Standing::Single, now);

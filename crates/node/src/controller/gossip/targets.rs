@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_answered_where_it_speaks_from_and_sought_where_it_says_it_is() {
+    fn replies_use_source_address_probes_use_advertised() {
         let targets = Rc::new(Targets::new(false));
         let node = NodeId::new(2).unwrap();
         let address = |text: &str| Some(text.parse::<SocketAddr>().unwrap());

@@ -84,7 +84,7 @@ fn assert_waits(spec: &Spec, state: &State, text: &str) {
 }
 
 #[test]
-fn a_new_node_gets_a_number_that_was_never_used_and_the_emptiest_zone() {
+fn new_node_gets_unused_id_and_emptiest_zone() {
     let mut spec = spec(4);
     let mut state = healthy(3);
     spec.zones = vec!["x".into(), "y".into()];
@@ -96,7 +96,7 @@ fn a_new_node_gets_a_number_that_was_never_used_and_the_emptiest_zone() {
 }
 
 #[test]
-fn nothing_is_scaled_or_restarted_without_a_metadata_quorum() {
+fn scaling_and_restarts_require_metadata_quorum() {
     let mut state = healthy(4);
     (state.cluster, state.revision, state.check) = (None, "b".into(), Check::Passed);
     state.nodes.iter_mut().for_each(|node| node.member = None);
@@ -106,7 +106,7 @@ fn nothing_is_scaled_or_restarted_without_a_metadata_quorum() {
 }
 
 #[test]
-fn a_scale_in_drains_stops_and_removes_one_node_after_the_other() {
+fn scale_in_removes_nodes_one_by_one() {
     let spec = spec(3);
     let mut state = healthy(5);
     assert_eq!(decide(&spec, &state), Step::Choose(5));
@@ -133,7 +133,7 @@ fn a_scale_in_drains_stops_and_removes_one_node_after_the_other() {
 }
 
 #[test]
-fn a_scale_in_waits_for_other_drains_and_for_nodes_that_are_down() {
+fn scale_in_waits_for_drains_and_down_nodes() {
     let mut state = healthy(5);
     set_member(&mut state, 1, "removing", false);
     assert_waits(&spec(3), &state, "the drain of node 1");
@@ -145,7 +145,7 @@ fn a_scale_in_waits_for_other_drains_and_for_nodes_that_are_down() {
 }
 
 #[test]
-fn a_scale_in_is_reversed_until_the_removal_is_committed() {
+fn scale_in_is_reversible_until_removal_commits() {
     let mut state = healthy(4);
     node(&mut state, 4).leaving = true;
     set_member(&mut state, 4, "draining", false);
@@ -157,7 +157,7 @@ fn a_scale_in_is_reversed_until_the_removal_is_committed() {
 }
 
 #[test]
-fn the_replication_factor_limits_a_scale_in_but_adds_no_node() {
+fn replication_factor_limits_scale_in_only() {
     assert_eq!(decide(&spec(1), &healthy(4)), Step::Choose(4));
     assert_eq!(decide(&spec(1), &healthy(3)), Step::Done);
     assert!(scale_in_limit(&spec(1), &healthy(3)).unwrap().contains("factor 3"));
@@ -168,7 +168,7 @@ fn the_replication_factor_limits_a_scale_in_but_adds_no_node() {
 }
 
 #[test]
-fn a_scale_in_keeps_zones_even_and_regions_at_their_factor() {
+fn scale_in_preserves_zone_balance_and_region_factors() {
     let mut state = healthy(5);
     for (node, (region, zone)) in state.nodes.iter_mut().zip([
         ("eu", "a"),
@@ -188,7 +188,7 @@ fn a_scale_in_keeps_zones_even_and_regions_at_their_factor() {
 }
 
 #[test]
-fn a_node_that_never_joined_leaves_first_and_without_a_drain() {
+fn unjoined_node_leaves_first_without_drain() {
     let mut state = healthy(5);
     *node(&mut state, 4) = Node { id: 4, volume: Volume::Present, ..Node::default() };
     assert_eq!(decide(&spec(4), &state), Step::Choose(4));
@@ -197,14 +197,14 @@ fn a_node_that_never_joined_leaves_first_and_without_a_drain() {
 }
 
 #[test]
-fn a_node_that_somebody_else_removed_keeps_its_volume() {
+fn externally_removed_node_keeps_volume() {
     let mut state = healthy(4);
     set_member(&mut state, 2, "removed", true);
     assert_eq!(decide(&spec(4), &state), Step::Discard { node: 2, keep_volume: true });
 }
 
 #[test]
-fn a_revision_that_fails_its_check_touches_no_node() {
+fn failed_revision_check_touches_no_node() {
     let spec = spec(4);
     let mut state = healthy(3);
     state.revision = "b".into();
@@ -217,7 +217,7 @@ fn a_revision_that_fails_its_check_touches_no_node() {
 }
 
 #[test]
-fn an_upgrade_stalls_at_a_node_that_does_not_return_and_can_be_rolled_back() {
+fn failed_node_stalls_upgrade_but_allows_rollback() {
     let spec = spec(5);
     let mut state = healthy(5);
     (state.revision, state.check) = ("b".into(), Check::Passed);
@@ -247,7 +247,7 @@ fn lose_quorum(state: &mut State) {
 }
 
 #[test]
-fn an_unready_node_is_updated_first_if_it_can_stop() {
+fn unready_node_updates_first_if_stoppable() {
     let mut state = healthy(3);
     (state.revision, state.check) = ("b".into(), Check::Passed);
     make_unready(&mut state, 1);
@@ -257,7 +257,7 @@ fn an_unready_node_is_updated_first_if_it_can_stop() {
 }
 
 #[test]
-fn a_node_that_is_being_removed_is_not_restarted_and_counts_while_it_serves() {
+fn leaving_node_skips_restart_but_counts_while_up() {
     let mut state = healthy(4);
     (state.revision, state.check) = ("b".into(), Check::Passed);
     set_member(&mut state, 4, "removing", false);
@@ -271,7 +271,7 @@ fn a_node_that_is_being_removed_is_not_restarted_and_counts_while_it_serves() {
 }
 
 #[test]
-fn a_revision_that_runs_but_does_not_serve_reaches_no_second_node() {
+fn unhealthy_revision_halts_rollout_at_first_node() {
     let mut state = healthy(5);
     state.revision = "b".into();
     update(&mut state, 5);
@@ -286,7 +286,7 @@ fn a_revision_that_runs_but_does_not_serve_reaches_no_second_node() {
 }
 
 #[test]
-fn a_cluster_without_a_quorum_can_be_rolled_back_or_repaired() {
+fn rollback_and_repair_work_without_quorum() {
     let mut state = healthy(3);
     make_unready(&mut state, 1);
     for id in [2, 3] {
@@ -302,7 +302,7 @@ fn a_cluster_without_a_quorum_can_be_rolled_back_or_repaired() {
 }
 
 #[test]
-fn a_crashed_node_keeps_its_volume_while_its_data_may_be_needed() {
+fn crashed_node_keeps_possibly_needed_volume() {
     let mut state = healthy(3);
     node(&mut state, 2).volume = Volume::Terminating;
     crash(&mut state, 2);
@@ -319,7 +319,7 @@ fn a_crashed_node_keeps_its_volume_while_its_data_may_be_needed() {
 }
 
 #[test]
-fn a_volume_on_a_dead_machine_reports_what_to_do() {
+fn volume_on_dead_machine_reports_remedy() {
     let mut state = healthy(3);
     node(&mut state, 2).volume = Volume::Terminating;
     let problem = Some("delete its Node".into());
@@ -328,7 +328,7 @@ fn a_volume_on_a_dead_machine_reports_what_to_do() {
 }
 
 #[test]
-fn a_lost_claim_is_kept_while_another_node_is_down() {
+fn lost_claim_is_kept_during_other_outage() {
     let mut state = healthy(5);
     node(&mut state, 1).volume = Volume::Lost;
     crash(&mut state, 2);
@@ -345,7 +345,7 @@ fn a_refused_stop_holds_up_no_scale_out() {
 }
 
 #[test]
-fn only_a_claim_that_never_had_a_volume_follows_the_class_and_zones() {
+fn only_unbound_claims_follow_class_and_zones() {
     let mut spec = spec(3);
     let mut state = healthy(3);
     node(&mut state, 1).class = Some("typo".into());
@@ -360,7 +360,7 @@ fn only_a_claim_that_never_had_a_volume_follows_the_class_and_zones() {
 }
 
 #[test]
-fn a_bootstrap_with_too_many_nodes_reports_what_to_do() {
+fn oversized_bootstrap_reports_remedy() {
     let mut state = healthy(5);
     lose_quorum(&mut state);
     state.bootstrap = Some(5);
@@ -368,7 +368,7 @@ fn a_bootstrap_with_too_many_nodes_reports_what_to_do() {
 }
 
 #[test]
-fn a_serving_node_gives_up_its_volume_only_if_it_can_stop() {
+fn volume_replacement_is_gated_for_serving_node() {
     let mut state = healthy(3);
     node(&mut state, 1).volume = Volume::Terminating;
     assert_eq!(decide(&spec(3), &state), Step::ReplaceVolume { node: 1, gated: true });
@@ -381,7 +381,7 @@ fn a_serving_node_gives_up_its_volume_only_if_it_can_stop() {
 }
 
 #[test]
-fn a_second_deleted_claim_waits_while_the_first_pod_still_serves() {
+fn second_volume_replacement_waits_for_first_pod() {
     let mut state = healthy(3);
     node(&mut state, 1).volume = Volume::Terminating;
     node(&mut state, 2).volume = Volume::Terminating;
@@ -390,7 +390,7 @@ fn a_second_deleted_claim_waits_while_the_first_pod_still_serves() {
 }
 
 #[test]
-fn a_lost_volume_does_not_hold_up_the_rollback_that_restores_its_quorum() {
+fn lost_volume_does_not_block_rollback() {
     let mut state = healthy(3);
     node(&mut state, 1).volume = Volume::Lost;
     node(&mut state, 3).template = Some("bad".into());
@@ -399,7 +399,7 @@ fn a_lost_volume_does_not_hold_up_the_rollback_that_restores_its_quorum() {
 }
 
 #[test]
-fn the_feature_level_and_partitions_rise_only_on_request() {
+fn feature_level_and_partitions_rise_on_request() {
     let mut spec = spec(3);
     let mut state = healthy(3);
     state.nodes.iter_mut().for_each(|node| node.member.as_mut().unwrap().max_feature_level = 2);

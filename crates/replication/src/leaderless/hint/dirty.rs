@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn dirty_slots_survive_a_crash_and_clean_ones_are_gone_after_one() {
+    fn saved_slot_state_survives_crash() {
         let mut store = MemoryStore::default();
         let mut dirty = loaded(&mut store, &everything());
         assert_eq!(dirty.save_at(), None);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_marked_while_replicas_are_compared_stays_dirty() {
+    fn slots_marked_during_comparison_stay_dirty() {
         let mut dirty = loaded(&mut MemoryStore::default(), &everything());
         dirty.mark(slot(1), Mono(1));
         dirty.mark(slot(2), Mono(1));
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_cannot_be_read_makes_all_slots_dirty() {
+    fn corrupt_record_marks_all_slots_dirty() {
         let mut store = MemoryStore::default();
         let mut dirty = loaded(&mut store, &everything());
         dirty.mark(slot(1), Mono(1));
@@ -292,7 +292,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_set_of_slots_is_read_as_it_was_written(
+        fn slot_set_encoding_round_trips(
             marked in proptest::collection::btree_set(0..SLOTS, 1..50),
         ) {
             let mut dirty = loaded(&mut MemoryStore::default(), &everything());

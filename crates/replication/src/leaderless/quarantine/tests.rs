@@ -52,7 +52,7 @@ fn left(store: &mut MemoryStore) -> Vec<u64> {
 }
 
 #[test]
-fn entries_are_read_page_by_page_and_none_twice() {
+fn pagination_returns_each_entry_once() {
     let mut store = store(5);
     let mut from = Some(Version::default());
     let mut seen = Vec::new();
@@ -66,7 +66,7 @@ fn entries_are_read_page_by_page_and_none_twice() {
 }
 
 #[test]
-fn what_is_discarded_is_gone_and_the_others_are_counted_as_before() {
+fn discard_removes_range_and_updates_size() {
     let mut store = store(5);
     let mut size = Size::default();
     let before = size.bytes(&mut store);

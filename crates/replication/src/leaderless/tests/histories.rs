@@ -55,7 +55,7 @@ fn no_random_history_breaks_a_fence() {
 }
 
 #[test]
-fn no_random_history_with_early_rounds_breaks_a_fence() {
+fn early_gc_rounds_never_violate_write_fence() {
     let mut purged = 0;
     for seed in 0..600 {
         let mut history = History::new(seed, None);
@@ -74,7 +74,7 @@ fn no_random_history_with_early_rounds_breaks_a_fence() {
 }
 
 #[test]
-fn hints_alone_make_replicas_equal_once_all_links_are_healed() {
+fn hints_alone_converge_replicas_after_healing() {
     for seed in 0..400 {
         let mut history = History::of_writes(seed, None);
         if let Err(violation) = history.run() {

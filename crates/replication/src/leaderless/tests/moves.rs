@@ -99,7 +99,7 @@ fn a_stale_proposer_purges_nothing(world: &mut World) -> bool {
 }
 
 #[test]
-fn a_value_crosses_the_network_once_even_if_the_target_crashes() {
+fn values_transfer_once_despite_target_crash() {
     let world = &mut cluster(None);
     for n in 0..1500 {
         world.request(id(1), put(&format!("{{{}}}{n}", n % 2), "moved"), Quorum, None);
@@ -137,7 +137,7 @@ fn a_write_waits_for_whichever_side_is_behind() {
 }
 
 #[test]
-fn a_read_during_a_move_repairs_the_next_set() {
+fn read_during_move_repairs_new_replica() {
     let world = &mut cluster(None);
     ask(world, &[1, 3], put("a", "1"), Quorum).unwrap();
     adopt(world, &ALL, Joint);
@@ -146,7 +146,7 @@ fn a_read_during_a_move_repairs_the_next_set() {
 }
 
 #[test]
-fn the_target_takes_an_intact_copy_of_a_corrupt_value() {
+fn target_fetches_corrupt_value_from_intact_replica() {
     let world = &mut cluster(None);
     ask(world, &ALL, put("a", "1"), Quorum).unwrap();
     assert!(world.node(id(3)).store.corrupt(KeyspaceId::DEFAULT, b"a"));
@@ -156,7 +156,7 @@ fn the_target_takes_an_intact_copy_of_a_corrupt_value() {
 }
 
 #[test]
-fn an_old_disk_resurrects_nothing_during_a_move_and_gc_resumes_after_it() {
+fn stale_disk_resurrects_nothing_during_move() {
     let world = &mut cluster(None);
     restore_n2_from_before_a_purge(world);
     adopt(world, &ALL, CatchUp);
@@ -192,7 +192,7 @@ fn rebuilding_survivors_continue_from_their_union() {
 }
 
 #[test]
-fn the_children_of_a_split_inherit_the_local_records() {
+fn split_children_inherit_local_records() {
     let world = &mut World::with_limits(3, Limits { hint_keys: 0, ..Limits::SERVER }, None);
     ask(world, &[1, 2], put("a", "1"), Quorum).unwrap();
     run(world, 20);

@@ -25,7 +25,7 @@ fn records_soon(world: &mut World) -> Vec<usize> {
 }
 
 #[test]
-fn pressure_on_any_one_replica_purges_all_of_them() {
+fn pressure_on_one_replica_purges_all() {
     for (nodes, short) in [(1, 1), (3, 1), (3, 3), (5, 4)] {
         let mut world = World::new(nodes, None);
         for op in
@@ -43,7 +43,7 @@ fn pressure_on_any_one_replica_purges_all_of_them() {
 }
 
 #[test]
-fn writes_that_a_full_replica_rejected_do_not_block_the_round() {
+fn writes_rejected_by_full_replica_allow_gc() {
     let cases = [
         (Intent::Value, put("missed", "v"), 1),
         (Intent::Append, expiring("missed", &"v".repeat(100), TTL), 0),
@@ -59,7 +59,7 @@ fn writes_that_a_full_replica_rejected_do_not_block_the_round() {
 }
 
 #[test]
-fn pressure_keeps_the_tombstones_that_a_down_replica_lacks() {
+fn tombstones_missing_on_down_replica_are_kept() {
     let mut world = World::new(3, None);
     write(&mut world, put("a", "v"));
     write(&mut world, put("b", "v"));
@@ -74,7 +74,7 @@ fn pressure_keeps_the_tombstones_that_a_down_replica_lacks() {
 }
 
 #[test]
-fn a_mostly_dead_keyspace_is_purged_without_space_pressure() {
+fn mostly_dead_keyspace_is_purged_without_pressure() {
     for (dead_of_ten, left) in [(1, 300), (9, 30)] {
         let mut world = World::new(3, None);
         for n in 0..300 {

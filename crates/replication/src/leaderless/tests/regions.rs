@@ -11,7 +11,7 @@ use crate::leaderless::Mutation;
 const REGIONS: [&str; 5] = ["eu", "eu", "eu", "us", "us"];
 
 #[test]
-fn a_local_level_needs_its_own_region_and_no_other() {
+fn local_consistency_needs_only_own_region() {
     let world = &mut cluster(None);
     ask(world, &[4, 5], put("a", "1"), LocalQuorum).unwrap();
     assert!(matches!(ask(world, &[5], get("a"), LocalOne), Ok(Reply::Found(_))));
@@ -20,7 +20,7 @@ fn a_local_level_needs_its_own_region_and_no_other() {
 }
 
 #[test]
-fn a_write_at_all_gets_above_a_local_write_that_a_majority_has_missed() {
+fn write_at_all_supersedes_minority_local_write() {
     let wins = |mutation| {
         let world = &mut cluster(mutation);
         (world.node(id(2)).skew_ms, world.node(id(4)).skew_ms) = (200, 400);
@@ -39,7 +39,7 @@ fn a_write_at_all_gets_above_a_local_write_that_a_majority_has_missed() {
 }
 
 #[test]
-fn a_region_that_missed_the_end_of_its_replicas_does_not_hide_a_write_at_all() {
+fn dropped_region_cannot_hide_write_at_all() {
     let read = |mutation| {
         let world = &mut cluster(mutation);
         let all = world.ids();

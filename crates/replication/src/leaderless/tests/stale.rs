@@ -8,7 +8,7 @@ use super::world::{World, delete, id, put};
 use crate::Group;
 
 #[test]
-fn a_stale_replica_waits_for_a_member_that_is_down_and_resurrects_nothing() {
+fn rebuild_awaits_down_member_and_resurrects_nothing() {
     let world = &mut World::new(3, None);
     ask(world, &[1, 2, 3], put("deleted", "1"), Quorum).unwrap();
     let original = swap(world, 3);
@@ -25,7 +25,7 @@ fn a_stale_replica_waits_for_a_member_that_is_down_and_resurrects_nothing() {
 }
 
 #[test]
-fn a_stale_replica_does_not_wait_for_one_that_waits_for_it_even_after_a_restart() {
+fn mutual_rebuilds_do_not_deadlock_after_restart() {
     let world = &mut World::new(3, None);
     let original = swap(world, 3);
     ask(world, &[1, 3], put("a", "1"), Quorum).unwrap();
@@ -40,7 +40,7 @@ fn a_stale_replica_does_not_wait_for_one_that_waits_for_it_even_after_a_restart(
 }
 
 #[test]
-fn a_stale_replica_reads_what_a_rebuilding_one_still_holds() {
+fn rebuild_reads_from_another_rebuilding_replica() {
     let world = &mut World::new(3, None);
     let original = swap(world, 3);
     ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
@@ -68,7 +68,7 @@ fn two_stale_replicas_read_each_other() {
 }
 
 #[test]
-fn a_stale_replica_does_not_count_among_the_sources_of_another_rebuild() {
+fn stale_replica_does_not_count_as_rebuild_source() {
     let world = &mut World::new(5, None);
     let original = swap(world, 3);
     ask(world, &[2, 3, 4], put("a", "1"), Quorum).unwrap();

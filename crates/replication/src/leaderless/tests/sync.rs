@@ -84,7 +84,7 @@ fn size(message: &Message) -> usize {
 }
 
 #[test]
-fn one_differing_key_among_as_many_as_a_partition_of_a_million_has_costs_little() {
+fn single_difference_in_large_partition_is_cheap() {
     // 256 partitions of a million keys hold four thousand each; here they lie in more slots.
     let one = id(1);
     let other = id(2);
@@ -106,7 +106,7 @@ fn one_differing_key_among_as_many_as_a_partition_of_a_million_has_costs_little(
 }
 
 #[test]
-fn differing_keys_among_thirty_equal_ones_each_cost_at_most_four_times_their_own_size() {
+fn sparse_differences_cost_at_most_fourfold() {
     // Buckets are as full as in a cluster of a million keys, where ten thousand differ.
     let one = id(1);
     let other = id(2);
@@ -138,7 +138,7 @@ fn differing_keys_among_thirty_equal_ones_each_cost_at_most_four_times_their_own
 }
 
 #[test]
-fn no_step_of_a_session_looks_at_many_records_however_many_a_slot_holds() {
+fn session_steps_scan_bounded_record_count() {
     const KEYS: usize = 6000;
     const MOST: usize = 300;
     let one = id(1);
@@ -177,7 +177,7 @@ fn no_step_of_a_session_looks_at_many_records_however_many_a_slot_holds() {
 }
 
 #[test]
-fn a_replica_with_more_urgent_work_is_asked_again_later() {
+fn busy_replica_is_retried_later() {
     let one = id(1);
     let other = id(2);
     let mut world = World::new(2, None);
@@ -193,7 +193,7 @@ fn a_replica_with_more_urgent_work_is_asked_again_later() {
 }
 
 #[test]
-fn a_replica_that_lacks_much_is_sent_it_by_one_of_the_others() {
+fn lagging_replica_receives_data_from_one_peer() {
     // The first one asks the others for it, the last one is asked by them.
     for lacking in [id(1), id(3)] {
         let mut world = World::new(3, None);
@@ -217,7 +217,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn replicas_of_any_contents_converge_to_the_newest_of_each_key(
+    fn replicas_converge_to_newest_versions(
         writes in prop::collection::vec((0..40u32, 1..1000u64, 1..=3u32, 0..8u8, any::<bool>()), 0..300),
     ) {
         let mut world = World::new(3, None);

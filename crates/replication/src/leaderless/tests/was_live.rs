@@ -10,7 +10,7 @@ use super::moves::{adopt, ask, cluster, run, stage};
 use super::world::{Flight, World, delete, get, id, put};
 
 #[test]
-fn a_put_that_a_move_resends_hears_the_replicas_that_refused_it_at_first() {
+fn resent_put_counts_replicas_that_first_refused() {
     for existed in [true, false] {
         let world = &mut cluster(None);
         if existed {
@@ -26,7 +26,7 @@ fn a_put_that_a_move_resends_hears_the_replicas_that_refused_it_at_first() {
 }
 
 #[test]
-fn a_restamped_put_does_not_take_its_first_attempt_for_the_old_value() {
+fn restamped_put_ignores_own_first_attempt() {
     let world = &mut World::new(3, None);
     world.node(id(2)).skew_ms = 50;
     ask(world, &[2], delete("a"), One).unwrap();
@@ -37,7 +37,7 @@ fn a_restamped_put_does_not_take_its_first_attempt_for_the_old_value() {
 }
 
 #[test]
-fn a_resent_write_hears_a_late_answer_to_its_first_attempt() {
+fn resent_write_uses_late_first_reply() {
     for (op, existed) in [(put("a", "2"), true), (delete("a"), true), (put("b", "2"), false)] {
         let world = &mut cluster(None);
         ask(world, &[2, 3], put("a", "1"), Quorum).unwrap();
@@ -57,7 +57,7 @@ fn a_resent_write_hears_a_late_answer_to_its_first_attempt() {
 }
 
 #[test]
-fn a_replica_that_missed_a_delete_does_not_make_the_key_exist_again() {
+fn missed_delete_does_not_resurrect_key() {
     for op in [delete("a"), put("a", "2")] {
         let world = &mut World::new(3, None);
         ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
@@ -68,7 +68,7 @@ fn a_replica_that_missed_a_delete_does_not_make_the_key_exist_again() {
 }
 
 #[test]
-fn a_replica_that_missed_a_put_does_not_hide_the_key() {
+fn missed_put_does_not_hide_key() {
     let world = &mut World::new(3, None);
     ask(world, &[1, 2, 3], delete("a"), Quorum).unwrap();
     ask(world, &[1, 2], put("a", "1"), Quorum).unwrap();
@@ -96,7 +96,7 @@ fn one_of_two_concurrent_deletes_finds_the_key() {
 }
 
 #[test]
-fn a_slow_clock_does_not_hide_a_delete_that_one_replica_missed() {
+fn slow_clock_does_not_hide_missed_delete() {
     for op in [delete("a"), put("a", "2")] {
         let world = &mut World::new(3, None);
         ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
@@ -108,7 +108,7 @@ fn a_slow_clock_does_not_hide_a_delete_that_one_replica_missed() {
 }
 
 #[test]
-fn one_of_two_concurrent_deletes_finds_the_key_although_an_answer_is_lost() {
+fn one_concurrent_delete_finds_key_despite_lost_reply() {
     let world = &mut World::new(5, None);
     ask(world, &[2, 3, 4, 5], put("a", "1"), Quorum).unwrap();
     world.request(id(1), delete("a"), Quorum, None);
@@ -135,7 +135,7 @@ fn one_of_two_concurrent_deletes_finds_the_key_although_an_answer_is_lost() {
 }
 
 #[test]
-fn a_delete_that_cannot_read_its_key_is_not_executed() {
+fn delete_without_read_quorum_is_not_executed() {
     let world = &mut World::new(3, None);
     ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
     world.request(id(1), delete("a"), Quorum, None);

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hold_down_doubles_up_to_a_limit_and_is_forgotten() {
+    fn hold_down_doubles_to_cap_then_resets() {
         let mut member = Stability::default();
         let mut now = Mono(0);
         let mut outage = |uptime, graceful| {

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_entries_share_a_stamp_whatever_the_time_and_none_is_before_its_time() {
+    fn entry_timestamps_increase_despite_clock_regression() {
         const TIME_MS: u64 = 1_700_000_000_000;
         let mut state = State::default();
         let mut stamp = |time_ms| {

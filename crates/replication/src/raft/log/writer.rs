@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn syncs_are_recognised_after_a_century_of_turns_and_any_number_of_snapshots() {
+    fn sync_tokens_round_trip_for_large_counters() {
         let century = 100 * 365 * 86_400 * 1_000_000;
         for incarnation in [0, 4095, 4096, 1 << 24, 1 << 40] {
             for number in [1, 1 << 40, century] {

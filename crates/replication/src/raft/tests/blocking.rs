@@ -88,7 +88,7 @@ fn told(world: &World, ticket: Ticket) -> String {
 }
 
 #[test]
-fn waiters_are_served_in_order_by_the_entry_of_the_push() {
+fn push_entry_serves_waiters_in_order() {
     let mut world = group(None);
     let before = world.counted(Event::Proposed);
     let waits = block(&mut world, ["BLPOP l 0", "BRPOP other l 0", "BLPOP l 0", "BLPOP l 0"]);
@@ -116,7 +116,7 @@ fn a_waiter_on_several_keys_overtakes_nobody() {
 }
 
 #[test]
-fn a_waiter_is_served_before_the_next_command_of_a_batch_or_turn() {
+fn waiter_is_served_before_next_command() {
     let mut world = group(None);
     let [(_, wait)] = block(&mut world, ["BLPOP l 0"]);
     let batch = Op::Batch([command("RPUSH l a"), command("LPOP l")].into());
@@ -128,7 +128,7 @@ fn a_waiter_is_served_before_the_next_command_of_a_batch_or_turn() {
 }
 
 #[test]
-fn a_script_or_a_key_of_another_type_does_not_end_a_wait() {
+fn wait_survives_script_and_wrong_type_key() {
     let mut world = group(None);
     let [(_, wait)] = block(&mut world, ["BLPOP l 0"]);
     let script = "EVAL redis.call('rpush','l','a');return(redis.call('lpop','l')) 0";
@@ -141,7 +141,7 @@ fn a_script_or_a_key_of_another_type_does_not_end_a_wait() {
 }
 
 #[test]
-fn a_chain_of_moves_runs_in_one_entry_and_a_cycle_ends() {
+fn cyclic_move_chain_terminates_in_one_entry() {
     let mut world = group(None);
     let lines = ["BLMOVE b a LEFT LEFT 0", "BLMOVE a b LEFT LEFT 0", "BLMOVE a c LEFT LEFT 0"];
     let waits = block(&mut world, lines);
@@ -171,7 +171,7 @@ fn waiters_keep_their_order_between_rounds() {
 }
 
 #[test]
-fn a_waiter_that_does_not_return_holds_up_the_others_only_briefly() {
+fn absent_waiter_delays_others_only_briefly() {
     let mut world = group(None);
     let [_, (second, _)] = block(&mut world, ["BLPOP l 0"; 2]);
     world.run(SECOND);
@@ -183,7 +183,7 @@ fn a_waiter_that_does_not_return_holds_up_the_others_only_briefly() {
 }
 
 #[test]
-fn a_waiter_keeps_its_turn_while_it_fetches_a_new_epoch() {
+fn waiter_keeps_position_during_epoch_refresh() {
     let mut world = group(None);
     let [(first, fenced), (_, second)] = block(&mut world, ["BLPOP l 0"; 2]);
     let id = RequestId { epoch: 1, ..first.id };
@@ -211,7 +211,7 @@ fn waiters_keep_their_order_on_a_new_leader() {
 }
 
 #[test]
-fn a_pop_whose_reply_was_lost_with_the_leader_is_not_repeated() {
+fn pop_is_not_repeated_after_leader_crash() {
     catches(Mutation::ApplyTwice, |mutation| {
         let mut world = group(mutation);
         let [(client, _)] = block(&mut world, ["BLPOP l 0"]);
@@ -224,7 +224,7 @@ fn a_pop_whose_reply_was_lost_with_the_leader_is_not_repeated() {
 }
 
 #[test]
-fn a_pop_that_does_not_commit_is_not_answered() {
+fn uncommitted_pop_returns_no_element() {
     let mut world = group(None);
     let [(client, first)] = block(&mut world, ["BLPOP l 0"]);
     world.cut.extend([2, 3].map(|id| (LEADER, node(id))));
@@ -239,7 +239,7 @@ fn a_pop_that_does_not_commit_is_not_answered() {
 }
 
 #[test]
-fn a_second_attempt_replaces_the_first_in_its_place() {
+fn retry_replaces_first_attempt_keeping_position() {
     let mut world = group(None);
     let [(client, first), (_, other)] = block(&mut world, ["BLPOP l 0"; 2]);
     let second = client.send(&mut world);
@@ -251,7 +251,7 @@ fn a_second_attempt_replaces_the_first_in_its_place() {
 }
 
 #[test]
-fn a_delayed_attempt_pops_nothing_after_its_timeout_or_unblock() {
+fn delayed_attempt_pops_nothing_after_wait_ends() {
     for unblocks in [false, true] {
         catches(Mutation::ForgetTimeouts, |mutation| {
             let mut world = group(mutation);
@@ -271,7 +271,7 @@ fn a_delayed_attempt_pops_nothing_after_its_timeout_or_unblock() {
 }
 
 #[test]
-fn a_round_that_its_unblock_has_overtaken_pops_nothing() {
+fn round_overtaken_by_unblock_pops_nothing() {
     catches(Mutation::ExecuteUnblocked, |mutation| {
         let mut world = group(mutation);
         let client = Client::new(0, "BLPOP l 0", world.now);
@@ -283,7 +283,7 @@ fn a_round_that_its_unblock_has_overtaken_pops_nothing() {
 }
 
 #[test]
-fn a_delayed_attempt_of_an_earlier_round_leaves_the_current_one_waiting() {
+fn stale_attempt_leaves_current_round_waiting() {
     let mut world = group(None);
     let [(client, _)] = block(&mut world, ["BLPOP l 0"]);
     world.run(SECOND);
@@ -295,7 +295,7 @@ fn a_delayed_attempt_of_an_earlier_round_leaves_the_current_one_waiting() {
 }
 
 #[test]
-fn nothing_is_popped_for_the_clients_of_a_lost_node() {
+fn nothing_popped_for_waiters_of_lost_node() {
     let mut world = group(None);
     let [(lost, first)] = block(&mut world, ["BLPOP l 0"]);
     let mut other = Client::new(1, "BLPOP l 0", world.now);
@@ -322,7 +322,7 @@ fn waiters_beyond_the_byte_limit_are_refused() {
 }
 
 #[test]
-fn waiters_keep_their_order_and_pop_once_across_a_move_and_a_split() {
+fn waiter_order_survives_move_and_split() {
     let changes: [fn(&mut Cluster); 2] =
         [|cluster| cluster.move_to(PARTITION, &[4, 5, 6]), Cluster::split];
     for change in changes {

@@ -45,7 +45,7 @@ fn dump(expire_ms: u64) -> WriteBatch {
 }
 
 #[test]
-fn versions_stay_above_a_floor_in_the_future_and_expiry_keeps_its_time() {
+fn load_respects_future_version_floor_and_expiry() {
     let floor = Hlc::from_wall_ms(WALL_MS + YEAR_MS);
     let expire_ms = WALL_MS + 60_000;
     let mut cluster = staging();
@@ -70,7 +70,7 @@ fn versions_stay_above_a_floor_in_the_future_and_expiry_keeps_its_time() {
 }
 
 #[test]
-fn nothing_expires_before_a_keyspace_is_published_and_nothing_loads_after() {
+fn publishing_keyspace_starts_expiry_and_ends_loading() {
     let batch = dump(WALL_MS + 10_000);
     let mut cluster = staging();
     load(&mut cluster, Hlc(0), batch.clone()).unwrap();

@@ -98,7 +98,7 @@ fn group(mutation: Option<Mutation>) -> World {
 }
 
 #[test]
-fn the_pages_of_a_collection_are_swept_however_it_ends() {
+fn pages_are_swept_however_collection_ends() {
     let store_over = "EVAL redis.call('del','l');redis.call('hset','l','f','v') 0";
     let lines = ["DEL l", "SET l v", "PEXPIRE l 100", "LTRIM l 1 0", "LPOP l 300", store_over];
     let ends = lines.into_iter().chain(["RENAME small l", "COPY small l REPLACE"]).map(command);
@@ -115,7 +115,7 @@ fn the_pages_of_a_collection_are_swept_however_it_ends() {
 }
 
 #[test]
-fn a_new_leader_sweeps_what_is_left_and_spares_the_successor_of_the_key() {
+fn new_leader_resumes_sweep_sparing_recreated_key() {
     catches(Mutation::LeakPages, |mutation| {
         let mut world = group(mutation);
         let push = format!("RPUSH l {}", elements(0..300));
@@ -135,7 +135,7 @@ fn a_new_leader_sweeps_what_is_left_and_spares_the_successor_of_the_key() {
 }
 
 #[test]
-fn a_snapshot_is_complete_although_its_collections_change_meanwhile() {
+fn snapshot_is_complete_despite_concurrent_changes() {
     let mut world = group(None);
     run(&mut world, &format!("HSET gone {}", elements(0..200)));
     world.run(SECOND);
@@ -166,7 +166,7 @@ fn a_snapshot_is_complete_although_its_collections_change_meanwhile() {
 }
 
 #[test]
-fn a_snapshot_without_pages_removes_those_of_its_receiver() {
+fn snapshot_without_pages_clears_receiver_pages() {
     let mut world = group(None);
     run(&mut world, &format!("RPUSH l {}", elements(0..300)));
     world.run(SECOND);
@@ -187,7 +187,7 @@ fn damage(world: &mut World, ids: &[u32]) {
 }
 
 #[test]
-fn corrupt_pages_are_fetched_for_reads_writes_and_scripts() {
+fn corrupt_pages_are_fetched_on_access() {
     let script = "EVAL redis.call('incr','n');return(redis.pcall('lindex','l',0)) 0";
     for (line, count) in [("LINDEX l 0", "0"), ("LPOP l", "0"), (script, "1")] {
         catches(Mutation::FetchNoValues, |mutation| {
@@ -214,7 +214,7 @@ fn a_scrub_finding_among_the_pages_is_repaired() {
 }
 
 #[test]
-fn a_collection_with_lost_pages_is_corrupt_until_it_is_deleted() {
+fn lost_pages_report_corruption_until_delete() {
     let mut world = group(None);
     run(&mut world, &format!("RPUSH l {}", elements(0..300)));
     world.run(SECOND);
@@ -228,7 +228,7 @@ fn a_collection_with_lost_pages_is_corrupt_until_it_is_deleted() {
 }
 
 #[test]
-fn the_pages_of_a_collection_with_unreadable_metadata_are_swept_and_no_others() {
+fn sweep_removes_only_orphans_of_corrupt_metadata() {
     for end in ["DEL {t}lost", "SET {t}lost v"] {
         let mut world = group(None);
         run(&mut world, &format!("RPUSH {{t}}z {}", elements(0..300)));
@@ -257,7 +257,7 @@ fn the_pages_of_a_collection_with_unreadable_metadata_are_swept_and_no_others() 
 }
 
 #[test]
-fn an_audit_spares_the_pages_of_other_unreadable_metadata() {
+fn audit_spares_pages_of_other_corrupt_metadata() {
     let mut world = group(None);
     for key in ["{t}lost", "{t}repairable"] {
         run(&mut world, &format!("RPUSH {key} {}", elements(0..300)));
@@ -273,7 +273,7 @@ fn an_audit_spares_the_pages_of_other_unreadable_metadata() {
 }
 
 #[test]
-fn pages_follow_their_keys_through_a_split_and_a_move() {
+fn pages_follow_keys_through_split_and_move() {
     let mut cluster = Cluster::new(&[1, 2, 3], None);
     let run = |cluster: &mut Cluster, verb: &str, key: &str, rest: &str| {
         text(&cluster.insist(key, &request(command(&format!("{verb} {key} {rest}"))), None))
@@ -302,7 +302,7 @@ fn pages_follow_their_keys_through_a_split_and_a_move() {
 }
 
 #[test]
-fn dedup_records_keep_the_formats_of_the_previous_release_unless_a_reply_needs_more() {
+fn dedup_records_keep_previous_format_when_possible() {
     let formats = |line: &str| {
         let mut world = group(None);
         run(&mut world, "RPUSH l a");

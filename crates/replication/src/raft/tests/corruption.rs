@@ -81,7 +81,7 @@ fn proves(mutation: Mutation, scenario: impl Fn(Option<Mutation>) -> bool) {
 }
 
 #[test]
-fn every_kind_of_request_waits_for_the_last_intact_copy() {
+fn all_requests_wait_for_last_intact_copy() {
     let scan = Op::Scan {
         partition: PARTITION,
         from: Cursor::start_of(Slot::default()),
@@ -106,7 +106,7 @@ fn every_kind_of_request_waits_for_the_last_intact_copy() {
 }
 
 #[test]
-fn a_scrub_finding_is_repaired_once_the_intact_copy_is_reachable() {
+fn scrub_finding_repaired_once_intact_replica_returns() {
     let mut world = group(None, false);
     world.crash(node(3));
     damage(&mut world, &[1, 2]);
@@ -123,7 +123,7 @@ fn a_scrub_finding_is_repaired_once_the_intact_copy_is_reachable() {
 }
 
 #[test]
-fn a_lost_value_is_corrupt_at_once_until_it_is_overwritten_or_deleted() {
+fn lost_value_fails_fast_until_overwritten_or_deleted() {
     for (op, after) in [(put("key", "new"), Some("new".into())), (Op::Delete { key: KEY }, None)] {
         let mut world = group(None, false);
         damage(&mut world, &[1, 2, 3]);
@@ -137,7 +137,7 @@ fn a_lost_value_is_corrupt_at_once_until_it_is_overwritten_or_deleted() {
 }
 
 #[test]
-fn a_snapshot_carries_a_lost_value_and_an_older_version_never_replaces_it() {
+fn snapshot_carries_lost_value_over_older_version() {
     for mutation in [Mutation::RepairWithAnyVersion, Mutation::OmitLostValues] {
         proves(mutation, |mutation| {
             let mut world = group(mutation, true);
@@ -154,7 +154,7 @@ fn a_snapshot_carries_a_lost_value_and_an_older_version_never_replaces_it() {
 }
 
 #[test]
-fn a_snapshot_does_not_erase_a_last_copy_that_is_only_in_the_log() {
+fn snapshot_preserves_last_intact_copy_in_log() {
     proves(Mutation::EraseIntactValues, |mutation| {
         let mut world = group(mutation, true);
         world.crash(node(2));
@@ -172,7 +172,7 @@ fn a_snapshot_does_not_erase_a_last_copy_that_is_only_in_the_log() {
 }
 
 #[test]
-fn a_snapshot_does_not_erase_the_last_intact_copy() {
+fn snapshot_preserves_last_intact_copy() {
     proves(Mutation::EraseIntactValues, |mutation| {
         let mut world = group(mutation, true);
         world.crash(node(3));
@@ -187,7 +187,7 @@ fn a_snapshot_does_not_erase_the_last_intact_copy() {
 }
 
 #[test]
-fn damaged_applied_entries_and_state_on_all_replicas_cost_no_vote() {
+fn corrupt_applied_entries_and_state_cost_no_vote() {
     for restarts in [false, true] {
         let mut world = group(None, false);
         for id in 1..=3 {
@@ -205,7 +205,7 @@ fn damaged_applied_entries_and_state_on_all_replicas_cost_no_vote() {
 }
 
 #[test]
-fn a_damaged_entry_or_a_dropped_tail_counts_as_committed() {
+fn corrupt_entry_or_dropped_tail_counts_as_committed() {
     for rule in [Mutation::SkipDamagedEntries, Mutation::TrustTail] {
         proves(rule, |mutation| {
             let mut world = group(mutation, false);
@@ -228,7 +228,7 @@ fn a_damaged_entry_or_a_dropped_tail_counts_as_committed() {
 }
 
 #[test]
-fn a_group_recovers_from_torn_tails_everywhere_even_if_a_node_stays_down() {
+fn torn_tails_everywhere_recover_even_with_node_down() {
     for (returning, wait) in [(3, 3), (2, 13)] {
         let mut world = group(None, false);
         (1..=3).for_each(|id| world.crash(node(id)));
@@ -243,7 +243,7 @@ fn a_group_recovers_from_torn_tails_everywhere_even_if_a_node_stays_down() {
 }
 
 #[test]
-fn a_damaged_entry_is_fetched_or_replaced_by_a_snapshot() {
+fn corrupt_entry_repaired_by_fetch_or_snapshot() {
     for (compacts, event) in [(false, Event::Repaired), (true, Event::SnapshotReceived)] {
         let mut world = group(None, compacts);
         world.insist(put("key", "new")).unwrap();
@@ -261,7 +261,7 @@ fn a_damaged_entry_is_fetched_or_replaced_by_a_snapshot() {
 }
 
 #[test]
-fn a_damaged_replica_with_the_longest_log_does_not_block_the_election() {
+fn corrupt_longest_log_does_not_block_election() {
     for diverges in [false, true] {
         let mut world = group(None, true);
         world.insist(put("key", "new")).unwrap();
@@ -296,7 +296,7 @@ fn a_damaged_replica_with_the_longest_log_does_not_block_the_election() {
 }
 
 #[test]
-fn a_leader_overwrites_a_damaged_entry_that_was_not_committed() {
+fn leader_overwrites_corrupt_uncommitted_entry() {
     let mut world = group(None, false);
     (2..=3).for_each(|id| world.crash(node(id)));
     world.ask(node(1), put("key", "new"), SECOND);
@@ -308,7 +308,7 @@ fn a_leader_overwrites_a_damaged_entry_that_was_not_committed() {
 }
 
 #[test]
-fn a_new_leader_waits_for_its_damaged_cached_replies() {
+fn new_leader_awaits_repair_of_cached_replies() {
     let mut world = group(None, false);
     let id = RequestId { seq: 1, ..RequestId::default() };
     let first = world.ask_as(node(1), append(), id, SECOND);

@@ -116,19 +116,19 @@ fn copies(world: &mut World) {
 }
 
 #[test]
-fn a_write_that_is_sent_again_is_done_once_and_told_the_same() {
+fn retried_write_applies_once_with_same_reply() {
     assert_eq!(counted(None, nothing), (Ok(2), b"2".to_vec()));
     assert_eq!(counted(Some(Mutation::ApplyTwice), nothing).1, b"3");
 }
 
 #[test]
-fn what_was_done_is_remembered_by_nodes_that_start_anew() {
+fn sessions_survive_node_restart() {
     assert_eq!(counted(None, starts), (Ok(2), b"2".to_vec()));
     assert_eq!(counted(Some(Mutation::ForgetSessions), starts).1, b"3");
 }
 
 #[test]
-fn what_was_done_is_remembered_by_a_replica_that_got_a_snapshot() {
+fn sessions_survive_snapshot_install() {
     let (told, held) = counted(None, copies);
     assert_eq!(told, Ok(2));
     let (_, without) = counted(Some(Mutation::LoseSessionsInCopy), copies);
@@ -136,7 +136,7 @@ fn what_was_done_is_remembered_by_a_replica_that_got_a_snapshot() {
 }
 
 #[test]
-fn a_reply_is_kept_until_it_is_acknowledged_and_a_late_attempt_never_runs() {
+fn reply_kept_until_acked_then_late_attempt_rejected() {
     for mutation in [None, Some(Mutation::ExecuteCompleted)] {
         let mut world = World::without_rule(4, 3, mutation);
         for seq in 1..600 {
@@ -153,7 +153,7 @@ fn a_reply_is_kept_until_it_is_acknowledged_and_a_late_attempt_never_runs() {
 }
 
 #[test]
-fn replies_of_dead_sessions_are_deleted_and_their_writes_not_repeated() {
+fn dead_sessions_are_evicted_without_repeating_writes() {
     let mut world = World::new(4, 3);
     let of = |session, since| RequestId { session, ..name(1, since) };
     for session in 0..1100 {
@@ -169,7 +169,7 @@ fn replies_of_dead_sessions_are_deleted_and_their_writes_not_repeated() {
 }
 
 #[test]
-fn a_write_that_its_client_names_is_done_once_whatever_becomes_of_the_nodes() {
+fn idempotency_key_survives_snapshot_and_restart() {
     let mut world = World::new(5, 3);
     world.limits.kept_log_bytes = 0;
     world.limits.lagging_log_bytes = 0;

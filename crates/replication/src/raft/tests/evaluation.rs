@@ -99,7 +99,7 @@ fn summary(outcome: Outcome<Reply>) -> Vec<String> {
 }
 
 #[test]
-fn writes_gather_behind_an_entry_in_flight_but_only_briefly() {
+fn group_commit_batches_writes_with_bounded_delay() {
     let mut world = World::new(1, 3);
     world.run(2 * SECOND);
     (world.fastest_sync, world.slowest_sync) = (50_000, 60_000);
@@ -113,7 +113,7 @@ fn writes_gather_behind_an_entry_in_flight_but_only_briefly() {
 }
 
 #[test]
-fn a_failed_comparison_waits_for_the_write_that_it_saw() {
+fn failed_comparison_waits_for_observed_write() {
     needs(Mutation::ReplyBeforeCommit, |world| {
         world.ask(node(1), put("k", "1"), SECOND);
         let ticket = world.ask(node(1), put_if("k", Condition::Absent), SECOND);
@@ -122,7 +122,7 @@ fn a_failed_comparison_waits_for_the_write_that_it_saw() {
 }
 
 #[test]
-fn a_write_refused_during_a_transfer_leaves_no_trace() {
+fn write_refused_during_transfer_leaves_no_trace() {
     needs(Mutation::KeepDroppedEffects, |world| {
         world.cut.insert((node(1), node(2)));
         world.transfer_leadership(node(1), node(2));
@@ -133,7 +133,7 @@ fn a_write_refused_during_a_transfer_leaves_no_trace() {
 }
 
 #[test]
-fn a_delayed_first_attempt_cannot_succeed_after_its_retry_failed() {
+fn delayed_attempt_cannot_succeed_after_failed_retry() {
     needs(Mutation::ForgetNoOpReplies, |world| {
         world.insist(put("k", "1")).unwrap();
         let retry = RequestId { since: Some(world.reached(node(1))), ..id(1) };
@@ -154,7 +154,7 @@ fn an_abandoned_write_cannot_land_after_its_successor() {
 }
 
 #[test]
-fn a_retried_batch_does_not_read_its_own_later_write() {
+fn retried_batch_never_reads_own_later_write() {
     needs(Mutation::RereadOnRetry, |world| {
         let ops = batch([get("k"), put("k", "1"), get("k"), put("k", "2"), get("k")]);
         assert_eq!(summary(run(world, ops.clone(), id(1))), ["nil", "OK", "1", "OK", "2"]);
@@ -164,7 +164,7 @@ fn a_retried_batch_does_not_read_its_own_later_write() {
 }
 
 #[test]
-fn a_batch_ends_at_the_reply_limit_and_before_a_failing_operation() {
+fn batch_stops_at_reply_limit_or_failing_operation() {
     let world = &mut world(None);
     world.insist(put("big", &"x".repeat(300 << 10))).unwrap();
     for last in [get("big"), put("k", "1")] {
@@ -182,7 +182,7 @@ fn a_batch_ends_at_the_reply_limit_and_before_a_failing_operation() {
 }
 
 #[test]
-fn a_retried_pop_returns_its_value_whatever_the_size() {
+fn retried_pop_returns_large_value() {
     let world = &mut world(None);
     world.insist(put("k", &"x".repeat(7 << 20))).unwrap();
     let pop =
@@ -194,7 +194,7 @@ fn a_retried_pop_returns_its_value_whatever_the_size() {
 }
 
 #[test]
-fn a_flush_hides_applied_and_unapplied_writes_but_not_later_ones() {
+fn flush_hides_only_earlier_writes() {
     let world = &mut world(None);
     world.insist(put("a", "1")).unwrap();
     let after = batch([get("a"), get("b"), put("c", "3"), get("c")]);
@@ -237,7 +237,7 @@ fn watch_notices_exactly_the_keys_that_were_created() {
 }
 
 #[test]
-fn watch_needs_the_history_of_deletions_and_distrusts_it_after_a_restart() {
+fn watch_aborts_after_deletion_or_restart() {
     needs(Mutation::ForgetDeletions, |world| {
         let exec = watch(world);
         concurrently(world, [put("k", "1"), delete("k")]).unwrap();
@@ -248,7 +248,7 @@ fn watch_needs_the_history_of_deletions_and_distrusts_it_after_a_restart() {
 }
 
 #[test]
-fn a_corrupt_value_on_a_follower_does_not_stop_apply() {
+fn corrupt_follower_value_does_not_stop_apply() {
     let world = &mut world(None);
     concurrently(world, [put("k", "1")]).unwrap();
     assert!(world.nodes.get_mut(&node(2)).unwrap().store.corrupt(KEYSPACE, b"k"));
@@ -258,7 +258,7 @@ fn a_corrupt_value_on_a_follower_does_not_stop_apply() {
 }
 
 #[test]
-fn a_commit_that_can_never_fit_halts_the_replica_and_loses_nothing() {
+fn oversized_commit_halts_replica_without_data_loss() {
     let world = &mut world(None);
     world.expects_reports = true;
     world.insist(put("k", &"x".repeat(1 << 20))).unwrap();

@@ -69,7 +69,7 @@ fn put_for(key: &'static str, ms: u64) -> Op {
 }
 
 #[test]
-fn events_come_in_commit_order_with_the_versions_that_writers_saw() {
+fn events_follow_commit_order_with_write_versions() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let mut cursor = head(&mut cluster);
     let delete = |key: &'static str| Op::Delete { key: key.into() };
@@ -90,7 +90,7 @@ fn events_come_in_commit_order_with_the_versions_that_writers_saw() {
 }
 
 #[test]
-fn a_put_over_an_expired_value_reports_the_expiry_first() {
+fn put_over_expired_value_reports_expiry_first() {
     let mut cluster = Cluster::filled(&[1], None);
     let cursor = head(&mut cluster);
     cluster.insist("a", &request(put_for("a", 1)), None).unwrap();
@@ -99,7 +99,7 @@ fn a_put_over_an_expired_value_reports_the_expiry_first() {
 }
 
 #[test]
-fn a_read_waits_for_a_change_or_its_timeout_and_writes_nothing() {
+fn long_poll_awaits_change_or_timeout_without_writing() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let position = head(&mut cluster).position(Slot::default()).unwrap();
     cluster.run(1000);
@@ -122,7 +122,7 @@ fn a_read_waits_for_a_change_or_its_timeout_and_writes_nothing() {
 }
 
 #[test]
-fn a_cursor_survives_a_power_cut_of_all_nodes() {
+fn cursor_survives_cluster_wide_power_loss() {
     for ms in (0..40).step_by(5) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         let cursor = head(&mut cluster);
@@ -138,7 +138,7 @@ fn a_cursor_survives_a_power_cut_of_all_nodes() {
 }
 
 #[test]
-fn a_move_carries_the_history_including_what_is_written_meanwhile() {
+fn move_carries_history_including_concurrent_writes() {
     catches(Mutation::SnapshotOmitsHistoryEffects, |mutation| {
         let mut cluster = Cluster::new(&[1], mutation);
         // The history takes many chunks.
@@ -160,7 +160,7 @@ fn a_move_carries_the_history_including_what_is_written_meanwhile() {
 }
 
 #[test]
-fn a_cursor_crosses_splits_whose_children_have_moved_apart() {
+fn cursor_crosses_splits_after_children_move_apart() {
     catches(Mutation::FeedIgnoresSplit, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         let mut cursor = head(&mut cluster);
@@ -184,7 +184,7 @@ fn a_cursor_crosses_splits_whose_children_have_moved_apart() {
 }
 
 #[test]
-fn a_reader_learns_of_a_split_without_waiting_for_a_change() {
+fn reader_learns_of_split_without_waiting() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let mut position = head(&mut cluster).position(Slot::default()).unwrap();
     cluster.split();
@@ -200,7 +200,7 @@ fn a_reader_learns_of_a_split_without_waiting_for_a_change() {
 }
 
 #[test]
-fn history_is_bounded_and_an_old_cursor_is_refused() {
+fn bounded_history_rejects_old_cursor() {
     catches(Mutation::IgnoresHistoryFloor, |mutation| {
         let mut cluster = Cluster::new(&[1, 2, 3], mutation);
         cluster.limits.history_bytes = 5 << 10;
@@ -221,7 +221,7 @@ fn history_is_bounded_and_an_old_cursor_is_refused() {
 }
 
 #[test]
-fn a_forced_recovery_refuses_the_cursors_that_have_passed_lost_entries() {
+fn forced_recovery_rejects_cursors_past_lost_entries() {
     for survivor in [3, 4] {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         cluster.crash(3);
@@ -246,7 +246,7 @@ fn a_forced_recovery_refuses_the_cursors_that_have_passed_lost_entries() {
 }
 
 #[test]
-fn a_forced_recovery_without_cluster_time_serves_and_refuses_old_cursors() {
+fn recovery_without_cluster_time_rejects_old_cursors() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.run(1000);
     cluster.crash(3);
@@ -264,7 +264,7 @@ fn a_forced_recovery_without_cluster_time_serves_and_refuses_old_cursors() {
 }
 
 #[test]
-fn the_feed_resumes_when_a_survivor_gets_cluster_time() {
+fn resumes_when_survivor_gets_cluster_time() {
     for skew_ms in [0, 3_600_000] {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         cluster.run(1000);
@@ -299,7 +299,7 @@ fn the_feed_resumes_when_a_survivor_gets_cluster_time() {
 }
 
 #[test]
-fn a_recovered_partition_refuses_a_reader_that_does_not_know_of_the_recovery() {
+fn recovered_partition_rejects_reader_with_stale_layout() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let before = cluster.layout.version();
     cluster.crash(1);
@@ -313,7 +313,7 @@ fn a_recovered_partition_refuses_a_reader_that_does_not_know_of_the_recovery() {
 }
 
 #[test]
-fn a_partition_marks_its_stamps_once_it_knows_of_a_recovery() {
+fn partition_marks_timestamps_with_recovery_epoch() {
     let position =
         |cluster: &mut Cluster| read(cluster, FeedRead::head(Slot::default())).unwrap().through;
     for is_synchronized in [true, false] {
@@ -340,7 +340,7 @@ fn a_partition_marks_its_stamps_once_it_knows_of_a_recovery() {
 }
 
 #[test]
-fn a_floor_from_a_fast_clock_is_corrected_under_steady_writes() {
+fn floor_from_fast_clock_is_corrected_under_load() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.crash(1);
     cluster.crash(2);

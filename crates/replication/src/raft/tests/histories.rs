@@ -446,7 +446,7 @@ impl Run {
 }
 
 #[test]
-fn whatever_happens_the_history_of_each_key_is_linearizable() {
+fn keys_stay_linearizable_under_random_faults() {
     let seeds = std::env::var("RAFT_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let mut answered = 0;
     let mut repeated = 0;

@@ -48,7 +48,7 @@ fn led() -> World {
 }
 
 #[test]
-fn what_a_former_leader_said_arrives_late_and_proves_nothing() {
+fn late_messages_from_former_leader_are_ignored() {
     let mut world = World::new(20, 3);
     world.insist(put("k", "1")).unwrap();
     // Another term, another leader, other entries.
@@ -67,7 +67,7 @@ fn what_a_former_leader_said_arrives_late_and_proves_nothing() {
 }
 
 #[test]
-fn a_write_that_arrives_with_the_end_of_leadership_is_answered_once_and_not_as_done() {
+fn write_racing_step_down_is_rejected_once() {
     let mut world = led();
     let (ticket, request) = world.request(put("k", "lost"), Duration::from_secs(2));
     // The next leader has the whole log and one entry more, by which it begins its term.
@@ -123,7 +123,7 @@ fn no_message_ends_the_process() {
 }
 
 #[test]
-fn a_vote_that_nobody_can_have_asked_for_yet_does_not_count() {
+fn unsolicited_vote_does_not_count() {
     let mut world = led();
     world.crash(node(1));
     // Node 2 has entries that are not durable, and wants to lead.
@@ -141,7 +141,7 @@ fn a_vote_that_nobody_can_have_asked_for_yet_does_not_count() {
 
 /// A late grant would skip the library's check for configuration entries that are not applied.
 #[test]
-fn a_pre_vote_that_began_before_a_log_suffix_arrived_starts_no_election() {
+fn pre_vote_predating_log_suffix_starts_no_election() {
     let mut world = led();
     world.crash(node(1));
     world.crash(node(3));
@@ -160,7 +160,7 @@ fn a_pre_vote_that_began_before_a_log_suffix_arrived_starts_no_election() {
 }
 
 #[test]
-fn the_only_member_survives_whoever_claims_to_lead_it() {
+fn sole_member_survives_bogus_leader() {
     let mut world = World::new(22, 1);
     world.slowest_sync = 2_000_000;
     world.insist(put("k", "v")).unwrap();
@@ -176,7 +176,7 @@ fn the_only_member_survives_whoever_claims_to_lead_it() {
 }
 
 #[test]
-fn a_leader_is_elected_on_disks_that_are_slower_than_the_preferred_one_waits() {
+fn leader_is_elected_despite_slow_disks() {
     let mut world = World::new(23, 3);
     world.fastest_sync = 300_000;
     world.slowest_sync = 400_000;
@@ -187,7 +187,7 @@ fn a_leader_is_elected_on_disks_that_are_slower_than_the_preferred_one_waits() {
 }
 
 #[test]
-fn an_old_wish_to_join_does_not_replace_a_replica_that_answers() {
+fn stale_join_does_not_replace_live_replica() {
     let mut world = led();
     let join = RaftMessage::Join(Join { generation: 77, complete: false, since: 0 });
     let before = world.last(node(1));
@@ -197,7 +197,7 @@ fn an_old_wish_to_join_does_not_replace_a_replica_that_answers() {
 }
 
 #[test]
-fn a_request_that_meets_a_corrupted_log_is_answered() {
+fn request_to_replica_with_corrupt_log_is_answered() {
     let mut world = led();
     world.crash(node(2));
     world.corrupt_log(node(2));
@@ -212,7 +212,7 @@ fn a_request_that_meets_a_corrupted_log_is_answered() {
 }
 
 #[test]
-fn what_was_durable_of_a_former_replica_is_not_taken_for_what_its_successor_wrote() {
+fn rebuild_starts_new_incarnation() {
     let mut world = led();
     let before = world.incarnation(node(3));
     world.turn(node(3), vec![Input::Rebuild]);
@@ -242,17 +242,17 @@ fn pieces_for_one_that_lags(node_log_bytes: usize) -> usize {
 }
 
 #[test]
-fn a_follower_that_lags_under_load_gets_entries_and_no_copy() {
+fn follower_lagging_under_load_needs_no_snapshot() {
     assert_eq!(pieces_for_one_that_lags(256 << 20), 0, "it got a copy of everything");
 }
 
 #[test]
-fn a_follower_that_lags_gets_a_copy_when_the_groups_of_the_leader_keep_too_much() {
+fn lagging_follower_gets_snapshot_beyond_retention_limit() {
     assert!(pieces_for_one_that_lags(4 << 20) > 0);
 }
 
 #[test]
-fn a_read_waits_once_for_the_time_of_the_log_however_many_values_expire() {
+fn read_waits_once_for_log_time_despite_expiries() {
     let mut world = World::new(26, 3);
     for n in 0..400_u64 {
         let expiry = Expiry::At(WALL_MS + 3000 + n);
@@ -279,7 +279,7 @@ fn a_read_waits_once_for_the_time_of_the_log_however_many_values_expire() {
 }
 
 #[test]
-fn a_follower_without_room_refuses_entries_and_gets_them_when_it_has() {
+fn full_follower_rejects_entries_then_catches_up() {
     let mut world = led();
     world.nodes.get_mut(&node(3)).unwrap().store.full = true;
     let before = world.last(node(3));
@@ -292,7 +292,7 @@ fn a_follower_without_room_refuses_entries_and_gets_them_when_it_has() {
 }
 
 #[test]
-fn nothing_is_larger_than_a_commit_of_the_store() {
+fn writes_and_snapshots_respect_store_commit_limit() {
     let mut world = led();
     for node in world.nodes.values_mut() {
         node.store.max_commit = 64 << 10;
@@ -331,7 +331,7 @@ fn nothing_is_larger_than_a_commit_of_the_store() {
 }
 
 #[test]
-fn a_clock_that_is_known_to_be_wrong_lets_nothing_expire() {
+fn suspect_clock_expires_nothing() {
     let mut world = led();
     let expiry = Expiry::After(Duration::from_secs(60));
     world.insist(Op::Put { key: "k".into(), value: "v".into(), expiry, tag: 0 }).unwrap();
@@ -354,7 +354,7 @@ fn a_clock_that_is_known_to_be_wrong_lets_nothing_expire() {
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_hands_over_to_one_that_has_room() {
+fn leader_with_full_disk_transfers_leadership() {
     let mut world = led();
     world.nodes.get_mut(&node(1)).unwrap().store.full = true;
     let refused = world.insist(put("k", "v")).unwrap_err();
@@ -367,7 +367,7 @@ fn a_leader_whose_disk_is_full_hands_over_to_one_that_has_room() {
 }
 
 #[test]
-fn members_that_had_all_better_not_lead_do_not_take_turns_for_ever() {
+fn leadership_settles_when_all_clocks_are_suspect() {
     let mut world = led();
     world.suspect.extend((1..=3).map(node));
     world.run(Duration::from_secs(30));
@@ -387,7 +387,7 @@ fn members_that_had_all_better_not_lead_do_not_take_turns_for_ever() {
 }
 
 #[test]
-fn all_nodes_can_lose_everything_one_behind_the_other() {
+fn data_survives_wiping_every_node_in_turn() {
     let mut world = World::new(27, 3);
     for n in 0..50 {
         world.insist(put(&format!("k{n}"), &n.to_string())).unwrap();
@@ -407,7 +407,7 @@ fn all_nodes_can_lose_everything_one_behind_the_other() {
 }
 
 #[test]
-fn a_rebuild_that_is_ordered_again_while_it_goes_on_ends_all_the_same() {
+fn repeatedly_restarted_rebuild_still_completes() {
     let mut world = led();
     world.crash(node(3));
     world.wipe(node(3));
@@ -464,7 +464,7 @@ fn loses_what_it_acknowledged(mutation: Option<Mutation>) -> bool {
 }
 
 #[test]
-fn what_is_of_an_older_term_is_not_committed_by_counting() {
+fn older_term_entries_never_commit_by_counting() {
     assert!(!loses_what_it_acknowledged(None));
     assert!(loses_what_it_acknowledged(Some(Mutation::CommitOlderByCount)));
 }

@@ -22,7 +22,7 @@ fn resting(seed: u64) -> World {
 }
 
 #[test]
-fn at_rest_all_replicas_wake_up_at_the_moments_of_heartbeats() {
+fn replicas_wake_only_at_heartbeat_times() {
     let mut world = resting(1);
     for _ in 0..5 {
         let next = Mono((world.now.0 / BEAT + 1) * BEAT);
@@ -43,7 +43,7 @@ fn whoever_has_something_to_do_wakes_up_sooner() {
 }
 
 #[test]
-fn a_leader_that_falls_silent_at_rest_is_missed_as_soon_as_any_other() {
+fn silent_leader_is_replaced_within_election_timeout() {
     for seed in 10..30 {
         let mut world = resting(seed);
         assert_eq!(world.leader(node(2)), Some(node(1)));

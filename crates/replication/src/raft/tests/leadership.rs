@@ -35,7 +35,7 @@ fn load(world: &mut World, on: NodeId, millis: usize) -> Vec<Ticket> {
 }
 
 #[test]
-fn a_leader_that_leaves_hands_over_under_load_and_every_write_is_answered() {
+fn leaving_leader_transfers_under_load_answering_all_writes() {
     for seed in 100..110 {
         let mut world = led(seed);
         let mut tickets = load(&mut world, node(1), 50);
@@ -58,7 +58,7 @@ fn a_leader_that_leaves_hands_over_under_load_and_every_write_is_answered() {
 }
 
 #[test]
-fn members_that_all_leave_do_not_hand_over_to_each_other() {
+fn no_transfer_when_all_members_are_leaving() {
     let mut world = led(120);
     world.unwilling.extend((1..=3).map(|id| (node(id), LeaderPreference::Leaving)));
     let tickets = load(&mut world, node(1), 500);
@@ -68,7 +68,7 @@ fn members_that_all_leave_do_not_hand_over_to_each_other() {
 }
 
 #[test]
-fn a_member_that_is_reluctant_leads_again_only_when_it_is_willing() {
+fn reluctant_member_leads_again_only_when_willing() {
     let mut world = led(121);
     world.unwilling.insert(node(1), LeaderPreference::Reluctant);
     world.run(Duration::from_secs(30));
@@ -80,7 +80,7 @@ fn a_member_that_is_reluctant_leads_again_only_when_it_is_willing() {
 }
 
 #[test]
-fn a_member_that_is_reluctant_leads_where_nobody_else_can() {
+fn reluctant_member_leads_as_last_resort() {
     let mut world = led(122);
     world.unwilling.insert(node(3), LeaderPreference::Reluctant);
     world.crash(node(1));
@@ -95,7 +95,7 @@ fn a_member_that_is_reluctant_leads_where_nobody_else_can() {
 }
 
 #[test]
-fn a_hand_over_to_a_member_that_is_lost_holds_writes_up_only_until_that_is_known() {
+fn transfer_to_lost_member_blocks_writes_until_detected() {
     let mut world = led(123);
     // Node 2 hears nothing more, and nobody knows yet.
     world.hide_cuts = true;
@@ -114,7 +114,7 @@ fn a_hand_over_to_a_member_that_is_lost_holds_writes_up_only_until_that_is_known
 }
 
 #[test]
-fn an_idle_group_is_handed_over_to_members_that_were_gone_meanwhile() {
+fn idle_group_transfers_to_restarted_member() {
     let mut world = led(124);
     world.insist(put("k")).unwrap();
     world.run(Duration::from_secs(1));
@@ -141,7 +141,7 @@ fn flap(mut world: World, outage: fn(&mut World)) -> (World, usize) {
 }
 
 #[test]
-fn a_flapping_member_leads_again_only_once_it_is_stable() {
+fn flapping_member_leads_again_only_once_stable() {
     const DOWN: Duration = Duration::from_secs(3);
     let outages: [fn(&mut World); 3] = [
         |world| {
@@ -196,7 +196,7 @@ fn slow_syncs_depose_no_leader() {
 }
 
 #[test]
-fn followers_on_a_busy_machine_wait_longer_for_their_leader_but_not_for_ever() {
+fn stalled_followers_extend_election_timeout_within_bound() {
     let mut world = led(142);
     world.hung.insert(node(1));
     for round in 0..24 {
@@ -210,7 +210,7 @@ fn followers_on_a_busy_machine_wait_longer_for_their_leader_but_not_for_ever() {
 }
 
 #[test]
-fn a_survivor_campaigns_as_soon_as_a_majority_is_back() {
+fn survivor_campaigns_as_soon_as_majority_returns() {
     for seed in 0..10 {
         let mut world = led(seed);
         world.crash(node(3));
@@ -224,7 +224,7 @@ fn a_survivor_campaigns_as_soon_as_a_majority_is_back() {
 
 /// One follower may time out just as the other loses its connection, which splits the vote.
 #[test]
-fn a_split_vote_between_distant_followers_costs_no_election_timeout() {
+fn distant_split_vote_costs_no_election_timeout() {
     const ROUND_TRIP: Duration = Duration::from_millis(150);
     for seed in 0..10 {
         for silence_ms in (1000..2000).step_by(50) {

@@ -106,13 +106,13 @@ fn write_elsewhere(world: &mut World, value: &str) -> Mono {
 }
 
 #[test]
-fn a_lease_is_no_longer_than_the_shortest_election_timeout() {
+fn lease_never_exceeds_minimum_election_timeout() {
     let Limits { tick, election_ticks, lease, .. } = Limits::SERVER;
     assert!(lease <= tick * u32::try_from(election_ticks).unwrap());
 }
 
 #[test]
-fn a_leader_answers_by_itself_while_it_has_a_lease_and_no_longer() {
+fn leader_reads_locally_only_during_lease() {
     let mut world = written(1, "v", None);
     cut_off(&mut world, 1, false);
     world.run(LEASE - ms(100));
@@ -123,7 +123,7 @@ fn a_leader_answers_by_itself_while_it_has_a_lease_and_no_longer() {
 }
 
 #[test]
-fn a_lease_is_void_when_a_clock_is_not_to_be_trusted() {
+fn untrusted_clock_voids_lease() {
     let mut world = written(2, "v", None);
     cut_off(&mut world, 1, false);
     // The machine may have stood still, and its monotonic clock with it.
@@ -147,7 +147,7 @@ fn a_pause_is_not_taken_off_a_lease() {
 }
 
 #[test]
-fn an_entry_that_the_library_appends_is_noted_before_it_leaves() {
+fn library_appended_entry_is_recorded_before_sending() {
     let mut world = World::without_rule(17, 5, None);
     world.run(Duration::from_secs(2));
     world.insist(put("old")).unwrap();
@@ -175,13 +175,13 @@ fn says_what_is_old(mutation: Option<Mutation>, disturb: impl Fn(&mut World)) ->
 }
 
 #[test]
-fn a_new_leader_answers_when_the_lease_before_is_over() {
+fn new_leader_waits_out_previous_lease() {
     assert!(!says_what_is_old(None, |_| ()));
     assert!(says_what_is_old(Some(Mutation::NoWaitForLease), |_| ()));
 }
 
 #[test]
-fn a_clock_that_goes_back_does_not_lengthen_a_lease() {
+fn backward_clock_jump_does_not_extend_lease() {
     let back = |world: &mut World| {
         world.skew_ms.insert(node(1), -60_000);
     };
@@ -190,7 +190,7 @@ fn a_clock_that_goes_back_does_not_lengthen_a_lease() {
 }
 
 #[test]
-fn writes_go_on_when_the_newest_entry_is_as_old_as_a_lease() {
+fn writes_resume_once_newest_entry_outlives_lease() {
     let mut world = written(5, "v", None);
     let begun = world.now;
     world.crash(node(1));
@@ -206,7 +206,7 @@ fn writes_go_on_when_the_newest_entry_is_as_old_as_a_lease() {
 }
 
 #[test]
-fn what_a_silent_leader_has_committed_is_unknown_to_who_does_not_wait() {
+fn write_timeout_during_lease_wait_has_unknown_outcome() {
     let mut world = written(7, "v", None);
     world.crash(node(1));
     world.run(ms(150));
@@ -227,7 +227,7 @@ fn what_a_silent_leader_has_committed_is_unknown_to_who_does_not_wait() {
 }
 
 #[test]
-fn a_replica_that_has_started_again_counts_from_its_start() {
+fn restarted_replica_counts_lease_from_startup() {
     let mut world = written(8, "old", None);
     cut_off(&mut world, 1, false);
     for id in [2, 3] {
@@ -241,7 +241,7 @@ fn a_replica_that_has_started_again_counts_from_its_start() {
 }
 
 #[test]
-fn nobody_waits_for_a_leader_that_has_handed_over() {
+fn leadership_transfer_skips_lease_wait() {
     let mut world = written(9, "v", None);
     world.run(ms(20));
     let begun = world.now;
@@ -268,7 +268,7 @@ fn answers_after_handing_over(mutation: Option<Mutation>, arrives: bool) -> bool
 }
 
 #[test]
-fn a_leader_that_has_handed_over_has_no_lease_whatever_comes_of_it() {
+fn transfer_voids_lease_even_if_it_fails() {
     for arrives in [true, false] {
         assert!(!answers_after_handing_over(None, arrives));
         assert!(answers_after_handing_over(Some(Mutation::LeaseAfterTransfer), arrives));
@@ -276,7 +276,7 @@ fn a_leader_that_has_handed_over_has_no_lease_whatever_comes_of_it() {
 }
 
 #[test]
-fn reads_that_keep_arriving_keep_the_lease_up_and_single_ones_do_not() {
+fn only_frequent_reads_renew_lease() {
     let mut world = written(11, "v", None);
     let entries = |world: &mut World, pause: Duration| {
         let (_, before) = world.last(node(1));
@@ -377,7 +377,7 @@ fn old(mutation: Option<Mutation>, away: Duration, max_ms: u32) -> Option<Outcom
 }
 
 #[test]
-fn an_answer_is_never_older_than_it_may_be() {
+fn stale_read_respects_staleness_bound() {
     assert_eq!(value(&old(None, ms(900), 1000).unwrap()), "v");
     assert_eq!(old(None, ms(1000), 1000).unwrap(), Err(Error::NotLeader { leader: None }));
     assert_eq!(old(None, ms(1), 0).unwrap(), Err(Error::NotLeader { leader: None }));
@@ -386,7 +386,7 @@ fn an_answer_is_never_older_than_it_may_be() {
 }
 
 #[test]
-fn a_machine_that_stood_still_with_its_clock_knows_that_what_it_knows_is_old() {
+fn stale_read_rejected_after_machine_suspend() {
     let mut world = written(18, "v", None);
     let stale = Consistency::Stale { max_ms: 1000 };
     assert_eq!(value(&read(&mut world, 2, stale).unwrap()), "v");
@@ -398,7 +398,7 @@ fn a_machine_that_stood_still_with_its_clock_knows_that_what_it_knows_is_old() {
 }
 
 #[test]
-fn what_is_asked_for_again_and_again_is_asked_of_the_leader_before_it_is_too_old() {
+fn frequent_stale_reads_refresh_before_bound() {
     let mut world = written(16, "v", None);
     let stale = Consistency::Stale { max_ms: 1000 };
     for _ in 0..20 {

@@ -44,7 +44,7 @@ fn expire_ms(world: &mut World) -> Option<u64> {
 }
 
 #[test]
-fn ttls_run_out_across_an_idle_restart_and_a_failover_while_the_log_is_ahead() {
+fn ttl_expires_across_restart_and_failover_while_ahead() {
     needs(Mutation::FreezeLogTime, |mutation| {
         let world = &mut ahead(mutation);
         world.insist(put(Expiry::After(30 * SECOND))).unwrap();
@@ -80,7 +80,7 @@ fn absolute_times_are_translated_both_ways() {
 }
 
 #[test]
-fn clocks_that_catch_up_with_the_log_shorten_no_ttl() {
+fn clock_catch_up_does_not_shorten_ttl() {
     let world = &mut ahead(None);
     world.insist(put(Expiry::After(2 * SECOND))).unwrap();
     set_clocks(world, 3 * 3_600_000);
@@ -91,7 +91,7 @@ fn clocks_that_catch_up_with_the_log_shorten_no_ttl() {
 }
 
 #[test]
-fn a_replica_that_ran_through_an_outage_adopts_the_time_of_the_restarted_leader() {
+fn surviving_replica_adopts_time_of_restarted_leader() {
     needs(Mutation::KeepTimeOffset, |mutation| {
         let world = &mut ahead(mutation);
         world.pause(node(3));

@@ -45,7 +45,7 @@ fn restart_incomplete(cluster: &mut Cluster, id: u32) {
 }
 
 #[test]
-fn a_split_ends_although_only_a_replica_without_its_entry_knows_that_it_is_committed() {
+fn split_completes_when_only_lagging_replica_knows_commit() {
     let ends = |mutation, ms| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.crash(3);
@@ -73,7 +73,7 @@ fn a_split_ends_although_only_a_replica_without_its_entry_knows_that_it_is_commi
 }
 
 #[test]
-fn a_snapshot_request_does_not_block_a_successor_that_has_committed_less() {
+fn snapshot_request_does_not_block_lagging_successor() {
     for ms in (0..600).step_by(25) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         // Node 2 has the last entry, and does not hear that it is committed.
@@ -88,7 +88,7 @@ fn a_snapshot_request_does_not_block_a_successor_that_has_committed_less() {
 }
 
 #[test]
-fn a_successor_that_has_committed_less_may_die_too() {
+fn write_survives_crash_of_lagging_successor() {
     for ms in (0..100).step_by(5) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         cluster.write("last", "new").unwrap();
@@ -105,7 +105,7 @@ fn a_successor_that_has_committed_less_may_die_too() {
 }
 
 #[test]
-fn a_snapshot_below_the_end_of_the_log_leaves_the_later_entries() {
+fn snapshot_below_log_end_keeps_later_entries() {
     catches(Mutation::DropEntriesAfterSnapshot, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3, 4, 5], mutation);
         cluster.run(1000);
@@ -127,7 +127,7 @@ fn a_snapshot_below_the_end_of_the_log_leaves_the_later_entries() {
 }
 
 #[test]
-fn a_successor_that_has_committed_nothing_sends_a_snapshot() {
+fn successor_without_commits_sends_snapshot() {
     let mut cluster = Cluster::new(&[1, 2, 3], None);
     cluster.limits.kept_log_bytes = 0;
     cluster.crash(3);
@@ -144,7 +144,7 @@ fn a_successor_that_has_committed_nothing_sends_a_snapshot() {
 }
 
 #[test]
-fn a_split_ends_although_the_successor_of_its_leader_dies_too() {
+fn split_survives_loss_of_leader_and_successor() {
     for ms in (0..1000).step_by(100) {
         let mut cluster = Cluster::filled(&[1, 2, 3, 4, 5], None);
         cluster.crash(4);
@@ -217,7 +217,7 @@ fn a_majority_serves_after_any_series_of_deaths() {
 }
 
 #[test]
-fn a_replica_that_cannot_lead_does_not_get_the_longest_log() {
+fn incomplete_replica_never_gets_longest_log() {
     for ms in (0..60).step_by(5) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         restart_incomplete(&mut cluster, 3);
@@ -231,7 +231,7 @@ fn a_replica_that_cannot_lead_does_not_get_the_longest_log() {
 }
 
 #[test]
-fn a_move_costs_one_election_whenever_its_leader_dies() {
+fn leader_crash_during_move_costs_one_election() {
     for target in [[1, 2, 4], [4, 2, 3], [2, 4, 1]] {
         for ms in (0..1500).step_by(15) {
             let mut cluster = Cluster::filled(&[1, 2, 3], None);
@@ -247,7 +247,7 @@ fn a_move_costs_one_election_whenever_its_leader_dies() {
 }
 
 #[test]
-fn a_snapshot_that_the_quorum_needs_overtakes_those_of_moves() {
+fn quorum_critical_snapshot_overtakes_move_snapshots() {
     catches(Mutation::QueueUrgentSnapshots, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.crash(3);

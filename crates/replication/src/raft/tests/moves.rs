@@ -21,7 +21,7 @@ fn throttle(cluster: &mut Cluster, id: u32, rate: u64) {
 }
 
 #[test]
-fn a_group_grows_moves_and_shrinks_and_leaves_nothing_behind() {
+fn group_grows_moves_and_shrinks_without_leftovers() {
     let mut cluster = Cluster::filled(&[1], None);
     for target in [&[2][..], &[1, 2], &[1, 2, 3], &[4, 5, 6], &[1, 5, 6], &[6], &[1, 2, 3, 4, 5]] {
         cluster.move_to(PARTITION, target);
@@ -33,7 +33,7 @@ fn a_group_grows_moves_and_shrinks_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_dead_voter_is_replaced_and_then_another_may_die() {
+fn replacing_dead_voter_restores_fault_tolerance() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.crash(1);
     cluster.move_to(PARTITION, &[2, 3, 4]);
@@ -42,7 +42,7 @@ fn a_dead_voter_is_replaced_and_then_another_may_die() {
 }
 
 #[test]
-fn the_new_voters_need_neither_the_old_ones_nor_their_leader_once_a_move_is_done() {
+fn new_voters_survive_without_old_voters_or_leader() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.move_to(PARTITION, &[4, 5, 6]);
     let leader = cluster.leader(PARTITION).unwrap();
@@ -56,7 +56,7 @@ fn the_new_voters_need_neither_the_old_ones_nor_their_leader_once_a_move_is_done
 }
 
 #[test]
-fn a_throttled_move_ends_under_writes_that_outrun_the_retained_log() {
+fn throttled_move_completes_when_writes_outrun_log() {
     let mut cluster = Cluster::new(&[1, 2, 3], None);
     // A history of four records, and of those of one tick.
     (cluster.limits.history_bytes, cluster.limits.history_grace) = (4096, Default::default());
@@ -83,7 +83,7 @@ fn a_throttled_move_ends_under_writes_that_outrun_the_retained_log() {
 }
 
 #[test]
-fn a_target_that_dies_during_its_snapshot_blocks_nothing() {
+fn target_crash_during_snapshot_blocks_nothing() {
     catches(Mutation::PromoteEarly, |mutation| {
         let mut cluster = Cluster::filled(&[1], mutation);
         throttle(&mut cluster, 1, 1);
@@ -96,7 +96,7 @@ fn a_target_that_dies_during_its_snapshot_blocks_nothing() {
 }
 
 #[test]
-fn live_voters_stay_until_the_target_has_a_majority() {
+fn live_voters_stay_until_target_has_majority() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.crash(2);
     cluster.begin_move(PARTITION, &[1, 2]);
@@ -107,7 +107,7 @@ fn live_voters_stay_until_the_target_has_a_majority() {
 }
 
 #[test]
-fn a_leader_with_a_stale_layout_does_not_resume_an_aborted_move() {
+fn stale_layout_does_not_resume_aborted_move() {
     catches(Mutation::FollowStaleLayout, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.isolated.insert(4);
@@ -123,7 +123,7 @@ fn a_leader_with_a_stale_layout_does_not_resume_an_aborted_move() {
 }
 
 #[test]
-fn a_voter_with_a_stale_layout_elects_and_follows_new_members() {
+fn voter_with_stale_layout_accepts_new_members() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.stale.insert(3);
     cluster.move_to(PARTITION, &[4, 5, 3]);
@@ -135,7 +135,7 @@ fn a_voter_with_a_stale_layout_elects_and_follows_new_members() {
 }
 
 #[test]
-fn a_replica_that_is_about_to_be_torn_down_is_not_admitted() {
+fn replica_pending_teardown_is_not_admitted() {
     catches(Mutation::AdmitFormerReplica, |mutation| {
         let mut cluster = Cluster::filled(&[1], mutation);
         cluster.isolated.insert(2);
@@ -152,7 +152,7 @@ fn a_replica_that_is_about_to_be_torn_down_is_not_admitted() {
 }
 
 #[test]
-fn an_initial_member_that_starts_after_a_move_learns_the_real_voters() {
+fn late_initial_member_learns_current_voters() {
     catches(Mutation::InventVoters, |mutation| {
         let mut cluster = Cluster::new(&[1, 2, 3], mutation);
         cluster.crash(3);
@@ -167,7 +167,7 @@ fn an_initial_member_that_starts_after_a_move_learns_the_real_voters() {
 }
 
 #[test]
-fn a_restarted_replica_is_not_elected_by_voters_that_are_two_changes_old() {
+fn restarted_replica_not_elected_by_outdated_voters() {
     catches(Mutation::ForgetImpliedCommit, |mutation| {
         let mut world = World::without_rule(1, 3, mutation);
         let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
@@ -213,7 +213,7 @@ fn reordering_the_replicas_moves_the_leader() {
 }
 
 #[test]
-fn a_group_created_at_run_time_takes_a_write_before_its_first_tick() {
+fn new_group_accepts_write_before_first_tick() {
     let mut cluster = Cluster::new(&[1, 2, 3], None);
     cluster.edit(|_| {});
     let start = cluster.now;
@@ -222,7 +222,7 @@ fn a_group_created_at_run_time_takes_a_write_before_its_first_tick() {
 }
 
 #[test]
-fn moves_that_are_redirected_amid_faults_end_and_lose_nothing() {
+fn redirected_moves_complete_under_faults_without_loss() {
     let seeds = std::env::var("RAFT_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     for seed in 0..seeds.unwrap_or(20) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);

@@ -20,7 +20,7 @@ fn survivor(mutation: Option<Mutation>) -> Cluster {
 }
 
 #[test]
-fn the_survivor_keeps_its_whole_log_whenever_it_crashes() {
+fn survivor_keeps_whole_log_across_crashes() {
     for ms in [0, 5, 10, 15, 30, 200, 300, 400, 500, 600] {
         let mut cluster = survivor(None);
         cluster.force(PARTITION, &[3, 4, 5]);
@@ -49,7 +49,7 @@ fn configuration_entries_from_before_the_recovery_are_void() {
 }
 
 #[test]
-fn a_rebuilding_replica_recovers_from_its_store_and_versions_keep_rising() {
+fn rebuilding_replica_recovers_store_with_monotonic_versions() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.run(1000);
     let mut image = cluster.host(3).store.clone();
@@ -85,7 +85,7 @@ fn a_rebuilding_replica_recovers_from_its_store_and_versions_keep_rising() {
 }
 
 #[test]
-fn a_survivor_that_is_rebuilt_again_keeps_what_it_has_acknowledged() {
+fn rebuilt_survivor_keeps_acknowledged_writes() {
     let mut cluster = survivor(None);
     cluster.force(PARTITION, &[3]);
     cluster.fill("new");
@@ -96,7 +96,7 @@ fn a_survivor_that_is_rebuilt_again_keeps_what_it_has_acknowledged() {
 }
 
 #[test]
-fn a_survivor_that_loses_its_disk_later_does_not_start_an_empty_group() {
+fn wiped_survivor_does_not_start_empty_group() {
     for target in [&[3][..], &[3, 4, 5]] {
         catches(Mutation::ForceAgain, |mutation| {
             let mut cluster = survivor(mutation);
@@ -223,7 +223,7 @@ fn an_interrupted_snapshot_leaves_no_torn_collection() {
 }
 
 #[test]
-fn an_incomplete_survivor_applies_its_log_before_the_salvage() {
+fn incomplete_survivor_applies_log_before_salvage() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     run(&mut cluster, &format!("RPUSH kept {}", words(0..300)));
     cluster.run(1000);
@@ -274,7 +274,7 @@ fn a_lost_entry_leaves_no_torn_collection() {
 }
 
 #[test]
-fn the_salvage_keeps_a_collection_that_is_newer_than_the_log() {
+fn salvage_keeps_collection_newer_than_log() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     run(&mut cluster, &format!("RPUSH queue {}", words(0..300)));
     cluster.run(1000);
@@ -305,7 +305,7 @@ fn the_salvage_keeps_a_collection_that_is_newer_than_the_log() {
 }
 
 #[test]
-fn a_survivor_reports_its_log_while_it_waits_for_cluster_time() {
+fn survivor_reports_log_while_awaiting_cluster_time() {
     let mut cluster = survivor(None);
     let last = |cluster: &Cluster| cluster.hosts[&3].groups[&PARTITION].progress().last;
     let before = last(&cluster);

@@ -18,7 +18,7 @@ fn put(key: usize) -> Op {
 }
 
 #[test]
-fn the_next_disk_may_be_wiped_the_moment_a_replica_is_rebuilt() {
+fn next_wipe_is_safe_right_after_rebuild() {
     for seed in 0..100 {
         let mut world = World::new(seed, 3);
         world.insist(put(0)).unwrap();
@@ -45,7 +45,7 @@ fn the_next_disk_may_be_wiped_the_moment_a_replica_is_rebuilt() {
 }
 
 #[test]
-fn a_replica_that_restarts_before_it_votes_again_is_still_rebuilding() {
+fn rebuilding_state_survives_restart() {
     let mut world = World::new(1, 3);
     let [second, third] = [2, 3].map(|id| NodeId::new(id).unwrap());
     world.insist(put(0)).unwrap();
@@ -80,7 +80,7 @@ fn put_back(cluster: &mut Cluster, id: u32, original: MemoryStore) {
 }
 
 #[test]
-fn a_leader_without_a_quorum_does_not_log_the_removal_of_a_disk_that_may_return() {
+fn leader_without_quorum_does_not_log_disk_removal() {
     for delay_ms in (0..1_000).step_by(50) {
         for returning in 0..2 {
             let mut cluster = Cluster::filled(&[1, 2, 3], None);
@@ -99,7 +99,7 @@ fn a_leader_without_a_quorum_does_not_log_the_removal_of_a_disk_that_may_return(
 }
 
 #[test]
-fn an_original_disk_that_returns_after_its_replacement_rejoins() {
+fn original_disk_rejoins_after_being_replaced() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let original = swap_in_empty_disk(&mut cluster, 3);
     cluster.run(5_000);
@@ -133,7 +133,7 @@ fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
 }
 
 #[test]
-fn an_original_disk_restores_the_quorum_until_its_replacement_is_promoted() {
+fn original_disk_restores_quorum_until_replacement_promoted() {
     for delay_ms in (0..).step_by(20) {
         let (mut cluster, [leader, first, second], original) = mid_replacement(SEALING_LEVEL);
         cluster.run(delay_ms);
@@ -152,7 +152,7 @@ fn an_original_disk_restores_the_quorum_until_its_replacement_is_promoted() {
 }
 
 #[test]
-fn an_original_disk_that_returns_in_mid_replacement_keeps_its_vote_and_may_lead() {
+fn original_disk_returning_midway_keeps_vote() {
     for crashes_leader in [false, true] {
         let (mut cluster, [leader, first, second], original) = mid_replacement(SEALING_LEVEL);
         put_back(&mut cluster, first, original);
@@ -167,14 +167,14 @@ fn an_original_disk_that_returns_in_mid_replacement_keeps_its_vote_and_may_lead(
 }
 
 #[test]
-fn below_the_feature_level_a_node_never_has_two_members() {
+fn one_member_per_node_below_feature_level() {
     let (mut cluster, [leader, first, _], _) = mid_replacement(SEALING_LEVEL - 1);
     assert!(!conf(&mut cluster, leader).voters.contains(&first.into()));
     assert!(cluster.until(|cluster| cluster.voters() == [1, 2, 3]));
 }
 
 #[test]
-fn below_the_feature_level_a_removed_original_disk_does_not_count() {
+fn removed_disk_does_not_count_below_feature_level() {
     let (mut cluster, [_, first, second], original) = mid_replacement(SEALING_LEVEL - 1);
     swap_in_empty_disk(&mut cluster, second);
     cluster.run(3_000);

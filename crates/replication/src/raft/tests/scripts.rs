@@ -38,7 +38,7 @@ fn node(id: u32) -> NodeId {
 }
 
 #[test]
-fn a_write_is_on_a_majority_when_it_is_answered_and_soon_on_all() {
+fn write_reaches_majority_before_ack_then_all() {
     let mut world = World::new(1, 3);
     let reply = world.insist(put("k", "v")).unwrap();
     assert!(matches!(reply, Reply::Written { acked: 2, was_live: false, .. }), "{reply:?}");
@@ -48,7 +48,7 @@ fn a_write_is_on_a_majority_when_it_is_answered_and_soon_on_all() {
 }
 
 #[test]
-fn the_first_member_leads_within_a_second_and_again_when_it_is_back() {
+fn first_member_leads_initially_and_after_restart() {
     let mut world = World::new(2, 3);
     world.run(Duration::from_secs(1));
     let asks = |world: &mut World, id| {
@@ -89,7 +89,7 @@ fn a_transaction_compares_and_changes_in_one_step() {
 }
 
 #[test]
-fn counting_refuses_what_is_no_number_and_leaves_the_rest_of_the_transaction() {
+fn refused_increment_does_not_abort_transaction() {
     let mut world = World::new(4, 3);
     let add = |key, by| step(key, Action::Add(by));
     let Ok(Reply::Txn(answer)) = world.insist(Op::Txn(Txn::always(add("n", 5)))) else { panic!() };
@@ -106,7 +106,7 @@ fn counting_refuses_what_is_no_number_and_leaves_the_rest_of_the_transaction() {
 }
 
 #[test]
-fn a_value_expires_for_all_at_one_place_in_the_log() {
+fn expired_value_stays_expired_after_failover() {
     let mut world = World::new(5, 3);
     let expiry = Expiry::After(Duration::from_millis(500));
     world.insist(Op::Put { key: "k".into(), value: "v".into(), expiry, tag: 0 }).unwrap();
@@ -119,7 +119,7 @@ fn a_value_expires_for_all_at_one_place_in_the_log() {
 }
 
 #[test]
-fn every_replica_removes_what_has_expired_though_nobody_asks_for_it() {
+fn every_replica_sweeps_unread_expired_keys() {
     let mut world = World::new(9, 3);
     for n in 0..300_u64 {
         let expiry = if n % 100 == 0 { Expiry::Never } else { Expiry::At(WALL_MS + 5000 + n) };
@@ -154,7 +154,7 @@ fn what_has_expired_stays_expired_whoever_leads() {
 }
 
 #[test]
-fn a_leader_without_a_majority_answers_nothing_as_if_it_led() {
+fn isolated_leader_fails_safe_reads_and_writes() {
     let mut world = World::new(6, 3);
     world.insist(put("k", "old")).unwrap();
     for other in [node(2), node(3)] {
@@ -195,7 +195,7 @@ fn everything_acknowledged_survives_a_power_cut_of_all() {
 }
 
 #[test]
-fn a_replica_whose_disk_was_wiped_is_replaced_by_one_that_votes_when_it_has_everything() {
+fn wiped_replica_votes_after_rebuild() {
     let mut world = World::new(10, 3);
     for n in 0..50 {
         world.insist(put(&format!("k{n}"), &n.to_string())).unwrap();
@@ -218,7 +218,7 @@ fn a_replica_whose_disk_was_wiped_is_replaced_by_one_that_votes_when_it_has_ever
 }
 
 #[test]
-fn a_replica_that_has_not_everything_yet_does_not_count() {
+fn rebuilding_replica_does_not_count_toward_quorum() {
     let mut world = World::new(11, 3);
     world.insist(put("k", "v")).unwrap();
     world.crash(node(3));
@@ -238,7 +238,7 @@ fn a_replica_that_has_not_everything_yet_does_not_count() {
 }
 
 #[test]
-fn a_replica_that_does_not_vote_yet_does_not_lead_and_soon_votes() {
+fn learner_never_leads_and_is_soon_promoted() {
     for seed in 30..40 {
         let mut world = World::new(seed, 3);
         world.insist(put("k", "v")).unwrap();
@@ -263,7 +263,7 @@ fn a_replica_that_does_not_vote_yet_does_not_lead_and_soon_votes() {
 }
 
 #[test]
-fn what_a_deposed_leader_has_sent_long_ago_harms_nobody() {
+fn delayed_messages_from_deposed_leader_are_harmless() {
     let mut world = World::new(14, 3);
     world.insist(put("k", "before")).unwrap();
     // It goes on believing that it leads, and what it sends stays in its buffers.
@@ -295,7 +295,7 @@ fn what_a_deposed_leader_has_sent_long_ago_harms_nobody() {
 }
 
 #[test]
-fn another_leads_within_a_fraction_of_a_second_when_the_connection_to_the_leader_breaks() {
+fn broken_leader_connection_triggers_fast_failover() {
     for seed in 0..20 {
         let mut world = World::new(seed, 3);
         world.insist(put("k", "v")).unwrap();
@@ -314,7 +314,7 @@ fn another_leads_within_a_fraction_of_a_second_when_the_connection_to_the_leader
 }
 
 #[test]
-fn a_leader_that_does_not_know_the_time_takes_nothing_that_counts_from_now() {
+fn leader_with_suspect_clock_rejects_relative_ttl() {
     let mut world = World::new(21, 3);
     world.insist(put("k", "v")).unwrap();
     world.run(Duration::from_secs(60));

@@ -69,7 +69,7 @@ fn all_hold(world: &mut World, keys: usize) -> bool {
 }
 
 #[test]
-fn a_replica_that_is_too_far_behind_gets_a_snapshot_while_writes_go_on() {
+fn lagging_replica_catches_up_under_concurrent_writes() {
     let mut world = forgetful(8);
     world.insist(put("gone", "soon")).unwrap();
     world.crash(node(3));
@@ -92,7 +92,7 @@ fn a_replica_that_is_too_far_behind_gets_a_snapshot_while_writes_go_on() {
 }
 
 #[test]
-fn a_snapshot_goes_on_with_another_sender_where_the_first_was_lost() {
+fn transfer_resumes_from_new_sender_after_crash() {
     let mut world = behind(13, 200);
     world.restart(node(3));
     until_it_holds(&mut world, 100);
@@ -124,7 +124,7 @@ fn a_replica_with_slow_syncs_gets_larger_chunks() {
 }
 
 #[test]
-fn a_replica_awaiting_a_snapshot_votes_when_its_sender_falls_silent() {
+fn receiver_votes_when_sender_falls_silent() {
     let mut world = behind(28, 200);
     world.restart(node(3));
     until_it_holds(&mut world, 100);
@@ -139,7 +139,7 @@ fn a_replica_awaiting_a_snapshot_votes_when_its_sender_falls_silent() {
 }
 
 #[test]
-fn a_snapshot_goes_on_when_the_connection_is_back() {
+fn transfer_resumes_after_reconnect() {
     let mut world = behind(22, 200);
     world.restart(node(3));
     until_it_holds(&mut world, 100);
@@ -166,7 +166,7 @@ fn a_chunk_that_is_lost_is_sent_again() {
 }
 
 #[test]
-fn a_snapshot_goes_on_after_each_crash_of_its_receiver() {
+fn transfer_resumes_after_each_receiver_crash() {
     let mut world = behind(9, 200);
     for _ in 0..20 {
         world.restart(node(3));
@@ -185,7 +185,7 @@ fn a_snapshot_goes_on_after_each_crash_of_its_receiver() {
 }
 
 #[test]
-fn a_replica_that_lags_gets_only_what_has_changed() {
+fn lagging_replica_receives_only_changes() {
     let mut world = behind(24, 200);
     world.restart(node(3));
     world.run(Duration::from_secs(3));
@@ -203,7 +203,7 @@ fn a_replica_that_lags_gets_only_what_has_changed() {
 }
 
 #[test]
-fn a_value_that_is_corrupted_comes_again_though_its_version_is_the_same() {
+fn corrupt_value_is_resent_despite_same_version() {
     let mut world = World::new(25, 3);
     for n in 0..50 {
         world.insist(put(&format!("k{n}"), &n.to_string())).unwrap();
@@ -219,7 +219,7 @@ fn a_value_that_is_corrupted_comes_again_though_its_version_is_the_same() {
 }
 
 #[test]
-fn a_chunk_of_a_snapshot_stays_small_whatever_is_deleted_meanwhile() {
+fn chunks_stay_small_under_concurrent_deletes() {
     let mut world = forgetful(15);
     world.crash(node(3));
     for n in 0..300 {
@@ -279,7 +279,7 @@ fn a_snapshot_carries_the_writes_that_happen_meanwhile() {
 }
 
 #[test]
-fn the_preimages_of_an_older_release_are_deleted_on_restart() {
+fn legacy_preimages_are_deleted_on_restart() {
     let mut world = World::new(27, 1);
     let keys = LogKeys { slot: Slot::default(), partition: PARTITION };
     let record = keys.record(keys.key(b'a', Some(1)), Version::default(), "old".into());
@@ -289,7 +289,7 @@ fn the_preimages_of_an_older_release_are_deleted_on_restart() {
 }
 
 #[test]
-fn a_long_history_of_small_writes_takes_few_chunks() {
+fn long_history_of_small_writes_takes_few_chunks() {
     let mut world = forgetful(29);
     world.crash(node(3));
     for n in 0..500 {

@@ -42,7 +42,7 @@ fn keys_after(world: &mut World, seconds: u32) -> [u64; 3] {
 }
 
 #[test]
-fn a_full_majority_rejects_values_and_takes_deletes_expiry_and_flushes() {
+fn full_majority_rejects_puts_but_allows_removals() {
     for full in [&[2, 3][..], &[1, 2, 3]] {
         let mut world = world(1);
         world.insist(put("b", 1, Expiry::Never)).unwrap();
@@ -104,7 +104,7 @@ const CONSUMING: [&str; 7] = [
 ];
 
 #[test]
-fn a_full_store_admits_what_shrinks_or_consumes_and_nothing_else() {
+fn full_store_admits_only_shrinking_or_consuming_commands() {
     let refusal = Err(Error::DiskFull { executed: Executed::No });
     let smuggle = "EVAL redis.call('rpop','l');redis.call('set','big',string.rep('x',50000)) 0";
     let enqueue = "EVAL redis.call('lpush','l',string.rep('x',2000));redis.call('del','done') 0";
@@ -142,7 +142,7 @@ fn consumers_cannot_use_up_the_reserve_for_deletes() {
 }
 
 #[test]
-fn a_value_in_flight_to_full_followers_does_not_block_deletes() {
+fn write_stuck_on_full_followers_never_blocks_deletes() {
     for seed in 0..20 {
         let mut world = world(seed);
         fill(&mut world, &[2, 3], Some(Intent::Append));
@@ -154,7 +154,7 @@ fn a_value_in_flight_to_full_followers_does_not_block_deletes() {
 }
 
 #[test]
-fn values_are_admitted_once_followers_have_stored_what_they_dropped() {
+fn writes_resume_once_followers_store_dropped_entries() {
     for seed in 0..20 {
         let mut world = world(seed);
         fill(&mut world, &[2, 3], Some(Intent::Append));
@@ -169,7 +169,7 @@ fn values_are_admitted_once_followers_have_stored_what_they_dropped() {
 }
 
 #[test]
-fn a_full_follower_installs_no_partial_snapshot_and_catches_up_after_a_flush() {
+fn full_follower_avoids_partial_snapshot_and_catches_up() {
     let mut world = world(2);
     fill(&mut world, &[3], Some(Intent::Append));
     world.insist(put("b", 1, Expiry::Never)).unwrap();
@@ -185,7 +185,7 @@ fn a_full_follower_installs_no_partial_snapshot_and_catches_up_after_a_flush() {
 }
 
 #[test]
-fn large_entries_are_retained_by_bytes_and_none_on_a_full_store() {
+fn log_retention_is_bounded_by_bytes_and_space() {
     let retained = |world: &mut World| {
         world.run(SECOND * 2);
         let from = Cursor::start_of(Slot::default());
@@ -204,7 +204,7 @@ fn large_entries_are_retained_by_bytes_and_none_on_a_full_store() {
 }
 
 #[test]
-fn the_sweep_reads_nothing_until_keys_expire_and_then_removes_them_at_once() {
+fn sweep_idles_until_expiry_then_removes_promptly() {
     for fails_over in [false, true] {
         let mut world = world(4);
         for tag in 0..6 {

@@ -44,7 +44,7 @@ fn children_serve_after_one_lease_without_copying_data() {
 }
 
 #[test]
-fn a_torn_frame_long_ago_does_not_delay_the_children() {
+fn old_torn_frame_does_not_delay_children() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.crash(2);
     let store = &mut cluster.host(2).store;
@@ -59,7 +59,7 @@ fn a_torn_frame_long_ago_does_not_delay_the_children() {
 }
 
 #[test]
-fn a_split_survives_a_power_cut_at_any_step() {
+fn split_survives_power_loss_at_any_step() {
     for ms in (0..120).step_by(5) {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         cluster.split();
@@ -73,7 +73,7 @@ fn a_split_survives_a_power_cut_at_any_step() {
 }
 
 #[test]
-fn a_sealed_parent_answers_nothing_on_a_node_with_the_old_layout() {
+fn sealed_parent_rejects_requests_under_old_layout() {
     for level in [Consistency::Follower, Consistency::Stale { max_ms: 1 }, Consistency::Lease] {
         catches(Mutation::ReadAfterSplit, |mutation| {
             let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
@@ -95,7 +95,7 @@ fn a_sealed_parent_answers_nothing_on_a_node_with_the_old_layout() {
 }
 
 #[test]
-fn a_read_that_waits_for_the_split_entry_is_refused() {
+fn read_waiting_for_split_entry_is_rejected() {
     catches(Mutation::ReadAfterSplit, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.stale.insert(3);
@@ -114,7 +114,7 @@ fn a_read_that_waits_for_the_split_entry_is_refused() {
 }
 
 #[test]
-fn children_wait_out_the_lease_of_a_deposed_parent_leader() {
+fn children_wait_out_deposed_parent_leader_lease() {
     catches(Mutation::NoWaitForParentLease, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.stale.insert(1);
@@ -130,7 +130,7 @@ fn children_wait_out_the_lease_of_a_deposed_parent_leader() {
 }
 
 #[test]
-fn a_replica_that_missed_the_split_keeps_its_vote() {
+fn replica_that_missed_split_keeps_vote() {
     for drops_parent in [false, true] {
         let mut cluster = Cluster::filled(&[1, 2, 3], None);
         cluster.crash(3);
@@ -147,7 +147,7 @@ fn a_replica_that_missed_the_split_keeps_its_vote() {
 }
 
 #[test]
-fn a_node_may_skip_two_splits_or_lose_its_disk_during_one() {
+fn node_recovers_from_missed_splits_or_disk_loss() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     cluster.crash(3);
     for value in ["first", "second"] {
@@ -169,7 +169,7 @@ fn a_node_may_skip_two_splits_or_lose_its_disk_during_one() {
 }
 
 #[test]
-fn no_snapshot_of_a_sealed_parent_initializes_a_child() {
+fn sealed_parent_snapshot_never_initializes_child() {
     catches(Mutation::SnapshotAfterSplit, |mutation| {
         let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
         cluster.crash(3);
@@ -190,7 +190,7 @@ fn no_snapshot_of_a_sealed_parent_initializes_a_child() {
 }
 
 #[test]
-fn retries_are_recognized_after_splits_and_moves_for_an_hour() {
+fn dedup_survives_splits_and_moves_for_one_hour() {
     let by_id =
         (increment(&["a", "b"]), Some(RequestId { session: 1, seq: 1, ..RequestId::default() }));
     let key = Some(Box::new(IdempotencyKey { client: 1, seq: 1 }));
@@ -222,7 +222,7 @@ fn retries_are_recognized_after_splits_and_moves_for_an_hour() {
 }
 
 #[test]
-fn a_child_executes_only_what_lies_in_its_slots() {
+fn child_executes_only_its_own_slots() {
     catches(Mutation::ExecuteForeignSlots, |mutation| {
         let mut cluster = Cluster::new(&[1], mutation);
         cluster.split();

@@ -91,7 +91,7 @@ fn assert_served(client: &Client) {
 }
 
 #[test]
-fn endless_scripts_starve_no_write_or_read_of_any_partition() {
+fn endless_scripts_starve_no_partition() {
     for (key, verb) in [("a", "EVAL"), ("b", "EVAL"), ("a", "EVAL_RO"), ("b", "EVAL_RO")] {
         let mut clients = [
             looping(key, verb),
@@ -112,7 +112,7 @@ fn endless_scripts_starve_no_write_or_read_of_any_partition() {
 }
 
 #[test]
-fn many_clients_of_one_endless_script_starve_no_write() {
+fn many_clients_of_endless_script_starve_no_write() {
     let mut clients: Vec<_> = (0..12).map(|_| looping("a", "EVAL")).collect();
     clients.extend([client("a", "INCR {a}n"), client("a", "EVAL return(1) 1 a")]);
     contend(&mut clients);
@@ -134,7 +134,7 @@ fn endless_scripts_of_several_queues_take_turns() {
 }
 
 #[test]
-fn a_split_that_waits_for_a_throttled_script_logs_no_empty_entries() {
+fn split_awaiting_throttled_script_logs_no_empty_entries() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let leader = cluster.leader(PARTITION).unwrap();
     cluster.host(leader).pace.runtime.stopwatch = Some(stopwatch);

@@ -52,7 +52,7 @@ fn read(solo: &mut Solo, name: &str) -> Option<Item> {
 }
 
 #[test]
-fn a_copy_takes_value_expiry_and_tag_but_its_own_version() {
+fn copy_keeps_expiry_and_tag_with_new_version() {
     let mut solo = Solo::default();
     run(&mut solo, all(vec![put("a", "value", Expiry::At(NOW_MS + 9))]));
     let copied = run(&mut solo, all(vec![copy("a", "b")]));
@@ -67,7 +67,7 @@ fn a_copy_takes_value_expiry_and_tag_but_its_own_version() {
 }
 
 #[test]
-fn a_step_sees_what_the_steps_before_it_did() {
+fn step_sees_effects_of_earlier_steps() {
     let mut solo = Solo::default();
     let add = || Step { key: key("n"), action: Action::Add(2), previous: true };
     let delete = Step::new(key("n"), Action::Delete);
@@ -81,7 +81,7 @@ fn a_step_sees_what_the_steps_before_it_did() {
 }
 
 #[test]
-fn a_transaction_in_another_decides_for_itself_what_it_does() {
+fn nested_transaction_evaluates_its_own_comparisons() {
     let mut solo = Solo::default();
     let absent = || Compare { key: key("a"), condition: Condition::Absent };
     let set = |value: &'static str| put("a", value, Expiry::Never);
@@ -98,7 +98,7 @@ fn a_transaction_in_another_decides_for_itself_what_it_does() {
 }
 
 #[test]
-fn a_step_whose_answer_has_no_room_is_not_done() {
+fn step_exceeding_reply_limit_is_not_applied() {
     let mut solo = Solo::default();
     let half = vec![b'v'; kvorum_core::limits::MAX_TXN_ANSWER / 2 + 1];
     for name in ["a", "b"] {
@@ -115,7 +115,7 @@ fn a_step_whose_answer_has_no_room_is_not_done() {
 }
 
 #[test]
-fn the_values_of_all_steps_together_have_a_limit() {
+fn total_value_size_of_steps_is_limited() {
     let mut solo = Solo::default();
     let value = vec![b'v'; 3 << 20];
     run(&mut solo, all(vec![put("a", value, Expiry::Never)]));
@@ -126,7 +126,7 @@ fn the_values_of_all_steps_together_have_a_limit() {
 }
 
 #[test]
-fn deleting_what_has_expired_finds_nothing_and_is_no_longer_counted() {
+fn deleting_expired_key_misses_but_lowers_count() {
     let mut solo = Solo::default();
     let slot = Slot::of(&key("a"));
     let later = |solo: &mut Solo, op| {
@@ -150,7 +150,7 @@ fn deleting_what_has_expired_finds_nothing_and_is_no_longer_counted() {
 }
 
 #[test]
-fn a_failed_step_rolls_back_an_atomic_transaction_only() {
+fn failed_step_rolls_back_only_atomic_transaction() {
     for atomic in [true, false] {
         let mut solo = Solo::default();
         run(
@@ -168,7 +168,7 @@ fn a_failed_step_rolls_back_an_atomic_transaction_only() {
 }
 
 #[test]
-fn a_rollback_keeps_earlier_changes_that_are_not_in_the_store_yet() {
+fn rollback_keeps_earlier_unapplied_changes() {
     let mut solo = Solo::default();
     let failing = all(vec![put("a", "rolled back", Expiry::Never), copy("missing", "b")]);
     let failing = Step::new(key("a"), Action::Txn(Box::new(Txn { atomic: true, ..failing })));

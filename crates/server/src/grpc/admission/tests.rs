@@ -31,7 +31,7 @@ async fn code(grpc: &Grpc, path: &str, authorization: Option<&str>) -> Code {
 }
 
 #[tokio::test]
-async fn no_method_but_health_and_introductions_is_open_to_strangers_or_to_who_may_do_nothing() {
+async fn only_health_and_introduction_need_no_permissions() {
     let world = World::new();
     let data = Data::new(Memory::new() as Arc<_>, "default");
     let watches = Watches::new(data.clone(), world.authenticator.clone());

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_taken_much_waits_until_a_quarter_of_the_time_has_paid_for_it() {
+    async fn long_scan_delays_next_until_budget_refills() {
         let scan_budget = ScanBudget::new();
         let permit = scan_budget.begin().unwrap();
         advance(Duration::from_secs(20)).await;

@@ -34,7 +34,7 @@ fn get(key: &str) -> Request<kv::GetRequest> {
 }
 
 #[tokio::test]
-async fn key_value_stores_and_tells_when_and_who_answers() {
+async fn key_value_get_reports_timestamp_and_node() {
     let service = KeyValueService::new(gate().1, ScanBudget::new());
     let stored = service.put(put("k", "v")).await.unwrap().into_inner();
     assert_eq!((stored.ok, &stored.message[..]), (true, "stored"));
@@ -74,7 +74,7 @@ async fn range(service: &KeyValueService, chunk_id: i32) -> Vec<kv::KeyValuePair
 }
 
 #[tokio::test]
-async fn chunks_have_the_hashes_and_pairs_of_the_reference_system_in_both_modes() {
+async fn chunks_match_reference_system_in_both_modes() {
     for keyspace in ["default", "eventual"] {
         let memory = Memory::new();
         let data = Data::new(Arc::clone(&memory) as Arc<_>, keyspace);
@@ -144,7 +144,7 @@ async fn one_chunk_is_read_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_reads_too_slowly_learns_that_pairs_are_missing_and_holds_nobody_up() {
+async fn slow_reader_gets_error_without_blocking_others() {
     let service = KeyValueService::new(gate().1, ScanBudget::new());
     for n in 0..200 {
         service.put(put(&format!("key-{n}"), "v")).await.unwrap();
@@ -165,7 +165,7 @@ async fn who_reads_too_slowly_learns_that_pairs_are_missing_and_holds_nobody_up(
 }
 
 #[tokio::test]
-async fn an_error_while_a_chunk_is_read_ends_the_call_with_its_code() {
+async fn chunk_read_error_propagates_status_code() {
     let (memory, gate) = gate();
     let service = KeyValueService::new(gate, ScanBudget::new());
     memory.fail_with(kvorum_core::Error::Unavailable { need: 2, live: 1 });
@@ -187,7 +187,7 @@ async fn kv_store_speaks_as_distributed_kv_does() {
 }
 
 #[tokio::test]
-async fn kv_store_names_the_responsible_nodes_and_counts_keys() {
+async fn kv_store_reports_replicas_and_key_count() {
     let service = KvStoreService::new(gate().1);
     let nodes = async |n| {
         let request = Request::new(kv::GetNRequest { key: "k".to_owned(), n });
@@ -205,7 +205,7 @@ async fn kv_store_names_the_responsible_nodes_and_counts_keys() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_text_are_an_error_that_names_the_way_out() {
+async fn binary_value_error_points_to_native_api() {
     let (_, gate) = gate();
     let value = Bytes::from_static(b"\xff");
     let op = Op::Put { key: "k".into(), value, expiry: Expiry::Never, tag: 0 };
@@ -220,7 +220,7 @@ fn replicate(key: &str, value: &str, version: i32) -> Request<kv::ReplicateReque
 }
 
 #[tokio::test]
-async fn the_replicator_stores_copies_unless_a_newer_one_is_there() {
+async fn replicator_ignores_older_versions() {
     let (_, gate) = gate();
     let service = ReplicatorService::new(gate.clone(), ScanBudget::new());
     for (value, version, told, stored) in [
@@ -241,7 +241,7 @@ async fn the_replicator_stores_copies_unless_a_newer_one_is_there() {
 }
 
 #[tokio::test]
-async fn buckets_are_streamed_whole_or_some_pairs_of_them() {
+async fn bucket_stream_honours_start_and_limit() {
     let service = ReplicatorService::new(gate().1, ScanBudget::new());
     for n in 0..50 {
         service.replicate(replicate(&format!("key-{n}"), "v", n + 1)).await.unwrap();

@@ -33,7 +33,7 @@ fn get(key: &str) -> v1::GetRequest {
 }
 
 #[tokio::test]
-async fn a_value_is_read_with_its_version_expiry_and_tag() {
+async fn get_returns_version_expiry_and_tag() {
     let (_, kv) = service();
     let expiry = Some(v1::put_request::Expiry::TtlMs(5000));
     let request = v1::PutRequest { expiry, tag: 7, ..put("k", "v") };
@@ -48,7 +48,7 @@ async fn a_value_is_read_with_its_version_expiry_and_tag() {
 }
 
 #[tokio::test]
-async fn a_deleted_key_is_missing_and_shows_the_version_of_its_deletion() {
+async fn deleted_key_reports_tombstone_version() {
     let (_, kv) = service();
     let keyspace = "eventual".to_owned();
     kv.put(Request::new(v1::PutRequest { keyspace: keyspace.clone(), ..put("k", "v") }))
@@ -65,7 +65,7 @@ async fn a_deleted_key_is_missing_and_shows_the_version_of_its_deletion() {
 }
 
 #[tokio::test]
-async fn a_header_has_the_type_and_the_value_of_a_collection_is_refused() {
+async fn collection_get_returns_type_but_rejects_value() {
     use v1::operation_result::Kind;
     let (memory, kv) = service();
     memory.command("HSET {k}hash f v");
@@ -110,7 +110,7 @@ async fn what_the_request_names_reaches_the_node() {
 }
 
 #[tokio::test]
-async fn each_operation_of_a_batch_has_its_own_result() {
+async fn batch_returns_result_per_operation() {
     let (_, kv) = service();
     let operation = |kind| v1::Operation { kind: Some(kind) };
     let operations = vec![
@@ -130,7 +130,7 @@ async fn each_operation_of_a_batch_has_its_own_result() {
 }
 
 #[tokio::test]
-async fn a_scan_streams_everything_up_to_its_limit_and_can_go_on() {
+async fn scan_honours_limit_and_resumes_from_cursor() {
     let (_, kv) = service();
     for n in 0..2500 {
         kv.put(Request::new(put(&format!("k{n}"), "v"))).await.unwrap();
@@ -260,7 +260,7 @@ async fn nonsense_is_refused_with_its_reason() {
 }
 
 #[tokio::test]
-async fn the_metadata_of_a_call_may_name_it_so_that_it_is_not_done_twice() {
+async fn idempotency_key_is_read_from_metadata() {
     let (memory, kv) = service();
     let mut request = Request::new(put("k", "v"));
     request.metadata_mut().insert("idempotency-key", "\"a\"; seq=9".parse().unwrap());

@@ -8,7 +8,7 @@ use super::*;
 use crate::http::tests::Page;
 
 #[tokio::test]
-async fn no_route_but_health_is_open_to_strangers_or_to_who_may_do_nothing() {
+async fn only_health_routes_need_no_permissions() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let admin = basic("admin", "password");
@@ -39,7 +39,7 @@ async fn no_route_but_health_is_open_to_strangers_or_to_who_may_do_nothing() {
 }
 
 #[test]
-fn a_method_without_a_route_needs_what_get_needs() {
+fn unrouted_method_needs_same_privilege_as_get() {
     let (_, privileges, _) = crate::http::every_route().finish(true);
     let of = |method: &str, path| privileges.of(&method.parse().unwrap(), Some(path));
     assert_eq!(of("HEAD", "/readyz"), Privilege::Nothing);
@@ -50,7 +50,7 @@ fn a_method_without_a_route_needs_what_get_needs() {
 }
 
 #[tokio::test]
-async fn a_listing_shows_a_user_only_its_own_keys() {
+async fn listing_shows_only_own_keys() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let send = async |user: &str, method: &str, uri: &str, body: serde_json::Value| {
@@ -69,7 +69,7 @@ async fn a_listing_shows_a_user_only_its_own_keys() {
 }
 
 #[tokio::test]
-async fn a_user_with_an_rate_limit_is_refused_what_is_beyond_it() {
+async fn requests_beyond_user_rate_limit_are_rejected() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let slow = basic("slow", "password");
@@ -81,7 +81,7 @@ async fn a_user_with_an_rate_limit_is_refused_what_is_beyond_it() {
 }
 
 #[tokio::test]
-async fn the_cursor_of_a_scan_names_no_key_of_others() {
+async fn scan_cursor_leaks_no_forbidden_keys() {
     use base64::Engine;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     let world = World::new();
@@ -108,7 +108,7 @@ async fn the_cursor_of_a_scan_names_no_key_of_others() {
 }
 
 #[tokio::test]
-async fn a_page_that_asks_for_passwords_itself_is_told_of_tokens_only() {
+async fn xhr_request_gets_only_bearer_challenge() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let schemes = async |headers: &[(&str, &str)]| {
@@ -122,7 +122,7 @@ async fn a_page_that_asks_for_passwords_itself_is_told_of_tokens_only() {
 }
 
 #[tokio::test]
-async fn cluster_commands_need_an_administrator_and_their_refusals_are_audited() {
+async fn cluster_commands_need_admin_and_audit_denials() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let commands = [

@@ -27,7 +27,7 @@ async fn elements(page: &Page, key: &str, limit: usize) -> (Vec<Value>, usize) {
 }
 
 #[tokio::test]
-async fn each_type_has_its_elements_in_text_or_base64() {
+async fn elements_are_returned_as_text_or_base64() {
     let page = Page::new();
     let fields = json!([{ "field": "f", "value": "v" }, { "field": "f", "value_base64": "/w==" }]);
     for (name, command, expected) in [
@@ -54,7 +54,7 @@ async fn each_type_has_its_elements_in_text_or_base64() {
 }
 
 #[tokio::test]
-async fn the_pages_of_each_type_hold_every_element_once() {
+async fn pagination_returns_each_element_once() {
     let page = Page::new();
     let values: Vec<_> = (1..=600).map(|n| format!("{n:03}")).collect();
     for n in &values {
@@ -94,7 +94,7 @@ async fn a_page_of_large_elements_is_shortened() {
 }
 
 #[tokio::test]
-async fn a_string_a_missing_key_and_a_bad_cursor_are_refused() {
+async fn rejects_string_missing_key_and_bad_cursor() {
     let page = Page::new();
     page.send("PUT", &format!("{KEYSPACE}/keys/string"), &[], "v").await;
     for (rest, status, code) in [("string", 409, "WRONGTYPE"), ("none", 404, "NOTFOUND")] {
@@ -159,7 +159,7 @@ async fn no_route_returns_a_collection_as_a_string() {
 }
 
 #[tokio::test]
-async fn a_get_of_a_collection_rolls_an_atomic_transaction_back() {
+async fn collection_get_rolls_back_atomic_transaction() {
     let page = Page::new();
     page.memory.command("HSET {k}hash f v");
     let then =
@@ -184,7 +184,7 @@ async fn put_and_delete_take_any_type() {
 }
 
 #[tokio::test]
-async fn a_transaction_is_limited_below_what_the_shard_takes_for_multi() {
+async fn transaction_operation_limit_is_enforced() {
     let page = Page::new();
     for (steps, status) in [(MAX_TXN_OPS, 200), (MAX_TXN_OPS + 1, 400)] {
         let body = json!({ "then": vec![json!({ "op": "get", "key": "k" }); steps] });

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_dashboard_of_a3_store_is_told_what_nodes_say_of_themselves() {
+    async fn reports_node_resources_and_lifecycle() {
         let page = Page::new();
         let load = Load { cpu_percent: 150, memory_bytes: 7, starts: 3, ..Load::default() };
         page.memory.change_status(|status| {

@@ -9,7 +9,7 @@ use kvorum_node::{MemberState, RepairEvent, RepairStep};
 use serde_json::json;
 
 #[tokio::test]
-async fn the_gateway_of_a3_store_stores_and_reads_texts() {
+async fn a3_gateway_stores_and_reads_text() {
     let page = Page::new();
     for method in ["PUT", "POST"] {
         let stored = page.json(method, "/api/kv/k", &json!({ "value": "v" })).await;
@@ -32,7 +32,7 @@ async fn the_gateway_of_a3_store_stores_and_reads_texts() {
 }
 
 #[tokio::test]
-async fn the_members_of_a3_store_are_those_that_are_not_down() {
+async fn a3_membership_excludes_down_nodes() {
     let page = Page::new();
     page.memory.change_status(|status| status.nodes[1].standing = MemberState::Suspect);
     page.memory.change_status(|status| status.nodes[2].standing = MemberState::Down);
@@ -68,7 +68,7 @@ async fn the_members_of_a3_store_are_those_that_are_not_down() {
 }
 
 #[tokio::test]
-async fn the_events_of_the_last_quarter_of_an_hour_are_told_the_newest_first() {
+async fn events_cover_fifteen_minutes_newest_first() {
     let page = Page::new();
     assert_eq!(page.get("/api/anti-entropy/events").await.json(), json!([]));
     let minutes = |ago: u64| WALL_MS - ago * 60_000;
@@ -119,7 +119,7 @@ async fn distributed_kv_takes_json_whatever_it_is_called() {
 }
 
 #[tokio::test]
-async fn workers_keep_the_version_of_the_client_in_an_eventual_keyspace() {
+async fn eventual_worker_put_keeps_client_version() {
     let page = Page::with_compat_keyspace("eventual");
     let put = page.json("PUT", "/kv/k", &json!({ "value": "v", "version": 7 })).await;
     assert_eq!((put.status, put.json()), (StatusCode::OK, json!({ "ok": true })));
@@ -139,7 +139,7 @@ async fn workers_keep_the_version_of_the_client_in_an_eventual_keyspace() {
 }
 
 #[tokio::test]
-async fn workers_refuse_a_version_below_the_stored_one_in_a_strong_keyspace() {
+async fn strong_worker_put_rejects_stale_version() {
     let page = Page::new();
     let put = async |version: u32| {
         page.json("PUT", "/kv/k", &json!({ "value": "v", "version": version })).await
@@ -186,7 +186,7 @@ async fn heartbeats_are_taken_from_members_only() {
 }
 
 #[tokio::test]
-async fn a_rebalance_needs_a_node_and_a_control_plane() {
+async fn rebalance_needs_node_and_control_plane() {
     let page = Page::new();
     let move_from = async |body| {
         let answer = page.json("POST", "/rebalance", &body).await;
@@ -202,7 +202,7 @@ async fn a_rebalance_needs_a_node_and_a_control_plane() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_text_are_an_error_that_names_the_way_out() {
+async fn binary_value_returns_nottext_error() {
     let page = Page::new();
     page.send("PUT", "/v1/keyspaces/default/keys/k", &[], &b"\xff"[..]).await;
     for uri in ["/api/kv/k", "/get?key=k", "/kv/k"] {

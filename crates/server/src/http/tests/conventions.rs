@@ -7,7 +7,7 @@ use super::*;
 const OTHER: &str = "\"0000000000000001-00000000\"";
 
 #[tokio::test]
-async fn a_write_with_a_header_that_cannot_be_honoured_stores_nothing() {
+async fn write_with_unsupported_header_stores_nothing() {
     let page = Page::new();
     let body = r#"{"key":"k","value":"v"}"#;
     let batch = "/v1/keyspaces/default/batch";
@@ -111,7 +111,7 @@ async fn the_slashes_of_a_key_need_no_encoding() {
 }
 
 #[tokio::test]
-async fn openapi_says_how_to_authenticate_and_where_that_is_needed() {
+async fn openapi_declares_security_schemes_and_requirements() {
     let world = World::new();
     let admin = kvorum_auth::testing::basic("admin", "password");
     for (page, optional) in [(Page::new(), true), (Page::with_users(&world.authenticator), false)] {

@@ -22,7 +22,7 @@ const OWN: &str = "/v1/keyspaces/default/keys/ann:1";
 const OTHER: &str = "/v1/keyspaces/default/keys/bob:1";
 
 #[tokio::test]
-async fn a_user_who_is_added_may_log_in_at_once_and_do_what_its_roles_allow() {
+async fn added_user_logs_in_immediately_with_roles() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let new = json!({ "roles": ["ann"], "password": "new secret" });
@@ -70,7 +70,7 @@ async fn a_user_who_is_added_may_log_in_at_once_and_do_what_its_roles_allow() {
 }
 
 #[tokio::test]
-async fn who_may_not_do_everything_cannot_even_see_users() {
+async fn listing_users_requires_full_permissions() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let operator = json!({ "roles": ["operator"], "password": "password" });
@@ -96,7 +96,7 @@ async fn who_may_not_do_everything_cannot_even_see_users() {
 }
 
 #[tokio::test]
-async fn a_change_that_is_refused_says_why_and_changes_nothing() {
+async fn rejected_change_gives_reason_and_changes_nothing() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let before = std::fs::read_to_string(world.file()).unwrap();
@@ -145,7 +145,7 @@ async fn a_token_works_until_it_is_revoked() {
 }
 
 #[tokio::test]
-async fn roles_gain_and_lose_grants_and_users_gain_and_lose_roles() {
+async fn grants_and_roles_are_added_and_revoked() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let grant = json!({ "keyspaces": "*", "prefix": "bob:", "verbs": ["read"] });
@@ -172,7 +172,7 @@ async fn roles_gain_and_lose_grants_and_users_gain_and_lose_roles() {
 }
 
 #[tokio::test]
-async fn a_token_is_revoked_with_all_others_of_its_user_and_a_repeated_revocation_succeeds() {
+async fn token_revocation_covers_user_and_is_idempotent() {
     let world = World::new();
     let page = Page::with_users(&world.authenticator);
     let issued = ask(&page, "admin", "POST", "/v1/users/ann/tokens", json!({ "ttl_s": 60 })).await;

@@ -91,7 +91,7 @@ async fn an_aborted_upload_stores_nothing() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_told_to_go_away_and_then_closed() {
+async fn idle_connection_gets_goaway_then_closes() {
     let mut client = Client::connect(&Memory::new()).await;
     client.put(1, END_STREAM, "v").await;
     client.next(DATA).await;

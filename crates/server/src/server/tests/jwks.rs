@@ -13,7 +13,7 @@ use kvorum_tls::{CertificateAuthority, Files, ListenerKind, NodeTls, Role, TlsAc
 use tokio::task::JoinHandle;
 
 #[tokio::test]
-async fn keys_come_by_tls_from_a_server_that_is_trusted_and_from_no_other() {
+async fn keys_are_fetched_only_from_trusted_tls_server() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         let path = folder.path().join(name);

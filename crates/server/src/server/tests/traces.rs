@@ -103,7 +103,7 @@ async fn ask(endpoints: Endpoints) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_is_told_of_requests_of_every_protocol_and_never_of_keys_and_values() {
+async fn spans_cover_all_protocols_without_keys_or_values() {
     let (collector, mut spans, serving) = collect(false).await;
     let data_dir = tempfile::tempdir().unwrap();
     let server = traced(data_dir.path(), collector, "1").await;
@@ -147,7 +147,7 @@ async fn a_collector_is_told_of_requests_of_every_protocol_and_never_of_keys_and
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_that_is_away_or_says_nothing_changes_nothing_for_clients() {
+async fn down_or_hung_collector_does_not_affect_clients() {
     // Nobody listens at the first address, and nobody answers at the second.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

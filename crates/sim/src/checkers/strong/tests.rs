@@ -58,14 +58,14 @@ fn violated(history: &[Operation]) -> Vec<Property> {
 const S1: Property = Property::StrongIsLinearizable;
 
 #[test]
-fn a_stale_read_is_noticed_and_one_that_overlaps_is_not() {
+fn detects_stale_read_unless_concurrent() {
     assert_eq!(violated(&[put(7, 0, 100, done(false)), read(None, 200)]), [S1]);
     assert_eq!(violated(&[put(7, 0, 100, done(false)), read(None, 105)]), []);
     assert_eq!(violated(&[put(7, 0, 100, done(true))]), [S1]);
 }
 
 #[test]
-fn what_was_refused_is_never_seen_and_what_is_unknown_may_be() {
+fn only_unknown_failures_may_become_visible() {
     let refused = put(7, 0, 100, Completion::Failed(Executed::No));
     assert_eq!(violated(&[refused, read(Some(7), 200)]), [S1, Property::NotExecutedNeverShows]);
     let unknown = || put(7, 0, 100, Completion::Failed(Executed::Unknown));
@@ -74,7 +74,7 @@ fn what_was_refused_is_never_seen_and_what_is_unknown_may_be() {
 }
 
 #[test]
-fn a_value_lives_as_long_as_it_was_to_and_does_not_come_back() {
+fn detects_mistimed_expiry_and_resurrection() {
     let put = || put(7, 1_000, 0, done(false));
     assert_eq!(
         violated(&[put(), read(None, 900_000)]),
@@ -112,7 +112,7 @@ fn a_final_check_that_fails_is_noticed() {
 }
 
 #[test]
-fn an_answer_is_as_old_as_it_may_be_and_no_older() {
+fn detects_read_beyond_staleness_bound() {
     let stale = |seen, invoked, max_ms| {
         let level = Some(Consistency::Stale { max_ms });
         Operation { level, ..read(seen, invoked) }
@@ -130,7 +130,7 @@ fn batched(batch: u64, operation: Operation) -> Operation {
 }
 
 #[test]
-fn a_pipelined_read_sees_earlier_writes_and_no_later_one() {
+fn pipelined_read_sees_only_earlier_writes() {
     let history = |before, after| {
         [read(before, 0), put(7, 0, 0, done(false)), read(after, 0)].map(|o| batched(1, o))
     };
@@ -140,7 +140,7 @@ fn a_pipelined_read_sees_earlier_writes_and_no_later_one() {
 }
 
 #[test]
-fn an_abandoned_write_lands_before_its_successor_or_never() {
+fn abandoned_write_cannot_land_after_successor() {
     let history = |existed, seen| {
         let abandoned = put(7, 0, 0, Completion::Failed(Executed::Unknown));
         [batched(1, abandoned), batched(2, put(8, 0, 100, done(existed))), read(Some(seen), 200)]
@@ -164,7 +164,7 @@ fn an_abandoned_batch_executes_only_a_prefix() {
 }
 
 #[test]
-fn a_watch_may_fail_spuriously_but_must_notice_a_short_lived_value() {
+fn watch_must_notice_short_lived_value() {
     let step =
         |step, at, existed| operation(Invocation::always(&[step]), at, at + 10, done(existed));
     let watch = || step(TxnStep::Watch(0, 3), 0, false);
@@ -183,7 +183,7 @@ fn a_watch_may_fail_spuriously_but_must_notice_a_short_lived_value() {
 }
 
 #[test]
-fn a_rollback_excuses_neither_earlier_reads_nor_refused_writes() {
+fn rollback_excuses_no_earlier_read_or_refused_write() {
     let late = |seen| Operation { after_rollback: true, ..read(seen, 300) };
     assert_eq!(violated(&[put(7, 0, 100, done(false)), late(None)]), []);
     assert_eq!(violated(&[put(7, 0, 100, done(false)), read(None, 200), late(None)]), [S1]);
@@ -202,7 +202,7 @@ fn push(invoked: u64) -> Operation {
 }
 
 #[test]
-fn an_element_that_is_lost_popped_twice_or_out_of_order_is_noticed() {
+fn detects_lost_duplicated_or_reordered_element() {
     let history = |first, second, rest| {
         let pop = |invoked, element| command(Command::Pop(1), invoked, &[element]);
         violated(&[push(0), pop(100, first), pop(200, second), command(Command::Range, 300, rest)])
@@ -214,7 +214,7 @@ fn an_element_that_is_lost_popped_twice_or_out_of_order_is_noticed() {
 }
 
 #[test]
-fn a_blocking_pop_that_timed_out_has_taken_nothing() {
+fn timed_out_blocking_pop_takes_nothing() {
     let history = |conclusive, popped, rest| {
         let waiter = WaiterId { node: NodeId::FIRST, number: 1 };
         let wait = Wait { waiter, since_ms: 0, duration: Wait::ROUND, renews: false };

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_nfs_mount_whose_flock_is_local_is_refused() {
+    fn only_nfs_with_local_flock_is_refused() {
         let mounts = "\
             30 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw\n\
             41 30 0:51 / /a rw shared:9 - nfs4 nas:/a rw,vers=4.2,hard,local_lock=none,addr=10.0.0.2\n\

@@ -18,7 +18,7 @@ fn durable_file(disk: &SimDisk, name: &str) -> Arc<dyn DiskFile> {
 }
 
 #[test]
-fn what_was_synced_survives_a_power_cut_and_the_rest_need_not() {
+fn only_synced_data_must_survive_power_cut() {
     let disk = SimDisk::new();
     let file = durable_file(&disk, "a");
     file.write_at(b"one", 0).unwrap();
@@ -32,7 +32,7 @@ fn what_was_synced_survives_a_power_cut_and_the_rest_need_not() {
 }
 
 #[test]
-fn a_kill_loses_nothing_but_ends_open_files_and_locks() {
+fn kill_keeps_data_but_releases_files_and_locks() {
     let disk = SimDisk::new();
     let file = durable_file(&disk, "a");
     let lock = disk.lock().unwrap();
@@ -63,7 +63,7 @@ fn unsynced_writes_are_torn_at_sectors() {
 }
 
 #[test]
-fn names_are_lost_and_reordered_until_the_directory_is_synced() {
+fn unsynced_directory_changes_are_lost_or_reordered() {
     let mut outcomes = std::collections::BTreeSet::new();
     for seed in 0..64 {
         let disk = SimDisk::new();
@@ -90,7 +90,7 @@ fn a_failed_sync_stays_failed() {
 }
 
 #[test]
-fn the_power_goes_at_the_call_that_was_named() {
+fn power_cut_hits_specified_call() {
     let disk = SimDisk::new();
     let file = durable_file(&disk, "a");
     disk.cut_power_at(disk.calls() + 2);
@@ -114,7 +114,7 @@ fn space_is_limited_and_comes_back() {
 }
 
 #[test]
-fn a_garbled_write_shows_when_the_cache_is_gone_and_not_before() {
+fn garbled_write_shows_only_after_cache_drop() {
     for lose in [true, false] {
         let disk = SimDisk::new();
         let file = durable_file(&disk, "a");
@@ -145,7 +145,7 @@ fn an_old_image_can_be_restored() {
 }
 
 #[test]
-fn a_length_that_is_set_is_there_after_a_power_cut_as_a_whole_or_not_at_all() {
+fn set_len_is_atomic_across_power_cut() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..40 {
         let disk = SimDisk::new();

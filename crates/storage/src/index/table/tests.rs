@@ -174,7 +174,7 @@ fn all_layers_together_are_what_was_changed() {
 }
 
 #[test]
-fn what_came_and_went_between_two_transactions_leaves_no_trace() {
+fn keys_removed_before_flush_leave_no_trace() {
     let mut world = World::new(3);
     for _ in 0..500 {
         world.put(300);
@@ -190,7 +190,7 @@ fn what_came_and_went_between_two_transactions_leaves_no_trace() {
 }
 
 #[test]
-fn a_row_that_is_missing_or_changed_is_never_an_absent_key() {
+fn missing_or_changed_row_never_reads_as_absent() {
     notices_every_missing_or_changed_row(2);
     notices_every_missing_or_changed_row(3);
 }
@@ -310,7 +310,7 @@ impl Engine for Misdirected {
 }
 
 #[test]
-fn repeated_slot_statistics_are_corrupt_even_if_their_total_is_right() {
+fn duplicate_slot_statistics_are_corrupt_despite_total() {
     let mut world = World::new(3);
     while world.model.len() < 2 {
         world.put(2);

@@ -8,7 +8,7 @@ use super::rig::{KEYSPACE, get, header, open, put, record, seed, small, sync};
 use crate::{MemDisk, OpenError, Options, RealDisk, SimDisk, Store, Survival};
 
 #[test]
-fn a_new_store_is_blank_and_a_reopened_one_is_not() {
+fn only_new_store_is_blank() {
     let disk = SimDisk::new();
     let (store, first) = open(&disk, &small(), 1);
     assert!(first.blank && first.corruption.is_none());
@@ -20,7 +20,7 @@ fn a_new_store_is_blank_and_a_reopened_one_is_not() {
 }
 
 #[test]
-fn a_record_is_visible_at_once_and_pending_until_its_frame_is_complete() {
+fn record_is_visible_but_pending_until_synced() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &small(), 1);
     assert_eq!(put(&mut store, b"a", 1, Some(b"one")), Ok(Lsn(1)));
@@ -81,7 +81,7 @@ fn starts_leave_no_segments_behind() {
 }
 
 #[test]
-fn pages_go_through_slots_and_keys_in_order_and_end() {
+fn paging_visits_slots_and_keys_in_order() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &small(), 1);
     for n in 0..200u64 {
@@ -112,7 +112,7 @@ fn pages_go_through_slots_and_keys_in_order_and_end() {
 }
 
 #[test]
-fn a_second_process_is_kept_out_and_strangers_are_left_alone() {
+fn open_refuses_locked_or_foreign_directory() {
     let disk: Arc<SimDisk> = Arc::new(SimDisk::new());
     let first = Store::open(disk.clone(), small(), seed(1)).unwrap();
     assert!(matches!(Store::open(disk.clone(), small(), seed(2)), Err(OpenError::Locked)));
@@ -145,7 +145,7 @@ fn impossible_options_are_refused_by_name() {
 }
 
 #[test]
-fn a_failed_sync_is_fatal_and_nothing_is_written_after_it() {
+fn failed_sync_stops_all_further_writes() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &small(), 1);
     put(&mut store, b"a", 1, Some(b"one")).unwrap();
@@ -163,7 +163,7 @@ fn a_failed_sync_is_fatal_and_nothing_is_written_after_it() {
 }
 
 #[test]
-fn nobody_opens_the_directory_while_a_job_may_still_write_to_it() {
+fn in_flight_job_keeps_directory_locked() {
     const fn sendable<T: Send>() {}
     sendable::<(Store, crate::SyncJob, crate::SyncDone, crate::Work, crate::WorkDone)>();
     let disk: Arc<SimDisk> = Arc::new(SimDisk::new());
@@ -190,7 +190,7 @@ fn settling_proves_the_last_frame_once() {
 }
 
 #[test]
-fn it_runs_on_a_real_directory_and_in_plain_memory() {
+fn runs_on_real_and_memory_disks() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("data");
     let memory = MemDisk::default();

@@ -39,7 +39,7 @@ fn fill(store: &mut Store, keys: u64, value: &[u8]) {
 }
 
 #[test]
-fn an_applied_value_is_on_the_disk_once_and_outlives_its_entry() {
+fn applied_value_is_stored_once_and_outlives_entry() {
     let disk = SimDisk::new();
     let value = b"a value to look for";
     let (mut store, _) = open(&disk, &small(), 1);
@@ -54,7 +54,7 @@ fn an_applied_value_is_on_the_disk_once_and_outlives_its_entry() {
 }
 
 #[test]
-fn a_clear_is_one_record_and_its_space_comes_back() {
+fn clear_writes_one_record_and_reclaims_space() {
     for options in all() {
         let (mut store, _) =
             open(&SimDisk::new(), &Options { checkpoint_min_bytes: 1 << 30, ..options }, 1);
@@ -83,7 +83,7 @@ fn a_clear_does_not_read_the_table() {
 }
 
 #[test]
-fn a_clear_between_two_checkpoint_blocks_is_replayed_only_on_the_first() {
+fn clear_during_checkpoint_replays_only_on_earlier_blocks() {
     for mutation in [None, Some(Mutation::ClearCovered)] {
         let disk = SimDisk::new();
         let options = Options { mutation, ..small() };

@@ -84,7 +84,7 @@ fn no_single_bit_of_any_file_loses_anything() {
 }
 
 #[test]
-fn a_running_store_survives_a_flipped_bit_in_every_file() {
+fn running_store_survives_bit_flip_in_every_file() {
     for number in seeds(45) {
         let mut world = World::new(any(number), number).unwrap();
         (0..400).try_for_each(|_| world.step()).unwrap();
@@ -117,7 +117,7 @@ fn scrub_counts_a_correction_and_rewrites_the_segment() {
 }
 
 #[test]
-fn a_checkpoint_or_table_row_is_corrected_and_rewritten() {
+fn checkpoint_or_row_is_corrected_and_rewritten() {
     for (options, name) in [(small(), "checkpoint-0000000001"), (materialised(), "engine.pages")] {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &options, 1);
@@ -136,7 +136,7 @@ fn a_checkpoint_or_table_row_is_corrected_and_rewritten() {
 }
 
 #[test]
-fn a_damaged_value_costs_only_its_record_and_its_entry() {
+fn corrupt_value_affects_only_its_record_and_entry() {
     let records = [
         record(b"a", 2, Some(b"1")),
         record(b"b", 2, Some(&[7; 9000])),
@@ -185,7 +185,7 @@ fn a_damaged_value_costs_only_its_record_and_its_entry() {
 }
 
 #[test]
-fn a_damaged_last_frame_is_kept_if_it_cannot_be_torn() {
+fn corrupt_last_frame_is_kept_unless_possibly_torn() {
     for (len, kept) in [(100, true), (3000, false)] {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &small(), 1);
@@ -203,7 +203,7 @@ fn a_damaged_last_frame_is_kept_if_it_cannot_be_torn() {
 }
 
 #[test]
-fn a_torn_last_frame_still_proves_the_damaged_one_before_it_durable() {
+fn torn_last_frame_proves_corrupt_predecessor_durable() {
     for in_header in [false, true] {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &small(), 1);
@@ -224,7 +224,7 @@ fn a_torn_last_frame_still_proves_the_damaged_one_before_it_durable() {
 }
 
 #[test]
-fn a_placeholder_stays_corrupt_and_an_old_record_gains_hashes() {
+fn placeholder_stays_corrupt_and_legacy_record_gains_hashes() {
     for options in all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &options, 1);

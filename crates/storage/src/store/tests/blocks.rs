@@ -97,7 +97,7 @@ fn no_single_block_of_any_file_loses_anything() {
 }
 
 #[test]
-fn a_running_store_reads_through_a_bad_block_and_rewrites_its_segment() {
+fn bad_block_is_corrected_and_segment_rewritten() {
     for options in all() {
         for (n, block) in [(0, 0), (0, 1), (1, 0), (2, 1), (5, 0), (125, 0)] {
             for reads in [true, false] {
@@ -123,7 +123,7 @@ fn a_running_store_reads_through_a_bad_block_and_rewrites_its_segment() {
 }
 
 #[test]
-fn a_misdirected_block_is_noticed_although_its_records_verify() {
+fn misdirected_block_is_detected_despite_valid_records() {
     let disk = SimDisk::new();
     let mut store = upgraded(&disk, &small());
     // The first record ends with the first block.
@@ -153,7 +153,7 @@ fn segments_without_parity_are_rewritten_after_the_upgrade() {
 }
 
 #[test]
-fn without_parity_an_idle_checkpoint_confines_a_bad_block_of_a_first_frame_to_its_records() {
+fn idle_checkpoint_confines_bad_block_without_parity() {
     let options = Options { segment_bytes: 256 << 10, checkpoint_min_bytes: 1 << 30, ..small() };
     let disk = SimDisk::new();
     let records: Vec<_> = (0..200).map(|n| numbered(n, 150)).collect();
@@ -172,7 +172,7 @@ fn without_parity_an_idle_checkpoint_confines_a_bad_block_of_a_first_frame_to_it
 }
 
 #[test]
-fn the_tail_is_ambiguous_unless_the_log_was_closed() {
+fn tail_is_ambiguous_without_clean_close() {
     for (options, upgrades) in all().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
         let disk = SimDisk::new();
         let mut store =
@@ -194,7 +194,7 @@ fn the_tail_is_ambiguous_unless_the_log_was_closed() {
 }
 
 #[test]
-fn a_truncated_segment_keeps_its_frames_and_is_corrupt_if_any_may_be_missing() {
+fn truncated_segment_is_corrupt_if_frames_may_be_missing() {
     for (blocks_left, is_corrupt) in [(0, true), (1, true), (2, true), (4, false)] {
         let disk = SimDisk::new();
         let mut store = upgraded(&disk, &small());

@@ -13,7 +13,7 @@ fn cached(options: Options) -> Options {
 }
 
 #[test]
-fn a_second_read_needs_no_disk_and_a_new_value_replaces_it() {
+fn repeat_read_skips_disk_and_overwrite_invalidates() {
     for options in all().map(cached) {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &options, 1);
@@ -36,7 +36,7 @@ fn a_second_read_needs_no_disk_and_a_new_value_replaces_it() {
 }
 
 #[test]
-fn scrub_finds_a_damaged_record_whose_value_is_cached() {
+fn scrub_finds_corruption_despite_cached_value() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &cached(small()), 1);
     put(&mut store, b"key", 1, Some(&[7; 200])).unwrap();
@@ -52,7 +52,7 @@ fn scrub_finds_a_damaged_record_whose_value_is_cached() {
 }
 
 #[test]
-fn a_plain_read_neither_fills_the_cache_nor_trusts_it() {
+fn plain_read_bypasses_cache() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &cached(small()), 1);
     put(&mut store, b"key", 1, Some(b"value")).unwrap();
@@ -73,7 +73,7 @@ fn crashes_and_compaction_leave_no_stale_value() {
 }
 
 #[test]
-fn the_longest_value_of_clients_is_known_after_a_restart() {
+fn longest_client_value_is_tracked_across_restart() {
     for checkpoints in [false, true] {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &small(), 1);

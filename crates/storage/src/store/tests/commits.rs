@@ -39,7 +39,7 @@ fn entries(store: &mut Store) -> Vec<u64> {
 }
 
 #[test]
-fn changes_are_made_one_behind_the_other_and_are_visible_at_once() {
+fn changes_apply_in_order_and_show_immediately() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &small(), 1);
     let put_before = put(&mut store, b"a", 1, Some(b"one")).unwrap();
@@ -72,7 +72,7 @@ fn changes_are_made_one_behind_the_other_and_are_visible_at_once() {
 }
 
 #[test]
-fn a_range_ends_before_its_end_and_an_inverted_one_is_empty() {
+fn range_is_half_open_and_empty_if_inverted() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let log: Vec<Change> = (0..10).map(|index| entry(index, b"v")).collect();
     store.commit(&log).unwrap();
@@ -95,7 +95,7 @@ fn no_changes_are_no_frame() {
 }
 
 #[test]
-fn what_nobody_waits_for_gathers_until_somebody_waits_or_finds_no_room() {
+fn unawaited_commits_batch_until_awaited_or_full() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let frame = store.max_commit_bytes();
     type Wait = fn(&mut Store, usize);
@@ -123,7 +123,7 @@ fn what_nobody_waits_for_gathers_until_somebody_waits_or_finds_no_room() {
 }
 
 #[test]
-fn a_commit_that_finds_no_room_in_the_frame_changes_nothing() {
+fn commit_refused_by_full_frame_changes_nothing() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     put(&mut store, b"a", 1, Some(&[1; 6000])).unwrap();
     let before = store.stats();
@@ -136,7 +136,7 @@ fn a_commit_that_finds_no_room_in_the_frame_changes_nothing() {
 }
 
 #[test]
-fn a_commit_of_the_greatest_weight_fits_into_an_empty_frame_and_a_heavier_one_into_none() {
+fn empty_frame_fits_exactly_max_commit_weight() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let most = store.max_commit_bytes();
     for n in 0..40 {
@@ -161,7 +161,7 @@ fn a_commit_of_the_greatest_weight_fits_into_an_empty_frame_and_a_heavier_one_in
 }
 
 #[test]
-fn a_key_longer_than_a_record_can_say_is_refused() {
+fn oversized_key_is_refused() {
     let options = Options { segment_bytes: 1 << 20, ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let long = Bytes::from(vec![0; 70_000]);
@@ -171,7 +171,7 @@ fn a_key_longer_than_a_record_can_say_is_refused() {
 }
 
 #[test]
-fn a_large_range_goes_at_once_and_leaves_nothing_in_the_accounts() {
+fn large_range_removal_clears_keys_and_statistics() {
     const COUNT: u64 = 100_000;
     let disk = SimDisk::new();
     let options = Options { segment_bytes: 4 << 20, ..small() };
@@ -275,7 +275,7 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
 }
 
 #[test]
-fn copies_of_removed_keys_do_not_bring_them_back() {
+fn relocated_records_do_not_resurrect_removed_keys() {
     for options in &all() {
         removed_for_good(options).unwrap();
     }

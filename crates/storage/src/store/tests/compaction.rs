@@ -35,7 +35,7 @@ fn options() -> Options {
 }
 
 #[test]
-fn segments_of_hot_keys_are_freed_without_being_read() {
+fn hot_key_segments_are_freed_without_reads() {
     let (mut store, _) = open(&SimDisk::new(), &options(), 1);
     put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
     assert_eq!(overwrite(&mut store, 50, 20 << 20), 0);
@@ -45,7 +45,7 @@ fn segments_of_hot_keys_are_freed_without_being_read() {
 }
 
 #[test]
-fn a_record_that_once_failed_to_read_is_copied_from_its_frame() {
+fn record_is_relocated_from_frame_after_read_error() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options(), 1);
     put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
@@ -59,7 +59,7 @@ fn a_record_that_once_failed_to_read_is_copied_from_its_frame() {
 }
 
 #[test]
-fn a_segment_with_many_live_records_is_read_once_it_is_old() {
+fn mostly_live_segment_is_read_only_when_old() {
     let (mut store, _) = open(&SimDisk::new(), &options(), 1);
     for key in 0..2000_u32 {
         put(&mut store, &key.to_be_bytes(), 1, Some(b"kept")).unwrap();

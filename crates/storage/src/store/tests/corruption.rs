@@ -66,7 +66,7 @@ fn used_byte(world: &mut World, is_wanted: fn(&str) -> bool) -> (String, u64) {
 }
 
 #[test]
-fn any_damaged_byte_is_an_error_or_a_marker_and_never_silence() {
+fn corrupt_byte_never_causes_silent_loss() {
     let mut corrupt = 0;
     let mut markers = 0;
     for number in seeds(150) {
@@ -157,7 +157,7 @@ fn a_marker_stands_until_the_store_is_rebuilt() {
 }
 
 #[test]
-fn a_hole_of_proved_frames_is_corruption_and_says_what_is_lost() {
+fn gap_in_durable_frames_reports_lost_range() {
     for options in &all() {
         let disk = corrupted_middle(options);
         let (store, recovery) = open(&disk, options, 2);
@@ -170,7 +170,7 @@ fn a_hole_of_proved_frames_is_corruption_and_says_what_is_lost() {
 }
 
 #[test]
-fn corruption_to_the_first_frame_of_a_start_is_no_clean_start() {
+fn corrupt_first_frame_after_restart_is_reported() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -185,7 +185,7 @@ fn corruption_to_the_first_frame_of_a_start_is_no_clean_start() {
 }
 
 #[test]
-fn a_lost_opening_does_not_cut_off_what_lies_before_it() {
+fn lost_preamble_does_not_truncate_earlier_segments() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -205,7 +205,7 @@ fn a_lost_opening_does_not_cut_off_what_lies_before_it() {
 }
 
 #[test]
-fn the_last_frame_torn_is_a_tail_and_no_corruption() {
+fn torn_last_frame_is_not_corruption() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -224,7 +224,7 @@ fn the_last_frame_torn_is_a_tail_and_no_corruption() {
 }
 
 #[test]
-fn a_corrupt_value_is_an_error_until_the_same_version_is_written_over_it() {
+fn corrupt_value_errors_until_same_version_is_rewritten() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -261,7 +261,7 @@ fn compacted(store: &mut Store, keys: u64) {
 }
 
 #[test]
-fn a_missing_segment_is_corruption_and_its_keys_are_corrupt_not_absent() {
+fn missing_segment_is_corruption_until_rebuild_is_durable() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
@@ -333,14 +333,14 @@ pub(super) fn checkpoint_is_read_back(options: &Options) -> Checked {
 }
 
 #[test]
-fn a_checkpoint_that_the_device_stored_wrong_replaces_none() {
+fn miswritten_checkpoint_does_not_replace_previous() {
     for options in &both() {
         checkpoint_is_read_back(options).unwrap();
     }
 }
 
 #[test]
-fn a_checkpoint_that_cannot_be_completed_leaves_no_file_behind() {
+fn failed_checkpoint_leaves_no_file() {
     for options in &both() {
         // Write, sync, rename, sync of the directory.
         for call in 1..=4 {
@@ -402,14 +402,14 @@ pub(super) fn bad_checkpoint_is_replaced(options: &Options) -> Checked {
 }
 
 #[test]
-fn a_checkpoint_that_goes_bad_is_replaced_by_scrub() {
+fn scrub_replaces_corrupt_checkpoint() {
     for options in &both() {
         bad_checkpoint_is_replaced(options).unwrap();
     }
 }
 
 #[test]
-fn the_end_of_a_round_of_scrub_is_told() {
+fn completed_scrub_pass_is_reported() {
     for options in &all() {
         for rate in [u64::MAX, 0] {
             let options = Options { scrub_bytes_per_second: rate, ..options.clone() };
@@ -435,7 +435,7 @@ fn a_moved_record_never_creates_a_key() {
 }
 
 #[test]
-fn an_image_with_a_newer_checkpoint_than_log_is_corrupted() {
+fn checkpoint_ahead_of_log_is_corruption() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);

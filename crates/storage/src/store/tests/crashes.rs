@@ -149,7 +149,7 @@ fn the_power_may_go_at_every_call() {
 }
 
 #[test]
-fn names_left_by_a_killed_process_are_durable_before_the_files_are_used() {
+fn open_syncs_directory_left_by_killed_process() {
     for options in &all() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);

@@ -45,7 +45,7 @@ fn fill(store: &mut Store, from: u64) {
 }
 
 #[test]
-fn no_file_of_an_encrypted_store_holds_a_key_or_a_value() {
+fn files_contain_no_plaintext_keys_or_values() {
     for (options, readable) in [(small(), true), (encrypted(), false)] {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &options, 1);
@@ -127,7 +127,7 @@ fn one_key_is_left(world: &mut World) -> Checked<KeyStatus> {
 }
 
 #[test]
-fn data_keys_are_replaced_through_crashes_until_only_the_new_one_is_needed() {
+fn data_key_rotation_completes_despite_crashes() {
     for number in seeds(8) {
         keys_change(&encrypted(), number).unwrap_or_else(|text| panic!("seed {number}: {text}"));
     }
@@ -169,7 +169,7 @@ fn master(byte: u8) -> MasterKey {
 }
 
 #[test]
-fn without_its_master_key_a_store_is_not_opened_and_nothing_is_touched() {
+fn open_without_master_key_fails_without_writes() {
     let disk = SimDisk::new();
     drop(open(&disk, &encrypted(), 1));
     let calls = disk.calls();
@@ -184,7 +184,7 @@ fn without_its_master_key_a_store_is_not_opened_and_nothing_is_touched() {
 }
 
 #[test]
-fn a_new_master_key_wraps_the_keyring_at_once_or_at_the_next_start() {
+fn new_master_key_rewraps_online_or_at_start() {
     let disk = SimDisk::new();
     let with = |master_keys| Options { master_keys, ..small() };
     let (mut store, _) = open(&disk, &with(vec![master(1)]), 1);
@@ -205,7 +205,7 @@ fn a_new_master_key_wraps_the_keyring_at_once_or_at_the_next_start() {
 }
 
 #[test]
-fn a_corrupted_copy_of_the_keyring_is_replaced_and_without_any_the_store_is_not_opened() {
+fn keyring_survives_one_corrupt_copy_not_two() {
     let disk = SimDisk::new();
     drop(open(&disk, &encrypted(), 1));
     for copy in [0, 4096] {
@@ -225,7 +225,7 @@ fn a_corrupted_copy_of_the_keyring_is_replaced_and_without_any_the_store_is_not_
 }
 
 #[test]
-fn a_stale_copy_of_the_keyring_loses_no_key_and_revives_none() {
+fn stale_keyring_copy_neither_loses_nor_revives_keys() {
     for (copy, rewraps) in [(0, false), (4096, false), (0, true), (4096, true)] {
         let disk = SimDisk::new();
         let mut options = encrypted();

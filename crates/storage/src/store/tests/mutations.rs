@@ -85,12 +85,12 @@ fn a_marker_voided_early_is_noticed() {
 }
 
 #[test]
-fn a_checkpoint_read_back_from_the_cache_is_noticed() {
+fn detects_checkpoint_read_back_from_cache() {
     assert!(checkpoint_is_read_back(&without(Mutation::ReadBackCache)).is_err());
 }
 
 #[test]
-fn a_bad_checkpoint_left_as_it_is_is_noticed() {
+fn detects_unreplaced_bad_checkpoint() {
     assert!(bad_checkpoint_is_replaced(&without(Mutation::KeepBadCheckpoint)).is_err());
 }
 
@@ -135,6 +135,6 @@ fn spares_that_were_never_encrypted_are_noticed() {
 }
 
 #[test]
-fn nonces_repeated_after_an_old_image_was_put_back_are_noticed() {
+fn detects_nonce_reuse_after_image_rollback() {
     noticed_encrypted(Mutation::ConstantEpoch, nonces_are_used_once);
 }

@@ -168,7 +168,7 @@ pub(super) fn promises_are_kept(options: &Options, lag: usize, len: usize) -> Ch
 }
 
 #[test]
-fn what_was_promised_is_applied_on_a_full_disk_and_votes_are_taken() {
+fn full_disk_accepts_reserved_writes_and_votes() {
     for (lag, len) in [(0, 2000), (100, 1000), (40, 7000)] {
         if let Err(violation) = promises_are_kept(&small(), lag, len) {
             panic!("{lag} entries of {len} bytes: {violation}");
@@ -177,7 +177,7 @@ fn what_was_promised_is_applied_on_a_full_disk_and_votes_are_taken() {
 }
 
 #[test]
-fn who_asks_is_refused_in_the_order_of_intents_when_the_index_is_full() {
+fn full_index_refuses_intents_in_priority_order() {
     let options = Options { index_limit_bytes: 4000, ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let intents = [Intent::NewKey, Intent::Value, Intent::Delete, Intent::Append];

@@ -87,12 +87,12 @@ pub(super) fn fills_and_empties(options: &Options) -> Checked {
 }
 
 #[test]
-fn a_full_disk_refuses_values_first_and_comes_back_after_deletes() {
+fn full_disk_refuses_values_and_recovers_after_deletes() {
     fills_and_empties(&small()).unwrap();
 }
 
 #[test]
-fn a_limit_on_all_files_works_like_a_full_disk() {
+fn disk_limit_acts_like_full_disk() {
     let options = Options { max_disk_bytes: 16 * (64 << 10), ..small() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
@@ -107,7 +107,7 @@ fn a_limit_on_all_files_works_like_a_full_disk() {
 }
 
 #[test]
-fn room_for_deletes_is_left_even_if_background_work_takes_for_ever() {
+fn delete_reserve_survives_stalled_maintenance() {
     let options = Options { segment_bytes: 256 << 10, max_disk_bytes: 16 * (256 << 10), ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0u64;
@@ -152,7 +152,7 @@ fn a_full_index_refuses_new_keys_only() {
 }
 
 #[test]
-fn a_record_that_no_frame_can_hold_is_refused_for_good() {
+fn oversized_record_is_refused_permanently() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let huge = vec![0; 20 << 10];
     assert_eq!(put(&mut store, b"a", 1, Some(&huge)), Err(Refused::TooLarge));
@@ -160,7 +160,7 @@ fn a_record_that_no_frame_can_hold_is_refused_for_good() {
 }
 
 #[test]
-fn a_full_frame_is_refused_for_this_turn_only() {
+fn full_frame_refuses_only_until_next_turn() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let mut taken = 0;
     while put(&mut store, &[taken], 1, Some(VALUE)).is_ok() {
@@ -174,7 +174,7 @@ fn a_full_frame_is_refused_for_this_turn_only() {
 }
 
 #[test]
-fn a_turn_that_is_expected_fits_into_one_frame_wherever_a_segment_ends() {
+fn expected_turn_fits_one_frame_at_segment_end() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let mut now = 0;
     let mut version = 0;
@@ -194,7 +194,7 @@ fn a_turn_that_is_expected_fits_into_one_frame_wherever_a_segment_ends() {
 }
 
 #[test]
-fn what_others_have_written_into_the_open_frame_leaves_less_room() {
+fn open_frame_contents_reduce_admission_capacity() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     assert!(store.takes(8 << 10, 8 << 10), "the next frame has room for it");
     // Not let in by whoever asks: entries of a log of Raft, or what follows from them.
@@ -205,7 +205,7 @@ fn what_others_have_written_into_the_open_frame_leaves_less_room() {
 }
 
 #[test]
-fn compaction_leaves_room_in_a_frame_that_many_turns_fill() {
+fn compaction_uses_limited_share_of_open_frame() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     let mut now = 0;
     let mut version = 0;
@@ -236,7 +236,7 @@ fn compaction_leaves_room_in_a_frame_that_many_turns_fill() {
 }
 
 #[test]
-fn a_disk_without_room_for_one_segment_is_a_clear_error() {
+fn disk_smaller_than_segment_fails_open_clearly() {
     let disk = SimDisk::new();
     disk.set_capacity(Some(1000));
     let opened = Store::open(std::sync::Arc::new(disk), small(), super::rig::seed(1)).map(|_| ());
@@ -245,7 +245,7 @@ fn a_disk_without_room_for_one_segment_is_a_clear_error() {
 }
 
 #[test]
-fn a_spare_whose_sync_fails_is_not_left_behind() {
+fn spare_is_removed_after_failed_sync() {
     // The file, then its name.
     for sync in [2, 3] {
         let disk = SimDisk::new();
@@ -349,14 +349,14 @@ pub(super) fn deletes_go_on(options: &Options) -> Checked {
 }
 
 #[test]
-fn deletes_are_taken_on_a_disk_full_of_live_data() {
+fn deletes_succeed_on_disk_full_of_live_data() {
     let bytes = 256 << 10;
     let options = Options { segment_bytes: bytes, max_disk_bytes: 32 << 18, ..small() };
     deletes_go_on(&options).unwrap();
 }
 
 #[test]
-fn the_smallest_disk_takes_values_and_deletes_again_and_again() {
+fn smallest_disk_survives_fill_and_delete_cycles() {
     let options = Options { max_disk_bytes: 8 * (64 << 10), ..small() };
     let mut slow = Slow::new(&options, 2);
     for _ in 0..3 {
@@ -370,7 +370,7 @@ fn the_smallest_disk_takes_values_and_deletes_again_and_again() {
 }
 
 #[test]
-fn deletes_make_room_on_a_file_system_that_something_else_has_filled() {
+fn deletes_reclaim_space_on_externally_filled_disk() {
     // No checkpoint is due: the first one has to find room where there is none.
     let options = Options { checkpoint_min_bytes: 1 << 30, ..small() };
     let mut slow = Slow::new(&options, 2);
@@ -389,7 +389,7 @@ fn deletes_make_room_on_a_file_system_that_something_else_has_filled() {
 }
 
 #[test]
-fn deletes_make_room_however_scattered_and_however_slow_the_background() {
+fn scattered_deletes_reclaim_space_despite_slow_maintenance() {
     let options = Options { max_disk_bytes: 96 * (64 << 10), ..small() };
     for (len, in_a_turn) in [(100, 8), (8000, 1)] {
         let mut slow = Slow::new(&options, 100);
@@ -401,7 +401,7 @@ fn deletes_make_room_however_scattered_and_however_slow_the_background() {
 }
 
 #[test]
-fn a_disk_full_of_short_records_has_room_for_a_checkpoint_of_them() {
+fn checkpoint_fits_disk_full_of_short_records() {
     let options = Options { segment_bytes: 256 << 10, ..small() };
     let disk = SimDisk::new();
     disk.set_capacity(Some(20 * u64::from(options.segment_bytes)));
@@ -438,7 +438,7 @@ fn lengths(disk: &SimDisk) -> Vec<u64> {
 }
 
 #[test]
-fn a_nearly_empty_store_keeps_three_short_files_across_restarts_and_after_deletes() {
+fn nearly_empty_store_keeps_three_short_files() {
     for options in all().map(growing) {
         let disk = SimDisk::new();
         for start in 1..12u64 {
@@ -463,7 +463,7 @@ fn a_nearly_empty_store_keeps_three_short_files_across_restarts_and_after_delete
 }
 
 #[test]
-fn the_largest_write_is_stored_and_recovered_before_and_after_segments_grow() {
+fn largest_write_is_recovered_across_segment_growth() {
     for options in all().map(growing) {
         let disk = SimDisk::new();
         let value = vec![9; options.frame_bytes() - crate::log::RECORD_HEADER - 8];
@@ -486,13 +486,13 @@ fn the_largest_write_is_stored_and_recovered_before_and_after_segments_grow() {
 }
 
 #[test]
-fn short_segments_keep_the_reserves_of_a_full_disk() {
+fn short_segments_keep_full_disk_reserves() {
     let options = Options { segment_bytes: 1 << 20, max_disk_bytes: 8 << 20, ..growing(small()) };
     deletes_go_on(&options).unwrap();
 }
 
 #[test]
-fn a_dormant_store_takes_deletes_on_a_file_system_that_something_else_has_filled() {
+fn dormant_store_accepts_deletes_on_externally_filled_disk() {
     let mut slow = Slow::new(&growing(small()), 1);
     assert!(slow.put(0, Some(VALUE)));
     (0..5000).for_each(|_| slow.turn());
@@ -519,7 +519,7 @@ fn pressure_begins_before_writes_are_rejected() {
 }
 
 #[test]
-fn compaction_of_a_full_disk_overlaps_checkpoints_and_frees() {
+fn full_disk_compaction_overlaps_checkpoints_and_frees() {
     let options = small();
     let disk = SimDisk::new();
     disk.set_capacity(Some(24 * u64::from(options.segment_bytes)));
@@ -558,7 +558,7 @@ fn compaction_of_a_full_disk_overlaps_checkpoints_and_frees() {
 
 /// A full node may have few turns, since it refuses writes. One copies, and the next frees.
 #[test]
-fn a_full_store_frees_nearly_dead_segments_in_two_turns() {
+fn nearly_dead_segments_are_freed_in_two_turns() {
     let options = Options { max_disk_bytes: 40 * (64 << 10), ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0;

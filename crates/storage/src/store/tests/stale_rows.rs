@@ -214,12 +214,12 @@ fn survives(keyspace: KeyspaceId, width: usize, first: fn(&mut Rig), second: fn(
 }
 
 #[test]
-fn a_stale_leaf_of_a_large_slot_is_never_believed() {
+fn stale_leaf_of_large_slot_is_rejected() {
     survives(KEYSPACE, 1, |rig| rig.put("{a}", 0..200, 1), |rig| rig.put("{a}", 90..130, 2));
 }
 
 #[test]
-fn a_stale_leaf_of_a_slot_that_is_in_use_is_never_believed() {
+fn stale_leaf_of_active_slot_is_rejected() {
     survives(KEYSPACE, 1, |rig| rig.put("{a}", 0..60, 1), |rig| rig.put("{a}", 0..60, 2));
 }
 
@@ -229,7 +229,7 @@ fn a_stale_local_record_is_never_believed() {
 }
 
 #[test]
-fn stale_statistics_with_the_right_total_hide_no_key() {
+fn stale_statistics_with_correct_total_hide_no_key() {
     let moves = |rig: &mut Rig| {
         rig.remove("{a}", 0..1);
         rig.put("{b}", 0..1, 2);
@@ -238,7 +238,7 @@ fn stale_statistics_with_the_right_total_hide_no_key() {
 }
 
 #[test]
-fn keys_do_not_vanish_with_the_rows_of_a_split_leaf() {
+fn reverted_leaf_split_loses_no_keys() {
     let sparse = |rig: &mut Rig| {
         rig.put("{a}", 0..150, 1);
         rig.put("{a}", 900..950, 1);
@@ -249,7 +249,7 @@ fn keys_do_not_vanish_with_the_rows_of_a_split_leaf() {
 }
 
 #[test]
-fn removed_keys_do_not_come_back_with_the_rows_of_merged_leaves() {
+fn reverted_leaf_merge_resurrects_no_keys() {
     for width in [1, 4] {
         survives(
             KEYSPACE,
@@ -261,7 +261,7 @@ fn removed_keys_do_not_come_back_with_the_rows_of_merged_leaves() {
 }
 
 #[test]
-fn a_table_that_goes_back_as_a_whole_is_never_believed() {
+fn whole_table_rollback_is_detected() {
     let all = usize::MAX;
     survives(KEYSPACE, all, |rig| rig.put("{a}", 0..200, 1), |rig| rig.put("{a}", 0..200, 2));
 }

@@ -32,7 +32,7 @@ fn maintain_for(store: &mut Store, from: Mono, span: Duration) {
 }
 
 #[test]
-fn scrub_finds_sums_that_are_wrong_and_puts_them_right() {
+fn scrub_detects_and_repairs_wrong_digests() {
     let options = Options { mutation: Some(Mutation::KeepReplaced), ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     store.seed_digests(SEED);
@@ -56,7 +56,7 @@ fn scrub_finds_sums_that_are_wrong_and_puts_them_right() {
 }
 
 #[test]
-fn scrub_says_nothing_of_sums_that_are_right_and_comes_back_in_the_next_round() {
+fn scrub_accepts_correct_digests_and_rechecks_next_round() {
     let (mut store, _) = open(&SimDisk::new(), &small(), 1);
     store.seed_digests(SEED);
     put(&mut store, b"a", 1, Some(b"value")).unwrap();
@@ -74,7 +74,7 @@ fn scrub_says_nothing_of_sums_that_are_right_and_comes_back_in_the_next_round() 
 }
 
 #[test]
-fn all_of_a_large_store_is_hashed_in_one_round() {
+fn scrub_hashes_large_store_in_one_round() {
     let options = Options { mutation: Some(Mutation::KeepReplaced), ..small() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     store.seed_digests(SEED);

@@ -47,7 +47,7 @@ fn keys(store: &mut Store, slot: Slot) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn far_more_keys_than_memory_holds_are_taken_and_found() {
+fn stores_more_keys_than_memory_holds() {
     let limit = 256 << 10;
     let options = Options { index_limit_bytes: limit, segment_bytes: 256 << 10, ..materialised() };
     let disk = SimDisk::new();
@@ -79,7 +79,7 @@ fn far_more_keys_than_memory_holds_are_taken_and_found() {
 }
 
 #[test]
-fn changes_are_refused_when_the_engine_does_not_keep_up_and_taken_when_it_does() {
+fn new_keys_are_refused_until_engine_catches_up() {
     let options = Options { index_limit_bytes: 64 << 10, ..materialised() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0;
@@ -100,7 +100,7 @@ fn changes_are_refused_when_the_engine_does_not_keep_up_and_taken_when_it_does()
 }
 
 #[test]
-fn who_can_wait_is_told_to_while_a_transaction_does_not_keep_up_but_not_if_it_fails() {
+fn slow_transaction_applies_backpressure_unless_it_fails() {
     let watch = Arc::<Watch>::default();
     let engine: Option<Arc<dyn OpenEngine>> = Some(Arc::new(Pages(Arc::clone(&watch))));
     let options = Options { index_limit_bytes: 64 << 10, engine, ..small() };
@@ -141,7 +141,7 @@ fn who_can_wait_is_told_to_while_a_transaction_does_not_keep_up_but_not_if_it_fa
 }
 
 #[test]
-fn a_table_made_anew_is_written_in_parts_and_begun_again_when_the_power_goes() {
+fn incremental_rebuild_restarts_after_power_cut() {
     // Nothing was ever written into the table, and the log holds more than memory does.
     let options = Options { checkpoint_min_bytes: 1 << 30, ..materialised() };
     let disk = SimDisk::new();
@@ -187,7 +187,7 @@ fn a_table_made_anew_is_written_in_parts_and_begun_again_when_the_power_goes() {
 }
 
 #[test]
-fn many_keys_of_a_table_are_removed_a_part_at_a_time() {
+fn large_range_removal_runs_in_batches() {
     let (mut store, _) = open(&SimDisk::new(), &materialised(), 1);
     for (tag, count) in [("a", 6000), ("b", 3000), ("c", 3000)] {
         for n in 0..count {
@@ -220,7 +220,7 @@ fn many_keys_of_a_table_are_removed_a_part_at_a_time() {
 }
 
 #[test]
-fn the_removal_of_many_keys_waits_for_an_engine_that_does_not_keep_up() {
+fn large_range_removal_waits_for_slow_engine() {
     let options = Options { index_limit_bytes: 64 << 10, ..materialised() };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0;
@@ -260,7 +260,7 @@ fn the_removal_of_many_keys_waits_for_an_engine_that_does_not_keep_up() {
 }
 
 #[test]
-fn a_range_spread_over_the_table_and_what_has_changed_goes_at_once() {
+fn range_removal_covers_flushed_and_pending_keys() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &materialised(), 1);
     let slot = Slot::of(b"{a}");
@@ -304,7 +304,7 @@ fn a_range_spread_over_the_table_and_what_has_changed_goes_at_once() {
 }
 
 #[test]
-fn an_index_that_cannot_be_read_ends_the_store_and_says_nothing_is_absent() {
+fn index_read_error_is_fatal() {
     let watch = Arc::<Watch>::default();
     let broken = &watch.broken;
     let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
@@ -330,7 +330,7 @@ fn an_index_that_cannot_be_read_ends_the_store_and_says_nothing_is_absent() {
 }
 
 #[test]
-fn a_start_reads_little_of_the_table_however_many_keys_there_are() {
+fn startup_reads_few_rows_of_large_table() {
     let watch = Arc::<Watch>::default();
     let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
     let disk = SimDisk::new();
@@ -360,7 +360,7 @@ fn a_start_reads_little_of_the_table_however_many_keys_there_are() {
 }
 
 #[test]
-fn a_corrupted_part_of_a_segment_is_searched_for_in_the_table_and_its_keys_are_corrupt() {
+fn segment_corruption_marks_only_affected_keys() {
     let options = Options { scrub_bytes_per_second: u64::MAX, ..materialised() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
@@ -384,7 +384,7 @@ fn a_corrupted_part_of_a_segment_is_searched_for_in_the_table_and_its_keys_are_c
 }
 
 #[test]
-fn a_store_keeps_the_engine_that_it_was_born_with() {
+fn store_refuses_to_open_with_other_engine() {
     for [initialized, other] in [[small(), materialised()], [materialised(), small()]] {
         let disk = Arc::new(SimDisk::new());
         drop(Store::open(disk.clone(), initialized.clone(), seed(1)).unwrap());
@@ -403,7 +403,7 @@ fn an_engine_holds_nothing_that_should_be_encrypted() {
 }
 
 #[test]
-fn a_table_ahead_of_the_log_and_a_segment_freed_too_early_are_noticed() {
+fn checker_detects_early_checkpoint_and_early_free() {
     for rule in [Mutation::CheckpointAheadOfLog, Mutation::FreeAboveCheckpoint] {
         let options = Options { mutation: Some(rule), ..materialised() };
         let is_noticed = |number| {
@@ -419,7 +419,7 @@ fn over_redb() -> Options {
 }
 
 #[test]
-fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
+fn redb_loses_nothing_under_disk_faults() {
     let mut cut_in = BTreeSet::new();
     let mut failed_in = BTreeSet::new();
     for number in seeds(6) {
@@ -435,7 +435,7 @@ fn nothing_is_lost_whatever_happens_to_the_disk_beneath_redb() {
 }
 
 #[test]
-fn a_damaged_byte_in_a_table_or_its_journal_loses_nothing() {
+fn corrupt_table_or_journal_byte_loses_nothing() {
     for number in seeds(120) {
         let tolerated = match number % 3 {
             0 => damaged_byte_of(&over_redb(), number, |name| name == "engine.redb"),
@@ -446,7 +446,7 @@ fn a_damaged_byte_in_a_table_or_its_journal_loses_nothing() {
 }
 
 #[test]
-fn a_lost_table_is_restored_from_its_journal_through_a_power_cut() {
+fn restore_from_journal_survives_power_cut() {
     for number in seeds(40) {
         let mut world = eventful_run(&materialised(), number, 500).unwrap();
         world.settle().unwrap();
@@ -458,7 +458,7 @@ fn a_lost_table_is_restored_from_its_journal_through_a_power_cut() {
 }
 
 #[test]
-fn a_table_that_is_lost_after_a_crash_in_a_transaction_is_restored_from_the_torn_journal() {
+fn lost_table_is_restored_from_torn_journal() {
     let options = Options { checkpoint_min_bytes: 1 << 30, ..materialised() };
     let overwrite = |store: &mut Store, version| {
         for n in 0..40 {

@@ -29,7 +29,7 @@ fn assert_refused(disk: &SimDisk, options: Options, format: Format) {
 }
 
 #[test]
-fn a_record_of_an_unknown_version_is_refused_wherever_it_lies() {
+fn unknown_record_version_is_refused_anywhere() {
     for keyspace in [KeyspaceId::LOCAL, KeyspaceId::QUARANTINE, KeyspaceId::RAFT] {
         for later_writes in [0, 30] {
             for mut options in all() {
@@ -50,7 +50,7 @@ fn a_record_of_an_unknown_version_is_refused_wherever_it_lies() {
 }
 
 #[test]
-fn a_checkpoint_of_an_unknown_version_is_refused_and_not_deleted() {
+fn unknown_checkpoint_version_is_refused_not_deleted() {
     for options in both() {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &options, 1);
@@ -80,7 +80,7 @@ fn newest_segment_version(disk: &SimDisk) -> u8 {
 }
 
 #[test]
-fn a_new_segment_version_waits_for_its_feature_level_and_then_stays() {
+fn segment_version_follows_feature_level_without_downgrade() {
     for options in all() {
         let disk = SimDisk::new();
         for (start, level, version) in

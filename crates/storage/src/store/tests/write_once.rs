@@ -175,7 +175,7 @@ impl DiskFile for Watched {
 }
 
 #[test]
-fn a_block_written_twice_is_noticed_unless_a_new_incarnation_of_the_file_began() {
+fn checker_detects_block_rewrite_within_file_incarnation() {
     let written: Arc<Mutex<Written>> = Arc::default();
     let disk = WriteOnce { disk: SimDisk::new(), written: Arc::clone(&written) };
     let file = disk.create("free-0000000001", 16 << 10).unwrap();

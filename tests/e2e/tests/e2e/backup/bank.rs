@@ -16,7 +16,7 @@ const TRANSFER: &str = "redis.call('DECRBY', KEYS[1], ARGV[1]); redis.call('INCR
                         redis.call('RPUSH', KEYS[3], ARGV[1]); return redis.call('INCR', KEYS[4])";
 
 #[test]
-fn a_backup_during_transfers_and_faults_restores_into_one_and_five_nodes() {
+fn snapshot_under_faults_restores_into_other_cluster_sizes() {
     let minio = Minio::start();
     let mut source = Cluster::start();
     let mut locations = vec![Location::directory(&source)];

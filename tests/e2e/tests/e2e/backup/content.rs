@@ -69,7 +69,7 @@ fn populate(cluster: &Cluster) {
 }
 
 #[test]
-fn every_type_of_an_encrypted_cluster_is_restored_into_another_engine() {
+fn encrypted_backup_restores_all_types_into_other_engine() {
     let source = Plan::nodes(1).with("master_key", KEY).start();
     populate(&source);
     let keyless = Location::directory(&source);
@@ -103,7 +103,7 @@ fn every_type_of_an_encrypted_cluster_is_restored_into_another_engine() {
 }
 
 #[test]
-fn users_are_restored_unless_the_cluster_has_changed_them() {
+fn users_are_restored_unless_changed_in_target() {
     let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
     let start = |user: &str| {
         let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);
@@ -153,7 +153,7 @@ fn users_are_restored_unless_the_cluster_has_changed_them() {
 }
 
 #[test]
-fn existing_keys_are_overwritten_only_on_request_and_never_from_a_damaged_backup() {
+fn overwrite_requires_replace_flag_and_intact_backup() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     fill(&cluster, 5000);
@@ -189,7 +189,7 @@ fn existing_keys_are_overwritten_only_on_request_and_never_from_a_damaged_backup
 }
 
 #[test]
-fn an_interrupted_backup_is_deleted_and_a_killed_one_is_never_restored() {
+fn interrupted_or_killed_backup_is_never_restored() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     fill(&cluster, 1000);
@@ -233,7 +233,7 @@ fn the_fixture_of_format_1_is_restored() {
 }
 
 #[test]
-fn a_dry_run_shows_the_plan_and_a_restore_into_one_node_keeps_three_replicas() {
+fn restore_previews_plan_and_keeps_replication_factor() {
     let mut cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     say(&cluster, "SET key old");
@@ -265,7 +265,7 @@ fn a_dry_run_shows_the_plan_and_a_restore_into_one_node_keeps_three_replicas() {
 }
 
 #[test]
-fn a_backup_pauses_only_while_the_cluster_is_busy() {
+fn backup_pauses_only_under_load() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     let pauses = |line| location.run(line, 0).contains("while the cluster is busy");

@@ -30,7 +30,7 @@ fn await_answer(cluster: &Cluster, node: u32, words: &[&str], expected: &Answer)
 }
 
 #[test]
-fn a_keyspace_is_neither_replaced_nor_dropped_while_a_majority_could_go_on_serving_it() {
+fn drop_and_replace_are_refused_without_replica_majority() {
     let cluster = cluster();
     let ([first, second, _], via) = create(&cluster, "strong");
     let endpoint = cluster.node(via).endpoint();

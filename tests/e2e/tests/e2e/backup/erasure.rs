@@ -32,7 +32,7 @@ fn outcomes(node: &Node) -> Vec<String> {
 }
 
 #[test]
-fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
+fn logged_restore_time_undoes_only_flush() {
     let cluster = Plan::nodes(3).with("log_level", "error").start();
     let location = Location::directory(&cluster).at(&cluster);
     let follower = location.start("create --follow");
@@ -75,7 +75,7 @@ fn the_time_in_the_log_undoes_a_flush_and_keeps_the_write_just_before_it() {
 }
 
 #[test]
-fn the_time_in_the_log_undoes_a_drop_and_a_replacing_restore() {
+fn logged_restore_time_undoes_drop_and_replace() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
     let location = Location::directory(&cluster).at(&cluster);
@@ -107,7 +107,7 @@ fn the_time_in_the_log_undoes_a_drop_and_a_replacing_restore() {
 }
 
 #[test]
-fn a_flush_is_logged_although_its_node_crashes_before_the_reply() {
+fn flush_is_logged_despite_crash_before_reply() {
     let mut cluster = Plan::nodes(3).start();
     say(&cluster, "SET k v");
     // Without a quorum the flush cannot be answered.
@@ -124,7 +124,7 @@ fn a_flush_is_logged_although_its_node_crashes_before_the_reply() {
 }
 
 #[test]
-fn a_flush_and_a_drop_are_logged_with_their_user_unless_they_are_refused() {
+fn accepted_flush_and_drop_log_their_user() {
     let mut cluster = Plan::nodes(1).with("auth", "required").prepare();
     let file = cluster.scratch().join("users.toml");
     let file = file.to_str().unwrap();
@@ -159,7 +159,7 @@ fn a_flush_and_a_drop_are_logged_with_their_user_unless_they_are_refused() {
 }
 
 #[test]
-fn a_script_is_logged_if_it_flushes_whatever_its_text_says() {
+fn script_flush_is_logged_regardless_of_source_text() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
     let mut resp = node.resp();
@@ -171,7 +171,7 @@ fn a_script_is_logged_if_it_flushes_whatever_its_text_says() {
 }
 
 #[test]
-fn a_script_with_an_unknown_outcome_is_logged_as_a_possible_flush() {
+fn indeterminate_script_is_logged_as_possible_flush() {
     let cluster = Plan::nodes(3).start();
     let leader = until("a leader is known", || cluster.node(1).leader_of("k"));
     let node = cluster.node(leader);
@@ -189,7 +189,7 @@ fn a_script_with_an_unknown_outcome_is_logged_as_a_possible_flush() {
 }
 
 #[test]
-fn a_leader_logs_the_flush_of_a_script_before_it_commits() {
+fn leader_logs_script_flush_before_commit() {
     let mut cluster = Plan::nodes(3).with("log_level", "error").start();
     let leader = until("a leader is known", || cluster.node(1).leader_of("k"));
     let answer =

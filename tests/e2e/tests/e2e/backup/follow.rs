@@ -22,7 +22,7 @@ fn await_archived(location: &Location, cluster: &Cluster) -> String {
 }
 
 #[test]
-fn a_restore_to_an_earlier_time_undoes_a_flush_after_a_split() {
+fn point_in_time_restore_undoes_flush_after_split() {
     let cluster = Cluster::start();
     let location = Location::directory(&cluster).at(&cluster);
     say(&cluster, "RPUSH list a b");
@@ -55,7 +55,7 @@ fn a_restore_to_an_earlier_time_undoes_a_flush_after_a_split() {
 }
 
 #[test]
-fn a_follower_outlasts_a_restart_and_starts_over_when_the_keyspaces_change() {
+fn follower_survives_restart_and_keyspace_changes() {
     let mut cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     let follower = location.start("create --follow");
@@ -79,7 +79,7 @@ fn a_follower_outlasts_a_restart_and_starts_over_when_the_keyspaces_change() {
 }
 
 #[test]
-fn a_follower_archives_the_available_partitions_while_another_is_down() {
+fn follower_archives_available_partitions_during_outage() {
     let mut cluster = Cluster::start();
     let create = ["keyspace", "create", "lone", "--replication-factor=1", "--partitions=8"];
     cluster.cli(1, &create);
@@ -96,7 +96,7 @@ fn a_follower_archives_the_available_partitions_while_another_is_down() {
 }
 
 #[test]
-fn a_restore_of_everything_passes_over_a_newer_backup_of_some_keyspaces() {
+fn full_restore_skips_newer_partial_backup() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "second"]);
     let location = Location::directory(&cluster).at(&cluster);
@@ -109,7 +109,7 @@ fn a_restore_of_everything_passes_over_a_newer_backup_of_some_keyspaces() {
 }
 
 #[test]
-fn a_follower_starts_a_new_backup_at_its_interval() {
+fn follower_starts_full_backup_at_interval() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     let follower = location.start("create --follow --full-every 1s");
@@ -120,7 +120,7 @@ fn a_follower_starts_a_new_backup_at_its_interval() {
 }
 
 #[test]
-fn a_follower_that_falls_behind_the_history_starts_a_new_backup() {
+fn history_gap_starts_new_backup() {
     let cluster = Plan::nodes(1).with("watch_history", "1KiB").start();
     let location = Location::directory(&cluster).at(&cluster);
     let follower = location.start("create --follow");
@@ -138,7 +138,7 @@ fn a_follower_that_falls_behind_the_history_starts_a_new_backup() {
 }
 
 #[test]
-fn a_follower_does_not_archive_a_cluster_that_was_rebuilt_at_the_same_address() {
+fn follower_refuses_replaced_cluster_at_same_address() {
     let mut cluster = Plan::nodes(1).start();
     // The new cluster lacks it, which looks like a dropped keyspace.
     cluster.cli(1, &["keyspace", "create", "second"]);
@@ -160,7 +160,7 @@ fn a_follower_does_not_archive_a_cluster_that_was_rebuilt_at_the_same_address() 
 }
 
 #[test]
-fn a_backup_whose_follower_is_silent_is_not_pruned() {
+fn prune_keeps_backup_of_paused_follower() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
     let follower = location.start("create --follow");

@@ -25,14 +25,14 @@ fn outlast(cluster: &Cluster, between: impl FnOnce()) -> Location {
 }
 
 #[test]
-fn the_backup_of_a_follower_that_outlasts_a_newer_one_is_not_pruned() {
+fn prune_keeps_older_backup_with_later_changes() {
     let cluster = Plan::nodes(1).start();
     let location = outlast(&cluster, || ());
     assert!(location.run("prune --keep 1 --yes", 0).contains("deleted 0 of 2"));
 }
 
 #[test]
-fn a_restore_takes_the_later_changes_of_an_older_backup() {
+fn restore_prefers_older_backup_with_later_changes() {
     let cluster = Plan::nodes(1).start();
     let location = outlast(&cluster, || ());
     for line in ["restore", "restore --keyspace default"] {
@@ -46,7 +46,7 @@ fn a_restore_takes_the_later_changes_of_an_older_backup() {
 }
 
 #[test]
-fn a_restore_asks_for_an_id_if_no_backup_has_the_newest_data_of_all_keyspaces() {
+fn restore_requires_id_when_newest_backup_is_ambiguous() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "carts", "--mode", "eventual"]);
     let location = outlast(&cluster, || {
@@ -61,7 +61,7 @@ fn a_restore_asks_for_an_id_if_no_backup_has_the_newest_data_of_all_keyspaces() 
 }
 
 #[test]
-fn a_damaged_backup_does_not_turn_a_restore_of_everything_into_one_of_some_keyspaces() {
+fn corrupt_backup_never_makes_full_restore_partial() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "second"]);
     let location = Location::directory(&cluster).at(&cluster);
@@ -82,7 +82,7 @@ fn a_damaged_backup_does_not_turn_a_restore_of_everything_into_one_of_some_keysp
 }
 
 #[test]
-fn the_only_backup_of_a_keyspace_is_not_pruned() {
+fn prune_keeps_only_backup_of_keyspace() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "second"]);
     let plain = Location::directory(&cluster).at(&cluster);

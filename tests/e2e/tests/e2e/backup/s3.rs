@@ -79,7 +79,7 @@ impl Minio {
 }
 
 #[test]
-fn a_bucket_is_pruned_and_wrong_settings_are_named() {
+fn prunes_bucket_and_reports_wrong_settings() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).start();
     let location = minio.location.at(&cluster);
@@ -100,7 +100,7 @@ fn a_bucket_is_pruned_and_wrong_settings_are_named() {
 }
 
 #[test]
-fn an_archived_backup_blocks_no_other_and_is_never_pruned() {
+fn archived_backup_blocks_nothing_and_survives_prune() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).start();
     let (proxy, location) = minio.proxied(&cluster);
@@ -211,7 +211,7 @@ fn the_feed_is_read_while_uploads_hang() {
 }
 
 #[test]
-fn a_follower_stays_within_256_mib_while_the_uploads_of_two_backups_hang() {
+fn follower_memory_is_bounded_while_uploads_hang() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).with("watch_history", "512MiB").start();
     let (proxy, location) = minio.proxied(&cluster);
@@ -270,7 +270,7 @@ fn uploads_have_the_checksum_that_object_lock_needs() {
 }
 
 #[test]
-fn a_line_break_is_ignored_after_a_setting_and_refused_within_it() {
+fn settings_allow_only_trailing_line_break() {
     let Some(minio) = Minio::start() else { return };
     let location = minio.location.with("AWS_REGION", "us-east-1");
     for (name, value) in &location.environment {
@@ -284,7 +284,7 @@ fn a_line_break_is_ignored_after_a_setting_and_refused_within_it() {
 }
 
 #[test]
-fn a_private_ca_is_trusted_through_aws_ca_bundle() {
+fn aws_ca_bundle_trusts_private_ca() {
     let directory = TempDir::new().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     for line in ["cert init", "cert issue --node s3 --host 127.0.0.1"] {

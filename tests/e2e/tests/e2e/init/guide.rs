@@ -13,7 +13,7 @@ const GUIDE: &str = include_str!("../../../../../docs/guides/secure-cluster.md")
 const HOSTS: [u32; 4] = [1, 2, 3, 4];
 
 #[test]
-fn the_guide_sets_up_a_cluster_grows_it_and_replaces_its_administrator() {
+fn creates_and_grows_cluster_then_replaces_admin() {
     let mut hosts = Hosts::new();
     for Step { host, command, expected } in steps() {
         if let Some(command) = command.strip_suffix(" &") {

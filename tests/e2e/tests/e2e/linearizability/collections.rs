@@ -183,7 +183,7 @@ fn numbers(answer: &Answer) -> Vec<u64> {
 }
 
 #[test]
-fn the_judge_refuses_a_lost_element_a_double_pop_and_a_lost_update() {
+fn checker_detects_lost_writes_and_double_pop() {
     let holds = |popped: &[u64], script: &[u64], rest: &[u64]| {
         let calls = [
             (Command::Push(7), &[1][..]),

@@ -149,7 +149,7 @@ fn every_type_and_encoding_is_imported(program: &str) {
 }
 
 #[test]
-fn a_damaged_file_is_refused_with_its_offset_before_anything_is_written() {
+fn corrupt_file_rejected_with_offset_before_writing() {
     if !is_installed("redis-server") {
         return;
     }
@@ -205,7 +205,7 @@ fn modules_are_skipped_by_name() {
 }
 
 #[test]
-fn functions_field_ttls_and_large_elements_are_skipped_by_name() {
+fn skipped_functions_field_ttls_large_elements_are_reported() {
     if !is_installed("valkey-server") {
         return;
     }
@@ -230,7 +230,7 @@ fn functions_field_ttls_and_large_elements_are_skipped_by_name() {
 }
 
 #[test]
-fn an_empty_rdb_file_is_refused_and_other_empty_input_gets_a_warning() {
+fn empty_rdb_fails_other_empty_input_warns() {
     let cluster = Plan::nodes(1).start();
     let file = cluster.scratch().join("dump.rdb");
     fs::write(&file, "").unwrap();
@@ -248,7 +248,7 @@ fn an_empty_rdb_file_is_refused_and_other_empty_input_gets_a_warning() {
 }
 
 #[test]
-fn a_database_above_15_is_refused_with_a_way_to_import_it() {
+fn database_above_15_rejected_with_hint() {
     if !is_installed("redis-server") {
         return;
     }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::*;
 
 #[test]
-fn an_interrupted_import_reports_its_counts_and_a_rerun_continues() {
+fn interrupted_import_reports_counts_and_resumes() {
     let cluster = Plan::nodes(1).start();
     let mut resp = cluster.node(1).resp();
     let strings = (0..1500).map(|n| format!("{}\n", json!({"key": n.to_string(), "value": "v"})));
@@ -44,7 +44,7 @@ fn an_interrupted_import_reports_its_counts_and_a_rerun_continues() {
 }
 
 #[test]
-fn an_existing_key_is_skipped_only_if_it_differs() {
+fn existing_key_skipped_only_if_different() {
     let cluster = Plan::nodes(1).start();
     kvorum(&cluster, &["import", "-"], SAMPLE);
     let (code, text) = kvorum(&cluster, &["import", "-", "--output", "json"], SAMPLE);

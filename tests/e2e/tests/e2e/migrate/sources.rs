@@ -46,7 +46,7 @@ fn read_command(input: &mut BufReader<TcpStream>) -> Option<Vec<String>> {
 }
 
 #[test]
-fn a_replica_is_refused_unless_it_is_in_sync() {
+fn out_of_sync_replica_is_rejected() {
     if !is_installed("redis-server") {
         return;
     }
@@ -122,7 +122,7 @@ fn every_command_is_repeated_after_busy() {
 }
 
 #[test]
-fn a_tls_cluster_that_announces_addresses_is_checked_against_the_host_of_the_url() {
+fn tls_cluster_addresses_verified_against_url_host() {
     if !is_installed("redis-server") {
         return;
     }

@@ -245,7 +245,7 @@ impl Decoder for Encoded {
 }
 
 #[test]
-fn every_rpc_needs_its_permissions_and_changes_nothing_without_them() {
+fn every_rpc_denied_without_permission_or_effect() {
     let descriptors = [
         kvorum_proto::DESCRIPTORS,
         reflection::v1::FILE_DESCRIPTOR_SET,

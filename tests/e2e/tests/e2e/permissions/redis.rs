@@ -187,7 +187,7 @@ fn text(answer: &Answer) -> String {
 }
 
 #[test]
-fn every_command_needs_its_permissions_and_changes_nothing_without_them() {
+fn every_command_denied_without_permission_or_effect() {
     let server = Server::start();
     let mut root = Resp::connect(server.node().ports().resp + 4).unwrap();
     assert!(say(&mut root, "AUTH root password").is_ok());
@@ -249,7 +249,7 @@ fn only_a_permitted_write_creates_a_keyspace() {
 }
 
 #[test]
-fn the_scripts_of_a_read_only_user_evict_none_that_others_have_loaded() {
+fn read_only_user_cannot_evict_others_scripts() {
     let server = Server::start();
     let mut reader = log_in(server.node(), "reader");
     let comment = "x".repeat(1_000_000);

@@ -118,7 +118,7 @@ fn opens_stream(port: u16, path: &str, headers: &[(&str, &str)]) -> bool {
 }
 
 #[test]
-fn every_route_needs_its_permissions_and_changes_nothing_without_them() {
+fn every_route_denied_without_permission_or_effect() {
     let server = Server::start();
     // The call that registers a route also adds it to this document.
     let document = as_root(server.node(), "GET", "/openapi.json", "").json();

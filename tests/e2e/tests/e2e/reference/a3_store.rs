@@ -45,7 +45,7 @@ fn clients() -> Vec<Row> {
             "Requests are spread over the nodes",
             "every node takes every request; clients go round and leave out who fails",
             "crates/client/src/endpoints.rs",
-            "requests_go_round_and_leave_out_an_endpoint_that_failed",
+            "round_robin_skips_failed_endpoint",
         ),
     ]
 }
@@ -107,31 +107,31 @@ fn replication() -> Vec<Row> {
             "A number of replicas that can be chosen",
             "`replication_factor`, `REPLICATION_FACTOR`",
             "tests/e2e/tests/e2e/protocols.rs",
-            "with_five_nodes_and_three_copies_every_node_answers_every_key_even_without_one_of_them",
+            "five_nodes_serve_all_keys_with_one_down",
         ),
         tested(
             "Hinted handoff: who was away is sent what it missed",
             "`hinted_handoff`",
             "tests/e2e/tests/e2e/convergence.rs",
-            "a_node_that_was_away_is_sent_what_it_missed",
+            "hinted_handoff_delivers_missed_writes",
         ),
         tested(
             "Anti-entropy finds by hashes what differs, and repairs it",
             "`anti_entropy_interval`, `ANTI_ENTROPY_INTERVAL`; `kvorum repair run`",
             "tests/e2e/tests/e2e/convergence.rs",
-            "without_hints_replicas_find_out_what_one_of_them_misses",
+            "anti_entropy_repairs_replica_without_hints",
         ),
         tested(
             "Values are on disk, behind a write-ahead log",
             "every acknowledged write is synced; `data_dir`, `DATA_DIR`",
             "tests/e2e/tests/e2e/crashes.rs",
-            "killing_all_nodes_at_once_loses_nothing_of_an_eventual_keyspace",
+            "eventual_keyspace_survives_killing_all_nodes",
         ),
         tested(
             "Data in SQLite",
             "`engine = sqlite` keeps the index of all keys there, and values in the log",
             "tests/e2e/tests/e2e/engines.rs",
-            "no_engine_loses_what_an_eventual_keyspace_acknowledged_when_all_nodes_are_killed",
+            "eventual_writes_survive_killing_all_nodes",
         ),
     ]
 }
@@ -142,13 +142,13 @@ fn operation() -> Vec<Row> {
             "A local cluster in one command",
             "`kvorum dev`",
             "tests/e2e/tests/e2e/dev.rs",
-            "dev_starts_three_nodes_restarts_a_killed_one_and_leaves_nothing_behind",
+            "starts_cluster_restarts_killed_node_and_cleans_up",
         ),
         tested(
             "Nodes are configured by the environment",
             "`NODE_NUM`, `GRPC_PORT`, `GOSSIP_PORT`, `PEERS`, `GOSSIP_PEERS` and the others",
             "tests/e2e/tests/e2e/gossip.rs",
-            "nodes_that_know_only_gossip_addresses_find_and_miss_each_other",
+            "discovery_and_failure_detection_need_only_gossip_addresses",
         ),
         tried(
             "The configuration is explained",
@@ -159,7 +159,7 @@ fn operation() -> Vec<Row> {
             "A dialogue that sets up a node",
             "`kvorum init`",
             "tests/e2e/tests/e2e/init.rs",
-            "questions_are_asked_and_an_existing_file_is_kept",
+            "prompts_for_settings_and_keeps_existing_file",
         ),
         tried(
             "Metrics for Prometheus",
@@ -170,7 +170,7 @@ fn operation() -> Vec<Row> {
             "Dashboards for Grafana",
             "`deploy/grafana/kvorum.json`",
             "xtask/src/monitoring.rs",
-            "the_dashboard_in_the_repository_is_the_one_that_is_generated",
+            "committed_dashboard_matches_generated_one",
         ),
         tried(
             "Logs with tags to search for",
@@ -192,13 +192,13 @@ fn operation() -> Vec<Row> {
             "Rolling updates",
             "a node that is stopped hands over first; clients see no failed operation",
             "tests/e2e/tests/e2e/leaders.rs",
-            "a_restart_of_one_node_after_the_other_under_load_fails_no_operation",
+            "rolling_restart_under_load_fails_no_operation",
         ),
         tested(
             "More nodes for more load",
             "`kvorum server --join`, `kvorum keyspace split`",
             "tests/e2e/tests/e2e/administration.rs",
-            "a_node_joins_takes_its_share_and_another_one_leaves",
+            "join_and_removal_rebalance_replicas",
         ),
     ]
 }

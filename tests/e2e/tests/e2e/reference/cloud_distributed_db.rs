@@ -54,19 +54,19 @@ pub fn system() -> System {
             "Replicas are compared by trees of hashes",
             "anti-entropy; `kvorum repair status`",
             "tests/e2e/tests/e2e/repair.rs",
-            "a_repair_that_is_asked_for_makes_the_copies_equal_and_its_events_are_told",
+            "manual_repair_syncs_replicas_and_emits_events",
         ),
         tested(
             "The data of a worker that stays dead is copied to others",
             "`evict_after`",
             "tests/e2e/tests/e2e/administration.rs",
-            "a_dead_node_is_evicted_and_the_cluster_is_healthy_again",
+            "dead_node_eviction_restores_health",
         ),
         tested(
             "Data is moved on demand",
             "`POST /rebalance`; `kvorum cluster rebalance` and `drain`",
             "tests/e2e/tests/e2e/administration.rs",
-            "replicas_move_on_demand_and_stay_in_distinct_zones",
+            "drain_and_rebalance_keep_zones_distinct",
         ),
         tried(
             "Logs that a collector can parse",

@@ -22,7 +22,7 @@ pub fn system() -> System {
             "All clients have to say who they are",
             "`auth=required`; `kvorum token issue` and `revoke`",
             "tests/e2e/tests/e2e/security.rs",
-            "tokens_that_are_wrong_in_any_way_are_refused_and_revoked_ones_within_a_moment",
+            "invalid_and_revoked_tokens_are_rejected",
         ),
         tested(
             "A client for Python: `KVStoreClient(username)`",
@@ -34,37 +34,37 @@ pub fn system() -> System {
             "Raft: all nodes agree on one order of the writes",
             "strong keyspaces, of which `default` is one",
             "tests/e2e/tests/e2e/linearizability.rs",
-            "what_redis_py_is_told_while_nodes_are_killed_and_hang_is_linearizable",
+            "redis_py_history_linearizable_under_kills_and_pauses",
         ),
         tested(
             "Another leader is elected when one fails",
             "by itself, within two seconds",
             "tests/e2e/tests/e2e/leaders.rs",
-            "partitions_that_others_lead_do_not_notice_that_a_leader_is_killed",
+            "leader_kill_leaves_other_partitions_unaffected",
         ),
         tested(
             "Who is too far behind gets a copy instead of the log",
             "also a node whose disk is new",
             "tests/e2e/tests/e2e/crashes.rs",
-            "a_node_whose_disk_was_wiped_votes_on_a_strong_keyspace_again",
+            "wiped_node_votes_again_in_strong_keyspace",
         ),
         tested(
             "Data is on disk, and there after a restart",
             "`data_dir`",
             "tests/e2e/tests/e2e/crashes.rs",
-            "killing_all_nodes_at_once_loses_nothing_of_a_strong_keyspace",
+            "strong_keyspace_survives_killing_all_nodes",
         ),
         tested(
             "Values are encrypted (AES-256)",
             "`master_key_file`, `kvorum key`",
             "tests/e2e/tests/e2e/encryption.rs",
-            "no_file_of_an_encrypted_cluster_holds_a_key_or_a_value",
+            "files_contain_no_plaintext_keys_or_values",
         ),
         tested(
             "A load balancer",
             "none is needed: every node takes every request; clients go round and leave out who fails",
             "crates/client/src/endpoints.rs",
-            "requests_go_round_and_leave_out_an_endpoint_that_failed",
+            "round_robin_skips_failed_endpoint",
         ),
         tried(
             "Metrics for Prometheus",
@@ -75,7 +75,7 @@ pub fn system() -> System {
             "Nodes join and leave the group",
             "`kvorum server --join`, `kvorum cluster remove`",
             "tests/e2e/tests/e2e/administration.rs",
-            "a_node_joins_takes_its_share_and_another_one_leaves",
+            "join_and_removal_rebalance_replicas",
         ),
     ];
     let about = "Raft, a load balancer, tokens and encryption, in Python; JSON over TCP.";

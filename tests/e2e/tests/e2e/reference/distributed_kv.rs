@@ -36,19 +36,19 @@ pub fn system() -> System {
             "Keys are spread over the nodes, and requests find their owner",
             "16,384 slots in partitions; any node takes any key",
             "tests/e2e/tests/e2e/protocols.rs",
-            "with_five_nodes_and_three_copies_every_node_answers_every_key_even_without_one_of_them",
+            "five_nodes_serve_all_keys_with_one_down",
         ),
         tested(
             "Consistent hashing: another node moves few keys",
             "an explicit placement that is planned to move few replicas",
             "crates/cluster/src/placement/tests.rs",
-            "a_new_node_moves_little_more_than_its_own_share",
+            "adding_node_moves_at_most_twice_its_share",
         ),
         tested(
             "Nodes come and go",
             "`kvorum server --join`, `kvorum cluster remove`",
             "tests/e2e/tests/e2e/administration.rs",
-            "a_node_joins_takes_its_share_and_another_one_leaves",
+            "join_and_removal_rebalance_replicas",
         ),
         tested(
             "A write-ahead log that is replayed after a crash",
@@ -60,7 +60,7 @@ pub fn system() -> System {
             "The log is compacted",
             "in the background; `max_disk`",
             "tests/e2e/tests/e2e/full_disks.rs",
-            "a_cluster_that_has_used_up_its_disk_space_refuses_writes_until_deletes_made_room",
+            "writes_are_refused_until_deletes_free_space",
         ),
         tested(
             "A B-tree (bbolt) as another store",

@@ -8,7 +8,7 @@ pub fn system() -> System {
             "Failures are made on purpose, to see what survives them",
             "`kvorum dev` with `kill`, `pause` and `cut`; a simulation of whole clusters",
             "tests/e2e/tests/e2e/partitions.rs",
-            "an_eventual_keyspace_goes_on_with_the_majority_and_the_rest_catches_up",
+            "eventual_majority_serves_and_minority_catches_up",
         ),
         tested(
             "Encrypted connections",
@@ -20,13 +20,13 @@ pub fn system() -> System {
             "Zones",
             "`zone`",
             "tests/e2e/tests/e2e/administration.rs",
-            "replicas_move_on_demand_and_stay_in_distinct_zones",
+            "drain_and_rebalance_keep_zones_distinct",
         ),
         tested(
             "Regions",
             "`region`; `--regions` and `--leader-region` of a keyspace; `local_quorum` and `local_one`",
             "tests/e2e/tests/e2e/wide_area.rs",
-            "with_a_region_cut_off_local_quorums_and_the_majority_go_on",
+            "local_quorums_and_majority_survive_region_isolation",
         ),
     ];
     let about = "What their documents name as goals, beyond what they have built.";

@@ -216,7 +216,7 @@ fn redis_commands_are_still_served() {
 /// Most error codes need a fault to appear, and some metrics and variables need a feature. The tests
 /// of those check the behaviour; this one catches a rename that changes code and tests together.
 #[test]
-fn error_codes_and_feature_specific_names_are_still_in_the_source() {
+fn error_codes_and_feature_names_remain_in_source() {
     for line in released("error-codes.txt").union(&released("feature-names.txt")) {
         let (package, literal) = line.split_once(' ').unwrap();
         // `server` stands for the front ends, which were one crate in b5e232b.

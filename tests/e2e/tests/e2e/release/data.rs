@@ -141,7 +141,7 @@ fn the_sqlite_engine_of_a4e0787_opens() {
 }
 
 #[test]
-fn data_of_a4e0787_stays_whole_when_the_feature_level_rises() {
+fn a4e0787_data_survives_feature_level_raise() {
     for variant in ["log", "encrypted", "redb"] {
         let (mut cluster, manifest) = unpack(&format!("a4e0787/data/{variant}"));
         cluster.start_all();
@@ -164,7 +164,7 @@ fn data_of_a4e0787_stays_whole_when_the_feature_level_rises() {
 }
 
 #[test]
-fn a_recovery_refuses_lost_positions_before_the_feature_level_rises() {
+fn recovery_rejects_lost_positions_before_feature_level_raise() {
     let (mut cluster, _) = unpack("a4e0787/data/log");
     cluster.start_all();
     cluster.cli(3, &["cluster", "wait"]);
@@ -198,7 +198,7 @@ fn a_recovery_refuses_lost_positions_before_the_feature_level_rises() {
 }
 
 #[test]
-fn the_users_of_a4e0787_keep_their_passwords_and_roles() {
+fn a4e0787_users_keep_passwords_and_roles() {
     let (mut cluster, manifest) = unpack("a4e0787/data/log");
     let password = manifest["password"].as_str().unwrap();
     for node in cluster.nodes_mut() {
@@ -254,7 +254,7 @@ fn only_a_permitted_command_raises_the_feature_level() {
 }
 
 #[test]
-fn a_backup_or_restore_raises_the_feature_level_only_on_request() {
+fn backup_restore_raise_feature_level_only_on_request() {
     let (mut cluster, _) = unpack("b5e232b/data/log");
     cluster.start_all();
     cluster.cli(1, &["cluster", "wait"]);
@@ -292,7 +292,7 @@ fn a_backup_or_restore_raises_the_feature_level_only_on_request() {
 }
 
 #[test]
-fn a_blank_node_and_a_gateway_adopt_the_16_partitions_of_b5e232b() {
+fn blank_node_and_gateway_adopt_b5e232b_partitions() {
     let (mut cluster, _) = unpack("b5e232b/data/log");
     cluster.node(1).wipe();
     cluster.start_all();
@@ -333,7 +333,7 @@ fn the_index_table_of_log_format_4_opens() {
 }
 
 #[test]
-fn log_format_5_opens_with_its_metadata_and_split() {
+fn log_format_5_opens_with_metadata_and_split() {
     opens_whole("log-5/data/log");
 }
 
@@ -363,12 +363,12 @@ fn encrypted_log_format_9_opens() {
 }
 
 #[test]
-fn the_index_table_of_log_format_9_opens_with_its_manifest() {
+fn log_format_9_index_table_opens_with_manifest() {
     opens_whole("log-9/data/redb");
 }
 
 #[test]
-fn the_history_of_log_format_8_reaches_across_its_split() {
+fn log_format_8_history_spans_split() {
     let (mut cluster, manifest) = unpack("log-8/data/log");
     cluster.start_all();
     let mut checks = manifest["checks"].as_array().unwrap().iter();
@@ -384,7 +384,7 @@ fn the_history_of_log_format_8_reaches_across_its_split() {
 }
 
 #[test]
-fn a_cluster_of_b5e232b_grows_and_drains_a_founder() {
+fn b5e232b_cluster_grows_and_drains_founder() {
     let (mut cluster, manifest) = unpack("b5e232b/data/log");
     cluster.start_all();
     let joiner = cluster.joiner(1);
@@ -398,7 +398,7 @@ fn a_cluster_of_b5e232b_grows_and_drains_a_founder() {
 }
 
 #[test]
-fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
+fn unknown_segment_version_stops_node_without_writing() {
     let (cluster, _) = unpack("b5e232b/data/log");
     let segment = oldest_segment(cluster.node(1).data_dir());
     let mut bytes = fs::read(&segment).unwrap();
@@ -423,7 +423,7 @@ fn a_segment_of_an_unknown_version_stops_the_node_and_changes_no_byte() {
 }
 
 #[test]
-fn a_script_or_transaction_that_is_denied_does_not_raise_the_feature_level() {
+fn denied_script_or_transaction_keeps_feature_level() {
     let (mut cluster, _) = unpack("b5e232b/data/log");
     require_login(&mut cluster);
     cluster.nodes_mut().iter_mut().for_each(Node::start);
@@ -455,7 +455,7 @@ fn a_script_or_transaction_that_is_denied_does_not_raise_the_feature_level() {
 }
 
 #[test]
-fn no_grant_or_restore_brings_acl_rules_to_a_cluster_that_may_have_older_nodes() {
+fn acl_rules_blocked_while_older_nodes_possible() {
     let mut source = Plan::nodes(1).prepare();
     let (mut target, _) = unpack("b5e232b/data/log");
     for cluster in [&mut source, &mut target] {

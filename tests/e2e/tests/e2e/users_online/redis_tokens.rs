@@ -31,7 +31,7 @@ fn a_token_imports_and_exports_collections() {
 }
 
 #[test]
-fn a_connection_has_the_roles_of_its_token_until_that_is_revoked() {
+fn connection_has_token_roles_until_revocation() {
     let cluster = start(1);
     let root = |line: &str| succeed(as_root(&cluster, 1, line, ""));
     root("role add shop --prefix cart: --allow read,write");
@@ -63,7 +63,7 @@ fn a_connection_has_the_roles_of_its_token_until_that_is_revoked() {
 }
 
 #[test]
-fn wrong_tokens_count_towards_the_login_throttle_and_right_ones_do_not() {
+fn only_invalid_tokens_count_toward_login_throttle() {
     let cluster = start(1);
     let token = issue(&cluster, "root", &[]);
     let wrong = issue(&cluster, "root --audience other", &[]);

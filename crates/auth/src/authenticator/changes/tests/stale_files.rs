@@ -40,7 +40,7 @@ async fn apply_on(node: &Authenticator, change: UsersChange) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mark_from_below_the_level_neither_repeats_nor_hides_an_edit_when_the_level_rises() {
+async fn early_mark_applies_edits_once_across_upgrade() {
     let (world, register) = at_level(OLD_LEVEL).await;
     append(&world.file(), "[users.carl]\n");
     set_role(&world.file(), "admin");
@@ -54,7 +54,7 @@ async fn a_mark_from_below_the_level_neither_repeats_nor_hides_an_edit_when_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_heeds_a_mark_from_below_the_level_until_its_baseline_is_stored() {
+async fn member_honors_early_mark_until_baseline_stored() {
     let (world, register) = at_level(OLD_LEVEL).await;
     let cache = World::new();
     std::fs::copy(world.file(), cache.file()).unwrap();
@@ -107,7 +107,7 @@ async fn an_old_marked_copy_enables_no_disabled_user() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_user_that_the_marked_file_of_another_node_drops_is_reported_once() {
+async fn user_dropped_by_marked_file_reported_once() {
     let (world, register) = in_cluster().await;
     let mount = Mount::new(&world, &register, NodeId::new(2)).await;
     append(&world.file(), "[users.rescue]\nroles = ['admin']\n");
@@ -120,7 +120,7 @@ async fn a_user_that_the_marked_file_of_another_node_drops_is_reported_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_withheld_role_that_is_removed_or_changed_online_stays_so() {
+async fn online_change_to_withheld_role_persists() {
     let changes: [fn(&mut Entries); 2] = [
         |entries| {
             entries.users.remove("app");
@@ -146,7 +146,7 @@ async fn a_withheld_role_that_is_removed_or_changed_online_stays_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_are_copied_to_a_file_with_a_withheld_role() {
+async fn write_back_reaches_file_with_withheld_role() {
     let (world, register) = at_level(OLD_LEVEL).await;
     append(&world.file(), APP);
     apply(&world, "admin", add("bob")).await.unwrap();
@@ -160,7 +160,7 @@ async fn changes_are_copied_to_a_file_with_a_withheld_role() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_role_revoked_online_stays_revoked_until_it_is_granted_again() {
+async fn online_role_revocation_holds_until_regranted() {
     for seed in 0..16 {
         let (world, register) = at_level(OLD_LEVEL).await;
         let first = Contents { text: read(&world.file()), grants: false };

@@ -30,7 +30,7 @@ fn told(clients: &Clients, key: IdempotencyKey) -> Option<Outcome<Reply>> {
 }
 
 #[test]
-fn a_key_is_answered_as_before_and_another_request_under_it_is_refused() {
+fn idempotency_key_replays_reply_and_rejects_reuse() {
     let mut clients = Clients::new(MOST);
     assert_eq!(told(&clients, key(1, 0)), None);
     remember(&mut clients, at(1, 7), key(1, 0));
@@ -42,7 +42,7 @@ fn a_key_is_answered_as_before_and_another_request_under_it_is_refused() {
 }
 
 #[test]
-fn what_the_store_lacks_is_weighed_as_it_is_now() {
+fn changed_bytes_tracks_uncommitted_sessions() {
     let mut clients = Clients::new(MOST);
     let weighed = |clients: &Clients| -> usize {
         clients.changed().map(|(_, session)| CHANGE + session.map_or(0, Session::weight)).sum()
@@ -63,7 +63,7 @@ fn what_the_store_lacks_is_weighed_as_it_is_now() {
 }
 
 #[test]
-fn a_session_keeps_its_last_numbers_and_does_nothing_below_them() {
+fn session_rejects_sequence_numbers_below_window() {
     let mut clients = Clients::new(MOST);
     for seq in 1..=20 {
         remember(&mut clients, at(seq, 0), key(1, seq));
@@ -75,7 +75,7 @@ fn a_session_keeps_its_last_numbers_and_does_nothing_below_them() {
 }
 
 #[test]
-fn a_session_is_kept_for_an_hour_of_the_log_after_its_last_write() {
+fn idle_session_expires_after_one_log_hour() {
     let mut clients = Clients::new(MOST);
     remember(&mut clients, at(0, 0), key(1, 0));
     remember(&mut clients, at(0, 1), key(2, 0));
@@ -90,7 +90,7 @@ fn a_session_is_kept_for_an_hour_of_the_log_after_its_last_write() {
 }
 
 #[test]
-fn the_session_that_was_used_longest_ago_makes_room() {
+fn least_recently_used_session_is_evicted() {
     let mut clients = Clients::new(MOST);
     let most = MOST as u128;
     for client in 0..most {

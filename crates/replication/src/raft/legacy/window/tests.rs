@@ -38,7 +38,7 @@ fn told(sessions: &Window, session: u32, seq: u64, since: u64) -> Option<Outcome
 }
 
 #[test]
-fn a_write_that_is_sent_again_is_answered_as_before() {
+fn retried_write_gets_original_reply() {
     let mut sessions = Window::default();
     sessions.remember(at(5, 0), &attempt(1, 900, None), &wrote(5, 0, true), MOST);
     sessions.remember(at(5, 3), &attempt(1, 901, None), &sum(-4, 0), MOST);
@@ -52,7 +52,7 @@ fn a_write_that_is_sent_again_is_answered_as_before() {
 }
 
 #[test]
-fn a_first_attempt_that_was_overtaken_is_not_done() {
+fn overtaken_first_attempt_is_not_executed() {
     let mut sessions = Window::default();
     sessions.remember(at(5, 0), &attempt(1, 900, Some(Hlc(2))), &wrote(5, 0, true), MOST);
     sessions.forget(5);
@@ -63,7 +63,7 @@ fn a_first_attempt_that_was_overtaken_is_not_done() {
 }
 
 #[test]
-fn what_may_lie_in_a_forgotten_entry_is_unknown_and_what_cannot_is_new() {
+fn only_retries_older_than_window_are_unknown() {
     let mut sessions = Window::default();
     sessions.remember(at(1, 0), &attempt(1, 1, None), &sum(1, 0), MOST);
     sessions.forget(1);
@@ -78,7 +78,7 @@ fn what_may_lie_in_a_forgotten_entry_is_unknown_and_what_cannot_is_new() {
 }
 
 #[test]
-fn a_long_answer_is_lost_but_not_that_it_was_given() {
+fn retry_of_oversized_reply_returns_session_lost() {
     let mut sessions = Window::default();
     sessions.remember(at(1, 0), &attempt(1, 1, None), &sum(0, LONGEST), MOST);
     sessions.remember(at(1, 1), &attempt(1, 2, None), &sum(0, 600), 1000);
@@ -168,7 +168,7 @@ impl Applier {
 
 proptest! {
     #[test]
-    fn equal_logs_leave_equal_tables_however_they_are_applied_and_written(
+    fn table_is_independent_of_batching_and_restarts(
         entries in entries(), pattern in collection::vec(any::<bool>(), 1..40), cut in any::<u16>(),
     ) {
         let mut whole = Applier::default();
