@@ -4,8 +4,12 @@ use super::source::names_path;
 use super::{Package, Report, Rule, Tree};
 
 /// Libraries that only generated code names, which is not in the tree.
-const NAMED_BY_GENERATED_CODE: &[(&str, &str)] =
-    &[("kvorum-proto", "prost"), ("kvorum-proto", "tonic-prost")];
+const NAMED_BY_GENERATED_CODE: &[(&str, &str)] = &[
+    ("kvorum-proto", "prost"),
+    ("kvorum-proto", "schemars"),
+    ("kvorum-proto", "serde"),
+    ("kvorum-proto", "tonic-prost"),
+];
 
 /// Every dependency is named in a source of its package, and every declared one is inherited.
 #[derive(Debug)]

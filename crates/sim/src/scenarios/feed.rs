@@ -16,7 +16,7 @@ use crate::values::Probe;
 use crate::world::World;
 
 /// Longer than any of these scripts takes.
-const AWAY: Duration = Duration::from_secs(15);
+const AWAY: Duration = Duration::from_secs(20);
 
 /// One partition with its whole history, and snapshots of many chunks.
 pub(super) fn keep_history(settings: &mut Settings) {
@@ -36,11 +36,12 @@ pub(super) fn after_snapshot(world: &mut World) -> anyhow::Result<()> {
     let [leader, follower, third] = world.roles(Some(partition))?;
     world.pause_readers(AWAY);
     world.crash(third, false);
-    // Few keys, so that the snapshot consists mostly of history.
-    (0..25).try_for_each(|_| write(world, leader, 0..4))?;
+    // Few keys, so that the snapshot consists mostly of history. Sending that must outlast a slow
+    // fsync, or no write may be applied meanwhile.
+    (0..250).try_for_each(|_| write(world, leader, 0..4))?;
     world.pass_ms(3_000)?;
     world.start(third);
-    let end = world.now + Duration::from_secs(3);
+    let end = world.now + Duration::from_secs(4);
     while world.now < end {
         write(world, leader, 0..4)?;
     }
