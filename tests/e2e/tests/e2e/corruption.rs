@@ -116,6 +116,9 @@ fn zeroed_block_on_every_node_loses_nothing() {
 #[test]
 fn checkpointed_bad_blocks_on_two_nodes_are_repaired() {
     let mut cluster = filled(Plan::nodes(3));
+    // A replica rebuilds if it loses its term and vote together with their mirror. This change moves
+    // those of the metadata group behind the keys, among which a new cluster may have written them.
+    cluster.cli(1, &["keyspace", "create", "later"]);
     for node in cluster.nodes() {
         until("a checkpoint of the keys to damage", || {
             let bytes = fs::read(checkpoint(node.data_dir())?).ok()?;
