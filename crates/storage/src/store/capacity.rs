@@ -163,7 +163,7 @@ impl Capacity<'_> {
     }
 
     /// See [`Store::capacity_bytes`].
-    pub(super) fn live_bytes(&self) -> u64 {
+    pub(super) fn max_live_bytes(&self) -> u64 {
         let log =
             self.allocatable().saturating_add(self.used_bytes() - self.space.checkpoint_bytes);
         let segments = (log / self.segment_bytes()).saturating_sub(self.reserved() + 1);
@@ -293,7 +293,8 @@ impl Capacity<'_> {
         }
     }
 
-    fn has_parity(&self) -> bool {
+    /// Whether the log has reached a segment with parity, which keeps older releases out.
+    pub(super) fn has_parity(&self) -> bool {
         self.segments.get(&self.tail.durable_end.segment).is_some_and(|it| it.incarnation.parity)
     }
 }

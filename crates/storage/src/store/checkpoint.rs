@@ -167,7 +167,7 @@ impl Store {
     pub fn checkpoint_if_cheap(&mut self) {
         let size = self.index.keys() * ENTRY as u64 + self.index.key_bytes();
         // Without parity it is the only defence, so even the copies of a compaction are worth one.
-        let factor = if self.has_parity() { LOG_PER_EARLY_CHECKPOINT } else { 1 };
+        let factor = if self.capacity().has_parity() { LOG_PER_EARLY_CHECKPOINT } else { 1 };
         if self.maintenance.checkpoints.logged > (size * factor).max(MIN_LOG_BYTES) {
             self.maintenance.checkpoints.want();
         }
@@ -236,7 +236,7 @@ impl Store {
         let bytes = footer.encode(&run.incarnation);
         let offset = run.offset;
         run.offset += bytes.len() as u64;
-        let parity = self.has_parity();
+        let parity = self.capacity().has_parity();
         if parity {
             run.offset = len_with_parity(run.offset);
         }

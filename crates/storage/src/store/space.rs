@@ -227,6 +227,6 @@ impl Store {
     /// and checkpoints, less an eighth for padding and dead records.
     #[must_use]
     pub fn capacity_bytes(&self) -> u64 {
-        self.capacity().live_bytes()
+        self.capacity().max_live_bytes()
     }
 }

@@ -184,16 +184,11 @@ impl Store {
         self.tail.closing = true;
         self.tail.unproved = true;
         // Without parity, only a frame that does not open a segment can close the log.
-        let can_close = self.has_parity() || self.empty_frame().is_some();
+        let can_close = self.capacity().has_parity() || self.empty_frame().is_some();
         match can_close.then(|| self.settle()).flatten() {
             Some(job) => self.complete(job.run()).map(drop),
             None => Ok(()),
         }
-    }
-
-    /// Whether the log has reached a segment with parity, which keeps older releases out.
-    pub(super) fn has_parity(&self) -> bool {
-        self.segments.get(&self.tail.durable_end.segment).is_some_and(|it| it.incarnation.parity)
     }
 
     /// Takes what came of a job and returns the LSN up to which the log is durable now.

@@ -39,7 +39,7 @@ impl Store {
     /// half of the memory for changes is used: the other half is for what changes meanwhile.
     pub(super) fn transaction_task(&mut self, now: Mono) -> Option<Task> {
         let is_half_full = self.index.bytes() >= self.options.index_limit_bytes / 2;
-        let parity = self.has_parity();
+        let parity = self.capacity().has_parity();
         let Index::Table(table) = &mut self.index else { return None };
         let checkpoints = &mut self.maintenance.checkpoints;
         if table.frozen().is_none() {
