@@ -11,6 +11,19 @@ const WINDOW: usize = 512;
 /// A long command repeats this many keys, because repair has very small limits in some seeds.
 const ABSENT_KEYS: usize = 16;
 
+/// The codes of the errors that a fault can cause. Any other error blames the command itself.
+const FAULT_CODES: [&str; 9] = [
+    "CLOCKSKEW",
+    "CLUSTERDOWN",
+    "CORRUPT",
+    "DISKFULL",
+    "EXECABORT",
+    "INDEXFULL",
+    "OVERLOAD",
+    "TIMEOUT",
+    "UNAVAILABLE",
+];
+
 /// A command on the model's keys. All values are integers.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Command {
@@ -185,8 +198,7 @@ impl Model {
         let mut checked = 0;
         for Dialogue { commands, replies } in dialogues {
             for (position, (command, reply)) in commands.iter().zip(*replies).enumerate() {
-                // No fault excuses an error that blames the command itself.
-                if reply.error().is_some_and(|error| !error.starts_with("WRONGTYPE")) {
+                if reply.error().is_some_and(is_caused_by_fault) {
                     return Ok(Verdict { checked, is_complete: false });
                 }
                 let expected = self.execute(*command);
@@ -201,4 +213,8 @@ impl Model {
         }
         Ok(Verdict { checked, is_complete: true })
     }
+}
+
+fn is_caused_by_fault(error: &str) -> bool {
+    error.split(' ').next().is_some_and(|code| FAULT_CODES.contains(&code))
 }
