@@ -17,6 +17,7 @@ impl From<&Error> for ErrorReply {
             | Error::CoordinatorLost { executed: Executed::No } => "UNAVAILABLE",
             Error::Timeout { .. }
             | Error::CoordinatorLost { executed: Executed::Unknown }
+            | Error::Unconfirmed(_)
             | Error::SessionLost => "TIMEOUT",
             Error::Overloaded { .. } => "OVERLOAD",
             Error::DiskFull { .. } => "DISKFULL",

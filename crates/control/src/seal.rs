@@ -28,6 +28,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 
 /// What a command waits for before it takes a name or database number away from a keyspace: that
 /// the nodes which have not confirmed an announcement are too few to serve any of its partitions.
+/// A keyspace that is not sealed passes [a second one](Barrier::after_commit) for the change itself.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     /// The metadata before the announcement. Nodes that miss it run this or an older version.
@@ -136,6 +137,38 @@ impl Barrier {
         }
     }
 
+    /// The barrier that the change must pass once it is committed on `current`; `None` if the
+    /// announcement has sealed every keyspace. Without a seal, a replica that is cut off between
+    /// the two versions goes on serving.
+    #[must_use]
+    pub fn after_commit(&self, current: &Arc<Metadata>, view: &ClusterView) -> Option<Barrier> {
+        let unsealed = self.keyspaces.iter().filter(|one| !self.sealed.contains(&one.id));
+        let keyspaces: Vec<_> =
+            unsealed.filter_map(|one| current.layout.keyspace(one.id)).cloned().collect();
+        (!keyspaces.is_empty()).then(|| Barrier {
+            base: Arc::clone(current),
+            view: view.clone(),
+            keyspaces,
+            sealed: Vec::new(),
+            confirmed: BTreeSet::new(),
+            accepts_data_loss: self.accepts_data_loss,
+        })
+    }
+
+    /// Checks that the committed `plan` may be reported as done.
+    ///
+    /// # Errors
+    /// [`Error::Unconfirmed`] if too few replicas have adopted it.
+    pub fn conclude(&self, plan: &mut Plan) -> Outcome<()> {
+        match self.gap(&|node| self.confirmed.contains(&node)) {
+            None => Ok(()),
+            Some(gap) if self.accepts_data_loss => self.refuse_or_warn(&gap, plan),
+            Some(gap) => {
+                Err(Error::Unconfirmed(format!("{} until reconnected or stopped", gap.risk())))
+            }
+        }
+    }
+
     /// The version that lifts its seals; `None` if none of them is left.
     #[must_use]
     pub fn lifted(&self, current: &Metadata) -> Option<Metadata> {
@@ -221,13 +254,7 @@ impl Barrier {
     }
 
     fn refuse_or_warn(&self, gap: &Gap<'_>, plan: &mut Plan) -> Outcome<()> {
-        let name = &gap.keyspace.name;
-        let nodes: Vec<_> = gap.missing.iter().map(|node| format!("node {node}")).collect();
-        let risk = format!(
-            "{} did not respond, and may go on serving partition {} of keyspace {name}",
-            nodes.join(" and "),
-            gap.partition.number
-        );
+        let risk = gap.risk();
         if self.accepts_data_loss {
             plan.notes.push(format!("{risk}; writes that are acknowledged there will be lost"));
             return Ok(());
@@ -247,6 +274,18 @@ struct Gap<'a> {
     keyspace: &'a Keyspace,
     partition: PartitionId,
     missing: Vec<NodeId>,
+}
+
+impl Gap<'_> {
+    fn risk(&self) -> String {
+        let nodes: Vec<_> = self.missing.iter().map(|node| format!("node {node}")).collect();
+        format!(
+            "{} did not respond, and may go on serving partition {} of keyspace {}",
+            nodes.join(" and "),
+            self.partition.number,
+            self.keyspace.name
+        )
+    }
 }
 
 /// The sealed keyspaces, each with the version that sealed it.

@@ -118,6 +118,10 @@ pub enum Error {
     /// that was done; or it was done, and its answer was too long to be remembered.
     #[error("what became of the first attempt is not remembered any more; the outcome is unknown")]
     SessionLost,
+    /// A change of the metadata is committed, but replicas that have missed it may go on serving.
+    /// To a client it is a case of [`Error::Timeout`].
+    #[error("the change is committed, but {0}; the outcome is unknown")]
+    Unconfirmed(String),
     /// The idempotency key of the request was that of another one before.
     #[error("this idempotency key was used for another request; nothing was executed")]
     KeyReused,
@@ -187,7 +191,7 @@ impl Error {
             | Error::Compacted
             | Error::Unauthenticated(_)
             | Error::Forbidden(_) => Executed::No,
-            Error::SessionLost => Executed::Unknown,
+            Error::SessionLost | Error::Unconfirmed(_) => Executed::Unknown,
             Error::Timeout { executed, .. }
             | Error::Overloaded { executed, .. }
             | Error::DiskFull { executed }
@@ -236,7 +240,7 @@ impl Error {
             Error::CrossSlot => "CROSSSLOT",
             Error::WrongType(_) => "WRONGTYPE",
             Error::Unavailable { .. } => "UNAVAILABLE",
-            Error::Timeout { .. } => "TIMEOUT",
+            Error::Timeout { .. } | Error::Unconfirmed(_) => "TIMEOUT",
             Error::Overloaded { .. } => "OVERLOAD",
             Error::DiskFull { .. } => "DISKFULL",
             Error::IndexFull { .. } => "INDEXFULL",

@@ -107,6 +107,8 @@ pub enum Scenario {
     RefusedDrop,
     /// Drops and restores succeed while a leader is cut off, or two replicas lag in metadata.
     SealedDrop,
+    /// Below the sealing level, a majority confirms the announcement of a drop and misses the drop.
+    UnsealedDrop,
     /// A coordinator writes by the layout from before a move.
     StaleWriter,
     /// A coordinator reads from the old replicas after a move.
@@ -251,6 +253,7 @@ impl Scenario {
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
             Scenario::RefusedDrop | Scenario::SealedDrop => seals::configure(settings),
+            Scenario::UnsealedDrop => seals::configure_unsealed(settings),
             Scenario::JoinCost => scaling::configure_join(settings),
             Scenario::SplitLeaderDies => majority::configure(settings, 3, 1),
             Scenario::RestartMidRebuild | Scenario::OriginalDiskReturns => {
@@ -328,6 +331,7 @@ impl Scenario {
             Scenario::ConcurrentCommands => scaling::concurrent_commands,
             Scenario::RefusedDrop => seals::refused_drop,
             Scenario::SealedDrop => seals::sealed_drop,
+            Scenario::UnsealedDrop => seals::unsealed_drop,
             Scenario::ThreeRegions => regions::three_regions,
             Scenario::DistantRegions => regions::distant_regions,
             Scenario::RegionCut => regions::region_cut,

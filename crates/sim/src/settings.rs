@@ -55,6 +55,8 @@ pub struct Settings {
     pub changes: Changes,
     /// The settings of the control plane.
     pub policy: Policy,
+    /// The feature level at which the cluster begins.
+    pub origin_level: u16,
     /// The number of zones, which nodes are assigned to in turn; zero for none.
     pub zones: u32,
     /// The regions; none in most runs.
@@ -233,6 +235,7 @@ impl Settings {
             resp_mutation: None,
             faults,
             waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
+            origin_level: FEATURE_LEVELS.1,
             scripted: false,
             script_partitions: None,
         }
@@ -244,7 +247,7 @@ impl Settings {
             shard: kvorum_shard::Options { me, seed, ..self.shard.clone() },
             info: NodeInfo::default(),
             policy: self.policy,
-            origin_level: FEATURE_LEVELS.1,
+            origin_level: self.origin_level,
             segment_bytes: self.storage.segment_bytes.into(),
             index_in_memory: true,
             mutation: (!self.waits_for_room).then_some(kvorum_driver::Mutation::IgnoreShortFrames),

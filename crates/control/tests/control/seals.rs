@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvorum_control::{Barrier, Command, Confirmation, KeyspaceSpec, Plan, apply, seals};
 use kvorum_core::format::SEALING_LEVEL;
-use kvorum_core::{Consistency, Mode, Outcome};
+use kvorum_core::{Consistency, Executed, Mode, Outcome};
 
 use super::cluster::{Cluster, id, spec};
 
@@ -148,6 +148,28 @@ fn below_sealing_level_replicas_confirm_version_only() {
     assert_eq!(cluster.run(&removal()).metadata.feature_level, SEALING_LEVEL - 1);
     cluster.create("k", spec(Mode::Strong, 3, 1));
     assert!(!passes_without(&mut cluster, &[2, 3]));
+}
+
+#[test]
+fn unsealed_change_needs_confirmation_after_commit() {
+    let renumbering = KeyspaceSpec { database: Some(None), ..KeyspaceSpec::default() };
+    let renumbering = Command::AlterKeyspace("k".into(), renumbering);
+    for (level, command) in [(SEALING_LEVEL - 1, removal()), (SEALING_LEVEL, renumbering)] {
+        let numbered = KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) };
+        let mut cluster = cluster(level, &[""; 3], numbered);
+        let first = barrier(&cluster, &command).unwrap().unwrap();
+        cluster.metadata = Arc::new(first.announcement().unwrap());
+        let announced = cluster.view();
+        let mut second = first.after_commit(&cluster.metadata, &announced).unwrap();
+        let mut plan = cluster.run(&command);
+        second.observe(&announced);
+        let error = second.conclude(&mut plan).unwrap_err();
+        assert_eq!(error.executed(), Executed::Unknown, "{error}");
+        second.observe(&cluster.view());
+        second.conclude(&mut plan).unwrap();
+    }
+    let mut sealed = three(Mode::Strong);
+    assert!(announce(&mut sealed).after_commit(&sealed.metadata, &sealed.view()).is_none());
 }
 
 #[test]

@@ -303,6 +303,7 @@ pub fn every_error() -> Vec<Error> {
         Error::CrossSlot,
         Error::WrongType(ValueType::HASH),
         Error::SessionLost,
+        Error::Unconfirmed("node 2 did not respond".to_owned()),
         Error::KeyReused,
         Error::Compacted,
         Error::Unauthenticated("who are you".into()),
@@ -330,6 +331,7 @@ pub fn every_error() -> Vec<Error> {
         | Error::CrossSlot
         | Error::WrongType(_)
         | Error::SessionLost
+        | Error::Unconfirmed(_)
         | Error::KeyReused
         | Error::Compacted
         | Error::Unauthenticated(_)
@@ -343,7 +345,9 @@ pub fn every_error() -> Vec<Error> {
         | Error::CoordinatorLost { .. } => 2,
     };
     for error in &errors {
-        let same = errors.iter().filter(|other| other.code() == error.code());
+        let same = errors
+            .iter()
+            .filter(|other| std::mem::discriminant(*other) == std::mem::discriminant(error));
         assert_eq!(same.count(), listed(error), "{error}");
     }
     errors

@@ -25,7 +25,7 @@ pub const fn code(error: &Error) -> Code {
         | Error::NotServing(_)
         | Error::StaleLayout
         | Error::NotLeader { .. } => Code::Unavailable,
-        Error::Timeout { .. } => Code::DeadlineExceeded,
+        Error::Timeout { .. } | Error::Unconfirmed(_) => Code::DeadlineExceeded,
         Error::Overloaded { .. } | Error::DiskFull { .. } | Error::IndexFull { .. } => {
             Code::ResourceExhausted
         }

@@ -28,7 +28,7 @@ pub const fn status(error: &Error) -> StatusCode {
         | Error::NotServing(_)
         | Error::StaleLayout
         | Error::NotLeader { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        Error::Timeout { .. } => StatusCode::GATEWAY_TIMEOUT,
+        Error::Timeout { .. } | Error::Unconfirmed(_) => StatusCode::GATEWAY_TIMEOUT,
         Error::DiskFull { .. } | Error::IndexFull { .. } => StatusCode::INSUFFICIENT_STORAGE,
         Error::Corrupt { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         Error::CoordinatorLost { .. } | Error::SessionLost => StatusCode::BAD_GATEWAY,

@@ -4,7 +4,7 @@
 //! changes something. The others, and one that loses a race, are planned again in the next round.
 //!
 //! A command that has a [`Barrier`] takes two writes: its announcement and, once the replicas have
-//! confirmed that, the change itself.
+//! confirmed that, the change itself. Unless they are sealed, they then confirm the change too.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::copy::LocalCopy;
 
 /// How long a command is retried.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// How long the replicas have to confirm an announcement.
+/// How long the replicas have to confirm a version.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(4);
 /// A barrier waits an extra 1/50 of a lease, to allow for clock drift.
 const DRIFT: u32 = 50;
@@ -57,8 +57,10 @@ struct Queued {
 
 /// A command that waits for confirmations, until the deadline of `queued`.
 #[derive(Debug)]
-struct Announced {
+struct Waiting {
     queued: Queued,
+    /// The result of the change, if the wait is for that and not for its announcement.
+    committed: Option<Box<Plan>>,
     /// A quorum has confirmed, and the deadline is now the end of the other replicas' leases.
     has_quorum: bool,
 }
@@ -70,13 +72,23 @@ enum Round {
     /// Reads for this many updates at the front of the queue.
     Reading(usize, Want),
     /// Writes the result of an update, or the announcement of its barrier.
-    Writing(Box<Queued>, Box<Plan>, Option<Box<Barrier>>),
+    Writing(Box<Queued>, Box<Plan>, AfterWrite),
+}
+
+/// What follows a successful write.
+#[derive(Debug)]
+enum AfterWrite {
+    Finish,
+    /// The replicas confirm the announcement, and the command is planned again.
+    ConfirmAnnouncement(Box<Barrier>),
+    /// The replicas confirm the change, and the command is answered.
+    ConfirmChange(Box<Barrier>),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Updates {
     queue: VecDeque<Queued>,
-    announced: Vec<Announced>,
+    waiting: Vec<Waiting>,
     /// Of all unfinished updates.
     queued_bytes: usize,
     round: Round,
@@ -107,12 +119,13 @@ impl Updates {
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.announced.iter().map(|one| one.queued.deadline).chain(self.next_round()).min()
+        self.waiting.iter().map(|one| one.queued.deadline).chain(self.next_round()).min()
     }
 
-    /// Queues the commands again whose wait is over. [`Barrier::admit`] decides their outcome.
+    /// Goes on with the commands whose wait is over. [`Barrier::admit`] or [`Barrier::conclude`]
+    /// decides their outcome.
     pub(super) fn pass_barriers(&mut self, view: &ClusterView, lease: Duration, now: Mono) {
-        let is_over = |Announced { queued, has_quorum }: &mut Announced| {
+        let is_over = |Waiting { queued, has_quorum, .. }: &mut Waiting| {
             let confirmation = queued.barrier.as_mut().map(|barrier| barrier.observe(view));
             // A leader that is cut off serves reads until its lease expires.
             if confirmation == Some(Confirmation::Quorum) && !std::mem::replace(has_quorum, true) {
@@ -120,8 +133,17 @@ impl Updates {
             }
             confirmation == Some(Confirmation::All) || queued.deadline <= now
         };
-        for Announced { queued, .. } in self.announced.extract_if(.., is_over) {
-            self.queue.push_back(Queued { deadline: now + TIMEOUT, ..queued });
+        let over: Vec<_> = self.waiting.extract_if(.., is_over).collect();
+        for Waiting { mut queued, committed, .. } in over {
+            match (committed, queued.barrier.take()) {
+                (Some(mut plan), Some(barrier)) => {
+                    let outcome = barrier.conclude(&mut plan).map(|()| *plan);
+                    self.finish(queued, outcome);
+                }
+                (_, barrier) => {
+                    self.queue.push_back(Queued { deadline: now + TIMEOUT, barrier, ..queued });
+                }
+            }
         }
     }
 
@@ -164,8 +186,8 @@ impl Updates {
                     self.read_failed(&error, now);
                     None
                 }
-                (Round::Writing(queued, plan, barrier), reply) => {
-                    self.written(*queued, (*plan, barrier), reply, copy, now);
+                (Round::Writing(queued, plan, next), reply) => {
+                    self.written(*queued, (plan, next), reply, copy, now);
                     None
                 }
                 (Round::Idle, _) => None,
@@ -213,7 +235,7 @@ impl Updates {
     ) -> Option<Op> {
         for _ in 0..count {
             let queued = self.queue.pop_front()?;
-            let mut announced = None;
+            let mut after_write = AfterWrite::Finish;
             let (outcome, commits) = match &queued.update {
                 Update::Admin { command, dry_run, .. } => {
                     let outcome = apply(current, view, policy, command).and_then(|mut plan| {
@@ -221,12 +243,15 @@ impl Updates {
                         // the nodes have confirmed that, the change itself.
                         if let Some(barrier) = &queued.barrier {
                             barrier.admit(current, &mut plan)?;
+                            if let Some(second) = barrier.after_commit(current, view) {
+                                after_write = AfterWrite::ConfirmChange(Box::new(second));
+                            }
                         } else if let Some(barrier) =
                             Barrier::of(command, current, view, &mut plan)?
                             && !dry_run
                         {
                             plan = bare_plan(&Arc::new(barrier.announcement()?));
-                            announced = Some(Box::new(barrier));
+                            after_write = AfterWrite::ConfirmAnnouncement(Box::new(barrier));
                         }
                         Ok(plan)
                     });
@@ -245,7 +270,7 @@ impl Updates {
             match outcome {
                 Ok(plan) if commits && plan.metadata.version() > current.version() => {
                     let op = compare_and_set(condition, &plan.metadata);
-                    self.round = Round::Writing(Box::new(queued), Box::new(plan), announced);
+                    self.round = Round::Writing(Box::new(queued), Box::new(plan), after_write);
                     return Some(op);
                 }
                 outcome => self.finish(queued, outcome),
@@ -257,7 +282,7 @@ impl Updates {
     fn written(
         &mut self,
         queued: Queued,
-        (plan, barrier): (Plan, Option<Box<Barrier>>),
+        (plan, next): (Box<Plan>, AfterWrite),
         reply: Outcome<Reply>,
         copy: &mut LocalCopy,
         now: Mono,
@@ -265,11 +290,14 @@ impl Updates {
         let error = match reply {
             Ok(Reply::Txn(answer)) if answer.held && answer.first_refusal().is_none() => {
                 copy.offer(Arc::clone(&plan.metadata));
-                if barrier.is_none() {
-                    return self.finish(queued, Ok(plan));
-                }
-                let queued = Queued { deadline: now + BARRIER_TIMEOUT, barrier, ..queued };
-                return self.announced.push(Announced { queued, has_quorum: false });
+                let (barrier, committed) = match next {
+                    AfterWrite::Finish => return self.finish(queued, Ok(*plan)),
+                    AfterWrite::ConfirmAnnouncement(barrier) => (barrier, None),
+                    AfterWrite::ConfirmChange(barrier) => (barrier, Some(plan)),
+                };
+                let deadline = now + BARRIER_TIMEOUT;
+                let queued = Queued { deadline, barrier: Some(barrier), ..queued };
+                return self.waiting.push(Waiting { queued, committed, has_quorum: false });
             }
             Ok(_) => Error::NotServing("other changes of the metadata came first".into()),
             Err(error) => {

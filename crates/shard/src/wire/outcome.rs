@@ -94,6 +94,8 @@ fn encode_error(error: &Error, out: &mut BytesMut) {
         Error::CrossSlot => out.put_u8(14),
         Error::WrongType(found) => out.put_slice(&[19, found.0]),
         Error::SessionLost => out.put_u8(15),
+        // Only administrative commands fail so, and they are never forwarded.
+        Error::Unconfirmed(_) => put_kind(out, 12, Executed::Unknown),
         Error::KeyReused => out.put_u8(16),
         Error::Compacted => out.put_u8(20),
         Error::Unauthenticated(text) => {

@@ -1,7 +1,6 @@
 //! Drops and replacing restores, and the check that nobody serves their keyspace afterwards.
 
 use kvorum_control::{Command, Plan, Restore, RestoredKeyspace, seals};
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Consistency, KeyspaceId, Mode};
 use kvorum_replication::Ticket;
 
@@ -24,8 +23,7 @@ pub(super) struct Discarded {
 impl World {
     /// Sends a command that drops or replaces the keyspace `name`.
     pub(crate) fn discard(&mut self, via: usize, name: &str, command: Command) -> Ticket {
-        let seals = self.versions.newest().feature_level >= SEALING_LEVEL;
-        match self.layout.keyspace_named(name).filter(|_| seals) {
+        match self.layout.keyspace_named(name) {
             Some(keyspace) => self.send_command(via, command, Purpose::Discard(keyspace.id)),
             None => self.command(via, command),
         }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use kvorum_control::{Command, KeyspaceSpec, seals};
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Executed, KeyspaceId, Mode, Slot};
 
 use super::scaling;
@@ -30,6 +31,11 @@ struct Case {
 /// Seven nodes have five metadata voters, so any two may be cut off.
 pub(super) fn configure(settings: &mut Settings) {
     scaling::configure(settings, 7, settings.strong.partitions.min(2));
+}
+
+pub(super) fn configure_unsealed(settings: &mut Settings) {
+    configure(settings);
+    settings.origin_level = SEALING_LEVEL - 1;
 }
 
 /// A command that fails leaves its keyspace in service, also if its node dies.
@@ -99,6 +105,37 @@ pub(super) fn sealed_drop(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Without seals, a command succeeds only if enough replicas have adopted the change itself.
+pub(super) fn unsealed_drop(world: &mut World) -> anyhow::Result<()> {
+    for (mode, restores) in CASES {
+        for lagging in [1, 2] {
+            let Case { replicas, via, command, .. } = prepare(world, mode, restores)?;
+            ensure!(world.versions.newest().feature_level < SEALING_LEVEL, "the level has risen");
+            let base = world.versions.newest().version();
+            let ticket = world.discard(via, NAME, command);
+            // These replicas confirm the announcement, and adopt nothing after it.
+            let mut waiting: Vec<_> = replicas.into_iter().take(lagging).collect();
+            while !waiting.is_empty() {
+                world.wait("a replica adopts the announcement", |world| {
+                    waiting.iter().any(|host| version(world, *host) > base)
+                })?;
+                let (announced, rest) =
+                    waiting.iter().partition(|one| version(world, **one) > base);
+                waiting = rest;
+                announced.into_iter().for_each(|host| world.delay_metadata(host, true));
+            }
+            let outcome = world.plan(ticket)?.map(drop).map_err(|error| error.executed());
+            world.pass_ms(3_000)?;
+            world.probe_discarded();
+            let expected = if lagging == 1 { Ok(()) } else { Err(Executed::Unknown) };
+            require!(DiscardedIsFenced, outcome == expected, "{lagging} lagging: {outcome:?}");
+            replicas.into_iter().for_each(|host| world.delay_metadata(host, false));
+            clean_up(world, restores)?;
+        }
+    }
+    Ok(())
+}
+
 fn prepare(world: &mut World, mode: Mode, restores: bool) -> anyhow::Result<Case> {
     let spec = KeyspaceSpec {
         mode: Some(mode),
@@ -151,4 +188,10 @@ fn cut_off(world: &mut World, inside: &[usize]) {
 fn is_sealed(world: &World, host: usize) -> bool {
     let metadata = world.hosts.get(host).and_then(|host| host.metadata.as_ref());
     metadata.is_some_and(|metadata| seals(metadata).next().is_some())
+}
+
+/// The metadata version that a host runs.
+fn version(world: &World, host: usize) -> u64 {
+    let metadata = world.hosts.get(host).and_then(|host| host.metadata.as_ref());
+    metadata.map_or(0, |metadata| metadata.version())
 }

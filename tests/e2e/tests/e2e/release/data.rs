@@ -289,6 +289,13 @@ fn backup_restore_raise_feature_level_only_on_request() {
     assert_eq!((code, level()), (0, 4), "{text}");
     let (code, text) = backup("backup create", &location);
     assert_eq!((code, level()), (0, 4), "{text}");
+    // Below the sealing level, the replaced keyspaces are dropped in a step of their own.
+    assert!(node.resp().say(&["SET", "late", "1"]).is_ok());
+    let (code, text) = backup("backup restore --replace --yes", &location);
+    assert_eq!((code, level()), (0, 4), "{text}");
+    assert_eq!(node.resp().say(&["GET", "late"]).value(), None);
+    let (code, text) = backup("backup restore --replace --dry-run", &location);
+    assert!(code == 0 && !text.contains("belongs to a restore"), "{text}");
 }
 
 #[test]
