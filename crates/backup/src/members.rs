@@ -8,6 +8,8 @@ use kvorum_client::{Client, Options};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client that also uses those members of the cluster that answer at their advertised addresses.
+/// During an upgrade it adds only upgraded ones, since an older release may replace a keyspace
+/// without a barrier.
 ///
 /// # Errors
 /// If the cluster does not answer.
@@ -26,6 +28,8 @@ pub async fn with_members(client: &Client) -> Result<Client, crate::Error> {
         (answer.cluster_id == status.cluster_id).then_some(address)
     };
     let members = status.nodes.iter().filter(|node| node.up && !node.address.is_empty());
+    let newest = members.clone().map(|node| node.max_feature_level).max();
+    let members = members.filter(|node| Some(node.max_feature_level) == newest);
     let addresses = members.map(|node| format!("{scheme}{}", node.address));
     let unknown = addresses.filter(|address| !options.endpoints.contains(address));
     let reachable = join_all(unknown.map(&probe)).await;

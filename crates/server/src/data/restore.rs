@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_auth::{Author, UsersRestore};
-use kvorum_control::{Command, Restore, RestoredKeyspace, staged};
+use kvorum_control::{
+    ClusterState, Command, Metadata, NodeState, Restore, RestoredKeyspace, staged,
+};
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Consistency, Error, FeedRead, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome, Reply, Slot,
@@ -149,21 +151,16 @@ impl Restores<'_> {
                 data.restores().check_replacement(&before.layout, one, replace).await?;
             }
             let access = users.merged.map(|merged| (before.access.clone(), merged));
-            // Without seals, the replicas can miss the publication. The old keyspace is then dropped
-            // in a step of its own, so that a repeated call still finds it and waits for them.
-            let drop_replaced =
-                replace && (before.feature_level >= SEALING_LEVEL || accept_data_loss);
-            let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced, access };
+            let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access };
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;
-            let layout = &plan.metadata.layout;
+            let is_repeated = keyspaces.iter().any(|one| one.is_published(&before.layout));
+            if is_repeated && before.feature_level < SEALING_LEVEL && !accept_data_loss {
+                check_adopted(data.backend.cluster().as_deref(), &before)?;
+            }
             for one in &keyspaces {
-                if replace {
-                    data.restores().drop_replaced(layout, one, accept_data_loss).await?;
-                } else {
-                    notes.extend(data.restores().dispose_of_replaced(layout, one).await);
-                }
+                notes.extend(data.restores().dispose_of_replaced(&plan.metadata.layout, one).await);
             }
             plan.notes.append(&mut notes);
             Ok(plan)
@@ -238,25 +235,6 @@ impl Restores<'_> {
             self.raise_clocks(layout, new, self.clock_of(layout, name).await).await?;
         }
         Ok(())
-    }
-
-    /// Drops the retired predecessor of a published keyspace, if it has one.
-    async fn drop_replaced(
-        self,
-        layout: &Layout,
-        restored: &RestoredKeyspace,
-        accept_data_loss: bool,
-    ) -> Outcome<()> {
-        let Some(old) = layout.keyspace_named(&restored.retired()) else { return Ok(()) };
-        let command = accepting(accept_data_loss, Command::DropKeyspace(old.name.clone()));
-        match self.data.backend.administer(command, false).await {
-            Ok(_) | Err(Error::NoKeyspace(_)) => Ok(()),
-            Err(error @ Error::Unconfirmed(_)) => Err(error),
-            Err(error) => Err(Error::Unconfirmed(format!(
-                "the former keyspace {} may still be served ({error})",
-                restored.name
-            ))),
-        }
     }
 
     /// Drops the retired predecessor of a keyspace if it is empty. Otherwise gives it a name that
@@ -342,6 +320,26 @@ impl Restores<'_> {
             Ok(_) | Err(Error::NoKeyspace(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+}
+
+/// For a repeated commit without seals, whose first attempt may have failed its barrier. The replicas
+/// of the former keyspaces are no longer known, so every member must have adopted `published`.
+fn check_adopted(state: Option<&ClusterState>, published: &Metadata) -> Outcome<()> {
+    let has_adopted = |node| {
+        let report = state.and_then(|state| state.view.reports.get(node));
+        report.is_some_and(|report| report.version >= published.version())
+    };
+    let mut members = published
+        .nodes
+        .iter()
+        .filter(|(_, one)| !matches!(one.state, NodeState::Evicted | NodeState::Removed));
+    match members.find(|(node, _)| !has_adopted(node)) {
+        None => Ok(()),
+        Some((node, _)) => Err(Error::Unconfirmed(format!(
+            "node {node} did not respond, and may go on serving a replaced keyspace until \
+             reconnected or stopped"
+        ))),
     }
 }
 

@@ -16,7 +16,11 @@ fn client(cluster: &Cluster, node: u32, keyspace: &str) -> Client {
     Client::new(Options { keyspace: keyspace.into(), ..options }).unwrap()
 }
 
-async fn stage(backup: &Backup, definition: KeyspaceRequest, newest: u64) -> RestoredKeyspace {
+pub(crate) async fn stage(
+    backup: &Backup,
+    definition: KeyspaceRequest,
+    newest: u64,
+) -> RestoredKeyspace {
     let name = definition.name.clone();
     let request = BeginRestoreRequest { definition: Some(definition), newest };
     let staging = backup.begin_restore(request).await.unwrap().staging;
@@ -38,7 +42,7 @@ async fn copy(backup: &Backup, keyspace_id: u32, to: &RestoredKeyspace) {
     }
 }
 
-fn commit(keyspace: &RestoredKeyspace, replace: bool) -> CommitRestoreRequest {
+pub(crate) fn commit(keyspace: &RestoredKeyspace, replace: bool) -> CommitRestoreRequest {
     CommitRestoreRequest { keyspaces: vec![keyspace.clone()], replace, ..Default::default() }
 }
 

@@ -7,15 +7,19 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kvorum_client::Watch;
+use kvorum_client::backup::KeyspaceRequest;
+use kvorum_client::{Client, Options, Watch};
 use kvorum_core::{Hlc, Version};
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Node, Plan, http, oldest_segment, until};
+use kvorum_proto::kvorum::v1::backup_client::BackupClient;
 use serde_json::{Value, json};
+use tokio::runtime::Runtime;
 
 use crate::clocks::read_changes;
 use crate::membership::force_recovery;
 use crate::permissions::{authorization, cluster_status, log_in, require_login};
+use crate::staging::{commit, stage};
 use crate::watch::Watching;
 
 /// Unpacks a fixture into a cluster that is not running; also returns its manifest.
@@ -289,13 +293,29 @@ fn backup_restore_raise_feature_level_only_on_request() {
     assert_eq!((code, level()), (0, 4), "{text}");
     let (code, text) = backup("backup create", &location);
     assert_eq!((code, level()), (0, 4), "{text}");
-    // Below the sealing level, the replaced keyspaces are dropped in a step of their own.
-    assert!(node.resp().say(&["SET", "late", "1"]).is_ok());
-    let (code, text) = backup("backup restore --replace --yes", &location);
-    assert_eq!((code, level()), (0, 4), "{text}");
-    assert_eq!(node.resp().say(&["GET", "late"]).value(), None);
-    let (code, text) = backup("backup restore --replace --dry-run", &location);
-    assert!(code == 0 && !text.contains("belongs to a restore"), "{text}");
+}
+
+#[test]
+fn repeated_unsealed_restore_needs_every_member() {
+    let runtime = Runtime::new().unwrap();
+    let _context = runtime.enter();
+    let (mut cluster, _) = unpack("b5e232b/data/log");
+    cluster.start_all();
+    cluster.cli(1, &["cluster", "wait"]);
+    let backup = Client::new(Options::new([cluster.node(1).endpoint()])).unwrap().backup();
+    let definition = KeyspaceRequest { name: "default".into(), ..KeyspaceRequest::default() };
+    let request = commit(&runtime.block_on(stage(&backup, definition, 0)), true);
+    cluster.node_mut(3).kill();
+    runtime.block_on(backup.commit_restore(request.clone())).unwrap();
+
+    // The generated client shows each attempt; ours would go on repeating the call.
+    let address = format!("http://127.0.0.1:{}", cluster.node(1).ports().grpc);
+    let mut plain = runtime.block_on(BackupClient::connect(address)).unwrap();
+    let status = runtime.block_on(plain.commit_restore(request.clone())).unwrap_err();
+    assert!(status.message().contains("committed, but node 3 did not respond"), "{status}");
+    assert_eq!(status.metadata().get("kvorum-executed").unwrap(), "unknown");
+    cluster.start_all();
+    runtime.block_on(backup.commit_restore(request)).unwrap();
 }
 
 #[test]
