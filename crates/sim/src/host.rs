@@ -188,12 +188,7 @@ impl Host {
             ..settings.driver(self.id, seed)
         };
         let recorder = Recorder { store, journal, node: self.id };
-        // Recovery detects most skipped syncs, and the node would then rebuild instead of serving what
-        // is left. The mutation disables that defence too, so that the loss reaches the clients.
-        let skips_syncs = settings.storage.mutation == Some(kvorum_storage::Mutation::SkipSync);
-        let corruption = recovery.corruption.filter(|_| !skips_syncs);
-        let reported = Recovery { corruption, ..recovery };
-        self.node = Some(Node::new(recorder, &reported, config, proposal, now, nonce)?);
+        self.node = Some(Node::new(recorder, &recovery, config, proposal, now, nonce)?);
         Ok(recovery)
     }
 
