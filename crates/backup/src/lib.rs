@@ -45,7 +45,7 @@ pub use follow::follow;
 pub use inventory::{Listing, State, list};
 pub use location::Location;
 pub use manifest::Summary;
-pub use members::with_members;
+pub use members::{with_members, with_upgraded_members};
 pub use prune::{Retention, delete, read_keyspaces};
 pub use reader::verify;
 pub use restore::{Restore, RestoreOptions, Restored};

@@ -8,12 +8,23 @@ use kvorum_client::{Client, Options};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client that also uses those members of the cluster that answer at their advertised addresses.
-/// During an upgrade it adds only upgraded ones, since an older release may replace a keyspace
-/// without a barrier.
 ///
 /// # Errors
 /// If the cluster does not answer.
 pub async fn with_members(client: &Client) -> Result<Client, crate::Error> {
+    discover(client, false).await
+}
+
+/// Like [`with_members`], but during an upgrade it adds only upgraded members. An older release may
+/// replace a keyspace without a barrier.
+///
+/// # Errors
+/// If the cluster does not answer.
+pub async fn with_upgraded_members(client: &Client) -> Result<Client, crate::Error> {
+    discover(client, true).await
+}
+
+async fn discover(client: &Client, only_upgraded: bool) -> Result<Client, crate::Error> {
     let status = client.cluster_status(false).await?;
     let mut options = client.options().clone();
     // An explicit scheme holds for the members too.
@@ -29,7 +40,7 @@ pub async fn with_members(client: &Client) -> Result<Client, crate::Error> {
     };
     let members = status.nodes.iter().filter(|node| node.up && !node.address.is_empty());
     let newest = members.clone().map(|node| node.max_feature_level).max();
-    let members = members.filter(|node| Some(node.max_feature_level) == newest);
+    let members = members.filter(|node| !only_upgraded || Some(node.max_feature_level) == newest);
     let addresses = members.map(|node| format!("{scheme}{}", node.address));
     let unknown = addresses.filter(|address| !options.endpoints.contains(address));
     let reachable = join_all(unknown.map(&probe)).await;

@@ -119,7 +119,7 @@ pub fn apply(
     }
     if *command == Command::Read {
         let metadata = Arc::clone(metadata);
-        return Ok(Plan { metadata, node: None, moves: vec![], losses: vec![], notes: vec![] });
+        return Ok(Plan::bare(metadata));
     }
     let mut draft = Draft::new(metadata);
     let size_before = draft.peak_bytes();
@@ -184,12 +184,15 @@ pub fn apply(
         check_targets(&draft, view, command)?;
     }
     let before = &metadata.layout;
+    let is_repeated = matches!(command, Command::Publish(restore)
+        if restore.keyspaces.iter().any(|one| one.is_published(before)));
     let mut notes = draft.take_notes();
     let metadata = draft.finish(metadata)?.map_or_else(|| Arc::clone(metadata), Arc::new);
     if matches!(command, Command::Join(..) | Command::Rebalance) {
         notes.extend(split_advice(&metadata));
     }
-    Ok(Plan { moves: planned_moves(&metadata, before, view), metadata, node, losses, notes })
+    let moves = planned_moves(&metadata, before, view);
+    Ok(Plan { metadata, node, moves, losses, notes, is_repeated })
 }
 
 /// Refuses a command for whose replicas the planner found no place.

@@ -182,8 +182,11 @@ proptest! {
             let restored: Vec<_> = wanted.into_iter().map(stage).collect();
             let before = cluster.metadata.layout.clone();
             let command = publish(&restored, drop_replaced);
-            let after = cluster.run(&command).metadata;
-            prop_assert_eq!(cluster.run(&command).metadata.version(), after.version());
+            let first = cluster.run(&command);
+            let second = cluster.run(&command);
+            prop_assert!(!first.is_repeated && second.is_repeated);
+            let after = first.metadata;
+            prop_assert_eq!(second.metadata.version(), after.version());
             for one in &restored {
                 let old = before.keyspace_named(&one.name);
                 let new = named(&cluster, &one.name);

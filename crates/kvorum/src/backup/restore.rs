@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kvorum_auth::UsersRestore;
-use kvorum_backup::{Event, Restore, RestoreOptions, parse_time, with_members};
+use kvorum_backup::{Event, Restore, RestoreOptions, parse_time, with_upgraded_members};
 use kvorum_client::{Client, Member};
 use kvorum_core::format::SEALING_LEVEL;
 use serde_json::json;
@@ -78,7 +78,7 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let observer = &|event: Event<'_>| progress.show(event);
     let restored = runtime.block_on(async {
         let location = progress.open(&location).await?;
-        let client = with_members(&client).await?;
+        let client = with_upgraded_members(&client).await?;
         let mut restore = Restore::prepare(&client, &location, &options, observer).await?;
         let users = UsersRestore::plan(
             restore.cluster_users(),

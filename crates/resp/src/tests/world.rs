@@ -328,8 +328,7 @@ impl NodeView for World {
             self.create_database(number);
         }
         let metadata = Arc::new(Metadata::genesis(&layout(1)));
-        let (moves, losses, notes) = Default::default();
-        Box::pin(async { Ok(Plan { metadata, node: None, moves, losses, notes }) })
+        Box::pin(async { Ok(Plan::bare(metadata)) })
     }
 
     fn max_value(&self) -> usize {

@@ -155,9 +155,8 @@ impl Restores<'_> {
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;
-            let is_repeated = keyspaces.iter().any(|one| one.is_published(&before.layout));
-            if is_repeated && before.feature_level < SEALING_LEVEL && !accept_data_loss {
-                check_adopted(data.backend.cluster().as_deref(), &before)?;
+            if plan.is_repeated && before.feature_level < SEALING_LEVEL && !accept_data_loss {
+                check_adopted(data.backend.cluster().as_deref(), &plan.metadata)?;
             }
             for one in &keyspaces {
                 notes.extend(data.restores().dispose_of_replaced(&plan.metadata.layout, one).await);
@@ -330,10 +329,7 @@ fn check_adopted(state: Option<&ClusterState>, published: &Metadata) -> Outcome<
         let report = state.and_then(|state| state.view.reports.get(node));
         report.is_some_and(|report| report.version >= published.version())
     };
-    let mut members = published
-        .nodes
-        .iter()
-        .filter(|(_, one)| !matches!(one.state, NodeState::Evicted | NodeState::Removed));
+    let mut members = published.nodes.iter().filter(|(_, one)| one.state != NodeState::Removed);
     match members.find(|(node, _)| !has_adopted(node)) {
         None => Ok(()),
         Some((node, _)) => Err(Error::Unconfirmed(format!(

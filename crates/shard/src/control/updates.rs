@@ -250,7 +250,7 @@ impl Updates {
                             Barrier::of(command, current, view, &mut plan)?
                             && !dry_run
                         {
-                            plan = bare_plan(&Arc::new(barrier.announcement()?));
+                            plan = Plan::bare(Arc::new(barrier.announcement()?));
                             after_write = AfterWrite::ConfirmAnnouncement(Box::new(barrier));
                         }
                         Ok(plan)
@@ -259,13 +259,15 @@ impl Updates {
                 }
                 Update::Unseal(barrier) => {
                     let next = barrier.lifted(current).map(Arc::new);
-                    (Ok(bare_plan(next.as_ref().unwrap_or(current))), true)
+                    (Ok(Plan::bare(next.unwrap_or_else(|| Arc::clone(current)))), true)
                 }
                 Update::Reconcile { base, next } if *base == current.version() => {
-                    (Ok(bare_plan(next)), true)
+                    (Ok(Plan::bare(Arc::clone(next))), true)
                 }
                 // A plan of the reconciler for an older version is dropped; it plans again.
-                Update::Reconcile { .. } | Update::Confirm => (Ok(bare_plan(current)), false),
+                Update::Reconcile { .. } | Update::Confirm => {
+                    (Ok(Plan::bare(Arc::clone(current))), false)
+                }
             };
             match outcome {
                 Ok(plan) if commits && plan.metadata.version() > current.version() => {
@@ -343,16 +345,6 @@ fn access_bytes(command: &Command) -> usize {
 /// The record's tag abbreviates the version, so that a node with a current copy reads no value.
 fn tag(metadata: &Metadata) -> u32 {
     metadata.version() as u32 ^ (metadata.epoch() as u32).reverse_bits()
-}
-
-fn bare_plan(metadata: &Arc<Metadata>) -> Plan {
-    Plan {
-        metadata: Arc::clone(metadata),
-        node: None,
-        moves: Vec::new(),
-        losses: Vec::new(),
-        notes: Vec::new(),
-    }
 }
 
 fn compare_and_set(condition: Condition, next: &Metadata) -> Op {
