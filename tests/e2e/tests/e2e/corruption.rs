@@ -12,6 +12,8 @@ use rand_chacha::rand_core::SeedableRng;
 
 const WIDE: Damage = Damage::Bytes(8);
 const KEYS: usize = 40;
+/// The keys of [`fill`] that tests damage on node 2.
+const DAMAGED_KEYS: [usize; 3] = [200, 500, 800];
 
 /// A cluster whose log soon has several segments.
 fn plan(nodes: u32) -> Plan {
@@ -29,10 +31,7 @@ fn value(n: usize) -> String {
 /// Writes all keys, and waits until every node has logged them.
 fn filled(plan: Plan) -> Cluster {
     let cluster = plan.start();
-    // A new cluster rewrites its first segment, which would move values while a test damages them.
-    for node in cluster.nodes() {
-        until("all segments have parity", || has_parity(node.data_dir()).then_some(()));
-    }
+    await_parity(&cluster);
     let mut client = cluster.node(1).resp();
     for n in 0..KEYS {
         until("a write", || client.say(&["SET", &key(n), &value(n)]).is_ok().then_some(()));
@@ -41,6 +40,13 @@ fn filled(plan: Plan) -> Cluster {
         await_stored(&cluster, node.id(), KEYS - 1);
     }
     cluster
+}
+
+/// A new cluster rewrites its first segment, which would move values while a test damages them.
+fn await_parity(cluster: &Cluster) {
+    for node in cluster.nodes() {
+        until("all segments have parity", || has_parity(node.data_dir()).then_some(()));
+    }
 }
 
 fn await_stored(cluster: &Cluster, node: u32, n: usize) {
@@ -239,7 +245,15 @@ fn trial(seed: u32) {
 
 /// Some megabytes of values, each written once, so that every old segment is full of live ones.
 fn fill(cluster: &Cluster) -> Ledger {
-    Ledger::write(cluster.node(1).ports().resp, 1000, 2000)
+    await_parity(cluster);
+    let ledger = Ledger::write(cluster.node(1).ports().resp, 1000, 2000);
+    // The other two nodes are a quorum, so node 2 may be behind.
+    for n in DAMAGED_KEYS {
+        until(&format!("node 2 stores key {n}"), || {
+            occurrences(cluster.node(2).data_dir(), &format!("=1:static:key{n}")).pop()
+        });
+    }
+    ledger
 }
 
 fn middle_of(file: &Path) -> u64 {
@@ -283,7 +297,7 @@ fn a_running_eventual_replica_repairs_a_damaged_value() {
     let ledger = fill(&cluster);
     let data_dir = cluster.node(2).data_dir();
     // Compaction may have read one of them already.
-    for n in [200, 500, 800] {
+    for n in DAMAGED_KEYS {
         WIDE.to_value(data_dir, &format!("=1:static:key{n}"));
     }
     let ports = cluster.resp_ports();
