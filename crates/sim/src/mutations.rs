@@ -52,9 +52,7 @@ impl Mutation {
         use kvorum_replication::raft::Mutation as Raft;
         use kvorum_storage::Mutation as Log;
         let storage: [(Log, &[Property]); 10] = [
-            // Recovery and the peers' watermarks detect the loss, so the nodes stop serving instead of
-            // giving wrong answers. Other mutations prove E1, E3, S1 and S3.
-            (Log::SkipSync, &[D1, E10, S4, W2]),
+            (Log::SkipSync, &[D1, E1, E3, E10, S1, S3, S4, W2]),
             (Log::SkipDirectorySync, &[D1, E3]),
             (Log::ConstantEpoch, &[D1]),
             (Log::TrustUnproved, &[D1]),
