@@ -331,13 +331,13 @@ pub fn every_error() -> Vec<Error> {
         | Error::CrossSlot
         | Error::WrongType(_)
         | Error::SessionLost
-        | Error::Unconfirmed(_)
         | Error::KeyReused
         | Error::Compacted
         | Error::Unauthenticated(_)
         | Error::Forbidden(_) => 1,
-        Error::Timeout { .. }
-        | Error::Overloaded { .. }
+        // These share a code.
+        Error::Timeout { .. } | Error::Unconfirmed(_) => 3,
+        Error::Overloaded { .. }
         | Error::DiskFull { .. }
         | Error::IndexFull { .. }
         | Error::ClockSkew { .. }
@@ -345,9 +345,7 @@ pub fn every_error() -> Vec<Error> {
         | Error::CoordinatorLost { .. } => 2,
     };
     for error in &errors {
-        let same = errors
-            .iter()
-            .filter(|other| std::mem::discriminant(*other) == std::mem::discriminant(error));
+        let same = errors.iter().filter(|other| other.code() == error.code());
         assert_eq!(same.count(), listed(error), "{error}");
     }
     errors
