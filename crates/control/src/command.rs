@@ -22,6 +22,7 @@ use crate::metadata::{Metadata, NodeInfo};
 use crate::placement::{self, Scope};
 use crate::plan::{Plan, planned_moves, split_advice};
 use crate::policy::Policy;
+use crate::unconfirmed;
 use crate::view::ClusterView;
 
 /// A change of the metadata.
@@ -114,15 +115,17 @@ pub fn apply(
     policy: &Policy,
     command: &Command,
 ) -> Outcome<Plan> {
-    if let Command::AcceptDataLoss(command) = command {
-        return apply(metadata, view, policy, command);
-    }
+    let (command, accepts_data_loss) = match command {
+        Command::AcceptDataLoss(command) => (&**command, true),
+        command => (command, false),
+    };
     if *command == Command::Read {
         let metadata = Arc::clone(metadata);
         return Ok(Plan::bare(metadata));
     }
     let mut draft = Draft::new(metadata);
     let size_before = draft.peak_bytes();
+    unconfirmed::check(&mut draft, view, command, accepts_data_loss)?;
     let mut node = None;
     let mut losses = Vec::new();
     let places = !matches!(
@@ -184,15 +187,13 @@ pub fn apply(
         check_targets(&draft, view, command)?;
     }
     let before = &metadata.layout;
-    let is_repeated = matches!(command, Command::Publish(restore)
-        if restore.keyspaces.iter().any(|one| one.is_published(before)));
     let mut notes = draft.take_notes();
     let metadata = draft.finish(metadata)?.map_or_else(|| Arc::clone(metadata), Arc::new);
     if matches!(command, Command::Join(..) | Command::Rebalance) {
         notes.extend(split_advice(&metadata));
     }
     let moves = planned_moves(&metadata, before, view);
-    Ok(Plan { metadata, node, moves, losses, notes, is_repeated })
+    Ok(Plan { metadata, node, moves, losses, notes })
 }
 
 /// Refuses a command for whose replicas the planner found no place.

@@ -26,6 +26,7 @@ mod regions;
 mod seal;
 mod split;
 mod summary;
+mod unconfirmed;
 mod view;
 
 pub use availability::PartitionHealth;

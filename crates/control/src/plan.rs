@@ -23,22 +23,13 @@ pub struct Plan {
     pub losses: Vec<Loss>,
     /// What the command does, warnings and advice, one sentence each.
     pub notes: Vec<String>,
-    /// A restore has found its keyspaces published by an earlier attempt, so it passes no barrier.
-    pub is_repeated: bool,
 }
 
 impl Plan {
     /// A plan that only installs `metadata`.
     #[must_use]
     pub const fn bare(metadata: Arc<Metadata>) -> Plan {
-        Plan {
-            metadata,
-            node: None,
-            moves: Vec::new(),
-            losses: Vec::new(),
-            notes: Vec::new(),
-            is_repeated: false,
-        }
+        Plan { metadata, node: None, moves: Vec::new(), losses: Vec::new(), notes: Vec::new() }
     }
 }
 

@@ -19,6 +19,7 @@ use crate::placement::{self, Scope};
 use crate::policy::Policy;
 use crate::seal::SealExpiry;
 use crate::split::{self, Retirement};
+use crate::unconfirmed;
 use crate::view::ClusterView;
 
 /// How often reports are examined while nothing is in progress.
@@ -82,6 +83,7 @@ impl Reconciler {
         // First settle the membership, since the placement depends on it.
         lifecycle::adopt_reports(&mut draft, view);
         self.seals.lift_abandoned(&mut draft, now);
+        unconfirmed::remove_confirmed(&mut draft, view);
         self.downtime.observe(metadata, view, now);
         self.downtime.evict(&mut draft, view, policy);
         let failed = self.downtime.failed(policy);

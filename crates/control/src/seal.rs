@@ -18,6 +18,7 @@ use crate::draft::Draft;
 use crate::health::{Health, majority};
 use crate::metadata::Metadata;
 use crate::plan::Plan;
+use crate::unconfirmed::{self, Unconfirmed};
 use crate::view::ClusterView;
 
 /// The name of a seal in [`Metadata::settings`], before the keyspace id. Its value is the version
@@ -81,6 +82,9 @@ impl Barrier {
             confirmed: BTreeSet::new(),
             accepts_data_loss: matches!(command, Command::AcceptDataLoss(_)),
         };
+        if barrier.sealed.len() < barrier.keyspaces.len() && !barrier.accepts_data_loss {
+            unconfirmed::check_readable(base, view)?;
+        }
         let Some(gap) = barrier.gap(&|node| view.reaches(node)) else { return Ok(Some(barrier)) };
         let is_down = |node| view.reports.values().any(|one| one.unreachable.contains(node));
         if let Some(node) = gap.missing.iter().find(|node| !is_down(node))
@@ -153,6 +157,39 @@ impl Barrier {
             confirmed: BTreeSet::new(),
             accepts_data_loss: self.accepts_data_loss,
         })
+    }
+
+    /// Adds the replicas that must pass this second barrier to the change itself. Later commands
+    /// then know them even if the barrier fails, or its node dies.
+    pub fn record_replicas(&self, plan: &mut Plan) {
+        if self.accepts_data_loss {
+            return;
+        }
+        let next = Arc::make_mut(&mut plan.metadata);
+        for keyspace in &self.keyspaces {
+            let own = self.partitions().filter(|(one, ..)| one.id == keyspace.id);
+            let replicas: BTreeSet<_> = own.flat_map(|(.., one)| one.hosts()).collect();
+            let kept = next.layout.keyspace(keyspace.id).and_then(|one| one.database);
+            let change = Unconfirmed {
+                version: self.version(),
+                keyspace: keyspace.id,
+                name: keyspace.name.clone(),
+                database: keyspace.database.filter(|number| kept != Some(*number)),
+                replicas: replicas.into_iter().collect(),
+            };
+            change.store(next);
+        }
+    }
+
+    /// The version that forgets those replicas, once the barrier is passed; `None` if they are
+    /// forgotten already.
+    #[must_use]
+    pub fn without_record(&self, current: &Metadata) -> Option<Metadata> {
+        let mut draft = Draft::new(current);
+        for keyspace in &self.keyspaces {
+            unconfirmed::remove(&mut draft, self.version(), keyspace.id);
+        }
+        draft.finish(current).ok().flatten()
     }
 
     /// Checks that the committed `plan` may be reported as done.

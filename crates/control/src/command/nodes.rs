@@ -7,6 +7,7 @@ use crate::health::Health;
 use crate::lifecycle::raise_level;
 use crate::metadata::{NodeInfo, NodeRecord, NodeState};
 use crate::plan::counted;
+use crate::unconfirmed;
 use crate::view::ClusterView;
 
 /// The highest id of a member. Gateways draw theirs from above it.
@@ -103,6 +104,7 @@ pub(super) fn remove(draft: &mut Draft, view: &ClusterView, node: NodeId) -> Out
         draft.set_state(node, NodeState::Removing);
     }
     draft.note(format!("node {node} is removed for good once its replicas have moved"));
+    unconfirmed::note_removal(draft, view, node);
     let eventual = draft.keyspaces().filter(|(keyspace, _)| keyspace.mode == Mode::Eventual);
     let holds_eventual = eventual.flat_map(|(_, one)| &one.partitions).any(|one| one.is_on(node));
     // A move fences only the global quorums of its old replicas.

@@ -184,7 +184,6 @@ proptest! {
             let command = publish(&restored, drop_replaced);
             let first = cluster.run(&command);
             let second = cluster.run(&command);
-            prop_assert!(!first.is_repeated && second.is_repeated);
             let after = first.metadata;
             prop_assert_eq!(second.metadata.version(), after.version());
             for one in &restored {

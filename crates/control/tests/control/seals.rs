@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use kvorum_control::{Barrier, Command, Confirmation, KeyspaceSpec, Plan, apply, seals};
-use kvorum_core::format::SEALING_LEVEL;
+use kvorum_control::{
+    Barrier, Command, Confirmation, KeyspaceSpec, Metadata, NodeInfo, NodeReport, Plan, Restore,
+    RestoredKeyspace, apply, seals, staged,
+};
+use kvorum_core::format::{FEED_LEVEL, SEALING_LEVEL};
 use kvorum_core::{Consistency, Executed, Mode, Outcome};
 
-use super::cluster::{Cluster, id, spec};
+use super::cluster::{Cluster, id, info, spec};
 
 /// A cluster at a feature level, with the keyspace `k` on all its nodes.
 fn cluster(level: u16, regions: &[&str], spec: KeyspaceSpec) -> Cluster {
@@ -170,6 +173,94 @@ fn unsealed_change_needs_confirmation_after_commit() {
     }
     let mut sealed = three(Mode::Strong);
     assert!(announce(&mut sealed).after_commit(&sealed.metadata, &sealed.view()).is_none());
+}
+
+/// Commits a change of `k`, which has database 2, as the only one that nodes 2 and 3 miss.
+fn unconfirmed(level: u16, command: &Command) -> (Cluster, Barrier) {
+    let numbered = KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) };
+    let mut cluster = cluster(level, &[""; 3], numbered);
+    let first = barrier(&cluster, command).unwrap().unwrap();
+    cluster.metadata = Arc::new(first.announcement().unwrap());
+    let second = first.after_commit(&cluster.metadata, &cluster.view()).unwrap();
+    let mut plan = plan(&cluster, command);
+    second.record_replicas(&mut plan);
+    cluster.metadata = Arc::new(Metadata::decode(plan.metadata.encode()).unwrap());
+    cluster.down = [2, 3].into();
+    (cluster, second)
+}
+
+fn outcome(cluster: &Cluster, command: &Command) -> Result<(), Executed> {
+    let plan = apply(&cluster.metadata, &cluster.view(), &cluster.policy, command);
+    plan.map(drop).map_err(|error| error.executed())
+}
+
+fn creation(name: &str, database: Option<u16>) -> Command {
+    let spec = KeyspaceSpec { database: Some(database), ..spec(Mode::Strong, 1, 1) };
+    Command::CreateKeyspace(name.into(), spec)
+}
+
+#[test]
+fn unconfirmed_drop_blocks_its_name_and_number() {
+    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    let staging = cluster.run(&Command::Stage("k".into(), spec(Mode::Strong, 1, 1))).metadata;
+    let staging = staged(&staging).unwrap().name.clone();
+    let keyspaces = vec![RestoredKeyspace { staging, name: "k".into(), database: None }];
+    let restore = Command::Publish(Restore { keyspaces, drop_replaced: true, access: None });
+    let blocked =
+        [restore.clone(), creation("k", None), creation("j", Some(2)), Command::CreateDatabase(2)];
+    for command in &blocked {
+        assert_eq!(outcome(&cluster, command), Err(Executed::No), "{command:?}");
+    }
+    assert_eq!(outcome(&cluster, &removal()), Err(Executed::Unknown));
+    assert_eq!(outcome(&cluster, &creation("j", Some(3))), Ok(()));
+    let forced = plan(&cluster, &Command::AcceptDataLoss(Box::new(restore)));
+    assert!(forced.notes.iter().any(|note| note.contains("will be lost")), "{:?}", forced.notes);
+    assert!(forced.metadata.settings.is_empty());
+
+    cluster.down.clear();
+    for command in &blocked {
+        assert_eq!(outcome(&cluster, command), Ok(()), "{command:?}");
+    }
+    cluster.wait(1);
+    assert!(cluster.metadata.settings.is_empty());
+}
+
+#[test]
+fn unconfirmed_alter_blocks_its_repeat_and_a_drop() {
+    let renumbering = KeyspaceSpec { database: Some(None), ..KeyspaceSpec::default() };
+    let renumbering = Command::AlterKeyspace("k".into(), renumbering);
+    let (mut cluster, second) = unconfirmed(SEALING_LEVEL, &renumbering);
+    cluster.down = [3].into();
+    cluster.wait(5);
+    for command in [&renumbering, &removal()] {
+        assert_eq!(outcome(&cluster, command), Err(Executed::No), "{command:?}");
+    }
+    cluster.metadata = Arc::new(second.without_record(&cluster.metadata).unwrap());
+    assert_eq!(outcome(&cluster, &renumbering), Ok(()));
+}
+
+#[test]
+fn removing_unconfirmed_replica_warns_and_frees_name() {
+    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    cluster.down = [3].into();
+    let info = NodeInfo { feature_levels: (1, SEALING_LEVEL), ..info(4) };
+    cluster.run(&Command::Join(None, info.clone()));
+    cluster.nodes.insert(4, NodeReport { info, ..NodeReport::default() });
+    cluster.wait(1);
+    assert_eq!(outcome(&cluster, &creation("k", None)), Err(Executed::No));
+    let notes = cluster.run(&Command::Remove(id(3))).notes;
+    assert!(notes.iter().any(|note| note.contains("did not confirm")), "{notes:?}");
+    cluster.wait(60);
+    assert_eq!(outcome(&cluster, &creation("k", None)), Ok(()));
+}
+
+#[test]
+fn unsealed_change_needs_members_that_read_settings() {
+    let mut cluster = cluster(FEED_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
+    let refusal = barrier(&cluster, &removal()).unwrap_err().to_string();
+    assert!(refusal.contains("upgrade or remove"), "{refusal}");
+    (1..=3).for_each(|node| cluster.node(node).info.feature_levels = (1, FEED_LEVEL));
+    assert!(barrier(&cluster, &removal()).unwrap().is_some());
 }
 
 #[test]

@@ -54,16 +54,31 @@ pub async fn execute(objects: &Objects, client: &Client) -> Result<()> {
         if !record.settle::<KvorumKeyspace>(objects).await? {
             continue;
         }
-        let managed = client.keyspaces().await?.into_iter().find(|one| {
-            record.field("cluster") == cluster.as_deref()
-                && record.field("keyspace") == Some(&one.name)
-                && record.field("id") == Some(&one.id.to_string())
-        });
-        if let Some(keyspace) = managed {
-            client.apply(&Change::DropKeyspace(keyspace.name.clone())).await?;
-            tracing::info!(name = keyspace.name, "dropped the keyspace");
+        if record.field("cluster") == cluster.as_deref()
+            && let Some(keyspace) = record.field("keyspace")
+        {
+            drop_managed(client, keyspace, record.field("id")).await?;
         }
         objects.delete::<ConfigMap>(&name).await?;
+    }
+    Ok(())
+}
+
+/// Drops a keyspace unless another one has taken its name.
+async fn drop_managed(client: &Client, name: &str, id: Option<&str>) -> Result<()> {
+    let change = Change::DropKeyspace(name.to_owned());
+    match client.keyspaces().await?.into_iter().find(|one| one.name == name) {
+        Some(keyspace) if id == Some(&keyspace.id.to_string()) => {
+            client.apply(&change).await?;
+            tracing::info!(name, "dropped the keyspace");
+        }
+        Some(_) => {}
+        // An earlier attempt may have failed after its commit. A dry run fails in the same way for
+        // as long as the replicas have not confirmed it.
+        None => match client.plan(&change).await {
+            Err(error) if error.code() != "NOKEYSPACE" => return Err(error.into()),
+            _ => {}
+        },
     }
     Ok(())
 }

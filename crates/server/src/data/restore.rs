@@ -8,10 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_auth::{Author, UsersRestore};
-use kvorum_control::{
-    ClusterState, Command, Metadata, NodeState, Restore, RestoredKeyspace, staged,
-};
-use kvorum_core::format::SEALING_LEVEL;
+use kvorum_control::{Command, Restore, RestoredKeyspace, staged};
 use kvorum_core::{
     Consistency, Error, FeedRead, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome, Reply, Slot,
     WriteBatch, limits,
@@ -155,9 +152,6 @@ impl Restores<'_> {
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;
-            if plan.is_repeated && before.feature_level < SEALING_LEVEL && !accept_data_loss {
-                check_adopted(data.backend.cluster().as_deref(), &plan.metadata)?;
-            }
             for one in &keyspaces {
                 notes.extend(data.restores().dispose_of_replaced(&plan.metadata.layout, one).await);
             }
@@ -319,23 +313,6 @@ impl Restores<'_> {
             Ok(_) | Err(Error::NoKeyspace(_)) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-}
-
-/// For a repeated commit without seals, whose first attempt may have failed its barrier. The replicas
-/// of the former keyspaces are no longer known, so every member must have adopted `published`.
-fn check_adopted(state: Option<&ClusterState>, published: &Metadata) -> Outcome<()> {
-    let has_adopted = |node| {
-        let report = state.and_then(|state| state.view.reports.get(node));
-        report.is_some_and(|report| report.version >= published.version())
-    };
-    let mut members = published.nodes.iter().filter(|(_, one)| one.state != NodeState::Removed);
-    match members.find(|(node, _)| !has_adopted(node)) {
-        None => Ok(()),
-        Some((node, _)) => Err(Error::Unconfirmed(format!(
-            "node {node} did not respond, and may go on serving a replaced keyspace until \
-             reconnected or stopped"
-        ))),
     }
 }
 

@@ -4,7 +4,8 @@
 //! changes something. The others, and one that loses a race, are planned again in the next round.
 //!
 //! A command that has a [`Barrier`] takes two writes: its announcement and, once the replicas have
-//! confirmed that, the change itself. Unless they are sealed, they then confirm the change too.
+//! confirmed that, the change itself. Unless they are sealed, they then confirm the change too, and
+//! a third write removes the change's record of them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -53,14 +54,14 @@ struct Queued {
     deadline: Mono,
     /// Set once its announcement is committed.
     barrier: Option<Box<Barrier>>,
+    /// The result of the change, once that is committed and `barrier` is the second one.
+    committed: Option<Box<Plan>>,
 }
 
 /// A command that waits for confirmations, until the deadline of `queued`.
 #[derive(Debug)]
 struct Waiting {
     queued: Queued,
-    /// The result of the change, if the wait is for that and not for its announcement.
-    committed: Option<Box<Plan>>,
     /// A quorum has confirmed, and the deadline is now the end of the other replicas' leases.
     has_quorum: bool,
 }
@@ -81,7 +82,7 @@ enum AfterWrite {
     Finish,
     /// The replicas confirm the announcement, and the command is planned again.
     ConfirmAnnouncement(Box<Barrier>),
-    /// The replicas confirm the change, and the command is answered.
+    /// The replicas confirm the change, and the command is answered once its record is gone.
     ConfirmChange(Box<Barrier>),
 }
 
@@ -100,7 +101,7 @@ pub(super) struct Updates {
 impl Updates {
     pub(super) fn push(&mut self, update: Update, now: Mono) {
         self.queued_bytes += weight(&update);
-        let queued = Queued { update, deadline: now + TIMEOUT, barrier: None };
+        let queued = Queued { update, deadline: now + TIMEOUT, barrier: None, committed: None };
         if self.queued_bytes > MAX_QUEUED_BYTES {
             return self.finish(
                 queued,
@@ -134,15 +135,13 @@ impl Updates {
             confirmation == Some(Confirmation::All) || queued.deadline <= now
         };
         let over: Vec<_> = self.waiting.extract_if(.., is_over).collect();
-        for Waiting { mut queued, committed, .. } in over {
-            match (committed, queued.barrier.take()) {
-                (Some(mut plan), Some(barrier)) => {
-                    let outcome = barrier.conclude(&mut plan).map(|()| *plan);
-                    self.finish(queued, outcome);
-                }
-                (_, barrier) => {
-                    self.queue.push_back(Queued { deadline: now + TIMEOUT, barrier, ..queued });
-                }
+        for Waiting { mut queued, .. } in over {
+            if let (Some(plan), Some(barrier)) = (&mut queued.committed, &queued.barrier)
+                && let Err(error) = barrier.conclude(plan)
+            {
+                self.finish(Queued { barrier: None, committed: None, ..queued }, Err(error));
+            } else {
+                self.queue.push_back(Queued { deadline: now + TIMEOUT, ..queued });
             }
         }
     }
@@ -236,7 +235,13 @@ impl Updates {
         for _ in 0..count {
             let queued = self.queue.pop_front()?;
             let mut after_write = AfterWrite::Finish;
+            let write = |next: Option<Metadata>| {
+                (Ok(Plan::bare(next.map_or_else(|| Arc::clone(current), Arc::new))), true)
+            };
             let (outcome, commits) = match &queued.update {
+                Update::Admin { .. } if queued.committed.is_some() => {
+                    write(queued.barrier.as_ref().and_then(|one| one.without_record(current)))
+                }
                 Update::Admin { command, dry_run, .. } => {
                     let outcome = apply(current, view, policy, command).and_then(|mut plan| {
                         // A command with a barrier commits twice: first its announcement, and once
@@ -244,6 +249,7 @@ impl Updates {
                         if let Some(barrier) = &queued.barrier {
                             barrier.admit(current, &mut plan)?;
                             if let Some(second) = barrier.after_commit(current, view) {
+                                second.record_replicas(&mut plan);
                                 after_write = AfterWrite::ConfirmChange(Box::new(second));
                             }
                         } else if let Some(barrier) =
@@ -257,10 +263,7 @@ impl Updates {
                     });
                     (outcome, !dry_run)
                 }
-                Update::Unseal(barrier) => {
-                    let next = barrier.lifted(current).map(Arc::new);
-                    (Ok(Plan::bare(next.unwrap_or_else(|| Arc::clone(current)))), true)
-                }
+                Update::Unseal(barrier) => write(barrier.lifted(current)),
                 Update::Reconcile { base, next } if *base == current.version() => {
                     (Ok(Plan::bare(Arc::clone(next))), true)
                 }
@@ -298,8 +301,8 @@ impl Updates {
                     AfterWrite::ConfirmChange(barrier) => (barrier, Some(plan)),
                 };
                 let deadline = now + BARRIER_TIMEOUT;
-                let queued = Queued { deadline, barrier: Some(barrier), ..queued };
-                return self.waiting.push(Waiting { queued, committed, has_quorum: false });
+                let queued = Queued { deadline, barrier: Some(barrier), committed, ..queued };
+                return self.waiting.push(Waiting { queued, has_quorum: false });
             }
             Ok(_) => Error::NotServing("other changes of the metadata came first".into()),
             Err(error) => {
@@ -314,8 +317,11 @@ impl Updates {
         }
     }
 
-    fn finish(&mut self, Queued { update, deadline, barrier }: Queued, outcome: Outcome<Plan>) {
+    fn finish(&mut self, queued: Queued, outcome: Outcome<Plan>) {
+        let Queued { update, deadline, barrier, committed } = queued;
         self.queued_bytes -= weight(&update);
+        // A confirmed change has succeeded, even if its record is left to the reconciler.
+        let outcome = committed.map_or(outcome, |plan| Ok(*plan));
         // If this fails too, the reconciler lifts the seals.
         if let Some(barrier) = barrier.filter(|_| outcome.is_err()) {
             self.push(Update::Unseal(barrier), deadline);

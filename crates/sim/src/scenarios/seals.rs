@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail, ensure};
 use kvorum_control::{Command, KeyspaceSpec, seals};
 use kvorum_core::format::SEALING_LEVEL;
-use kvorum_core::{Executed, KeyspaceId, Mode, Slot};
+use kvorum_core::{Error, Executed, KeyspaceId, Mode, Slot};
 
 use super::scaling;
 use crate::script::require;
@@ -112,7 +112,7 @@ pub(super) fn unsealed_drop(world: &mut World) -> anyhow::Result<()> {
             let Case { replicas, via, command, .. } = prepare(world, mode, restores)?;
             ensure!(world.versions.newest().feature_level < SEALING_LEVEL, "the level has risen");
             let base = world.versions.newest().version();
-            let ticket = world.discard(via, NAME, command);
+            let ticket = world.discard(via, NAME, command.clone());
             // These replicas confirm the announcement, and adopt nothing after it.
             let mut waiting: Vec<_> = replicas.into_iter().take(lagging).collect();
             while !waiting.is_empty() {
@@ -129,9 +129,31 @@ pub(super) fn unsealed_drop(world: &mut World) -> anyhow::Result<()> {
             world.probe_discarded();
             let expected = if lagging == 1 { Ok(()) } else { Err(Executed::Unknown) };
             require!(DiscardedIsFenced, outcome == expected, "{lagging} lagging: {outcome:?}");
+            check_later_commands(world, via, command, outcome.is_ok())?;
             replicas.into_iter().for_each(|host| world.delay_metadata(host, false));
             clean_up(world, restores)?;
         }
+    }
+    Ok(())
+}
+
+/// The command is repeated, and its name is used again. That works only if it was confirmed.
+fn check_later_commands(
+    world: &mut World,
+    via: usize,
+    command: Command,
+    is_confirmed: bool,
+) -> anyhow::Result<()> {
+    let is_drop = matches!(command, Command::DropKeyspace(_));
+    let creation = Command::CreateKeyspace(NAME.to_owned(), KeyspaceSpec::default());
+    for command in [command, creation] {
+        let ticket = world.command(via, command.clone());
+        let outcome = world.plan(ticket)?.map(drop);
+        let is_done = matches!(outcome, Ok(()) | Err(Error::NoKeyspace(_)));
+        require!(DiscardedIsFenced, is_done == is_confirmed, "then {command:?}: {outcome:?}");
+    }
+    if is_drop && is_confirmed {
+        world.administer(via, Command::DropKeyspace(NAME.to_owned()))?;
     }
     Ok(())
 }

@@ -12,7 +12,6 @@ use kvorum_client::{Client, Options, Watch};
 use kvorum_core::{Hlc, Version};
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Node, Plan, http, oldest_segment, until};
-use kvorum_proto::kvorum::v1::backup_client::BackupClient;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -296,7 +295,7 @@ fn backup_restore_raise_feature_level_only_on_request() {
 }
 
 #[test]
-fn repeated_unsealed_restore_needs_every_member() {
+fn confirmed_unsealed_restore_does_not_wait_for_dead_replica() {
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
     let (mut cluster, _) = unpack("b5e232b/data/log");
@@ -307,15 +306,11 @@ fn repeated_unsealed_restore_needs_every_member() {
     let request = commit(&runtime.block_on(stage(&backup, definition, 0)), true);
     cluster.node_mut(3).kill();
     runtime.block_on(backup.commit_restore(request.clone())).unwrap();
-
-    // The generated client shows each attempt; ours would go on repeating the call.
-    let address = format!("http://127.0.0.1:{}", cluster.node(1).ports().grpc);
-    let mut plain = runtime.block_on(BackupClient::connect(address)).unwrap();
-    let status = runtime.block_on(plain.commit_restore(request.clone())).unwrap_err();
-    assert!(status.message().contains("committed, but node 3 did not respond"), "{status}");
-    assert_eq!(status.metadata().get("kvorum-executed").unwrap(), "unknown");
-    cluster.start_all();
     runtime.block_on(backup.commit_restore(request)).unwrap();
+    for via in [1, 2] {
+        cluster.cli(via, &["keyspace", "create", "again", "--database=3"]);
+        cluster.cli(via, &["keyspace", "drop", "again", "--yes"]);
+    }
 }
 
 #[test]

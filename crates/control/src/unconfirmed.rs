@@ -1,0 +1,175 @@
+//! Changes of keyspaces that are committed without a seal, and that replicas may have missed.
+//!
+//! Such a change records its replicas in the metadata. The record is removed once the change has
+//! passed its [second barrier](crate::Barrier::after_commit), or all of them have reported it.
+//!
+//! **Invariant:** while a record has replicas left, no command uses the name or the database
+//! number under which they may still serve the keyspace.
+
+use kvorum_core::format::FEED_LEVEL;
+use kvorum_core::{Error, KeyspaceId, NodeId, Outcome};
+
+use crate::command::Command;
+use crate::draft::{Draft, refuse};
+use crate::metadata::{Metadata, NodeState};
+use crate::view::ClusterView;
+
+/// The name of a record in [`Metadata::settings`], before `VERSION.KEYSPACE`. Its value is
+/// `NAME DATABASE NODE,NODE`, with `-` for no database number.
+const PREFIX: &str = "unconfirmed.";
+
+/// The record of an unconfirmed change.
+#[derive(Debug)]
+pub(crate) struct Unconfirmed {
+    /// The metadata version that made the change.
+    pub(crate) version: u64,
+    pub(crate) keyspace: KeyspaceId,
+    /// The name of the keyspace before the change.
+    pub(crate) name: String,
+    /// The database number that it lost.
+    pub(crate) database: Option<u16>,
+    pub(crate) replicas: Vec<NodeId>,
+}
+
+impl Unconfirmed {
+    pub(crate) fn store(&self, metadata: &mut Metadata) {
+        let database = self.database.map_or("-".to_owned(), |number| number.to_string());
+        let replicas: Vec<_> = self.replicas.iter().map(NodeId::to_string).collect();
+        let value = format!("{} {database} {}", self.name, replicas.join(","));
+        metadata.settings.insert(setting(self.version, self.keyspace), value);
+    }
+
+    fn parse(setting: &str, value: &str) -> Option<Unconfirmed> {
+        let (version, keyspace) = setting.strip_prefix(PREFIX)?.split_once('.')?;
+        let mut fields = value.split(' ');
+        let node = |text: &str| NodeId::new(text.parse().ok()?);
+        Some(Unconfirmed {
+            version: version.parse().ok()?,
+            keyspace: KeyspaceId(keyspace.parse().ok()?),
+            name: fields.next()?.to_owned(),
+            database: fields.next()?.parse().ok(),
+            replicas: fields.next()?.split(',').map(node).collect::<Option<_>>()?,
+        })
+    }
+
+    /// Whether a command uses the name or the database number.
+    fn conflicts_with(&self, command: &Command) -> bool {
+        let uses = |name: &str, database: Option<u16>| {
+            name == self.name || (database.is_some() && database == self.database)
+        };
+        match command {
+            Command::CreateKeyspace(name, spec) | Command::AlterKeyspace(name, spec) => {
+                uses(name, spec.database.flatten())
+            }
+            Command::CreateDatabase(number) => self.database == Some(*number),
+            Command::DropKeyspace(name) => uses(name, None),
+            Command::Publish(restore) => {
+                restore.keyspaces.iter().any(|one| uses(&one.name, one.database))
+            }
+            _ => false,
+        }
+    }
+
+    fn risk(&self) -> String {
+        let nodes: Vec<_> = self.replicas.iter().map(|node| format!("node {node}")).collect();
+        format!(
+            "{} did not confirm the last change of keyspace {}, and may go on serving it as before",
+            nodes.join(" and "),
+            self.name
+        )
+    }
+}
+
+/// Refuses a command that conflicts with an unconfirmed change, unless it accepts data loss.
+pub(crate) fn check(
+    draft: &mut Draft,
+    view: &ClusterView,
+    command: &Command,
+    accepts_data_loss: bool,
+) -> Outcome<()> {
+    for change in changes(&draft.metadata, view) {
+        if change.replicas.is_empty() || !change.conflicts_with(command) {
+            continue;
+        }
+        let risk = change.risk();
+        if accepts_data_loss {
+            draft.note(format!("{risk}; writes that are acknowledged there will be lost"));
+            remove(draft, change.version, change.keyspace);
+            continue;
+        }
+        let reason = format!("{risk}; reconnect those nodes, or stop and remove them");
+        // A repeated command must not suggest that its first attempt had no effect.
+        let layout = &draft.metadata.layout;
+        let is_repeat = match command {
+            Command::DropKeyspace(name) => layout.keyspace_named(name).is_none(),
+            Command::Publish(restore) => {
+                restore.keyspaces.iter().any(|one| one.is_published(layout))
+            }
+            _ => false,
+        };
+        return Err(if is_repeat {
+            Error::Unconfirmed(reason)
+        } else {
+            Error::NotServing(reason.into())
+        });
+    }
+    Ok(())
+}
+
+/// Checks that every member can read a record. Any release of [`FEED_LEVEL`] reads settings at every
+/// level, and no node can go back further, so the level need not rise.
+pub(crate) fn check_readable(metadata: &Metadata, view: &ClusterView) -> Outcome<()> {
+    for (node, record) in metadata.members() {
+        let info = view.reports.get(&node).map_or(&record.info, |report| &report.info);
+        let has_reported = !info.address.is_empty();
+        if has_reported && info.feature_levels.1 < FEED_LEVEL {
+            refuse!(
+                "node {node} runs a release that cannot take this change; upgrade or remove it"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Warns if the removal of a node ends the wait for its confirmation.
+pub(crate) fn note_removal(draft: &mut Draft, view: &ClusterView, node: NodeId) {
+    for change in changes(&draft.metadata, view) {
+        if change.replicas.contains(&node) {
+            draft.note(format!(
+                "node {node} did not confirm the last change of keyspace {}: make sure that it is \
+                 stopped, because it may still serve that keyspace as before",
+                change.name
+            ));
+        }
+    }
+}
+
+/// Removes the records that have no replica left.
+pub(crate) fn remove_confirmed(draft: &mut Draft, view: &ClusterView) {
+    for change in changes(&draft.metadata, view) {
+        if change.replicas.is_empty() {
+            remove(draft, change.version, change.keyspace);
+        }
+    }
+}
+
+pub(crate) fn remove(draft: &mut Draft, version: u64, keyspace: KeyspaceId) {
+    draft.metadata.settings.remove(&setting(version, keyspace));
+}
+
+/// The records, each with the replicas that are still members and have not reported its version.
+fn changes(metadata: &Metadata, view: &ClusterView) -> Vec<Unconfirmed> {
+    let pending = |(setting, value): (&String, &String)| {
+        let mut change = Unconfirmed::parse(setting, value)?;
+        change.replicas.retain(|node| {
+            metadata.state(*node) != NodeState::Removed
+                && view.reports.get(node).is_none_or(|report| report.version < change.version)
+        });
+        Some(change)
+    };
+    metadata.settings.iter().filter_map(pending).collect()
+}
+
+fn setting(version: u64, keyspace: KeyspaceId) -> String {
+    format!("{PREFIX}{version}.{}", keyspace.0)
+}
