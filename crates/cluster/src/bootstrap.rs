@@ -175,12 +175,8 @@ impl Bootstrap {
         persisted: Persisted,
         now: Mono,
     ) -> Result<Bootstrap, Refusal> {
-        let unreadable = |error: DecodeError| Refusal {
-            kind: RefusalKind::OtherCluster,
-            reason: format!("cannot read the membership record in the data directory: {error}"),
-        };
         let membership = persisted.membership.map(Membership::decode).transpose();
-        let membership = membership.map_err(unreadable)?;
+        let membership = membership.map_err(Refusal::unreadable)?;
         if let Some(membership) = &membership {
             admission::check_directory(&me, membership)?;
         }
@@ -188,7 +184,7 @@ impl Bootstrap {
         let mut bootstrap = Bootstrap {
             announced: membership.is_some(),
             membership,
-            watermarks: watermarks.map_err(unreadable)?.unwrap_or_default(),
+            watermarks: watermarks.map_err(Refusal::unreadable)?.unwrap_or_default(),
             ..Bootstrap::blank(me, proposal, now)
         };
         bootstrap.note_durable_claim();

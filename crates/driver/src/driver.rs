@@ -17,6 +17,7 @@ use kvorum_shard::{Broker, Class, ControlOptions, In, Out, Shard};
 use kvorum_storage::{Fatal, Store, SyncDone, SyncJob, Work};
 
 use crate::backlog::{Backlog, Caller, Cost, Next, QueuedRequest, ReceivedFrame};
+use crate::bootstrap::{Awaited, BootstrapState, Discovery, Step};
 use crate::capacity::CapacityMeter;
 use crate::config::{Config, Mutation};
 use crate::group_commit::GroupCommit;
@@ -72,6 +73,19 @@ pub struct Synced {
     pub membership_changed: bool,
 }
 
+/// What a call of [`Driver::advance_bootstrap`] has done.
+#[derive(Clone, Debug)]
+pub struct Progress {
+    /// The decision. All but [`Step::Stop`] are carried out.
+    pub step: Step,
+    /// The rebuild that it has set off.
+    pub rebuild: Option<Rebuild>,
+    /// Another data directory has served as this node, so its eventual replicas now catch up.
+    pub is_stale: bool,
+    /// Metadata that was new to the shard.
+    pub metadata: Option<Arc<Metadata>>,
+}
+
 /// A rebuild of all replicas that a bootstrap decision has set off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rebuild {
@@ -125,28 +139,26 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     }
 
     /// The link to the process `nonce` of a peer is complete.
-    pub fn peer_up(
-        &mut self,
-        now: Now,
-        bootstrap: Option<&mut Bootstrap>,
-        peer: NodeId,
-        nonce: u64,
-    ) {
-        if let Some(bootstrap) = bootstrap {
+    pub fn peer_up(&mut self, now: Now, state: &mut BootstrapState, peer: NodeId, nonce: u64) {
+        if let Some(bootstrap) = state.core_mut() {
             bootstrap.connected(peer, nonce, now.mono);
+        } else if let Some(gateway) = state.gateway_mut() {
+            gateway.connected(peer);
         }
         self.forget_link(peer);
         self.step(now, In::PeerUp(peer));
     }
 
     /// The link to a peer is lost.
-    pub fn peer_down(&mut self, now: Now, bootstrap: Option<&mut Bootstrap>, peer: NodeId) {
+    pub fn peer_down(&mut self, now: Now, state: &mut BootstrapState, peer: NodeId) {
         // First, while the shard still knows the peer's durable LSN.
-        if let Some(bootstrap) = bootstrap {
-            self.note_watermarks(bootstrap);
+        self.note_watermarks(state);
+        if let Some(bootstrap) = state.core_mut() {
             bootstrap.disconnected(peer);
-            self.keep_watermarks(bootstrap, Occasion::Tick, now.mono);
+        } else if let Some(gateway) = state.gateway_mut() {
+            gateway.disconnected(peer);
         }
+        self.keep_watermarks(state, Occasion::Tick, now.mono);
         self.forget_link(peer);
         self.step(now, In::PeerDown(peer));
     }
@@ -159,10 +171,8 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     /// Does the periodic work of the data path, apart from [`Driver::seal_if_idle`]. Returns the
     /// number of slots in which a repair of corrupt records has begun.
-    pub fn tick(&mut self, now: Now, bootstrap: Option<&mut Bootstrap>) -> usize {
-        if let Some(bootstrap) = bootstrap {
-            self.keep_watermarks(bootstrap, Occasion::Tick, now.mono);
-        }
+    pub fn tick(&mut self, now: Now, state: &mut BootstrapState) -> usize {
+        self.keep_watermarks(state, Occasion::Tick, now.mono);
         // The store keeps its findings until there are replicas to repair them.
         if self.shard.is_none() {
             return 0;
@@ -296,7 +306,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// `more_input` that may be deferred to the turn that follows.
     pub fn seal(
         &mut self,
-        bootstrap: Option<&mut Bootstrap>,
+        state: &mut BootstrapState,
         more_input: bool,
         now: Mono,
     ) -> Option<SealedFrame> {
@@ -304,10 +314,8 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         if unawaited || !self.commit.should_sync(more_input) {
             return None;
         }
-        if let Some(bootstrap) = bootstrap
-            && self.store().newest() > self.durable()
-        {
-            self.keep_watermarks(bootstrap, Occasion::Frame, now);
+        if self.store().newest() > self.durable() {
+            self.keep_watermarks(state, Occasion::Frame, now);
         }
         let bytes = self.backlog.sealed();
         let job = self.store_mut().seal()?;
@@ -336,14 +344,15 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// [`Fatal`]: the state of the disk is unknown, and the process must exit.
     pub fn complete_sync(
         &mut self,
-        bootstrap: Option<&mut Bootstrap>,
+        state: &mut BootstrapState,
         done: SyncDone,
         now: Mono,
     ) -> Result<Synced, Fatal> {
         self.commit.syncing = false;
         let before = self.durable();
         let durable = self.store_mut().complete(done)?;
-        let membership_changed = bootstrap
+        let membership_changed = state
+            .core_mut()
             .is_some_and(|bootstrap| self.records.confirm_membership(bootstrap, durable, now));
         Ok(Synced { records: durable.0.saturating_sub(before.0), membership_changed })
     }
@@ -361,9 +370,41 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     // Bootstrap.
 
-    /// Carries out a decision of the bootstrap state: writes the membership, or starts to serve. A node
-    /// whose clock must first pass its last timestamp gets no shard yet, and the decision comes again.
-    pub fn carry_out(
+    /// Takes the next step of bootstrap, and brings the shard up to the newest metadata, which a Hello
+    /// may have carried.
+    pub fn advance_bootstrap(
+        &mut self,
+        now: Now,
+        state: &mut BootstrapState,
+        discovery: Discovery,
+    ) -> Progress {
+        let feature_levels = self.config.info.feature_levels;
+        let mut step = state.step(now.mono, discovery, feature_levels, self.shard.is_some());
+        let mut rebuild = None;
+        match (&step, state.core()) {
+            (Step::Stop(_), _) => {
+                return Progress { step, rebuild, is_stale: false, metadata: None };
+            }
+            (Step::Wait(Awaited::Membership), Some(bootstrap)) => {
+                self.carry_out(now, bootstrap, &bootstrap.decide(now.mono));
+            }
+            (Step::Serve(decision), Some(bootstrap)) => {
+                rebuild = self.carry_out(now, bootstrap, decision);
+            }
+            (Step::Serve(_), None) => self.serve_as_gateway(now, state),
+            (Step::Wait(_) | Step::Contested(_), _) => {}
+        }
+        if matches!(step, Step::Serve(_)) && self.shard.is_none() {
+            step = Step::Wait(Awaited::Clock);
+        }
+        let is_stale = state.core_mut().is_some_and(|core| self.mark_stale_if_due(now, core));
+        let metadata = state.metadata().filter(|one| self.follow_metadata(now, one)).cloned();
+        Progress { step, rebuild, is_stale, metadata }
+    }
+
+    /// Writes the membership, or starts to serve. A node whose clock must first pass its last
+    /// timestamp gets no shard yet, and the decision comes again.
+    fn carry_out(
         &mut self,
         now: Now,
         bootstrap: &Bootstrap,
@@ -421,9 +462,10 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         }
     }
 
-    /// Starts to serve as a gateway of the cluster that was bootstrapped with `founded`.
-    pub fn serve_as_gateway(&mut self, now: Now, founded: &Layout, metadata: &Arc<Metadata>) {
-        if self.shard.is_none() {
+    fn serve_as_gateway(&mut self, now: Now, state: &BootstrapState) {
+        if self.shard.is_none()
+            && let Some((founded, metadata)) = state.layout().zip(state.metadata())
+        {
             // A gateway stamps nothing.
             let clock = HybridClock::new(Writer::default(), Hlc::default());
             self.install(now, self.control_options(founded), metadata, clock);
@@ -455,9 +497,8 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         self.report_capacity(now);
     }
 
-    /// Brings the store and the shard up to the newest metadata, which a Hello may have carried.
-    /// Returns whether it was new to them.
-    pub fn follow_metadata(&mut self, now: Now, metadata: &Arc<Metadata>) -> bool {
+    /// Returns whether the metadata was new to the store and the shard.
+    fn follow_metadata(&mut self, now: Now, metadata: &Arc<Metadata>) -> bool {
         if self.shard.is_none() || metadata.version() == self.followed {
             return false;
         }
@@ -469,7 +510,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     /// Has the eventual replicas catch up if another data directory has served as this node. Returns
     /// whether that begins now.
-    pub fn mark_stale_if_due(&mut self, now: Now, bootstrap: &mut Bootstrap) -> bool {
+    fn mark_stale_if_due(&mut self, now: Now, bootstrap: &mut Bootstrap) -> bool {
         let Some(shard) = &mut self.shard else { return false };
         if shard.take_marked_stale() {
             bootstrap.marked_stale();
@@ -483,21 +524,23 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     /// Handles [`Out::Reset`]. Every replica knows that it is incomplete, so the store's corruption
     /// marker has done its job.
-    pub fn replicas_reset(&mut self, bootstrap: &mut Bootstrap) {
+    pub fn replicas_reset(&mut self, state: &mut BootstrapState) {
+        let Some(bootstrap) = state.core_mut() else { return };
         self.store_mut().rebuilt();
         bootstrap.replicas_reset();
     }
 
     /// Handles [`Out::Restored`].
-    pub fn restored(&mut self, bootstrap: &mut Bootstrap) {
+    pub fn restored(&mut self, state: &mut BootstrapState) {
+        let Some(bootstrap) = state.core_mut() else { return };
         self.restoring = false;
         bootstrap.rebuilt();
     }
 
     /// Notes the durable LSNs that connected peers have reported in their frames. No peer has
     /// acknowledged anything beyond, so one that returns with less has lost data.
-    pub fn note_watermarks(&self, bootstrap: &mut Bootstrap) {
-        let Some(shard) = &self.shard else { return };
+    pub fn note_watermarks(&self, state: &mut BootstrapState) {
+        let Some((shard, bootstrap)) = self.shard.as_ref().zip(state.core_mut()) else { return };
         for &peer in shard.layout().nodes() {
             if let Some(durable) = shard.durable_of(peer) {
                 bootstrap.told(peer, durable);
@@ -506,9 +549,11 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     }
 
     /// Writes the peers' latest watermarks, if the occasion allows it.
-    pub fn keep_watermarks(&mut self, bootstrap: &mut Bootstrap, occasion: Occasion, now: Mono) {
-        self.note_watermarks(bootstrap);
-        self.records.write_watermarks(bootstrap, self.store.borrow_mut(), occasion, now);
+    pub fn keep_watermarks(&mut self, state: &mut BootstrapState, occasion: Occasion, now: Mono) {
+        self.note_watermarks(state);
+        if let Some(bootstrap) = state.core_mut() {
+            self.records.write_watermarks(bootstrap, self.store.borrow_mut(), occasion, now);
+        }
     }
 
     // Access for status and administration.

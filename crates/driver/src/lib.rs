@@ -1,7 +1,7 @@
 //! The turn of a node without its I/O. The server and the simulator run this same code.
 //!
-//! A [`Driver`] owns the store, the shard and the backlog of input. Its *runtime* owns sockets,
-//! threads and clocks, or simulates them, and runs each turn like this:
+//! A [`Driver`] owns the store, the shard, the backlog of input and the decisions of bootstrap.
+//! Its *runtime* owns sockets, threads and clocks, or simulates them, and runs each turn like this:
 //!
 //! 1. It hands over what has arrived: [`Driver::push_frame`], [`Driver::push_request`], changes of
 //!    links and completed disk jobs.
@@ -13,11 +13,11 @@
 //! 5. Unless the driver [has work](Driver::has_work), it sleeps until input arrives or the
 //!    [next deadline](Driver::next_deadline).
 //!
-//! The runtime exchanges Hellos between turns, so it keeps the
-//! [bootstrap state](kvorum_cluster::bootstrap::Bootstrap) and lends it to the driver, which carries
-//! out its decisions.
+//! The runtime exchanges Hellos between turns, so it keeps the [`BootstrapState`] and lends it to the
+//! driver. It calls [`Driver::advance_bootstrap`] whenever that state or the time has moved on.
 
 mod backlog;
+mod bootstrap;
 mod capacity;
 mod config;
 mod driver;
@@ -27,8 +27,9 @@ mod records;
 mod startup;
 
 pub use backlog::{Caller, QueuedRequest, ReceivedFrame, weight};
+pub use bootstrap::{Awaited, BootstrapState, Discovery, Step, StopReason};
 pub use capacity::index_headroom;
 pub use config::{Config, Mutation};
-pub use driver::{Driver, Rebuild, SealedFrame, Synced};
+pub use driver::{Driver, Progress, Rebuild, SealedFrame, Synced};
 pub use records::Occasion;
 pub use startup::{StartError, Stored};

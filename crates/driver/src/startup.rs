@@ -2,14 +2,16 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kvorum_cluster::bootstrap::{
     Bootstrap, Candidate, MEMBERSHIP_KEY, Membership, Persisted, Refusal, WATERMARKS_KEY,
 };
 use kvorum_control::Metadata;
-use kvorum_core::{Layout, Mono, NodeId};
+use kvorum_core::{Mono, NodeId};
 use kvorum_storage::{Fatal, Recovery, Store};
 
+use crate::bootstrap::BootstrapState;
 use crate::local;
 use crate::records::{Occasion, Records};
 
@@ -71,21 +73,23 @@ impl Stored {
         }
     }
 
-    /// The bootstrap state of a process. A blank one would found a cluster with `proposal`.
+    /// The bootstrap state of a data node that starts at `now`. For `wait`, it neither founds a
+    /// cluster nor serves as the only member of one.
     ///
     /// # Errors
     /// [`StartError`].
     pub fn bootstrap(
         &self,
         candidate: Candidate,
-        proposal: Layout,
         store: &mut Store,
         now: Mono,
-    ) -> Result<Bootstrap, StartError> {
-        if !self.is_member() {
-            return Ok(Bootstrap::new(candidate, proposal, Persisted::default(), now)?);
-        }
-        let mut bootstrap = Bootstrap::new(candidate, proposal, self.persisted.clone(), now)?;
+        wait: Duration,
+    ) -> Result<BootstrapState, StartError> {
+        let mut state = BootstrapState::blank(candidate.clone(), now + wait);
+        let Some(record) = &self.persisted.membership else { return Ok(state) };
+        let founded =
+            Membership::decode(record.clone()).map_err(Refusal::unreadable)?.bootstrapped.layout;
+        let mut bootstrap = Bootstrap::new(candidate, founded, self.persisted.clone(), now)?;
         if let Some(metadata) = &self.metadata {
             bootstrap.adopt(metadata);
         }
@@ -97,7 +101,8 @@ impl Stored {
                 store.complete(job.run())?;
             }
         }
-        Ok(bootstrap)
+        state.restart(bootstrap, now);
+        Ok(state)
     }
 }
 

@@ -31,8 +31,8 @@ use std::time::Duration;
 use kvorum_cluster::bootstrap::{Decision, Greeting, Refusal, RefusalKind};
 use kvorum_cluster::gateway::Registration;
 use kvorum_control::{Command, Metadata, Plan};
-use kvorum_core::{Error, Executed, Hlc, Layout, Mono, NodeId, Now, Outcome, PartitionId, Queue};
-use kvorum_driver::{Occasion, Rebuild, Synced};
+use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, Now, Outcome, PartitionId, Queue};
+use kvorum_driver::{Occasion, Progress, Rebuild, Step, Synced};
 use kvorum_replication::{Event, Report, Ticket};
 use kvorum_shard::{In, Shard};
 use kvorum_storage::{Fatal, MasterKey, Store};
@@ -41,7 +41,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 pub(crate) use self::bootstrap::Bootstrap;
-use self::bootstrap::{Contact, Step};
+use self::bootstrap::Contact;
 use self::connector::Connectors;
 use self::gossip::GossipTask;
 use self::quarantine::QuarantineAdmin;
@@ -178,7 +178,7 @@ impl Controller {
                 bootstrap.heard(peer, process, now.mono);
             }
         }
-        let corrupt = driver.tick(now, self.bootstrap().core());
+        let corrupt = driver.tick(now, self.bootstrap().state());
         if corrupt > 0 {
             tracing::warn!("[REPLICATE] repairing corrupt records in {corrupt} slots");
         }
@@ -221,25 +221,34 @@ impl Controller {
         }
     }
 
-    /// Steps the bootstrap state machine and acts on its decision.
+    /// Has the driver take the next step of bootstrap, and reports what that changes.
     pub(crate) fn advance_bootstrap(&mut self, driver: &mut Driver, now: Now) {
         if self.refusal.is_some() {
             return;
         }
-        let step = self.bootstrap().step(driver, now);
+        let was_serving = driver.shard().is_some();
+        let progress = self.bootstrap().advance(driver, now);
         self.readiness.set_suspension(self.bootstrap.borrow().suspension());
-        match step {
-            Step::Wait(reason) => self.readiness.wait_for(reason),
-            Step::Serve(decision) => self.serve(driver, now, &decision),
-            // A node that serves already goes on: the others decide whether they talk to it. A gateway
-            // has nothing to keep.
-            Step::Fail(error) if driver.shard().is_none() || self.links.node().gateway => {
-                self.refuse(driver, now, error);
-            }
-            Step::Fail(_) => {}
-            Step::Excluded(error) => self.refuse(driver, now, error),
+        let Progress { step, rebuild, is_stale, metadata } = match progress {
+            Ok(progress) => progress,
+            Err(error) => return self.refuse(driver, now, error),
+        };
+        if !was_serving {
+            self.open(driver, now);
         }
-        if self.bootstrap().core().is_some_and(|core| driver.mark_stale_if_due(now, core)) {
+        if let Some(metadata) = metadata {
+            self.followers = replicas::replication(&metadata.layout).saturating_sub(1) as u64;
+            self.links.open(metadata.layout.nodes());
+            self.members.follow(&metadata);
+        }
+        match step {
+            Step::Wait(awaited) => {
+                self.readiness.wait_for(self.bootstrap.borrow().describe(awaited));
+            }
+            Step::Serve(decision) => self.report_serving(driver, &decision, rebuild, was_serving),
+            Step::Contested(_) | Step::Stop(_) => {}
+        }
+        if is_stale {
             tracing::warn!(
                 "[REPLICATE] another data directory has served as this node; its eventual partitions \
                  catch up before they count in quorums"
@@ -247,25 +256,21 @@ impl Controller {
             self.publish_status(driver);
         }
         self.connectors.follow();
-        self.follow_metadata(driver, now);
         // Not before there is a membership: a log without one is that of a node never bootstrapped.
         if driver.shard().is_some() {
             self.bootstrap().keep_addresses(driver.store_mut());
         }
     }
 
-    /// Has the driver carry out a decision to serve, and reports what that changes.
-    fn serve(&mut self, driver: &mut Driver, now: Now, decision: &Decision) {
-        let was_serving = driver.shard().is_some();
-        let checked = if was_serving { Ok(()) } else { self.bootstrap().check_peers() };
-        if let Err(error) = checked {
-            return self.refuse(driver, now, error);
-        }
-        let rebuild = self.bootstrap().serve(driver, now, decision);
-        let Some(layout) = driver.shard().map(|shard| Arc::clone(shard.layout())) else {
-            let reason = "waiting for the clock to pass this node's last timestamp";
-            return self.readiness.wait_for(reason.to_owned());
-        };
+    /// Logs and publishes how the node serves under a decision.
+    fn report_serving(
+        &mut self,
+        driver: &mut Driver,
+        decision: &Decision,
+        rebuild: Option<Rebuild>,
+        was_serving: bool,
+    ) {
+        let Some(layout) = driver.shard().map(|shard| Arc::clone(shard.layout())) else { return };
         if let Decision::Rebuild { reason, .. } = decision {
             self.readiness.mark_incomplete();
             if rebuild == Some(Rebuild::Begun) {
@@ -279,9 +284,7 @@ impl Controller {
             self.readiness.mark_incomplete();
             tracing::warn!("[REPLICATE] resuming the rebuild of this node's partitions");
         }
-        if !was_serving {
-            self.open(driver, now, &layout);
-        } else if rebuild.is_some() {
+        if !was_serving || rebuild.is_some() {
             self.publish_status(driver);
         }
         if *decision == Decision::Serve {
@@ -289,8 +292,9 @@ impl Controller {
         }
     }
 
-    /// Opens links and gossip, now that the shard exists.
-    fn open(&mut self, driver: &mut Driver, now: Now, layout: &Layout) {
+    /// Opens gossip if the shard now exists.
+    fn open(&mut self, driver: &Driver, now: Now) {
+        let Some(layout) = driver.shard().map(Shard::layout) else { return };
         let Some(founded) = self.bootstrap().layout().cloned() else { return };
         self.readiness.bootstrapped(now.mono);
         self.publish_cluster(driver);
@@ -304,25 +308,12 @@ impl Controller {
             }
             tracing::info!("serving in a cluster of {nodes} nodes");
         }
-        self.follow_metadata(driver, now);
-        self.publish_status(driver);
-    }
-
-    /// Brings the shard, links and gossip up to the newest metadata, which a Hello may have carried.
-    fn follow_metadata(&mut self, driver: &mut Driver, now: Now) {
-        let Some(metadata) = self.bootstrap.borrow().metadata().cloned() else { return };
-        if self.refusal.is_some() || !driver.follow_metadata(now, &metadata) {
-            return;
-        }
-        self.followers = replicas::replication(&metadata.layout).saturating_sub(1) as u64;
-        self.links.open(metadata.layout.nodes());
-        self.members.follow(&metadata);
     }
 
     /// The shard runs new metadata.
     pub(crate) fn adopted(&mut self, driver: &mut Driver, now: Now, metadata: &Arc<Metadata>) {
         self.publish_cluster(driver);
-        self.bootstrap().adopt(metadata);
+        self.bootstrap().state().adopt(metadata);
         self.advance_bootstrap(driver, now);
         self.readiness.invalidate();
     }
@@ -434,9 +425,7 @@ impl Controller {
             }
         }
         self.report_progress(driver);
-        if let Some(core) = self.bootstrap().core() {
-            driver.note_watermarks(core);
-        }
+        driver.note_watermarks(self.bootstrap().state());
         let met = self.bootstrap().on_hello(said, greeting, now.mono);
         // Only a member has metadata to give; two blank nodes would ask each other without end.
         if met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind)
@@ -489,19 +478,13 @@ impl Controller {
         peer: NodeId,
         process: u64,
     ) {
-        if let Some(gateway) = self.bootstrap().gateway() {
-            gateway.connected(peer);
-        }
-        driver.peer_up(now, self.bootstrap().core(), peer, process);
+        driver.peer_up(now, self.bootstrap().state(), peer, process);
         self.publish_status(driver);
     }
 
     /// The link to a peer is lost.
     pub(crate) fn peer_disconnected(&mut self, driver: &mut Driver, now: Now, peer: NodeId) {
-        if let Some(gateway) = self.bootstrap().gateway() {
-            gateway.disconnected(peer);
-        }
-        driver.peer_down(now, self.bootstrap().core(), peer);
+        driver.peer_down(now, self.bootstrap().state(), peer);
         self.publish_status(driver);
     }
 
@@ -527,9 +510,7 @@ impl Controller {
 
     /// All replicas were reset after a data loss.
     pub(crate) fn replicas_reset(&mut self, driver: &mut Driver, now: Now) {
-        if let Some(core) = self.bootstrap().core() {
-            driver.replicas_reset(core);
-        }
+        driver.replicas_reset(self.bootstrap().state());
         self.advance_bootstrap(driver, now);
     }
 
@@ -553,9 +534,7 @@ impl Controller {
 
     /// All replicas were rebuilt after a data loss, durably.
     pub(crate) fn restored(&mut self, driver: &mut Driver, now: Now) {
-        if let Some(core) = self.bootstrap().core() {
-            driver.restored(core);
-        }
+        driver.restored(self.bootstrap().state());
         tracing::info!("[REPLICATE] all partitions have been rebuilt from other nodes");
         self.advance_bootstrap(driver, now);
         self.publish_status(driver);
@@ -680,9 +659,7 @@ impl Controller {
 
     /// Writes the watermarks, leaves gossip, closes all links and returns why the node ended.
     pub(crate) fn close(&mut self, driver: &mut Driver) -> Ending {
-        if let Some(core) = self.bootstrap().core() {
-            driver.keep_watermarks(core, Occasion::Stop, self.clock.mono());
-        }
+        driver.keep_watermarks(self.bootstrap().state(), Occasion::Stop, self.clock.mono());
         self.members.close();
         self.links.close();
         self.refusal.take().map_or(Ok(()), Err)

@@ -153,7 +153,7 @@ impl ShardLoop {
         // One sync covers everything logged so far, and may be deferred to a later turn. Replies
         // that wait for it leave later.
         let more_input = !self.inbox.is_empty();
-        let frame = self.driver.seal(self.controller.bootstrap().core(), more_input, now.mono);
+        let frame = self.driver.seal(self.controller.bootstrap().state(), more_input, now.mono);
         frame.map_or(Ok(()), |frame| self.start_sync(frame))
     }
 
@@ -381,7 +381,7 @@ impl ShardLoop {
     fn synced(&mut self, SyncDone { done, took }: SyncDone) -> Result<(), Fatal> {
         let now = self.clock.now();
         let synced =
-            self.driver.complete_sync(self.controller.bootstrap().core(), done, now.mono)?;
+            self.driver.complete_sync(self.controller.bootstrap().state(), done, now.mono)?;
         self.metrics.sync.record(seconds(took));
         self.metrics.sync_records.record(synced.records as f64);
         self.recorder.borrow_mut().times().synced(took);

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_cluster::gateway::id_of;
+use kvorum_cluster::bootstrap::BootstrapRecord;
+use kvorum_cluster::gateway::{Admission, id_of};
 use kvorum_control::Metadata;
 use kvorum_core::{Layout, Mono, NodeId, Now, Request};
-use kvorum_driver::{Driver, QueuedRequest, ReceivedFrame};
+use kvorum_driver::{BootstrapState, Discovery, Driver, QueuedRequest, ReceivedFrame, Stored};
 use kvorum_replication::Ticket;
 use kvorum_shard::{Broker, Class, In, Out};
 use kvorum_storage::{Fatal, Seed, SimDisk, Store};
@@ -28,6 +29,7 @@ pub(crate) const ID: NodeId = id_of(1);
 /// The gateway of a run.
 pub(crate) struct Gateway {
     driver: Driver<Caller>,
+    bootstrap: BootstrapState,
     rng: Rng,
     /// By host.
     connections: BTreeMap<usize, Connection>,
@@ -53,24 +55,32 @@ pub(crate) struct Frame {
 }
 
 impl Gateway {
-    /// A gateway that knows only the bootstrap layout.
+    /// A gateway that a member has admitted with the first version of the metadata.
     pub(crate) fn new(
         settings: &Settings,
-        bootstrap: &Arc<Layout>,
+        founded: &Arc<Layout>,
         mut rng: Rng,
     ) -> anyhow::Result<Gateway> {
         let disk = Arc::new(SimDisk::new());
         let seed = Seed { bytes: rng.bytes() };
-        let (store, _) = Store::open(disk, settings.storage.clone(), seed)?;
+        let (mut store, recovery) = Store::open(disk, settings.storage.clone(), seed)?;
+        let candidate = Stored::read(&recovery, &mut store).candidate(String::new(), ID, 0);
+        let mut bootstrap = BootstrapState::for_gateway(candidate);
+        let admission = Admission {
+            node: NodeId::FIRST,
+            nonce: 0,
+            bootstrapped: BootstrapRecord::new(Vec::new(), Layout::clone(founded)),
+            metadata: Arc::new(Metadata::genesis(founded)),
+        };
+        bootstrap.gateway_mut().map(|gateway| gateway.receive(&admission)).transpose()?;
         let mut driver = Driver::new(settings.driver(ID, rng.any()), store, Broker::default());
-        let genesis = Arc::new(Metadata::genesis(bootstrap));
-        driver.serve_as_gateway(clock(Mono(0)), bootstrap, &genesis);
-        Ok(Gateway { driver, rng, connections: BTreeMap::new(), deadline: None })
+        driver.advance_bootstrap(clock(Mono(0)), &mut bootstrap, Discovery::default());
+        Ok(Gateway { driver, bootstrap, rng, connections: BTreeMap::new(), deadline: None })
     }
 
     /// Runs turns until the backlog is empty. The store is in memory, so its jobs take no time.
     fn run(&mut self, now: Now) -> Result<Vec<Out>, Fatal> {
-        let driver = &mut self.driver;
+        let Gateway { driver, bootstrap, .. } = self;
         let mut outputs = Vec::new();
         loop {
             while let Some(QueuedRequest { caller, request, .. }) = driver.next_request(now) {
@@ -81,8 +91,8 @@ impl Gateway {
             while let Some(work) = driver.maintain(now.mono) {
                 driver.store_mut().work_done(work.run());
             }
-            if let Some(frame) = driver.seal(None, false, now.mono) {
-                driver.complete_sync(None, frame.job.run(), now.mono)?;
+            if let Some(frame) = driver.seal(bootstrap, false, now.mono) {
+                driver.complete_sync(bootstrap, frame.job.run(), now.mono)?;
                 driver.step(now, In::Durable(driver.durable()));
             } else if !driver.has_work() {
                 return Ok(outputs);
@@ -100,16 +110,16 @@ impl World {
     /// Sends a request to the gateway.
     pub(crate) fn ask_gateway(&mut self, ticket: Ticket, request: Request) {
         let caller = Caller { ticket, connection: None };
-        self.step_gateway(|driver, now| {
-            driver.push_request(QueuedRequest { caller, request, arrived: now.mono });
+        self.step_gateway(|gateway, now| {
+            gateway.driver.push_request(QueuedRequest { caller, request, arrived: now.mono });
         });
     }
 
     /// Gives the gateway an input, and runs it.
-    fn step_gateway(&mut self, input: impl FnOnce(&mut Driver<Caller>, Now)) {
+    fn step_gateway(&mut self, input: impl FnOnce(&mut Gateway, Now)) {
         let Some(gateway) = &mut self.gateway else { return };
         let now = clock(self.now);
-        input(&mut gateway.driver, now);
+        input(gateway, now);
         let out = match gateway.run(now) {
             Ok(out) => out,
             Err(error) => {
@@ -165,7 +175,7 @@ impl World {
         }
         if to_gateway {
             let frame = ReceivedFrame { from: peer.id, body, arrived: self.now };
-            self.step_gateway(|driver, _| driver.push_frame(class, frame));
+            self.step_gateway(|gateway, _| gateway.driver.push_frame(class, frame));
         } else {
             self.push_frame(host, ID, class, body);
         }
@@ -183,8 +193,9 @@ impl World {
             let Some((node, metadata)) = peer.node.as_mut().zip(metadata) else { return };
             let Some(layout) = gateway.driver.shard().map(|shard| shard.layout()) else { return };
             if layout.version() < metadata.version() {
-                return self.step_gateway(|driver, now| {
-                    driver.follow_metadata(now, &metadata);
+                return self.step_gateway(|Gateway { driver, bootstrap, .. }, now| {
+                    bootstrap.adopt(&metadata);
+                    driver.advance_bootstrap(now, bootstrap, Discovery::default());
                 });
             }
             if layout.nodes().contains(&id) && gateway.rng.permille(300) {
@@ -192,7 +203,9 @@ impl World {
                 let connection = Connection { opened: self.now, incarnation, arrival: self.now };
                 gateway.connections.insert(host, connection);
                 self.wake(host);
-                self.step_gateway(|driver, now| driver.peer_up(now, None, id, 0));
+                self.step_gateway(|Gateway { driver, bootstrap, .. }, now| {
+                    driver.peer_up(now, bootstrap, id, 0);
+                });
             }
             return;
         };
@@ -200,7 +213,9 @@ impl World {
         if resets || metadata.is_none() || open.incarnation != incarnation {
             gateway.connections.remove(&host);
             self.disconnect(host, ID);
-            self.step_gateway(|driver, now| driver.peer_down(now, None, id));
+            self.step_gateway(|Gateway { driver, bootstrap, .. }, now| {
+                driver.peer_down(now, bootstrap, id);
+            });
         }
     }
 }

@@ -2,13 +2,18 @@
 
 mod hints;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_cluster::bootstrap::{Bootstrap, Candidate, Decision, Hello, Refusal};
+use kvorum_cluster::bootstrap::{Bootstrap, Hello, Refusal, RefusalKind};
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now, Request};
-use kvorum_driver::{Config, Driver, QueuedRequest, ReceivedFrame, StartError, Stored};
+use kvorum_driver::{
+    BootstrapState, Config, Discovery, Driver, QueuedRequest, ReceivedFrame, StartError, Step,
+    StopReason, Stored,
+};
 use kvorum_replication::Ticket;
 use kvorum_shard::{Broker, Class, In, Shard};
 use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
@@ -52,9 +57,10 @@ pub struct Node {
     pub maintenance: Option<Maintenance>,
     /// Counts what this node has to say that it has not said before.
     pub news: u64,
-    candidate: Candidate,
-    /// Absent while a blank node waits to be admitted. It meets no peer until then.
-    bootstrap: Option<Bootstrap>,
+    /// A blank node meets no peer until it is admitted.
+    bootstrap: BootstrapState,
+    /// The nodes whose first Hello has been answered or has failed.
+    asked: BTreeSet<NodeId>,
     /// The inputs of the next turn other than frames and requests.
     inbox: Vec<In>,
     /// When the first input of the next turn arrived.
@@ -70,8 +76,8 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// A node that has just opened its store. The nodes of `proposal` bootstrap the cluster, and all
-    /// others ask to join it.
+    /// A node that has just opened its store. The nodes of `proposal` have it as their list of
+    /// peers, and all others are configured to join.
     pub(crate) fn new(
         mut recorder: Recorder,
         recovery: &Recovery,
@@ -83,9 +89,10 @@ impl Node {
         let store = &mut recorder.store;
         let stored = Stored::read(recovery, store);
         let candidate = stored.candidate("simulated".to_owned(), config.shard.me, nonce);
-        let bootstrap = (stored.is_member() || proposal.nodes().contains(&candidate.node))
-            .then(|| stored.bootstrap(candidate.clone(), proposal.clone(), store, now.mono))
-            .transpose()?;
+        let mut bootstrap = stored.bootstrap(candidate, store, now.mono, Duration::ZERO)?;
+        if proposal.nodes().contains(&config.shard.me) {
+            bootstrap.found(proposal, now.mono)?;
+        }
         Ok(Node {
             driver: Driver::new(config, recorder, Broker::default()),
             turn_due: false,
@@ -93,8 +100,8 @@ impl Node {
             job: None,
             maintenance: None,
             news: 0,
-            candidate,
             bootstrap,
+            asked: BTreeSet::new(),
             inbox: Vec::new(),
             oldest: None,
             evaluation_rng: Rng::new(nonce),
@@ -116,34 +123,33 @@ impl Node {
     /// Identifies this incarnation of its log.
     #[must_use]
     pub const fn log_id(&self) -> u128 {
-        self.candidate.log_id
+        self.bootstrap.candidate().log_id
     }
 
     /// The random number of this process.
     #[must_use]
     pub const fn nonce(&self) -> u64 {
-        self.candidate.nonce
+        self.bootstrap.candidate().nonce
     }
 
     /// What the node asks to join with, until it is admitted.
     pub fn join_request(&self) -> Option<NodeInfo> {
-        self.bootstrap.is_none().then(|| self.driver.config().info.clone())
+        self.bootstrap.is_learning().then(|| self.driver.config().info.clone())
     }
 
     /// A member has answered the join request.
     pub fn admit(&mut self, metadata: Arc<Metadata>, now: Now) {
-        let candidate = self.candidate.clone();
-        self.bootstrap.get_or_insert_with(|| Bootstrap::joining(candidate, metadata, now.mono));
+        self.bootstrap.join(metadata, now.mono);
     }
 
     /// The shard has adopted a version.
     pub fn adopt(&mut self, metadata: &Arc<Metadata>) {
-        self.bootstrap.iter_mut().for_each(|bootstrap| bootstrap.adopt(metadata));
+        self.bootstrap.adopt(metadata);
     }
 
     /// Whether the node dials another one.
     pub fn knows(&self, peer: NodeId) -> bool {
-        self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.nodes().contains(&peer))
+        self.bootstrap.core().is_some_and(|bootstrap| bootstrap.nodes().contains(&peer))
     }
 
     /// Whether the node serves, and holds all it should.
@@ -161,21 +167,24 @@ impl Node {
     /// Why the node rebuilds everything it holds, if the bootstrap says that it must.
     #[must_use]
     pub fn rebuilds_because(&self) -> Option<String> {
-        let membership = self.bootstrap.as_ref()?.membership()?;
+        let membership = self.bootstrap.core()?.membership()?;
         membership.rebuilding.then(|| format!("{:?}", membership.settled))
     }
 
     /// What this node says of itself to another one.
     #[must_use]
     pub fn hello(&self, to: NodeId) -> Option<Hello> {
-        let clock = self.shard().map_or(Hlc::default(), Shard::clock).max(self.candidate.highest);
-        Some(self.bootstrap.as_ref()?.hello(Some(to), self.driver.durable(), clock))
+        let clock = self
+            .shard()
+            .map_or(Hlc::default(), Shard::clock)
+            .max(self.bootstrap.candidate().highest);
+        Some(self.bootstrap.core()?.hello(Some(to), self.driver.durable(), clock))
     }
 
     /// Whether its Hello for `to` must be followed by another one.
     #[must_use]
     pub fn is_provisional(&self, to: NodeId) -> bool {
-        self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.is_provisional(to))
+        self.bootstrap.core().is_some_and(|bootstrap| bootstrap.is_provisional(to))
     }
 
     /// Takes the introduction of another node.
@@ -183,60 +192,69 @@ impl Node {
     /// # Errors
     /// This node will not work with that one.
     pub fn receive(&mut self, hello: &Hello, now: Now) -> Result<(), Refusal> {
-        let Some(bootstrap) = &mut self.bootstrap else { return Ok(()) };
-        self.driver.note_watermarks(bootstrap);
-        bootstrap.receive(hello, now.mono)
+        self.driver.note_watermarks(&mut self.bootstrap);
+        let met = self.bootstrap.core_mut().map_or(Ok(()), |core| core.receive(hello, now.mono));
+        // A member that is behind tells its watermark at the next attempt.
+        if !met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind) {
+            self.asked.insert(hello.node);
+        }
+        met
+    }
+
+    /// A Hello to another node gets no answer.
+    pub fn unanswered(&mut self, peer: NodeId) {
+        self.asked.insert(peer);
     }
 
     /// Another node refused this one.
     pub fn refused(&mut self, refusal: Refusal) {
-        if let Some(bootstrap) = &mut self.bootstrap {
+        if let Some(bootstrap) = self.bootstrap.core_mut() {
             bootstrap.refused(refusal);
         }
     }
 
     /// The link to a process of another node or a gateway is complete.
     pub fn connected(&mut self, peer: NodeId, nonce: u64, now: Now) {
-        self.driver.peer_up(now, self.bootstrap.as_mut(), peer, nonce);
+        self.driver.peer_up(now, &mut self.bootstrap, peer, nonce);
         self.oldest.get_or_insert(now.mono);
     }
 
     /// The link to a node or a gateway is lost.
     pub fn disconnected(&mut self, peer: NodeId, now: Now) {
-        self.driver.peer_down(now, self.bootstrap.as_mut(), peer);
+        self.driver.peer_down(now, &mut self.bootstrap, peer);
         self.oldest.get_or_insert(now.mono);
     }
 
     /// A heartbeat has arrived from the process `nonce` of a connected node.
     pub fn heard(&mut self, peer: NodeId, nonce: u64, now: Now) {
-        self.bootstrap.iter_mut().for_each(|bootstrap| bootstrap.heard(peer, nonce, now.mono));
+        if let Some(bootstrap) = self.bootstrap.core_mut() {
+            bootstrap.heard(peer, nonce, now.mono);
+        }
     }
 
-    /// Has the driver do what the bootstrap state asks for.
+    /// Has the driver take the next step of bootstrap.
     ///
     /// # Errors
-    /// The node must end for good: no schedule of faults may lead to that.
+    /// The node is refused for good: no schedule of faults may lead to that.
     pub fn advance(&mut self, now: Now) -> Result<(), Refusal> {
-        let Some(bootstrap) = &mut self.bootstrap else { return Ok(()) };
-        match bootstrap.decide(now.mono) {
-            Decision::Refuse(refusal) if refusal.kind.is_fatal() => return Err(refusal),
-            decision => self.driver.carry_out(now, bootstrap, &decision),
-        };
-        self.driver.mark_stale_if_due(now, bootstrap);
-        if let Some(metadata) = bootstrap.metadata() {
-            self.driver.follow_metadata(now, metadata);
+        let me = self.bootstrap.candidate().node;
+        let members = self.bootstrap.core().map(Bootstrap::nodes).unwrap_or_default();
+        let has_unasked_member = members.iter().any(|id| *id != me && !self.asked.contains(id));
+        let discovery = Discovery { has_unasked_member, ..Discovery::default() };
+        match self.driver.advance_bootstrap(now, &mut self.bootstrap, discovery).step {
+            Step::Stop(StopReason::Refused(refusal)) | Step::Contested(refusal) => Err(refusal),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// All replicas have been reset after a data loss.
     pub fn replicas_reset(&mut self) {
-        self.bootstrap.iter_mut().for_each(|bootstrap| self.driver.replicas_reset(bootstrap));
+        self.driver.replicas_reset(&mut self.bootstrap);
     }
 
     /// All replicas have been rebuilt after a data loss, durably.
     pub fn restored(&mut self) {
-        self.bootstrap.iter_mut().for_each(|bootstrap| self.driver.restored(bootstrap));
+        self.driver.restored(&mut self.bootstrap);
     }
 
     /// An input that needs no log space arrives.
@@ -284,14 +302,14 @@ impl Node {
 
     /// Begins the next log write, if the driver wants one. Returns whether it does.
     pub fn seal(&mut self, now: Mono) -> bool {
-        let frame = self.driver.seal(self.bootstrap.as_mut(), self.turn_due, now);
+        let frame = self.driver.seal(&mut self.bootstrap, self.turn_due, now);
         frame.map(|frame| self.job = Some(frame.job)).is_some()
     }
 
     /// The periodic timer fires, which causes a turn. Returns whether a log write has begun.
     pub fn tick(&mut self, now: Now) -> bool {
         self.oldest.get_or_insert(now.mono);
-        self.driver.tick(now, self.bootstrap.as_mut());
+        self.driver.tick(now, &mut self.bootstrap);
         self.driver.seal_if_idle().map(|frame| self.job = Some(frame.job)).is_some()
     }
 
@@ -301,7 +319,7 @@ impl Node {
     /// The disk failed: the node must end.
     pub fn synced(&mut self, now: Now) -> Result<Option<Lsn>, Fatal> {
         let Some(job) = self.job.take() else { return Ok(None) };
-        let synced = self.driver.complete_sync(self.bootstrap.as_mut(), job.run(), now.mono)?;
+        let synced = self.driver.complete_sync(&mut self.bootstrap, job.run(), now.mono)?;
         self.news += u64::from(synced.membership_changed);
         let durable = self.driver.durable();
         self.push(In::Durable(durable), now.mono);

@@ -245,7 +245,7 @@ impl Settings {
     pub(crate) fn driver(&self, me: NodeId, seed: u64) -> kvorum_driver::Config {
         kvorum_driver::Config {
             shard: kvorum_shard::Options { me, seed, ..self.shard.clone() },
-            info: NodeInfo::default(),
+            info: NodeInfo { feature_levels: FEATURE_LEVELS, ..NodeInfo::default() },
             policy: self.policy,
             origin_level: self.origin_level,
             segment_bytes: self.storage.segment_bytes.into(),

@@ -122,6 +122,15 @@ pub enum RefusalKind {
     OtherRelease,
 }
 
+impl Refusal {
+    /// The refusal of a data directory whose bootstrap records cannot be decoded.
+    #[must_use]
+    pub fn unreadable(error: DecodeError) -> Refusal {
+        let reason = format!("cannot read the membership record in the data directory: {error}");
+        Refusal { kind: RefusalKind::OtherCluster, reason }
+    }
+}
+
 impl RefusalKind {
     /// Whether trying again is useless until an operator changes something: a process that is not
     /// serving yet ends with exit code 78.

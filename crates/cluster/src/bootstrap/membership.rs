@@ -72,7 +72,8 @@ impl BootstrapRecord {
     }
 
     /// The bootstrap of a cluster. The logs' ids were drawn at random, so nobody can guess the seed.
-    pub(crate) fn new(members: Vec<(NodeId, u128)>, layout: Layout) -> BootstrapRecord {
+    #[must_use]
+    pub fn new(members: Vec<(NodeId, u128)>, layout: Layout) -> BootstrapRecord {
         let ids: Vec<u8> = members.iter().flat_map(|(_, id)| id.to_le_bytes()).collect();
         BootstrapRecord { members, layout, digest_seed: digest::Seed(xxh3_64(&ids)) }
     }

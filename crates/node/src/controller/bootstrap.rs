@@ -1,5 +1,5 @@
-//! Drives cluster bootstrap: discovers node ids, handles Hellos and gateway registrations, and holds
-//! back the decision to serve while another cluster may expect this node.
+//! The part of bootstrap that depends on addresses: discovers node ids, handles Hellos and gateway
+//! registrations, and tells the driver when another cluster may expect this node.
 
 mod addresses;
 mod calls;
@@ -9,10 +9,8 @@ mod displacement;
 mod gateway;
 mod greetings;
 mod joiner;
-mod losses;
 mod origin;
 mod remedy;
-mod stage;
 mod strangers;
 mod suspension;
 
@@ -21,14 +19,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::{
-    Bootstrap as Core, Candidate, Decision, Greeting, JoinRequest, Name, Persisted, Refusal,
-    RefusalKind, check_feature_level,
+    Bootstrap as Core, Candidate, Greeting, JoinRequest, Name, Refusal, RefusalKind,
+    check_feature_level,
 };
-use kvorum_cluster::gateway::{Gateway, Registration};
+use kvorum_cluster::gateway::Registration;
 use kvorum_cluster::placement::{self, BootstrapOptions};
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
-use kvorum_driver::{Rebuild, Stored};
+use kvorum_driver::{Awaited, BootstrapState, Discovery, Progress, Step, StopReason, Stored};
 use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
@@ -43,7 +41,6 @@ use self::addresses::Addresses;
 use self::calls::Calls;
 use self::canvass::Canvass;
 pub(crate) use self::greetings::Contact;
-use self::stage::Stage;
 use self::strangers::Strangers;
 use self::suspension::Suspension;
 
@@ -52,22 +49,19 @@ const AWAITING_CALL: &str = "waiting for an existing cluster to call first (boot
 /// The bootstrap state of this node, shared by the controller, its connectors and gossip.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
-    candidate: Candidate,
+    state: BootstrapState,
     options: Options,
     /// The peer list, with the ids of the nodes that answer there once they are known.
     peers: Vec<PeerAddress>,
-    stage: Stage,
+    /// Why a blank node or a gateway must not go on.
+    failure: Option<StartError>,
     addresses: Addresses,
     /// The nodes whose last Hello showed no cluster secret in common with this one.
     other_secret: BTreeSet<NodeId>,
     strangers: Strangers,
     calls: Calls,
     suspension: Suspension,
-    /// Present until a restarted member serves.
-    canvass: Option<Canvass>,
-    /// Until then the node neither bootstraps a cluster nor serves as its only member, so that the
-    /// members of an existing cluster can call it first.
-    wait_until: Mono,
+    canvass: Canvass,
     /// The newest metadata version that a member has announced.
     announced_version: u64,
     /// How many membership records this process has made durable.
@@ -77,19 +71,6 @@ pub(crate) struct Bootstrap {
     /// The feature level that every process on this directory has supported.
     origin_level: u16,
     clock: Hlc,
-}
-
-/// The controller's next action.
-#[derive(Debug)]
-pub(crate) enum Step {
-    /// Wait; the text says what for.
-    Wait(String),
-    /// Have the driver carry out this decision to serve.
-    Serve(Decision),
-    /// End, unless the node already serves.
-    Fail(StartError),
-    /// End in any case.
-    Excluded(StartError),
 }
 
 impl Bootstrap {
@@ -109,7 +90,7 @@ impl Bootstrap {
         let mut stored = Stored::read(recovery, store);
         let founded = stored.membership.as_ref().map(|own| &own.bootstrapped.layout);
         let members = stored.metadata.as_ref().map(|metadata| &*metadata.layout).or(founded);
-        let addresses = Addresses::read(members.map(Layout::nodes).unwrap_or_default(), store)
+        let mut addresses = Addresses::read(members.map(Layout::nodes).unwrap_or_default(), store)
             .unwrap_or_else(|error| {
                 stored.errors.push(error.to_string());
                 Addresses::default()
@@ -127,68 +108,64 @@ impl Bootstrap {
         };
         let is_secured =
             options.requires_auth || options.tls.is_some() || options.cluster_secret.is_some();
-        let mut bootstrap = Bootstrap {
-            candidate,
-            options: options.clone(),
-            peers: options.peers.clone(),
-            stage: Stage::Learning,
-            addresses,
-            other_secret: BTreeSet::new(),
-            strangers: Strangers::default(),
-            calls: Calls::new(!stored.is_member()),
-            suspension: Suspension::new(knocks, is_secured),
-            canvass: stored.is_member().then(|| Canvass::new(now)),
-            wait_until: now + options.bootstrap_wait,
-            announced_version: 0,
-            revision: 0,
-            durable: recovery.recovered,
-            origin_level,
-            clock: recovery.highest,
-        };
-        if options.gateway {
-            bootstrap.stage = Stage::Gateway(Box::new(Gateway::new(
-                options.cluster.clone(),
-                options.id,
-                process,
-            )));
+        let state = if options.gateway {
+            BootstrapState::for_gateway(candidate)
         } else if let Some(Joined { response, seed }) = joined {
-            bootstrap.addresses.note(response.seed, &seed);
-            bootstrap.enter(response.metadata, now);
-        } else if stored.is_member() {
-            // A member proposes nothing, and an undecodable record is refused.
-            let proposal = founded.cloned().map_or_else(|| bootstrap.propose(Vec::new()), Ok)?;
-            let core = stored.bootstrap(bootstrap.candidate.clone(), proposal, store, now);
-            let core = core.map_err(|error| match error {
+            addresses.note(response.seed, &seed);
+            let mut state = BootstrapState::blank(candidate, now + options.bootstrap_wait);
+            state.join(response.metadata, now);
+            state
+        } else {
+            let state = stored.bootstrap(candidate, store, now, options.bootstrap_wait);
+            state.map_err(|error| match error {
                 kvorum_driver::StartError::Refused(Refusal { reason, .. }) => {
                     let own = stored.membership.as_ref();
                     let remedy = own.and_then(|own| remedy::for_directory(options, own));
                     StartError::Refused(start_error::Refusal { reason, remedy })
                 }
                 kvorum_driver::StartError::Disk(error) => StartError::Failed(error.to_string()),
-            })?;
-            bootstrap.durable = bootstrap.durable.max(store.durable());
-            bootstrap.stage = Stage::Known(Box::new(core));
-        } else {
-            bootstrap.know_if_all_are_learned(now);
+            })?
+        };
+        let mut bootstrap = Bootstrap {
+            state,
+            options: options.clone(),
+            peers: options.peers.clone(),
+            failure: None,
+            addresses,
+            other_secret: BTreeSet::new(),
+            strangers: Strangers::default(),
+            calls: Calls::new(!stored.is_member()),
+            suspension: Suspension::new(knocks, is_secured),
+            canvass: Canvass::default(),
+            announced_version: 0,
+            revision: 0,
+            durable: recovery.recovered.max(store.durable()),
+            origin_level,
+            clock: recovery.highest,
+        };
+        bootstrap.found_if_all_are_learned(now);
+        if let Some(error) = bootstrap.failure {
+            return Err(error);
         }
-        match &bootstrap.stage {
-            Stage::Failed(error) => Err(error.clone()),
-            // With other members, this waits for their metadata.
-            Stage::Known(core) if core.nodes() == [options.id] => {
-                bootstrap.check_peers().map(|()| bootstrap)
-            }
-            _ => Ok(bootstrap),
+        // With other members, this waits for their metadata.
+        if bootstrap.state.core().is_some_and(|core| core.nodes() == [options.id]) {
+            bootstrap.check_peers()?;
         }
+        Ok(bootstrap)
     }
 
-    /// Continues as a blank member of an existing cluster.
-    fn enter(&mut self, metadata: Arc<Metadata>, now: Mono) {
-        self.stage = Stage::Known(Box::new(Core::joining(self.candidate.clone(), metadata, now)));
+    const fn candidate(&self) -> &Candidate {
+        self.state.candidate()
+    }
+
+    /// The state that the driver decides on.
+    pub(crate) const fn state(&mut self) -> &mut BootstrapState {
+        &mut self.state
     }
 
     /// The layout of a new cluster of these nodes and this one.
     fn propose(&self, mut nodes: Vec<NodeId>) -> Result<Layout, StartError> {
-        nodes.push(self.candidate.node);
+        nodes.push(self.candidate().node);
         let Options { replication_factor, default_mode, default_partitions, showcase, .. } =
             self.options;
         let options = BootstrapOptions {
@@ -201,26 +178,43 @@ impl Bootstrap {
             .map_err(|error| StartError::refused(error.to_string()))
     }
 
-    fn know_if_all_are_learned(&mut self, now: Mono) {
+    fn found_if_all_are_learned(&mut self, now: Mono) {
         let is_expected = self.calls.called_by().or(self.suspension()).is_some();
-        if !self.is_learning() || now < self.wait_until || is_expected {
+        if !self.state.may_found(now) || self.failure.is_some() || is_expected {
             return;
         }
         let Some(nodes) = listed_ids(&self.peers) else { return };
-        let core = self.propose(nodes).and_then(|proposal| {
-            let core = Core::new(self.candidate.clone(), proposal, Persisted::default(), now);
-            core.map_err(|refusal| StartError::refused(refusal.reason))
+        let founded = self.propose(nodes).and_then(|proposal| {
+            self.state.found(&proposal, now).map_err(|refusal| StartError::refused(refusal.reason))
         });
-        self.stage = core.map_or_else(Stage::Failed, |core| Stage::Known(Box::new(core)));
+        self.failure = founded.err();
     }
 
     /// Whether this node is blank, and has neither found a cluster nor proposed one.
     pub(crate) const fn is_learning(&self) -> bool {
-        matches!(self.stage, Stage::Learning)
+        self.state.is_learning() && self.failure.is_none()
     }
 
-    /// What a node that is still learning waits for.
-    fn awaited(&self) -> String {
+    /// What the node waits for, in words.
+    pub(crate) fn describe(&self, awaited: Awaited) -> String {
+        let text = match awaited {
+            Awaited::Cluster => return self.describe_learning(),
+            Awaited::Nodes(missing) => {
+                let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
+                return format!("waiting for node {}", missing.join(", node "));
+            }
+            Awaited::Retry(refusal) => return refusal.reason,
+            Awaited::Call => AWAITING_CALL,
+            Awaited::Claim => self.suspension().unwrap_or_default(),
+            Awaited::Admission => "waiting for a node of the cluster that serves",
+            Awaited::Membership => "joining the cluster",
+            Awaited::Canvass => "asking the other nodes whether this disk is up to date",
+            Awaited::Clock => "waiting for the clock to pass this node's last timestamp",
+        };
+        text.to_owned()
+    }
+
+    fn describe_learning(&self) -> String {
         if let Some(call) = self.calls.called_by().or(self.suspension()) {
             return format!("not bootstrapping a new cluster: {call}");
         }
@@ -234,7 +228,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// [`StartError::Refused`] if it names a node that is not a member.
-    pub(crate) fn check_peers(&self) -> Result<(), StartError> {
+    fn check_peers(&self) -> Result<(), StartError> {
         let current = self
             .metadata()
             .filter(|own| own.version() >= self.announced_version && !self.is_gateway());
@@ -245,12 +239,7 @@ impl Bootstrap {
 
     /// The newest metadata known.
     pub(crate) fn metadata(&self) -> Option<&Arc<Metadata>> {
-        self.stage.metadata()
-    }
-
-    /// Follows the metadata that the shard runs.
-    pub(crate) fn adopt(&mut self, metadata: &Arc<Metadata>) {
-        self.stage.adopt(metadata);
+        self.state.metadata()
     }
 
     /// This node's entry in the metadata.
@@ -262,7 +251,7 @@ impl Bootstrap {
             region: advertised.region,
             zone,
             weight,
-            log_id: self.candidate.log_id,
+            log_id: self.candidate().log_id,
             feature_levels,
         }
     }
@@ -272,16 +261,6 @@ impl Bootstrap {
         self.origin_level
     }
 
-    /// The bootstrap state machine of a data node, once the nodes are known.
-    pub(crate) fn core(&mut self) -> Option<&mut Core> {
-        if let Stage::Known(core) = &mut self.stage { Some(core) } else { None }
-    }
-
-    /// The registration of a gateway.
-    pub(crate) fn gateway(&mut self) -> Option<&mut Gateway> {
-        if let Stage::Gateway(gateway) = &mut self.stage { Some(gateway) } else { None }
-    }
-
     /// The nodes to stay in contact with: the members, and listed ones that the metadata lacks so far.
     pub(crate) fn contacts(&self) -> BTreeSet<NodeId> {
         let metadata = self.metadata();
@@ -289,7 +268,7 @@ impl Bootstrap {
         let unknown =
             listed.filter(|id| metadata.is_none_or(|known| !known.nodes.contains_key(id)));
         let members = metadata.into_iter().flat_map(|known| known.layout.nodes()).copied();
-        members.chain(unknown).filter(|id| *id != self.candidate.node).collect()
+        members.chain(unknown).filter(|id| *id != self.candidate().node).collect()
     }
 
     /// The addresses at which to try a node.
@@ -323,83 +302,64 @@ impl Bootstrap {
         self.addresses.keep(store);
     }
 
-    /// Writes what must be durable, and says what to do.
-    pub(crate) fn step(&mut self, driver: &mut Driver, now: Now) -> Step {
-        if let Err(refusal) = self.check_release(self.options.feature_levels) {
-            return Step::Excluded(StartError::refused(refusal.reason));
-        }
+    /// Has the driver take the next step.
+    ///
+    /// # Errors
+    /// The node must end.
+    pub(crate) fn advance(
+        &mut self,
+        driver: &mut Driver,
+        now: Now,
+    ) -> Result<Progress, StartError> {
         if let Some(error) = self.calls.displaced() {
-            return Step::Excluded(error.clone());
+            return Err(error.clone());
         }
         self.suspension.update(self.standing(), now.mono);
-        self.know_if_all_are_learned(now.mono);
-        let is_canvassing = self.is_canvassing(now.mono);
-        let core = match &mut self.stage {
-            // Nobody's vote is needed here, but the directory may be from before the cluster grew.
-            Stage::Known(core) if core.nodes().len() == 1 && now.mono < self.wait_until => {
-                return Step::Wait(AWAITING_CALL.to_owned());
-            }
-            Stage::Known(core) => core,
-            Stage::Learning => return Step::Wait(self.awaited()),
-            Stage::Gateway(gateway) => {
-                return match gateway::is_admitted(gateway) {
-                    Ok(true) => Step::Serve(Decision::Serve),
-                    Ok(false) => {
-                        Step::Wait("waiting for a node of the cluster that serves".to_owned())
-                    }
-                    Err(error) => Step::Fail(error),
-                };
-            }
-            Stage::Failed(error) => return Step::Fail(error.clone()),
+        self.found_if_all_are_learned(now.mono);
+        if let Some(error) = &self.failure {
+            return Err(error.clone());
+        }
+        let peers = if driver.shard().is_some() { Ok(()) } else { self.check_peers() };
+        let is_canvassing = self.state.is_canvassing(now.mono);
+        if !is_canvassing {
+            self.canvass = Canvass::default();
+        }
+        let discovery = Discovery {
+            is_address_claimed: self.suspension().is_some(),
+            has_unasked_member: is_canvassing && self.has_unasked_member(),
+            lists_non_member: peers.is_err(),
         };
-        if let Some(reason) = self.suspension.reason() {
-            return Step::Wait(reason.to_owned());
-        }
-        let decision = core.decide(now.mono);
-        if matches!(decision, Decision::Serve | Decision::Resume) && is_canvassing {
-            return Step::Wait("asking the other nodes whether this disk is up to date".to_owned());
-        }
-        match decision {
-            Decision::Serve | Decision::Resume | Decision::Rebuild { .. } => {
-                self.canvass = None;
-                Step::Serve(decision)
-            }
-            Decision::Wait { missing, .. } => {
-                let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
-                Step::Wait(format!("waiting for node {}", missing.join(", node ")))
-            }
-            Decision::Refuse(refusal) if refusal.kind == RefusalKind::Removed => {
-                if core.membership().is_some() {
+        let progress = driver.advance_bootstrap(now, &mut self.state, discovery);
+        match &progress.step {
+            Step::Stop(StopReason::Refused(refusal)) => {
+                let is_member = self.state.core().is_some_and(|core| core.membership().is_some());
+                if refusal.kind == RefusalKind::Removed && is_member {
                     removal::mark(&self.options.data_dir);
                 }
-                Step::Excluded(StartError::refused(refusal.reason))
+                Err(StartError::refused(&refusal.reason))
             }
-            Decision::Refuse(refusal) if refusal.kind.is_fatal() => {
-                Step::Fail(StartError::refused(refusal.reason))
+            Step::Stop(StopReason::ListsNonMember) => peers.map(|()| progress),
+            Step::Stop(StopReason::ClusterReplaced) => {
+                let text = "the nodes that answer belong to another cluster than those before";
+                Err(StartError::Failed(text.to_owned()))
             }
-            Decision::Refuse(refusal) => Step::Wait(refusal.reason),
-            Decision::Persist(_) => {
-                driver.carry_out(now, core, &decision);
-                Step::Wait("joining the cluster".to_owned())
-            }
+            Step::Wait(_) | Step::Serve(_) | Step::Contested(_) => Ok(progress),
         }
     }
 
-    /// Has the driver carry out the decision of a [`Step::Serve`].
-    pub(crate) fn serve(
-        &self,
-        driver: &mut Driver,
-        now: Now,
-        decision: &Decision,
-    ) -> Option<Rebuild> {
-        match &self.stage {
-            Stage::Known(core) => driver.carry_out(now, core, decision),
-            Stage::Gateway(gateway) => {
-                driver.serve_as_gateway(now, gateway.admitted()?, gateway.metadata()?);
-                None
-            }
-            Stage::Learning | Stage::Failed(_) => None,
+    /// Whether some address of a member that has not answered is still to be tried.
+    fn has_unasked_member(&self) -> bool {
+        let mut addresses: Vec<_> =
+            self.peers.iter().filter(|peer| peer.id.is_none()).cloned().collect();
+        for id in self.contacts().into_iter().filter(|id| !self.canvass.has_answered(*id)) {
+            addresses.extend(self.candidates(id));
         }
+        self.canvass.awaits(&addresses)
+    }
+
+    /// Whether a Hello for a node must be followed by another one.
+    pub(crate) fn is_provisional(&self, to: NodeId) -> bool {
+        self.state.core().is_some_and(|core| core.is_provisional(to))
     }
 
     /// A new membership is durable.
@@ -414,7 +374,7 @@ impl Bootstrap {
 
     /// A process of a node has given a sign of life.
     pub(crate) fn heard(&mut self, node: NodeId, process: u64, now: Mono) {
-        if let Stage::Known(core) = &mut self.stage {
+        if let Some(core) = self.state.core_mut() {
             core.heard(node, process, now);
         }
     }
@@ -440,10 +400,7 @@ impl Bootstrap {
 
     /// The start number of this process, once the nodes are known.
     pub(crate) fn start(&self) -> u32 {
-        match &self.stage {
-            Stage::Known(core) => core.start(),
-            Stage::Learning | Stage::Gateway(_) | Stage::Failed(_) => self.candidate.start,
-        }
+        self.state.core().map_or(self.candidate().start, Core::start)
     }
 
     /// The encoded request for a node, or for an address whose node is unknown. Requests are limited in
@@ -454,19 +411,15 @@ impl Bootstrap {
 
     /// The greeting for a node that has metadata of `version`.
     fn greeting(&self, version: u64, to: Option<NodeId>) -> Greeting {
-        match &self.stage {
-            Stage::Known(core) => {
-                let mut hello = core.hello(to, self.durable, self.clock);
-                hello.metadata.take_if(|metadata| metadata.version() <= version);
-                Greeting::Hello(Box::new(hello))
-            }
-            Stage::Gateway(gateway) => Greeting::Registration(gateway.registration().clone()),
-            Stage::Learning | Stage::Failed(_) => Greeting::Name(self.name()),
+        if let Some(core) = self.state.core() {
+            let mut hello = core.hello(to, self.durable, self.clock);
+            hello.metadata.take_if(|metadata| metadata.version() <= version);
+            Greeting::Hello(Box::new(hello))
+        } else if let Some(gateway) = self.state.gateway() {
+            Greeting::Registration(gateway.registration().clone())
+        } else {
+            Greeting::Name(self.name())
         }
-    }
-
-    fn check_release(&self, levels: (u16, u16)) -> Result<(), Refusal> {
-        self.metadata().map_or(Ok(()), |metadata| check_feature_level(metadata, levels))
     }
 
     /// Decodes a request and applies the checks that all kinds share.
@@ -477,7 +430,7 @@ impl Bootstrap {
         if self.is_gateway() {
             return Err(gateway::refusal());
         }
-        greetings::decode_request(&self.options, &self.candidate, self.metadata(), said)
+        greetings::decode_request(&self.options, self.candidate(), self.metadata(), said)
     }
 
     /// Checks a request to join, and returns the node's id if it has one already.
@@ -490,7 +443,7 @@ impl Bootstrap {
         request: &JoinRequest,
         now: Mono,
     ) -> Result<Option<NodeId>, Refusal> {
-        let Stage::Known(core) = &mut self.stage else {
+        let Some(core) = self.state.core_mut() else {
             return Err(Refusal {
                 kind: RefusalKind::Behind,
                 reason: "it has no cluster yet".to_owned(),
@@ -502,7 +455,8 @@ impl Bootstrap {
             return Ok(node);
         }
         joiner::check_settings(&self.options, said, request)?;
-        self.check_release(said.feature_levels).map(|()| node)
+        let check = |metadata: &Arc<Metadata>| check_feature_level(metadata, said.feature_levels);
+        self.metadata().map_or(Ok(()), check).map(|()| node)
     }
 
     /// Another node introduces itself: what to answer, and whom this node has met.
@@ -541,7 +495,7 @@ impl Bootstrap {
         let met = greeting.and_then(|greeting| self.meet(&greeting, now));
         // A member that is behind tells its watermark at the next attempt.
         if !met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind) {
-            self.note_asked(from);
+            self.canvass.note(from);
         }
         let met = match met {
             Ok(met) => met,
@@ -555,7 +509,7 @@ impl Bootstrap {
                     kind => !kind.is_fatal() || self.yields_to_stranger(from),
                 };
                 if concerns_me {
-                    self.stage.refused(refusal.clone());
+                    self.refused(refusal.clone());
                 }
                 return Err(refusal.reason);
             }
@@ -563,24 +517,34 @@ impl Bootstrap {
         let id = match met {
             Contact::Peer(id, _) => {
                 self.note_hello(id, said);
-                if let Some(canvass) = &mut self.canvass {
-                    canvass.note_answer(id);
-                }
+                self.canvass.note_answer(id);
                 id
             }
             Contact::NameOnly(id) => id,
-            Contact::Myself => self.candidate.node,
+            Contact::Myself => self.candidate().node,
         };
         if let Some(peer) = self.peers.iter_mut().find(|peer| *peer == from && peer.id.is_none()) {
             peer.id = Some(id);
-            self.know_if_all_are_learned(now);
+            self.found_if_all_are_learned(now);
         }
         Ok(met)
     }
 
+    /// Takes note of a refusal that concerns this node.
+    fn refused(&mut self, refusal: Refusal) {
+        let failure = if let Some(core) = self.state.core_mut() {
+            return core.refused(refusal);
+        } else if let Some(gateway) = self.state.gateway() {
+            gateway::refused(gateway, refusal)
+        } else {
+            refusal.kind.is_fatal().then(|| StartError::refused(refusal.reason))
+        };
+        self.failure = self.failure.take().or(failure);
+    }
+
     /// Notes a stranger at a listed address. True if this node is the one that is out of place.
     fn yields_to_stranger(&mut self, at: &PeerAddress) -> bool {
-        let Stage::Known(core) = &self.stage else { return true };
+        let Some(core) = self.state.core() else { return true };
         self.strangers.note(at);
         core.membership()
             .and(core.metadata())
@@ -589,15 +553,17 @@ impl Bootstrap {
 
     /// Takes note of what a node has said.
     fn meet(&mut self, greeting: &Greeting, now: Mono) -> Result<Contact, Refusal> {
-        match (greeting, &mut self.stage) {
-            (Greeting::Hello(hello), Stage::Known(core)) => {
-                core.receive(hello, now)?;
-                self.announced_version = self.announced_version.max(hello.version);
-                Ok(Contact::Peer(hello.node, hello.mark.nonce))
-            }
+        if let Greeting::Hello(hello) = greeting
+            && let Some(core) = self.state.core_mut()
+        {
+            core.receive(hello, now)?;
+            self.announced_version = self.announced_version.max(hello.version);
+            return Ok(Contact::Peer(hello.node, hello.mark.nonce));
+        }
+        match (greeting, self.state.gateway_mut()) {
             (Greeting::Hello(hello), _) => {
                 let met = greetings::meet_by_name(
-                    &self.candidate,
+                    self.candidate(),
                     &Name {
                         cluster: hello.cluster.clone(),
                         node: hello.node,
@@ -605,15 +571,15 @@ impl Bootstrap {
                     },
                 )?;
                 // The cluster exists, so the rest of the list need not answer: it may have been removed.
-                if let (Stage::Learning, Some(metadata)) = (&self.stage, &hello.metadata)
-                    && metadata.nodes.contains_key(&self.candidate.node)
+                if let Some(metadata) = &hello.metadata
+                    && metadata.nodes.contains_key(&self.candidate().node)
                 {
-                    self.enter(Arc::clone(metadata), now);
+                    self.state.join(Arc::clone(metadata), now);
                 }
                 Ok(met)
             }
-            (Greeting::Name(name), _) => greetings::meet_by_name(&self.candidate, name),
-            (Greeting::Admission(admission), Stage::Gateway(gateway)) => {
+            (Greeting::Name(name), _) => greetings::meet_by_name(self.candidate(), name),
+            (Greeting::Admission(admission), Some(gateway)) => {
                 gateway.receive(admission)?;
                 Ok(Contact::Peer(admission.node, admission.nonce))
             }
@@ -627,15 +593,15 @@ impl Bootstrap {
 
     /// Whether this node is a gateway.
     pub(crate) const fn is_gateway(&self) -> bool {
-        matches!(self.stage, Stage::Gateway(_))
+        self.options.gateway
     }
 
     /// The reply to a gateway's registration.
     pub(crate) fn admit(&self, registration: &Registration, serves: bool) -> Greeting {
-        let admitted = match &self.stage {
-            Stage::Known(core) if serves => core.admit(registration),
-            Stage::Gateway(_) => Err(gateway::refusal()),
-            Stage::Known(_) | Stage::Learning | Stage::Failed(_) => Ok(None),
+        let admitted = match self.state.core() {
+            Some(core) if serves => core.admit(registration),
+            _ if self.is_gateway() => Err(gateway::refusal()),
+            _ => Ok(None),
         };
         match admitted {
             Ok(Some(admission)) => Greeting::Admission(Box::new(admission)),
@@ -647,15 +613,15 @@ impl Bootstrap {
 
     fn name(&self) -> Name {
         Name {
-            cluster: self.candidate.cluster.clone(),
-            node: self.candidate.node,
-            nonce: self.candidate.nonce,
+            cluster: self.candidate().cluster.clone(),
+            node: self.candidate().node,
+            nonce: self.candidate().nonce,
         }
     }
 
     /// The bootstrap layout, once the nodes are known.
     pub(crate) fn layout(&self) -> Option<&Layout> {
-        self.stage.layout()
+        self.state.layout()
     }
 
     /// The bootstrap-only settings that fit neither the bootstrap layout nor the present one.

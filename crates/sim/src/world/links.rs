@@ -70,7 +70,9 @@ impl World {
         let Some(link) = self.network.link(a, b) else { return };
         let healthy = link.is_whole() && a_runs && b_runs && a_acts && b_acts;
         if link.is_closed() {
-            if healthy && (self.dials(a, b) || self.dials(b, a)) && self.rng.permille(300) {
+            if !healthy {
+                self.fail_hellos(a, b);
+            } else if (self.dials(a, b) || self.dials(b, a)) && self.rng.permille(300) {
                 self.connect(a, b);
             }
             return;
@@ -88,6 +90,14 @@ impl World {
                 if acts {
                     self.close(a, b, id);
                 }
+            }
+        }
+    }
+
+    fn fail_hellos(&mut self, a: NodeId, b: NodeId) {
+        for (id, peer) in [(a, b), (b, a)] {
+            if let Some(node) = self.node(self.host_of(id)) {
+                node.unanswered(peer);
             }
         }
     }
@@ -111,7 +121,10 @@ impl World {
 
     fn exchange_hellos(&mut self, a: NodeId, b: NodeId) -> bool {
         let hellos = (self.hello(a, b), self.hello(b, a));
-        let (Some(from_a), Some(from_b)) = hellos else { return false };
+        let (Some(from_a), Some(from_b)) = hellos else {
+            self.fail_hellos(a, b);
+            return false;
+        };
         let met = (self.receive(a, &from_b), self.receive(b, &from_a));
         for (id, refusal) in [(b, met.0.as_ref().err()), (a, met.1.as_ref().err())] {
             let host = self.host_of(id);

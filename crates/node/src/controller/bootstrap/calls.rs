@@ -1,12 +1,12 @@
 //! Calls from the members of a cluster that this node does not belong to, or not yet. They keep a blank
 //! node from bootstrapping, and stop one that serves at a member's address.
 
-use kvorum_cluster::bootstrap::{Candidate, Greeting, Hello, Name};
+use kvorum_cluster::bootstrap::{Greeting, Hello, Name};
 use kvorum_control::Metadata;
 use kvorum_core::NodeId;
+use kvorum_driver::BootstrapState;
 
 use super::claims::{self, Claims, OwnCluster};
-use super::stage::Stage;
 use crate::announcement::Announcement;
 use crate::options::{Advertised, Options, PeerAddress};
 use crate::removal;
@@ -52,13 +52,12 @@ impl Calls {
     }
 
     /// The greeting that asks a caller for its metadata, if that could make this node rejoin or stop.
-    pub(super) fn inquiry(&self, stage: &Stage, me: &Candidate, hello: &Hello) -> Option<Greeting> {
-        let may_stop =
-            self.own_cluster(stage, me, hello).is_some() && !self.claims.is_checked(hello);
+    pub(super) fn inquiry(&self, state: &BootstrapState, hello: &Hello) -> Option<Greeting> {
+        let may_stop = self.own_cluster(state, hello).is_some() && !self.claims.is_checked(hello);
         // Any id will do but the receiver's, which it would refuse as a duplicate.
         let node = NodeId::new(hello.node.get() % 2 + 1)?;
-        let name = Name { cluster: hello.cluster.clone(), node, nonce: me.nonce };
-        (matches!(stage, Stage::Learning) || may_stop).then_some(Greeting::Name(name))
+        let name = Name { cluster: hello.cluster.clone(), node, nonce: state.candidate().nonce };
+        (state.is_learning() || may_stop).then_some(Greeting::Name(name))
     }
 
     /// Stops this node if the caller's metadata, `theirs`, proves that it is in a member's place.
@@ -78,13 +77,9 @@ impl Calls {
     }
 
     /// This node's cluster, if the sender belongs to another one and its claim could stop this node.
-    pub(super) fn own_cluster(
-        &self,
-        stage: &Stage,
-        me: &Candidate,
-        caller: &Hello,
-    ) -> Option<OwnCluster> {
-        let Stage::Known(core) = stage else { return None };
+    pub(super) fn own_cluster(&self, state: &BootstrapState, caller: &Hello) -> Option<OwnCluster> {
+        let core = state.core()?;
+        let me = state.candidate();
         let record = &core.membership()?.bootstrapped;
         if record.is_the_bootstrap_of(caller.bootstrapped.as_ref()?) {
             return None;

@@ -8,7 +8,6 @@ use kvorum_cluster::bootstrap::{Greeting, Hello};
 use kvorum_control::Metadata;
 use kvorum_core::{Mono, NodeId};
 
-use super::stage::Stage;
 use super::suspension::Standing;
 use super::{Bootstrap, calls, claims};
 use crate::announcement::Announcement;
@@ -23,10 +22,12 @@ impl Bootstrap {
     }
 
     pub(super) fn standing(&self) -> Standing {
-        match &self.stage {
-            Stage::Learning => Standing::Blank,
-            Stage::Known(core) if core.nodes() == [self.candidate.node] => Standing::Single,
-            Stage::Known(_) | Stage::Gateway(_) | Stage::Failed(_) => Standing::Clustered,
+        if self.is_learning() {
+            Standing::Blank
+        } else if self.state.core().is_some_and(|core| core.nodes() == [self.options.id]) {
+            Standing::Single
+        } else {
+            Standing::Clustered
         }
     }
 
@@ -44,11 +45,9 @@ impl Bootstrap {
     /// Notes that a Hello to an address got no answer. Returns the ports to knock at: only a member
     /// knocks, and only for another member.
     pub(crate) fn unanswered(&mut self, address: &PeerAddress) -> Vec<u16> {
-        self.note_asked(address);
-        match (&self.stage, address.id) {
-            (Stage::Known(core), Some(id))
-                if core.membership().is_some() && core.nodes().contains(&id) =>
-            {
+        self.canvass.note(address);
+        match (self.state.core(), address.id) {
+            (Some(core), Some(id)) if core.membership().is_some() && core.nodes().contains(&id) => {
                 self.addresses.client_ports(id, address.port)
             }
             _ => Vec::new(),
@@ -64,7 +63,7 @@ impl Bootstrap {
     /// The greeting that asks a member of another cluster for its metadata, if that could make this
     /// node rejoin or stop. A name changes nothing at its receiver.
     pub(crate) fn inquiry(&self, hello: &Hello) -> Option<Greeting> {
-        self.calls.inquiry(&self.stage, &self.candidate, hello)
+        self.calls.inquiry(&self.state, hello)
     }
 
     /// The address that the response to [`Bootstrap::inquiry`] lists for the member that was called,
@@ -80,7 +79,7 @@ impl Bootstrap {
 
     /// Whether a response is this process's own.
     pub(crate) fn is_own(&self, said: &Announcement) -> bool {
-        matches!(Greeting::decode(said.body.clone()), Ok(Greeting::Hello(hello)) if hello.mark.nonce == self.candidate.nonce)
+        matches!(Greeting::decode(said.body.clone()), Ok(Greeting::Hello(hello)) if hello.mark.nonce == self.candidate().nonce)
     }
 
     /// Handles the response to [`Bootstrap::inquiry`]. `is_alias` says that this process has answered
@@ -101,7 +100,7 @@ impl Bootstrap {
             if let Some(member) = hello.to.or(listed) {
                 self.take_place_of(member, hello, said, theirs, now);
             }
-        } else if let Some(own) = self.calls.own_cluster(&self.stage, &self.candidate, hello) {
+        } else if let Some(own) = self.calls.own_cluster(&self.state, hello) {
             self.calls.check_claim(&self.options, (hello, &said.advertised), &theirs, listed, own);
         }
     }
@@ -115,13 +114,13 @@ impl Bootstrap {
         metadata: Arc<Metadata>,
         now: Mono,
     ) {
-        let me = self.candidate.node;
-        if member == me && caller.cluster == self.candidate.cluster {
+        let me = self.candidate().node;
+        if member == me && caller.cluster == self.candidate().cluster {
             self.addresses.note(caller.node, said);
-            self.enter(metadata, now);
+            self.state.join(metadata, now);
         } else if self.peers.iter().all(|peer| peer.id == Some(me)) {
             let refusal = claims::refuse_blank(&self.options, caller, &said.advertised, member);
-            self.stage = Stage::Failed(StartError::Refused(refusal));
+            self.failure = Some(StartError::Refused(refusal));
         } else {
             // Two members may have swapped addresses: the listed nodes know where this one belongs.
             self.calls.expects_other(caller, &said.advertised, member);

@@ -5,18 +5,6 @@ use kvorum_cluster::gateway::Gateway;
 
 use crate::start_error::StartError;
 
-/// Whether a gateway is admitted.
-///
-/// # Errors
-/// It has lost its cluster.
-pub(super) fn is_admitted(gateway: &Gateway) -> Result<bool, StartError> {
-    if gateway.is_lost() {
-        let text = "the nodes that answer belong to another cluster than those before";
-        return Err(StartError::Failed(text.to_owned()));
-    }
-    Ok(gateway.admitted().is_some())
-}
-
 /// A gateway's reply to a caller that takes it for a member.
 pub(super) fn refusal() -> Refusal {
     let reason = "this is a gateway: it keeps no data and belongs in no list of peers".to_owned();

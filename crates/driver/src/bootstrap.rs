@@ -1,0 +1,268 @@
+//! Decides whether a process founds a cluster, waits, serves or ends.
+//!
+//! The runtime finds the other nodes and exchanges Hellos with them between turns. It therefore
+//! keeps this state, and lends it to the [`Driver`](crate::Driver).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_cluster::bootstrap::{
+    Bootstrap, Candidate, Decision, Persisted, Refusal, RefusalKind, check_feature_level,
+};
+use kvorum_cluster::gateway::Gateway;
+use kvorum_control::Metadata;
+use kvorum_core::{Layout, Mono, NodeId};
+
+/// How long a restarted member waits for the first Hello to every other one to be answered or fail.
+const CANVASS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a process knows of its cluster.
+#[derive(Debug)]
+pub struct BootstrapState {
+    candidate: Candidate,
+    stage: Stage,
+    /// Until then the node neither founds a cluster nor serves as its only member, so that the
+    /// members of an existing cluster can call it first.
+    wait_until: Mono,
+    /// Present until a restarted member serves.
+    canvass_until: Option<Mono>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// A blank node has neither found a cluster nor proposed one.
+    Learning,
+    /// The nodes are known.
+    Known(Box<Bootstrap>),
+    /// A gateway takes no part in bootstrap, and registers with the members.
+    Gateway(Box<Gateway>),
+}
+
+/// What the runtime has found out about the addresses of the other nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Discovery {
+    /// Another cluster may expect one of its members at this node's address.
+    pub is_address_claimed: bool,
+    /// The first Hello to some member has neither been answered nor failed.
+    pub has_unasked_member: bool,
+    /// The configured list of peers names a node that is not a member.
+    pub lists_non_member: bool,
+}
+
+/// What a process does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// It does not begin to serve, or does not change how it serves.
+    Wait(Awaited),
+    /// It serves under this decision.
+    Serve(Decision),
+    /// It is refused, but serves already and goes on: each peer decides whether it talks to it.
+    Contested(Refusal),
+    /// It ends.
+    Stop(StopReason),
+}
+
+/// What a process waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// A cluster to join, or the nodes to found one with.
+    Cluster,
+    /// The end of the time in which an existing cluster may call this node.
+    Call,
+    /// The end of another cluster's claim to its address.
+    Claim,
+    /// A member that admits this gateway.
+    Admission,
+    /// A Hello of these nodes.
+    Nodes(Vec<NodeId>),
+    /// The end of a refusal that is not fatal.
+    Retry(Refusal),
+    /// The sync of its membership record.
+    Membership,
+    /// The members that may know that its disk is out of date.
+    Canvass,
+    /// The wall clock, which must pass its last timestamp.
+    Clock,
+}
+
+/// Why a process ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    /// It does not fit its cluster, or was removed from it.
+    Refused(Refusal),
+    /// [`Discovery::lists_non_member`].
+    ListsNonMember,
+    /// The cluster of this gateway was replaced by another one.
+    ClusterReplaced,
+}
+
+impl BootstrapState {
+    /// The state of a node without a membership. It founds no cluster before `wait_until`.
+    #[must_use]
+    pub const fn blank(candidate: Candidate, wait_until: Mono) -> BootstrapState {
+        BootstrapState { candidate, stage: Stage::Learning, wait_until, canvass_until: None }
+    }
+
+    /// The state of a gateway that has met nobody.
+    #[must_use]
+    pub fn for_gateway(candidate: Candidate) -> BootstrapState {
+        let gateway = Gateway::new(candidate.cluster.clone(), candidate.node, candidate.nonce);
+        let stage = Stage::Gateway(Box::new(gateway));
+        BootstrapState { stage, ..BootstrapState::blank(candidate, Mono(0)) }
+    }
+
+    /// Continues as a member that has restarted at `now`.
+    pub(crate) fn restart(&mut self, core: Bootstrap, now: Mono) {
+        self.stage = Stage::Known(Box::new(core));
+        self.canvass_until = Some(now + CANVASS_TIMEOUT);
+    }
+
+    /// Whether [`BootstrapState::found`] would have an effect.
+    #[must_use]
+    pub fn may_found(&self, now: Mono) -> bool {
+        self.is_learning() && now >= self.wait_until
+    }
+
+    /// Proposes a new cluster to the nodes of `proposal`, if this node may. It adopts theirs if they
+    /// have one.
+    ///
+    /// # Errors
+    /// None, as long as a blank node has no records to decode.
+    pub fn found(&mut self, proposal: &Layout, now: Mono) -> Result<(), Refusal> {
+        if self.may_found(now) {
+            let me = self.candidate.clone();
+            let core = Bootstrap::new(me, proposal.clone(), Persisted::default(), now)?;
+            self.stage = Stage::Known(Box::new(core));
+        }
+        Ok(())
+    }
+
+    /// Continues as a blank member of the cluster whose `metadata` lists this node, unless it has a
+    /// cluster already.
+    pub fn join(&mut self, metadata: Arc<Metadata>, now: Mono) {
+        if self.is_learning() {
+            let core = Bootstrap::joining(self.candidate.clone(), metadata, now);
+            self.stage = Stage::Known(Box::new(core));
+        }
+    }
+
+    /// Follows metadata if it is newer.
+    pub fn adopt(&mut self, metadata: &Arc<Metadata>) {
+        match &mut self.stage {
+            Stage::Known(core) => core.adopt(metadata),
+            Stage::Gateway(gateway) => gateway.adopt(metadata),
+            Stage::Learning => {}
+        }
+    }
+
+    /// The next step of a process that supports these feature levels.
+    pub(crate) fn step(
+        &mut self,
+        now: Mono,
+        discovery: Discovery,
+        feature_levels: (u16, u16),
+        is_serving: bool,
+    ) -> Step {
+        if let Some(Err(refusal)) =
+            self.metadata().map(|metadata| check_feature_level(metadata, feature_levels))
+        {
+            return Step::Stop(StopReason::Refused(refusal));
+        }
+        let core = match &self.stage {
+            Stage::Learning => return Step::Wait(Awaited::Cluster),
+            Stage::Gateway(gateway) if gateway.is_lost() => {
+                return Step::Stop(StopReason::ClusterReplaced);
+            }
+            Stage::Gateway(gateway) if gateway.admitted().is_none() => {
+                return Step::Wait(Awaited::Admission);
+            }
+            Stage::Gateway(_) => return Step::Serve(Decision::Serve),
+            Stage::Known(core) => core,
+        };
+        // Nobody's vote is needed here, but the directory may be from before the cluster grew.
+        if core.nodes().len() == 1 && now < self.wait_until {
+            return Step::Wait(Awaited::Call);
+        }
+        if discovery.is_address_claimed {
+            return Step::Wait(Awaited::Claim);
+        }
+        match core.decide(now) {
+            Decision::Wait { missing, .. } => Step::Wait(Awaited::Nodes(missing)),
+            Decision::Persist(_) => Step::Wait(Awaited::Membership),
+            Decision::Refuse(refusal) if !refusal.kind.is_fatal() => {
+                Step::Wait(Awaited::Retry(refusal))
+            }
+            Decision::Refuse(refusal) if is_serving && refusal.kind != RefusalKind::Removed => {
+                Step::Contested(refusal)
+            }
+            Decision::Refuse(refusal) => Step::Stop(StopReason::Refused(refusal)),
+            // A majority is not enough: with this node it may be exactly the one that missed the
+            // writes which an old disk image lacks. The member that can tell must not lose a race
+            // against the one that cannot.
+            Decision::Serve | Decision::Resume
+                if discovery.has_unasked_member && self.is_canvassing(now) =>
+            {
+                Step::Wait(Awaited::Canvass)
+            }
+            _ if discovery.lists_non_member && !is_serving => {
+                Step::Stop(StopReason::ListsNonMember)
+            }
+            decision => {
+                self.canvass_until = None;
+                Step::Serve(decision)
+            }
+        }
+    }
+
+    /// Whether [`Discovery::has_unasked_member`] still counts.
+    #[must_use]
+    pub fn is_canvassing(&self, now: Mono) -> bool {
+        self.canvass_until.is_some_and(|until| now < until)
+    }
+
+    /// Whether this node is blank, and has neither found a cluster nor proposed one.
+    #[must_use]
+    pub const fn is_learning(&self) -> bool {
+        matches!(self.stage, Stage::Learning)
+    }
+
+    /// The identity of this process.
+    #[must_use]
+    pub const fn candidate(&self) -> &Candidate {
+        &self.candidate
+    }
+
+    /// The newest metadata known.
+    #[must_use]
+    pub fn metadata(&self) -> Option<&Arc<Metadata>> {
+        self.core().map_or_else(|| self.gateway()?.metadata(), Bootstrap::metadata)
+    }
+
+    /// The bootstrap layout, once the nodes are known.
+    #[must_use]
+    pub fn layout(&self) -> Option<&Layout> {
+        self.core().map(Bootstrap::layout).or_else(|| self.gateway()?.admitted())
+    }
+
+    /// The state machine of a data node, once the nodes are known.
+    #[must_use]
+    pub fn core(&self) -> Option<&Bootstrap> {
+        if let Stage::Known(core) = &self.stage { Some(core) } else { None }
+    }
+
+    /// The state machine of a data node, once the nodes are known.
+    pub fn core_mut(&mut self) -> Option<&mut Bootstrap> {
+        if let Stage::Known(core) = &mut self.stage { Some(core) } else { None }
+    }
+
+    /// The registration of a gateway.
+    #[must_use]
+    pub fn gateway(&self) -> Option<&Gateway> {
+        if let Stage::Gateway(gateway) = &self.stage { Some(gateway) } else { None }
+    }
+
+    /// The registration of a gateway.
+    pub fn gateway_mut(&mut self) -> Option<&mut Gateway> {
+        if let Stage::Gateway(gateway) = &mut self.stage { Some(gateway) } else { None }
+    }
+}
