@@ -125,7 +125,7 @@ pub fn apply(
     }
     let mut draft = Draft::new(metadata);
     let size_before = draft.peak_bytes();
-    unconfirmed::check(&mut draft, view, command, accepts_data_loss)?;
+    let is_waived = unconfirmed::check(&mut draft, view, command, accepts_data_loss)?;
     let mut node = None;
     let mut losses = Vec::new();
     let places = !matches!(
@@ -164,6 +164,9 @@ pub fn apply(
         Command::CreateDatabase(number) => keyspaces::create_database(&mut draft, view, *number)?,
         Command::AlterKeyspace(name, spec) => keyspaces::alter(&mut draft, view, name, spec)?,
         Command::SplitKeyspace(name, count) => keyspaces::split(&mut draft, view, name, *count)?,
+        // An earlier drop is committed, and this one only ends the wait for its replicas.
+        Command::DropKeyspace(name)
+            if is_waived && metadata.layout.keyspace_named(name).is_none() => {}
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,

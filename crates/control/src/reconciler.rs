@@ -19,7 +19,7 @@ use crate::placement::{self, Scope};
 use crate::policy::Policy;
 use crate::seal::SealExpiry;
 use crate::split::{self, Retirement};
-use crate::unconfirmed;
+use crate::unconfirmed::Confirmations;
 use crate::view::ClusterView;
 
 /// How often reports are examined while nothing is in progress.
@@ -35,6 +35,7 @@ pub struct Reconciler {
     leases: LocalLeases,
     retirement: Retirement,
     seals: SealExpiry,
+    confirmations: Confirmations,
     load: LoadBalancer,
     /// The [`fingerprint`] of the last result, whose targets are up to date.
     planned: Option<u64>,
@@ -53,6 +54,7 @@ impl Reconciler {
             leases: LocalLeases::default(),
             retirement: Retirement::default(),
             seals: SealExpiry::default(),
+            confirmations: Confirmations::default(),
             load: LoadBalancer::default(),
             planned: None,
             planned_at: now,
@@ -83,7 +85,7 @@ impl Reconciler {
         // First settle the membership, since the placement depends on it.
         lifecycle::adopt_reports(&mut draft, view);
         self.seals.lift_abandoned(&mut draft, now);
-        unconfirmed::remove_confirmed(&mut draft, view);
+        self.confirmations.remove_confirmed(&mut draft, view, now);
         self.downtime.observe(metadata, view, now);
         self.downtime.evict(&mut draft, view, policy);
         let failed = self.downtime.failed(policy);

@@ -176,6 +176,7 @@ impl Barrier {
                 name: keyspace.name.clone(),
                 database: keyspace.database.filter(|number| kept != Some(*number)),
                 replicas: replicas.into_iter().collect(),
+                tolerated: self.tolerated(keyspace.id),
             };
             change.store(next);
         }
@@ -242,13 +243,42 @@ impl Barrier {
     fn gap(&self, is_confirmed: &dyn Fn(NodeId) -> bool) -> Option<Gap<'_>> {
         self.partitions().find_map(|(keyspace, partition, assignment)| {
             let missing: Vec<_> = assignment.hosts().filter(|node| !is_confirmed(*node)).collect();
-            let serves = !missing.is_empty()
-                && match keyspace.mode {
-                    Mode::Strong => self.serves_strong(partition, assignment, &missing),
-                    Mode::Eventual => self.serves_eventual(keyspace, assignment, &missing),
-                };
+            let serves = self.serves(keyspace, partition, assignment, &missing);
             serves.then_some(Gap { keyspace, partition, missing })
         })
+    }
+
+    /// How many nodes, whichever they are, can serve no partition of a keyspace. Counts up to two.
+    fn tolerated(&self, id: KeyspaceId) -> usize {
+        let mut tolerated = 2;
+        for (keyspace, partition, assignment) in self.partitions().filter(|(one, ..)| one.id == id)
+        {
+            let serves = |missing: &[NodeId]| self.serves(keyspace, partition, assignment, missing);
+            for first in assignment.hosts() {
+                if serves(&[first]) {
+                    return 0;
+                }
+                if assignment.hosts().any(|second| first < second && serves(&[first, second])) {
+                    tolerated = 1;
+                }
+            }
+        }
+        tolerated
+    }
+
+    /// Whether these replicas could serve a partition by themselves.
+    fn serves(
+        &self,
+        keyspace: &Keyspace,
+        partition: PartitionId,
+        assignment: &Assignment,
+        missing: &[NodeId],
+    ) -> bool {
+        !missing.is_empty()
+            && match keyspace.mode {
+                Mode::Strong => self.serves_strong(partition, assignment, missing),
+                Mode::Eventual => self.serves_eventual(keyspace, assignment, missing),
+            }
     }
 
     fn serves_strong(

@@ -1,13 +1,17 @@
 //! Changes of keyspaces that are committed without a seal, and that replicas may have missed.
 //!
 //! Such a change records its replicas in the metadata. The record is removed once the change has
-//! passed its [second barrier](crate::Barrier::after_commit), or all of them have reported it.
+//! passed its [second barrier](crate::Barrier::after_commit), or the reconciler has seen
+//! enough of them report it.
 //!
 //! **Invariant:** while a record has replicas left, no command uses the name or the database
 //! number under which they may still serve the keyspace.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use kvorum_core::format::FEED_LEVEL;
-use kvorum_core::{Error, KeyspaceId, NodeId, Outcome};
+use kvorum_core::{Error, KeyspaceId, Mono, NodeId, Outcome};
 
 use crate::command::Command;
 use crate::draft::{Draft, refuse};
@@ -15,8 +19,10 @@ use crate::metadata::{Metadata, NodeState};
 use crate::view::ClusterView;
 
 /// The name of a record in [`Metadata::settings`], before `VERSION.KEYSPACE`. Its value is
-/// `NAME DATABASE NODE,NODE`, with `-` for no database number.
+/// `NAME DATABASE NODE,NODE TOLERATED`, with `-` for no database number.
 const PREFIX: &str = "unconfirmed.";
+/// How long the reconciler waits for the leases of a minority to expire. They are far shorter.
+const LEASES_EXPIRED_AFTER: Duration = Duration::from_secs(5);
 
 /// The record of an unconfirmed change.
 #[derive(Debug)]
@@ -29,13 +35,15 @@ pub(crate) struct Unconfirmed {
     /// The database number that it lost.
     pub(crate) database: Option<u16>,
     pub(crate) replicas: Vec<NodeId>,
+    /// So many of them can serve nothing by themselves, whichever they are.
+    pub(crate) tolerated: usize,
 }
 
 impl Unconfirmed {
     pub(crate) fn store(&self, metadata: &mut Metadata) {
         let database = self.database.map_or("-".to_owned(), |number| number.to_string());
         let replicas: Vec<_> = self.replicas.iter().map(NodeId::to_string).collect();
-        let value = format!("{} {database} {}", self.name, replicas.join(","));
+        let value = format!("{} {database} {} {}", self.name, replicas.join(","), self.tolerated);
         metadata.settings.insert(setting(self.version, self.keyspace), value);
     }
 
@@ -49,6 +57,7 @@ impl Unconfirmed {
             name: fields.next()?.to_owned(),
             database: fields.next()?.parse().ok(),
             replicas: fields.next()?.split(',').map(node).collect::<Option<_>>()?,
+            tolerated: fields.next()?.parse().ok()?,
         })
     }
 
@@ -61,8 +70,12 @@ impl Unconfirmed {
             Command::CreateKeyspace(name, spec) | Command::AlterKeyspace(name, spec) => {
                 uses(name, spec.database.flatten())
             }
-            Command::CreateDatabase(number) => self.database == Some(*number),
-            Command::DropKeyspace(name) => uses(name, None),
+            // Its keyspace is named `db5`, or `db5-2` if that is taken.
+            Command::CreateDatabase(number) => {
+                self.database == Some(*number)
+                    || self.name.split('-').next() == Some(&format!("db{number}"))
+            }
+            Command::DropKeyspace(name) | Command::Stage(name, _) => uses(name, None),
             Command::Publish(restore) => {
                 restore.keyspaces.iter().any(|one| uses(&one.name, one.database))
             }
@@ -80,13 +93,15 @@ impl Unconfirmed {
     }
 }
 
-/// Refuses a command that conflicts with an unconfirmed change, unless it accepts data loss.
+/// Refuses a command that conflicts with an unconfirmed change, unless it accepts data loss. Returns
+/// whether it has given up the wait for one.
 pub(crate) fn check(
     draft: &mut Draft,
     view: &ClusterView,
     command: &Command,
     accepts_data_loss: bool,
-) -> Outcome<()> {
+) -> Outcome<bool> {
+    let mut is_waived = false;
     for change in changes(&draft.metadata, view) {
         if change.replicas.is_empty() || !change.conflicts_with(command) {
             continue;
@@ -95,6 +110,12 @@ pub(crate) fn check(
         if accepts_data_loss {
             draft.note(format!("{risk}; writes that are acknowledged there will be lost"));
             remove(draft, change.version, change.keyspace);
+            is_waived = true;
+            continue;
+        }
+        // Only the last step of a restore says whether it accepts data loss.
+        if matches!(command, Command::Stage(..)) {
+            draft.note(format!("{risk}; the restore cannot finish while that lasts"));
             continue;
         }
         let reason = format!("{risk}; reconnect those nodes, or stop and remove them");
@@ -113,7 +134,7 @@ pub(crate) fn check(
             Error::NotServing(reason.into())
         });
     }
-    Ok(())
+    Ok(is_waived)
 }
 
 /// Checks that every member can read a record. Any release of [`FEED_LEVEL`] reads settings at every
@@ -144,11 +165,25 @@ pub(crate) fn note_removal(draft: &mut Draft, view: &ClusterView, node: NodeId) 
     }
 }
 
-/// Removes the records that have no replica left.
-pub(crate) fn remove_confirmed(draft: &mut Draft, view: &ClusterView) {
-    for change in changes(&draft.metadata, view) {
-        if change.replicas.is_empty() {
-            remove(draft, change.version, change.keyspace);
+/// Since when the metadata leader has seen a quorum confirm each change.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations {
+    since: BTreeMap<(u64, KeyspaceId), Mono>,
+}
+
+impl Confirmations {
+    /// Removes the records whose remaining replicas can serve nothing any more.
+    pub(crate) fn remove_confirmed(&mut self, draft: &mut Draft, view: &ClusterView, now: Mono) {
+        let earlier = std::mem::take(&mut self.since);
+        for change in changes(&draft.metadata, view) {
+            if change.replicas.len() > change.tolerated {
+                continue;
+            }
+            let key = (change.version, change.keyspace);
+            let since = *self.since.entry(key).or_insert(*earlier.get(&key).unwrap_or(&now));
+            if change.replicas.is_empty() || now.since(since) >= LEASES_EXPIRED_AFTER {
+                remove(draft, change.version, change.keyspace);
+            }
         }
     }
 }

@@ -178,7 +178,10 @@ fn unsealed_change_needs_confirmation_after_commit() {
 /// Commits a change of `k`, which has database 2, as the only one that nodes 2 and 3 miss.
 fn unconfirmed(level: u16, command: &Command) -> (Cluster, Barrier) {
     let numbered = KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) };
-    let mut cluster = cluster(level, &[""; 3], numbered);
+    commit_unconfirmed(cluster(level, &[""; 3], numbered), command)
+}
+
+fn commit_unconfirmed(mut cluster: Cluster, command: &Command) -> (Cluster, Barrier) {
     let first = barrier(&cluster, command).unwrap().unwrap();
     cluster.metadata = Arc::new(first.announcement().unwrap());
     let second = first.after_commit(&cluster.metadata, &cluster.view()).unwrap();
@@ -230,8 +233,7 @@ fn unconfirmed_alter_blocks_its_repeat_and_a_drop() {
     let renumbering = KeyspaceSpec { database: Some(None), ..KeyspaceSpec::default() };
     let renumbering = Command::AlterKeyspace("k".into(), renumbering);
     let (mut cluster, second) = unconfirmed(SEALING_LEVEL, &renumbering);
-    cluster.down = [3].into();
-    cluster.wait(5);
+    cluster.wait(20);
     for command in [&renumbering, &removal()] {
         assert_eq!(outcome(&cluster, command), Err(Executed::No), "{command:?}");
     }
@@ -240,13 +242,42 @@ fn unconfirmed_alter_blocks_its_repeat_and_a_drop() {
 }
 
 #[test]
-fn removing_unconfirmed_replica_warns_and_frees_name() {
+fn majority_confirms_change_once_leases_have_expired() {
     let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    cluster.down = [3].into();
+    cluster.wait(2);
+    assert_eq!(outcome(&cluster, &creation("k", None)), Err(Executed::No));
+    cluster.wait(5);
+    assert_eq!(outcome(&cluster, &creation("k", None)), Ok(()));
+}
+
+#[test]
+fn forced_drop_ends_wait_for_unconfirmed_drop() {
+    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    cluster.run(&Command::AcceptDataLoss(Box::new(removal())));
+    assert_eq!(outcome(&cluster, &creation("k", None)), Ok(()));
+}
+
+#[test]
+fn new_database_avoids_name_of_unconfirmed_drop() {
+    let mut cluster = cluster(SEALING_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
+    cluster.create("db5", spec(Mode::Strong, 3, 1));
+    cluster.settle();
+    let (cluster, _) = commit_unconfirmed(cluster, &Command::DropKeyspace("db5".into()));
+    assert_eq!(outcome(&cluster, &Command::CreateDatabase(5)), Err(Executed::No));
+    assert_eq!(outcome(&cluster, &Command::CreateDatabase(6)), Ok(()));
+}
+
+#[test]
+fn removing_unconfirmed_replica_warns_and_frees_name() {
+    let one = KeyspaceSpec { write: Some(Consistency::One), ..spec(Mode::Eventual, 3, 1) };
+    let (mut cluster, _) =
+        commit_unconfirmed(cluster(SEALING_LEVEL - 1, &[""; 3], one), &removal());
     cluster.down = [3].into();
     let info = NodeInfo { feature_levels: (1, SEALING_LEVEL), ..info(4) };
     cluster.run(&Command::Join(None, info.clone()));
     cluster.nodes.insert(4, NodeReport { info, ..NodeReport::default() });
-    cluster.wait(1);
+    cluster.wait(20);
     assert_eq!(outcome(&cluster, &creation("k", None)), Err(Executed::No));
     let notes = cluster.run(&Command::Remove(id(3))).notes;
     assert!(notes.iter().any(|note| note.contains("did not confirm")), "{notes:?}");
