@@ -97,7 +97,7 @@ async fn advance(
     let expanded = provision::expand_volumes(objects, manifests, state).await;
     let scheduled = backup::provision(objects, manifests, state).await;
     let dropped = match client {
-        Some(client) => drops::execute(objects, client).await,
+        Some(client) => drops::execute(objects, client, |_| true).await,
         None => Ok(()),
     };
     let progress = async {

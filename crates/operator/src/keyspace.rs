@@ -59,7 +59,7 @@ async fn converge(
     let client = connect(objects).await?;
     let cluster = client.cluster_status(true).await?;
     // A resource that was created again must not adopt a keyspace that is about to be dropped.
-    drops::execute(objects, &client).await?;
+    drops::execute(objects, &client, |dropped| dropped == name).await?;
     let actual = client.keyspaces().await?.into_iter().find(|one| one.name == name);
     if let Some(change) = next_change(&name, &resource.spec, actual.as_ref())? {
         let notes = client.apply(&change).await?.notes;
@@ -68,6 +68,11 @@ async fn converge(
         } else {
             notes.join("; ")
         }));
+    }
+    // An alter may have failed after its commit. A dry run is refused for as long as the replicas
+    // have not confirmed it.
+    if !status.conditions.holds(resource.metadata.generation, "Ready") {
+        client.plan(&Change::AlterKeyspace(name.clone(), settings(&resource.spec)?)).await?;
     }
     if let Some(actual) = actual {
         if status.id != Some(actual.id) {

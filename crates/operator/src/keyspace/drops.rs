@@ -40,14 +40,20 @@ pub(super) async fn record(
     deletion::write(objects, resource, metadata, fields).await
 }
 
-/// Carries out the drops that are due, each only for the keyspace that its resource has managed.
-pub async fn execute(objects: &Objects, client: &Client) -> Result<()> {
+/// Carries out the drops that are due, each only for the keyspace that its resource has managed. A
+/// drop that fails holds up no other. Its error is returned if `is_relevant` to the keyspace's name.
+pub async fn execute(
+    objects: &Objects,
+    client: &Client,
+    is_relevant: impl Fn(&str) -> bool,
+) -> Result<()> {
     let records = objects.list::<ConfigMap>(DROP).await?;
     if records.is_empty() {
         return Ok(());
     }
     let cluster = objects.api::<KvorumCluster>().get_opt(&objects.names.cluster).await?;
     let cluster = cluster.and_then(|cluster| cluster.uid());
+    let mut outcome = Ok(());
     for stored in records {
         let name = stored.name_any();
         let record = Record::new(stored);
@@ -56,12 +62,16 @@ pub async fn execute(objects: &Objects, client: &Client) -> Result<()> {
         }
         if record.field("cluster") == cluster.as_deref()
             && let Some(keyspace) = record.field("keyspace")
+            && let Err(error) = drop_managed(client, keyspace, record.field("id")).await
         {
-            drop_managed(client, keyspace, record.field("id")).await?;
+            if is_relevant(keyspace) {
+                outcome = Err(error);
+            }
+            continue;
         }
         objects.delete::<ConfigMap>(&name).await?;
     }
-    Ok(())
+    outcome
 }
 
 /// Drops a keyspace unless another one has taken its name.

@@ -39,6 +39,12 @@ impl Conditions {
         changed
     }
 
+    /// Whether a condition is true for this generation of its resource.
+    pub fn holds(&self, generation: Option<i64>, type_: &str) -> bool {
+        let mut current = self.0.iter().filter(|one| one.observed_generation == generation);
+        current.any(|one| one.type_ == type_ && one.status == "True")
+    }
+
     /// Removes a condition, if it is there.
     pub fn remove(&mut self, type_: &str) {
         self.0.retain(|condition| condition.type_ != type_);
