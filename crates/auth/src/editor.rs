@@ -19,6 +19,9 @@ use crate::tokens::{LEEWAY_S, now_s};
 use crate::user_revocation::{self, FOREVER_S, IMPLIED_S, Revoked};
 use crate::{Fault, Policy};
 
+/// The name of a role that `ACL SETUSER` makes, up to the name of its user.
+pub(crate) const ACL_ROLE_PREFIX: &str = "acl:";
+
 /// A users file, locked for editing.
 #[derive(Debug)]
 pub struct Editor {
@@ -222,7 +225,7 @@ impl Editor {
     /// # Errors
     /// [`EditError::Unknown`].
     pub fn remove_user(&mut self, name: &str) -> Result<(), EditError> {
-        let role = format!("acl:{name}");
+        let role = format!("{ACL_ROLE_PREFIX}{name}");
         let is_sole_holder = self.policy().is_ok_and(|policy| {
             let holders = policy.users().filter(|(_, user)| user.roles.contains(&role));
             holders.map(|(holder, _)| holder).eq([name])

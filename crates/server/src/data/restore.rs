@@ -28,8 +28,6 @@ const CLOCK_MARGIN_MS: u64 = 1000;
 const RETRY: Duration = Duration::from_millis(50);
 /// The most keyspaces in one call.
 const MAX_KEYSPACES: usize = 4096;
-/// How [`UsersRestore`] lists a role that `ACL SETUSER` has made, up to the name of its user.
-const ACL_ROLE: &str = "role acl:";
 
 /// The users of a backup.
 pub struct BackupUsers {
@@ -139,9 +137,8 @@ impl Restores<'_> {
                 users.replace,
                 caller.as_deref(),
             )?;
-            let mut restored = users.added.iter().chain(&users.reverted);
-            if let Some(role) = restored.find(|entry| entry.starts_with(ACL_ROLE)) {
-                check_acl_level(&format!("the backup's {role}"), before.feature_level)?;
+            if let Some(role) = &users.acl_role {
+                check_acl_level(&format!("the backup's role {role}"), before.feature_level)?;
             }
             let mut notes = users.notes();
             for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
