@@ -1,6 +1,6 @@
 //! The joining side of `--join`: obtains this node's id and the metadata from a member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kvorum_cluster::bootstrap::{Greeting, JoinRequest, JoinResponse, Membership};
@@ -74,12 +74,19 @@ pub(crate) async fn run(
         .is_some_and(|record| record.log_of(options.id) != Some(request.log_id));
     let ours = Announcement { body: Greeting::Join(Box::new(request)).encode(), ..ourselves };
     let mut obstacles = BTreeMap::new();
+    // The seeds that did not accept this node's credentials at the last attempt.
+    let mut rejecting = BTreeSet::new();
     loop {
         for (index, seed) in options.join.iter().enumerate() {
-            let outcome = match introduce(seed, ours.clone(), &guard, None).await {
+            let response = introduce(seed, ours.clone(), &guard, None).await;
+            let has_rejected_before = rejecting.remove(&index);
+            if !is_member && matches!(response, Err(CallError::Unauthenticated(_))) {
+                rejecting.insert(index);
+            }
+            let outcome = match response {
                 Ok(response) => read_response(response),
                 // A seed that dies in the handshake looks the same, but not twice in a row.
-                Err(CallError::Unauthenticated(why)) if obstacles.get(&index) == Some(&why) => {
+                Err(CallError::Unauthenticated(why)) if has_rejected_before => {
                     let advice =
                         "give this node the cluster_secret and certificates of the cluster";
                     Err(StartError::refused(format!("{why}; {advice}")))
@@ -123,7 +130,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Whether a seed answers a stranger although this node authenticates its peers. Such a seed breaks off
+/// Whether a seed answers an unauthenticated caller although this node authenticates its peers. Such a seed breaks off
 /// the handshake as one that is going down does.
 async fn lacks_authentication(seed: &PeerAddress, guard: &Guard) -> bool {
     // It travels in plaintext, so it tells nothing; an empty greeting changes nothing at its receiver.

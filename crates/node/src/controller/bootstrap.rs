@@ -6,12 +6,12 @@ mod calls;
 mod canvass;
 mod claims;
 mod displacement;
+mod foreign;
 mod gateway;
 mod greetings;
 mod joiner;
 mod origin;
 mod remedy;
-mod strangers;
 mod suspension;
 
 use std::collections::BTreeSet;
@@ -40,8 +40,8 @@ use crate::start_error::{self, StartError};
 use self::addresses::Addresses;
 use self::calls::Calls;
 use self::canvass::Canvass;
+use self::foreign::ForeignPeers;
 pub(crate) use self::greetings::Contact;
-use self::strangers::Strangers;
 use self::suspension::Suspension;
 
 const AWAITING_CALL: &str = "waiting for an existing cluster to call first (bootstrap_wait)";
@@ -58,7 +58,7 @@ pub(crate) struct Bootstrap {
     addresses: Addresses,
     /// The nodes whose last Hello showed no cluster secret in common with this one.
     other_secret: BTreeSet<NodeId>,
-    strangers: Strangers,
+    foreign_peers: ForeignPeers,
     calls: Calls,
     suspension: Suspension,
     canvass: Canvass,
@@ -133,7 +133,7 @@ impl Bootstrap {
             failure: None,
             addresses,
             other_secret: BTreeSet::new(),
-            strangers: Strangers::default(),
+            foreign_peers: ForeignPeers::default(),
             calls: Calls::new(!stored.is_member()),
             suspension: Suspension::new(knocks, is_secured),
             canvass: Canvass::default(),
@@ -504,9 +504,9 @@ impl Bootstrap {
                 let concerns_me = match refusal.kind {
                     RefusalKind::Removed => by_peer,
                     RefusalKind::Duplicate | RefusalKind::Busy | RefusalKind::OtherRelease => true,
-                    // A stranger may have taken over an address that is not configured.
+                    // Another cluster may have taken over an address that is not configured.
                     _ if !self.peers.contains(from) => self.is_gateway(),
-                    kind => !kind.is_fatal() || self.yields_to_stranger(from),
+                    kind => !kind.is_fatal() || self.yields_to_other_cluster(from),
                 };
                 if concerns_me {
                     self.refused(refusal.clone());
@@ -542,13 +542,13 @@ impl Bootstrap {
         self.failure = self.failure.take().or(failure);
     }
 
-    /// Notes a stranger at a listed address. True if this node is the one that is out of place.
-    fn yields_to_stranger(&mut self, at: &PeerAddress) -> bool {
+    /// Notes another cluster at a listed address. True if this node is the one that is out of place.
+    fn yields_to_other_cluster(&mut self, at: &PeerAddress) -> bool {
         let Some(core) = self.state.core() else { return true };
-        self.strangers.note(at);
+        self.foreign_peers.note(at);
         core.membership()
             .and(core.metadata())
-            .is_none_or(|own| self.strangers.prevent_majority(own))
+            .is_none_or(|own| self.foreign_peers.prevent_majority(own))
     }
 
     /// Takes note of what a node has said.

@@ -21,11 +21,11 @@ pub(super) fn for_directory(options: &Options, found: &Membership) -> Option<Rem
 pub(super) fn check_peers(peers: &[PeerAddress], metadata: &Metadata) -> Result<(), Refusal> {
     let is_member = |peer: &&PeerAddress| peer.id.is_none_or(|id| metadata.nodes.contains_key(&id));
     let advice = "add nodes with --join";
-    if let Some(stranger) = peers.iter().find(|peer| !is_member(peer)) {
+    if let Some(unknown) = peers.iter().find(|peer| !is_member(peer)) {
         let members: Vec<String> =
             peers.iter().filter(is_member).map(ToString::to_string).collect();
         let reason = format!(
-            "the list of peers has {stranger}, which is not a member of the cluster; {advice}"
+            "the list of peers has {unknown}, which is not a member of the cluster; {advice}"
         );
         return Err(Refusal::from(reason).with(Remedy::set(
             "list only members",

@@ -9,9 +9,9 @@ use crate::options::PeerAddress;
 
 /// A subset of the list of peers.
 #[derive(Debug, Default)]
-pub(super) struct Strangers(Vec<PeerAddress>);
+pub(super) struct ForeignPeers(Vec<PeerAddress>);
 
-impl Strangers {
+impl ForeignPeers {
     pub(super) fn note(&mut self, address: &PeerAddress) {
         if !self.0.contains(address) {
             self.0.push(address.clone());
