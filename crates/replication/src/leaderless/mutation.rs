@@ -2,6 +2,10 @@
 //!
 //! The code asks with [`mutated!`](kvorum_core::mutated).
 
+use std::collections::BTreeMap;
+
+use kvorum_core::mutated;
+
 use super::Options;
 use crate::OpId;
 
@@ -139,31 +143,20 @@ impl Mutation {
     ];
 }
 
-/// Ids of a write's earlier attempts, kept only for the mutation that counts stale responses.
+/// Ids of a write's earlier attempts. Empty except under the mutation that counts stale responses.
 #[derive(Debug, Default)]
 pub(super) struct DeadIds {
-    #[cfg(any(test, feature = "mutations"))]
-    successors: std::collections::BTreeMap<OpId, OpId>,
+    successors: BTreeMap<OpId, OpId>,
 }
 
 impl DeadIds {
-    #[cfg(any(test, feature = "mutations"))]
     pub(super) fn bury(&mut self, options: &Options, dead: OpId, successor: OpId) {
-        if options.mutation == Some(Mutation::CountLateAcks) {
+        if mutated!(options, Mutation::CountLateAcks) {
             self.successors.insert(dead, successor);
         }
     }
 
-    #[cfg(any(test, feature = "mutations"))]
     pub(super) fn resolve(&self, op: OpId) -> OpId {
         self.successors.get(&op).copied().unwrap_or(op)
-    }
-
-    #[cfg(not(any(test, feature = "mutations")))]
-    pub(super) const fn bury(&mut self, _: &Options, _: OpId, _: OpId) {}
-
-    #[cfg(not(any(test, feature = "mutations")))]
-    pub(super) const fn resolve(&self, op: OpId) -> OpId {
-        op
     }
 }
