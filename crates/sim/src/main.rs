@@ -36,10 +36,11 @@ struct Arguments {
     #[arg(long, default_value_t = 2)]
     jobs: usize,
     /// Leave out a rule of the product; the run then succeeds only if a violation is found.
-    #[arg(long, value_parser = Mutation::named, conflicts_with = "mutations")]
+    #[arg(long, value_parser = Mutation::named)]
     mutation: Option<Mutation>,
     /// Leave out one rule after the other, of those that whole clusters under faults can miss, and
-    /// say which properties were violated; succeeds if those were that must be.
+    /// say which properties were violated; succeeds if those were that must be. With --mutation,
+    /// only that one.
     #[arg(long)]
     mutations: bool,
     /// Play a scenario instead of random schedules.
@@ -86,7 +87,10 @@ fn prove(arguments: &mut Arguments) -> ExitCode {
         .iter()
         .copied()
         .map(|(scenario, mutation, expected)| (Some(scenario), (mutation, expected)));
-    for (scenario, (mutation, expected)) in scripted.chain(random) {
+    let only = arguments.mutation;
+    let proofs =
+        scripted.chain(random).filter(|(_, (one, _))| only.is_none_or(|only| only == *one));
+    for (scenario, (mutation, expected)) in proofs {
         (arguments.scenario, arguments.mutation) = (scenario, Some(mutation));
         let all = |totals: &Totals| expected.iter().all(|p| totals.violated.contains_key(p));
         let totals = run_all(arguments, Instant::now(), all);

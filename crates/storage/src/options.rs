@@ -149,7 +149,8 @@ impl Options {
 /// A rule that can be left out, to prove that the tests would notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// A frame counts as durable without a sync.
+    /// A frame counts as durable without a sync. Only the next one syncs it, so that a power cut
+    /// leaves a log that looks whole.
     SkipSync,
     /// A new segment's name is not synced before its first frame.
     SkipDirectorySync,

@@ -161,9 +161,7 @@ impl Start {
         frame::finish(&mut buffer, summary, Some(&opening), offset, &self.incarnation);
         let written = initialized.file.write_at(&buffer, u64::from(offset));
         written.map_err(OpenError::io("write the first frame of a segment"))?;
-        if !mutated!(self.options, Mutation::SkipSync) {
-            initialized.file.sync().map_err(OpenError::io("sync the first frame of a segment"))?;
-        }
+        initialized.file.sync().map_err(OpenError::io("sync the first frame of a segment"))?;
         let end = offset + u32::try_from(buffer.len()).unwrap_or(u32::MAX);
         let durable = Lsn(recovered.next.0 - 1);
         let end = self.prove(&initialized.file, end, durable)?;

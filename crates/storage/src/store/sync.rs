@@ -78,6 +78,9 @@ impl SyncJob {
                 (initialized.file.clone(), Some(initialized))
             }
         };
+        if self.skip_sync {
+            file.sync().map_err(failed("sync"))?;
+        }
         file.write_at(&self.buffer, u64::from(self.offset)).map_err(failed("write"))?;
         if !self.skip_sync {
             file.sync().map_err(failed("sync"))?;
