@@ -15,6 +15,7 @@ mod space;
 mod sync;
 mod transaction;
 mod turn;
+mod values;
 mod work;
 
 use std::collections::BTreeMap;

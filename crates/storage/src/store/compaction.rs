@@ -120,7 +120,7 @@ impl Store {
         }
         let leftovers = compaction.leftovers.as_mut()?;
         let (keyspace, slot, key) = leftovers.pop()?;
-        let is_unreadable = |entry: Entry| self.read(&entry, &key).is_none();
+        let is_unreadable = |entry: Entry| self.values().read(&entry, &key).is_none();
         if compaction.unread && self.index.get(keyspace, slot, &key).is_some_and(is_unreadable) {
             // Only its frame tells whether the record is lost: it may be salvaged, or intact.
             *compaction =
@@ -179,7 +179,7 @@ impl Store {
         if entry.address().segment != victim {
             return Progress::Skipped;
         }
-        let value = self.read(&entry, key);
+        let value = self.values().read(&entry, key);
         let mut record = RecordRef::put(
             keyspace,
             slot,

@@ -10,19 +10,15 @@ use kvorum_core::{
 };
 
 use super::Store;
-use crate::encryption::Blocks;
 use crate::error::Fatal;
 use crate::index::Entry;
 use crate::inventory::UNTRUSTED;
-use crate::log::record::{Layout, RecordRef};
-use crate::log::repair::repaired_frame;
-use crate::log::segment::{DATA, Segment};
-use crate::log::{self, Address, batch};
+use crate::log::record::RecordRef;
 use crate::options::Mutation;
 
 impl kvorum_core::Store for Store {
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
-        self.index.get(keyspace, slot, key).map(|entry| self.stored(&entry))
+        self.index.get(keyspace, slot, key).map(|entry| self.values().stored(&entry))
     }
 
     fn value(
@@ -33,7 +29,7 @@ impl kvorum_core::Store for Store {
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
         self.read_or_mark(&entry, keyspace, slot, key)
-            .map(|value| Some((self.stored(&entry), value)))
+            .map(|value| Some((self.values().stored(&entry), value)))
     }
 
     fn cached_value(
@@ -51,7 +47,7 @@ impl kvorum_core::Store for Store {
                 .read_or_mark(&entry, keyspace, slot, key)
                 .inspect(|value| self.cache.insert(address, value))?,
         };
-        Ok(Some((self.stored(&entry), value)))
+        Ok(Some((self.values().stored(&entry), value)))
     }
 
     fn prefetch(&self, keyspace: KeyspaceId, keys: &Lookups<'_>, want: Want) {
@@ -66,7 +62,7 @@ impl kvorum_core::Store for Store {
     }
 
     fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {
-        self.load(&self.index.get(KeyspaceId::RAFT, slot, key)?, key, true)
+        self.values().load(&self.index.get(KeyspaceId::RAFT, slot, key)?, key, true)
     }
 
     fn has_ambiguous_tail(&self) -> bool {
@@ -92,7 +88,7 @@ impl kvorum_core::Store for Store {
                 page.next = Some(Cursor { slot, key: Bytes::copy_from_slice(key) });
                 return ControlFlow::Break(());
             }
-            page.items.push(self.item(keyspace, slot, key, entry, want));
+            page.items.push(self.values().item(keyspace, slot, key, entry, want));
             ControlFlow::Continue(())
         });
         self.with_corrupt_marked(keyspace, page)
@@ -219,51 +215,6 @@ impl Store {
         }
     }
 
-    fn stored(&self, entry: &Entry) -> Stored {
-        let hidden = entry.copied() || mutated!(self.options, Mutation::RevealPending);
-        let pending = if hidden { None } else { self.tail.pending(entry.address()) };
-        Stored { header: entry.header(), pending, corrupt: entry.corrupt() }
-    }
-
-    fn item(
-        &self,
-        keyspace: KeyspaceId,
-        slot: Slot,
-        key: &[u8],
-        entry: &Entry,
-        want: Want,
-    ) -> (Record, Stored) {
-        let mut stored = self.stored(entry);
-        let value = match want {
-            Want::Header => Some(Bytes::new()),
-            Want::Value => self.read(entry, key),
-        };
-        stored.corrupt |= value.is_none();
-        let header = entry.header();
-        let record = Record {
-            keyspace,
-            slot,
-            key: Bytes::copy_from_slice(key),
-            version: header.version,
-            value_type: header.value_type,
-            tag: header.tag,
-            expire_ms: header.expire_ms,
-            value: if header.tombstone { None } else { Some(value.unwrap_or_default()) },
-        };
-        (record, stored)
-    }
-
-    /// The value of an entry; nothing if its bytes do not verify as exactly this record.
-    pub(super) fn read(&self, entry: &Entry, key: &[u8]) -> Option<Bytes> {
-        if entry.corrupt() {
-            return None;
-        }
-        if entry.tombstone() {
-            return Some(Bytes::new());
-        }
-        self.load(entry, key, false)
-    }
-
     /// Reads a value, and marks its entry as corrupt if that fails.
     fn read_or_mark(
         &mut self,
@@ -272,81 +223,10 @@ impl Store {
         slot: Slot,
         key: &[u8],
     ) -> Result<Bytes, ReadError> {
-        self.read(entry, key).ok_or_else(|| {
+        self.values().read(entry, key).ok_or_else(|| {
             self.mark_corrupt(keyspace, slot, key);
             ReadError::Corrupt(entry.header())
         })
-    }
-
-    fn load(&self, entry: &Entry, key: &[u8], salvage: bool) -> Option<Bytes> {
-        let address = entry.address();
-        let segment = self.segments.get(&address.segment).filter(|_| !entry.lost())?;
-        let stored = |address, len| self.fetch(segment, address, len, salvage);
-        self.decode(entry, key, segment, salvage, stored).or_else(|| {
-            let blocks = repaired_frame(segment, address.offset as usize)?;
-            self.decode(entry, key, segment, salvage, |Address { offset, .. }, len| {
-                Some(blocks.get(offset as usize..offset as usize + len).to_vec())
-            })
-        })
-    }
-
-    /// Verifies the record of an entry and returns its value. `fetch` reads bytes of its segment.
-    fn decode(
-        &self,
-        entry: &Entry,
-        key: &[u8],
-        segment: &Segment,
-        salvage: bool,
-        fetch: impl Fn(Address, usize) -> Option<Vec<u8>>,
-    ) -> Option<Bytes> {
-        let address = entry.address();
-        let mut bytes = fetch(address, entry.stored_len(key.len()))?;
-        if !mutated!(self.options, Mutation::TrustValues)
-            && !log::verify(&mut bytes, &segment.incarnation)
-        {
-            return None;
-        }
-        let bytes = Bytes::from(bytes);
-        let mut record = RecordRef::parse(&bytes)?;
-        if salvage && record.moved && record.value.iter().any(|byte| *byte != 0) {
-            // Not a placeholder: compaction has salvaged a staged record.
-            record.value_type = record.value_type.intact();
-        }
-        if record.key != key || record.header() != entry.header() {
-            return None;
-        }
-        if record.layout != Layout::Staged {
-            return Some(bytes.slice_ref(record.value));
-        }
-        let mut members = fetch(address.after(record.len()), record.members_len as usize)?;
-        batch::assemble(&record, &mut members, &segment.incarnation, salvage)
-    }
-
-    /// Bytes of the log. With `salvage`, blocks that do not decrypt read as zeros.
-    fn fetch(
-        &self,
-        segment: &Segment,
-        address: Address,
-        len: usize,
-        salvage: bool,
-    ) -> Option<Vec<u8>> {
-        if len == 0 {
-            return Some(Vec::new());
-        }
-        if let Some(bytes) = self.tail.in_memory(address) {
-            return Some(bytes.get(..len)?.to_vec());
-        }
-        let file = segment.file.as_ref().filter(|_| segment.holds(address.offset, len as u64))?;
-        if salvage {
-            let mut blocks = Blocks::default();
-            let offset = address.offset as usize;
-            let skip = offset.checked_sub(DATA)? % segment.incarnation.block();
-            file.read_blocks(&mut blocks, offset - skip, skip + len).ok()?;
-            return Some(blocks.bytes.split_off(skip));
-        }
-        let mut buffer = vec![0; len];
-        file.read_at(&mut buffer, address.offset.into()).ok()?;
-        Some(buffer)
     }
 
     pub(super) fn mark_corrupt(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) {

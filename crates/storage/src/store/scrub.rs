@@ -132,7 +132,7 @@ impl Store {
         let to = chunk.holes.last().map_or(0, |hole| hole.1);
         for (keyspace, slot, key) in self.keys_in(number, from, to) {
             let entry = self.index.get(keyspace, slot, &key);
-            if entry.is_some_and(|entry| self.read(&entry, &key).is_none()) {
+            if entry.is_some_and(|entry| self.values().read(&entry, &key).is_none()) {
                 self.mark_corrupt(keyspace, slot, &key);
             }
         }
