@@ -197,9 +197,12 @@ fn changes(metadata: &Metadata, view: &ClusterView) -> Vec<Unconfirmed> {
     let pending = |(setting, value): (&String, &String)| {
         let mut change = Unconfirmed::parse(setting, value)?;
         change.replicas.retain(|node| {
-            metadata.state(*node) != NodeState::Removed
-                && view.reports.get(node).is_none_or(|report| report.version < change.version)
+            view.reports.get(node).is_none_or(|report| report.version < change.version)
         });
+        // A removed node may still run, and form a quorum with those that are left.
+        let removed =
+            change.replicas.extract_if(.., |node| metadata.state(*node) == NodeState::Removed);
+        change.tolerated = change.tolerated.saturating_sub(removed.count());
         Some(change)
     };
     metadata.settings.iter().filter_map(pending).collect()
