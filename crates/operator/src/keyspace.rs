@@ -69,11 +69,6 @@ async fn converge(
             notes.join("; ")
         }));
     }
-    // An alter may have failed after its commit. A dry run is refused for as long as the replicas
-    // have not confirmed it.
-    if !status.conditions.holds(resource.metadata.generation, "Ready") {
-        client.plan(&Change::AlterKeyspace(name.clone(), settings(&resource.spec)?)).await?;
-    }
     if let Some(actual) = actual {
         if status.id != Some(actual.id) {
             drops::record(objects, resource, Some(actual.id)).await?;
@@ -82,6 +77,11 @@ async fn converge(
         status.mode = actual.mode;
         status.replication_factor = actual.replication_factor;
         status.partitions = actual.partitions;
+    }
+    // An alter may have failed after its commit. A dry run is refused for as long as the replicas
+    // have not confirmed it.
+    if !status.conditions.holds(resource.metadata.generation, "Ready") {
+        client.plan(&Change::AlterKeyspace(name.clone(), settings(&resource.spec)?)).await?;
     }
     Ok(cluster.unready_keyspaces.contains(&name).then(|| "waiting for leaders".to_owned()))
 }
