@@ -469,7 +469,7 @@ fn keys_stay_linearizable_under_random_faults() {
 }
 
 #[test]
-fn one_seed_takes_one_course() {
+fn same_seed_gives_same_history() {
     let course = |seed| {
         let mut run = Run::new(seed, None);
         run.run(100);
