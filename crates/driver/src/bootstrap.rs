@@ -49,6 +49,13 @@ pub struct Discovery {
     pub lists_non_member: bool,
 }
 
+/// Whether a Hello whose answer led to this refusal, or to none, has asked its member. One that is
+/// behind tells its watermark only at the next attempt.
+#[must_use]
+pub fn counts_as_asked(refusal: Option<&Refusal>) -> bool {
+    refusal.is_none_or(|refusal| refusal.kind != RefusalKind::Behind)
+}
+
 /// What a process does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -264,5 +271,87 @@ impl BootstrapState {
     /// The registration of a gateway.
     pub fn gateway_mut(&mut self) -> Option<&mut Gateway> {
         if let Stage::Gateway(gateway) = &mut self.stage { Some(gateway) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_cluster::placement::{BootstrapOptions, initial_layout};
+    use kvorum_core::format::FEATURE_LEVELS;
+    use kvorum_core::{Hlc, Lsn};
+
+    use super::*;
+
+    const WAIT_UNTIL: Mono = Mono(1_000_000);
+
+    fn blank() -> BootstrapState {
+        let candidate = Candidate {
+            cluster: "test".to_owned(),
+            node: NodeId::FIRST,
+            nonce: 1,
+            log_id: 1,
+            start: 1,
+            recovered: Lsn(0),
+            highest: Hlc(0),
+            corrupted: false,
+        };
+        BootstrapState::blank(candidate, WAIT_UNTIL)
+    }
+
+    fn found(state: &mut BootstrapState, now: Mono) {
+        let proposal = initial_layout(&[NodeId::FIRST], &BootstrapOptions::default()).unwrap();
+        state.found(&proposal, now).unwrap();
+    }
+
+    /// The only member of a cluster, which has restarted at time zero.
+    fn restarted() -> BootstrapState {
+        let mut state = blank();
+        found(&mut state, WAIT_UNTIL);
+        let mut core = state.core().unwrap().clone();
+        core.persisted();
+        state.restart(core, Mono(0));
+        state
+    }
+
+    fn step(state: &mut BootstrapState, now: Mono, discovery: Discovery) -> Step {
+        state.step(now, discovery, FEATURE_LEVELS, false)
+    }
+
+    #[test]
+    fn blank_node_founds_only_after_wait() {
+        let mut state = blank();
+        found(&mut state, Mono(WAIT_UNTIL.0 - 1));
+        assert!(state.is_learning());
+        found(&mut state, WAIT_UNTIL);
+        let next = step(&mut state, WAIT_UNTIL, Discovery::default());
+        assert_eq!(next, Step::Wait(Awaited::Membership));
+    }
+
+    #[test]
+    fn single_node_waits_for_calls_and_claims() {
+        let mut state = restarted();
+        let nothing = Discovery::default();
+        assert_eq!(step(&mut state, Mono(0), nothing), Step::Wait(Awaited::Call));
+        let claimed = Discovery { is_address_claimed: true, ..nothing };
+        assert_eq!(step(&mut state, WAIT_UNTIL, claimed), Step::Wait(Awaited::Claim));
+        assert_eq!(step(&mut state, WAIT_UNTIL, nothing), Step::Serve(Decision::Serve));
+    }
+
+    #[test]
+    fn canvass_delays_serving_until_its_timeout() {
+        let mut state = restarted();
+        let unasked = Discovery { has_unasked_member: true, ..Discovery::default() };
+        assert_eq!(step(&mut state, WAIT_UNTIL, unasked), Step::Wait(Awaited::Canvass));
+        let timeout = Mono(0) + CANVASS_TIMEOUT;
+        assert_eq!(step(&mut state, timeout, unasked), Step::Serve(Decision::Serve));
+    }
+
+    #[test]
+    fn wrong_peer_list_stops_only_starting_node() {
+        let mut state = restarted();
+        let wrong = Discovery { lists_non_member: true, ..Discovery::default() };
+        assert_eq!(step(&mut state, WAIT_UNTIL, wrong), Step::Stop(StopReason::ListsNonMember));
+        let serving = state.step(WAIT_UNTIL, wrong, FEATURE_LEVELS, true);
+        assert_eq!(serving, Step::Serve(Decision::Serve));
     }
 }

@@ -27,7 +27,7 @@ mod records;
 mod startup;
 
 pub use backlog::{Caller, QueuedRequest, ReceivedFrame, weight};
-pub use bootstrap::{Awaited, BootstrapState, Discovery, Step, StopReason};
+pub use bootstrap::{Awaited, BootstrapState, Discovery, Step, StopReason, counts_as_asked};
 pub use capacity::index_headroom;
 pub use config::{Config, Mutation};
 pub use driver::{Driver, Progress, Rebuild, SealedFrame, Synced};

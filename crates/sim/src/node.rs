@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_cluster::bootstrap::{Bootstrap, Hello, Refusal, RefusalKind};
+use kvorum_cluster::bootstrap::{Bootstrap, Hello, Refusal};
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now, Request};
 use kvorum_driver::{
     BootstrapState, Config, Discovery, Driver, QueuedRequest, ReceivedFrame, StartError, Step,
-    StopReason, Stored,
+    StopReason, Stored, counts_as_asked,
 };
 use kvorum_replication::Ticket;
 use kvorum_shard::{Broker, Class, In, Shard};
@@ -21,6 +21,9 @@ use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
 use crate::journal::Recorder;
 use crate::rng::Rng;
 use crate::stopwatch;
+
+/// Shorter than the server's, so that clients still find a cluster when they begin.
+const BOOTSTRAP_WAIT: Duration = Duration::from_millis(100);
 
 /// A maintenance task in flight.
 pub enum Maintenance {
@@ -59,6 +62,8 @@ pub struct Node {
     pub news: u64,
     /// A blank node meets no peer until it is admitted.
     bootstrap: BootstrapState,
+    /// The cluster of its list of peers; `None` if it is configured to join.
+    proposal: Option<Layout>,
     /// The nodes whose first Hello has been answered or has failed.
     asked: BTreeSet<NodeId>,
     /// The inputs of the next turn other than frames and requests.
@@ -89,10 +94,8 @@ impl Node {
         let store = &mut recorder.store;
         let stored = Stored::read(recovery, store);
         let candidate = stored.candidate("simulated".to_owned(), config.shard.me, nonce);
-        let mut bootstrap = stored.bootstrap(candidate, store, now.mono, Duration::ZERO)?;
-        if proposal.nodes().contains(&config.shard.me) {
-            bootstrap.found(proposal, now.mono)?;
-        }
+        let bootstrap = stored.bootstrap(candidate, store, now.mono, BOOTSTRAP_WAIT)?;
+        let proposal = proposal.nodes().contains(&config.shard.me).then(|| proposal.clone());
         Ok(Node {
             driver: Driver::new(config, recorder, Broker::default()),
             turn_due: false,
@@ -101,6 +104,7 @@ impl Node {
             maintenance: None,
             news: 0,
             bootstrap,
+            proposal,
             asked: BTreeSet::new(),
             inbox: Vec::new(),
             oldest: None,
@@ -134,7 +138,8 @@ impl Node {
 
     /// What the node asks to join with, until it is admitted.
     pub fn join_request(&self) -> Option<NodeInfo> {
-        self.bootstrap.is_learning().then(|| self.driver.config().info.clone())
+        let joins = self.proposal.is_none() && self.bootstrap.is_learning();
+        joins.then(|| self.driver.config().info.clone())
     }
 
     /// A member has answered the join request.
@@ -194,8 +199,7 @@ impl Node {
     pub fn receive(&mut self, hello: &Hello, now: Now) -> Result<(), Refusal> {
         self.driver.note_watermarks(&mut self.bootstrap);
         let met = self.bootstrap.core_mut().map_or(Ok(()), |core| core.receive(hello, now.mono));
-        // A member that is behind tells its watermark at the next attempt.
-        if !met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind) {
+        if counts_as_asked(met.as_ref().err()) {
             self.asked.insert(hello.node);
         }
         met
@@ -237,6 +241,9 @@ impl Node {
     /// # Errors
     /// The node is refused for good: no schedule of faults may lead to that.
     pub fn advance(&mut self, now: Now) -> Result<(), Refusal> {
+        if let Some(proposal) = &self.proposal {
+            self.bootstrap.found(proposal, now.mono)?;
+        }
         let me = self.bootstrap.candidate().node;
         let members = self.bootstrap.core().map(Bootstrap::nodes).unwrap_or_default();
         let has_unasked_member = members.iter().any(|id| *id != me && !self.asked.contains(id));

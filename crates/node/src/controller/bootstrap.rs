@@ -26,7 +26,9 @@ use kvorum_cluster::gateway::Registration;
 use kvorum_cluster::placement::{self, BootstrapOptions};
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
-use kvorum_driver::{Awaited, BootstrapState, Discovery, Progress, Step, StopReason, Stored};
+use kvorum_driver::{
+    Awaited, BootstrapState, Discovery, Progress, Step, StopReason, Stored, counts_as_asked,
+};
 use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
@@ -493,8 +495,7 @@ impl Bootstrap {
         let greeting = Greeting::decode(said.body.clone()).map_err(Refusal::from);
         let by_peer = matches!(greeting, Ok(Greeting::Refused(_)));
         let met = greeting.and_then(|greeting| self.meet(&greeting, now));
-        // A member that is behind tells its watermark at the next attempt.
-        if !met.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::Behind) {
+        if counts_as_asked(met.as_ref().err()) {
             self.canvass.note(from);
         }
         let met = match met {
