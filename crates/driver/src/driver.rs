@@ -20,7 +20,7 @@ use crate::backlog::{Backlog, Caller, Cost, Next, QueuedRequest, ReceivedFrame};
 use crate::bootstrap::{Awaited, BootstrapState, Discovery, Step};
 use crate::capacity::CapacityMeter;
 use crate::config::{Config, Mutation};
-use crate::group_commit::GroupCommit;
+use crate::group_commit::{GroupCommit, SyncTime};
 use crate::records::{Occasion, Records};
 
 /// By this uptime, the election guard for an ambiguous log tail has ended.
@@ -41,6 +41,7 @@ pub struct Driver<C, S = Store> {
     senders: Senders,
     outputs: Vec<Out>,
     commit: GroupCommit,
+    sync_time: SyncTime,
     records: Records,
     capacity: CapacityMeter,
     /// The version of the metadata that the shard was last given.
@@ -103,6 +104,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         let log: &Store = store.borrow();
         Driver {
             commit: GroupCommit::new(log.durable()),
+            sync_time: SyncTime::default(),
             capacity: CapacityMeter::new(config.index_in_memory),
             config,
             store,
@@ -178,6 +180,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
             return 0;
         }
         self.report_capacity(now);
+        self.step(now, In::SyncTime(self.sync_time.average()));
         let slots = self.store_mut().take_corrupt();
         let count = slots.len();
         if count > 0 {
@@ -346,9 +349,11 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         &mut self,
         state: &mut BootstrapState,
         done: SyncDone,
+        took: Duration,
         now: Mono,
     ) -> Result<Synced, Fatal> {
         self.commit.syncing = false;
+        self.sync_time.record(took);
         let before = self.durable();
         let durable = self.store_mut().complete(done)?;
         let membership_changed = state

@@ -1,9 +1,34 @@
 //! Decides when the log is synced: one sync at a time, shared by as much input as possible.
 
+use std::time::Duration;
+
 use kvorum_core::Lsn;
 
 /// How many consecutive turns may defer their sync because more input has arrived.
 const MAX_DEFERRALS: u32 = 2;
+
+/// A moving average of how long syncs take, which a single stall barely moves.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SyncTime(Duration);
+
+impl SyncTime {
+    /// A sync has this share in the average.
+    const WEIGHT: u32 = 16;
+    /// A sync counts as at most this much longer than twice the average.
+    const OUTLIER: Duration = Duration::from_millis(2);
+
+    /// Adds a sync.
+    pub fn record(&mut self, took: Duration) {
+        let sample = took.min(2 * self.0 + SyncTime::OUTLIER);
+        self.0 = (self.0 * (SyncTime::WEIGHT - 1) + sample) / SyncTime::WEIGHT;
+    }
+
+    /// The average.
+    #[must_use]
+    pub const fn average(self) -> Duration {
+        self.0
+    }
+}
 
 /// The schedule of a log's syncs.
 #[derive(Debug)]

@@ -31,5 +31,6 @@ pub use bootstrap::{Awaited, BootstrapState, Discovery, Step, StopReason, counts
 pub use capacity::index_headroom;
 pub use config::{Config, Mutation};
 pub use driver::{Driver, Progress, Rebuild, SealedFrame, Synced};
+pub use group_commit::SyncTime;
 pub use records::Occasion;
 pub use startup::{StartError, Stored};

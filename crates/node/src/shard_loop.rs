@@ -381,7 +381,7 @@ impl ShardLoop {
     fn synced(&mut self, SyncDone { done, took }: SyncDone) -> Result<(), Fatal> {
         let now = self.clock.now();
         let synced =
-            self.driver.complete_sync(self.controller.bootstrap().state(), done, now.mono)?;
+            self.driver.complete_sync(self.controller.bootstrap().state(), done, took, now.mono)?;
         self.metrics.sync.record(seconds(took));
         self.metrics.sync_records.record(synced.records as f64);
         self.recorder.borrow_mut().times().synced(took);

@@ -1,5 +1,7 @@
 //! The interface that every replication mode implements.
 
+use std::time::Duration;
+
 use std::collections::VecDeque;
 
 use kvorum_core::layout::ReplicaProgress;
@@ -157,6 +159,8 @@ pub struct Context<'a> {
     pub clock_synchronized: bool,
     /// Whether this node should lead.
     pub leader_preference: LeaderPreference,
+    /// How long a sync of the node's log takes on average.
+    pub sync_time: Duration,
     /// The node's hybrid clock.
     pub clock: &'a mut HybridClock,
     /// The node's store.

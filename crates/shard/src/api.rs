@@ -177,6 +177,8 @@ pub enum In {
     /// Whether this node's disk is too slow for a leader. While it is, other replicas lead strong
     /// partitions where they can.
     SlowDisk(bool),
+    /// How long a sync of this node's log takes on average.
+    SyncTime(Duration),
     /// This node is about to stop: it hands over the strong partitions it leads, and goes on
     /// answering. How many are left tells [`Shard::to_hand_over`](crate::Shard::to_hand_over).
     Leave,

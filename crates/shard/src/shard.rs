@@ -15,6 +15,7 @@ mod routing;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kvorum_control::Metadata;
 use kvorum_core::{
@@ -55,6 +56,7 @@ pub struct Shard {
     time: ClusterClock,
     contacts: Contacts,
     slow_disk: bool,
+    sync_time: Duration,
     leaving: bool,
     /// A group reached its own bound in the last turn.
     has_group_cut_turn: bool,
@@ -135,6 +137,7 @@ impl Shard {
             time,
             contacts: Contacts::default(),
             slow_disk: false,
+            sync_time: Duration::ZERO,
             leaving: false,
             has_group_cut_turn: false,
             groups,
@@ -218,6 +221,7 @@ impl Shard {
                 self.groups.open(&self.options, &layout);
             }
             In::SlowDisk(slow) => self.slow_disk = slow,
+            In::SyncTime(average) => self.sync_time = average,
             In::Leave => self.leaving = true,
             In::CompareNow(nodes) => self.rounds.hasten(&nodes, now.mono),
             In::Corrupt(slots) => self.repair(&slots, turn),

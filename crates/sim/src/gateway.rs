@@ -92,7 +92,7 @@ impl Gateway {
                 driver.store_mut().work_done(work.run());
             }
             if let Some(frame) = driver.seal(bootstrap, false, now.mono) {
-                driver.complete_sync(bootstrap, frame.job.run(), now.mono)?;
+                driver.complete_sync(bootstrap, frame.job.run(), Duration::ZERO, now.mono)?;
                 driver.step(now, In::Durable(driver.durable()));
             } else if !driver.has_work() {
                 return Ok(outputs);

@@ -56,6 +56,8 @@ pub struct Node {
     pub deadline: Option<Mono>,
     /// The log write in flight.
     pub job: Option<SyncJob>,
+    /// When it began.
+    pub(crate) job_began: Mono,
     /// The background work in flight.
     pub maintenance: Option<Maintenance>,
     /// Counts what this node has to say that it has not said before.
@@ -101,6 +103,7 @@ impl Node {
             turn_due: false,
             deadline: None,
             job: None,
+            job_began: now.mono,
             maintenance: None,
             news: 0,
             bootstrap,
@@ -326,7 +329,8 @@ impl Node {
     /// The disk failed: the node must end.
     pub fn synced(&mut self, now: Now) -> Result<Option<Lsn>, Fatal> {
         let Some(job) = self.job.take() else { return Ok(None) };
-        let synced = self.driver.complete_sync(&mut self.bootstrap, job.run(), now.mono)?;
+        let took = now.mono.since(self.job_began);
+        let synced = self.driver.complete_sync(&mut self.bootstrap, job.run(), took, now.mono)?;
         self.news += u64::from(synced.membership_changed);
         let durable = self.driver.durable();
         self.push(In::Durable(durable), now.mono);

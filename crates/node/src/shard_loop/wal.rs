@@ -5,6 +5,7 @@ use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use kvorum_driver::SyncTime;
 use kvorum_storage::SyncJob;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -16,6 +17,10 @@ const INLINE_BYTES: usize = 1 << 20;
 /// It does the same with the [`PROBATION_SYNCS`] syncs that follow one slower than this.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 const PROBATION_SYNCS: u32 = 64;
+/// And with all syncs from this average on, since reads would wait for them.
+const SLOW_AVERAGE: Duration = Duration::from_micros(500);
+/// Syncs return to the shard thread below this average.
+const FAST_AVERAGE: Duration = Duration::from_micros(400);
 
 /// Runs WAL syncs, one at a time.
 #[derive(Debug)]
@@ -25,13 +30,22 @@ pub(super) struct Wal {
     prefers_inline: bool,
     /// The fast syncs still needed before the disk counts as fast again.
     probation: u32,
+    sync_time: SyncTime,
+    /// The average has reached [`SLOW_AVERAGE`], and has not been below [`FAST_AVERAGE`] since.
+    is_slow: bool,
 }
 
 impl Wal {
     pub(super) fn new(choice: WalSync, completions: UnboundedSender<Arrival>) -> io::Result<Wal> {
         let runner = Runner::new(choice, completions)?;
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        Ok(Wal { runner, prefers_inline: choice == WalSync::Auto && cores < 4, probation: 0 })
+        Ok(Wal {
+            runner,
+            prefers_inline: choice == WalSync::Auto && cores < 4,
+            probation: 0,
+            sync_time: SyncTime::default(),
+            is_slow: false,
+        })
     }
 
     /// Runs a job of about `bytes` inline and returns its result, or starts it on the WAL thread.
@@ -42,13 +56,16 @@ impl Wal {
     }
 
     const fn runs_inline(&self, bytes: usize) -> bool {
-        self.prefers_inline && bytes < INLINE_BYTES && self.probation == 0
+        self.prefers_inline && bytes < INLINE_BYTES && self.probation == 0 && !self.is_slow
     }
 
     /// The job has completed.
     pub(super) fn finished(&mut self, took: Duration) {
         self.probation =
             if took > SLOW_SYNC { PROBATION_SYNCS } else { self.probation.saturating_sub(1) };
+        self.sync_time.record(took);
+        let threshold = if self.is_slow { FAST_AVERAGE } else { SLOW_AVERAGE };
+        self.is_slow = self.sync_time.average() >= threshold;
     }
 }
 
@@ -132,5 +149,21 @@ mod tests {
             wal.finished(Duration::ZERO);
         }
         assert!(wal.runs_inline(100));
+    }
+
+    #[test]
+    fn auto_follows_average_sync_time() {
+        let (completions, _) = tokio::sync::mpsc::unbounded_channel();
+        let mut wal = Wal::new(WalSync::Auto, completions).unwrap();
+        wal.prefers_inline = true;
+        let mut inline_after = |syncs, micros| {
+            (0..syncs).for_each(|_| wal.finished(Duration::from_micros(micros)));
+            wal.runs_inline(100)
+        };
+        assert!(inline_after(200, 200));
+        assert!(inline_after(1, 50_000), "one outlier");
+        assert!(!inline_after(40, 1000));
+        assert!(!inline_after(200, 450), "between the thresholds");
+        assert!(inline_after(100, 200));
     }
 }

@@ -15,6 +15,15 @@ const MIN_WRITES: usize = 8;
 /// The most entries that skip the wait after it has timed out.
 const MAX_BACKOFF: u32 = 256;
 
+/// The longest window, however slow the disk is.
+const MAX_WINDOW: Duration = Duration::from_millis(50);
+
+/// How long writes may wait. An entry is in flight for at least a sync, and for up to two if it
+/// has just missed the start of one. A shorter window would end every wait early.
+pub(crate) fn window(least: Duration, sync_time: Duration) -> Duration {
+    least.max((2 * sync_time).min(MAX_WINDOW))
+}
+
 /// The group commit state of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct GroupCommit {
@@ -85,6 +94,12 @@ mod tests {
         group.proposed(Mono(2000), 30, WINDOW);
         group.answered(Mono(52_000), 30, 0, WINDOW);
         assert_eq!(group.waits_until(Mono(52_000), false, 1), Some(Mono(55_000)), "a slow disk");
+    }
+
+    #[test]
+    fn window_follows_slow_syncs() {
+        let windows = [0, 1, 5, 400].map(|ms| window(WINDOW, Duration::from_millis(ms)));
+        assert_eq!(windows.map(|window| window.as_millis()), [3, 3, 10, 50]);
     }
 
     #[test]

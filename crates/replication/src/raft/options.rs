@@ -118,7 +118,8 @@ pub struct Limits {
     pub entry_bytes: usize,
     /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
-    /// The longest wait of queued writes for an entry in flight, and again for its clients.
+    /// The longest wait of queued writes for an entry in flight, and again for its clients. Slow
+    /// syncs lengthen it.
     pub group_commit: Duration,
     /// Bytes of queued writes; further ones are refused.
     pub max_queued_bytes: usize,

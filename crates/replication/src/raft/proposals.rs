@@ -14,7 +14,7 @@ use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::evaluator::{Attempt, EntryContext, Evaluator};
-use crate::raft::group_commit::GroupCommit;
+use crate::raft::group_commit::{self, GroupCommit};
 use crate::raft::log::{LogKeys, Milestone, Position};
 use crate::raft::message::Shortage;
 use crate::raft::options::Options;
@@ -232,7 +232,8 @@ impl Proposals {
                 ctx.out.count(Event::Proposed);
                 self.proposed_bytes += entry.bytes;
                 self.proposed.push_back(entry);
-                self.group_commit.proposed(ctx.now.mono, queued, options.limits.group_commit);
+                let window = group_commit::window(options.limits.group_commit, ctx.sync_time);
+                self.group_commit.proposed(ctx.now.mono, queued, window);
             } else {
                 entry.fail(ctx.out);
                 if !drops {
@@ -415,7 +416,7 @@ impl Proposals {
         }
         if answered > 0 && self.proposed.is_empty() {
             let queued = self.queued.len();
-            let window = options.limits.group_commit;
+            let window = group_commit::window(options.limits.group_commit, ctx.sync_time);
             self.group_commit.answered(ctx.now.mono, answered, queued, window);
         }
         reads

@@ -95,6 +95,7 @@ impl Shard {
             clock_suspect,
             clock_synchronized: self.time.is_synchronized(),
             leader_preference,
+            sync_time: self.sync_time,
             clock: &mut self.clock,
             store: turn.store,
             peers: &PeerView {

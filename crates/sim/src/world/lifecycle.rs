@@ -214,7 +214,11 @@ impl World {
     }
 
     fn schedule_sync(&mut self, host: usize) {
+        let now = self.now;
         let Some(target) = self.host(host) else { return };
+        if let Some(node) = &mut target.node {
+            node.job_began = now;
+        }
         let incarnation = target.incarnation;
         let time = target.sync_time();
         self.after(time, Event::Synced { host, incarnation });

@@ -241,6 +241,7 @@ impl World {
         let now = Now { mono, wall_ms };
         let Node { clock, store, replica, pace, .. } = at;
         let mut ctx = Context {
+            sync_time: Duration::ZERO,
             now,
             me: node,
             system_ms: wall_ms,

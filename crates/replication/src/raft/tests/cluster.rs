@@ -404,6 +404,7 @@ impl Cluster {
                 continue;
             }
             let ctx = &mut Context {
+                sync_time: Duration::ZERO,
                 now,
                 me,
                 system_ms: now.wall_ms,

@@ -385,6 +385,7 @@ impl World {
             let least =
                 if clock_suspect { LeaderPreference::Reluctant } else { LeaderPreference::Willing };
             let mut context = Context {
+                sync_time: Duration::ZERO,
                 now,
                 me: id,
                 system_ms: wall_ms,
