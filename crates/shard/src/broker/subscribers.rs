@@ -13,6 +13,10 @@ use super::topics::{Databases, MAX_SUBSCRIPTIONS, Table, Topic, TopicKind};
 
 /// Bytes of messages that may wait for one subscriber: the hard limit of Redis.
 pub const MAX_MAILBOX: usize = 32 << 20;
+/// The last bytes of [`MAX_SUBSCRIPTIONS`], which one client must not take from all others.
+const RESERVE: usize = 4 << 20;
+/// They are for the clients whose subscriptions have at most this many bytes.
+const SMALL_CLIENT: usize = 256 << 10;
 /// An empty mailbox keeps memory for this many messages.
 const IDLE_CAPACITY: usize = 64;
 
@@ -60,6 +64,8 @@ pub(super) struct Subscribers {
 #[derive(Debug)]
 struct Client {
     topics: BTreeSet<Topic>,
+    /// The weight of `topics`.
+    topic_bytes: usize,
     mailbox: VecDeque<Delivery>,
     /// `None` after an overflow.
     bytes: Option<usize>,
@@ -75,6 +81,7 @@ impl Subscribers {
         self.opened += 1;
         let client = Client {
             topics: BTreeSet::new(),
+            topic_bytes: 0,
             mailbox: VecDeque::new(),
             bytes: Some(0),
             sources: BTreeSet::new(),
@@ -92,13 +99,18 @@ impl Subscribers {
 
     pub(super) fn has_room(&self, id: u64, topics: &[Topic]) -> bool {
         let new = topics.iter().filter(|topic| !self.has(id, topic));
-        self.bytes + new.map(Topic::weight).sum::<usize>() <= MAX_SUBSCRIPTIONS
+        let added: usize = new.map(Topic::weight).sum();
+        let own = self.clients.get(&id).map_or(0, |client| client.topic_bytes) + added;
+        let reserve = if own > SMALL_CLIENT { RESERVE } else { 0 };
+        added == 0 || self.bytes + added + reserve <= MAX_SUBSCRIPTIONS
     }
 
     /// Returns the topic's new number of subscribers, if it has changed.
     pub(super) fn add(&mut self, id: u64, topic: &Topic, now_ms: u64) -> Option<u32> {
         let topic = self.has_room(id, std::slice::from_ref(topic)).then(|| topic.detached())?;
-        self.clients.get_mut(&id)?.topics.insert(topic.clone()).then_some(())?;
+        let client = self.clients.get_mut(&id)?;
+        client.topics.insert(topic.clone()).then_some(())?;
+        client.topic_bytes += topic.weight();
         self.subscriptions += 1;
         self.bytes += topic.weight();
         let ids = self.table.of_mut(topic.kind).entry(topic.name).or_default();
@@ -108,7 +120,9 @@ impl Subscribers {
 
     /// Returns the topic's new number of subscribers, if it has changed.
     pub(super) fn remove(&mut self, id: u64, topic: &Topic) -> Option<u32> {
-        self.clients.get_mut(&id)?.topics.take(topic)?;
+        let client = self.clients.get_mut(&id)?;
+        client.topics.take(topic)?;
+        client.topic_bytes -= topic.weight();
         self.subscriptions -= 1;
         self.bytes -= topic.weight();
         let names = self.table.of_mut(topic.kind);

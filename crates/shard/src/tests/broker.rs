@@ -381,7 +381,16 @@ fn mailboxes_and_the_subscription_table_are_bounded() {
     assert_eq!((slow.backlog(), slow.next_message(), fast.backlog()), (None, None, Some(0)));
     let long = |number: usize| topic(TopicKind::Channel, &format!("{number:03840}"));
     let added = (0..).take_while(|number| fast.subscribe(&long(*number), 0)).count();
-    assert_eq!(added, MAX_SUBSCRIPTIONS / 4096 - 1);
+    assert_eq!(added, (MAX_SUBSCRIPTIONS - (4 << 20)) / 4096 - 1);
+    // The rest goes to other clients, a little to each.
+    let others: Vec<_> =
+        (0..20).map(|_| world.broker(1).subscriber(Waker::noop().clone())).collect();
+    let fill =
+        |other: &Subscriber| (0..).take_while(|number| other.subscribe(&long(*number), 0)).count();
+    let shares: Vec<_> = others.iter().map(fill).collect();
+    assert_eq!(shares.first(), Some(&64));
+    assert_eq!(added + shares.iter().sum::<usize>(), MAX_SUBSCRIPTIONS / 4096 - 1);
+    assert!(!slow.subscribe(&long(0), 0));
     drop(fast);
     assert!(slow.subscribe(&long(0), 0));
 }
