@@ -385,6 +385,7 @@ impl Config {
             former_secret: self.transport.former_secret.clone(),
             tls: None,
             max_connections: self.max_connections,
+            connection_budget: kvorum_node::ConnectionBudget::new(usize::MAX),
             max_connections_per_address: self.users.per_address(self.max_connections),
             client_buffer_bytes: usize::try_from(self.client_buffer_limit).unwrap_or(usize::MAX),
             advertised: Advertised {

@@ -93,7 +93,7 @@ impl Users {
     /// How many of so many connections of a port an address may have; 0 for no limit.
     pub fn per_address(&self, of: usize) -> usize {
         // Whoever takes them all would keep out everybody, those who ask whether the node lives included.
-        self.per_address.unwrap_or((of / 2).max(1))
+        self.per_address.unwrap_or((of * 3 / 4).max(1))
     }
 
     /// The origin whose pages may use the gateway of a3.store; `*` for all.
@@ -376,7 +376,7 @@ pub(crate) static SETTINGS: [Setting; 17] = [
         compat: &[],
         help: "The connection limit per address (or IPv6 /64) on each client port; 0 for none. \
                Clients behind a proxy share its address.",
-        default: "half of max_connections",
+        default: "three quarters of max_connections",
         switch: false,
         apply: |config, text| {
             parse::number(text, 0, 1_000_000).map(|limit| config.users.per_address = Some(limit))

@@ -87,6 +87,10 @@ impl NodeView for View {
         self.node.max_value()
     }
 
+    fn max_connections(&self) -> Option<usize> {
+        self.node.max_connections()
+    }
+
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         self.node.cluster()
     }

@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) metadata: watch::Sender<Option<Arc<Metadata>>>,
     pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
+    /// The connection limit of each port.
+    pub(crate) max_connections: usize,
     pub(crate) peer_address: SocketAddr,
     pub(crate) master_key: Option<MasterKeySource>,
     /// The transport authentication method.
@@ -330,6 +332,10 @@ impl NodeView for Node {
 
     fn max_value(&self) -> usize {
         Node::max_value(self)
+    }
+
+    fn max_connections(&self) -> Option<usize> {
+        Some(self.shared.max_connections)
     }
 
     fn cluster(&self) -> Option<Arc<ClusterState>> {

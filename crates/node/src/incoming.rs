@@ -1,8 +1,8 @@
 //! Accepts connections up to a limit, and runs their handshakes.
 //!
 //! Every connection takes a file descriptor, and the node would have to exit if the store found
-//! none left. So each listener has a fixed number of permits, and refuses further connections at
-//! once.
+//! none left. So each listener has a limit, all share a [`ConnectionBudget`], and further
+//! connections are refused at once.
 //!
 //! Handshakes ([`Guard`]) run concurrently, with a timeout, while holding a permit: a slow one
 //! blocks no other connection.
@@ -44,6 +44,41 @@ const MAX_REFUSED_HEADER: usize = 16 << 10;
 /// How many such connections are open at once. Further ones are closed without the refusal.
 const MAX_REFUSALS: usize = 8;
 
+/// The file descriptors that all listeners of a process may use. Each has a reserve of its own, so
+/// that a flood at one port shuts out neither peers nor health checks.
+#[derive(Clone, Debug)]
+pub struct ConnectionBudget {
+    reserve: usize,
+    shared: Arc<Semaphore>,
+    per_listener: usize,
+}
+
+impl ConnectionBudget {
+    /// Redis, Redis Cluster, gRPC, HTTP, JSON and peers.
+    const LISTENERS: usize = 6;
+    /// A reserve is this fraction of the budget.
+    const RESERVE_FRACTION: usize = 16;
+
+    /// A budget of so many connections.
+    #[must_use]
+    pub fn new(total: usize) -> ConnectionBudget {
+        let total = total.min(Semaphore::MAX_PERMITS);
+        let reserve = total / ConnectionBudget::RESERVE_FRACTION;
+        let shared = total - ConnectionBudget::LISTENERS * reserve;
+        ConnectionBudget {
+            reserve,
+            shared: Arc::new(Semaphore::new(shared)),
+            per_listener: reserve + shared,
+        }
+    }
+
+    /// How many connections one listener can have while the others stay within their reserves.
+    #[must_use]
+    pub const fn per_listener(&self) -> usize {
+        self.per_listener
+    }
+}
+
 /// The connections of one listener.
 #[derive(Debug)]
 pub struct Incoming {
@@ -56,6 +91,8 @@ pub struct Incoming {
     refusals: JoinSet<()>,
     permits: Arc<Semaphore>,
     limit: usize,
+    /// Its reserve of descriptors, and then those of all listeners; empty without a budget.
+    descriptors: Vec<Arc<Semaphore>>,
     addresses: Arc<Addresses>,
     /// The last connection was refused: said once in the log, not for each.
     full: bool,
@@ -84,7 +121,7 @@ pub struct Connection {
 /// A permit for one connection of a listener, released on drop.
 #[derive(Debug)]
 pub struct Permit {
-    _permit: OwnedSemaphorePermit,
+    _permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
     open: Gauge,
     addresses: Arc<Addresses>,
     client: IpAddr,
@@ -146,6 +183,7 @@ impl Incoming {
             refusals: JoinSet::new(),
             permits: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
             limit,
+            descriptors: Vec::new(),
             addresses: Arc::default(),
             full: false,
             pause: None,
@@ -158,6 +196,13 @@ impl Incoming {
             refused: metrics::counter!("kvorum_connections_refused_total", "protocol" => name),
             unproved: metrics::counter!("kvorum_handshakes_failed_total", "protocol" => name),
         }
+    }
+
+    /// Draws its connections from a budget.
+    #[must_use]
+    pub fn within(self, budget: &ConnectionBudget) -> Incoming {
+        let reserve = Arc::new(Semaphore::new(budget.reserve));
+        Incoming { descriptors: vec![reserve, Arc::clone(&budget.shared)], ..self }
     }
 
     /// Lets each address have only so many of the connections; 0 for no such limit.
@@ -253,11 +298,15 @@ impl Incoming {
 
     /// Gives a connection its permit; `None` at the limit, or if the client has gone.
     fn admit(&mut self, stream: TcpStream, client: IpAddr) -> Option<Connection> {
-        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+        let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
+        let descriptor = self.descriptors.iter().find_map(acquire);
+        let has_descriptor = descriptor.is_some() || self.descriptors.is_empty();
+        let Some(permit) = acquire(&self.permits).filter(|_| has_descriptor) else {
             if !std::mem::replace(&mut self.full, true) {
                 let protocol = self.name;
-                let limit = self.limit;
-                tracing::warn!(protocol, "connections are refused: {limit} are open");
+                let open = self.limit.saturating_sub(self.permits.available_permits());
+                let cause = if has_descriptor { "max_connections" } else { "the open file limit" };
+                tracing::warn!(protocol, "connections are refused: {open} are open ({cause})");
             }
             self.refuse(stream);
             return None;
@@ -272,7 +321,8 @@ impl Incoming {
         self.open.increment(1.0);
         let open = self.open.clone();
         let addresses = Arc::clone(&self.addresses);
-        let permit = Permit { _permit: permit, open, addresses, client: network_of(client) };
+        let permit =
+            Permit { _permits: (permit, descriptor), open, addresses, client: network_of(client) };
         set.ok()?;
         let remote = Remote::new(stream.connect_info());
         Some(Connection { socket: Socket::Plain(stream), remote, permit })
@@ -458,6 +508,27 @@ mod tests {
         third.write_all(b"x").await.unwrap();
         assert_eq!(again.read_u8().await.unwrap(), b'x');
         assert_eq!(first.read(&mut [0]).await.unwrap(), 0, "the first connection is closed");
+    }
+
+    #[tokio::test]
+    async fn flooded_listener_leaves_others_their_reserve() {
+        let budget = ConnectionBudget::new(32);
+        let mut held = Vec::new();
+        // The first listener takes all that is shared.
+        for expected in [budget.per_listener(), 2] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let mut incoming = Incoming::new("test", listener, 100, b"").within(&budget);
+            let mut admitted = 0;
+            for _ in 0..32 {
+                let _client = TcpStream::connect(address).await.unwrap();
+                let (stream, from) = incoming.listener.accept().await.unwrap();
+                let connection = incoming.admit(stream, from.ip());
+                admitted += usize::from(connection.is_some());
+                held.push(connection);
+            }
+            assert_eq!(admitted, expected);
+        }
     }
 
     #[tokio::test]

@@ -61,7 +61,7 @@ pub use kvorum_cluster::placement::MAX_DEFAULT_PARTITIONS;
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
 pub use guard::{Guard, Proof, Remote};
-pub use incoming::{Connection, Incoming, Permit};
+pub use incoming::{Connection, ConnectionBudget, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
 pub use knock::Knocks;
 pub use kvorum_shard::{

@@ -14,6 +14,7 @@ use kvorum_storage::EngineKind;
 use kvorum_tls::NodeTls;
 
 use crate::cuts::Cuts;
+use crate::incoming::ConnectionBudget;
 use crate::keys::MasterKeySource;
 use crate::traces::Tracer;
 
@@ -115,7 +116,9 @@ pub struct Options {
     pub tls: Option<Arc<NodeTls>>,
     /// How many connections each listener keeps open.
     pub max_connections: usize,
-    /// How many of them each address may have at the listeners of protocols; 0 for no such limit.
+    /// The file descriptors that the connections of all listeners share.
+    pub connection_budget: ConnectionBudget,
+    /// How many connections each address may have at the listeners of protocols; 0 for no such limit.
     pub max_connections_per_address: usize,
     /// Memory for the unread replies and unexecuted commands of all client connections together.
     pub client_buffer_bytes: usize,

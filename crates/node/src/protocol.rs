@@ -180,6 +180,11 @@ pub trait NodeView {
     /// The longest value the node takes, in bytes.
     fn max_value(&self) -> usize;
 
+    /// The connection limit of each port, if there are ports.
+    fn max_connections(&self) -> Option<usize> {
+        None
+    }
+
     /// The metadata and the reports of the nodes; nothing before the node knows its cluster.
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         None

@@ -187,7 +187,8 @@ async fn prepare(
     let us = LocalNode::of(&options, process);
     let links =
         Rc::new(Links::new(us, guard.clone(), options.cuts.clone(), clock, Rc::clone(&inbox)));
-    let incoming = Incoming::new("peer", peer_listener, options.max_connections, b"");
+    let incoming = Incoming::new("peer", peer_listener, options.max_connections, b"")
+        .within(&options.connection_budget);
     spawn_local(peer::listen(incoming.guarded(&guard, ListenerKind::Peers), Rc::clone(&links)));
     let ourselves = announcement(&options, peer_address.port(), gossip_port);
     let driver = Driver::new(driver_config(&options, process, &bootstrap), store, broker);
@@ -247,6 +248,7 @@ fn share(
         metadata: watch::Sender::new(None),
         join_audit: OnceLock::new(),
         max_value: options.max_value,
+        max_connections: options.max_connections,
         peer_address,
         master_key: options.master_key.clone(),
         guard: Guard::of(options),
@@ -456,7 +458,8 @@ async fn bind_all(
         let listener = bind(protocol.name(), address).await?;
         let name = protocol.name();
         let refusal = protocol.refusal();
-        let incoming = Incoming::new(name, listener, options.max_connections, refusal);
+        let incoming = Incoming::new(name, listener, options.max_connections, refusal)
+            .within(&options.connection_budget);
         let incoming = incoming.per_address(options.max_connections_per_address);
         let incoming = incoming.guarded(node.guard(), ListenerKind::Redis);
         listeners.push((incoming.reporting(node.knocks()), protocol));

@@ -21,7 +21,7 @@ pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
 
 /// What `CONFIG GET` tells: the settings of redis-server that clients ask for, with the values
 /// that describe this server.
-fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 12] {
+fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 13] {
     let layout = call.calls.node().layout();
     let numbers = layout
         .iter()
@@ -33,6 +33,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 12] {
         ("appendonly", "yes".to_owned()),
         ("cluster-enabled", if call.server.cluster { "yes" } else { "no" }.to_owned()),
         ("databases", databases.to_string()),
+        ("maxclients", call.calls.node().max_connections().unwrap_or_default().to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
         (NotifyFlags::SETTING, notifications::flags(call.calls.node()).to_string()),

@@ -38,6 +38,7 @@ struct Facts<'a> {
     status: &'a Status,
     server: &'a super::server::Server,
     broker: Option<&'a Broker>,
+    max_clients: usize,
     wall_ms: u64,
 }
 
@@ -46,7 +47,8 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
     let wall_ms = call.calls.now().wall_ms;
     let status = call.calls.node().status();
     let broker = call.calls.node().broker();
-    let facts = Facts { status: &status, server: call.server, broker, wall_ms };
+    let max_clients = call.calls.node().max_connections().unwrap_or_default();
+    let facts = Facts { status: &status, server: call.server, broker, max_clients, wall_ms };
     let wanted = call.args_from(1);
     let asked = |section: &Section| {
         let named = |word: &Arg| {
@@ -94,6 +96,7 @@ fn clients(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let clients = facts.server.clients.list();
     let blocked = clients.iter().filter(|entry| entry.activity().blocked).count();
     write!(out, "connected_clients:{}\r\n", clients.len())?;
+    write!(out, "maxclients:{}\r\n", facts.max_clients)?;
     write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\ntracking_clients:0\r\n")
 }
 

@@ -1,6 +1,6 @@
 //! The file descriptor limit, divided between connections and the store.
 
-use kvorum_node::{Refusal, Remedy};
+use kvorum_node::{ConnectionBudget, Refusal, Remedy};
 use rustix::process::{Resource, Rlimit, geteuid, getrlimit, setrlimit};
 
 /// With fewer files than this a node is of no use.
@@ -9,8 +9,6 @@ const FEWEST: u64 = 256;
 const PLENTY: u64 = 65_536;
 /// The soft limit that macOS always grants.
 const OPEN_MAX: u64 = 10_240;
-/// Redis protocol, gRPC, HTTP, streams between nodes.
-const LISTENERS: u64 = 4;
 
 /// The file descriptor limit is too low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,22 +26,29 @@ impl From<TooFewFiles> for Refusal {
     }
 }
 
-/// How many connections each listener may keep open: as many as `wanted`, or what three quarters
-/// of the files allow. The rest is for the store. First the process takes as many files as it is
-/// allowed to.
+/// Raises the open file limit as far as allowed, and gives connections three quarters of it. The rest
+/// is for the store. Also returns the limit of each listener, which is at most `wanted`.
 ///
 /// # Errors
 /// [`TooFewFiles`].
-pub fn connections_per_listener(wanted: usize) -> Result<usize, TooFewFiles> {
-    share(raised_limit(), wanted)
+pub fn connection_limits(wanted: usize) -> Result<(ConnectionBudget, usize), TooFewFiles> {
+    let files = raised_limit();
+    let budget = budget(files)?;
+    let limit = wanted.min(budget.per_listener());
+    if limit < wanted {
+        tracing::warn!(
+            "max_connections is lowered from {wanted} to {limit}, because the process may open only \
+             {files} files; raise the limit (ulimit -n, LimitNOFILE=)"
+        );
+    }
+    Ok((budget, limit))
 }
 
-fn share(files: u64, wanted: usize) -> Result<usize, TooFewFiles> {
+fn budget(files: u64) -> Result<ConnectionBudget, TooFewFiles> {
     if files < FEWEST {
         return Err(TooFewFiles(files));
     }
-    let most = files / 4 * 3 / LISTENERS;
-    Ok(wanted.min(usize::try_from(most).unwrap_or(usize::MAX)))
+    Ok(ConnectionBudget::new(usize::try_from(files / 4 * 3).unwrap_or(usize::MAX)))
 }
 
 /// Raises the limit of open files as far as the system allows, and returns it.
@@ -67,9 +72,10 @@ mod tests {
 
     #[test]
     fn connections_leave_quarter_of_descriptors_to_store() {
-        assert_eq!(share(1024, 10_000), Ok(192));
-        assert_eq!(share(1 << 20, 10_000), Ok(10_000));
-        assert_eq!(share(u64::MAX, 7), Ok(7));
-        assert_eq!(share(255, 1), Err(TooFewFiles(255)));
+        let per_listener = |files| budget(files).map(|budget| budget.per_listener());
+        assert_eq!(per_listener(1024), Ok(528));
+        assert_eq!(per_listener(20_000), Ok(10_315));
+        assert!(per_listener(u64::MAX).unwrap() > 1_000_000);
+        assert_eq!(per_listener(255), Err(TooFewFiles(255)));
     }
 }

@@ -165,7 +165,7 @@ impl Server {
         telemetry::start_logging(config);
         log_sources(config);
         let metrics = Metrics::of_process()?;
-        let limit = file_limit::connections_per_listener(config.max_connections())?;
+        let (budget, limit) = file_limit::connection_limits(config.max_connections())?;
         let config = &mut config.clone();
         let _port_locks = config.choose_ports();
         let bound = Bound::take(config).await.map_err(|error| busy(error, config))?;
@@ -176,6 +176,7 @@ impl Server {
         let per_address = config.users().per_address(limit);
         let options = Options {
             max_connections: limit,
+            connection_budget: budget.clone(),
             max_connections_per_address: per_address,
             tls: tls.clone(),
             tracer: tracer.clone(),
@@ -197,7 +198,8 @@ impl Server {
         let mut tasks = JoinSet::new();
         let stopped = told(stopping.clone());
         let incoming = |name, listener, refusal, listener_kind| {
-            let incoming = Incoming::new(name, listener, limit, refusal).per_address(per_address);
+            let incoming = Incoming::new(name, listener, limit, refusal).within(&budget);
+            let incoming = incoming.per_address(per_address);
             incoming.guarded(node.guard(), listener_kind).reporting(node.knocks())
         };
         let http_listener = incoming("http", bound.http, http::FULL, ListenerKind::Http)

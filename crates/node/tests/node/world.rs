@@ -107,6 +107,7 @@ impl World {
             former_secret: None,
             tls: None,
             max_connections: 100,
+            connection_budget: kvorum_node::ConnectionBudget::new(usize::MAX),
             max_connections_per_address: 0,
             client_buffer_bytes: 256 << 20,
             advertised: Advertised {

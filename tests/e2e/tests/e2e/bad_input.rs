@@ -252,13 +252,16 @@ fn large_declared_lengths_do_not_grow_memory() {
 
 #[test]
 fn connection_limit_reserves_file_descriptors_for_store() {
-    const FILES: u32 = 400;
+    const FILES: u32 = 300;
     const CONNECTIONS: usize = 120;
     let plan = Plan::nodes(1).with("max_value", "16KiB").with("segment_size", "256KiB");
     let mut cluster = plan.prepare();
     cluster.node_mut(1).limit_files(FILES);
     cluster.start_all();
     let mut client = cluster.node(1).resp();
+    assert!(cluster.node(1).log().contains("max_connections is lowered from 10000 to 155"));
+    let limit = ["maxclients", "155"].map(|word| Answer::Bulk(word.into()));
+    assert_eq!(client.say(&["CONFIG", "GET", "maxclients"]), Answer::Array(limit.into()));
     let mut open: Vec<TcpStream> = Vec::new();
     for (_, port) in cluster.node(1).ports().all() {
         for _ in 0..CONNECTIONS {
