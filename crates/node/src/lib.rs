@@ -76,6 +76,7 @@ pub use protocol::{
     CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol, Session,
 };
 pub use quarantine::QuarantinePage;
+pub use removal::is_removed;
 pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};
 pub use start_error::{Refusal, Remedy, StartError};
 pub use status::{KeyCount, Led, NodeStatus, PendingHints, Serving, Status};

@@ -24,6 +24,12 @@ pub(crate) fn mark_displaced(data_dir: &Path, reason: &str) {
     create(data_dir, DISPLACED, reason);
 }
 
+/// Whether the node of a data directory has learned that it was removed from its cluster.
+#[must_use]
+pub fn is_removed(data_dir: &Path) -> bool {
+    data_dir.join(REMOVED).exists()
+}
+
 /// Refuses a marked directory.
 pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
     let removed = data_dir.join(REMOVED);

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::command::Resize;
 use super::console::{Console, Controls};
+use super::members::node_dir;
 use super::plan::Plan;
 use super::process::{Channels, Event, NodePlan, RunState, supervise};
 use super::reporter::{Ready, Reporter};
@@ -191,7 +192,7 @@ impl Watcher<'_> {
                     self.reporter.added(local);
                 }
             }
-            Event::Died { node, death, tail, .. } if was_removed(death, &tail) => {
+            Event::Died { node, .. } if self.was_removed(node) => {
                 self.remove(node)?;
             }
             Event::Serving { node } => self.reporter.back(node, self.pid(node)),
@@ -225,7 +226,7 @@ impl Watcher<'_> {
                 Event::Serving { node } => {
                     waiting.remove(&node);
                 }
-                Event::Died { node, death, tail, .. } if was_removed(death, &tail) => {
+                Event::Died { node, .. } if self.was_removed(node) => {
                     waiting.remove(&node);
                     self.remove(node)?;
                 }
@@ -267,6 +268,11 @@ impl Watcher<'_> {
             .context("cannot write the cluster's description")
     }
 
+    /// Whether a node that has exited is no longer a member.
+    fn was_removed(&self, node: u32) -> bool {
+        kvorum_node::is_removed(&node_dir(&self.plan.cluster.data_dir, node))
+    }
+
     fn pid(&self, node: u32) -> Option<u32> {
         self.plan.cluster.nodes.iter().find(|local| local.id == node)?.pid
     }
@@ -278,12 +284,6 @@ async fn line(console: &mut Option<Console>) -> Option<String> {
         Some(console) => console.line().await,
         None => std::future::pending().await,
     }
-}
-
-/// Whether a node exited because it is no longer a member.
-fn was_removed(death: Termination, tail: &[String]) -> bool {
-    death == Termination::Exited(Exit::Refused.code().into())
-        && tail.iter().any(|line| line.contains("was removed from"))
 }
 
 /// What is told when the cluster cannot be started. A node that refused has said why in one
