@@ -17,10 +17,13 @@ const INLINE_BYTES: usize = 1 << 20;
 /// It does the same with the [`PROBATION_SYNCS`] syncs that follow one slower than this.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 const PROBATION_SYNCS: u32 = 64;
-/// And with all syncs from this average on, since reads would wait for them.
-const SLOW_AVERAGE: Duration = Duration::from_micros(500);
-/// Syncs return to the shard thread below this average.
-const FAST_AVERAGE: Duration = Duration::from_micros(400);
+/// Reads wait for an inline sync, so it also gives up on a disk that has done none of this many syncs ...
+const RECENT_SYNCS: u32 = 64;
+/// ... within this time. An average would not do: busy cores lengthen it, and the thread does not
+/// help against those.
+const FAST_SYNC: Duration = Duration::from_micros(500);
+/// From this average on, a few fast syncs no longer count.
+const SLOW_AVERAGE: Duration = Duration::from_millis(2);
 
 /// Runs WAL syncs, one at a time.
 #[derive(Debug)]
@@ -31,8 +34,8 @@ pub(super) struct Wal {
     /// The fast syncs still needed before the disk counts as fast again.
     probation: u32,
     sync_time: SyncTime,
-    /// The average has reached [`SLOW_AVERAGE`], and has not been below [`FAST_AVERAGE`] since.
-    is_slow: bool,
+    /// The syncs since the last one within [`FAST_SYNC`].
+    since_fast: u32,
 }
 
 impl Wal {
@@ -44,7 +47,7 @@ impl Wal {
             prefers_inline: choice == WalSync::Auto && cores < 4,
             probation: 0,
             sync_time: SyncTime::default(),
-            is_slow: false,
+            since_fast: 0,
         })
     }
 
@@ -55,8 +58,12 @@ impl Wal {
         Some(done)
     }
 
-    const fn runs_inline(&self, bytes: usize) -> bool {
-        self.prefers_inline && bytes < INLINE_BYTES && self.probation == 0 && !self.is_slow
+    fn runs_inline(&self, bytes: usize) -> bool {
+        self.prefers_inline && bytes < INLINE_BYTES && self.probation == 0 && !self.is_disk_slow()
+    }
+
+    fn is_disk_slow(&self) -> bool {
+        self.since_fast >= RECENT_SYNCS || self.sync_time.average() >= SLOW_AVERAGE
     }
 
     /// The job has completed.
@@ -64,8 +71,7 @@ impl Wal {
         self.probation =
             if took > SLOW_SYNC { PROBATION_SYNCS } else { self.probation.saturating_sub(1) };
         self.sync_time.record(took);
-        let threshold = if self.is_slow { FAST_AVERAGE } else { SLOW_AVERAGE };
-        self.is_slow = self.sync_time.average() >= threshold;
+        self.since_fast = if took <= FAST_SYNC { 0 } else { self.since_fast.saturating_add(1) };
     }
 }
 
@@ -152,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_follows_average_sync_time() {
+    fn auto_follows_measured_sync_time() {
         let (completions, _) = tokio::sync::mpsc::unbounded_channel();
         let mut wal = Wal::new(WalSync::Auto, completions).unwrap();
         wal.prefers_inline = true;
@@ -162,8 +168,10 @@ mod tests {
         };
         assert!(inline_after(200, 200));
         assert!(inline_after(1, 50_000), "one outlier");
-        assert!(!inline_after(40, 1000));
-        assert!(!inline_after(200, 450), "between the thresholds");
+        assert!(!inline_after(RECENT_SYNCS, 1000));
+        assert!(inline_after(1, 200), "the disk can be fast");
+        assert!(!inline_after(30, 4000));
+        assert!(!inline_after(1, 200), "it is slow on average");
         assert!(inline_after(100, 200));
     }
 }

@@ -251,6 +251,17 @@ fn large_declared_lengths_do_not_grow_memory() {
 }
 
 #[test]
+fn one_address_may_use_quarter_of_open_files() {
+    let mut cluster = Plan::nodes(1).prepare();
+    cluster.node_mut(1).limit_files(400);
+    cluster.start_all();
+    let mut clients: Vec<_> = (0..100).map(|_| cluster.node(1).resp()).collect();
+    for client in &mut clients {
+        assert_eq!(client.say(&["PING"]), Answer::Simple("PONG".to_owned()));
+    }
+}
+
+#[test]
 fn connection_limit_reserves_file_descriptors_for_store() {
     const FILES: u32 = 300;
     const CONNECTIONS: usize = 120;

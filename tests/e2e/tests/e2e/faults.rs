@@ -223,6 +223,28 @@ fn inject(cluster: &mut Cluster, what: &str) {
     cluster.node_mut(LEADER).start_with(&[&strace[..], &rules].concat());
 }
 
+#[test]
+fn slow_syncs_leave_the_shard_thread() {
+    if !has_strace() {
+        return eprintln!("skipped: this needs strace");
+    }
+    let mut cluster = Plan::nodes(1).prepare();
+    let strace = ["strace", "-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null"];
+    let rules = ["-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_exit=1000"];
+    cluster.node_mut(1).start_with(&[&strace[..], &rules].concat());
+    cluster.start_all();
+    let mut client = cluster.node(1).resp();
+    for _ in 0..200 {
+        assert!(client.say(&["SET", "k", "v"]).is_ok());
+    }
+    let threads = fs::read_dir(format!("/proc/{}/task", cluster.node(1).process().id())).unwrap();
+    let mut statuses =
+        threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok());
+    let wal = statuses.find(|status| status.contains("kvorum-wal")).unwrap();
+    let sleeps = wal.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+    assert!(sleeps.unwrap().trim().parse::<u32>().unwrap() >= 100, "{wal}");
+}
+
 fn has_strace() -> bool {
     std::process::Command::new("strace").arg("-V").output().is_ok()
 }
