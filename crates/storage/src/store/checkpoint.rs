@@ -181,9 +181,13 @@ impl Store {
         let checkpoints = &mut self.maintenance.checkpoints;
         // It is written as a whole: not before as much has changed as that is.
         let last = checkpoints.newest.map_or(0, |newest| newest.bytes);
+        // A routine checkpoint frees nothing, and the next step of compaction would wait for it while
+        // writes are refused. Compaction asks for one when it has run out of covered segments.
+        let yields = self.space.full && self.maintenance.compaction.is_some();
+        let least = if yields { u64::MAX } else { self.options.checkpoint_min_bytes.max(last) };
         let mut run = match checkpoints.run.take() {
             Some(run) => run,
-            None if checkpoints.begin(self.options.checkpoint_min_bytes.max(last), now) => {
+            None if checkpoints.begin(least, now) => {
                 checkpoints.next += 1;
                 let number = checkpoints.next - 1;
                 self.new_checkpoint(number)

@@ -99,7 +99,8 @@ impl Store {
         if self.maintenance.busy {
             return None;
         }
-        let task = self.next_task(now).or_else(|| self.hurry_compaction(now))?;
+        let was_compacting = self.maintenance.compaction.is_some();
+        let task = self.next_task(now).or_else(|| self.hurry_compaction(was_compacting, now))?;
         self.maintenance.busy = true;
         self.space.in_work = u64::from(matches!(task, Task::Spare { .. } | Task::Free { .. }));
         self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
@@ -110,8 +111,10 @@ impl Store {
 
     /// Takes the steps of compaction that need no background work: copying what a walk of the index has
     /// found, and choosing the next segment. A store that refuses writes may get a turn only per tick.
-    fn hurry_compaction(&mut self, now: Mono) -> Option<Task> {
-        if !self.space.full || self.maintenance.compaction.is_none() {
+    fn hurry_compaction(&mut self, was_compacting: bool, now: Mono) -> Option<Task> {
+        // A segment that has just been emptied is followed by the next one.
+        let is_compacting = was_compacting || self.maintenance.compaction.is_some();
+        if !self.space.full || !is_compacting {
             return None;
         }
         (0..2).find_map(|_| {

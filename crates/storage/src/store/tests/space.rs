@@ -592,3 +592,37 @@ fn nearly_dead_segments_are_freed_in_two_turns() {
     }
     assert_eq!(turns, 2);
 }
+
+#[test]
+fn routine_checkpoints_yield_to_compaction_when_full() {
+    let options = Options { checkpoint_min_bytes: 4096, ..small() };
+    let disk = SimDisk::new();
+    disk.set_capacity(Some(24 * u64::from(options.segment_bytes)));
+    let (mut store, _) = open(&disk, &options, 1);
+    let mut now = 0;
+    for _ in 0..500 {
+        turn(&mut store, &mut now).unwrap();
+    }
+    let mut keys = 0u64;
+    // The spares are ready. Every segment is half dead, and no more maintenance runs until the disk
+    // is full.
+    while put(&mut store, &(keys / 2).to_le_bytes(), keys + 1, Some(VALUE)).is_ok() {
+        keys += 1;
+        sync(&mut store);
+    }
+    let mut reads = 0;
+    let mut checkpoints = 0;
+    for _ in 0..1000 {
+        now += 20_000;
+        sync(&mut store);
+        let Some(work) = store.maintain(Mono(now)) else { continue };
+        let is_read = |task: &Task| matches!(task, Task::Read(Purpose::Compaction, _));
+        if store.stats().disk_full {
+            reads += usize::from(is_read(&work.task) || work.compaction.iter().any(is_read));
+            checkpoints += usize::from(matches!(work.task, Task::CheckpointEnd(_)));
+        }
+        store.work_done(work.run());
+    }
+    assert!(!store.stats().disk_full);
+    assert!(reads >= 3 && checkpoints == 1, "{checkpoints} checkpoints beside {reads} reads");
+}
