@@ -173,7 +173,7 @@ impl Barrier {
             let change = Unconfirmed {
                 version: self.version(),
                 keyspace: keyspace.id,
-                name: keyspace.name.clone(),
+                name: Some(keyspace.name.clone()),
                 database: keyspace.database.filter(|number| kept != Some(*number)),
                 replicas: replicas.into_iter().collect(),
                 tolerated: self.tolerated(keyspace.id),

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::format::FEED_LEVEL;
+use kvorum_core::format::{FEED_LEVEL, UNCONFIRMED};
 use kvorum_core::{Error, KeyspaceId, Mono, NodeId, Outcome};
 
 use crate::command::Command;
@@ -19,7 +19,7 @@ use crate::metadata::{Metadata, NodeState};
 use crate::view::ClusterView;
 
 /// The name of a record in [`Metadata::settings`], before `VERSION.KEYSPACE`. Its value is
-/// `NAME DATABASE NODE,NODE TOLERATED`, with `-` for no database number.
+/// `FORMAT NAME DATABASE NODE,NODE TOLERATED`, with `-` for no database number.
 const PREFIX: &str = "unconfirmed.";
 /// How long the reconciler waits for the leases of a minority to expire. They are far shorter.
 const LEASES_EXPIRED_AFTER: Duration = Duration::from_secs(5);
@@ -30,8 +30,8 @@ pub(crate) struct Unconfirmed {
     /// The metadata version that made the change.
     pub(crate) version: u64,
     pub(crate) keyspace: KeyspaceId,
-    /// The name of the keyspace before the change.
-    pub(crate) name: String,
+    /// The name of the keyspace before the change; `None` if the record is unreadable.
+    pub(crate) name: Option<String>,
     /// The database number that it lost.
     pub(crate) database: Option<u16>,
     pub(crate) replicas: Vec<NodeId>,
@@ -43,28 +43,61 @@ impl Unconfirmed {
     pub(crate) fn store(&self, metadata: &mut Metadata) {
         let database = self.database.map_or("-".to_owned(), |number| number.to_string());
         let replicas: Vec<_> = self.replicas.iter().map(NodeId::to_string).collect();
-        let value = format!("{} {database} {} {}", self.name, replicas.join(","), self.tolerated);
+        let name = self.name.as_deref().unwrap_or_default();
+        let format = UNCONFIRMED.current;
+        let value = format!("{format} {name} {database} {} {}", replicas.join(","), self.tolerated);
         metadata.settings.insert(setting(self.version, self.keyspace), value);
     }
 
-    fn parse(setting: &str, value: &str) -> Option<Unconfirmed> {
+    /// The record in a setting, if that is one.
+    fn load(metadata: &Metadata, setting: &str, value: &str) -> Option<Unconfirmed> {
         let (version, keyspace) = setting.strip_prefix(PREFIX)?.split_once('.')?;
+        let version = version.parse().ok()?;
+        let keyspace = KeyspaceId(keyspace.parse().ok()?);
+        // A record of another release may concern any name and any member.
+        Unconfirmed::parse(version, keyspace, value).or_else(|| {
+            let replicas = metadata.members().map(|(node, _)| node).collect();
+            Some(Unconfirmed {
+                version,
+                keyspace,
+                name: None,
+                database: None,
+                replicas,
+                tolerated: 0,
+            })
+        })
+    }
+
+    fn parse(version: u64, keyspace: KeyspaceId, value: &str) -> Option<Unconfirmed> {
         let mut fields = value.split(' ');
+        UNCONFIRMED.check(fields.next()?.parse().ok()?).ok()?;
         let node = |text: &str| NodeId::new(text.parse().ok()?);
         Some(Unconfirmed {
-            version: version.parse().ok()?,
-            keyspace: KeyspaceId(keyspace.parse().ok()?),
-            name: fields.next()?.to_owned(),
-            database: fields.next()?.parse().ok(),
+            version,
+            keyspace,
+            name: Some(fields.next()?.to_owned()),
+            database: match fields.next()? {
+                "-" => None,
+                number => Some(number.parse().ok()?),
+            },
             replicas: fields.next()?.split(',').map(node).collect::<Option<_>>()?,
             tolerated: fields.next()?.parse().ok()?,
         })
     }
 
+    /// The keyspace, as messages name it.
+    fn subject(&self) -> String {
+        match &self.name {
+            Some(name) => format!("keyspace {name}"),
+            None => format!("the keyspace with id {}", self.keyspace.0),
+        }
+    }
+
     /// Whether a command uses the name or the database number.
     fn conflicts_with(&self, command: &Command) -> bool {
         let uses = |name: &str, database: Option<u16>| {
-            name == self.name || (database.is_some() && database == self.database)
+            self.name.as_ref().is_none_or(|own| own == name)
+                || (database.is_some() && database == self.database)
         };
         match command {
             Command::CreateKeyspace(name, spec) | Command::AlterKeyspace(name, spec) => {
@@ -73,7 +106,10 @@ impl Unconfirmed {
             // Its keyspace is named `db5`, or `db5-2` if that is taken.
             Command::CreateDatabase(number) => {
                 self.database == Some(*number)
-                    || self.name.split('-').next() == Some(&format!("db{number}"))
+                    || self
+                        .name
+                        .as_ref()
+                        .is_none_or(|own| own.split('-').next() == Some(&format!("db{number}")))
             }
             Command::DropKeyspace(name) | Command::Stage(name, _) => uses(name, None),
             Command::Publish(restore) => {
@@ -86,9 +122,9 @@ impl Unconfirmed {
     fn risk(&self) -> String {
         let nodes: Vec<_> = self.replicas.iter().map(|node| format!("node {node}")).collect();
         format!(
-            "{} did not confirm the last change of keyspace {}, and may go on serving it as before",
+            "{} did not confirm the last change of {}, and may go on serving it as before",
             nodes.join(" and "),
-            self.name
+            self.subject()
         )
     }
 }
@@ -157,9 +193,9 @@ pub(crate) fn note_removal(draft: &mut Draft, view: &ClusterView, node: NodeId) 
     for change in changes(&draft.metadata, view) {
         if change.replicas.contains(&node) {
             draft.note(format!(
-                "node {node} did not confirm the last change of keyspace {}: make sure that it is \
+                "node {node} did not confirm the last change of {}: make sure that it is \
                  stopped, because it may still serve that keyspace as before",
-                change.name
+                change.subject()
             ));
         }
     }
@@ -195,7 +231,7 @@ pub(crate) fn remove(draft: &mut Draft, version: u64, keyspace: KeyspaceId) {
 /// The records, each with the replicas that are still members and have not reported its version.
 fn changes(metadata: &Metadata, view: &ClusterView) -> Vec<Unconfirmed> {
     let pending = |(setting, value): (&String, &String)| {
-        let mut change = Unconfirmed::parse(setting, value)?;
+        let mut change = Unconfirmed::load(metadata, setting, value)?;
         change.replicas.retain(|node| {
             view.reports.get(node).is_none_or(|report| report.version < change.version)
         });

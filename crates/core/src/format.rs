@@ -59,6 +59,9 @@ pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 
 pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 3 };
 /// Users, roles and revocations in the metadata. Replicated.
 pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
+/// The replicas that may have missed a change of a keyspace, in the metadata's settings. Older
+/// releases keep it and ignore it. Replicated.
+pub const UNCONFIRMED: Format = Format { name: "unconfirmed change", oldest: 1, current: 1 };
 /// The list of the replicas that have state in this store.
 pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
 /// The releases that have run on a data directory. Older releases ignore it.
@@ -137,7 +140,7 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 8] = [
+    const REPLICATED: [Format; 9] = [
         RAFT_ENTRY,
         RAFT_SESSIONS,
         RAFT_CLIENTS,
@@ -146,6 +149,7 @@ mod tests {
         COLLECTION,
         HISTORY,
         NOTIFICATIONS,
+        UNCONFIRMED,
     ];
     const LOCAL: [Format; 11] = [
         CHECKPOINT,
@@ -170,7 +174,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 2, 2, 1, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 2, 2, 1, 1, 1, 1]),
     ];
 
     #[test]

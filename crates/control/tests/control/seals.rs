@@ -229,6 +229,31 @@ fn unconfirmed_drop_blocks_its_name_and_number() {
 }
 
 #[test]
+fn unconfirmed_record_of_format_1_is_read() {
+    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    let stored = include_bytes!("../fixtures/unconfirmed-1.metadata");
+    cluster.metadata = Arc::new(Metadata::decode(stored.as_slice().into()).unwrap());
+    assert_eq!(outcome(&cluster, &creation("k", None)), Err(Executed::No));
+    assert_eq!(outcome(&cluster, &creation("j", Some(2))), Err(Executed::No));
+    assert_eq!(outcome(&cluster, &creation("j", Some(3))), Ok(()));
+}
+
+#[test]
+fn unreadable_record_blocks_every_name_until_confirmed() {
+    for value in ["2 k 2 1,2,3 1", "1 k two 1,2,3 1", ""] {
+        let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+        let settings = &mut Arc::make_mut(&mut cluster.metadata).settings;
+        *settings.values_mut().next().unwrap() = value.into();
+        cluster.down = [3].into();
+        cluster.wait(20);
+        assert_eq!(outcome(&cluster, &creation("j", None)), Err(Executed::No), "{value}");
+        cluster.down.clear();
+        cluster.wait(1);
+        assert!(cluster.metadata.settings.is_empty());
+    }
+}
+
+#[test]
 fn unconfirmed_alter_blocks_its_repeat_and_a_drop() {
     let renumbering = KeyspaceSpec { database: Some(None), ..KeyspaceSpec::default() };
     let renumbering = Command::AlterKeyspace("k".into(), renumbering);
