@@ -19,9 +19,12 @@ fn on_all_keyspaces(test: impl Fn(Keyspace) + Sync) {
 }
 
 /// Starts a cluster in which some nodes have a limit.
-fn start(keyspace: Keyspace, limited: &[u32], (name, limit): (&str, &str)) -> Cluster {
-    let mut cluster =
-        keyspace.plan().with("max_value", "100KiB").with("segment_size", "1MiB").prepare();
+fn start(keyspace: Keyspace, limited: &[u32], limit: (&str, &str)) -> Cluster {
+    start_plan(keyspace.plan(), limited, limit)
+}
+
+fn start_plan(plan: Plan, limited: &[u32], (name, limit): (&str, &str)) -> Cluster {
+    let mut cluster = plan.with("max_value", "100KiB").with("segment_size", "1MiB").prepare();
     for id in limited {
         cluster.node_mut(*id).set(name, limit);
     }
@@ -82,22 +85,36 @@ fn expiring_values_cycle_through_small_disk() {
     });
 }
 
+/// Overfills node 3, flushes, waits until a metric of it is below a bound, and then makes the
+/// cluster depend on that node.
+fn refill_without_leader(plan: Plan, (metric, bound): (&str, f64)) {
+    let mut cluster = start_plan(plan, &[3], DISK);
+    let mut client = cluster.node(2).resp();
+    store(&mut client, "old", 250, &[]);
+    flush(&mut client);
+    until("the followers are empty", || {
+        let two = cluster.node(2);
+        let three = cluster.node(3);
+        (two.metric("kvorum_keys") < 1.0 && three.metric(metric) < bound).then_some(())
+    });
+    cluster.node_mut(LEADER).kill();
+    store(&mut client, "new", 50, &[]);
+    assert!(cluster.node(3).metric("kvorum_disk_bytes") <= f64::from(20 << 20));
+}
+
 #[test]
 fn only_full_replica_serves_again_after_flush() {
     on_all_keyspaces(|keyspace| {
-        let mut cluster = start(keyspace, &[3], DISK);
-        let mut client = cluster.node(2).resp();
-        store(&mut client, "old", 250, &[]);
-        flush(&mut client);
-        until("the followers are empty", || {
-            let two = cluster.node(2);
-            let three = cluster.node(3);
-            (two.metric("kvorum_keys") < 1.0 && three.metric("kvorum_log_live_bytes") < 5e6)
-                .then_some(())
-        });
-        cluster.node_mut(LEADER).kill();
-        store(&mut client, "new", 50, &[]);
-        assert!(cluster.node(3).metric("kvorum_disk_bytes") <= f64::from(20 << 20));
+        // History counts as live, and a replica with room keeps that of flushed keys.
+        let plan = keyspace.plan().with("watch_history", "128KiB");
+        refill_without_leader(plan, ("kvorum_log_live_bytes", 5e6));
+    });
+}
+
+#[test]
+fn history_of_flushed_keys_yields_to_new_values() {
+    on_both_layouts(|layout| {
+        refill_without_leader(Keyspace::Strong(layout).plan(), ("kvorum_keys", 1.0));
     });
 }
 
