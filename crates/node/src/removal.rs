@@ -11,12 +11,15 @@ use crate::start_error::StartError;
 
 /// The node was removed from its cluster. The file is empty.
 const REMOVED: &str = "REMOVED";
+/// The node was blank and had the number of a removed one. The file is empty, and the next start
+/// deletes it, because the directory can serve under another number.
+const REMOVED_NUMBER: &str = "REMOVED-NUMBER";
 /// The node was at the address of a member of another cluster. The file has the reason.
 const DISPLACED: &str = "DISPLACED";
 
-/// Marks the directory of a removed node.
-pub(crate) fn mark(data_dir: &Path) {
-    create(data_dir, REMOVED, "");
+/// Marks the directory of a removed node. It is a member's if it has a membership record.
+pub(crate) fn mark(data_dir: &Path, is_member: bool) {
+    create(data_dir, if is_member { REMOVED } else { REMOVED_NUMBER }, "");
 }
 
 /// Marks the directory of a node that has served in the place of another cluster's member.
@@ -27,11 +30,13 @@ pub(crate) fn mark_displaced(data_dir: &Path, reason: &str) {
 /// Whether the node of a data directory has learned that it was removed from its cluster.
 #[must_use]
 pub fn is_removed(data_dir: &Path) -> bool {
-    data_dir.join(REMOVED).exists()
+    [REMOVED, REMOVED_NUMBER].iter().any(|name| data_dir.join(name).exists())
 }
 
 /// Refuses a marked directory.
 pub(crate) fn check(data_dir: &Path) -> Result<(), StartError> {
+    // Usually there is none.
+    let _ = fs::remove_file(data_dir.join(REMOVED_NUMBER));
     let removed = data_dir.join(REMOVED);
     if removed.exists() {
         return Err(StartError::refused(format!(

@@ -335,8 +335,8 @@ impl Bootstrap {
         match &progress.step {
             Step::Stop(StopReason::Refused(refusal)) => {
                 let is_member = self.state.core().is_some_and(|core| core.membership().is_some());
-                if refusal.kind == RefusalKind::Removed && is_member {
-                    removal::mark(&self.options.data_dir);
+                if refusal.kind == RefusalKind::Removed {
+                    removal::mark(&self.options.data_dir, is_member);
                 }
                 Err(StartError::refused(&refusal.reason))
             }

@@ -151,3 +151,22 @@ fn resized_cluster_restarts_from_its_directory() {
     assert_eq!([0, 1, 2].map(|at| DevNode::of(&ready["nodes"][at]).id), [2, 3, 4]);
     assert_eq!(command(&ready, "get k")["value"], "v");
 }
+
+#[test]
+fn wiped_and_removed_node_leaves_the_console() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags =
+        "--auto-ports --base-port-offset 11700 --console --no-showcase --nodes 4 --data-dir";
+    let flags: Vec<&str> = flags.split(' ').chain(directory.path().to_str()).collect();
+    let dev = Dev::start(&flags);
+    let ready = dev.event("ready");
+    dev.command("drain 4");
+    dev.event("drained");
+    dev.command("kill 4");
+    dev.event("died");
+    std::fs::remove_dir_all(directory.path().join("node4")).unwrap();
+    let endpoint = format!("--endpoint={}", ready["nodes"][0]["grpc"].as_str().unwrap());
+    assert_eq!(run("cluster", &["remove", "4", "--yes", "--timeout=30s", &endpoint]).0, 0);
+    dev.command("start 4");
+    assert_eq!(dev.event("removed")["node"], 4);
+}
