@@ -284,6 +284,11 @@ impl<'a> Db<'_, 'a> {
         Ok(page)
     }
 
+    /// See [`kvorum_core::Store::has_missed`].
+    pub(crate) fn has_missed(&self) -> bool {
+        self.evaluation.store.has_missed()
+    }
+
     pub(crate) fn meter(&mut self) -> &mut Meter {
         self.budget.meter(self.evaluation)
     }

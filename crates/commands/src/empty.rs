@@ -56,8 +56,8 @@ pub fn evaluate_empty(
     match answer {
         Ok(answer) => (overlay.weight() == 0).then_some(Ok(answer)),
         Err(CommandError::Refused(error)) => Some(Err(error)),
-        // Both need a value, which the transaction has written itself.
-        Err(CommandError::LogTimeBehind | CommandError::Corrupt(_)) => None,
+        // These need a value, which the transaction has written itself.
+        Err(CommandError::LogTimeBehind | CommandError::Corrupt(_) | CommandError::Cold) => None,
     }
 }
 

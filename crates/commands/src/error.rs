@@ -84,6 +84,9 @@ pub enum CommandError {
     /// It needs a value that is unreadable on this replica.
     #[error(transparent)]
     Corrupt(#[from] CorruptValue),
+    /// It needs a value that is only on disk, and [misses are deferred](kvorum_core::Store::defer_misses).
+    #[error("a value is not in memory")]
+    Cold,
     /// A read met a value that expires between log time and wall time.
     #[error("log time is behind")]
     LogTimeBehind,
@@ -96,7 +99,7 @@ impl From<CommandError> for Error {
     fn from(error: CommandError) -> Error {
         match error {
             CommandError::Corrupt(_) => Error::Corrupt { executed: Executed::No },
-            CommandError::LogTimeBehind => Error::NotLeader { leader: None },
+            CommandError::Cold | CommandError::LogTimeBehind => Error::NotLeader { leader: None },
             CommandError::Refused(error) => error,
         }
     }
@@ -115,6 +118,15 @@ pub enum Fault {
     Reply(ErrorReply),
     /// The whole operation is discarded.
     Abort(CommandError),
+}
+
+/// `None` for a miss, so that a bulk read can go on and all its misses are read together. It must
+/// end with `Pager::check_misses`.
+pub(crate) fn unless_cold<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Fault::Abort(CommandError::Cold)) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// The result of an interpreted command, or of a part of one.

@@ -57,6 +57,21 @@ impl Evaluation<'_> {
         slot: Option<Slot>,
         op: &Op,
     ) -> Result<Reply, CommandError> {
+        let savepoint = self.overlay.savepoint();
+        let reply = self.run_op(keyspace, slot, op);
+        if self.store.has_missed() {
+            self.overlay.roll_back(savepoint);
+            return Err(CommandError::Cold);
+        }
+        reply
+    }
+
+    fn run_op(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Option<Slot>,
+        op: &Op,
+    ) -> Result<Reply, CommandError> {
         let full = |key: &Bytes| (keyspace, slot.unwrap_or_else(|| Slot::of(key)), key.clone());
         let was_live = match op {
             Op::Txn(txn) => return Ok(Reply::Txn(self.txn(keyspace, txn)?)),

@@ -48,7 +48,7 @@ pub use evaluate::{Evaluation, command_version};
 pub use key_spec::{BeginSearch, FindKeys, KeySpec};
 pub use overlay::{CorruptValue, FullKey, Growth, Overlay, Savepoint};
 pub use plan::{Invocation, Plan, Render};
-pub use prefetch::Prefetcher;
+pub use prefetch::{Prefetcher, collect_misses};
 pub use reader::{ReadError, Reader, ends_batch};
 pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding, transaction};
 pub use redis::{SetOptions, TimeUnit, time_to_live};

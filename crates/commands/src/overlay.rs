@@ -10,12 +10,13 @@ use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, NotifyEvent, ReadError,
-    ScanLimit, Slot, Store, Version, Want,
+    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, LookupError,
+    NotifyEvent, ScanLimit, Slot, Store, Version, Want,
 };
 
 use self::writes::Writes;
 use crate::action::Value;
+use crate::error::CommandError;
 use crate::notify::Notifications;
 
 /// A larger effect buffer is freed instead of reused.
@@ -350,16 +351,17 @@ impl Overlay {
         store: &mut dyn Store,
         key: &FullKey,
         time_ms: u64,
-    ) -> Result<Option<Value>, CorruptValue> {
+    ) -> Result<Option<Value>, CommandError> {
         if let Some(value) = self.find(key) {
             return Ok(value.cloned());
         }
         match store.cached_value(key.0, key.1, &key.2) {
             Ok(found) => Ok(found.map(|(stored, bytes)| Value { header: stored.header, bytes })),
-            Err(ReadError::Corrupt(header)) if header.live_at(time_ms) => {
-                Err(CorruptValue { key: key.clone(), version: header.version })
+            Err(LookupError::Corrupt(header)) if header.live_at(time_ms) => {
+                Err(CorruptValue { key: key.clone(), version: header.version }.into())
             }
-            Err(ReadError::Corrupt(header)) => Ok(Some(Value { header, bytes: Bytes::new() })),
+            Err(LookupError::Cold) => Err(CommandError::Cold),
+            Err(LookupError::Corrupt(header)) => Ok(Some(Value { header, bytes: Bytes::new() })),
         }
     }
 

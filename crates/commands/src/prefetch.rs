@@ -1,6 +1,6 @@
-//! Iteration over the operations of a batch that looks their keys up ahead.
+//! Looks up the keys of a request ahead of its evaluation.
 
-use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Want};
+use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Want, limits};
 
 /// The operations of a batch, with the slots of their keys.
 pub struct Prefetcher<'a> {
@@ -40,5 +40,26 @@ impl<'a> Prefetcher<'a> {
             op.key().map(|key| (Slot::of(key), &key[..]))
         });
         store.prefetch(self.keyspace, &self.keys, wanted);
+    }
+}
+
+/// After a miss, looks up the values of all keys that the request names, so that it waits for the
+/// disk once and not for each.
+pub fn collect_misses(keyspace: KeyspaceId, op: &Op, store: &mut dyn Store) {
+    // Cached values are read too, and a request may name more of them than it could return.
+    let mut bytes = 0;
+    let mut look_up = |key: &[u8]| {
+        let slot = Slot::of(key);
+        if bytes < limits::MAX_BATCH_REPLY {
+            bytes += store.header(keyspace, slot, key).map_or(0, |it| it.header.value_len as usize);
+            let _ = store.cached_value(keyspace, slot, key);
+        }
+    };
+    for part in op.parts() {
+        match part {
+            Op::Get { key, want: Want::Value } => look_up(key),
+            Op::Txn(txn) => txn.keys().for_each(|key| look_up(key)),
+            _ => {}
+        }
     }
 }

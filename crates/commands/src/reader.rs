@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Answer, Cursor, Error, Header, Hlc, KeyspaceId, Op, Outcome, Refusal, Reply, ScanLimit, Slot,
-    Store, Txn, Want, limits,
+    Answer, Cursor, Error, Header, Hlc, KeyspaceId, LookupError, Op, Outcome, Refusal, Reply,
+    ScanLimit, Slot, Store, Txn, Want, limits,
 };
 
 use crate::action::Value;
@@ -44,6 +44,8 @@ pub enum ReadError {
     LogTimeBehind,
     /// A value is unreadable on this replica.
     Corrupted(CorruptValue),
+    /// A value is only on disk, and [misses are deferred](Store::defer_misses).
+    Cold,
 }
 
 impl Reader<'_> {
@@ -52,6 +54,14 @@ impl Reader<'_> {
     /// # Errors
     /// [`ReadError`] if it cannot be answered now.
     pub fn answer(&mut self, keyspace: KeyspaceId, op: &Op) -> Result<Outcome<Reply>, ReadError> {
+        if let Op::Batch(ops) = op {
+            return self.batch(keyspace, ops);
+        }
+        let answer = self.answer_one(keyspace, op);
+        if self.store.has_missed() { Err(ReadError::Cold) } else { answer }
+    }
+
+    fn answer_one(&mut self, keyspace: KeyspaceId, op: &Op) -> Result<Outcome<Reply>, ReadError> {
         match op {
             Op::Get { key, want } => self.get(keyspace, Slot::of(key), key, *want),
             Op::Scan { from, prefix, limit, want, .. } => {
@@ -89,6 +99,7 @@ impl Reader<'_> {
         match evaluation.txn(keyspace, txn) {
             Ok(answer) => Ok(Ok(Reply::Txn(answer))),
             Err(CommandError::Refused(error)) => Ok(Err(error)),
+            Err(CommandError::Cold) => Err(ReadError::Cold),
             Err(CommandError::LogTimeBehind) => Err(ReadError::LogTimeBehind),
             Err(CommandError::Corrupt(value)) => Err(ReadError::Corrupted(value)),
         }
@@ -142,7 +153,8 @@ impl Reader<'_> {
             Ok(Some((stored, value))) if self.visible(&stored.header)? => Ok(Ok(Reply::Found(
                 Value { header: stored.header, bytes: value }.into_item(key.clone()),
             ))),
-            Err(kvorum_core::ReadError::Corrupt(header)) if self.visible(&header)? => {
+            Err(LookupError::Cold) => Err(ReadError::Cold),
+            Err(LookupError::Corrupt(header)) if self.visible(&header)? => {
                 let key = (keyspace, slot, key.clone());
                 Err(ReadError::Corrupted(CorruptValue { key, version: header.version }))
             }

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    Access, Action, Change, Error, Frame, Hlc, KeyspaceId, Notification, SLOTS, Slot, Store,
-    WriteBatch, limits,
+    Access, Action, Change, Error, Frame, Hlc, KeyspaceId, Notification, Op, Reply, SLOTS, Slot,
+    Store, WriteBatch, limits,
 };
 
 use crate::{
-    Deletions, Environment, ErrorReply, Evaluation, Invocation, Overlay, Runtime, command_version,
-    find,
+    CommandError, Deletions, Environment, ErrorReply, Evaluation, Invocation, Overlay, Runtime,
+    collect_misses, command_version, find,
 };
 
 /// Runs commands as a leader does, each in an entry of its own unless `gathers`.
@@ -26,6 +26,8 @@ pub(crate) struct Client {
     pub(crate) runtime: Runtime,
     /// The notifications of the last entry, each as `event key`.
     pub(crate) notified: Vec<String>,
+    /// How often the last command started again after a miss.
+    pub(crate) restarts: usize,
     stamp: Hlc,
     ordinal: u32,
 }
@@ -95,18 +97,34 @@ impl Client {
             self.stamp = self.stamp.next().max(Hlc::from_wall_ms(now_ms));
         }
         self.ordinal += 1;
-        let answer = Evaluation {
-            store: &mut self.store,
-            overlay: &mut self.overlay,
-            deletions: &Deletions::new(Hlc(0), 1, 0),
-            slots: &(Slot::default()..=Slot::new(SLOTS - 1 - u16::from(self.sharded)).unwrap()),
-            version: command_version(self.stamp, self.ordinal),
-            max_bytes: self.max_bytes.unwrap_or(limits::MAX_STRONG_WRITE),
-            majority: 1,
-            wall_ms: 0,
-            environment: Environment::new(&mut self.runtime),
-        }
-        .txn(KeyspaceId::DEFAULT, &plan.txn);
+        let op = Op::Txn(plan.txn);
+        self.restarts = 0;
+        let answer = loop {
+            self.store.defer_misses();
+            let reply = Evaluation {
+                store: &mut self.store,
+                overlay: &mut self.overlay,
+                deletions: &Deletions::new(Hlc(0), 1, 0),
+                slots: &(Slot::default()..=Slot::new(SLOTS - 1 - u16::from(self.sharded)).unwrap()),
+                version: command_version(self.stamp, self.ordinal),
+                max_bytes: self.max_bytes.unwrap_or(limits::MAX_STRONG_WRITE),
+                majority: 1,
+                wall_ms: 0,
+                environment: Environment::new(&mut self.runtime),
+            }
+            .run(KeyspaceId::DEFAULT, &op);
+            if self.store.has_missed() {
+                collect_misses(KeyspaceId::DEFAULT, &op, &mut self.store);
+            }
+            match (self.store.read_misses(), reply) {
+                (Some(_), Err(CommandError::Cold)) => {
+                    self.restarts += self.store.finish_reads().len();
+                }
+                (None, Ok(Reply::Txn(answer))) => break Ok(answer),
+                (None, Err(error)) => break Err(error),
+                other => panic!("{other:?}"),
+            }
+        };
         (plan.render)(answer.map_err(|error| ErrorReply::invalid(&Error::from(error)))?, now_ms)
     }
 }

@@ -67,8 +67,8 @@ pub use record::{Header, Record, ValueType};
 pub use session::{IdempotencyKey, RequestId};
 pub use slot::{SLOTS, Slot};
 pub use store::{
-    Change, Cursor, Intent, Lookups, Lsn, PREFETCHED, Page, ReadError, Refused, ScanLimit, Store,
-    Stored,
+    Change, ColdRead, Cursor, Intent, LookupError, Lookups, Lsn, PREFETCHED, Page, ReadError,
+    Refused, ScanLimit, Store, Stored,
 };
 pub use time::{MAX_TIME_MS, Mono, Now};
 pub use txn::{Action, Answer, Compare, Condition, Done, ExpiryIs, Output, Refusal, Step, Txn};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Change, Cursor, Header, Hlc, Intent, KeyspaceId, Lsn, Page, ReadError, Record, Refused,
-    ScanLimit, Slot, Store, Stored, Want, digest,
+    Change, ColdRead, Cursor, Header, Hlc, Intent, KeyspaceId, LookupError, Lsn, Page, ReadError,
+    Record, Refused, ScanLimit, Slot, Store, Stored, Want, digest,
 };
 use bytes::Bytes;
 
@@ -30,6 +30,12 @@ pub struct MemoryStore {
     pub reads: usize,
     /// How many puts a log frame takes, if that is limited. A sync begins the next frame.
     pub frame_records: Option<u64>,
+    /// The records that are only on disk.
+    cold: BTreeSet<Lsn>,
+    /// Those that were missed, while misses are deferred.
+    misses: Option<BTreeSet<Lsn>>,
+    /// The misses of each cold read, until it is finished.
+    cold_reads: Vec<BTreeSet<Lsn>>,
 }
 
 impl Default for MemoryStore {
@@ -46,6 +52,9 @@ impl Default for MemoryStore {
             looked: 0,
             reads: 0,
             frame_records: None,
+            cold: BTreeSet::new(),
+            misses: None,
+            cold_reads: Vec::new(),
         }
     }
 }
@@ -59,6 +68,23 @@ impl MemoryStore {
     /// Makes everything durable.
     pub fn sync(&mut self) {
         self.durable = Lsn(self.log.len() as u64);
+    }
+
+    /// Makes every record cold.
+    pub fn evict(&mut self) {
+        self.cold = self.index.values().copied().collect();
+    }
+
+    /// Finishes the cold reads that are in progress, and returns them.
+    pub fn finish_reads(&mut self) -> Vec<ColdRead> {
+        let mut finished = Vec::new();
+        for (number, misses) in (0..).zip(&mut self.cold_reads) {
+            finished.extend((!misses.is_empty()).then_some(ColdRead(number)));
+            for lsn in std::mem::take(misses) {
+                self.cold.remove(&lsn);
+            }
+        }
+        finished
     }
 
     /// The newest record.
@@ -237,6 +263,35 @@ impl Store for MemoryStore {
         Ok(Some((stored, self.record(lsn).value.clone().unwrap_or_default())))
     }
 
+    fn cached_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        if let Some(misses) = &mut self.misses
+            && let Some(lsn) = self.index.get(&(keyspace, slot, Bytes::copy_from_slice(key)))
+            && self.cold.contains(lsn)
+        {
+            misses.insert(*lsn);
+            return Err(LookupError::Cold);
+        }
+        Ok(self.value(keyspace, slot, key)?)
+    }
+
+    fn defer_misses(&mut self) {
+        self.misses = Some(BTreeSet::new());
+    }
+
+    fn has_missed(&self) -> bool {
+        self.misses.as_ref().is_some_and(|misses| !misses.is_empty())
+    }
+
+    fn read_misses(&mut self) -> Option<ColdRead> {
+        self.cold_reads.push(self.misses.take().filter(|misses| !misses.is_empty())?);
+        Some(ColdRead(self.cold_reads.len() as u64 - 1))
+    }
+
     fn page(
         &mut self,
         keyspace: KeyspaceId,
@@ -257,7 +312,10 @@ impl Store for MemoryStore {
                 continue;
             }
             let stored = self.stored(lsn);
-            if want == Want::Header || stored.corrupt {
+            let is_cold = want == Want::Value && self.cold.contains(&lsn);
+            let misses = self.misses.as_mut().filter(|_| is_cold);
+            let is_missed = misses.map(|misses| misses.insert(lsn)).is_some();
+            if want == Want::Header || stored.corrupt || is_missed {
                 record.value = record.value.map(|_| Bytes::new());
             }
             bytes += record.weight();

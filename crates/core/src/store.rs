@@ -74,6 +74,25 @@ pub enum ReadError {
     Corrupt(Header),
 }
 
+/// Why [`Store::cached_value`] has no value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LookupError {
+    /// As [`ReadError::Corrupt`].
+    Corrupt(Header),
+    /// The value is only on disk, and [misses are deferred](Store::defer_misses).
+    Cold,
+}
+
+impl From<ReadError> for LookupError {
+    fn from(ReadError::Corrupt(header): ReadError) -> LookupError {
+        LookupError::Corrupt(header)
+    }
+}
+
+/// Names the background reads that one parked request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ColdRead(pub u64);
+
 /// One change of a [`Store::commit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -239,14 +258,31 @@ pub trait Store {
     /// nothing about the copy on disk.
     ///
     /// # Errors
-    /// As [`Store::value`].
+    /// As [`Store::value`], and [`LookupError::Cold`].
     fn cached_value(
         &mut self,
         keyspace: KeyspaceId,
         slot: Slot,
         key: &[u8],
-    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
-        self.value(keyspace, slot, key)
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        Ok(self.value(keyspace, slot, key)?)
+    }
+
+    /// Until [`Store::read_misses`], [`Store::cached_value`] and [`Store::page`] do not wait for the
+    /// disk. A value that is not in memory is a *miss*: the first fails, and the second leaves the
+    /// value empty.
+    fn defer_misses(&mut self) {}
+
+    /// Whether there was a miss since [`Store::defer_misses`]. Whatever was computed from the store
+    /// since then must be discarded.
+    fn has_missed(&self) -> bool {
+        false
+    }
+
+    /// Ends the deferral, and has what was missed read in the background. The driver announces when
+    /// that is done. `None` if nothing was missed.
+    fn read_misses(&mut self) -> Option<ColdRead> {
+        None
     }
 
     /// A hint that these keys are about to be looked up, which is faster for several at once.

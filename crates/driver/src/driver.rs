@@ -14,7 +14,7 @@ use kvorum_core::{
 use kvorum_replication::Ticket;
 use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::{Broker, Class, ControlOptions, In, Out, Shard};
-use kvorum_storage::{Fatal, Store, SyncDone, SyncJob, Work};
+use kvorum_storage::{Fatal, ReadDone, ReadJob, Store, SyncDone, SyncJob, Work};
 
 use crate::backlog::{Backlog, Caller, Cost, Next, QueuedRequest, ReceivedFrame};
 use crate::bootstrap::{Awaited, BootstrapState, Discovery, Step};
@@ -365,6 +365,19 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// Whether a sync is in flight.
     pub const fn is_syncing(&self) -> bool {
         self.commit.syncing
+    }
+
+    /// The next read that a parked request waits for. Any number may run at once, and their results
+    /// go to [`Driver::complete_read`] in any order.
+    pub fn next_read(&mut self) -> Option<ReadJob> {
+        self.store_mut().next_read()
+    }
+
+    /// Takes the end of a read. After its last one, a parked request starts again in this turn.
+    pub fn complete_read(&mut self, now: Now, done: ReadDone) {
+        if let Some(read) = self.store_mut().read_done(done) {
+            self.step(now, In::ColdReadDone(read));
+        }
     }
 
     /// The next job of background maintenance; its result goes to [`Store::work_done`]. There is none

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_control::{Command, Plan};
 use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request};
 use kvorum_shard::Class;
-use kvorum_storage::{MasterKey, WorkDone};
+use kvorum_storage::{MasterKey, ReadDone, WorkDone};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::sleep_until;
@@ -57,6 +57,8 @@ pub(crate) enum Arrival {
     Synced(SyncDone),
     /// The log is durable up to here.
     Durable(Lsn),
+    /// A disk read for a parked request is done.
+    Read(ReadDone),
     /// A piece of background work is done.
     Worked(WorkDone),
     /// The broker has something to send, which the end of the turn does.

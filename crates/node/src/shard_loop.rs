@@ -12,6 +12,7 @@
 //! Everything that is not a request, a frame or disk I/O goes to the [`Controller`].
 
 mod maintenance;
+mod read_pool;
 mod wal;
 
 use std::cell::RefCell;
@@ -29,6 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{spawn_local, yield_now};
 
 use self::maintenance::Maintenance;
+use self::read_pool::ReadPool;
 use self::wal::Wal;
 use crate::callers::{Caller, Callers, Driver};
 use crate::clock::Clock;
@@ -57,6 +59,7 @@ pub(crate) struct ShardLoop {
     callers: Callers,
     recorder: Rc<RefCell<Recorder>>,
     wal: Wal,
+    reads: ReadPool,
     maintenance: Maintenance,
     /// A frame was sent in this turn.
     sent: bool,
@@ -84,6 +87,7 @@ impl ShardLoop {
         Ok(ShardLoop {
             clock: shared.clock,
             wal: Wal::new(options.wal_sync, completions.clone())?,
+            reads: ReadPool::new(completions.clone()),
             maintenance: Maintenance::new(completions)?,
             shared,
             inbox,
@@ -139,6 +143,7 @@ impl ShardLoop {
         self.driver.end_of_turn(now, waited);
         self.publish_time(now);
         self.execute_outputs()?;
+        self.reads.fill(|| self.driver.next_read());
         self.controller.publish_readiness(&mut self.driver);
         // Let the peers' writer tasks run first, so that followers write while this node syncs.
         if std::mem::take(&mut self.sent) {
@@ -215,6 +220,10 @@ impl ShardLoop {
                 self.synced(done)?;
             }
             Arrival::Durable(lsn) => self.driver.step(now, In::Durable(lsn)),
+            Arrival::Read(done) => {
+                self.reads.finished();
+                self.driver.complete_read(now, done);
+            }
             Arrival::Worked(done) => self.driver.store_mut().work_done(done),
             Arrival::Broker => {}
             Arrival::Tick => {

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 
 use kvorum_core::layout::ReplicaProgress;
 use kvorum_core::{
-    Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mono, NodeId, Now, Outcome, Reply, Request,
-    RequestId, Slot, Store,
+    ColdRead, Hlc, HybridClock, KeyspaceId, Layout, Lsn, Mono, NodeId, Now, Outcome, Reply,
+    Request, RequestId, Slot, Store,
 };
 
 use crate::pace::Pace;
@@ -161,6 +161,8 @@ pub struct Context<'a> {
     pub leader_preference: LeaderPreference,
     /// How long a sync of the node's log takes on average.
     pub sync_time: Duration,
+    /// Whether the input may be [parked](Effect::Park) for a value that is only on disk.
+    pub may_park: bool,
     /// The node's hybrid clock.
     pub clock: &'a mut HybridClock,
     /// The node's store.
@@ -225,7 +227,7 @@ pub trait Peers {
 pub struct Ticket(pub u64);
 
 /// An input to a group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// A client's request that this replica shall coordinate.
     Request {
@@ -311,6 +313,14 @@ pub enum Effect {
         number: u64,
         /// When this LSN is durable.
         after: Option<Lsn>,
+    },
+    /// An input has had no effect, because it needs values that are only on disk. Hand it to the
+    /// group again when they have been read.
+    Park {
+        /// The reads.
+        read: ColdRead,
+        /// A request, or a message that asks for values.
+        input: Box<Input>,
     },
     /// The group has copied everything it should hold; durable once this LSN is.
     Rebuilt {
@@ -408,6 +418,11 @@ impl Outbox {
     /// Asks for an [`Input::Durable`] once `after` is durable.
     pub fn notify(&mut self, after: Option<Lsn>, number: u64) {
         self.effects.push_back(Effect::Notify { number, after });
+    }
+
+    /// Gives an input back until a cold read is done.
+    pub fn park(&mut self, read: ColdRead, input: Input) {
+        self.effects.push_back(Effect::Park { read, input: Box::new(input) });
     }
 
     /// Reports the end of a rebuild.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_control::{Command, Metadata, NodeInfo, Plan, Policy};
 use kvorum_core::{
-    Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request, Slot, limits,
+    ColdRead, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request,
+    Slot, limits,
 };
 use kvorum_replication::pace::{BackgroundLimits, PendingHints};
 use kvorum_replication::{Event, Report, Ticket, leaderless, raft};
@@ -177,6 +178,8 @@ pub enum In {
     /// Whether this node's disk is too slow for a leader. While it is, other replicas lead strong
     /// partitions where they can.
     SlowDisk(bool),
+    /// The values that a parked input waits for have been read.
+    ColdReadDone(ColdRead),
     /// How long a sync of this node's log takes on average.
     SyncTime(Duration),
     /// This node is about to stop: it hands over the strong partitions it leads, and goes on

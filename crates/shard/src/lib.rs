@@ -26,6 +26,7 @@ mod held;
 mod links;
 mod local_lease;
 mod mutation;
+mod parked;
 mod rounds;
 mod router;
 mod shard;

@@ -138,6 +138,17 @@ impl Router {
         self.requests.all_read_feed()
     }
 
+    /// See [`Requests::note_parked`].
+    pub(crate) fn note_parked(&mut self, ticket: Ticket, since: Mono) -> Option<(usize, Mono)> {
+        self.requests.note_parked(ticket, since)
+    }
+
+    /// Whether a peer has forwarded this pending request.
+    pub(crate) fn is_from(&self, ticket: Ticket, peer: NodeId) -> bool {
+        let origin = self.requests.get(ticket).map(|pending| pending.origin);
+        matches!(origin, Some(Origin::Peer { node, .. }) if node == peer)
+    }
+
     /// Notes the queue delay of a turn, for load shedding.
     pub(crate) fn waited(&mut self, now: Mono, span: Duration) {
         self.shedding.waited(now, span);

@@ -8,6 +8,7 @@ mod brokering;
 mod clock_sync;
 mod control_plane;
 mod effects;
+mod parking;
 mod peers;
 mod reconfigure;
 mod routing;
@@ -32,6 +33,7 @@ use crate::groups::{self, Factory, Groups};
 use crate::held::{Effect, Held};
 use crate::links::Links;
 use crate::local_lease::Contacts;
+use crate::parked::ParkedInputs;
 use crate::rounds::Rounds;
 use crate::router::{Origin, Router};
 use crate::time::ClusterClock;
@@ -65,6 +67,9 @@ pub struct Shard {
     router: Router,
     held: Held,
     pub(crate) deferred: DeferredWrites,
+    pub(crate) parked: ParkedInputs,
+    /// False while an input is delivered that must not be parked again.
+    may_park: bool,
     pace: Pace,
     /// What groups are to be told by this node itself, before the step ends.
     local: VecDeque<(usize, Input)>,
@@ -145,6 +150,8 @@ impl Shard {
             router,
             held: Held::default(),
             deferred: DeferredWrites::default(),
+            parked: ParkedInputs::default(),
+            may_park: true,
             pace,
             local: VecDeque::new(),
             rounds,
@@ -220,6 +227,7 @@ impl Shard {
                 self.switch_layout(&layout, turn);
                 self.groups.open(&self.options, &layout);
             }
+            In::ColdReadDone(read) => self.unpark(read, turn),
             In::SlowDisk(slow) => self.slow_disk = slow,
             In::SyncTime(average) => self.sync_time = average,
             In::Leave => self.leaving = true,
@@ -330,6 +338,7 @@ impl Shard {
         let deadlines = [
             groups,
             requests,
+            self.parked.next_deadline(),
             self.rounds.next(),
             self.control.as_ref().map(|control| control.deadline()),
             self.time.next_deadline(),
@@ -453,6 +462,7 @@ impl Shard {
             }
         }
         self.router.expire_orphans(turn.now.mono);
+        self.expire_parked(turn);
         self.begin_rounds(turn);
         for group in self.groups.due(turn.now.mono) {
             self.handle(group, Input::Deadline, 0, turn);

@@ -9,6 +9,7 @@ mod leaders;
 mod local_lease;
 mod mesh;
 mod overload;
+mod parking;
 mod relay;
 mod restore;
 mod rounds;

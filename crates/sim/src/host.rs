@@ -153,6 +153,7 @@ impl Host {
         self.incarnation += 1;
         self.clean.clear();
         let seed = Seed { bytes: self.rng.bytes() };
+        self.disk.limit_page_cache(settings.page_cache_blocks);
         let disk = Arc::new(self.disk.clone());
         let never = u64::MAX;
         let end = interrupted.map_or(never, |calls| self.disk.calls().saturating_add(calls));
@@ -269,6 +270,12 @@ impl Host {
     pub fn work_time(&mut self) -> u64 {
         let slow = if self.rng.permille(100) { self.rng.between(0, 500_000) } else { 0 };
         self.rng.between(100, 20_000) + slow
+    }
+
+    /// How long a disk read takes, in microseconds.
+    pub fn read_time(&mut self) -> u64 {
+        let slow = if self.rng.permille(10) { self.rng.between(0, 200_000) } else { 0 };
+        self.rng.between(50, 3_000) + slow
     }
 
     /// Whether background work reaches the disk as soon as it begins, and not as it ends.

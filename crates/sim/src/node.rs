@@ -16,7 +16,7 @@ use kvorum_driver::{
 };
 use kvorum_replication::Ticket;
 use kvorum_shard::{Broker, Class, In, Shard};
-use kvorum_storage::{Fatal, Recovery, Store, SyncJob, Work, WorkDone};
+use kvorum_storage::{Fatal, ReadDone, Recovery, Store, SyncJob, Work, WorkDone};
 
 use crate::journal::Recorder;
 use crate::rng::Rng;
@@ -70,6 +70,8 @@ pub struct Node {
     asked: BTreeSet<NodeId>,
     /// The inputs of the next turn other than frames and requests.
     inbox: Vec<In>,
+    /// The disk reads that have ended since the last turn.
+    reads_done: Vec<ReadDone>,
     /// When the first input of the next turn arrived.
     oldest: Option<Mono>,
     /// Draws the evaluation time of each turn.
@@ -110,6 +112,7 @@ impl Node {
             proposal,
             asked: BTreeSet::new(),
             inbox: Vec::new(),
+            reads_done: Vec::new(),
             oldest: None,
             evaluation_rng: Rng::new(nonce),
         })
@@ -297,11 +300,20 @@ impl Node {
         for input in self.inbox.drain(..) {
             self.driver.step(now, input);
         }
+        for done in self.reads_done.drain(..) {
+            self.driver.complete_read(now, done);
+        }
         while let Some(QueuedRequest { caller, request, .. }) = self.driver.next_request(now) {
             self.driver.submit(now, caller.ticket, request);
         }
         let waited = now.mono.since(self.oldest.take().unwrap_or(now.mono));
         self.driver.end_of_turn(now, waited);
+    }
+
+    /// A disk read has ended, which the next turn learns.
+    pub(crate) fn read_done(&mut self, done: ReadDone, now: Mono) {
+        self.oldest.get_or_insert(now);
+        self.reads_done.push(done);
     }
 
     /// Whether a turn would find input.

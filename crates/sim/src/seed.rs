@@ -41,6 +41,8 @@ pub fn run_seed(
         settings.draw_regions(seed);
     }
     settings.resp_client = Rng::new(seed ^ 0x7265_7370).permille(400);
+    let mut cache = Rng::new(seed ^ 0x636f_6c64);
+    settings.page_cache_blocks = cache.pick(&[4, 16, 64]).copied().filter(|_| cache.permille(500));
     settings.leave_out(mutation);
     let mut world = World::new(seed, settings, trace)?;
     let end = world.now + duration;

@@ -68,6 +68,8 @@ pub struct Settings {
     pub scripted: bool,
     /// Their number of partitions, if not that of the clients' keyspaces.
     pub script_partitions: Option<usize>,
+    /// The blocks in the page cache of a node, if it is so small that reads miss it.
+    pub page_cache_blocks: Option<usize>,
 }
 
 /// Settings of the strong keyspace and its clients.
@@ -233,6 +235,7 @@ impl Settings {
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
             resp_client: false,
             resp_mutation: None,
+            page_cache_blocks: None,
             faults,
             waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
             origin_level: FEATURE_LEVELS.1,

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, layout, limits};
 use kvorum_shard::In;
+use kvorum_storage::ReadJob;
 
 use self::horizons::Horizons;
 use self::metadata::Versions;
@@ -53,6 +54,8 @@ pub(crate) enum Event {
     Synced { host: usize, incarnation: u64 },
     /// A piece of a node's background work is finished.
     Worked { host: usize, incarnation: u64 },
+    /// A disk read for a parked request is finished.
+    Read { host: usize, incarnation: u64, job: ReadJob },
     /// A node's deadline.
     Deadline { host: usize, incarnation: u64 },
     /// A packet arrives.
@@ -154,6 +157,8 @@ pub struct World {
     time_unknown: bool,
     /// See [`RunFacts::log_time_stalled`].
     log_time_stalled: Option<(Mono, Mono)>,
+    /// The disk reads that parked requests have waited for.
+    cold_reads: usize,
 }
 
 impl World {
@@ -203,6 +208,7 @@ impl World {
             trace,
             horizons: Horizons::default(),
             events: BTreeMap::new(),
+            cold_reads: 0,
             scheduled: 0,
             healed: None,
             incomplete: BTreeSet::new(),
@@ -290,6 +296,7 @@ impl World {
         }
         let mut coverage = self.judge_readers();
         coverage.add(&self.resp.coverage());
+        coverage.add(&[("cold reads", self.cold_reads)].into());
         coverage.add(&self.versions.coverage());
         let recoveries = self.operator.recoveries();
         recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));
@@ -321,6 +328,7 @@ impl World {
         match event {
             Event::Turn { host, incarnation } => self.turn(host, incarnation),
             Event::Synced { host, incarnation } => self.synced(host, incarnation),
+            Event::Read { host, incarnation, job } => self.read_ended(host, incarnation, job),
             Event::Worked { host, incarnation } => self.worked(host, incarnation),
             Event::Deadline { host, incarnation } => self.deadline(host, incarnation),
             Event::Arrive(packet) => self.arrive(packet),

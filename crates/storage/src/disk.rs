@@ -89,6 +89,15 @@ pub trait DiskFile: Send + Sync {
     /// [`io::ErrorKind::UnexpectedEof`] if the file ends before, and those of the operating system.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// As [`DiskFile::read_at`], but only from the page cache. Where the system cannot tell what is
+    /// cached, it waits for the device.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::WouldBlock`] if a part is not cached, and those of [`DiskFile::read_at`].
+    fn try_read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(buffer, offset)
+    }
+
     /// Writes all bytes at `offset`; the file grows if they reach beyond its end.
     ///
     /// # Errors

@@ -105,4 +105,6 @@ pub use engine::{Batch, Engine, EngineKind, Fill, OpenEngine, Visit};
 pub use error::{Fatal, OpenError};
 pub use options::{Mutation, Options};
 pub use parallel::Parallel;
-pub use store::{KeyStatus, Recovery, Seed, Stats, Store, SyncDone, SyncJob, Work, WorkDone};
+pub use store::{
+    KeyStatus, ReadDone, ReadJob, Recovery, Seed, Stats, Store, SyncDone, SyncJob, Work, WorkDone,
+};

@@ -2,6 +2,7 @@
 
 mod capacity;
 mod checkpoint;
+mod cold;
 mod commit;
 mod compaction;
 mod keys;
@@ -30,11 +31,13 @@ use crate::disk::{DirectoryLock, Disk};
 use crate::index::Index;
 use crate::log::segment::Segment;
 use crate::options::Options;
+use cold::ColdReads;
 use keys::Keys;
 use maintain::Maintenance;
 use space::Space;
 use turn::Tail;
 
+pub use cold::{ReadDone, ReadJob};
 pub use keys::KeyStatus;
 pub use sync::{SyncDone, SyncJob};
 pub use work::{Work, WorkDone};
@@ -79,6 +82,7 @@ pub struct Store {
     highest: Hlc,
     index: Index,
     cache: ValueCache,
+    cold: ColdReads,
     segments: BTreeMap<u32, Segment>,
     tail: Tail,
     space: Space,

@@ -107,6 +107,7 @@ fn discard(
     if !old.value_type.is_collection() {
         return;
     }
+    // A miss looks like corruption here, but then the whole operation is discarded.
     let metadata = overlay.value(store, key, 0).ok().flatten();
     let name = match metadata.and_then(|value| Collection::decode(key.clone(), value).ok()) {
         Some(Collection { pages, .. }) if pages.any() => {

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::entry::{Cell, Element, Entry, entries, spliced};
 use super::pages::Pager;
 use super::verify::{Defect, Digest, Walk, ensure};
-use crate::error::Result;
+use crate::error::{Result, unless_cold};
 
 /// The limits of a packed map. The first is Redis's for a listpack.
 const PACKED_ENTRIES: u64 = 128;
@@ -165,14 +165,24 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     /// hash, so that resizing between two calls hides no element.
     /// A page also ends at about [`SCAN_BYTES`].
     pub(crate) fn scan(&mut self, cursor: u64, count: u64) -> Result<(Vec<Element>, u64)> {
+        let page = self.scan_past_misses(cursor, count)?;
+        self.pager.check_misses()?;
+        Ok(page)
+    }
+
+    fn scan_past_misses(&mut self, cursor: u64, count: u64) -> Result<(Vec<Element>, u64)> {
         let mark = if self.root.is_packed() { PACKED_CURSOR } else { 0 };
         let mut position = if cursor & PACKED_CURSOR == mark { cursor as u32 } else { 0 };
         let mut elements = Vec::new();
+        let mut found = 0;
         let mut bytes = 0;
         let size = |entry: &Entry<'_>| entry.key.len() + entry.value.len();
         loop {
             let (bucket, bits) = self.root.bucket(position.reverse_bits());
-            let page = self.read(bucket)?;
+            let page = unless_cold(self.read(bucket))?.unwrap_or_else(|| {
+                found += (self.root.len / self.root.buckets.max(1)).max(1);
+                Bytes::new()
+            });
             let is_large = entries(&page).map(|entry| size(&entry)).sum::<usize>() > SCAN_BYTES;
             let mut ranked = Vec::new();
             for entry in entries(&page) {
@@ -189,10 +199,11 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
                     return Ok((elements, mark | u64::from(rank)));
                 }
                 (position, bytes) = (rank, bytes + size(&entry));
-                elements.push(entry.load(&page, &mut self.pager)?);
+                elements.extend(unless_cold(entry.load(&page, &mut self.pager))?);
+                found += 1;
             }
             position = (position | u32::MAX.unbounded_shr(bits)).wrapping_add(1);
-            if position == 0 || elements.len() as u64 >= count || bytes >= SCAN_BYTES {
+            if position == 0 || found >= count || bytes >= SCAN_BYTES {
                 return Ok((elements, position.into()));
             }
         }

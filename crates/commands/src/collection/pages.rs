@@ -150,6 +150,11 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
         Ok(bytes)
     }
 
+    /// Fails if a page was skipped because it is cold.
+    pub(super) fn check_misses(&self) -> Result<()> {
+        if self.db.has_missed() { Err(CommandError::Cold.into()) } else { Ok(()) }
+    }
+
     /// Replaces a page that has been read or is new. An empty one is deleted.
     pub(super) fn write(&mut self, number: u64, bytes: Bytes) {
         let absent = Cached { bytes: Bytes::new(), stored: false, dirty: false };

@@ -69,6 +69,9 @@ proptest! {
         let mut model = Vec::<String>::new();
         for (kind, at, count, gathers) in steps {
             client.gathers = gathers;
+            if at % 4 == 0 {
+                client.store.evict();
+            }
             let words: Vec<String> = (at..at + count).map(word).collect();
             let index = at as usize % model.len().max(1);
             let count = (count as usize).min(model.len());
@@ -119,6 +122,9 @@ proptest! {
         let mut unseen = BTreeSet::new();
         for (kind, at, count, gathers) in steps {
             client.gathers = gathers;
+            if at % 4 == 0 {
+                client.store.evict();
+            }
             if kind < 3 {
                 let pairs: Vec<_> = (at..at + count).map(|n| (word(n), word(n / 7 + count))).collect();
                 let added = pairs.iter().filter(|(f, v)| model.insert(f.clone(), v.clone()).is_none()).count();
@@ -250,4 +256,55 @@ fn copy_is_independent_and_rename_keeps_pages() {
     client.check(&[("COPY {a}2 {a}3", "1"), ("LTRIM {a}2 1 0", "OK"), ("RENAME {a}3 b", "OK")]);
     assert_no_leak(&mut client, "b");
     assert_eq!(client.run("LRANGE b 0 -1"), all);
+}
+
+#[test]
+fn cold_collections_need_few_restarts() {
+    let mut client = Client::default();
+    let words: Vec<String> = (0..4000).map(word).collect();
+    let pairs: Vec<String> = words.iter().map(|word| format!("1 {word}")).collect();
+    let fields: Vec<String> = words.iter().map(|word| format!("{word} v")).collect();
+    client.run(&format!("RPUSH l {}", words.join(" ")));
+    client.run(&format!("HSET h {}", fields.join(" ")));
+    client.run(&format!("ZADD z {}", pairs.join(" ")));
+    client.check(&[("MSET a 1 b 2 c 3", "OK")]);
+    for (command, most) in [
+        ("MGET a b c", 1),
+        ("LRANGE l 0 -1", 6),
+        ("LPOS l absent", 30),
+        ("HGETALL h", 3),
+        ("HSCAN h 0 COUNT 500", 4),
+        ("ZRANGE z 0 -1", 7),
+    ] {
+        let warm = client.run(command);
+        client.store.evict();
+        assert_eq!(client.run(command), warm, "{command}");
+        assert!((1..=most).contains(&client.restarts), "{command}: {}", client.restarts);
+    }
+}
+
+#[test]
+fn deleting_cold_collection_marks_its_own_pages() {
+    let mut client = Client::default();
+    for command in ["DEL l", "SET l v"] {
+        client.run("DEL l");
+        client.run(&format!("RPUSH l {}", word(5)));
+        collect_garbage(&mut client);
+        client.store.evict();
+        client.run(command);
+        assert_eq!(client.restarts, 1);
+        collect_garbage(&mut client);
+        assert_eq!(pages(&client), Vec::<Bytes>::new(), "{command}");
+    }
+}
+
+#[test]
+fn script_cannot_catch_a_miss() {
+    let mut client = Client::default();
+    client.run("SET k 5");
+    client.store.evict();
+    let script = "redis.call('INCR', 'runs'); return {pcall(redis.pcall, 'GET', 'k')}";
+    assert_eq!(client.eval(script), "[1 5]");
+    assert_eq!(client.restarts, 1);
+    assert_eq!(client.run("GET runs"), "1");
 }

@@ -16,7 +16,7 @@ use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
 use super::pages::Pager;
 use super::verify::{Defect, Digest, Walk, ensure};
-use crate::error::Result;
+use crate::error::{Result, unless_cold};
 
 /// A larger page is split; one below a quarter of this is merged with a neighbour.
 const PAGE_BYTES: usize = 1024;
@@ -108,6 +108,7 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
     pub(crate) fn range(&mut self, positions: Range<u64>) -> Result<Vec<Element>> {
         let mut elements = Vec::new();
         self.collect(&self.root.page.clone(), self.root.height, positions, &mut elements)?;
+        self.pager.check_misses()?;
         Ok(elements)
     }
 
@@ -119,10 +120,19 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         mut visit: impl FnMut(u64, Element) -> bool,
     ) -> Result<()> {
         positions.end = positions.end.min(self.len());
+        let wanted = positions.end.saturating_sub(positions.start);
         while !positions.is_empty() {
             let count = VISIT_STEP.min(positions.end - positions.start);
             let start = if reverse { positions.end - count } else { positions.start };
-            let mut step: Vec<_> = (start..).zip(self.range(start..start + count)?).collect();
+            let Some(elements) = unless_cold(self.range(start..start + count))? else {
+                // Read ahead by as much as was visited, so that a long visit restarts seldom.
+                let left = positions.end - positions.start;
+                let ahead = (wanted - left).min(left);
+                let start = if reverse { positions.end - ahead } else { positions.start };
+                self.range(start..start + ahead)?;
+                return self.pager.check_misses();
+            };
+            let mut step: Vec<_> = (start..).zip(elements).collect();
             if reverse {
                 step.reverse();
                 positions.end -= count;
@@ -217,13 +227,14 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
             for (_, entry) in
                 (0..wanted.end).zip(entries(page)).filter(|(at, _)| *at >= wanted.start)
             {
-                out.push(entry.load(page, &mut self.pager)?);
+                out.extend(unless_cold(entry.load(page, &mut self.pager))?);
             }
             return Ok(());
         }
         for child in children(page).take_while(|child| child.positions.start < wanted.end) {
-            if child.positions.end > wanted.start {
-                let page = self.read(child.page)?;
+            if child.positions.end > wanted.start
+                && let Some(page) = unless_cold(self.read(child.page))?
+            {
                 self.collect(&page, height - 1, child.within(&wanted), out)?;
             }
         }

@@ -24,7 +24,7 @@ use super::purge::Purge;
 use super::read::{Query, Read};
 use super::rebuild::{Rebuild, Rebuilding};
 use super::scan::{Range, Scan};
-use super::serve::{PageRequest, Server};
+use super::serve::Server;
 use super::{HorizonMessage, Options};
 use crate::leaderless::Mutation;
 use crate::value_repair::ValueRepair;
@@ -194,13 +194,7 @@ impl Replica {
                     self.upkeep = self.upkeep.min(self.probe.wake());
                 }
             }
-            Message::Read { op, keyspace, slot, key, want, .. } => {
-                server.read(from, op, keyspace, slot, &key, want);
-            }
-            Message::Scan { op, keyspace, from: start, prefix, limit, want, .. } => {
-                let request = PageRequest { keyspace, from: start, prefix, limit, want };
-                server.page(from, op, &request);
-            }
+            Message::Read { .. } | Message::Scan { .. } => server.read_or_park(from, message),
             Message::Written { op, status } if self.concerns_operation(op) => {
                 self.step(ctx, self.dead.resolve(op), Step::Written(from, status));
             }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
-    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, NodeId, ReadError, Record, Refused, ScanLimit,
+    Change, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Record, Refused, ScanLimit,
     Slot, Stored, Want, limits, mutated,
 };
 
@@ -13,19 +13,19 @@ use super::pressure::may_drop_value;
 use super::quarantine::{self, Cause, Entry};
 use crate::leaderless::Mutation;
 use crate::{
-    Context, Event, Found, Message, OpId, PageItem, Report, ScannedPage, Status, WriteKind,
+    Context, Event, Found, Input, Message, OpId, PageItem, Report, ScannedPage, Status, WriteKind,
 };
 
 /// The most a page may hold, whatever a nearby peer asks for; the first item always fits.
 pub const PAGE: ScanLimit = ScanLimit { items: 1024, bytes: 256 << 10 };
 
 /// A request for a page, as it came from a peer.
-pub(super) struct PageRequest {
-    pub(super) keyspace: KeyspaceId,
-    pub(super) from: Cursor,
-    pub(super) prefix: Bytes,
-    pub(super) limit: ScanLimit,
-    pub(super) want: Want,
+struct PageRequest<'a> {
+    keyspace: KeyspaceId,
+    from: &'a Cursor,
+    prefix: &'a [u8],
+    limit: ScanLimit,
+    want: Want,
 }
 
 /// The replica's context for one coordinator message.
@@ -215,8 +215,27 @@ impl Server<'_, '_> {
         record.version.hlc.wall_ms() > own.saturating_add(limits::MAX_SKEW_MS)
     }
 
-    /// Tells a coordinator what is stored for a key.
-    pub(super) fn read(
+    /// Answers a read or a scan, or parks it if it needs values that are only on disk.
+    pub(super) fn read_or_park(&mut self, from: NodeId, message: Message) {
+        if self.ctx.may_park {
+            self.ctx.store.defer_misses();
+        }
+        match message {
+            Message::Read { op, keyspace, slot, ref key, want, .. } => {
+                self.read(from, op, keyspace, slot, key, want);
+            }
+            Message::Scan { op, keyspace, from: ref start, ref prefix, limit, want, .. } => {
+                self.page(from, op, &PageRequest { keyspace, from: start, prefix, limit, want });
+            }
+            _ => {}
+        }
+        if let Some(read) = self.ctx.store.read_misses() {
+            self.ctx.out.park(read, Input::Message { from, message });
+        }
+    }
+
+    /// Tells a coordinator what is stored for a key, unless that is a miss.
+    fn read(
         &mut self,
         from: NodeId,
         op: OpId,
@@ -232,7 +251,10 @@ impl Server<'_, '_> {
         } else {
             match want {
                 Want::Header => self.header(keyspace, slot, key),
-                Want::Value => self.value(keyspace, slot, key),
+                Want::Value => match self.value(keyspace, slot, key) {
+                    Some(found) => found,
+                    None => return,
+                },
             }
         };
         self.answer(from, Message::Held { op, found }, after);
@@ -246,13 +268,21 @@ impl Server<'_, '_> {
         }
     }
 
-    fn value(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> (Found, Option<Lsn>) {
+    fn value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Option<(Found, Option<Lsn>)> {
         match self.ctx.store.cached_value(keyspace, slot, key) {
-            Ok(None) => (self.absent(), None),
-            Ok(Some((stored, value))) => (Found::Record(stored.header, value), stored.pending),
-            Err(ReadError::Corrupt(header)) => {
+            Ok(None) => Some((self.absent(), None)),
+            Ok(Some((stored, value))) => {
+                Some((Found::Record(stored.header, value), stored.pending))
+            }
+            Err(LookupError::Cold) => None,
+            Err(LookupError::Corrupt(header)) => {
                 self.ctx.out.count(Event::Corrupt);
-                (Found::Corrupt(header), None)
+                Some((Found::Corrupt(header), None))
             }
         }
     }
@@ -262,8 +292,8 @@ impl Server<'_, '_> {
         Found::Absent { horizon: self.horizon.horizon() }
     }
 
-    /// Sends a coordinator one page of what is stored.
-    pub(super) fn page(&mut self, from: NodeId, op: OpId, request: &PageRequest) {
+    /// Sends a coordinator one page of what is stored, unless that has a miss.
+    fn page(&mut self, from: NodeId, op: OpId, request: &PageRequest<'_>) {
         let held = self.options.holds(request.keyspace, request.from.slot);
         if !held || self.rebuilding {
             self.answer(from, Message::Scanned { op, page: None }, None);
@@ -277,6 +307,9 @@ impl Server<'_, '_> {
         let last = *self.options.slots.end();
         let PageRequest { keyspace, from: start, prefix, want, .. } = request;
         let page = self.ctx.store.page(*keyspace, start, last, prefix, limit, *want);
+        if self.ctx.store.has_missed() {
+            return;
+        }
         let after = page.items.iter().filter_map(|(_, stored)| stored.pending).max();
         let corrupted = page.items.iter().filter(|(_, stored)| stored.corrupt).count();
         for _ in 0..corrupted {

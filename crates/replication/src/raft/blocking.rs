@@ -1,18 +1,18 @@
 //! Takes a write through the evaluator and, if it blocks, in and out of the queues of waiters.
 
 use bytes::Bytes;
-use kvorum_commands::CommandError;
+use kvorum_commands::{CommandError, collect_misses};
 use kvorum_core::{Error, Executed, Outcome, Queue, Reply, Slot, WaiterId, mutated};
 
-use crate::Context;
 use crate::raft::Mutation;
 use crate::raft::evaluator::{Attempt, EntryContext, Evaluator, blocked_args};
 use crate::raft::waiters::{Arrival, QueuedWrite};
+use crate::{Context, Input};
 
 /// A write with the result of [`Evaluator::evaluate`].
 pub(crate) type Evaluated = (QueuedWrite, Result<Outcome<Reply>, CommandError>);
 
-/// Evaluates a write that has arrived; `None` if it now waits.
+/// Evaluates a write that has arrived; `None` if it now waits, for a key or for the disk.
 pub(crate) fn arrive(
     write: QueuedWrite,
     evaluator: &mut Evaluator,
@@ -41,7 +41,22 @@ pub(crate) fn arrive(
         Arrival::Over if mutated!(entry.options, Mutation::ExecuteUnblocked) => Attempt::Renewal,
         Arrival::HeldUp | Arrival::Over => Attempt::Withheld,
     };
-    if let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() {
+    // A round that has a place in a queue of waiters would lose it while it is parked.
+    if write.may_park && arrival == Arrival::New {
+        ctx.store.defer_misses();
+    }
+    let result = evaluator.evaluate(&write, entry, ctx);
+    let is_cold = matches!(result, Err(CommandError::Cold));
+    if is_cold {
+        collect_misses(write.request.keyspace, &write.request.op, ctx.store);
+    }
+    // A batch that ended at a miss is answered, and its rest comes again.
+    if let Some(read) = ctx.store.read_misses().filter(|_| is_cold) {
+        let QueuedWrite { ticket, request, id, .. } = write;
+        ctx.out.park(read, Input::Request { ticket, request, attempt: id });
+        return None;
+    }
+    if let Some(result) = result.transpose() {
         if let (Some(waiter), Ok(Ok(reply))) = (waiter, &result)
             && blocked_args(reply).is_none()
         {

@@ -116,6 +116,7 @@ impl Proposals {
         ticket: Ticket,
         request: Request,
         id: Option<RequestId>,
+        may_park: bool,
         options: &Options,
     ) -> Outcome<()> {
         if self.queued_bytes >= options.limits.max_queued_bytes {
@@ -123,7 +124,7 @@ impl Proposals {
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
         self.queued_bytes += bytes;
-        self.queued.push_back(QueuedWrite { ticket, request, id, bytes });
+        self.queued.push_back(QueuedWrite { ticket, request, id, bytes, may_park });
         Ok(())
     }
 
@@ -365,7 +366,7 @@ impl Proposals {
                     evaluated
                 }
             };
-            // A command that blocks has no outcome yet.
+            // A command that blocks or is parked has no outcome yet.
             if evaluated.is_some() {
                 return evaluated;
             }

@@ -16,7 +16,7 @@ mod queue;
 
 use std::collections::BTreeMap;
 
-use kvorum_commands::{CorruptValue, Deletions, Environment, ReadError, Reader};
+use kvorum_commands::{CorruptValue, Deletions, Environment, ReadError, Reader, collect_misses};
 use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want, mutated};
 
 use self::lease::Lease;
@@ -31,7 +31,7 @@ use crate::raft::options::Options;
 use crate::raft::random::Random;
 use crate::raft::repair::Blocked;
 use crate::raft::throttle::Throttle;
-use crate::{Context, Event, Message};
+use crate::{Context, Event, Input, Message};
 
 /// The read path of one replica, as leader or follower.
 pub(crate) struct Reads {
@@ -368,6 +368,9 @@ pub(crate) fn serve_reads(
         read.arrived_ms = read.arrived_ms.min(now_ms);
         let wall_ms = read.arrived_ms;
         let environment = Environment { now, offset, ..Environment::new(runtime) };
+        if read.may_park {
+            ctx.store.defer_misses();
+        }
         let mut reader = Reader {
             store: ctx.store,
             slots: &options.slots,
@@ -376,7 +379,12 @@ pub(crate) fn serve_reads(
             wall_ms,
             environment,
         };
-        match reader.answer(read.request.keyspace, &read.request.op) {
+        let answer = reader.answer(read.request.keyspace, &read.request.op);
+        if matches!(answer, Err(ReadError::Cold)) {
+            collect_misses(read.request.keyspace, &read.request.op, ctx.store);
+        }
+        let cold_read = ctx.store.read_misses();
+        match answer {
             Ok(mut outcome) => {
                 if let Ok(reply) = &mut outcome {
                     offset.translate_reply(reply);
@@ -389,6 +397,16 @@ pub(crate) fn serve_reads(
             // Only the leader can advance log time.
             Err(ReadError::LogTimeBehind) => {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
+            }
+            // It starts again, with a new read index.
+            Err(ReadError::Cold) => {
+                let PendingRead { ticket, request, .. } = read;
+                match cold_read {
+                    Some(cold_read) => {
+                        ctx.out.park(cold_read, Input::Request { ticket, request, attempt: None });
+                    }
+                    None => ctx.out.reply(ticket, Err(Error::NotLeader { leader })),
+                }
             }
             Err(ReadError::Corrupted(CorruptValue { key, .. })) => {
                 // The read waits until a peer has supplied an intact copy of the value.

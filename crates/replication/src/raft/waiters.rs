@@ -29,6 +29,8 @@ pub(crate) struct QueuedWrite {
     pub(crate) request: Request,
     pub(crate) id: Option<RequestId>,
     pub(crate) bytes: usize,
+    /// See [`crate::Context::may_park`].
+    pub(crate) may_park: bool,
 }
 
 impl QueuedWrite {

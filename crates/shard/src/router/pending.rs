@@ -43,6 +43,8 @@ pub(crate) struct Pending {
     pub(crate) known: Hlc,
     /// The ticket under which a group that is gone has already stamped and sent this eventual write.
     pub(crate) stamped: Option<Ticket>,
+    /// When it first had to wait for a value from the disk.
+    pub(crate) first_parked: Option<Mono>,
 }
 
 impl Pending {
@@ -69,6 +71,7 @@ impl Pending {
             attempt,
             known,
             stamped: None,
+            first_parked: None,
         }
     }
 
@@ -264,6 +267,15 @@ impl Requests {
     pub(crate) fn get(&self, ticket: Ticket) -> Option<&Pending> {
         let slot = self.slots.get(index_of(ticket))?;
         slot.pending.as_ref().filter(|_| slot.generation == generation_of(ticket))
+    }
+
+    /// Notes that a request of a local group was parked at `since`. Returns that group, and when it
+    /// was parked first.
+    pub(crate) fn note_parked(&mut self, ticket: Ticket, since: Mono) -> Option<(usize, Mono)> {
+        let slot = self.slots.get_mut(index_of(ticket))?;
+        let pending = slot.pending.as_mut().filter(|_| slot.generation == generation_of(ticket))?;
+        let Stage::Group(group) = pending.stage else { return None };
+        Some((group, *pending.first_parked.get_or_insert(since)))
     }
 
     /// Takes the request of a ticket out, if it has no answer yet.

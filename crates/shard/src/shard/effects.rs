@@ -1,6 +1,6 @@
 //! Executes group effects, immediately or once their LSN is durable.
 
-use kvorum_core::{Error, Lsn, PartitionId};
+use kvorum_core::{Error, Lsn, NodeId, PartitionId};
 use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
 
 use super::Shard;
@@ -10,6 +10,7 @@ use crate::Out;
 use crate::control::Control;
 use crate::deferred::DeferredWrite;
 use crate::held::Effect;
+use crate::parked::Parked;
 use crate::turn::Turn;
 use crate::wire::Envelope;
 
@@ -50,28 +51,39 @@ impl Shard {
         self.drive(group, cause, turn, |group, context| group.handle(context, input));
     }
 
-    /// Delivers the waiting writes that fit now. The layout and the seals may have changed meanwhile.
+    /// Delivers the waiting writes that fit now.
     pub(super) fn resume_writes(&mut self, turn: &mut Turn<'_>) {
         for _ in 0..self.deferred.count() {
             let Some(write) = self.deferred.pop(turn.store) else { return };
             let weight = write.weight();
             let DeferredWrite { from, partition, mut message, since } = write;
             message.age(turn.now.mono.since(since));
-            let group = self.groups.index(partition);
-            if let Some(group) = group
-                && !self.is_fenced(partition, &message, turn.now.mono)
-            {
-                self.deliver(group, Input::Message { from, message }, weight, turn);
-                continue;
-            }
-            let Some(message) = not_a_replica(&message) else { continue };
-            if from != self.options.me {
-                self.links.push(from, &Envelope::Group { partition, message }, turn.out);
-            } else if let Some(group) = group {
-                self.local.push_back((group, Input::Message { from, message }));
-            } else {
-                self.router.on_parent_answer(partition, from, &message);
-            }
+            self.redeliver(from, partition, message, weight, turn);
+        }
+    }
+
+    /// Delivers a message that has waited. The layout and the seals may have changed meanwhile.
+    pub(super) fn redeliver(
+        &mut self,
+        from: NodeId,
+        partition: PartitionId,
+        message: Message,
+        weight: usize,
+        turn: &mut Turn<'_>,
+    ) {
+        let group = self.groups.index(partition);
+        if let Some(group) = group
+            && !self.is_fenced(partition, &message, turn.now.mono)
+        {
+            return self.deliver(group, Input::Message { from, message }, weight, turn);
+        }
+        let Some(message) = not_a_replica(&message) else { return };
+        if from != self.options.me {
+            self.links.push(from, &Envelope::Group { partition, message }, turn.out);
+        } else if let Some(group) = group {
+            self.local.push_back((group, Input::Message { from, message }));
+        } else {
+            self.router.on_parent_answer(partition, from, &message);
         }
     }
 
@@ -96,6 +108,8 @@ impl Shard {
             clock_synchronized: self.time.is_synchronized(),
             leader_preference,
             sync_time: self.sync_time,
+            // The control plane reads little, and must not wait behind the clients' reads.
+            may_park: self.may_park && partition != PartitionId::METADATA,
             clock: &mut self.clock,
             store: turn.store,
             peers: &PeerView {
@@ -134,6 +148,10 @@ impl Shard {
                 }
                 Wanted::Notify { number, after } => {
                     (after, Effect::Local { group, input: Input::Durable(number) })
+                }
+                Wanted::Park { read, input } => {
+                    self.parked.insert(read, Parked { partition, input, since: turn.now.mono });
+                    continue;
                 }
                 Wanted::Rebuilt { after } => (after, Effect::Rebuilt { partition, number }),
                 Wanted::GaveUp(reason) => {

@@ -193,11 +193,8 @@ impl Shard {
     }
 
     fn log_capacity(&self) -> Capacity {
-        if self.held.bytes() + self.deferred.bytes() > self.options.max_pending_bytes {
-            Capacity::Full
-        } else {
-            Capacity::Enough
-        }
+        let bytes = self.held.bytes() + self.deferred.bytes() + self.parked.bytes();
+        if bytes > self.options.max_pending_bytes { Capacity::Full } else { Capacity::Enough }
     }
 
     /// The connection to a node is lost, or begins again: nothing sent or received on it so far
@@ -211,6 +208,7 @@ impl Shard {
         self.notify_control(|control| control.on_link(node, false));
         self.pace.forget(node);
         self.deferred.forget(node);
+        self.drop_parked_of(node, turn);
         self.route(turn, |router, ctx| router.retry_stranded(stranded, ctx));
         if was_up {
             self.router.on_peer_lost(node);

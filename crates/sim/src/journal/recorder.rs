@@ -7,8 +7,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
-    Change, Cursor, Hlc, Intent, KeyspaceId, Lsn, NodeId, Page, ReadError, Record, Refused,
-    ScanLimit, Slot, Store, Stored, Want,
+    Change, ColdRead, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Page, ReadError,
+    Record, Refused, ScanLimit, Slot, Store, Stored, Want,
 };
 
 use super::Journal;
@@ -110,8 +110,20 @@ impl Store for Recorder {
         keyspace: KeyspaceId,
         slot: Slot,
         key: &[u8],
-    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
         self.store.cached_value(keyspace, slot, key)
+    }
+
+    fn defer_misses(&mut self) {
+        self.store.defer_misses();
+    }
+
+    fn has_missed(&self) -> bool {
+        self.store.has_missed()
+    }
+
+    fn read_misses(&mut self) -> Option<ColdRead> {
+        self.store.read_misses()
     }
 
     fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {

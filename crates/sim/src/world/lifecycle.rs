@@ -9,7 +9,7 @@ use kvorum_control::Metadata;
 use kvorum_core::{Mode, NodeId, Outcome, Reply, Request};
 use kvorum_replication::{Report, Ticket};
 use kvorum_shard::{Class, In, Out, Shard};
-use kvorum_storage::OpenError;
+use kvorum_storage::{OpenError, ReadJob};
 
 use super::{Event, World};
 use crate::checkers::Property;
@@ -114,6 +114,7 @@ impl World {
                 self.effect(host, output);
             }
         }
+        self.begin_reads(host);
         self.begin_maintenance(host);
         self.write_log(host);
     }
@@ -402,6 +403,26 @@ impl World {
             self.schedule_sync(host);
         }
         self.advance(host);
+    }
+
+    /// Begins the disk reads that parked requests wait for. They end in any order.
+    fn begin_reads(&mut self, host: usize) {
+        while let Some(target) = self.hosts.get_mut(host)
+            && let Some(job) = target.node.as_mut().and_then(|node| node.driver.next_read())
+        {
+            let incarnation = target.incarnation;
+            let time = target.read_time();
+            self.cold_reads += 1;
+            self.after(time, Event::Read { host, incarnation, job });
+        }
+    }
+
+    pub(super) fn read_ended(&mut self, host: usize, incarnation: u64, job: ReadJob) {
+        let mono = self.now;
+        let Some(target) = self.alive(host, incarnation) else { return };
+        let Some(node) = &mut target.node else { return };
+        node.read_done(job.run(), mono);
+        self.wake(host);
     }
 
     /// Begins a piece of background work, if the driver wants one done.

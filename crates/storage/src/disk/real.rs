@@ -173,6 +173,20 @@ impl DiskFile for RealFile {
         self.0.read_exact_at(buffer, offset)
     }
 
+    #[cfg(target_os = "linux")]
+    fn try_read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        use rustix::io::{ReadWriteFlags, preadv2};
+
+        let len = buffer.len();
+        let slices = &mut [io::IoSliceMut::new(buffer)];
+        match preadv2(&self.0, slices, offset, ReadWriteFlags::NOWAIT) {
+            Ok(read) if read == len => Ok(()),
+            Ok(1..) | Err(Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
+            // The file system lacks the flag, or there is an error for a plain read to report.
+            Ok(0) | Err(_) => self.read_at(buffer, offset),
+        }
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
     }

@@ -1,5 +1,6 @@
 //! A simulated disk with seeded faults: lost and torn writes, bit flips and I/O errors.
 
+mod page_cache;
 mod rng;
 mod state;
 
@@ -7,6 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{DirectoryLock, Disk, DiskFile, not_found};
+use page_cache::PageCache;
 use state::State;
 
 /// A disk in memory that behaves at a power cut as badly as a real one may.
@@ -91,6 +93,11 @@ impl SimDisk {
     /// Every read from now on fails with this kind of error, or none does.
     pub fn fail_reads(&self, kind: Option<io::ErrorKind>) {
         self.state().fail_reads = kind;
+    }
+
+    /// Empties the page cache and limits it to so many blocks. Without a limit, every block is cached.
+    pub fn limit_page_cache(&self, blocks: Option<usize>) {
+        self.state().page_cache = blocks.map(PageCache::new);
     }
 
     /// Limits the sum of all file lengths; nothing removes the limit.
@@ -245,7 +252,21 @@ impl DiskFile for SimFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.disk.state().read(self.id, self.incarnation, buffer, offset)
+        let mut state = self.disk.state();
+        state.read(self.id, self.incarnation, buffer, offset)?;
+        if let Some(cache) = &mut state.page_cache {
+            cache.load(self.id, offset, buffer.len());
+        }
+        Ok(())
+    }
+
+    fn try_read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let state = self.disk.state();
+        let is_cold = |cache: &PageCache| !cache.holds(self.id, offset, buffer.len());
+        if state.page_cache.as_ref().is_some_and(is_cold) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        state.read(self.id, self.incarnation, buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

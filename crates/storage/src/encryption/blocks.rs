@@ -96,9 +96,33 @@ impl BlockFile {
     /// [`io::ErrorKind::InvalidData`] if a block is not what was written there, and those of the
     /// operating system.
     pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let Some(cipher) = &self.cipher else { return self.file.read_at(buffer, offset) };
+        self.read_with(buffer, offset, |raw, at| self.file.read_at(raw, at))
+    }
+
+    /// As [`BlockFile::read_at`], but only from the page cache.
+    ///
+    /// # Errors
+    /// Also [`io::ErrorKind::WouldBlock`].
+    pub(crate) fn try_read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_with(buffer, offset, |raw, at| self.file.try_read_at(raw, at))
+    }
+
+    fn read_with(
+        &self,
+        buffer: &mut [u8],
+        offset: u64,
+        read: impl Fn(&mut [u8], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Some(cipher) = &self.cipher else { return read(buffer, offset) };
         let whole = |_, readable| if readable { Ok(()) } else { Err(unreadable()) };
-        self.decrypt(cipher, buffer, offset, whole)
+        self.decrypt(cipher, buffer, offset, read, whole)
+    }
+
+    /// The numbers of the blocks of the [underlying file](BlockFile::raw) that hold these bytes.
+    pub(crate) fn raw_blocks(&self, offset: u64, len: usize) -> Range<u64> {
+        let payload = if self.cipher.is_some() { PAYLOAD } else { BLOCK } as u64;
+        let start = offset.saturating_sub(CLEAR);
+        1 + start / payload..1 + (start + len as u64).div_ceil(payload)
     }
 
     /// Reads `len` bytes from the beginning of a block on. Blocks that do not decrypt are noted:
@@ -113,7 +137,8 @@ impl BlockFile {
         bytes.resize(len, 0);
         unreadable.clear();
         let Some(cipher) = &self.cipher else { return self.file.read_at(bytes, from as u64) };
-        self.decrypt(cipher, bytes, from as u64, |place, readable| {
+        let read = |raw: &mut [u8], at| self.file.read_at(raw, at);
+        self.decrypt(cipher, bytes, from as u64, read, |place, readable| {
             if !readable {
                 unreadable.push(CLEAR as usize + place * PAYLOAD);
             }
@@ -127,6 +152,7 @@ impl BlockFile {
         cipher: &Cipher,
         buffer: &mut [u8],
         offset: u64,
+        read: impl Fn(&mut [u8], u64) -> io::Result<()>,
         mut say: impl FnMut(usize, bool) -> io::Result<()>,
     ) -> io::Result<()> {
         let start = place_of(offset)?;
@@ -137,7 +163,7 @@ impl BlockFile {
         while place < last {
             let count = (last - place).min(WINDOW);
             let blocks = window.get_mut(..count * BLOCK).unwrap_or_default();
-            self.file.read_at(blocks, CLEAR + (place * BLOCK) as u64)?;
+            read(blocks, CLEAR + (place * BLOCK) as u64)?;
             for block in blocks.chunks_exact_mut(BLOCK) {
                 let readable = self.decrypt_block(cipher, place, block)?;
                 say(place, readable)?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use kvorum_core::{Lsn, mutated};
 
+use super::cold::ColdReads;
 use super::keys::Keys;
 use super::load::Loaded;
 use super::maintain::Maintenance;
@@ -66,6 +67,7 @@ impl Store {
             disk: start.disk,
             lock: Arc::new(lock),
             cache: ValueCache::new(start.options.value_cache_bytes),
+            cold: ColdReads::default(),
             options: start.options,
             seed,
             keys: start.keys,

@@ -5,11 +5,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Change, Cursor, Intent, KeyspaceId, Lookups, Lsn, Page, ReadError, Record, Refused, ScanLimit,
-    Slot, Stored, Want, digest, mutated,
+    Change, ColdRead, Cursor, Intent, KeyspaceId, LookupError, Lookups, Lsn, Page, ReadError,
+    Record, Refused, ScanLimit, Slot, Stored, Want, digest, mutated,
 };
 
 use super::Store;
+use super::values::Cold;
 use crate::error::Fatal;
 use crate::index::Entry;
 use crate::inventory::UNTRUSTED;
@@ -28,7 +29,7 @@ impl kvorum_core::Store for Store {
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
-        self.read_or_mark(&entry, keyspace, slot, key)
+        self.value_or_mark(self.values().read(&entry, key), &entry, (keyspace, slot, key))
             .map(|value| Some((self.values().stored(&entry), value)))
     }
 
@@ -37,17 +38,35 @@ impl kvorum_core::Store for Store {
         keyspace: KeyspaceId,
         slot: Slot,
         key: &[u8],
-    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
         let address = entry.address();
         let len = entry.header().value_len as usize;
         let value = match self.cache.get(address, len).filter(|_| !entry.corrupt()) {
             Some(value) => value,
-            None => self
-                .read_or_mark(&entry, keyspace, slot, key)
-                .inspect(|value| self.cache.insert(address, value))?,
+            None => {
+                let mut misses = std::mem::take(&mut self.cold.misses);
+                let read = self.values().try_read(&entry, key, &mut misses);
+                self.cold.misses = misses;
+                let read = read.map_err(|Cold| LookupError::Cold)?;
+                let value = self.value_or_mark(read, &entry, (keyspace, slot, key))?;
+                self.cache.insert(address, &value);
+                value
+            }
         };
         Ok(Some((self.values().stored(&entry), value)))
+    }
+
+    fn defer_misses(&mut self) {
+        self.cold.defer();
+    }
+
+    fn has_missed(&self) -> bool {
+        self.cold.misses.any()
+    }
+
+    fn read_misses(&mut self) -> Option<ColdRead> {
+        self.queue_misses()
     }
 
     fn prefetch(&self, keyspace: KeyspaceId, keys: &Lookups<'_>, want: Want) {
@@ -80,6 +99,7 @@ impl kvorum_core::Store for Store {
     ) -> Page {
         let mut page = Page::default();
         let mut bytes = 0;
+        let mut misses = std::mem::take(&mut self.cold.misses);
         self.index.walk(keyspace, from, last, prefix, |slot, key, entry| {
             let value_len = if want == Want::Value { entry.header().value_len } else { 0 };
             bytes += key.len() + value_len as usize;
@@ -88,9 +108,10 @@ impl kvorum_core::Store for Store {
                 page.next = Some(Cursor { slot, key: Bytes::copy_from_slice(key) });
                 return ControlFlow::Break(());
             }
-            page.items.push(self.values().item(keyspace, slot, key, entry, want));
+            page.items.push(self.values().item(keyspace, slot, key, entry, want, &mut misses));
             ControlFlow::Continue(())
         });
+        self.cold.misses = misses;
         self.with_corrupt_marked(keyspace, page)
     }
 
@@ -215,15 +236,14 @@ impl Store {
         }
     }
 
-    /// Reads a value, and marks its entry as corrupt if that fails.
-    fn read_or_mark(
+    /// The value that was read, or else marks its entry as corrupt.
+    fn value_or_mark(
         &mut self,
+        read: Option<Bytes>,
         entry: &Entry,
-        keyspace: KeyspaceId,
-        slot: Slot,
-        key: &[u8],
+        (keyspace, slot, key): (KeyspaceId, Slot, &[u8]),
     ) -> Result<Bytes, ReadError> {
-        self.values().read(entry, key).ok_or_else(|| {
+        read.ok_or_else(|| {
             self.mark_corrupt(keyspace, slot, key);
             ReadError::Corrupt(entry.header())
         })

@@ -1,11 +1,13 @@
 //! Reads values from the log, and verifies them against their index entries.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use bytes::Bytes;
 use kvorum_core::{KeyspaceId, Record, Slot, Stored, Want, mutated};
 
 use super::Store;
+use super::cold::Misses;
 use super::turn::Tail;
 use crate::encryption::Blocks;
 use crate::index::Entry;
@@ -22,6 +24,9 @@ pub(super) struct ValueReader<'a> {
     tail: &'a Tail,
     options: &'a Options,
 }
+
+/// The value is not in memory.
+pub(super) struct Cold;
 
 impl Store {
     pub(super) const fn values(&self) -> ValueReader<'_> {
@@ -43,11 +48,12 @@ impl ValueReader<'_> {
         key: &[u8],
         entry: &Entry,
         want: Want,
+        misses: &mut Misses,
     ) -> (Record, Stored) {
         let mut stored = self.stored(entry);
         let value = match want {
             Want::Header => Some(Bytes::new()),
-            Want::Value => self.read(entry, key),
+            Want::Value => self.try_read(entry, key, misses).unwrap_or(Some(Bytes::new())),
         };
         stored.corrupt |= value.is_none();
         let header = entry.header();
@@ -75,6 +81,48 @@ impl ValueReader<'_> {
         self.load(entry, key, false)
     }
 
+    /// As [`ValueReader::read`], but while misses are deferred it only notes a value that is not in
+    /// memory.
+    pub(super) fn try_read(
+        &self,
+        entry: &Entry,
+        key: &[u8],
+        misses: &mut Misses,
+    ) -> Result<Option<Bytes>, Cold> {
+        let Address { segment: number, offset } = entry.address();
+        let is_readable = !entry.corrupt() && !entry.tombstone() && !entry.lost();
+        if misses.is_deferring()
+            && is_readable
+            && entry.layout() != Layout::Staged
+            && self.tail.in_memory(entry.address()).is_none()
+            && let Some(segment) = self.segments.get(&number)
+            && let len = entry.stored_len(key.len())
+            && let Some(file) = segment.file.as_ref().filter(|_| segment.holds(offset, len as u64))
+        {
+            let blocks = file.raw_blocks(offset.into(), len);
+            if misses.is_certain(number, &blocks) {
+                return Err(Cold);
+            }
+            let mut bytes = vec![0; len];
+            match file.try_read_at(&mut bytes, offset.into()) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    misses.add(number, blocks);
+                    return Err(Cold);
+                }
+                Ok(()) => {
+                    let mut bytes = Some(bytes);
+                    let value = self.decode(entry, key, segment, false, |_, _| bytes.take());
+                    if value.is_some() {
+                        return Ok(value);
+                    }
+                }
+                Err(_) => {}
+            }
+        }
+        // Damage is rare, so its repair may wait for the disk.
+        Ok(self.read(entry, key))
+    }
+
     pub(super) fn load(&self, entry: &Entry, key: &[u8], salvage: bool) -> Option<Bytes> {
         let address = entry.address();
         let segment = self.segments.get(&address.segment).filter(|_| !entry.lost())?;
@@ -94,7 +142,7 @@ impl ValueReader<'_> {
         key: &[u8],
         segment: &Segment,
         salvage: bool,
-        fetch: impl Fn(Address, usize) -> Option<Vec<u8>>,
+        mut fetch: impl FnMut(Address, usize) -> Option<Vec<u8>>,
     ) -> Option<Bytes> {
         let address = entry.address();
         let mut bytes = fetch(address, entry.stored_len(key.len()))?;

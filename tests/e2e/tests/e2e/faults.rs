@@ -245,7 +245,7 @@ fn slow_syncs_leave_the_shard_thread() {
     assert!(sleeps.unwrap().trim().parse::<u32>().unwrap() >= 100, "{wal}");
 }
 
-fn has_strace() -> bool {
+pub fn has_strace() -> bool {
     std::process::Command::new("strace").arg("-V").output().is_ok()
 }
 

@@ -18,6 +18,7 @@ mod bench;
 mod client_routing;
 mod client_scripts;
 mod clocks;
+mod cold_reads;
 mod collections;
 mod console;
 mod containers;

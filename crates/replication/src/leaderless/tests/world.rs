@@ -209,7 +209,10 @@ impl World {
                     | Effect::Send { after, .. }
                     | Effect::Notify { after, .. }
                     | Effect::Rebuilt { after } => *after,
-                    Effect::GaveUp(_) | Effect::Report(_) | Effect::Count(_) => None,
+                    Effect::Park { .. }
+                    | Effect::GaveUp(_)
+                    | Effect::Report(_)
+                    | Effect::Count(_) => None,
                 };
                 match after {
                     Some(lsn) if lsn > self.node(node).store.durable() => {
@@ -248,6 +251,7 @@ impl World {
             clock_suspect: false,
             clock_synchronized: true,
             leader_preference: LeaderPreference::Willing,
+            may_park: false,
             clock,
             store,
             peers: &peers,
@@ -284,6 +288,7 @@ impl World {
                 self.node(node).rebuilding = false;
                 self.trace.push(format!("n{node}: rebuilt"));
             }
+            Effect::Park { input, .. } => panic!("nothing may be parked here: {input:?}"),
             Effect::Notify { number, .. } => return Some(Input::Durable(number)),
             Effect::Count(Event::LateAck) => self.trace.push(format!("n{node}: too late")),
             Effect::GaveUp(reason) => self.trace.push(format!("n{node}: gave up: {reason}")),

@@ -18,6 +18,8 @@ pub(crate) struct PendingRead {
     /// The time of the clock when it arrived, in milliseconds since 1970. What expires later may
     /// still be answered, so a read waits at most once for the time of the log.
     pub(crate) arrived_ms: u64,
+    /// See [`crate::Context::may_park`].
+    pub(crate) may_park: bool,
 }
 
 impl PendingRead {

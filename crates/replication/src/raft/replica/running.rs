@@ -286,7 +286,7 @@ impl Running {
             }
             let arrived_ms = self.consensus.log().clock_ms(ctx);
             let needs_index = !matches!(request.op, Op::Feed(read) if !read.is_linearizable());
-            let read = PendingRead { ticket, request, arrived_ms };
+            let read = PendingRead { ticket, request, arrived_ms, may_park: ctx.may_park };
             if needs_index {
                 self.reads.push(read);
             } else {
@@ -294,7 +294,8 @@ impl Running {
             }
             return;
         }
-        if let Err(error) = self.proposals.push(ticket, request, request_id, options) {
+        if let Err(error) = self.proposals.push(ticket, request, request_id, ctx.may_park, options)
+        {
             ctx.out.reply(ticket, Err(error));
         }
     }

@@ -411,6 +411,7 @@ impl Cluster {
                 clock_suspect: false,
                 clock_synchronized: self.clock_synchronized,
                 leader_preference: LeaderPreference::Willing,
+                may_park: false,
                 clock: &mut HybridClock::new(Writer::new(me, 1), Hlc::default()),
                 store: &mut host.store,
                 peers,

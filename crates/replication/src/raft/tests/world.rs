@@ -392,6 +392,7 @@ impl World {
                 clock_suspect,
                 clock_synchronized: !clock_suspect,
                 leader_preference: told.max(least),
+                may_park: false,
                 clock,
                 store,
                 peers,
@@ -408,7 +409,10 @@ impl World {
                     | Effect::Send { after, .. }
                     | Effect::Notify { after, .. }
                     | Effect::Rebuilt { after } => *after,
-                    Effect::GaveUp(_) | Effect::Report(_) | Effect::Count(_) => None,
+                    Effect::Park { .. }
+                    | Effect::GaveUp(_)
+                    | Effect::Report(_)
+                    | Effect::Count(_) => None,
                 };
                 match (after.filter(|after| *after > store.durable()), effect) {
                     (Some(after), effect) => node.held.push((after, effect)),
@@ -452,6 +456,9 @@ impl World {
                     (None, Effect::Report(report)) => {
                         assert!(self.expects_reports, "{report:?}");
                         self.reports.push(report);
+                    }
+                    (None, Effect::Park { input, .. }) => {
+                        panic!("nothing may be parked here: {input:?}")
                     }
                     (None, Effect::GaveUp(reason)) => self.given_up.push((id, reason)),
                     (None, Effect::Count(event)) => self.events.push(event),

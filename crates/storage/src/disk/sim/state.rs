@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use super::super::{end_of_file, in_memory, not_found};
 use super::Survival;
+use super::page_cache::PageCache;
 use super::rng::Rng;
 
 /// The unit that is written whole or not at all, in bytes.
@@ -31,6 +32,7 @@ pub(super) struct State {
     pub(super) garble_at: Option<u64>,
     pub(super) fail_reads: Option<io::ErrorKind>,
     pub(super) capacity: Option<u64>,
+    pub(super) page_cache: Option<PageCache>,
 }
 
 /// The bytes of a file.

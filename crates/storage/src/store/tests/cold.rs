@@ -1,0 +1,100 @@
+//! Deferred misses: values that are only on disk are read by jobs, and never taken for anything else.
+
+use kvorum_core::{ColdRead, Cursor, LookupError, ScanLimit, Slot, Store as _, Want};
+
+use super::rig::{KEYSPACE, all, get, open, put, rest, small, sync};
+use crate::{Options, SimDisk, Store};
+
+const VALUE: &[u8] = &[7; 6000];
+
+/// A store with the keys 0 to 19, none of them cached.
+fn cold_store(options: &Options) -> (SimDisk, Store) {
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, options, 1);
+    for key in 0..20 {
+        put(&mut store, &[key], 1, Some(VALUE)).unwrap();
+        sync(&mut store);
+    }
+    disk.limit_page_cache(Some(1000));
+    (disk, store)
+}
+
+fn run_jobs(store: &mut Store) -> Vec<ColdRead> {
+    let jobs: Vec<_> = std::iter::from_fn(|| store.next_read()).collect();
+    jobs.into_iter().rev().filter_map(|job| store.read_done(job.run())).collect()
+}
+
+fn miss(store: &mut Store, key: &[u8]) -> ColdRead {
+    store.defer_misses();
+    assert_eq!(store.cached_value(KEYSPACE, Slot::of(key), key), Err(LookupError::Cold));
+    assert!(store.has_missed());
+    store.read_misses().unwrap()
+}
+
+#[test]
+fn missed_value_is_in_memory_after_its_job() {
+    for options in all() {
+        let (disk, mut store) = cold_store(&options);
+        for key in 0..20 {
+            disk.limit_page_cache(Some(1000));
+            let read = miss(&mut store, &[key]);
+            assert_eq!(run_jobs(&mut store), [read]);
+            store.defer_misses();
+            assert_eq!(get(&mut store, &[key]).unwrap().1, VALUE);
+            assert_eq!(store.read_misses(), None);
+        }
+        assert_eq!(store.take_corrupt(), []);
+    }
+}
+
+#[test]
+fn page_collects_its_misses_in_one_read() {
+    for options in all() {
+        let (_, mut store) = cold_store(&options);
+        let page = |store: &mut Store| {
+            store.defer_misses();
+            let from = Cursor::start_of(Slot::default());
+            let limit = ScanLimit { items: 100, bytes: 1 << 20 };
+            let page = store.page(KEYSPACE, &from, *Slot::ALL.end(), b"", limit, Want::Value);
+            let whole =
+                page.items.iter().filter(|(record, _)| record.value.as_deref() == Some(VALUE));
+            (whole.count(), store.read_misses())
+        };
+        let (whole, read) = page(&mut store);
+        assert_eq!(whole, 0);
+        assert_eq!(run_jobs(&mut store), [read.unwrap()]);
+        assert_eq!(page(&mut store), (20, None));
+        assert_eq!(store.take_corrupt(), []);
+    }
+}
+
+#[test]
+fn job_outlives_its_segment() {
+    let (disk, mut store) = cold_store(&small());
+    let segment = store.index.get(KEYSPACE, Slot::of(&[0]), &[0]).unwrap().address().segment;
+    let read = miss(&mut store, &[0]);
+    for version in 2..10 {
+        for key in 1..20 {
+            put(&mut store, &[key], version, Some(VALUE)).unwrap();
+            sync(&mut store);
+        }
+        rest(&mut store);
+    }
+    assert_eq!(disk.contents(&crate::log::segment::name(segment)), None);
+    assert_eq!(run_jobs(&mut store), [read]);
+    assert_eq!(get(&mut store, &[0]).unwrap().1, VALUE);
+}
+
+#[test]
+fn cold_corrupt_value_is_reported_after_its_job() {
+    let (disk, mut store) = cold_store(&small());
+    let address = store.index.get(KEYSPACE, Slot::of(&[0]), &[0]).unwrap().address();
+    let name = crate::log::segment::name(address.segment);
+    disk.overwrite(&name, address.offset as usize + 100, &[0xff; 5800]);
+    miss(&mut store, &[0]);
+    run_jobs(&mut store);
+    store.defer_misses();
+    let found = store.cached_value(KEYSPACE, Slot::of(&[0]), &[0]);
+    assert!(matches!(found, Err(LookupError::Corrupt(_))), "{found:?}");
+    assert_eq!(store.read_misses(), None);
+}
