@@ -199,6 +199,40 @@ impl History {
     }
 }
 
+/// What a snapshot's receiver knows of the history records that it had no room for.
+#[derive(Debug, Default)]
+pub(crate) struct SkippedHistory {
+    has_floor: bool,
+    newest: Hlc,
+}
+
+impl SkippedHistory {
+    /// Takes the history records out of the changes of a chunk.
+    pub(crate) fn skip(&mut self, changes: &mut Vec<Change>) {
+        changes.retain(|change| match change {
+            Change::Put(record) if record.keyspace.holds_history() => {
+                self.has_floor |= record.key == FLOOR;
+                self.newest = self.newest.max(record.version.hlc);
+                false
+            }
+            _ => true,
+        });
+    }
+
+    /// The changes that replace the incomplete history by an empty one. Its floor is the last change
+    /// and not the applied clock, so that a reader who has seen every change keeps its place.
+    pub(crate) fn finish(&self, options: &Options, store: &mut dyn Store) -> Vec<Change> {
+        let mut changes: Vec<Change> = history_removal(options).collect();
+        if let Some(mut stored) = History::load(options, store)
+            && (self.has_floor || stored.floor.is_some())
+            && !options.is_staging
+        {
+            stored.raise_floor(self.newest.max(stored.newest().unwrap_or_default()), &mut changes);
+        }
+        changes
+    }
+}
+
 /// The changes that discard a replica's history. It starts a new one with its next entry.
 pub(crate) fn history_removal(options: &Options) -> impl Iterator<Item = Change> {
     let first = *options.slots.start();

@@ -14,7 +14,7 @@ use super::sender::TIMEOUT;
 use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{dedup_removal, is_dedup_record};
-use crate::raft::history::history_removal;
+use crate::raft::history::SkippedHistory;
 use crate::raft::log::{Log, LogKeys, LogWriter, Payload, State, is_valid_conf};
 use crate::raft::message::{
     Chunk, ChunkAck, ChunkStatus, Content, MAX_NUMBER, RaftMessage, SnapshotMeta, full_key,
@@ -100,7 +100,7 @@ impl SnapshotReceiver {
                 reached,
                 timeout,
                 partial_since: None,
-                lacks_history: false,
+                skipped_history: None,
             });
         }
         let meta = meta.clone();
@@ -166,11 +166,11 @@ impl SnapshotReceiver {
             changes.extend(replacement);
             // The replica can do without history, but not with a part of it.
             let is_history = |change: &Change| matches!(change, Change::Put(record) if record.keyspace.holds_history());
-            stream.lacks_history |=
-                changes.iter().any(is_history) && !has_room_for(&changes, ctx.store);
-            if stream.lacks_history {
-                changes.retain(|change| !is_history(change));
-                changes.extend(history_removal(options).filter(|_| complete));
+            if changes.iter().any(is_history) && !has_room_for(&changes, ctx.store) {
+                stream.skipped_history.get_or_insert_default();
+            }
+            if let Some(skipped) = &mut stream.skipped_history {
+                skipped.skip(&mut changes);
             }
             if !changes.is_empty() && !options.is_metadata() && !has_room_for(&changes, ctx.store) {
                 // What fills the store may have been deleted since. The snapshot goes on to remove all
@@ -180,6 +180,10 @@ impl SnapshotReceiver {
                     return None;
                 }
                 stream.partial_since.get_or_insert(ctx.now.mono);
+            }
+            // These free more than they take.
+            if let Some(skipped) = stream.skipped_history.as_ref().filter(|_| complete) {
+                changes.extend(skipped.finish(options, ctx.store));
             }
             stream.next += 1;
             stream.reached = range.to.unwrap_or(range.from);
@@ -221,8 +225,8 @@ struct Stream {
     timeout: Mono,
     /// When records were first skipped for lack of room. Such a snapshot must not be installed.
     partial_since: Option<Mono>,
-    /// History records were skipped for lack of room.
-    lacks_history: bool,
+    /// Set once history records are skipped for lack of room.
+    skipped_history: Option<SkippedHistory>,
 }
 
 impl Stream {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
-    Error, EventKind, Executed, Expiry, FeedCursor, FeedPage, FeedRead, Hlc, KeyEvent, Op, Outcome,
-    Reply, Slot, Store,
+    Error, EventKind, Executed, Expiry, FeedCursor, FeedPage, FeedRead, Hlc, Intent, KeyEvent, Op,
+    Outcome, Reply, Slot, Store,
 };
 
 use super::cluster::{Cluster, catches, put, request};
@@ -157,6 +157,21 @@ fn move_carries_history_including_concurrent_writes() {
         assert!(cluster.snapshots > 0);
         follow(&mut cluster, &mut cursor).is_ok_and(|events| lines(&events) == expected)
     });
+}
+
+#[test]
+fn current_cursor_survives_move_to_replica_without_room_for_history() {
+    let mut cluster = Cluster::new(&[1], None);
+    cluster.write("a", "1").unwrap();
+    let mut behind = head(&mut cluster);
+    cluster.insist("a", &request(Op::Delete { key: "a".into() }), None).unwrap();
+    let mut current = head(&mut cluster);
+    cluster.host(2).store.rejects = Some(Intent::Append);
+    cluster.move_to(PARTITION, &[2]);
+    cluster.host(2).store.rejects = None;
+    cluster.write("a", "2").unwrap();
+    assert_eq!(follow(&mut cluster, &mut behind), Err(Error::Compacted));
+    assert_eq!(lines(&follow(&mut cluster, &mut current).unwrap()), ["a=2"]);
 }
 
 #[test]
