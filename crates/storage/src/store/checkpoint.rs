@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 
 use super::Store;
+use super::capacity::Tier;
 use super::maintain::RETRY;
 use super::work::{CheckpointEnd, CheckpointPart, Task};
 use crate::checkpoint::{
@@ -178,12 +179,13 @@ impl Store {
         if self.index.table().is_some() {
             return self.transaction_task(now);
         }
+        let can_copy = self.capacity().has_room(Tier::Copy);
         let checkpoints = &mut self.maintenance.checkpoints;
         // It is written as a whole: not before as much has changed as that is.
         let last = checkpoints.newest.map_or(0, |newest| newest.bytes);
         // A routine checkpoint frees nothing, and the next step of compaction would wait for it while
         // writes are refused. Compaction asks for one when it has run out of covered segments.
-        let yields = self.space.full && self.maintenance.compaction.is_some();
+        let yields = self.space.full && self.maintenance.compaction.is_some() && can_copy;
         let least = if yields { u64::MAX } else { self.options.checkpoint_min_bytes.max(last) };
         let mut run = match checkpoints.run.take() {
             Some(run) => run,
