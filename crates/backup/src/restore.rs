@@ -12,6 +12,7 @@ use kvorum_client::backup::{
     Backup, BeginRestoreRequest, Catalog, CommitRestoreRequest, KeyspaceRequest, LoadRequest,
     RestoredKeyspace,
 };
+use kvorum_core::phrases::LEVEL_RISES;
 
 use crate::manifest::Keyspace;
 use crate::reader::Reader;
@@ -23,8 +24,6 @@ const LOADS_AT_ONCE: usize = 4;
 const LOAD_BYTES: usize = 512 << 10;
 /// The refusal of a node that cannot plan a restore.
 const NO_DRY_RUN: &str = "a restore has no dry run";
-/// How a node's plan begins to report a rise of the feature level, once for each keyspace.
-const LEVEL_RISES: &str = "the feature level rises";
 
 /// What to restore.
 #[derive(Debug, Default)]

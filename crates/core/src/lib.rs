@@ -35,6 +35,7 @@ mod node;
 mod notification;
 mod op;
 mod permissions;
+pub mod phrases;
 mod queue;
 mod record;
 mod session;

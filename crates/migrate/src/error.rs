@@ -63,7 +63,9 @@ impl Error {
                 !["DISKFULL", "INDEXFULL", "CORRUPT"].contains(&code.as_ref())
             }
             // Requests are small, so only a stalled leader exceeds its time limit.
-            Error::Reply { code, message } if code == "ERR" => message.contains("runs longer than"),
+            Error::Reply { code, message } if code == "ERR" => {
+                message.contains(kvorum_core::phrases::TOO_SLOW)
+            }
             Error::Reply { code, .. } => {
                 ["UNAVAILABLE", "CLUSTERDOWN", "TIMEOUT", "OVERLOAD", "CLOCKSKEW", "BUSY"]
                     .contains(&code.as_str())

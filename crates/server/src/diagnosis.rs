@@ -90,8 +90,7 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     }
     if let Some(why) = &node.idle {
         let sentence = format!("node {id} does not serve: {why}");
-        // Every release words a mismatch of the peer protocol like this.
-        if why.contains("of the protocol, this one version") {
+        if why.contains(kvorum_core::phrases::PROTOCOL_MISMATCH) {
             let advice = "stop all nodes and upgrade them together (docs/operations.md, Stopping \
                           and upgrading)";
             return found(sentence, advice, String::new());
