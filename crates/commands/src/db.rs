@@ -117,8 +117,7 @@ impl<'a> Db<'_, 'a> {
 
     /// A uniformly random number below `bound`, or zero.
     pub(crate) fn random(&mut self, bound: u64) -> u64 {
-        let seed = self.evaluation.version.hlc.0;
-        self.evaluation.environment.runtime.random(seed).checked_rem(bound).unwrap_or(0)
+        self.evaluation.environment.runtime.random().checked_rem(bound).unwrap_or(0)
     }
 
     /// Counts computation against the time limit, in units of about a nanosecond. Reads count
@@ -279,9 +278,10 @@ impl<'a> Db<'_, 'a> {
 
     /// Reads a page of a collection.
     pub(crate) fn page(&mut self, key: &FullKey) -> Result<Option<Bytes>> {
-        let page = collection::read_page(self.evaluation, key)?;
-        self.meter().read(page.as_ref().map_or(0, Bytes::len) + 64)?;
-        Ok(page)
+        let page = collection::read_page(self.evaluation, key);
+        // A miss counts too, because a bulk read goes on after it.
+        self.meter().read(page.iter().flatten().map(Bytes::len).sum::<usize>() + 64)?;
+        Ok(page?)
     }
 
     /// See [`kvorum_core::Store::has_missed`].

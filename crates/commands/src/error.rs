@@ -120,15 +120,6 @@ pub enum Fault {
     Abort(CommandError),
 }
 
-/// `None` for a miss, so that a bulk read can go on and all its misses are read together. It must
-/// end with `Pager::check_misses`.
-pub(crate) fn unless_cold<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(Fault::Abort(CommandError::Cold)) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 /// The result of an interpreted command, or of a part of one.
 pub type Result<T, E = Fault> = std::result::Result<T, E>;
 

@@ -117,6 +117,18 @@ impl Reader<'_> {
             };
             let reply = match answer {
                 Ok(Ok(reply)) => reply,
+                // The whole batch waits, or a pipeline would go on in ever smaller pieces. Its other
+                // commands run only to find their misses.
+                Err(ReadError::Cold) => {
+                    for op in ops.iter().skip(replies.len() + 1).filter(|op| op.has_commands()) {
+                        let Environment { runtime, now, .. } = &self.environment;
+                        if runtime.throttled_until(*now).is_some() {
+                            break;
+                        }
+                        let _ = self.answer(keyspace, op);
+                    }
+                    return Err(ReadError::Cold);
+                }
                 failed if replies.is_empty() => return failed,
                 _ => break,
             };

@@ -22,7 +22,9 @@ pub struct Runtime {
     pub(crate) interpreter: Option<Interpreter>,
     /// When the time spent so far is paid off.
     paid_at: Mono,
-    random: u64,
+    seed: u64,
+    /// The current request, and how many random numbers it has drawn.
+    draws: (u64, u64),
 }
 
 /// The circumstances of one evaluation.
@@ -52,7 +54,14 @@ impl<'a> Environment<'a> {
 impl Default for Runtime {
     fn default() -> Runtime {
         let max_value = limits::DEFAULT_MAX_VALUE;
-        Runtime { stopwatch: None, max_value, interpreter: None, paid_at: Mono(0), random: 0 }
+        Runtime {
+            stopwatch: None,
+            max_value,
+            interpreter: None,
+            paid_at: Mono(0),
+            seed: 0,
+            draws: (0, 0),
+        }
     }
 }
 
@@ -76,12 +85,19 @@ impl Runtime {
     }
 
     pub(crate) const fn seed(&mut self, seed: u64) {
-        self.random = seed;
+        self.seed = seed;
     }
 
-    pub(crate) fn random(&mut self, seed: u64) -> u64 {
-        self.random = self.random.wrapping_add(1);
-        xxhash_rust::xxh3::xxh3_64_with_seed(&self.random.to_le_bytes(), seed)
+    /// Begins the random numbers of a request. One that restarts after a miss must draw the same, or
+    /// it would favour what is cached.
+    pub const fn begin_request(&mut self, id: u64) {
+        self.draws = (id, 0);
+    }
+
+    pub(crate) fn random(&mut self) -> u64 {
+        self.draws.1 = self.draws.1.wrapping_add(1);
+        let input = [self.draws.0.to_le_bytes(), self.draws.1.to_le_bytes()];
+        xxhash_rust::xxh3::xxh3_64_with_seed(input.as_flattened(), self.seed)
     }
 }
 

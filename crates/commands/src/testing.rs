@@ -100,6 +100,7 @@ impl Client {
         let op = Op::Txn(plan.txn);
         self.restarts = 0;
         let answer = loop {
+            self.runtime.begin_request(self.stamp.0 ^ u64::from(self.ordinal) << 48);
             self.store.defer_misses();
             let reply = Evaluation {
                 store: &mut self.store,

@@ -285,6 +285,9 @@ pub trait Store {
         None
     }
 
+    /// Nobody waits for a cold read any more, so its jobs need not start.
+    fn cancel_read(&mut self, _read: ColdRead) {}
+
     /// A hint that these keys are about to be looked up, which is faster for several at once.
     fn prefetch(&self, _keyspace: KeyspaceId, _keys: &Lookups<'_>, _want: Want) {}
 

@@ -22,6 +22,7 @@ pub(crate) struct ParkedInputs {
 
 #[derive(Debug)]
 pub(crate) struct Parked {
+    pub(crate) read: ColdRead,
     pub(crate) partition: PartitionId,
     pub(crate) input: Box<Input>,
     pub(crate) since: Mono,
@@ -60,7 +61,8 @@ impl ParkedInputs {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    pub(crate) fn insert(&mut self, read: ColdRead, parked: Parked) {
+    pub(crate) fn insert(&mut self, parked: Parked) {
+        let read = parked.read;
         self.bytes += parked.weight();
         self.deadlines.insert((parked.deadline(), read));
         self.inputs.insert(read, parked);

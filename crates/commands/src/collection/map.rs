@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::entry::{Cell, Element, Entry, entries, spliced};
 use super::pages::Pager;
 use super::verify::{Defect, Digest, Walk, ensure};
-use crate::error::{Result, unless_cold};
+use crate::error::Result;
 
 /// The limits of a packed map. The first is Redis's for a listpack.
 const PACKED_ENTRIES: u64 = 128;
@@ -179,7 +179,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
         let size = |entry: &Entry<'_>| entry.key.len() + entry.value.len();
         loop {
             let (bucket, bits) = self.root.bucket(position.reverse_bits());
-            let page = unless_cold(self.read(bucket))?.unwrap_or_else(|| {
+            let page = self.read(bucket);
+            let page = self.pager.skip_cold(page)?.unwrap_or_else(|| {
                 found += (self.root.len / self.root.buckets.max(1)).max(1);
                 Bytes::new()
             });
@@ -199,7 +200,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
                     return Ok((elements, mark | u64::from(rank)));
                 }
                 (position, bytes) = (rank, bytes + size(&entry));
-                elements.extend(unless_cold(entry.load(&page, &mut self.pager))?);
+                let element = entry.load(&page, &mut self.pager);
+                elements.extend(self.pager.skip_cold(element)?);
                 found += 1;
             }
             position = (position | u32::MAX.unbounded_shr(bits)).wrapping_add(1);

@@ -8,12 +8,14 @@ use kvorum_core::{Change, Intent, KeyspaceId, Slot, ValueType, Version};
 
 use crate::action::Value;
 use crate::db::Db;
-use crate::error::{CommandError, Result};
+use crate::error::{CommandError, Fault, Result};
 use crate::evaluate::Evaluation;
 use crate::overlay::{FullKey, Overlay};
 
 /// The key prefix of all pages.
 pub const PAGE: &[u8] = &[1];
+/// The cold pages that a bulk read passes over before it gives up and restarts.
+const MAX_SKIPPED: usize = 8192;
 /// The length of a [`CollectionId`].
 pub(super) const ID_BYTES: usize = 12;
 
@@ -129,11 +131,12 @@ impl Pages {
 pub(super) struct Pager<'c, 'e, 'a> {
     pages: &'c mut Pages,
     pub(super) db: &'c mut Db<'e, 'a>,
+    skipped: usize,
 }
 
 impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
     pub(super) const fn new(pages: &'c mut Pages, db: &'c mut Db<'e, 'a>) -> Self {
-        Pager { pages, db }
+        Pager { pages, db, skipped: 0 }
     }
 
     /// A page; empty if it does not exist.
@@ -148,6 +151,18 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
             Cached { bytes: bytes.clone(), stored: !bytes.is_empty(), dirty: false },
         );
         Ok(bytes)
+    }
+
+    /// `None` for a miss, so that a bulk read can go on and all its misses are read together. It must
+    /// end with [`Pager::check_misses`].
+    pub(super) fn skip_cold<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Err(Fault::Abort(CommandError::Cold)) if self.skipped < MAX_SKIPPED => {
+                self.skipped += 1;
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     /// Fails if a page was skipped because it is cold.

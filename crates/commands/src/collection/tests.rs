@@ -284,6 +284,20 @@ fn cold_collections_need_few_restarts() {
 }
 
 #[test]
+fn cold_random_member_is_drawn_once() {
+    let members: Vec<String> = (0..4000).map(|number| number.to_string()).collect();
+    let [warm, cold] = [false, true].map(|evicts| {
+        let mut client = Client::default();
+        client.run(&format!("SADD s {}", members.join(" ")));
+        if evicts {
+            client.store.evict();
+        }
+        client.run("SRANDMEMBER s 5")
+    });
+    assert_eq!(cold, warm);
+}
+
+#[test]
 fn deleting_cold_collection_marks_its_own_pages() {
     let mut client = Client::default();
     for command in ["DEL l", "SET l v"] {

@@ -16,7 +16,7 @@ use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
 use super::pages::Pager;
 use super::verify::{Defect, Digest, Walk, ensure};
-use crate::error::{Result, unless_cold};
+use crate::error::Result;
 
 /// A larger page is split; one below a quarter of this is merged with a neighbour.
 const PAGE_BYTES: usize = 1024;
@@ -124,7 +124,8 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         while !positions.is_empty() {
             let count = VISIT_STEP.min(positions.end - positions.start);
             let start = if reverse { positions.end - count } else { positions.start };
-            let Some(elements) = unless_cold(self.range(start..start + count))? else {
+            let elements = self.range(start..start + count);
+            let Some(elements) = self.pager.skip_cold(elements)? else {
                 // Read ahead by as much as was visited, so that a long visit restarts seldom.
                 let left = positions.end - positions.start;
                 let ahead = (wanted - left).min(left);
@@ -227,13 +228,15 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
             for (_, entry) in
                 (0..wanted.end).zip(entries(page)).filter(|(at, _)| *at >= wanted.start)
             {
-                out.extend(unless_cold(entry.load(page, &mut self.pager))?);
+                let element = entry.load(page, &mut self.pager);
+                out.extend(self.pager.skip_cold(element)?);
             }
             return Ok(());
         }
         for child in children(page).take_while(|child| child.positions.start < wanted.end) {
             if child.positions.end > wanted.start
-                && let Some(page) = unless_cold(self.read(child.page))?
+                && let page = self.read(child.page)
+                && let Some(page) = self.pager.skip_cold(page)?
             {
                 self.collect(&page, height - 1, child.within(&wanted), out)?;
             }

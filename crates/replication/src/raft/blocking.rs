@@ -46,12 +46,12 @@ pub(crate) fn arrive(
         ctx.store.defer_misses();
     }
     let result = evaluator.evaluate(&write, entry, ctx);
-    let is_cold = matches!(result, Err(CommandError::Cold));
-    if is_cold {
+    if ctx.store.has_missed() {
         collect_misses(write.request.keyspace, &write.request.op, ctx.store);
     }
-    // A batch that ended at a miss is answered, and its rest comes again.
-    if let Some(read) = ctx.store.read_misses().filter(|_| is_cold) {
+    if let Some(read) = ctx.store.read_misses()
+        && matches!(result, Err(CommandError::Cold))
+    {
         let QueuedWrite { ticket, request, id, .. } = write;
         ctx.out.park(read, Input::Request { ticket, request, attempt: id });
         return None;

@@ -243,8 +243,9 @@ impl Evaluator {
         entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) -> Result<Option<Outcome<Reply>>, CommandError> {
-        let QueuedWrite { request, id, .. } = write;
+        let QueuedWrite { request, id, ticket, .. } = write;
         let options = entry.options;
+        ctx.pace.runtime.begin_request(options.seed ^ ticket.0);
         let key =
             request.key.as_deref().map(|key| (*key, fingerprint(request.keyspace, &request.op)));
         // A waiter has passed this check, and any other attempt would have replaced it.
@@ -383,6 +384,7 @@ impl Evaluator {
         let mut bytes = 0;
         let mut read_bytes = 0;
         let mut prefetcher = Prefetcher::new(keyspace, ops);
+        let start = (self.overlay.savepoint(), self.next.ordinal, self.intent);
         while let Some((op, slot)) = prefetcher.next(ctx.store) {
             if op.is_write() && read_bytes > MAX_LOGGED_READS {
                 break;
@@ -390,6 +392,16 @@ impl Evaluator {
             let savepoint = self.overlay.savepoint();
             let reply = match self.run((keyspace, slot), op, entry, ctx) {
                 Ok(reply) => reply,
+                // The whole batch waits, or a pipeline would go on in ever smaller entries. It has
+                // woken no waiter, since that ends a batch.
+                Err(CommandError::Cold) => {
+                    self.find_misses(keyspace, ops.iter().skip(replies.len() + 1), entry, ctx);
+                    let (savepoint, ordinal, intent) = start;
+                    self.overlay.roll_back(savepoint);
+                    self.next.ordinal = ordinal;
+                    self.intent = intent;
+                    return Err(CommandError::Cold);
+                }
                 Err(error) if replies.is_empty() => return Err(error),
                 Err(_) => break,
             };
@@ -410,6 +422,22 @@ impl Evaluator {
             }
         }
         Ok(replies)
+    }
+
+    /// After a miss, runs the remaining commands of a batch to find theirs. Each is rolled back.
+    fn find_misses<'a>(
+        &mut self,
+        keyspace: KeyspaceId,
+        ops: impl Iterator<Item = &'a Op>,
+        entry: &mut EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) {
+        for op in ops.filter(|op| op.has_commands()) {
+            if ctx.pace.runtime.throttled_until(ctx.now.mono).is_some() {
+                return;
+            }
+            let _ = self.run((keyspace, None), op, entry, ctx);
+        }
     }
 
     /// Evaluates one operation, and keeps its effects if the store has room for them. The slot of

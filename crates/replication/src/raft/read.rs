@@ -367,6 +367,7 @@ pub(crate) fn serve_reads(
         // Entries applied since its arrival may have lowered the estimate of log time.
         read.arrived_ms = read.arrived_ms.min(now_ms);
         let wall_ms = read.arrived_ms;
+        runtime.begin_request(options.seed ^ read.ticket.0);
         let environment = Environment { now, offset, ..Environment::new(runtime) };
         if read.may_park {
             ctx.store.defer_misses();

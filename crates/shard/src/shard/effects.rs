@@ -150,7 +150,7 @@ impl Shard {
                     (after, Effect::Local { group, input: Input::Durable(number) })
                 }
                 Wanted::Park { read, input } => {
-                    self.parked.insert(read, Parked { partition, input, since: turn.now.mono });
+                    self.parked.insert(Parked { read, partition, input, since: turn.now.mono });
                     continue;
                 }
                 Wanted::Rebuilt { after } => (after, Effect::Rebuilt { partition, number }),

@@ -18,7 +18,7 @@ impl Shard {
     pub(super) fn unpark(&mut self, read: ColdRead, turn: &mut Turn<'_>) {
         let Some(parked) = self.parked.take(read) else { return };
         let weight = parked.weight();
-        let Parked { partition, input, since } = parked;
+        let Parked { partition, input, since, .. } = parked;
         match *input {
             Input::Request { ticket, .. } => {
                 // If its group is gone, the router has taken the request back.
@@ -60,6 +60,7 @@ impl Shard {
 
     fn fail_parked(&mut self, inputs: Vec<Parked>, error: &Error, turn: &mut Turn<'_>) {
         for parked in inputs {
+            turn.store.cancel_read(parked.read);
             if let Input::Request { ticket, .. } = *parked.input {
                 self.route(turn, |router, ctx| router.settle(ticket, Err(error.clone()), ctx));
             }

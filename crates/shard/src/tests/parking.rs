@@ -75,6 +75,23 @@ fn parked_writes_execute_once() {
 }
 
 #[test]
+fn batch_waits_whole_for_its_misses() {
+    let (mut world, key) = with_cold_key(World::strong(3, |_| {}));
+    let other = format!("{{{key}}}other");
+    let ops = [increment(&other), increment(&key), increment(&other)];
+    let batch = ask(&mut world, 1, Op::Batch(ops.into()));
+    let read = ask(&mut world, 1, get(&other));
+    assert_eq!(world.answer(read), Some(Ok(Reply::Missing(None))));
+    finish_reads(&mut world, id(1));
+    let answer = world.answer(batch);
+    assert!(matches!(&answer, Some(Ok(Reply::Batch(replies))) if replies.len() == 3), "{answer:?}");
+    for key in [key, other] {
+        let read = ask(&mut world, 1, get(&key));
+        assert_eq!(value(&world, read), "2");
+    }
+}
+
+#[test]
 fn write_behind_hung_disk_times_out_unexecuted() {
     let (mut world, key) = with_cold_key(World::strong(3, |_| {}));
     let write = ask(&mut world, 1, increment(&key));

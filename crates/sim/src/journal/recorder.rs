@@ -126,6 +126,10 @@ impl Store for Recorder {
         self.store.read_misses()
     }
 
+    fn cancel_read(&mut self, read: ColdRead) {
+        self.store.cancel_read(read);
+    }
+
     fn salvage(&mut self, slot: Slot, key: &[u8]) -> Option<Bytes> {
         self.store.salvage(slot, key)
     }

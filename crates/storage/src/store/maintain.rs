@@ -91,6 +91,7 @@ impl Store {
             return None;
         }
         self.maintenance.now = now;
+        self.cold.misses.age(now);
         self.note_crowd(now);
         self.append_rebuilt();
         self.retire_keys();

@@ -45,10 +45,9 @@ impl kvorum_core::Store for Store {
         let value = match self.cache.get(address, len).filter(|_| !entry.corrupt()) {
             Some(value) => value,
             None => {
-                let mut misses = std::mem::take(&mut self.cold.misses);
-                let read = self.values().try_read(&entry, key, &mut misses);
-                self.cold.misses = misses;
-                let read = read.map_err(|Cold| LookupError::Cold)?;
+                let (values, _, misses) = self.values_with_misses();
+                let read =
+                    values.try_read(&entry, key, misses).map_err(|Cold| LookupError::Cold)?;
                 let value = self.value_or_mark(read, &entry, (keyspace, slot, key))?;
                 self.cache.insert(address, &value);
                 value
@@ -67,6 +66,10 @@ impl kvorum_core::Store for Store {
 
     fn read_misses(&mut self) -> Option<ColdRead> {
         self.queue_misses()
+    }
+
+    fn cancel_read(&mut self, read: ColdRead) {
+        self.cold.cancel(read);
     }
 
     fn prefetch(&self, keyspace: KeyspaceId, keys: &Lookups<'_>, want: Want) {
@@ -99,8 +102,8 @@ impl kvorum_core::Store for Store {
     ) -> Page {
         let mut page = Page::default();
         let mut bytes = 0;
-        let mut misses = std::mem::take(&mut self.cold.misses);
-        self.index.walk(keyspace, from, last, prefix, |slot, key, entry| {
+        let (values, index, misses) = self.values_with_misses();
+        index.walk(keyspace, from, last, prefix, |slot, key, entry| {
             let value_len = if want == Want::Value { entry.header().value_len } else { 0 };
             bytes += key.len() + value_len as usize;
             let full = page.items.len() >= limit.items || bytes > limit.bytes;
@@ -108,10 +111,9 @@ impl kvorum_core::Store for Store {
                 page.next = Some(Cursor { slot, key: Bytes::copy_from_slice(key) });
                 return ControlFlow::Break(());
             }
-            page.items.push(self.values().item(keyspace, slot, key, entry, want, &mut misses));
+            page.items.push(values.item(keyspace, slot, key, entry, want, misses));
             ControlFlow::Continue(())
         });
-        self.cold.misses = misses;
         self.with_corrupt_marked(keyspace, page)
     }
 

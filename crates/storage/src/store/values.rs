@@ -10,7 +10,7 @@ use super::Store;
 use super::cold::Misses;
 use super::turn::Tail;
 use crate::encryption::Blocks;
-use crate::index::Entry;
+use crate::index::{Entry, Index};
 use crate::log::record::{Layout, RecordRef};
 use crate::log::repair::repaired_frame;
 use crate::log::segment::{DATA, Segment};
@@ -31,6 +31,13 @@ pub(super) struct Cold;
 impl Store {
     pub(super) const fn values(&self) -> ValueReader<'_> {
         ValueReader { segments: &self.segments, tail: &self.tail, options: &self.options }
+    }
+
+    /// The reader, with the index and the misses beside it.
+    pub(super) const fn values_with_misses(&mut self) -> (ValueReader<'_>, &Index, &mut Misses) {
+        let values =
+            ValueReader { segments: &self.segments, tail: &self.tail, options: &self.options };
+        (values, &self.index, &mut self.cold.misses)
     }
 }
 
@@ -105,7 +112,10 @@ impl ValueReader<'_> {
             }
             let mut bytes = vec![0; len];
             match file.try_read_at(&mut bytes, offset.into()) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock
+                        && !misses.is_recent(number, &blocks) =>
+                {
                     misses.add(number, blocks);
                     return Err(Cold);
                 }

@@ -25,10 +25,11 @@ fn reads_cold_data(plan: Plan, is_strong: bool) {
     }
     let scan = http::get(cluster.node(1).ports().http, "/v1/keyspaces/default/keys?values=true");
     let scan = scan.unwrap().json();
-    for item in scan["items"].as_array().unwrap() {
+    assert!(scan["keys"].is_array(), "{scan}");
+    for item in scan["keys"].as_array().unwrap() {
         assert_eq!(item["value"], value(item["key"].as_str().unwrap()));
     }
-    assert_eq!(scan["items"].as_array().unwrap().len(), keys.len());
+    assert_eq!(scan["keys"].as_array().unwrap().len(), keys.len());
     let gets: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![b"GET", key.as_bytes()]).collect();
     for (key, answer) in keys.iter().zip(client.pipeline(&gets)) {
         assert_eq!(answer.value(), Some(value(key).as_bytes()));

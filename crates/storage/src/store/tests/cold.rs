@@ -1,6 +1,6 @@
 //! Deferred misses: values that are only on disk are read by jobs, and never taken for anything else.
 
-use kvorum_core::{ColdRead, Cursor, LookupError, ScanLimit, Slot, Store as _, Want};
+use kvorum_core::{ColdRead, Cursor, LookupError, Mono, ScanLimit, Slot, Store as _, Want};
 
 use super::rig::{KEYSPACE, all, get, open, put, rest, small, sync};
 use crate::{Options, SimDisk, Store};
@@ -39,6 +39,9 @@ fn missed_value_is_in_memory_after_its_job() {
             disk.limit_page_cache(Some(1000));
             let read = miss(&mut store, &[key]);
             assert_eq!(run_jobs(&mut store), [read]);
+            for period in 1..=2 {
+                store.cold.misses.age(Mono((2 * u64::from(key) + period) * 1_000_000));
+            }
             store.defer_misses();
             assert_eq!(get(&mut store, &[key]).unwrap().1, VALUE);
             assert_eq!(store.read_misses(), None);
@@ -66,6 +69,36 @@ fn page_collects_its_misses_in_one_read() {
         assert_eq!(page(&mut store), (20, None));
         assert_eq!(store.take_corrupt(), []);
     }
+}
+
+#[test]
+fn value_is_served_although_nothing_stays_cached() {
+    let (disk, mut store) = cold_store(&small());
+    disk.limit_page_cache(Some(0));
+    miss(&mut store, &[0]);
+    run_jobs(&mut store);
+    store.defer_misses();
+    assert_eq!(get(&mut store, &[0]).unwrap().1, VALUE);
+    assert_eq!(store.read_misses(), None);
+    for second in 1..=2 {
+        drop(store.maintain(Mono(second * 1_000_000)));
+    }
+    miss(&mut store, &[0]);
+}
+
+#[test]
+fn reads_take_turns_and_can_be_cancelled() {
+    let (_, mut store) = cold_store(&small());
+    store.defer_misses();
+    for key in (0..16).step_by(2) {
+        assert!(store.cached_value(KEYSPACE, Slot::of(&[key]), &[key]).is_err());
+    }
+    let long = store.read_misses().unwrap();
+    let short = miss(&mut store, &[19]);
+    let jobs = [store.next_read().unwrap(), store.next_read().unwrap()];
+    assert_eq!(jobs.map(|job| store.read_done(job.run())), [None, Some(short)]);
+    store.cancel_read(long);
+    assert!(store.next_read().is_none());
 }
 
 #[test]
