@@ -24,7 +24,10 @@ impl Table {
         let mut states = self.states();
         let (current, earlier) = states.split_last_mut().context("there was no transaction")?;
         let age = rng.index(earlier.len().min(4));
-        let old = earlier.iter().rev().nth(age).context("there was only one transaction")?;
+        // A transaction may have changed nothing.
+        let mut older = earlier.iter().rev().enumerate().skip(age);
+        let (age, old) =
+            older.find(|(_, old)| *old != current).context("no earlier state differs")?;
         let differs = |(key, value): &(&Vec<u8>, &Vec<u8>)| old.get(*key) != Some(value);
         // By length, since the many rows of slot statistics share few pages.
         let changed = current.iter().filter(differs);
