@@ -66,6 +66,8 @@ pub const UNCONFIRMED: Format = Format { name: "unconfirmed change", oldest: 1, 
 pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
 /// The releases that have run on a data directory. Older releases ignore it.
 pub const ORIGIN: Format = Format { name: "origin record", oldest: 1, current: 1 };
+/// How far the log was durable. Older releases ignore it.
+pub const DURABLE_LSN: Format = Format { name: "durable-LSN file", oldest: 1, current: 1 };
 /// A quarantined record.
 pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
 
@@ -151,7 +153,7 @@ mod tests {
         NOTIFICATIONS,
         UNCONFIRMED,
     ];
-    const LOCAL: [Format; 11] = [
+    const LOCAL: [Format; 12] = [
         CHECKPOINT,
         INDEX_TABLE,
         KEYRING,
@@ -163,6 +165,7 @@ mod tests {
         QUARANTINE,
         REPLICA_LIST,
         ORIGIN,
+        DURABLE_LSN,
     ];
 
     /// Segment, peer protocol, replicated and local versions, from b5e232b on. Append only.
@@ -174,7 +177,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 2, 2, 1, 1, 1, 1]),
+        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 2, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -302,7 +302,7 @@ pub trait Store {
         None
     }
 
-    /// Whether this start dropped a last frame that could be either torn or durable and damaged.
+    /// Whether the log was not closed cleanly, so that a disk that ignores syncs may have dropped its end.
     fn has_ambiguous_tail(&self) -> bool {
         false
     }

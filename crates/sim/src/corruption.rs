@@ -91,12 +91,21 @@ const fn cluster(seed: u64) -> (u32, usize) {
     }
 }
 
-/// One of the two replicas that have acknowledged a write loses its last frames without a trace, and
-/// restarts beside the replica that missed the write. The two must wait for the third.
+/// How a disk loses the end of its log.
+#[derive(Clone, Copy, Debug)]
+pub enum TailLoss {
+    /// All files go back, as if the disk had ignored the sync.
+    WithoutTrace,
+    /// Only the segments do, while the process is down.
+    AfterProcessCrash,
+}
+
+/// One of the two replicas that have acknowledged a write loses its last frames, and restarts
+/// beside the replica that missed the write. The two must wait for the third.
 ///
 /// # Errors
 /// They serve the old value, or the write is lost.
-pub fn lost_tail(seed: u64, mutation: Option<Mutation>) -> anyhow::Result<()> {
+pub fn lost_tail(seed: u64, loss: TailLoss, mutation: Option<Mutation>) -> anyhow::Result<()> {
     let mut settings = settings(seed, 3);
     settings.leave_out(mutation);
     let mut trial = Trial::new(seed, settings)?;
@@ -113,10 +122,21 @@ pub fn lost_tail(seed: u64, mutation: Option<Mutation>) -> anyhow::Result<()> {
     world.call(leader, STRONG, put)??;
     model.insert((STRONG, key.clone()), Some("value".into()));
     world.crash(leader, false);
-    world.put_back(damaged, &before);
+    let outage_ms = match loss {
+        TailLoss::WithoutTrace => {
+            world.put_back(damaged, &before);
+            3_000
+        }
+        TailLoss::AfterProcessCrash => {
+            world.crash(damaged, false);
+            damage::revert_segments(&disk, &before)?;
+            // Far longer than any election waits.
+            60_000
+        }
+    };
     world.start(damaged);
     world.start(absent);
-    world.pass_ms(3_000)?;
+    world.pass_ms(outage_ms)?;
     let answer = world.call(absent, STRONG, Op::Get { key, want: Want::Value })?;
     ensure!(answer.is_err(), "seed {seed}: {answer:?} without the replica that has the write");
     trial.start()?;

@@ -9,6 +9,7 @@ use crate::engine::EngineKind;
 use crate::error::OpenError;
 use crate::index::UNFINISHED_JOURNAL;
 use crate::log::BLOCK;
+use crate::log::durable_lsn::{self, DurableLsn};
 use crate::log::segment::{self, HeaderError, Segment, SegmentHeader};
 use crate::options::Options;
 
@@ -70,6 +71,8 @@ pub(crate) struct Inventory {
     /// Files of ours that are of no use.
     pub(crate) scraps: Vec<String>,
     pub(crate) store_id: Option<u128>,
+    /// How far the log of this store is known to have been durable.
+    pub(crate) durable: Option<DurableLsn>,
     /// Where the index of the store is.
     pub(crate) engine: Option<EngineKind>,
     /// The table of the engine was found corrupted.
@@ -103,6 +106,8 @@ impl Inventory {
                 let version = disk.open(&name).and_then(|file| FileHeader::check_version(&*file));
                 version.map_err(OpenError::io(format!("read {name}")))??;
                 inventory.checkpoints.push(number);
+            } else if name == durable_lsn::NAME {
+                inventory.durable = DurableLsn::read(disk)?;
             } else if [UNFINISHED, UNFINISHED_JOURNAL, UNFINISHED_KEYRING, UNTRUSTED]
                 .contains(&name.as_str())
             {

@@ -1,6 +1,7 @@
 //! The log's layout on disk: segments of frames of records.
 
 pub(crate) mod batch;
+pub(crate) mod durable_lsn;
 pub(crate) mod frame;
 pub(crate) mod record;
 pub(crate) mod repair;

@@ -4,7 +4,8 @@
 //! The first frame of each segment records the proven end of the previous one. Recovery follows
 //! this chain back from the newest segment to the checkpoint, then replays forward. LSNs are
 //! consecutive, so missing data shows as a gap. A gap is corruption except after the last proven
-//! frame of the newest segment, where an fsync may not have completed.
+//! frame of the newest segment, where an fsync may not have completed. The proof is a later frame,
+//! a checkpoint or the [durable-LSN file](crate::log::durable_lsn).
 
 mod chain;
 mod versions;
@@ -83,6 +84,7 @@ pub(crate) fn recover(
     if let Some(newest) = newest {
         replay.newest(newest, new)?;
     }
+    replay.check_durable(new);
     replay.mark_corrupt();
     replay.finish(&links, new);
     Ok(replay.out)
@@ -100,7 +102,7 @@ struct Replay<'a> {
     expected: Option<Lsn>,
     /// The highest LSN of any frame.
     seen: Lsn,
-    /// What the frame headers of the newest segment prove durable.
+    /// How far the newest segment is proved durable.
     synced: Lsn,
     /// The end of the segment replayed last.
     last_end: Option<PrevEnd>,
@@ -181,14 +183,28 @@ impl<'a> Replay<'a> {
 
     /// The frames of a segment that may end in a torn write.
     fn scan_newest(&mut self, blocks: &mut Blocks, found: &Found) -> Vec<Frame> {
+        // The proof holds for one segment: a later start may have torn its copy of those records.
+        let durable = self.inventory.durable.filter(|it| it.epoch == found.header.epoch);
+        let durable = durable.map_or(Lsn(0), |it| it.lsn);
         let proved = if mutated!(self.options, Mutation::KeepTornValues) {
             MAX_LSN
         } else {
-            self.base.max()
+            self.base.max().max(durable)
         };
         let (frames, synced) = frame::scan_with_proof(blocks, &found.incarnation, proved);
-        self.synced = synced;
+        self.synced = synced.max(durable);
         frames
+    }
+
+    /// Checks that the log reaches the durable LSN, also if its newest segment is gone or blank.
+    fn check_durable(&mut self, new: &Segment) {
+        let durable = self.inventory.durable.filter(|it| it.store_id == new.header.store_id);
+        let Some(durable) = durable.filter(|_| !self.inventory.is_blank()) else { return };
+        let expected = self.expected.unwrap_or(Lsn(1));
+        if expected <= durable.lsn {
+            self.missing(self.inventory.highest(), expected, durable.lsn);
+            self.seen = self.seen.max(durable.lsn);
+        }
     }
 
     /// Decides whether durable frames may have followed the last one of the newest segment.
@@ -196,7 +212,7 @@ impl<'a> Replay<'a> {
         if frames.last().is_some_and(|last| last.summary.closes) {
             return;
         }
-        // A frame that the disk has lost looks like one that was never written.
+        // After a power cut, a frame that the disk has dropped looks like one never written.
         self.out.ambiguous_tail = true;
         // No crash shortens a file. Unless blank blocks precede the cut, it took any number of frames.
         let end = end_of(frames) as usize;

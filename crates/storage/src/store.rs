@@ -29,6 +29,7 @@ use crate::cache::ValueCache;
 use crate::corruption::Corruption;
 use crate::disk::{DirectoryLock, Disk};
 use crate::index::Index;
+use crate::log::durable_lsn::DurableLsnFile;
 use crate::log::segment::Segment;
 use crate::options::Options;
 use cold::ColdReads;
@@ -85,6 +86,7 @@ pub struct Store {
     cold: ColdReads,
     segments: BTreeMap<u32, Segment>,
     tail: Tail,
+    durable_file: Arc<DurableLsnFile>,
     space: Space,
     maintenance: Maintenance,
     syncs: u64,

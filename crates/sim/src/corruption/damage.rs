@@ -1,11 +1,15 @@
 //! The damage that the corruption sweep does to a disk.
 
+use std::path::Path;
+
 use anyhow::{Context as _, ensure};
 use kvorum_storage::{Disk as _, SimDisk};
 
 use crate::rng::Rng;
 
 const BLOCK: usize = 4096;
+/// Holds no data, so it is seldom drawn.
+const DURABLE_LSN: &str = "durable-lsn";
 
 /// Flips a bit of a random file: mostly in a byte that is not zero, and often near either end of
 /// those, where the file's header and its last frame are.
@@ -13,6 +17,9 @@ pub(super) fn flip(disk: &SimDisk, rng: &mut Rng) -> anyhow::Result<String> {
     let names = disk.list()?;
     loop {
         let name = rng.pick(&names).context("the disk is empty")?;
+        if name == DURABLE_LSN && rng.permille(900) {
+            continue;
+        }
         let any = rng.permille(100);
         let bytes = (0..).zip(disk.contents(name).unwrap_or_default());
         let used: Vec<u64> =
@@ -62,7 +69,7 @@ fn used_block(disk: &SimDisk, rng: &mut Rng) -> anyhow::Result<(String, usize, V
     let names = disk.list()?;
     loop {
         let name = rng.pick(&names).context("the disk is empty")?;
-        if name.starts_with("free") && rng.permille(900) {
+        if (name.starts_with("free") || name == DURABLE_LSN) && rng.permille(900) {
             continue;
         }
         let bytes = disk.contents(name).unwrap_or_default();
@@ -77,6 +84,18 @@ fn used_block(disk: &SimDisk, rng: &mut Rng) -> anyhow::Result<(String, usize, V
             return Ok((name.clone(), *index, block.to_vec()));
         }
     }
+}
+
+/// Takes the frames of every segment back to what they were in the `earlier` disk.
+pub(super) fn revert_segments(disk: &SimDisk, earlier: &SimDisk) -> anyhow::Result<()> {
+    let is_segment = |name: &String| Path::new(name).extension().is_some_and(|it| it == "log");
+    for name in disk.list()?.into_iter().filter(is_segment) {
+        let len = disk.contents(&name).unwrap_or_default().len();
+        let bytes = earlier.contents(&name).unwrap_or_else(|| vec![0; len]);
+        let frames = bytes.get(BLOCK..len.saturating_sub(BLOCK));
+        disk.overwrite(&name, BLOCK, frames.context("a segment has changed its length")?);
+    }
+    Ok(())
 }
 
 /// Overwrites the start of every copy of a value in a plaintext log, and the parity of its frames.

@@ -1,8 +1,8 @@
 //! The corruption sweep. `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds.
 
 use kvorum_sim::corruption::{
-    BLOCK_COMBINATIONS, COMBINATIONS, TABLE_COMBINATIONS, block_trial, lost_tail, lost_value,
-    table_trial, trial,
+    BLOCK_COMBINATIONS, COMBINATIONS, TABLE_COMBINATIONS, TailLoss, block_trial, lost_tail,
+    lost_value, table_trial, trial,
 };
 use kvorum_sim::mutations::Mutation;
 
@@ -35,10 +35,18 @@ fn bad_block_with_disk_index_loses_nothing() {
 #[test]
 fn replica_with_lost_tail_elects_no_stale_leader() {
     for seed in 0..4 {
-        lost_tail(seed, None).unwrap();
+        lost_tail(seed, TailLoss::WithoutTrace, None).unwrap();
         let trusting = Mutation::Raft(kvorum_replication::raft::Mutation::TrustTail);
-        let error = lost_tail(seed, Some(trusting)).unwrap_err().to_string();
+        let error =
+            lost_tail(seed, TailLoss::WithoutTrace, Some(trusting)).unwrap_err().to_string();
         assert!(error.contains("without the replica that has the write"), "{error}");
+    }
+}
+
+#[test]
+fn lost_last_frame_waits_for_the_intact_replica() {
+    for seed in 0..8 {
+        lost_tail(seed, TailLoss::AfterProcessCrash, None).unwrap();
     }
 }
 

@@ -22,6 +22,7 @@ use crate::encryption::{BlockFile, Incarnation};
 use crate::error::OpenError;
 use crate::index::{Address, MemoryIndex, Table};
 use crate::inventory::{Found, Inventory, checkpoint_name};
+use crate::log::durable_lsn::DurableLsnFile;
 use crate::log::frame::{self, Preamble, Summary};
 use crate::log::segment::{self, Segment, SegmentHeader};
 use crate::options::{Mutation, Options};
@@ -64,6 +65,7 @@ impl Store {
             highest: recovered.highest,
         };
         let mut store = Store {
+            durable_file: Arc::new(DurableLsnFile::new(Arc::clone(&start.disk))),
             disk: start.disk,
             lock: Arc::new(lock),
             cache: ValueCache::new(start.options.value_cache_bytes),

@@ -12,6 +12,7 @@ use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Incarnation, Secret, derive};
 use crate::error::Fatal;
 use crate::index::Address;
+use crate::log::durable_lsn::{DurableLsn, DurableLsnFile};
 use crate::log::frame::{self, Summary};
 use crate::log::segment::{self, SegmentHeader};
 use crate::options::{Mutation, Options};
@@ -26,6 +27,9 @@ pub struct SyncJob {
     buffer: Arc<Vec<u8>>,
     offset: u32,
     skip_sync: bool,
+    /// What is durable once the frame is, and where to record that.
+    durable: DurableLsn,
+    durable_file: Arc<DurableLsnFile>,
     /// Nobody else opens the directory while this job may still write to it.
     lock: Arc<DirectoryLock>,
 }
@@ -84,6 +88,7 @@ impl SyncJob {
         file.write_at(&self.buffer, u64::from(self.offset)).map_err(failed("write"))?;
         if !self.skip_sync {
             file.sync().map_err(failed("sync"))?;
+            self.durable_file.write(self.durable).map_err(failed("record the durable LSN of"))?;
         }
         drop(self.lock);
         Ok(initialized)
@@ -144,8 +149,10 @@ impl Store {
         // corruption from a torn tail.
         let summary = Summary { closes: self.tail.closing, ..open.summary(self.tail.durable) };
         let offset = open.at.offset;
-        let incarnation = &self.segments.get(&number)?.incarnation;
-        frame::finish(&mut open.buffer, summary, opening.as_ref(), offset, incarnation);
+        let segment = self.segments.get(&number)?;
+        frame::finish(&mut open.buffer, summary, opening.as_ref(), offset, &segment.incarnation);
+        let epoch = segment.header.epoch;
+        let durable = DurableLsn { store_id: self.store_id, epoch, lsn: summary.last() };
         let buffer = Arc::new(open.buffer);
         self.tail.segment = open.at.segment;
         self.tail.offset = offset + u32::try_from(buffer.len()).unwrap_or(u32::MAX);
@@ -158,7 +165,8 @@ impl Store {
         });
         let skip_sync = mutated!(self.options, Mutation::SkipSync);
         let lock = Arc::clone(&self.lock);
-        Some(SyncJob { target, buffer, offset, skip_sync, lock })
+        let durable_file = Arc::clone(&self.durable_file);
+        Some(SyncJob { target, buffer, offset, skip_sync, durable, durable_file, lock })
     }
 
     /// When the log was idle for a while, and at a clean stop: closes an empty frame that proves
@@ -225,7 +233,7 @@ impl Store {
         }
         self.tail.durable = in_flight.last;
         self.tail.durable_end = Address { segment: in_flight.at.segment, offset: end };
-        // The frame is durable, but only a later one can prove that to recovery.
+        // The frame is durable, but after a power cut only a later one proves that to recovery.
         self.tail.unproved = in_flight.count > 0 || in_flight.opens;
         let buffer = Arc::try_unwrap(in_flight.buffer).unwrap_or_default();
         if buffer.capacity() <= KEPT_BUFFER {

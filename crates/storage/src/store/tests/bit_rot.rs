@@ -10,7 +10,7 @@ use super::rig::{
 use super::world::World;
 use crate::log::BLOCK;
 use crate::log::record::{Layout, RecordRef};
-use crate::{Disk as _, Options, SimDisk, Store};
+use crate::{Disk as _, Options, SimDisk, Store, Survival};
 
 fn checkpoint(store: &mut Store) {
     store.maintenance.checkpoints.want();
@@ -186,13 +186,16 @@ fn corrupt_value_affects_only_its_record_and_entry() {
 
 #[test]
 fn corrupt_last_frame_is_kept_unless_possibly_torn() {
-    for (len, kept) in [(100, true), (3000, false)] {
+    for (len, power_cut, kept) in [(100, true, true), (3000, true, false), (3000, false, true)] {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, &small(), 1);
         put(&mut store, b"a", 1, Some(&vec![7; len])).unwrap();
         sync(&mut store);
         let (name, byte) = locate(&store, b"a", len / 2);
         drop(store);
+        if power_cut {
+            disk.power_cycle(Survival::Nothing);
+        }
         disk.invert(&name, byte);
         for start in 2..4 {
             let (store, recovery) = open(&disk, &small(), start);
@@ -213,6 +216,7 @@ fn torn_last_frame_proves_corrupt_predecessor_durable() {
         }
         let [(name, rotten), (_, torn)] = [b"a", b"b"].map(|key| locate(&store, key, 0));
         drop(store);
+        disk.power_cycle(Survival::Nothing);
         disk.invert(&name, if in_header { rotten - 1 } else { rotten + 1500 });
         disk.invert(&name, torn - 1);
         for start in 2..4 {

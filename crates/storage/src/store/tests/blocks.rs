@@ -6,7 +6,7 @@ use kvorum_core::{Record, Slot, Store as _};
 use super::batches::stage_and_apply;
 use super::rig::{KEYSPACE, all, both, open, record, rest, small, sync};
 use crate::log::{BLOCK, segment};
-use crate::{Cause, Disk as _, Options, SimDisk, Store};
+use crate::{Cause, Disk as _, Options, SimDisk, Store, Survival};
 
 fn upgraded(disk: &SimDisk, options: &Options) -> Store {
     let (mut store, _) = open(disk, options, 1);
@@ -182,14 +182,43 @@ fn tail_is_ambiguous_without_clean_close() {
         store.close().unwrap();
         let (mut store, _) = open(&disk, &options, 2);
         assert!(!store.has_ambiguous_tail());
-        // The disk loses a whole frame, which leaves no trace.
+        // The disk drops a synced frame at a power cut, which leaves no trace.
         let name = segment::name(store.tail.segment);
         let before = disk.contents(&name).unwrap();
         write(&mut store, &[numbered(1, 10)]);
         drop(store);
+        disk.power_cycle(Survival::Nothing);
         disk.overwrite(&name, 0, &before);
         let (mut store, _) = open(&disk, &options, 3);
         assert!(store.has_ambiguous_tail() && !holds(&mut store, &[numbered(1, 10)]));
+    }
+}
+
+#[test]
+fn lost_last_frame_is_corruption_after_process_crash() {
+    for (options, upgrades) in all().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
+        // Some of these frames open a segment, which is then blank.
+        for count in 1..12 {
+            let disk = SimDisk::new();
+            let mut store =
+                if upgrades { upgraded(&disk, &options) } else { open(&disk, &options, 1).0 };
+            let records: Vec<_> = (0..count).map(|n| numbered(n, 5000)).collect();
+            let (last, earlier) = records.split_last().unwrap();
+            earlier.chunks(1).for_each(|record| write(&mut store, record));
+            let before = disk.snapshot();
+            write(&mut store, std::slice::from_ref(last));
+            let name = segment::name(store.tail.segment);
+            let durable = store.durable();
+            drop(store);
+            let len = disk.contents(&name).unwrap().len();
+            let before = before.contents(&name).unwrap_or_else(|| vec![0; len]);
+            disk.overwrite(&name, BLOCK, &before[BLOCK..len - BLOCK]);
+            for start in 2..4 {
+                let (mut store, recovery) = open(&disk, &options, start);
+                assert_eq!(recovery.corruption.map(|it| it.last), Some(durable), "frame {count}");
+                assert!(recovery.recovered >= durable && holds(&mut store, earlier));
+            }
+        }
     }
 }
 
@@ -203,6 +232,7 @@ fn truncated_segment_is_corrupt_if_frames_may_be_missing() {
         let len = store.tail.offset as usize + blocks_left * BLOCK;
         write(&mut store, &[numbered(1, 10)]);
         drop(store);
+        disk.power_cycle(Survival::Nothing);
         disk.open(&name).unwrap().set_len(len as u64).unwrap();
         for start in 2..4 {
             let (mut store, recovery) = open(&disk, &small(), start);

@@ -112,6 +112,9 @@ fn corrupted_beginning(options: &Options) -> SimDisk {
 /// The corruption marker on corruption, through power cuts, until the caller has rebuilt.
 pub(super) fn marker_stands(options: &Options) -> Checked {
     marker_stands_on(&corrupted_middle(options), options)?;
+    let after_power_cut = corrupted_middle(options);
+    after_power_cut.power_cycle(Survival::Nothing);
+    marker_stands_on(&after_power_cut, options)?;
     marker_stands_on(&corrupted_beginning(options), options)
 }
 

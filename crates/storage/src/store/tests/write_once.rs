@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use super::world::{Checked, check};
 use crate::disk::{DirectoryLock, DiskFile};
-use crate::log::BLOCK;
+use crate::log::{BLOCK, durable_lsn};
 use crate::{Disk, SimDisk};
 
 /// What was written to which file; outlives the processes that use the disk.
@@ -90,8 +90,8 @@ pub(super) struct WriteOnce {
 
 impl WriteOnce {
     fn watched(&self, name: &str, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        if name.starts_with("engine.") {
-            // Engines have rules of their own.
+        if name.starts_with("engine.") || name == durable_lsn::NAME {
+            // These are no segments: they are overwritten in place, and have no nonces of ours.
             return file;
         }
         let mut written = self.written.lock().unwrap();
