@@ -9,10 +9,8 @@ use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use kvorum_client::Client;
 use kvorum_client::backup::{
-    Backup, BeginRestoreRequest, Catalog, CommitRestoreRequest, KeyspaceRequest, LoadRequest,
-    RestoredKeyspace,
+    Backup, BeginRestoreRequest, Catalog, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
 };
-use kvorum_core::phrases::LEVEL_RISES;
 
 use crate::manifest::Keyspace;
 use crate::reader::Reader;
@@ -22,8 +20,6 @@ use crate::{Error, Event, Keys, Listing, Location, Observer, feature_level, form
 const LOADS_AT_ONCE: usize = 4;
 /// Changes are merged into calls of up to this size.
 const LOAD_BYTES: usize = 512 << 10;
-/// The refusal of a node that cannot plan a restore.
-const NO_DRY_RUN: &str = "a restore has no dry run";
 
 /// What to restore.
 #[derive(Debug, Default)]
@@ -215,17 +211,15 @@ impl<'a> Restore<'a> {
             return Ok(self.result(notes));
         }
         for keyspace in &self.keyspaces {
-            let definition = Some(KeyspaceRequest { dry_run: true, ..keyspace.definition() });
-            match self.service.begin_restore(BeginRestoreRequest { definition, newest: 0 }).await {
+            match self.service.plan_restore(keyspace.definition()).await {
                 Ok(planned) => notes.extend(planned.notes),
-                Err(error) if error.to_string().contains(NO_DRY_RUN) => notes.push(format!(
+                Err(error) if error.code() == "UNIMPLEMENTED" => notes.push(format!(
                     "the settings of keyspace {} were not checked: the node runs an older release",
                     keyspace.name
                 )),
                 Err(error) => return Err(error.into()),
             }
         }
-        notes.retain(|note| !note.starts_with(LEVEL_RISES));
         Ok(self.result(notes))
     }
 

@@ -104,6 +104,18 @@ impl Backup {
         reported.await.map(drop)
     }
 
+    /// The notes that [`Backup::begin_restore`] would return. It changes nothing.
+    ///
+    /// # Errors
+    /// [`Error`]; its code is `UNIMPLEMENTED` if the node runs an older release.
+    pub async fn plan_restore(&self, definition: KeyspaceRequest) -> Result<Restore, Error> {
+        self.run(Effect::Reads, |attempt| {
+            let definition = definition.clone();
+            async move { attempt.backup().plan_restore(definition).await }
+        })
+        .await
+    }
+
     /// Creates a staging keyspace.
     ///
     /// # Errors

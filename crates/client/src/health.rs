@@ -53,4 +53,15 @@ impl Client {
             .run(Effect::Reads, async |attempt| attempt.admin().status(v1::StatusRequest {}).await);
         Ok(answer.await?.nodes_with_other_secret)
     }
+
+    /// Whether the node that happens to be asked does not serve because a peer speaks another version
+    /// of the peer protocol.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn has_protocol_mismatch(&self) -> Result<bool, Error> {
+        let answer = self
+            .run(Effect::Reads, async |attempt| attempt.admin().status(v1::StatusRequest {}).await);
+        Ok(answer.await?.protocol_mismatch)
+    }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Command, CommandReply, Cursor, Denial, Frame, Header, KeyspaceId, NotifyEvent, Permissions,
-    Publication, SLOTS, Slot, ValueType, Verbs, glob, limits,
+    Command, CommandReply, Cursor, Denial, DeniedCall, DeniedObject, Frame, Header, KeyspaceId,
+    NotifyEvent, Permissions, Publication, SLOTS, Slot, ValueType, Verbs, glob, limits,
 };
 
 use crate::action::Value;
@@ -29,6 +29,7 @@ pub struct Db<'e, 'a> {
     pub(crate) slot: Option<Slot>,
     pub(crate) published: Vec<Publication>,
     blocked: Option<Vec<Bytes>>,
+    denied: Option<DeniedCall>,
     in_script: bool,
     event: Option<NotifyEvent>,
 }
@@ -51,6 +52,7 @@ pub(crate) fn interpret(
         slot,
         published: Vec::new(),
         blocked: None,
+        denied: None,
         in_script: false,
         event: None,
     };
@@ -61,6 +63,7 @@ pub(crate) fn interpret(
         blocked: db.blocked.take(),
         published: std::mem::take(&mut db.published),
         flushed: db.evaluation.overlay.flush_count() > flushes,
+        denied: db.denied.take(),
     };
     db.meter().reply(reply.frame.weight())?;
     Ok(reply)
@@ -80,11 +83,13 @@ impl<'a> Db<'_, 'a> {
             slot,
             published: Vec::new(),
             blocked: None,
+            denied: None,
             in_script: true,
             event: None,
         };
         let frame = db.run()?;
         self.published.append(&mut db.published);
+        self.denied = db.denied.or(self.denied.take());
         Ok(frame)
     }
 
@@ -244,16 +249,26 @@ impl<'a> Db<'_, 'a> {
 
     /// Checks the user's permissions, which `check` gets with the name of the keyspace.
     pub(crate) fn authorize(
-        &self,
+        &mut self,
         check: impl FnOnce(&Permissions, &str) -> Result<(), Denial>,
     ) -> Result<()> {
         let Some(access) = self.command.access.as_deref() else { return Ok(()) };
         check(&access.permissions, &access.keyspace)
-            .map_err(|denial| ErrorReply::denied(&denial, self.in_script).into())
+            .map_err(|denial| self.deny(&denial, self.in_script).into())
+    }
+
+    /// Reports a denial with the reply, and returns its error.
+    pub(crate) fn deny(&mut self, denial: &Denial, in_script: bool) -> ErrorReply {
+        self.report_denial(denial.object(), in_script);
+        ErrorReply::denied(denial, in_script)
+    }
+
+    pub(crate) fn report_denial(&mut self, object: DeniedObject, in_script: bool) {
+        self.denied = Some(DeniedCall { object, in_script });
     }
 
     /// Checks that the user may do this to a key.
-    pub(crate) fn authorize_key(&self, key: &[u8], verbs: Verbs) -> Result<()> {
+    pub(crate) fn authorize_key(&mut self, key: &[u8], verbs: Verbs) -> Result<()> {
         self.authorize(|permissions, keyspace| permissions.check_key(keyspace, key, verbs))
     }
 
@@ -324,7 +339,7 @@ impl<'a> Db<'_, 'a> {
         Ok(value.filter(|value| value.header.live_at(time_ms)).map(|value| (key, value)))
     }
 
-    fn check_write(&self, key: &[u8]) -> Result<()> {
+    fn check_write(&mut self, key: &[u8]) -> Result<()> {
         limits::check_key(key).map_err(|error| ErrorReply::invalid(&error))?;
         if !self.command.writes {
             return fail("a read-only command tried to write");

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use kvorum_core::Error;
 use kvorum_core::limits::{MAX_COMMAND_REPLY, MAX_EVALUATION};
-use kvorum_core::phrases::TOO_SLOW;
 use kvorum_script::Overdue;
 
 use crate::error::CommandError;
@@ -88,7 +87,7 @@ impl Meter {
 }
 
 pub(crate) fn too_slow() -> CommandError {
-    exceeded(format!("{TOO_SLOW} {} ms", MAX_EVALUATION.as_millis()))
+    exceeded(format!("runs longer than {} ms", MAX_EVALUATION.as_millis()))
 }
 
 /// The error of an operation that is discarded whole.

@@ -148,6 +148,10 @@ pub fn apply(
         // Pub/sub resends only at the highest level, so a new cluster must not stop below it.
         lifecycle::set_initial_level(&mut draft, view);
         nodes::enable(&mut draft, view, level, features)?;
+        if matches!(command, Command::Stage(..)) {
+            // A restore asks before the level rises, once and not for each of its keyspaces.
+            draft.take_notes();
+        }
     }
     match command {
         Command::Read

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kvorum_core::format::REGIONS_LEVEL;
-use kvorum_core::phrases::LEVEL_RISES;
 use kvorum_core::{Mono, NodeId};
 
 use crate::draft::Draft;
@@ -178,6 +177,6 @@ pub(crate) fn raise_level(draft: &mut Draft, view: &ClusterView, level: u16) -> 
         return Err(node);
     }
     draft.metadata.feature_level = level;
-    draft.note(format!("{LEVEL_RISES} to {level}; this cannot be undone"));
+    draft.note(format!("the feature level rises to {level}; this cannot be undone"));
     Ok(())
 }

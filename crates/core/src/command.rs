@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{Frame, NodeId, Permissions, Verbs};
+use crate::{DeniedCall, Frame, NodeId, Permissions, Verbs};
+
+/// Upper bound on the encoding of a denial, without its object.
+const DENIAL_OVERHEAD: usize = 64;
 
 /// The pseudo keyspace on which grants for pub/sub channels are given.
 pub const CHANNELS: &str = "@channels";
@@ -97,6 +100,8 @@ pub struct CommandReply {
     pub published: Vec<Publication>,
     /// Whether it flushed the keyspace, which only the leader can tell of a script.
     pub flushed: bool,
+    /// The last call that the user lacked a permission for, also if a script caught the error.
+    pub denied: Option<DeniedCall>,
 }
 
 impl CommandReply {
@@ -106,6 +111,7 @@ impl CommandReply {
         let words = self.blocked.iter().flatten().map(|word| word.len() + Frame::OVERHEAD);
         words.chain(self.published.iter().map(Publication::weight)).sum::<usize>()
             + self.frame.weight()
+            + self.denied.as_ref().map_or(0, |denied| denied.object.name().len() + DENIAL_OVERHEAD)
     }
 }
 

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use self::denial::Denial;
 use self::denial::Scope;
+pub use self::denial::{Denial, DeniedCall, DeniedObject};
 use crate::{Access, Action, CHANNELS, Cursor, Item, Op, Slot, Step, Txn, Want};
 
 /// A set of operation kinds.

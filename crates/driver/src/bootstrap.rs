@@ -38,6 +38,14 @@ enum Stage {
     Gateway(Box<Gateway>),
 }
 
+impl Awaited {
+    /// The kind of the refusal that is being retried, if that is what the node waits for.
+    #[must_use]
+    pub const fn refusal(&self) -> Option<RefusalKind> {
+        if let Awaited::Retry(refusal) = self { Some(refusal.kind) } else { None }
+    }
+}
+
 /// What the runtime has found out about the addresses of the other nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Discovery {

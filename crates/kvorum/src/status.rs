@@ -45,13 +45,22 @@ pub struct Row {
     pub vacant: bool,
     /// Whether it has no cluster secret in common with the node that was asked.
     pub other_secret: bool,
+    /// Whether it waits because a peer speaks another version of the peer protocol.
+    pub protocol_mismatch: bool,
 }
 
 impl Row {
     /// A row without partition counts.
     #[must_use]
     pub const fn new(node: NodeInfo, status: Option<NodeStatus>) -> Row {
-        Row { node, status, partitions: None, vacant: false, other_secret: false }
+        Row {
+            node,
+            status,
+            partitions: None,
+            vacant: false,
+            other_secret: false,
+            protocol_mismatch: false,
+        }
     }
 
     /// How it is, in a word.
@@ -109,7 +118,12 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
 /// If no node answers.
 pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
     let members = nodes::cluster_status(client).await.unwrap_or_default().nodes;
-    let answers = nodes::ask_each(client, |own| async move { own.health().await }).await?;
+    let answers = nodes::ask_each(client, |own| async move {
+        let (status, partitions) = own.health().await?;
+        let protocol_mismatch = !status.serving && own.has_protocol_mismatch().await?;
+        Ok((status, partitions, protocol_mismatch))
+    })
+    .await?;
     // A node that fails to answer this shows as a problem in its own row.
     let with_other_secret = client.nodes_with_other_secret().await.unwrap_or_default();
     let mut rows = Vec::new();
@@ -117,10 +131,15 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
         let vacant = members.iter().any(|member| member.id == node.id && member.vacant);
         let other_secret = with_other_secret.contains(&node.id);
         // Another node may have taken over the address.
-        rows.push(match answer.filter(|(status, _)| status.id == node.id) {
-            Some((status, partitions)) => {
-                Row { node, status: Some(status), partitions, vacant, other_secret }
-            }
+        rows.push(match answer.filter(|(status, ..)| status.id == node.id) {
+            Some((status, partitions, protocol_mismatch)) => Row {
+                node,
+                status: Some(status),
+                partitions,
+                vacant,
+                other_secret,
+                protocol_mismatch,
+            },
             None => Row { vacant, ..Row::new(node, None) },
         });
     }
@@ -130,30 +149,32 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
 /// What is wrong, as the admin UI says it too.
 #[must_use]
 pub fn problems(rows: &[Row]) -> Vec<Problem> {
-    let patient = |Row { node, status, partitions, vacant, other_secret }: &Row| {
-        let health = partitions.clone().unwrap_or_default();
-        let pulse = node.pulse.unwrap_or_default();
-        let idle = status.as_ref().filter(|status| !status.serving);
-        NodeObservation {
-            id: node.id,
-            grpc: node.grpc.clone(),
-            start_command: node.start_command.clone(),
-            state: node.state.clone(),
-            connected: node.up,
-            other_secret: *other_secret,
-            vacant: *vacant,
-            answers: status.is_some(),
-            idle: idle.map(|status| status.detail.clone()),
-            rebuilding: status.as_ref().map_or(0, |status| status.rebuilding_partitions.into()),
-            stalled: health.stalled_nodes.contains(&node.id),
-            unrecoverable: health.unrecoverable_nodes.contains(&node.id),
-            disk_full: pulse.disk_full,
-            disk_slow: pulse.disk_slow,
-            disk_limit_bytes: pulse.disk_limit_bytes,
-            index_limit_bytes: pulse.index_full.then_some(pulse.index_limit_bytes),
-            clock_ahead_ms: Some(pulse.clock_ahead_ms),
-        }
-    };
+    let patient =
+        |Row { node, status, partitions, vacant, other_secret, protocol_mismatch }: &Row| {
+            let health = partitions.clone().unwrap_or_default();
+            let pulse = node.pulse.unwrap_or_default();
+            let idle = status.as_ref().filter(|status| !status.serving);
+            NodeObservation {
+                id: node.id,
+                grpc: node.grpc.clone(),
+                start_command: node.start_command.clone(),
+                state: node.state.clone(),
+                connected: node.up,
+                other_secret: *other_secret,
+                vacant: *vacant,
+                answers: status.is_some(),
+                idle: idle.map(|status| status.detail.clone()),
+                protocol_mismatch: *protocol_mismatch,
+                rebuilding: status.as_ref().map_or(0, |status| status.rebuilding_partitions.into()),
+                stalled: health.stalled_nodes.contains(&node.id),
+                unrecoverable: health.unrecoverable_nodes.contains(&node.id),
+                disk_full: pulse.disk_full,
+                disk_slow: pulse.disk_slow,
+                disk_limit_bytes: pulse.disk_limit_bytes,
+                index_limit_bytes: pulse.index_full.then_some(pulse.index_limit_bytes),
+                clock_ahead_ms: Some(pulse.clock_ahead_ms),
+            }
+        };
     diagnosis::problems(&rows.iter().map(patient).collect::<Vec<_>>())
 }
 

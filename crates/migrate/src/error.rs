@@ -62,16 +62,18 @@ impl Error {
             Error::Request(Unavailable { code, .. } | Unknown { code, .. }) => {
                 !["DISKFULL", "INDEXFULL", "CORRUPT"].contains(&code.as_ref())
             }
-            // Requests are small, so only a stalled leader exceeds its time limit.
-            Error::Reply { code, message } if code == "ERR" => {
-                message.contains(kvorum_core::phrases::TOO_SLOW)
-            }
             Error::Reply { code, .. } => {
                 ["UNAVAILABLE", "CLUSTERDOWN", "TIMEOUT", "OVERLOAD", "CLOCKSKEW", "BUSY"]
                     .contains(&code.as_str())
             }
             _ => false,
         }
+    }
+
+    /// Whether it has the code `ERR`, which covers both wrong requests and the time limit. Requests
+    /// are small, but a leader that stalls can exceed that limit, so they get a second attempt.
+    pub(crate) fn is_generic(&self) -> bool {
+        matches!(self, Error::Reply { code, .. } if code == "ERR")
     }
 
     /// A key of a type that is named as by `TYPE`.
@@ -99,7 +101,7 @@ impl Error {
         match self {
             Error::Key(_) => true,
             Error::Request(error) => ["INVALID", "NOPERM"].contains(&error.code()),
-            Error::Reply { code, .. } if code == "ERR" || code == "NOPERM" => !self.is_transient(),
+            Error::Reply { code, .. } if code == "ERR" || code == "NOPERM" => true,
             other => other.is_change(),
         }
     }

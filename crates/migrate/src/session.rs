@@ -109,7 +109,10 @@ impl Session {
                 Some(link) => link,
                 None => self.ports.connect(Some(&self.keyspace)).await?,
             };
-            let result = exchange(&mut link).await;
+            let mut result = exchange(&mut link).await;
+            if result.as_ref().is_err_and(Error::is_generic) {
+                result = exchange(&mut link).await;
+            }
             self.link = (!result.as_ref().is_err_and(Error::is_transient)).then_some(link);
             result
         })
@@ -130,7 +133,10 @@ impl Session {
 impl Server for Session {
     async fn pipeline(&mut self, commands: &[Cmd]) -> Result<Vec<Reply>> {
         self.run(async |link| {
-            let replies = link.pipeline(commands).await?;
+            let mut replies = link.pipeline(commands).await?;
+            if replies.iter().filter_map(Reply::error).any(|error| error.is_generic()) {
+                replies = link.pipeline(commands).await?;
+            }
             let transient = replies.iter().filter_map(Reply::error).find(Error::is_transient);
             transient.map_or(Ok(replies), Err)
         })

@@ -243,7 +243,8 @@ impl Controller {
         }
         match step {
             Step::Wait(awaited) => {
-                self.readiness.wait_for(self.bootstrap.borrow().describe(awaited));
+                let refusal = awaited.refusal();
+                self.readiness.wait_for(self.bootstrap.borrow().describe(awaited), refusal);
             }
             Step::Serve(decision) => self.report_serving(driver, &decision, rebuild, was_serving),
             Step::Contested(_) | Step::Stop(_) => {}
@@ -365,7 +366,7 @@ impl Controller {
     /// Stops a node that must not serve.
     fn refuse(&mut self, driver: &mut Driver, now: Now, error: StartError) {
         tracing::error!("{error}");
-        self.readiness.wait_for(error.to_string());
+        self.readiness.wait_for(error.to_string(), None);
         self.refusal = Some(error);
         self.stop(driver, now);
     }
@@ -633,6 +634,7 @@ impl Controller {
             leaving,
             rebuilding: self.readiness.partitions_to_rebuild(&stats),
             disk_slow: self.disk.is_slow(),
+            protocol_mismatch: driver.shard().is_none() && self.readiness.has_protocol_mismatch(),
         };
         self.reports.set_sent_records(stats.sent_records);
         self.status.publish(driver, &stats, condition);

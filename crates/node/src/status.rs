@@ -101,6 +101,8 @@ pub struct Status {
     pub gateways: Vec<NodeStatus>,
     /// The connected nodes that have no cluster secret in common with this one.
     pub nodes_with_other_secret: Vec<NodeId>,
+    /// Whether bootstrap waits because a peer speaks another version of the peer protocol.
+    pub protocol_mismatch: bool,
     /// The replication factor.
     pub replication_factor: usize,
     /// When this node's process started, in seconds since 1970.
@@ -145,6 +147,7 @@ impl Status {
             nodes: Vec::new(),
             gateways: Vec::new(),
             nodes_with_other_secret: Vec::new(),
+            protocol_mismatch: false,
             replication_factor: 0,
             started_s: 0,
             keys: 0,

@@ -86,6 +86,7 @@ impl Job for PlannedCommand {
             other => return Err(unexpected(&other)),
         };
         note_write(self.written, finish);
+        finish.principal.note_denials(&answer);
         finish.frame(&(self.render)(answer, finish.node.now().wall_ms)?);
         Ok(())
     }

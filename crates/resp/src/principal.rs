@@ -9,7 +9,8 @@ use kvorum_auth::{
     Privilege, UserCertificate,
 };
 use kvorum_core::{
-    Denial, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Permissions, Verbs, Want,
+    Answer, Denial, DeniedCall, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Output,
+    Permissions, Verbs, Want,
 };
 use kvorum_node::{NodeView, OffloadedTask};
 
@@ -206,9 +207,19 @@ impl Principal {
         self.authenticator.audit_refusal(self.identity(), Some(self.address), what);
     }
 
-    /// Records a denial in `ACL LOG`, given its text.
-    pub(crate) fn note_denial(&self, text: &str) {
-        self.recorder.record_text(self.authenticator.denials(), self.name(), text);
+    /// Records the leader's denials in `ACL LOG`.
+    pub(crate) fn note_denials(&self, answer: &Answer) {
+        for step in &answer.steps {
+            match &step.output {
+                Output::Command(reply) => reply.denied.iter().for_each(|it| self.note_denial(it)),
+                Output::Txn(nested) => self.note_denials(nested),
+                _ => {}
+            }
+        }
+    }
+
+    fn note_denial(&self, denied: &DeniedCall) {
+        self.recorder.record_call(self.authenticator.denials(), self.name(), denied);
     }
 
     /// Records that it does something that only administrators may.
@@ -259,7 +270,7 @@ impl Principal {
     fn deny(&self, denial: &Denial) -> Error {
         let entry = denial.redacted().describe(self.name());
         self.authenticator.audit_refusal(self.identity(), Some(self.address), &entry);
-        self.note_denial(&denial.to_string());
+        self.note_denial(&DeniedCall { object: denial.object(), in_script: false });
         denial.error(self.name())
     }
 

@@ -56,9 +56,6 @@ impl Finish<'_> {
             let word = text.split(|byte| *byte == b' ').next();
             let code = CODES.into_iter().find(|code| word == Some(code.as_bytes()));
             self.server.meters.error(code.unwrap_or("ERR"));
-            if code == Some("NOPERM") {
-                self.principal.note_denial(&String::from_utf8_lossy(text));
-            }
         }
         self.out.frame(frame);
     }

@@ -369,10 +369,12 @@ impl Job for Exec {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let Answer { held, steps } = match self.outcome.ok_or_else(ErrorReply::incomplete)?? {
+        let answer = match self.outcome.ok_or_else(ErrorReply::incomplete)?? {
             Reply::Txn(answer) => answer,
             other => return Err(unexpected(&other)),
         };
+        finish.principal.note_denials(&answer);
+        let Answer { held, steps } = answer;
         if !held {
             finish.out.null_array();
             return Ok(());

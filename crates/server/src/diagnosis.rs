@@ -22,6 +22,8 @@ pub struct NodeObservation {
     pub vacant: bool,
     /// Why it does not serve, if it does not.
     pub idle: Option<String>,
+    /// Whether the reason is a peer with another version of the peer protocol.
+    pub protocol_mismatch: bool,
     /// How many partitions it still copies from other nodes.
     pub rebuilding: u64,
     /// Whether that rebuild needs a node that is unreachable.
@@ -90,7 +92,7 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     }
     if let Some(why) = &node.idle {
         let sentence = format!("node {id} does not serve: {why}");
-        if why.contains(kvorum_core::phrases::PROTOCOL_MISMATCH) {
+        if node.protocol_mismatch {
             let advice = "stop all nodes and upgrade them together (docs/operations.md, Stopping \
                           and upgrading)";
             return found(sentence, advice, String::new());
@@ -265,7 +267,8 @@ mod tests {
     #[test]
     fn peers_of_another_release_call_for_an_upgrade() {
         let why = "the other node speaks version 1 of the protocol, this one version 3";
-        let found = problems(&[NodeObservation { idle: Some(why.to_owned()), ..well(2) }]);
+        let idle = Some(why.to_owned());
+        let found = problems(&[NodeObservation { idle, protocol_mismatch: true, ..well(2) }]);
         assert!(found[0].advice.starts_with("stop all nodes and upgrade"), "{found:?}");
     }
 

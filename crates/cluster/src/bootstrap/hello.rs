@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_control::Metadata;
 use kvorum_core::codec::{DecodeError, Reader, put_list, put_node, put_optional, put_text};
-use kvorum_core::phrases::PROTOCOL_MISMATCH;
 use kvorum_core::{Hlc, Lsn, NodeId};
 
 use super::join::{JoinRequest, JoinResponse};
@@ -204,7 +203,7 @@ pub enum Greeting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// The sender speaks another version of the protocol.
-    #[error("the other node speaks version {0} {PROTOCOL_MISMATCH} {PROTOCOL}")]
+    #[error("the other node speaks version {0} of the protocol, this one version {PROTOCOL}")]
     Protocol(u16),
     /// The bytes make no sense.
     #[error(transparent)]

@@ -30,7 +30,7 @@ pub(super) const SPECS: &[Spec] = &[
     row(("flushdb", -1), ("server", &["write"]), &[], flushdb, "Deletes all keys of the keyspace."),
 ];
 
-fn check(db: &Db<'_, '_>, verbs: Verbs) -> Result<()> {
+fn check(db: &mut Db<'_, '_>, verbs: Verbs) -> Result<()> {
     if db.slot.is_some() {
         return fail("in a sharded keyspace this command is not allowed in scripts or MULTI");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::limits::MAX_COMMAND_REPLY;
-use kvorum_core::{Access, Action, Frame, Refusal, Txn, Verbs};
+use kvorum_core::{Access, Action, Denial, DeniedObject, Frame, Refusal, Txn, Verbs};
 use kvorum_script::{Aborted, Host, MAX_MEMORY, Script};
 
 use crate::args::{Args, is};
@@ -80,6 +80,15 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     })
 }
 
+/// Why a script may not make a call.
+enum Rejection {
+    Invalid(ErrorReply),
+    /// The user may not run this command.
+    Command(&'static str),
+    /// The user lacks a permission on a key.
+    Access(Denial),
+}
+
 /// Runs the commands of a script.
 struct Caller<'d, 'e, 'a> {
     db: &'d mut Db<'e, 'a>,
@@ -89,7 +98,8 @@ struct Caller<'d, 'e, 'a> {
 
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: Vec<Bytes>) -> Option<Frame> {
-        match self.plan(args).map_err(Fault::from).and_then(|plan| self.execute(plan)) {
+        let planned = self.plan(args).map_err(|rejection| self.reject(rejection));
+        match planned.map_err(Fault::from).and_then(|plan| self.execute(plan)) {
             Ok(frame) => Some(frame),
             Err(Fault::Reply(error)) => Some(error.into()),
             Err(Fault::Abort(error)) => {
@@ -101,49 +111,60 @@ impl Host for Caller<'_, '_, '_> {
 
     fn may_call(&mut self, args: Vec<Bytes>) -> Option<bool> {
         super::find(&args)?;
-        Some(self.plan(args).err().is_none_or(|error| error.code != "NOPERM"))
+        Some(!matches!(self.plan(args), Err(Rejection::Command(_) | Rejection::Access(_))))
     }
 }
 
 impl Caller<'_, '_, '_> {
-    fn plan(&self, args: Vec<Bytes>) -> Result<Plan, ErrorReply> {
-        let not_allowed = || ErrorReply::err("This Redis command is not allowed from script");
+    fn plan(&self, args: Vec<Bytes>) -> Result<Plan, Rejection> {
+        let invalid = |text| Rejection::Invalid(ErrorReply::err(text));
+        let not_allowed = || invalid("This Redis command is not allowed from script");
         let name = Args(&args).at(0);
         let spec = match super::find(&args) {
             Some(spec) if !matches!(spec.run, Run::Subcommands(_)) => spec,
             None if NOT_IN_SCRIPTS.split(' ').any(|known| is(name, known)) => {
                 return Err(not_allowed());
             }
-            _ => return Err(ErrorReply::err("Unknown Redis command called from script")),
+            _ => return Err(invalid("Unknown Redis command called from script")),
         };
         if !spec.takes(args.len()) {
-            return Err(ErrorReply::err("Wrong number of args calling Redis command from script"));
+            return Err(invalid("Wrong number of args calling Redis command from script"));
         }
         if spec.has("noscript") {
             return Err(not_allowed());
         }
         if self.db.command.access.as_ref().is_some_and(|access| access.denies(spec.name)) {
-            let text = format!(
-                "this user has no permissions to run the {:?} command; this call was not executed",
-                spec.name
-            );
-            return Err(ErrorReply::new("NOPERM", text));
+            return Err(Rejection::Command(spec.name));
         }
         if !self.writes && spec.writes() {
-            return Err(ErrorReply::err("Write commands are not allowed from read-only scripts."));
+            return Err(invalid("Write commands are not allowed from read-only scripts."));
         }
         let now_ms = self.db.now_ms();
         let max_value = self.db.evaluation.environment.runtime.max_value;
-        let plan = spec.plan(Invocation { args, now_ms, max_value })?;
+        let plan = spec.plan(Invocation { args, now_ms, max_value }).map_err(Rejection::Invalid)?;
         if let Some(Access { keyspace, permissions, .. }) = self.db.command.access.as_deref() {
-            let denied = |denial| ErrorReply::denied(&denial, true);
-            permissions.check_command(keyspace, &plan.txn).map_err(denied)?;
+            permissions.check_command(keyspace, &plan.txn).map_err(Rejection::Access)?;
             // Whatever a script writes may depend on what it has read.
             for key in keys(&plan.txn).filter(|_| spec.writes()) {
-                permissions.check_key(keyspace, key, Verbs::TXN).map_err(denied)?;
+                permissions.check_key(keyspace, key, Verbs::TXN).map_err(Rejection::Access)?;
             }
         }
         Ok(plan)
+    }
+
+    /// The error that the script gets. Denials are also reported with its reply.
+    fn reject(&mut self, rejection: Rejection) -> ErrorReply {
+        match rejection {
+            Rejection::Invalid(error) => error,
+            Rejection::Access(denial) => self.db.deny(&denial, true),
+            Rejection::Command(name) => {
+                self.db.report_denial(DeniedObject::Command(name.to_owned()), true);
+                let text = format!(
+                    "this user has no permissions to run the {name:?} command; this call was not executed"
+                );
+                ErrorReply::new("NOPERM", text)
+            }
+        }
     }
 
     fn execute(&mut self, Plan { mut txn, render }: Plan) -> Result<Frame> {

@@ -15,8 +15,40 @@ pub struct Denial {
     missing: Verbs,
     keyspace: String,
     scope: Scope,
-    /// The key or prefix, escaped and quoted; `None` if it must not be shown.
+    /// The start of the key or prefix, escaped; `None` if it must not be shown.
     excerpt: Option<String>,
+    /// Whether the key is longer than its excerpt.
+    truncated: bool,
+}
+
+/// What a user was denied, as `ACL LOG` shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeniedObject {
+    /// A command, by name.
+    Command(String),
+    /// A key or prefix, by its excerpt, or `*` for all.
+    Key(String),
+    /// A channel, named like a key.
+    Channel(String),
+}
+
+impl DeniedObject {
+    /// The name or excerpt.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (DeniedObject::Command(name) | DeniedObject::Key(name) | DeniedObject::Channel(name)) =
+            self;
+        name
+    }
+}
+
+/// A denial on the leader, which the requesting node records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeniedCall {
+    /// What was denied.
+    pub object: DeniedObject,
+    /// Whether a script made the call.
+    pub in_script: bool,
 }
 
 /// The keys that a permission is needed on.
@@ -29,10 +61,21 @@ pub(super) enum Scope {
 
 impl Denial {
     pub(super) fn new(missing: Verbs, keyspace: &str, scope: Scope, key: &[u8]) -> Denial {
-        let start = key.get(..EXCERPT).unwrap_or(key).escape_ascii();
-        let ellipsis = if key.len() > EXCERPT { "..." } else { "" };
-        let excerpt = Some(format!("\"{start}\"{ellipsis}"));
-        Denial { missing, keyspace: keyspace.to_owned(), scope, excerpt }
+        let excerpt = Some(key.get(..EXCERPT).unwrap_or(key).escape_ascii().to_string());
+        let truncated = key.len() > EXCERPT;
+        Denial { missing, keyspace: keyspace.to_owned(), scope, excerpt, truncated }
+    }
+
+    /// The key or channel that was denied.
+    #[must_use]
+    pub fn object(&self) -> DeniedObject {
+        let excerpt = self.excerpt.clone().filter(|_| self.scope != Scope::All);
+        let name = excerpt.unwrap_or_else(|| "*".to_owned());
+        if self.keyspace == CHANNELS {
+            DeniedObject::Channel(name)
+        } else {
+            DeniedObject::Key(name)
+        }
     }
 
     /// The same without the key, for logs and for users who may not learn it.
@@ -56,7 +99,7 @@ impl Denial {
 
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Denial { missing, keyspace, scope, excerpt } = self;
+        let Denial { missing, keyspace, scope, excerpt, truncated } = self;
         let verbs = missing.to_string();
         match verbs.rsplit_once(' ') {
             Some((first, last)) => write!(f, "{} and {last}", first.replace(' ', ", "))?,
@@ -64,12 +107,15 @@ impl fmt::Display for Denial {
         }
         f.write_str(" permission on ")?;
         let noun = if keyspace == CHANNELS { "channel" } else { "key" };
+        let ellipsis = if *truncated { "..." } else { "" };
         match (scope, excerpt) {
             (Scope::All, _) if keyspace == "*" => return f.write_str("all keyspaces"),
             (Scope::All, _) => write!(f, "all {noun}s"),
-            (Scope::Key, Some(key)) => write!(f, "{noun} {key}"),
+            (Scope::Key, Some(key)) => write!(f, "{noun} \"{key}\"{ellipsis}"),
             (Scope::Key, None) => write!(f, "a {noun}"),
-            (Scope::Prefix, Some(prefix)) => write!(f, "the {noun}s with prefix {prefix}"),
+            (Scope::Prefix, Some(prefix)) => {
+                write!(f, "the {noun}s with prefix \"{prefix}\"{ellipsis}")
+            }
             (Scope::Prefix, None) => write!(f, "the {noun}s with a prefix"),
         }?;
         write!(f, " in keyspace {keyspace}")

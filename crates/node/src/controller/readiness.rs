@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::NodeState;
 use kvorum_core::{Error, Mono, NodeId};
 use kvorum_shard::{Shard, Stats};
@@ -29,6 +30,8 @@ pub(super) struct Readiness {
     gateway: bool,
     /// The reason why bootstrap is not complete.
     waiting: String,
+    /// The kind of that reason, if it is a refusal by a peer.
+    refusal: Option<RefusalKind>,
     /// Why the node rejects requests although bootstrap is complete.
     suspension: Option<String>,
     bootstrapped: Option<Mono>,
@@ -43,8 +46,13 @@ impl Readiness {
         Readiness { gateway, waiting: "starting".to_owned(), ..Readiness::default() }
     }
 
-    pub(super) fn wait_for(&mut self, reason: String) {
+    pub(super) fn wait_for(&mut self, reason: String, refusal: Option<RefusalKind>) {
         self.waiting = reason;
+        self.refusal = refusal;
+    }
+
+    pub(super) fn has_protocol_mismatch(&self) -> bool {
+        self.refusal == Some(RefusalKind::OtherProtocol)
     }
 
     pub(super) fn set_suspension(&mut self, reason: Option<&str>) {

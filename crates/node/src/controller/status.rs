@@ -44,6 +44,7 @@ pub(super) struct Condition {
     /// Partitions left to rebuild.
     pub(super) rebuilding: usize,
     pub(super) disk_slow: bool,
+    pub(super) protocol_mismatch: bool,
 }
 
 /// Assembles the [`Status`] from the shard, the store, links and gossip.
@@ -145,6 +146,7 @@ impl StatusPublisher {
             nodes: self.nodes(driver, shard, &leaders),
             gateways,
             nodes_with_other_secret: self.nodes_with_other_secret(),
+            protocol_mismatch: condition.protocol_mismatch,
             replication_factor: layout.map_or(0, replicas::replication),
             started_s: known.started_s,
             keys,

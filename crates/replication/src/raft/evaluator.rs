@@ -322,6 +322,7 @@ impl Evaluator {
             blocked,
             published: Vec::new(),
             flushed: false,
+            denied: None,
         };
         let output = Output::Command(Box::new(reply));
         let done = Done { existed: false, previous: None, version: None, output };

@@ -14,8 +14,8 @@ use kvorum_core::codec::{
     put_optional, put_size,
 };
 use kvorum_core::{
-    Access, Command, CommandReply, Frame, Grant, NodeId, Permissions, Publication, Verbs, Wait,
-    WaiterId,
+    Access, Command, CommandReply, DeniedCall, DeniedObject, Frame, Grant, Header, Item, NodeId,
+    Permissions, Publication, ValueType, Verbs, Version, Wait, WaiterId,
 };
 
 use super::WireError;
@@ -79,10 +79,11 @@ pub(super) fn put_command_reply(out: &mut BytesMut, reply: &CommandReply) {
     });
 }
 
-/// `flushed` is encoded in the enclosing step.
+/// `flushed` and `denied` are encoded in the enclosing step.
 pub(super) fn get_command_reply(
     input: &mut Bytes,
     flushed: bool,
+    denied: Option<DeniedCall>,
 ) -> Result<CommandReply, WireError> {
     Ok(CommandReply {
         frame: Frame::decode(input)?,
@@ -95,7 +96,39 @@ pub(super) fn get_command_reply(
             })
         })?,
         flushed,
+        denied,
     })
+}
+
+/// A denial in the shape of a step's previous item, which a command has none of and released nodes
+/// ignore. The key is the object, and the value its kind and whether a script made the call.
+pub(super) fn denial_to_item(denied: &DeniedCall) -> Item {
+    let kind = match denied.object {
+        DeniedObject::Command(_) => 1,
+        DeniedObject::Key(_) => 2,
+        DeniedObject::Channel(_) => 3,
+    };
+    let value = Bytes::copy_from_slice(&[kind, denied.in_script.into()]);
+    let header = Header {
+        version: Version::default(),
+        tombstone: false,
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value_len: 2,
+    };
+    Item { key: Bytes::copy_from_slice(denied.object.name().as_bytes()), header, value }
+}
+
+pub(super) fn denial_from_item(item: &Item) -> Option<DeniedCall> {
+    let name = String::from_utf8_lossy(&item.key).into_owned();
+    let object = match item.value.first()? {
+        1 => DeniedObject::Command(name),
+        2 => DeniedObject::Key(name),
+        3 => DeniedObject::Channel(name),
+        _ => return None,
+    };
+    Some(DeniedCall { object, in_script: *item.value.get(1)? != 0 })
 }
 
 fn put_access(out: &mut BytesMut, access: &Access) {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
-    Access, Action, Answer, Command, CommandReply, Compare, Condition, Cursor, Done, Expiry,
-    ExpiryIs, Frame, Grant, Header, Hlc, KeyspaceId, NodeId, Output, Permissions, Publication,
-    Record, Refusal, ScanLimit, Slot, Step, Txn, ValueType, Verbs, Version, Wait, WaiterId, Want,
-    Writer, digest,
+    Access, Action, Answer, Command, CommandReply, Compare, Condition, Cursor, DeniedCall,
+    DeniedObject, Done, Expiry, ExpiryIs, Frame, Grant, Header, Hlc, KeyspaceId, NodeId, Output,
+    Permissions, Publication, Record, Refusal, ScanLimit, Slot, Step, Txn, ValueType, Verbs,
+    Version, Wait, WaiterId, Want, Writer, digest,
 };
 use proptest::prelude::*;
 
@@ -421,6 +421,7 @@ fn command_reply() -> CommandReply {
         blocked: Some(vec!["xread".into(), "1-0".into()]),
         published: vec![Publication { channel: "c".into(), message: "m".into(), sharded: true }],
         flushed: true,
+        denied: Some(DeniedCall { object: DeniedObject::Channel("c".into()), in_script: true }),
     }
 }
 
@@ -443,7 +444,7 @@ fn command_codec_rejects_truncation_and_survives_corruption() {
     out.clear();
     command::put_command_reply(&mut out, &command_reply());
     assert!(out.len() <= command_reply().weight());
-    check(&out, |input| command::get_command_reply(input, true).is_ok());
+    check(&out, |input| command::get_command_reply(input, true, None).is_ok());
 }
 
 #[test]
@@ -509,8 +510,13 @@ fn every_transaction_and_every_answer_survives_the_wire() {
     ];
     let mut outputs = vec![Output::Done, Output::Integer(-1), Output::Value("0.5".into())];
     outputs.extend(refusals.map(Output::Refused));
-    let plain =
-        CommandReply { frame: Frame::Null, blocked: None, published: Vec::new(), flushed: false };
+    let plain = CommandReply {
+        frame: Frame::Null,
+        blocked: None,
+        published: Vec::new(),
+        flushed: false,
+        denied: None,
+    };
     outputs.extend([plain, command_reply()].map(|reply| Output::Command(reply.into())));
     let flat = Answer { held: false, steps: outputs.into_iter().map(done).collect() };
     let deep = Answer { held: true, steps: vec![done(Output::Txn(Box::new(flat)))] };

@@ -16,7 +16,8 @@ use kvorum_core::{
 
 use super::WireError;
 use super::command::{
-    get_command, get_command_reply, get_waiter, put_command, put_command_reply, put_waiter,
+    denial_from_item, denial_to_item, get_command, get_command_reply, get_waiter, put_command,
+    put_command_reply, put_waiter,
 };
 
 const TOO_DEEP: WireError = WireError("transactions lie too deep in each other");
@@ -250,13 +251,14 @@ pub fn put_answer(out: &mut BytesMut, answer: &Answer) {
     put_flag(out, answer.held);
     put_size(out, answer.steps.len());
     for done in &answer.steps {
-        // A command has no key of its own, so its flag carries `flushed`.
-        let flag = match &done.output {
-            Output::Command(reply) => reply.flushed,
-            _ => done.existed,
-        };
-        put_flag(out, flag);
-        put_optional(out, done.previous.as_ref(), put_item);
+        // A command has no key of its own, so these two fields carry `flushed` and `denied`.
+        if let Output::Command(reply) = &done.output {
+            put_flag(out, reply.flushed);
+            put_optional(out, reply.denied.as_ref().map(denial_to_item).as_ref(), put_item);
+        } else {
+            put_flag(out, done.existed);
+            put_optional(out, done.previous.as_ref(), put_item);
+        }
         put_optional(out, done.version, put_version);
         match &done.output {
             Output::Done => out.put_u8(1),
@@ -297,7 +299,7 @@ fn answer_within(input: &mut Bytes, depth: usize) -> Result<Answer, WireError> {
     let mut answer = Answer { held: get_flag(input)?, steps: Vec::new() };
     for _ in 0..get_size(input)? {
         let flag = get_flag(input)?;
-        let previous = get_optional(input, get_item)?;
+        let mut previous = get_optional(input, get_item)?;
         let version = get_optional(input, get_version)?;
         let output = match input.try_get_u8()? {
             1 => Output::Done,
@@ -305,7 +307,10 @@ fn answer_within(input: &mut Bytes, depth: usize) -> Result<Answer, WireError> {
             3 => Output::Refused(numbered(&REFUSALS, input, "unknown refusal")?),
             4 => Output::Value(get_bytes(input)?),
             5 => Output::Txn(Box::new(answer_within(input, depth)?)),
-            6 => Output::Command(Box::new(get_command_reply(input, flag)?)),
+            6 => {
+                let denied = previous.take().as_ref().and_then(denial_from_item);
+                Output::Command(Box::new(get_command_reply(input, flag, denied)?))
+            }
             _ => return Err(WireError("unknown output of a step")),
         };
         let existed = flag && !matches!(output, Output::Command(_));

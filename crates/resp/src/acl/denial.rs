@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kvorum_auth::{DenialEntry, DenialReason, Denials};
+use kvorum_core::{DeniedCall, DeniedObject};
 
 use crate::clients::Entry;
 
@@ -25,21 +26,15 @@ impl DenialRecorder {
         denials.record(self.entry(user, reason, object, context), Instant::now());
     }
 
-    /// Records a denial by its text, which is all that a leader returns. That quotes the object.
-    pub(crate) fn record_text(&self, denials: &Denials, user: &str, text: &str) {
-        let quoted = text.split_once('"');
-        let quoted = quoted.and_then(|(before, rest)| Some((before, rest.rsplit_once('"')?)));
-        let (reason, object, after) = match quoted {
-            Some((before, (name, after))) if before.contains("channel") => {
-                (DenialReason::Channel, name, after)
-            }
-            Some((before, (name, after))) if before.contains("key") => {
-                (DenialReason::Key, name, after)
-            }
-            Some((_, (name, after))) => (DenialReason::Command, name, after),
-            None => (DenialReason::Command, text, text),
+    /// Records what a connection or its script was denied.
+    pub(crate) fn record_call(&self, denials: &Denials, user: &str, denied: &DeniedCall) {
+        let reason = match denied.object {
+            DeniedObject::Command(_) => DenialReason::Command,
+            DeniedObject::Key(_) => DenialReason::Key,
+            DeniedObject::Channel(_) => DenialReason::Channel,
         };
-        if after.contains(" script: ") {
+        let object = denied.object.name();
+        if denied.in_script {
             denials.record(self.entry(user, reason, object, "lua"), Instant::now());
         } else {
             self.record(denials, user, reason, object);

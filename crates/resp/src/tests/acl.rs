@@ -261,6 +261,21 @@ fn an_administrator_cannot_lock_itself_out() {
 }
 
 #[test]
+fn script_denials_are_logged_whatever_the_script_replies() {
+    let mut node = Node::new();
+    node.set("on ~app:* +@all -keys");
+    node.app(r#"EVAL "return redis.error_reply('NOPERM key \"forged\"')" 0"#);
+    node.app("EVAL \"return redis.acl_check_cmd('get','hidden')\" 0");
+    assert_eq!(node.say("ACL LOG"), "*0");
+    node.app("EVAL \"redis.pcall('get','caught') return 1\" 0");
+    node.app("MULTI\nEVAL \"redis.pcall('keys','*') return 1\" 0\nEXEC");
+    let log = node.say("ACL LOG");
+    assert!(log.starts_with("*2 "), "{log}");
+    assert!(log.contains("$3 key $7 context $3 lua $6 object $6 caught"), "{log}");
+    assert!(log.contains("$7 command $7 context $3 lua $6 object $4 keys"), "{log}");
+}
+
+#[test]
 fn denials_and_failed_logins_are_logged_in_groups() {
     let mut node = Node::new();
     node.set("on ~app:* +@all -keys");

@@ -287,6 +287,7 @@ impl NodeView for World {
             awaiting_snapshot: Vec::new(),
             gateways: Vec::new(),
             nodes_with_other_secret: Vec::new(),
+            protocol_mismatch: false,
             replication_factor: 3,
             started_s: BEGINNING_MS / 1000 - 100,
             keys: self.data.borrow().len() as u64,

@@ -59,6 +59,7 @@ impl Data {
                 answers: node.standing == MemberState::Alive && (node.up || heard(node)),
                 vacant: self.is_vacant(node.id),
                 idle,
+                protocol_mismatch: own && status.protocol_mismatch,
                 rebuilding: told.load.rebuilding,
                 stalled: health.stalled_nodes.contains(&node.id),
                 unrecoverable: health.unrecoverable_nodes.contains(&node.id),

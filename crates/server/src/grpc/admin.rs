@@ -70,6 +70,7 @@ impl Admin for AdminService {
                 .map(|id| id.get())
                 .collect(),
             partitions: self.gate.data.partition_health().map(partition_health),
+            protocol_mismatch: status.protocol_mismatch,
         }))
     }
 

@@ -129,20 +129,23 @@ impl Backup for BackupService {
         outcome.map(Response::new).map_err(refuse)
     }
 
+    async fn plan_restore(&self, request: Request<v1::KeyspaceRequest>) -> RpcResult<v1::Restore> {
+        let (author, definition) = self.open(request)?;
+        let settings = settings(&definition).map_err(refuse)?;
+        let notes = self.gate.data.restores().plan(author, definition.name, settings).await;
+        Ok(Response::new(v1::Restore { staging: String::new(), notes: notes.map_err(refuse)? }))
+    }
+
     async fn begin_restore(
         &self,
         request: Request<v1::BeginRestoreRequest>,
     ) -> RpcResult<v1::Restore> {
         let (author, v1::BeginRestoreRequest { definition, newest }) = self.open(request)?;
         let definition = definition.unwrap_or_default();
-        let settings = settings(&definition).map_err(refuse)?;
         if definition.dry_run {
-            let notes = self.gate.data.restores().plan(author, definition.name, settings).await;
-            return Ok(Response::new(v1::Restore {
-                staging: String::new(),
-                notes: notes.map_err(refuse)?,
-            }));
+            return Err(refuse(Error::invalid("use PlanRestore for a dry run")));
         }
+        let settings = settings(&definition).map_err(refuse)?;
         let begun = self.gate.data.restores().begin(author, definition.name, settings, Hlc(newest));
         let (staging, notes) = begun.await.map_err(refuse)?;
         Ok(Response::new(v1::Restore { staging, notes }))

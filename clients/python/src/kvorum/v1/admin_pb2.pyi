@@ -20,7 +20,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("node_id", "serving", "detail", "rebuilding_partitions", "replication_factor", "started_s", "keys", "disk_bytes", "index_bytes", "index_limit_bytes", "pending_requests", "build", "leads", "waiting", "certificate_until_s", "engine", "partitions", "nodes_with_other_secret")
+    __slots__ = ("node_id", "serving", "detail", "rebuilding_partitions", "replication_factor", "started_s", "keys", "disk_bytes", "index_bytes", "index_limit_bytes", "pending_requests", "build", "leads", "waiting", "certificate_until_s", "engine", "partitions", "nodes_with_other_secret", "protocol_mismatch")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SERVING_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class StatusResponse(_message.Message):
     ENGINE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     NODES_WITH_OTHER_SECRET_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_MISMATCH_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     serving: bool
     detail: str
@@ -57,7 +58,8 @@ class StatusResponse(_message.Message):
     engine: str
     partitions: PartitionHealth
     nodes_with_other_secret: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node_id: _Optional[int] = ..., serving: bool = ..., detail: _Optional[str] = ..., rebuilding_partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., started_s: _Optional[int] = ..., keys: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., index_bytes: _Optional[int] = ..., index_limit_bytes: _Optional[int] = ..., pending_requests: _Optional[int] = ..., build: _Optional[str] = ..., leads: _Optional[_Iterable[_Union[Led, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[Waiting, _Mapping]]] = ..., certificate_until_s: _Optional[int] = ..., engine: _Optional[str] = ..., partitions: _Optional[_Union[PartitionHealth, _Mapping]] = ..., nodes_with_other_secret: _Optional[_Iterable[int]] = ...) -> None: ...
+    protocol_mismatch: bool
+    def __init__(self, node_id: _Optional[int] = ..., serving: bool = ..., detail: _Optional[str] = ..., rebuilding_partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., started_s: _Optional[int] = ..., keys: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., index_bytes: _Optional[int] = ..., index_limit_bytes: _Optional[int] = ..., pending_requests: _Optional[int] = ..., build: _Optional[str] = ..., leads: _Optional[_Iterable[_Union[Led, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[Waiting, _Mapping]]] = ..., certificate_until_s: _Optional[int] = ..., engine: _Optional[str] = ..., partitions: _Optional[_Union[PartitionHealth, _Mapping]] = ..., nodes_with_other_secret: _Optional[_Iterable[int]] = ..., protocol_mismatch: bool = ...) -> None: ...
 
 class PartitionHealth(_message.Message):
     __slots__ = ("total", "unavailable", "under_replicated", "quorum_lost", "unrecoverable_nodes", "stalled_nodes")

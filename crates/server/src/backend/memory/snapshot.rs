@@ -41,6 +41,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         nodes: ids.iter().map(node).collect(),
         gateways: Vec::new(),
         nodes_with_other_secret: Vec::new(),
+        protocol_mismatch: false,
         replication_factor: 3,
         rebuilding: Vec::new(),
         awaiting_snapshot: Vec::new(),

@@ -61,7 +61,7 @@ const TABLE: &[Rows] = &[
         "kvorum.v1.Backup/GetCatalog", "kvorum.v1.Backup/Dump", "kvorum.v1.Backup/ReadChanges",
         "kvorum.v1.Backup/ReportBackup", "kvorum.v1.Backup/BeginRestore", "kvorum.v1.Backup/Load",
         "kvorum.v1.Backup/CommitRestore", "kvorum.v1.Backup/AbortRestore",
-        "kvorum.v1.Backup/PeekCatalog",
+        "kvorum.v1.Backup/PeekCatalog", "kvorum.v1.Backup/PlanRestore",
         "kvorum.v1.Users/ListUsers", "kvorum.v1.Users/ChangeUsers", "kvorum.v1.Users/IssueToken",
     ]),
 ];
@@ -103,7 +103,7 @@ fn message(path: &str, prefix: &'static str, port: u32, staging: String) -> Vec<
         }
         "Cluster/ReplaceNode" => encode!(v1::ReplaceNodeRequest { node: 1 }),
         "Cluster/Recover" => encode!(v1::RecoverRequest { accept_data_loss: true }),
-        "Cluster/CreateKeyspace" => keyspace.encode_to_vec(),
+        "Cluster/CreateKeyspace" | "Backup/PlanRestore" => keyspace.encode_to_vec(),
         "Cluster/AlterKeyspace" => {
             v1::KeyspaceRequest { database: Some(3), ..keyspace }.encode_to_vec()
         }
