@@ -195,12 +195,12 @@ impl Collection {
 }
 
 /// Copies the pages of a collection to a slot, and returns the metadata of the copy.
-pub(crate) fn copy(
-    evaluation: &mut Evaluation<'_>,
+pub(crate) fn copy<'a>(
+    evaluation: &mut Evaluation<'a>,
     from: &FullKey,
     metadata: Bytes,
     slot: Slot,
-    budget: &mut Budget,
+    budget: &mut Budget<'a>,
 ) -> Result<Bytes, CommandError> {
     let version = evaluation.version;
     let mut copy =

@@ -22,7 +22,7 @@ type Listing = (Vec<(FullKey, Header)>, Option<Cursor>);
 /// The context of an interpreted command.
 pub struct Db<'e, 'a> {
     pub(crate) evaluation: &'e mut Evaluation<'a>,
-    pub(crate) budget: &'e mut Budget,
+    pub(crate) budget: &'e mut Budget<'a>,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) command: &'e Command,
     /// In a sharded keyspace, the only slot that it may touch.
@@ -35,12 +35,12 @@ pub struct Db<'e, 'a> {
 }
 
 /// Runs a command as the step with this key.
-pub(crate) fn interpret(
-    evaluation: &mut Evaluation<'_>,
+pub(crate) fn interpret<'a>(
+    evaluation: &mut Evaluation<'a>,
     keyspace: KeyspaceId,
     key: &[u8],
     command: &Command,
-    budget: &mut Budget,
+    budget: &mut Budget<'a>,
 ) -> Result<CommandReply, CommandError> {
     let slots = evaluation.slots;
     let slot = (slots.end().get() - slots.start().get() + 1 < SLOTS).then(|| Slot::of(key));
@@ -125,7 +125,7 @@ impl<'a> Db<'_, 'a> {
         self.evaluation.environment.runtime.random().checked_rem(bound).unwrap_or(0)
     }
 
-    /// Counts computation against the time limit, in units of about a nanosecond. Reads count
+    /// Counts computation towards the end of the slice, in units of about a nanosecond. Reads count
     /// by themselves.
     pub(crate) fn work(&mut self, units: usize) -> Result<()> {
         Ok(self.meter().work(units)?)
@@ -304,7 +304,7 @@ impl<'a> Db<'_, 'a> {
         self.evaluation.store.has_missed()
     }
 
-    pub(crate) fn meter(&mut self) -> &mut Meter {
+    pub(crate) fn meter(&mut self) -> &mut Meter<'a> {
         self.budget.meter(self.evaluation)
     }
 

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 type Generation = HashMap<u64, Version, BuildHasherDefault<DefaultHasher>>;
 
 /// The deletions that one replica has applied.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Deletions {
     young: Generation,
     old: Generation,

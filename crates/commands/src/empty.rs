@@ -1,11 +1,8 @@
 //! Operations on a keyspace that does not exist yet.
 
-use bytes::Bytes;
-use kvorum_core::digest::Seed;
-use kvorum_core::{
-    Answer, Change, Cursor, Error, Hlc, Intent, KeyspaceId, Lsn, Op, Outcome, Page, ReadError,
-    Record, Refused, Reply, ScanLimit, Slot, Store, Stored, Txn, Want, limits,
-};
+use std::time::Duration;
+
+use kvorum_core::{Answer, Error, Hlc, KeyspaceId, Op, Outcome, Reply, Slot, Txn, limits};
 
 use crate::deletions::Deletions;
 use crate::error::CommandError;
@@ -13,6 +10,10 @@ use crate::evaluate::{Evaluation, command_version};
 use crate::overlay::Overlay;
 use crate::reader::Reader;
 use crate::runtime::{Environment, Runtime};
+use crate::view::View;
+
+/// How long a script may run here, where it cannot be suspended.
+const SLICE: Duration = Duration::from_millis(50);
 
 /// Answers a read as an unsharded keyspace with an empty log would, at a cluster time.
 ///
@@ -20,7 +21,7 @@ use crate::runtime::{Environment, Runtime};
 /// It is no read, or it exceeds a limit.
 pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
     let answer = Reader {
-        store: &mut Empty,
+        store: &mut View::empty(),
         slots: &Slot::ALL,
         deletions: &Deletions::new(Hlc(0), 1, 0),
         clock: Hlc(0),
@@ -32,7 +33,7 @@ pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
 }
 
 /// Evaluates a transaction as [`read_empty`] does a read. Returns `None` if it has effects, which
-/// are discarded: it then needs a real keyspace.
+/// are discarded, or is slow: it then needs a real keyspace.
 pub fn evaluate_empty(
     txn: &Txn,
     now_ms: u64,
@@ -40,9 +41,10 @@ pub fn evaluate_empty(
 ) -> Option<Outcome<Answer>> {
     // The empty log has no timestamp to seed random numbers.
     environment.runtime.seed(environment.now.0);
+    environment.runtime.slice = SLICE;
     let mut overlay = Overlay::default();
     let answer = Evaluation {
-        store: &mut Empty,
+        store: &mut View::empty(),
         overlay: &mut overlay,
         deletions: &Deletions::new(Hlc(0), 1, 0),
         slots: &Slot::ALL,
@@ -56,85 +58,8 @@ pub fn evaluate_empty(
     match answer {
         Ok(answer) => (overlay.weight() == 0).then_some(Ok(answer)),
         Err(CommandError::Refused(error)) => Some(Err(error)),
+        Err(CommandError::Slow) => None,
         // These need a value, which the transaction has written itself.
         Err(CommandError::LogTimeBehind | CommandError::Corrupt(_) | CommandError::Cold) => None,
-    }
-}
-
-/// A store without records or room.
-struct Empty;
-
-impl Store for Empty {
-    fn header(&self, _: KeyspaceId, _: Slot, _: &[u8]) -> Option<Stored> {
-        None
-    }
-
-    fn value(
-        &mut self,
-        _: KeyspaceId,
-        _: Slot,
-        _: &[u8],
-    ) -> Result<Option<(Stored, Bytes)>, ReadError> {
-        Ok(None)
-    }
-
-    fn page(
-        &mut self,
-        _: KeyspaceId,
-        _: &Cursor,
-        _: Slot,
-        _: &[u8],
-        _: ScanLimit,
-        _: Want,
-    ) -> Page {
-        Page::default()
-    }
-
-    fn live(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
-        0
-    }
-
-    fn tombstones(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
-        0
-    }
-
-    fn next_purgeable(&self, _: KeyspaceId, _: Slot, _: Slot) -> Option<Slot> {
-        None
-    }
-
-    fn digest_seed(&self) -> Seed {
-        Seed::default()
-    }
-
-    fn sum(&self, _: KeyspaceId, _: Slot, _: Slot) -> u64 {
-        0
-    }
-
-    fn bucket_bits(&self, _: KeyspaceId, _: Slot) -> u8 {
-        0
-    }
-
-    fn bucket_sums(&self, _: KeyspaceId, _: Slot, bits: u8) -> Vec<u64> {
-        vec![0; 1 << bits]
-    }
-
-    fn put(&mut self, _: Record) -> Result<Lsn, Refused> {
-        Err(Refused::DiskFull)
-    }
-
-    fn commit(&mut self, _: &[Change]) -> Result<Lsn, Refused> {
-        Err(Refused::DiskFull)
-    }
-
-    fn commit_unawaited(&mut self, _: &[Change]) -> Result<Lsn, Refused> {
-        Err(Refused::DiskFull)
-    }
-
-    fn max_commit_bytes(&self) -> usize {
-        0
-    }
-
-    fn room_for(&self, _: Intent, _: usize, _: usize) -> Result<(), Refused> {
-        Err(Refused::DiskFull)
     }
 }

@@ -87,6 +87,9 @@ pub enum CommandError {
     /// It needs a value that is only on disk, and [misses are deferred](kvorum_core::Store::defer_misses).
     #[error("a value is not in memory")]
     Cold,
+    /// It has outlasted its slice of time, and must start again as a [`Task`](crate::Task).
+    #[error("it must be suspended")]
+    Slow,
     /// A read met a value that expires between log time and wall time.
     #[error("log time is behind")]
     LogTimeBehind,
@@ -99,7 +102,9 @@ impl From<CommandError> for Error {
     fn from(error: CommandError) -> Error {
         match error {
             CommandError::Corrupt(_) => Error::Corrupt { executed: Executed::No },
-            CommandError::Cold | CommandError::LogTimeBehind => Error::NotLeader { leader: None },
+            CommandError::Cold | CommandError::Slow | CommandError::LogTimeBehind => {
+                Error::NotLeader { leader: None }
+            }
             CommandError::Refused(error) => error,
         }
     }

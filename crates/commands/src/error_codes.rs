@@ -1,6 +1,6 @@
 //! The Redis error codes and texts of request errors.
 
-use kvorum_core::{Error, Executed};
+use kvorum_core::{Error, Executed, Queue};
 
 use crate::error::ErrorReply;
 
@@ -19,6 +19,11 @@ impl From<&Error> for ErrorReply {
             | Error::CoordinatorLost { executed: Executed::Unknown }
             | Error::Unconfirmed(_)
             | Error::SessionLost => "TIMEOUT",
+            Error::Overloaded { what: Queue::Busy, executed: Executed::No } => {
+                let text = "kvorum is busy running a script on this partition. You can wait or call SCRIPT KILL; \
+                            nothing was executed";
+                return ErrorReply::new("BUSY", text);
+            }
             Error::Overloaded { .. } => "OVERLOAD",
             Error::DiskFull { .. } => "DISKFULL",
             Error::IndexFull { .. } => "INDEXFULL",

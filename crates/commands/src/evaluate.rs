@@ -38,7 +38,7 @@ pub struct Evaluation<'a> {
     pub environment: Environment<'a>,
 }
 
-impl Evaluation<'_> {
+impl<'a> Evaluation<'a> {
     /// Evaluates a get, put, delete, transaction, flush or load.
     ///
     /// # Errors
@@ -98,7 +98,12 @@ impl Evaluation<'_> {
                 bulk::load(self, keyspace, load)?;
                 false
             }
-            Op::Scan { .. } | Op::Count { .. } | Op::Batch(_) | Op::Feed(_) | Op::Dump(_) => {
+            Op::Scan { .. }
+            | Op::Count { .. }
+            | Op::Kill { .. }
+            | Op::Batch(_)
+            | Op::Feed(_)
+            | Op::Dump(_) => {
                 return Err(Error::invalid("this operation cannot be part of a batch").into());
             }
         };
@@ -113,7 +118,7 @@ impl Evaluation<'_> {
         }
         let answer = self.within(keyspace, txn, &mut budget);
         if let Some(meter) = budget.meter {
-            self.environment.runtime.charge(self.environment.now, meter.elapsed());
+            self.environment.runtime.time_share.charge(meter.elapsed());
         }
         answer.inspect_err(|_| self.overlay.roll_back(savepoint))
     }
@@ -126,7 +131,7 @@ impl Evaluation<'_> {
         self.overlay.flush(keyspace, self.slots, stamp);
     }
 
-    const fn budget(&self) -> Budget {
+    const fn budget(&self) -> Budget<'a> {
         Budget { write: self.max_bytes, returned: 0, meter: None, scripts: Vec::new() }
     }
 
@@ -148,7 +153,7 @@ impl Evaluation<'_> {
         &mut self,
         keyspace: KeyspaceId,
         txn: &Txn,
-        budget: &mut Budget,
+        budget: &mut Budget<'a>,
     ) -> Result<Answer, CommandError> {
         let mut held = true;
         for compare in &txn.compare {
@@ -204,7 +209,7 @@ impl Evaluation<'_> {
         keyspace: KeyspaceId,
         step: &Step,
         position: Position<'_>,
-        budget: &mut Budget,
+        budget: &mut Budget<'a>,
     ) -> Result<Done, CommandError> {
         let (version, output) = match &step.action {
             Action::Txn(inner) => {
@@ -224,7 +229,7 @@ impl Evaluation<'_> {
         key: FullKey,
         step: &Step,
         Position { next, atomic }: Position<'_>,
-        budget: &mut Budget,
+        budget: &mut Budget<'a>,
     ) -> Result<Done, CommandError> {
         let needed = step.previous || builds_on_value(&step.action);
         let stored = self.stored(&key, needed)?;
@@ -312,7 +317,7 @@ impl Evaluation<'_> {
         }
     }
 
-    const fn context(&self, budget: &Budget) -> ActionContext {
+    const fn context(&self, budget: &Budget<'_>) -> ActionContext {
         ActionContext { version: self.version, time_ms: self.time_ms(), budget: budget.write }
     }
 
@@ -322,7 +327,7 @@ impl Evaluation<'_> {
         from: FullKey,
         to: &FullKey,
         next: Option<&Step>,
-        budget: &mut Budget,
+        budget: &mut Budget<'a>,
     ) -> Result<Result<Effect, Refusal>, CommandError> {
         let Some(Value { header, mut bytes }) = self.get(from.0, &from.2, true)? else {
             return Ok(Err(Refusal::NoSuchKey));
@@ -404,21 +409,21 @@ const fn needs_string(step: &Step, atomic: bool) -> bool {
 }
 
 /// What the steps of one operation share.
-pub(crate) struct Budget {
+pub(crate) struct Budget<'a> {
     /// The value bytes that they may still write.
     write: usize,
     /// The value bytes that they have returned.
     pub(crate) returned: usize,
     /// Starts with a long transaction, or with the first command or copy of a collection.
-    meter: Option<Meter>,
+    meter: Option<Meter<'a>>,
     /// The SHA-1 and source of the scripts that they have carried.
     pub(crate) scripts: Vec<(Bytes, Bytes)>,
 }
 
-impl Budget {
-    pub(crate) fn meter(&mut self, evaluation: &Evaluation<'_>) -> &mut Meter {
-        let stopwatch = evaluation.environment.runtime.stopwatch;
-        self.meter.get_or_insert_with(|| Meter::start(stopwatch, evaluation.overlay.weight()))
+impl<'a> Budget<'a> {
+    pub(crate) fn meter(&mut self, evaluation: &Evaluation<'a>) -> &mut Meter<'a> {
+        let start = || Meter::start(&evaluation.environment, evaluation.overlay.weight());
+        self.meter.get_or_insert_with(start)
     }
 
     /// Counts bytes towards the reply limit, from which the first value is exempt.

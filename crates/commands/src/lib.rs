@@ -2,6 +2,7 @@
 //!
 //! A leader runs each write once, as an [`Evaluation`] against the store and an [`Overlay`] of its
 //! unapplied writes, and replicates the effects. A [`Reader`] answers reads from the store alone.
+//! An evaluation that outlasts a slice of time starts again as a [`Task`], which can be suspended.
 //! This crate has no log or peers, and does not deduplicate requests.
 //!
 //! Each Redis data command is a [`Spec`] that yields a [`Plan`]: a transaction and the rendering of
@@ -28,13 +29,17 @@ mod notify;
 mod overlay;
 mod plan;
 mod prefetch;
+mod read_set;
 mod reader;
 mod redis;
 mod runtime;
 mod spec;
+mod task;
 #[cfg(test)]
 mod testing;
 mod time_offset;
+mod time_share;
+mod view;
 
 pub use args::parse_integer;
 pub use collection::{
@@ -46,6 +51,7 @@ pub use empty::{evaluate_empty, read_empty};
 pub use error::{CommandError, ErrorReply};
 pub use evaluate::{Evaluation, command_version};
 pub use key_spec::{BeginSearch, FindKeys, KeySpec};
+pub use meter::Suspender;
 pub use overlay::{CorruptValue, FullKey, Growth, Overlay, Savepoint};
 pub use plan::{Invocation, Plan, Render};
 pub use prefetch::{Prefetcher, collect_misses};
@@ -54,4 +60,6 @@ pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding,
 pub use redis::{SetOptions, TimeUnit, time_to_live};
 pub use runtime::{Environment, Runtime};
 pub use spec::{Run, Spec};
+pub use task::{Finished, Task, TaskPermit};
 pub use time_offset::TimeOffset;
+pub use time_share::{Place, TimeShare};

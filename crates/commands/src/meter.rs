@@ -1,24 +1,76 @@
 //! The limits on the time, reads, effects and replies of one operation.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kvorum_core::Error;
-use kvorum_core::limits::{MAX_COMMAND_REPLY, MAX_EVALUATION};
-use kvorum_script::Overdue;
+use kvorum_core::limits::MAX_COMMAND_REPLY;
+use kvorum_script::{Overdue, Suspend};
 
 use crate::error::CommandError;
+use crate::runtime::Environment;
 
 /// Bytes that one command may read, which bounds its memory.
 const MAX_READ: usize = 64 << 20;
 /// Bytes of effects that no log entry has room for.
 const MAX_EFFECTS: usize = 12 << 20;
-/// The stopwatch is read after so many units of work.
-const CHECK_INTERVAL: usize = 16 << 10;
+
+/// The slice of time in which a task runs. Its clones share it.
+#[derive(Clone)]
+pub(crate) struct Slice {
+    stopwatch: fn() -> Duration,
+    end_micros: Arc<AtomicU64>,
+}
+
+impl Slice {
+    pub(crate) fn new(stopwatch: fn() -> Duration) -> Slice {
+        Slice { stopwatch, end_micros: Arc::default() }
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        (self.stopwatch)()
+    }
+
+    /// Begins the next slice, and returns the time.
+    pub(crate) fn begin(&self, length: Duration) -> Duration {
+        let now = self.now();
+        let end = u64::try_from((now + length).as_micros()).unwrap_or(u64::MAX);
+        self.end_micros.store(end, Ordering::Relaxed);
+        now
+    }
+
+    pub(crate) fn end(&self) {
+        self.end_micros.store(0, Ordering::Relaxed);
+    }
+
+    fn is_over(&self) -> bool {
+        self.now() >= Duration::from_micros(self.end_micros.load(Ordering::Relaxed))
+    }
+}
+
+/// The means by which a task suspends itself.
+#[derive(Clone, Copy)]
+pub struct Suspender<'a> {
+    pub(crate) slice: &'a Slice,
+    pub(crate) suspend: Suspend<'a>,
+}
+
+impl Suspender<'_> {
+    /// Returns false if the task is cancelled.
+    pub(crate) fn suspend_if_due(self) -> bool {
+        !self.slice.is_over() || (self.suspend)()
+    }
+}
 
 /// What an operation has consumed.
-pub(crate) struct Meter {
+pub(crate) struct Meter<'a> {
     stopwatch: Option<fn() -> Duration>,
+    suspender: Option<Suspender<'a>>,
     started: Duration,
+    /// How long it may run without a suspender.
+    slice: Duration,
+    check_interval: usize,
     unchecked: usize,
     read: usize,
     replied: usize,
@@ -26,33 +78,49 @@ pub(crate) struct Meter {
     effects: usize,
 }
 
-impl Meter {
-    pub(crate) fn start(stopwatch: Option<fn() -> Duration>, effects: usize) -> Meter {
-        let started = stopwatch.map_or(Duration::ZERO, |read| read());
-        Meter { stopwatch, started, unchecked: 0, read: 0, replied: 0, effects }
+impl<'a> Meter<'a> {
+    pub(crate) fn start(environment: &Environment<'a>, effects: usize) -> Meter<'a> {
+        let runtime = &environment.runtime;
+        Meter {
+            stopwatch: runtime.stopwatch,
+            suspender: environment.suspender,
+            started: runtime.stopwatch.map_or(Duration::ZERO, |read| read()),
+            slice: runtime.slice,
+            check_interval: runtime.check_interval,
+            unchecked: 0,
+            read: 0,
+            replied: 0,
+            effects,
+        }
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
         self.stopwatch.map_or(Duration::ZERO, |read| read().saturating_sub(self.started))
     }
 
-    /// The same time limit, for the Lua interpreter.
+    /// The end of the slice, for the Lua interpreter.
     pub(crate) fn overdue(&self) -> Option<Overdue> {
+        if let Some(suspender) = self.suspender {
+            let slice = suspender.slice.clone();
+            return Some(Box::new(move || slice.is_over()));
+        }
         let read = self.stopwatch?;
-        let deadline = self.started + MAX_EVALUATION;
+        let deadline = self.started + self.slice;
         Some(Box::new(move || read() > deadline))
     }
 
-    /// Counts work, in units of about a nanosecond.
+    /// Counts work, in units of about a nanosecond. A task may be suspended here.
     pub(crate) fn work(&mut self, units: usize) -> Result<(), CommandError> {
         self.unchecked = self.unchecked.saturating_add(units);
-        if self.unchecked >= CHECK_INTERVAL {
-            self.unchecked = 0;
-            if self.elapsed() > MAX_EVALUATION {
-                return Err(too_slow());
-            }
+        if self.unchecked < self.check_interval {
+            return Ok(());
         }
-        Ok(())
+        self.unchecked = 0;
+        let goes_on = match self.suspender {
+            Some(suspender) => suspender.suspend_if_due(),
+            None => self.elapsed() <= self.slice,
+        };
+        if goes_on { Ok(()) } else { Err(CommandError::Slow) }
     }
 
     /// A command begins; those before it have freed what they read.
@@ -84,10 +152,6 @@ impl Meter {
         }
         Ok(())
     }
-}
-
-pub(crate) fn too_slow() -> CommandError {
-    exceeded(format!("runs longer than {} ms", MAX_EVALUATION.as_millis()))
 }
 
 /// The error of an operation that is discarded whole.

@@ -46,6 +46,8 @@ pub enum ReadError {
     Corrupted(CorruptValue),
     /// A value is only on disk, and [misses are deferred](Store::defer_misses).
     Cold,
+    /// It has outlasted its slice of time, and must start again as a [`Task`](crate::Task).
+    Slow,
 }
 
 impl Reader<'_> {
@@ -73,21 +75,25 @@ impl Reader<'_> {
                 Ok(Ok(Reply::Count(self.store.live(keyspace, first, last))))
             }
             Op::Txn(txn) => self.txn(keyspace, txn),
-            Op::Batch(ops) => self.batch(keyspace, ops),
             Op::Dump(dump) => {
                 let page = bulk::dump(self, keyspace, dump).map_err(ReadError::Corrupted)?;
                 Ok(Ok(Reply::Dump(Box::new(page))))
             }
-            Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Load(_) | Op::Feed(_) => {
-                Ok(Err(Error::invalid("this is not a read of keys")))
-            }
+            Op::Put { .. }
+            | Op::Delete { .. }
+            | Op::Batch(_)
+            | Op::Kill { .. }
+            | Op::Flush { .. }
+            | Op::Load(_)
+            | Op::Feed(_) => Ok(Err(Error::invalid("this is not a read of keys"))),
         }
     }
 
-    fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Outcome<Reply>, ReadError> {
-        let mut evaluation = Evaluation {
+    /// The evaluation of a transaction that only reads. The overlay must be empty.
+    pub fn evaluation<'e>(&'e mut self, overlay: &'e mut Overlay) -> Evaluation<'e> {
+        Evaluation {
             store: self.store,
-            overlay: &mut Overlay::default(),
+            overlay,
             deletions: self.deletions,
             slots: self.slots,
             version: command_version(self.clock, u32::MAX),
@@ -95,11 +101,15 @@ impl Reader<'_> {
             majority: 0,
             wall_ms: self.wall_ms,
             environment: Environment { runtime: self.environment.runtime, ..self.environment },
-        };
-        match evaluation.txn(keyspace, txn) {
+        }
+    }
+
+    fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Outcome<Reply>, ReadError> {
+        match self.evaluation(&mut Overlay::default()).txn(keyspace, txn) {
             Ok(answer) => Ok(Ok(Reply::Txn(answer))),
             Err(CommandError::Refused(error)) => Ok(Err(error)),
             Err(CommandError::Cold) => Err(ReadError::Cold),
+            Err(CommandError::Slow) => Err(ReadError::Slow),
             Err(CommandError::LogTimeBehind) => Err(ReadError::LogTimeBehind),
             Err(CommandError::Corrupt(value)) => Err(ReadError::Corrupted(value)),
         }
@@ -121,8 +131,7 @@ impl Reader<'_> {
                 // commands run only to find their misses.
                 Err(ReadError::Cold) => {
                     for op in ops.iter().skip(replies.len() + 1).filter(|op| op.has_commands()) {
-                        let Environment { runtime, now, .. } = &self.environment;
-                        if runtime.throttled_until(*now).is_some() {
+                        if self.environment.runtime.time_share.is_overdrawn() {
                             break;
                         }
                         let _ = self.answer(keyspace, op);
@@ -134,9 +143,8 @@ impl Reader<'_> {
             };
             bytes += reply.weight();
             replies.push(reply);
-            let Environment { runtime, now, .. } = &self.environment;
             if ends_batch(&replies, bytes)
-                || op.may_be_slow() && runtime.throttled_until(*now).is_some()
+                || op.may_be_slow() && self.environment.runtime.time_share.is_overdrawn()
             {
                 break;
             }

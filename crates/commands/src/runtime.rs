@@ -1,27 +1,35 @@
 //! What interpreted commands need from their node: the Lua state, limits and a share of its time.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_core::{Mono, limits};
 use kvorum_script::Interpreter;
 
+use crate::meter::Suspender;
 use crate::time_offset::TimeOffset;
-
-/// How much evaluation a node may run ahead of its share before further commands wait.
-const BURST: Duration = Duration::from_millis(50);
+use crate::time_share::{SLICE, TimeShare};
 
 /// The state that all partitions of a node share.
 #[derive(Debug)]
 pub struct Runtime {
     /// A monotonic clock that also runs within a turn. Without it, scripts are limited by their
-    /// instructions and nothing is throttled, so evaluation is deterministic.
+    /// instructions and nothing is suspended, so evaluation is deterministic.
     pub stopwatch: Option<fn() -> Duration>,
+    /// The stopwatch is read after so many units of work, each of about a nanosecond.
+    pub check_interval: usize,
+    /// Decides whose commands run in this turn.
+    pub time_share: TimeShare,
     /// The longest value that a script may pass to a command, in bytes.
     pub max_value: usize,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
-    /// When the time spent so far is paid off.
-    paid_at: Mono,
+    /// The one that the last task has used, for the next.
+    spare_interpreter: Option<Interpreter>,
+    /// How long an evaluation may run that cannot be suspended.
+    pub(crate) slice: Duration,
+    /// Each task holds a reference.
+    pub(crate) tasks: Arc<()>,
     seed: u64,
     /// The current request, and how many random numbers it has drawn.
     draws: (u64, u64),
@@ -41,13 +49,23 @@ pub struct Environment<'a> {
     pub woken: bool,
     /// The key whose write causes this retry of a blocked command.
     pub signalled: Option<&'a [u8]>,
+    /// Present in a [`Task`](crate::Task).
+    pub suspender: Option<Suspender<'a>>,
 }
 
 impl<'a> Environment<'a> {
     /// An environment without subscribers or a time offset.
     pub fn new(runtime: &'a mut Runtime) -> Environment<'a> {
         let (now, offset) = Default::default();
-        Environment { runtime, now, offset, receivers: &|_, _| 0, woken: false, signalled: None }
+        Environment {
+            runtime,
+            now,
+            offset,
+            receivers: &|_, _| 0,
+            woken: false,
+            signalled: None,
+            suspender: None,
+        }
     }
 }
 
@@ -58,7 +76,11 @@ impl Default for Runtime {
             stopwatch: None,
             max_value,
             interpreter: None,
-            paid_at: Mono(0),
+            spare_interpreter: None,
+            check_interval: Runtime::CHECK_INTERVAL,
+            time_share: TimeShare::default(),
+            slice: SLICE,
+            tasks: Arc::default(),
             seed: 0,
             draws: (0, 0),
         }
@@ -66,22 +88,27 @@ impl Default for Runtime {
 }
 
 impl Runtime {
-    /// The time until which interpreted commands must wait. They get two thirds of the thread at
-    /// most, so a series of slow ones leaves time for heartbeats.
-    #[must_use]
-    pub fn throttled_until(&self, now: Mono) -> Option<Mono> {
-        let excess = self.paid_at.since(now).saturating_sub(BURST);
-        (!excess.is_zero()).then(|| now + excess)
+    /// The [`Runtime::check_interval`] of a server.
+    pub const CHECK_INTERVAL: usize = 16 << 10;
+
+    /// A runtime for a task, which goes on with the current request.
+    pub(crate) fn lend(&mut self) -> Runtime {
+        let Runtime { stopwatch, check_interval, max_value, seed, draws, .. } = *self;
+        let interpreter = self.spare_interpreter.take();
+        Runtime {
+            stopwatch,
+            check_interval,
+            max_value,
+            seed,
+            draws,
+            interpreter,
+            ..Runtime::default()
+        }
     }
 
-    /// Whether the last command has come close to the time limit, or reached it.
-    #[must_use]
-    pub fn is_overdrawn(&self, now: Mono) -> bool {
-        self.paid_at.since(now) > limits::MAX_EVALUATION + BURST
-    }
-
-    pub(crate) fn charge(&mut self, now: Mono, spent: Duration) {
-        self.paid_at = self.paid_at.max(now) + spent + spent / 2;
+    /// Keeps the interpreter of a task that has finished.
+    pub(crate) fn take_back(&mut self, lent: Runtime) {
+        self.spare_interpreter = lent.interpreter.or(self.spare_interpreter.take());
     }
 
     pub(crate) const fn seed(&mut self, seed: u64) {
@@ -98,21 +125,5 @@ impl Runtime {
         self.draws.1 = self.draws.1.wrapping_add(1);
         let input = [self.draws.0.to_le_bytes(), self.draws.1.to_le_bytes()];
         xxhash_rust::xxh3::xxh3_64_with_seed(input.as_flattened(), self.seed)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_slow_command_is_followed_by_a_pause() {
-        let mut runtime = Runtime::default();
-        let ms = |ms| Mono(0) + Duration::from_millis(ms);
-        runtime.charge(ms(1000), Duration::from_millis(20));
-        assert_eq!(runtime.throttled_until(ms(1000)), None);
-        runtime.charge(ms(1000), Duration::from_millis(300));
-        assert_eq!(runtime.throttled_until(ms(1320)), Some(ms(1430)));
-        assert_eq!(runtime.throttled_until(ms(1430)), None);
     }
 }

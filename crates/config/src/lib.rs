@@ -118,6 +118,7 @@ pub struct Config {
     value_cache: u64,
     max_disk: u64,
     watch_history: u64,
+    script_time_limit: Duration,
     hinted_handoff: bool,
     gc_lag: Duration,
     gc_interval: Duration,
@@ -186,6 +187,7 @@ impl Config {
             value_cache: 64 << 20,
             max_disk: 0,
             watch_history: 64 << 20,
+            script_time_limit: limits::DEFAULT_SCRIPT_TIME_LIMIT,
             hinted_handoff: true,
             gc_lag: Duration::from_secs(3600),
             gc_interval: Duration::from_secs(600),
@@ -411,6 +413,7 @@ impl Config {
             value_cache_bytes: self.value_cache,
             max_disk_bytes: self.max_disk,
             history_bytes: self.watch_history,
+            script_time_limit: self.script_time_limit,
             convergence: Convergence {
                 hinted_handoff: self.hinted_handoff,
                 anti_entropy_interval: self.anti_entropy_interval,

@@ -243,7 +243,7 @@ pub fn gc_interval(text: &str) -> Parsed<Duration> {
 }
 
 /// A duration within limits; a bare number is in seconds.
-fn seconds_between(least: f64, most: f64, text: &str) -> Parsed<Duration> {
+pub fn seconds_between(least: f64, most: f64, text: &str) -> Parsed<Duration> {
     let seconds: Option<f64> = text.strip_suffix('s').unwrap_or(text).parse().ok();
     let seconds = seconds.or_else(|| duration(text).map(|span| span.as_secs_f64()));
     let span = seconds.filter(|seconds| (least..=most).contains(seconds));

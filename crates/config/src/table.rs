@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 46] = [
+pub(crate) static SETTINGS: [Setting; 47] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -415,6 +415,18 @@ pub(crate) static SETTINGS: [Setting; 46] = [
             parse::bytes(text, 0, 1 << 34).map(|size| config.watch_history = size)
         },
         show: |config| parse::in_units(config.watch_history),
+    },
+    Setting {
+        name: "script_time_limit",
+        compat: &[],
+        help: "Seconds after which a script, transaction or command is aborted. It then has written \
+               nothing.",
+        default: "20",
+        switch: false,
+        apply: |config, text| {
+            parse::seconds_between(0.01, 600.0, text).map(|span| config.script_time_limit = span)
+        },
+        show: |config| config.script_time_limit.as_secs_f64().to_string(),
     },
     Setting {
         name: "max_disk",

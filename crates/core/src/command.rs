@@ -34,6 +34,13 @@ impl Command {
     /// The key of a step whose command declares none. It only routes the request.
     pub const NO_KEY: Bytes = Bytes::from_static(b"\0");
 
+    /// Whether it is EVAL or one of its variants.
+    #[must_use]
+    pub fn is_script(&self) -> bool {
+        let start = self.args.first().and_then(|name| name.get(..4));
+        start.is_some_and(|start| start.eq_ignore_ascii_case(b"eval"))
+    }
+
     /// Bytes of its words and script.
     #[must_use]
     pub fn weight(&self) -> usize {

@@ -93,6 +93,9 @@ pub const SEALING_LEVEL: u16 = 5;
 /// and the stamps of a recovered cluster carry its recovery epoch.
 pub const FEED_FENCE_LEVEL: u16 = 5;
 
+/// The feature level of progress reports on suspended requests, and of `SCRIPT KILL`.
+pub const SUSPENSION_LEVEL: u16 = 5;
+
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].
 pub const BASE_SEGMENT_VERSION: u8 = 8;
 

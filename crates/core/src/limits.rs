@@ -16,9 +16,12 @@ pub const MAX_TXN_OPS: usize = 1024;
 pub const MAX_EXEC_OPS: usize = 64 << 10;
 /// The largest reply of the Redis commands of one request, by [`Frame::weight`](crate::Frame::weight).
 pub const MAX_COMMAND_REPLY: usize = 16 << 20;
-/// How long one request may occupy the leader with scripts and collections. It must be short enough
-/// that followers miss no heartbeat.
-pub const MAX_EVALUATION: Duration = Duration::from_millis(300);
+/// How long one request may be evaluated, unless configured otherwise.
+pub const DEFAULT_SCRIPT_TIME_LIMIT: Duration = Duration::from_secs(20);
+/// How long a request may hold the writes of its partition before they are refused as `BUSY`.
+pub const DEFAULT_BUSY_REPLY_THRESHOLD: Duration = Duration::from_secs(5);
+/// The cluster setting that changes this, in milliseconds; zero means never.
+pub const BUSY_REPLY_THRESHOLD: &str = "busy-reply-threshold";
 /// The most bytes of values that the answer to a transaction tells; one value is told whatever its
 /// length.
 pub const MAX_TXN_ANSWER: usize = 8 << 20;

@@ -62,6 +62,11 @@ pub enum Op {
         /// The partition.
         partition: PartitionId,
     },
+    /// Abort the scripts that the leader of a partition runs, and count them; strong keyspaces only.
+    Kill {
+        /// The partition.
+        partition: PartitionId,
+    },
     /// Gets, puts, deletes and transactions for one partition, executed in order; strong keyspaces
     /// only. Execution stops before an operation that fails or exceeds a size limit. An error means
     /// that none was executed or, with an unknown outcome, that any prefix may have been.
@@ -101,9 +106,12 @@ impl Op {
             Op::Put { .. } | Op::Delete { .. } | Op::Flush { .. } | Op::Load(_) => true,
             Op::Batch(ops) => ops.iter().any(Op::is_write),
             Op::Txn(txn) => txn.is_write(),
-            Op::Get { .. } | Op::Scan { .. } | Op::Count { .. } | Op::Feed(_) | Op::Dump(_) => {
-                false
-            }
+            Op::Get { .. }
+            | Op::Scan { .. }
+            | Op::Count { .. }
+            | Op::Kill { .. }
+            | Op::Feed(_)
+            | Op::Dump(_) => false,
         }
     }
 
@@ -119,6 +127,14 @@ impl Op {
         self.parts().iter().any(|op| matches!(op, Op::Txn(txn) if txn.has_commands()))
     }
 
+    /// Whether it is a transaction with a script.
+    #[must_use]
+    pub fn has_script(&self) -> bool {
+        let Op::Txn(txn) = self else { return false };
+        let mut actions = txn.then.iter().chain(&txn.otherwise).map(|step| &step.action);
+        actions.any(|it| matches!(it, crate::Action::Command(command) if command.is_script()))
+    }
+
     /// Whether it gives a value an expiry time.
     #[must_use]
     pub fn sets_expiry(&self) -> bool {
@@ -131,6 +147,7 @@ impl Op {
             | Op::Flush { .. }
             | Op::Scan { .. }
             | Op::Count { .. }
+            | Op::Kill { .. }
             | Op::Feed(_)
             | Op::Dump(_)
             | Op::Load(_) => false,
@@ -148,7 +165,7 @@ impl Op {
             Op::Batch(ops) => ops.iter().map(Op::weight).sum(),
             Op::Dump(dump) => dump.from.key.len(),
             Op::Load(load) => load.batch.bytes().len(),
-            Op::Count { .. } | Op::Flush { .. } | Op::Feed(_) => 0,
+            Op::Count { .. } | Op::Kill { .. } | Op::Flush { .. } | Op::Feed(_) => 0,
         }
     }
 }
@@ -232,7 +249,7 @@ pub enum Reply {
     Page(Vec<Item>, Option<Cursor>),
     /// To [`Op::Txn`].
     Txn(Answer),
-    /// To [`Op::Count`].
+    /// To [`Op::Count`] and [`Op::Kill`].
     Count(u64),
     /// To [`Op::Batch`]: the replies to a prefix, possibly empty. The other operations were not
     /// executed and never will be.

@@ -265,6 +265,8 @@ impl Permissions {
                 Arc::make_mut(ops).iter_mut().try_for_each(|op| self.admit(keyspace, op, check_txn))
             }
             Op::Count { .. } => self.check_prefix(keyspace, b"", Verbs::SCAN),
+            // It touches no keys. The command that sends it is for administrators.
+            Op::Kill { .. } => Ok(()),
             // They are unfiltered, so only the server itself sends them.
             Op::Feed(_) | Op::Dump(_) | Op::Load(_) => {
                 Err(Denial::new(Verbs::ALL, keyspace, Scope::All, b""))

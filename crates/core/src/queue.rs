@@ -25,8 +25,10 @@ pub enum Queue {
     RaftLog,
     /// Blocked commands.
     BlockedCommands,
-    /// Throttled commands.
+    /// Requests that wait behind a suspended one.
     SlowCommands,
+    /// The same, once that has run for longer than `busy-reply-threshold`.
+    Busy,
     /// Requests that wait for a corrupt value to be repaired.
     Repair,
     /// A queue of another node that this release does not know.
@@ -49,6 +51,7 @@ impl fmt::Display for Queue {
             Queue::RaftLog => "the log of the partition",
             Queue::BlockedCommands => "the queue of blocked commands",
             Queue::SlowCommands => "the queue of slow commands",
+            Queue::Busy => "the queue behind a long-running script",
             Queue::Repair => "the queue of requests that wait for a repair",
             Queue::Unknown => "a queue of the coordinating node",
             Queue::Other(name) => name,

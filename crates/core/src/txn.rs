@@ -125,7 +125,7 @@ impl Txn {
             || self.inner().any(Txn::has_commands)
     }
 
-    /// Whether its evaluation counts against [`MAX_EVALUATION`](crate::limits::MAX_EVALUATION).
+    /// Whether its evaluation is timed, and may be suspended.
     #[must_use]
     pub fn may_be_slow(&self) -> bool {
         let is_slow = |step: &Step| matches!(step.action, Action::Command(_) | Action::Copy { .. });

@@ -22,7 +22,7 @@ const END: &str = "-----END KVORUM JOIN FILE-----";
 const LINE_BYTES: usize = 64;
 
 /// The settings that a new node takes over from a member. None names a file or a command.
-pub const SHARED_SETTINGS: [&str; 23] = [
+pub const SHARED_SETTINGS: [&str; 24] = [
     "cluster",
     "evict_after",
     "replication_factor",
@@ -33,6 +33,7 @@ pub const SHARED_SETTINGS: [&str; 23] = [
     "max_value",
     "segment_size",
     "watch_history",
+    "script_time_limit",
     "anti_entropy_interval",
     "hinted_handoff",
     "gc_lag",

@@ -148,6 +148,8 @@ pub struct Options {
     pub max_disk_bytes: u64,
     /// Bytes of recent changes that each strong keyspace keeps.
     pub history_bytes: u64,
+    /// How long a script or command may run.
+    pub script_time_limit: Duration,
     /// Hinted handoff, anti-entropy and garbage collection.
     pub convergence: Convergence,
     /// How fast the log is read again to find corruption, in bytes per second; zero for never.

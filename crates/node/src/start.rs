@@ -224,6 +224,7 @@ fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
         (hinted_handoff, gc_lag, gc_interval);
     options.stopwatch = Some(crate::clock::stopwatch);
     options.max_value = node.max_value;
+    options.raft.script_time_limit = node.script_time_limit;
     options.raft.history_bytes = usize::try_from(node.history_bytes).unwrap_or(usize::MAX);
     options.anti_entropy_interval = anti_entropy_interval;
     options.background.ceiling = node.background_bytes_per_second;

@@ -181,6 +181,7 @@ fn describe() {
         "kvorum_background_bytes_per_second",
         "Current rate limit of repair traffic; lower under queue delay"
     );
+    describe_counter!("kvorum_suspensions_total", "Times that a slow request was suspended");
     describe_gauge!("kvorum_waiting_for_log", "Replies and messages waiting for a WAL sync");
     describe_gauge!("kvorum_replay_bytes", "Bytes of log that a start would replay");
     describe_gauge!("kvorum_hint_keys", "Hints pending for a peer");
@@ -247,6 +248,7 @@ pub(crate) struct EventMetrics {
     transfers: AliasedCounter,
     proposed: Counter,
     read_rounds: Counter,
+    suspensions: Counter,
     snapshots_sent: AliasedCounter,
     snapshots_received: AliasedCounter,
 }
@@ -280,6 +282,7 @@ impl EventMetrics {
                 counter!("kvorum_raft_hand_overs_total"),
             ),
             proposed: counter!("kvorum_raft_proposals_total"),
+            suspensions: counter!("kvorum_suspensions_total"),
             read_rounds: counter!("kvorum_raft_read_rounds_total"),
             snapshots_sent: AliasedCounter::new(
                 counter!("kvorum_raft_snapshots_sent_total"),
@@ -315,6 +318,7 @@ impl EventMetrics {
             Event::Elected => self.elected.increment(1),
             Event::LeadershipTransferred => self.transfers.increment(1),
             Event::Proposed => self.proposed.increment(1),
+            Event::Suspended => self.suspensions.increment(1),
             Event::ReadRound => self.read_rounds.increment(1),
             Event::SnapshotSent => self.snapshots_sent.increment(1),
             Event::SnapshotReceived => self.snapshots_received.increment(1),

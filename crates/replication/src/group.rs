@@ -211,6 +211,11 @@ pub trait Peers {
         0
     }
 
+    /// How long a suspended write may hold others before they are refused; zero for ever.
+    fn busy_reply_threshold(&self) -> Duration {
+        kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD
+    }
+
     /// Whether Redis keyspace notifications are on, so that entries must name their events.
     fn notifies(&self) -> bool {
         false
@@ -322,6 +327,8 @@ pub enum Effect {
         /// A request, or a message that asks for values.
         input: Box<Input>,
     },
+    /// A request is suspended and goes on, so whoever waits for it must extend its deadline.
+    Progress(Ticket),
     /// The group has copied everything it should hold; durable once this LSN is.
     Rebuilt {
         /// The last record it copied.
@@ -382,6 +389,8 @@ pub enum Event {
     Proposed,
     /// A leader has begun a round that confirms its lead for the reads of a turn.
     ReadRound,
+    /// A request has used up a slice of evaluation time, and was suspended.
+    Suspended,
     /// A leader has sent a copy of a partition, and it was taken to the last piece.
     SnapshotSent,
     /// A replica has taken a copy of its partition.
@@ -423,6 +432,11 @@ impl Outbox {
     /// Gives an input back until a cold read is done.
     pub fn park(&mut self, read: ColdRead, input: Input) {
         self.effects.push_back(Effect::Park { read, input: Box::new(input) });
+    }
+
+    /// Reports that a request still runs.
+    pub fn progress(&mut self, ticket: Ticket) {
+        self.effects.push_back(Effect::Progress(ticket));
     }
 
     /// Reports the end of a rebuild.

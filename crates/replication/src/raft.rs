@@ -67,7 +67,7 @@
 //! | `proposals` | writes awaiting a reply |
 //! | `blocking` | the evaluation of commands that may block |
 //! | `evaluator`, `apply` | turns requests into effects; writes committed effects to the store |
-//! | `throttle`, `group_commit` | turns at the time that slow commands may take; when writes are proposed |
+//! | `suspended`, `group_commit` | requests that outlast a turn; when writes are proposed |
 //! | `waiters` | the queues of blocked commands |
 //! | `legacy` | executes the command entries of older releases |
 //! | `membership`, `split` | moves, replacements and splits |
@@ -116,9 +116,9 @@ mod snapshot;
 mod solo;
 mod space;
 mod split;
+mod suspended;
 #[cfg(test)]
 mod tests;
-mod throttle;
 mod waiters;
 
 pub use message::is_ordered;

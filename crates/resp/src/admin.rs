@@ -1,14 +1,16 @@
 //! CONFIG and TIME.
 
+use kvorum_core::format::SUSPENSION_LEVEL;
+use kvorum_core::limits::BUSY_REPLY_THRESHOLD;
 use kvorum_core::{NotifyFlags, glob};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::database::DATABASES;
 use crate::error::ErrorReply;
-use crate::notifications;
 use crate::server::Server;
 use crate::tunables::{Tunables, parse_value};
+use crate::{cluster_settings, notifications};
 
 /// `TIME`: the wall clock of this node, in milliseconds' precision.
 pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
@@ -48,7 +50,9 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 13] {
 /// `CONFIG GET pattern [pattern …]`
 pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     let mut found = Vec::from(parameters(call));
-    found.extend(call.server.tunables().values());
+    let cluster = call.calls.node().cluster();
+    let shared = |name: &str| cluster.as_ref()?.metadata.settings.get(name).cloned();
+    found.extend(call.server.tunables().values(shared));
     let wanted = |name: &str| {
         let name = name.as_bytes();
         let matches = |pattern: &Arg| glob::matches(&pattern.as_slice().to_ascii_lowercase(), name);
@@ -100,11 +104,23 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             return Err(failed("can't set immutable config"));
         }
     }
+    let mut shared = Vec::new();
+    if let Some(flags) = flags.filter(|new| *new != notifications::flags(call.calls.node())) {
+        notifications::check_change(call, flags)?;
+        shared.push((NotifyFlags::SETTING, flags.to_string()));
+    }
+    // Leaders enforce the threshold, so it is cluster state. A transaction cannot wait for that.
+    if let Some((name, ms)) = changes.iter().rfind(|(name, _)| *name == BUSY_REPLY_THRESHOLD)
+        && call.calls.node().feature_level() >= SUSPENSION_LEVEL
+        && call.client.transaction.is_none()
+    {
+        shared.push((name, ms.max(&0).to_string()));
+    }
     let tune = move |server: &Server| {
         changes.into_iter().for_each(|(name, value)| server.tunables().set(name, value));
     };
-    if let Some(flags) = flags.filter(|new| *new != notifications::flags(call.calls.node())) {
-        return notifications::set(call, flags, |finish| tune(finish.server));
+    if !shared.is_empty() {
+        return Ok(cluster_settings::set(call, shared, |finish| tune(finish.server)));
     }
     tune(call.server);
     call.simple("OK")

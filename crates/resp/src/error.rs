@@ -4,7 +4,7 @@ pub(crate) use kvorum_commands::ErrorReply;
 use kvorum_core::{Error, Reply};
 
 /// Every code this front end answers with.
-pub(crate) const CODES: [&str; 24] = [
+pub(crate) const CODES: [&str; 25] = [
     "ERR",
     "EXECABORT",
     "NOPROTO",
@@ -29,6 +29,7 @@ pub(crate) const CODES: [&str; 24] = [
     "BUSYGROUP",
     "UNBLOCKED",
     "NOTBUSY",
+    "BUSY",
 ];
 
 /// The reply of a command that needs the layout before the node knows its cluster.

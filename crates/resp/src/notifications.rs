@@ -1,15 +1,11 @@
 //! The setting `notify-keyspace-events`, which is cluster state, and the checks of subscriptions to
 //! keyspace notifications.
 
-use std::sync::{Arc, OnceLock};
-
-use kvorum_control::Command;
-use kvorum_core::{Keyspace, Mode, NotifyFlags, Outcome, Reply};
+use kvorum_core::{Keyspace, Mode, NotifyFlags};
 use kvorum_node::{Databases, NodeView, Topic};
 
-use crate::call::{Call, Handled, Step};
+use crate::call::Call;
 use crate::error::{ErrorReply, layout_unknown};
-use crate::queue::{Calls, Finish, Job};
 
 /// The flags in force.
 pub(crate) fn flags(node: &dyn NodeView) -> NotifyFlags {
@@ -17,12 +13,8 @@ pub(crate) fn flags(node: &dyn NodeView) -> NotifyFlags {
     cluster.map(|cluster| NotifyFlags::of(&cluster.metadata.settings)).unwrap_or_default()
 }
 
-/// Changes the flags in the whole cluster, and then runs `also` and replies.
-pub(crate) fn set(
-    call: &mut Call<'_, '_>,
-    new: NotifyFlags,
-    also: impl FnOnce(&mut Finish<'_>) + 'static,
-) -> Handled {
+/// Checks that the flags can be changed to these.
+pub(crate) fn check_change(call: &Call<'_, '_>, new: NotifyFlags) -> Result<(), ErrorReply> {
     if call.client.transaction.is_some() {
         let name = NotifyFlags::SETTING;
         return Err(ErrorReply::err(format!("{name} cannot be changed inside a transaction")));
@@ -33,17 +25,7 @@ pub(crate) fn set(
     if !new.is_empty() && !layout.keyspaces().iter().any(notifies) {
         return Err(not_strong("no strong keyspace has a database number"));
     }
-    let command = Command::Set { name: NotifyFlags::SETTING.to_owned(), value: new.to_string() };
-    let plan = node.administer(command, false);
-    let outcome = Arc::new(OnceLock::new());
-    let job = Change { outcome: Arc::clone(&outcome), also };
-    let principal = &mut *call.calls.principal;
-    principal.note_administration(&format!("set {} to '{new}'", NotifyFlags::SETTING));
-    principal.offloaded_task = Some(Box::pin(async move {
-        let result = plan.await.map(drop);
-        outcome.get_or_init(|| result);
-    }));
-    Ok(Step::Barrier(Box::new(job)))
+    Ok(())
 }
 
 /// While notifications are enabled, refuses a subscription to those of an eventual keyspace.
@@ -62,23 +44,4 @@ fn not_strong(why: &str) -> ErrorReply {
     let text =
         format!("keyspace notifications need a strong keyspace; {why}; nothing was executed");
     ErrorReply { code: "NOTSTRONG", text: text.into() }
-}
-
-/// A CONFIG SET that waits for the control plane.
-struct Change<F> {
-    outcome: Arc<OnceLock<Outcome<()>>>,
-    also: F,
-}
-
-impl<F: FnOnce(&mut Finish<'_>)> Job for Change<F> {
-    fn answer(&mut self, _: u32, _: Outcome<Reply>, _: &mut Calls<'_, '_>) -> bool {
-        true
-    }
-
-    fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        self.outcome.get().cloned().ok_or_else(ErrorReply::incomplete)??;
-        (self.also)(finish);
-        finish.out.simple("OK");
-        Ok(())
-    }
 }

@@ -53,8 +53,3 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
     broker.flush_scripts(call.calls.now());
     Ok(when_confirmed(call, &broker, |finish| finish.out.simple("OK")))
 }
-
-/// `SCRIPT KILL`: a script ends by itself before its node reads another command.
-pub(crate) fn kill(_: &mut Call<'_, '_>) -> Handled {
-    Err(ErrorReply::new("NOTBUSY", "No scripts in execution right now."))
-}

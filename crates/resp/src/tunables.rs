@@ -1,5 +1,6 @@
 //! Settings of redis-server that tune its in-memory encodings and its script watchdog. Setup scripts
 //! and test suites change them, so CONFIG remembers their values, which have no effect here.
+//! Only `busy-reply-threshold` has one, once it is a setting of the cluster.
 
 use std::collections::BTreeMap;
 
@@ -35,11 +36,15 @@ impl Tunables {
         self.changed.insert(name, value);
     }
 
-    /// All values, under both names.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (&'static str, String)> {
-        TUNABLES.into_iter().flat_map(|(name, former, default)| {
-            let value = *self.changed.get(name).unwrap_or(&default);
-            std::iter::once(name).chain(former).map(move |name| (name, value.to_string()))
+    /// All values, under both names. Those that `shared` knows are the cluster's.
+    pub(crate) fn values(
+        &self,
+        shared: impl Fn(&str) -> Option<String>,
+    ) -> impl Iterator<Item = (&'static str, String)> {
+        TUNABLES.into_iter().flat_map(move |(name, former, default)| {
+            let own = || self.changed.get(name).unwrap_or(&default).to_string();
+            let value = shared(name).unwrap_or_else(own);
+            std::iter::once(name).chain(former).map(move |name| (name, value.clone()))
         })
     }
 }

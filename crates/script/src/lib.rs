@@ -63,6 +63,10 @@ pub trait Host {
 /// Tells whether a script's time is up. It is cheap to ask.
 pub type Overdue = Box<dyn Fn() -> bool + Send + Sync>;
 
+/// Is called when a script is [`Overdue`], and may switch to another stack meanwhile. The script
+/// goes on if it returns true.
+pub type Suspend<'a> = &'a dyn Fn() -> bool;
+
 /// Why a script was stopped. The caller discards its writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aborted {
@@ -101,15 +105,30 @@ impl Interpreter {
         host: &mut dyn Host,
         overdue: Option<Overdue>,
     ) -> Result<Frame, Aborted> {
+        self.run_suspendable(script, host, overdue, None)
+    }
+
+    /// As [`Interpreter::run`], but an overdue script is suspended if there is a way to.
+    ///
+    /// # Errors
+    /// As [`Interpreter::run`].
+    pub fn run_suspendable(
+        &mut self,
+        script: Script<'_>,
+        host: &mut dyn Host,
+        overdue: Option<Overdue>,
+        suspend: Option<Suspend<'_>>,
+    ) -> Result<Frame, Aborted> {
         let sandbox = match self.sandbox.take() {
             Some(sandbox) => sandbox,
             None => Box::new(Sandbox::new().map_err(|_| Aborted::Memory)?),
         };
-        let reply = sandbox.run(script, host, overdue, self.seed)?;
-        if matches!(sandbox.clean_up(), Ok(true)) {
+        let reply = sandbox.run(script, host, overdue, suspend, self.seed);
+        // Restarts are routine, and must not cost the compiled scripts.
+        if reply != Err(Aborted::Memory) && matches!(sandbox.clean_up(), Ok(true)) {
             self.sandbox = Some(sandbox);
         }
-        Ok(reply)
+        reply
     }
 
     /// Sets the seed with which `math.random` begins each later run. The default is 0.

@@ -10,7 +10,7 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mlua::{Error, HookTriggers, Lua, Result, VmState};
+use mlua::{Error, Function, HookTriggers, Lua, Result, VmState};
 
 use crate::{Aborted, MAX_MEMORY, Overdue};
 
@@ -47,6 +47,8 @@ pub struct Meter {
 #[derive(Default)]
 struct Run {
     overdue: Option<Overdue>,
+    /// Calls the run's [`Suspend`](crate::Suspend).
+    suspend: Option<Function>,
     aborted: Option<Aborted>,
     panic: Option<Box<dyn Any + Send>>,
 }
@@ -60,6 +62,23 @@ impl Meter {
         let heap = lua.used_memory();
         self.memory_limit.set(heap + MAX_MEMORY);
         self.set_interval(lua, interval_for(heap))
+    }
+
+    /// Lets the run be suspended by this function when it is overdue.
+    pub fn suspend_by(&self, function: Function) {
+        self.run().suspend = Some(function);
+    }
+
+    /// Compiles a script. Unless that can be suspended, it is limited by work instead of time: a
+    /// script that takes longer than a slice to compile would never reach the cache.
+    pub fn compiling<T>(&self, compile: impl FnOnce() -> T) -> T {
+        if self.run().suspend.is_some() {
+            return compile();
+        }
+        let overdue = self.run().overdue.take();
+        let compiled = compile();
+        self.run().overdue = overdue;
+        compiled
     }
 
     /// Ends a run and tells whether it was aborted. Resumes a deferred panic.
@@ -119,14 +138,25 @@ impl Meter {
         self.set_interval(lua, interval_for(heap).min(self.interval.get()))
     }
 
-    /// Accounts for work and checks the time limit, without touching the Lua state.
+    /// Accounts for work and checks the time, without collecting garbage.
     pub fn check_time(&self, work: usize) -> Result<()> {
         let work = self.work.add(work);
         let run = self.run();
-        let late = || run.overdue.as_ref().map_or(work > MAX_WORK, |overdue| overdue());
-        let reason = run.aborted.or_else(|| late().then_some(Aborted::Time));
+        if let Some(reason) = run.aborted {
+            drop(run);
+            return Err(self.abort(reason));
+        }
+        if !run.overdue.as_ref().map_or(work > MAX_WORK, |overdue| overdue()) {
+            return Ok(());
+        }
+        let suspend = run.suspend.clone();
         drop(run);
-        reason.map_or(Ok(()), |reason| Err(self.abort(reason)))
+        match suspend.map(|suspend| suspend.call(())) {
+            Some(Ok(true)) => Ok(()),
+            Some(Ok(false)) | None => Err(self.abort(Aborted::Time)),
+            // Lua's stack has no room for the call, and the script must not run on unchecked.
+            Some(Err(_)) => Err(self.abort(Aborted::Memory)),
+        }
     }
 
     /// Ends the run: every later check fails. The first reason counts.

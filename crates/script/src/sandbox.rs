@@ -14,7 +14,7 @@ use crate::meter::Meter;
 use crate::native::{Call, Library};
 use crate::redis::Redis;
 use crate::reply::{self, Fields};
-use crate::{Aborted, Host, Overdue, Script};
+use crate::{Aborted, Host, Overdue, Script, Suspend};
 
 /// Bytes of compiled scripts, and whatever else outlives a run, above which the state is discarded.
 const MAX_RESIDENT: usize = 4 << 20;
@@ -73,16 +73,24 @@ impl Sandbox {
         })
     }
 
-    /// Runs a script. After an abort the state must not be used again.
+    /// Runs a script. After [`Aborted::Memory`] the state must not be used again.
     pub fn run(
         &self,
         script: Script<'_>,
         host: &mut dyn Host,
         overdue: Option<Overdue>,
+        suspend: Option<Suspend<'_>>,
         seed: i32,
     ) -> std::result::Result<Frame, Aborted> {
         self.settings.reset(seed);
-        let reply = self.meter.start(&self.lua, overdue).and_then(|()| self.execute(script, host));
+        let reply = self.meter.start(&self.lua, overdue).and_then(|()| {
+            let Some(suspend) = suspend else { return self.execute(script, host) };
+            // The hook outlives this call, so it reaches the borrowed closure through a Lua function.
+            self.lua.scope(|scope| {
+                self.meter.suspend_by(scope.create_function(|_, ()| Ok(suspend()))?);
+                self.execute(script, host)
+            })
+        });
         match (self.meter.finish(), reply) {
             (Some(reason), _) => Err(reason),
             (None, Ok(reply)) => Ok(reply),
@@ -111,7 +119,7 @@ impl Sandbox {
         let sha = call.string(script.sha)?;
         let function = match self.cache.raw_get(&sha)? {
             Value::Function(function) => function,
-            _ => match self.compiler.script(lua, meter, script.source)? {
+            _ => match meter.compiling(|| self.compiler.script(lua, meter, script.source))? {
                 Ok(function) => self.cache.raw_set(sha, &function).map(|()| function)?,
                 Err(reply) => return Ok(Frame::Error(reply.into())),
             },

@@ -311,6 +311,7 @@ impl Data {
             Op::Txn(txn) => self.check_txn(txn)?,
             Op::Scan { .. }
             | Op::Count { .. }
+            | Op::Kill { .. }
             | Op::Flush { .. }
             | Op::Batch(_)
             | Op::Feed(_)

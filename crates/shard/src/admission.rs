@@ -136,7 +136,7 @@ fn level(request: &Request, keyspace: &Keyspace) -> Result<Consistency, Error> {
     Ok(match (request.consistency, &request.op) {
         (_, Op::Count { .. }) if keyspace.mode == Mode::Eventual => Consistency::One,
         // Only the leader serves these, whatever the keyspace's default.
-        (_, Op::Feed(_) | Op::Dump(_)) => Consistency::Safe,
+        (_, Op::Feed(_) | Op::Dump(_) | Op::Kill { .. }) => Consistency::Safe,
         (Some(level), _) => level,
         (None, op) if op.is_write() => keyspace.write,
         (None, _) => keyspace.read,
@@ -154,7 +154,9 @@ fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, E
             named(layout, keyspace, *partition)?;
             check_page(layout, *partition, from, prefix, *limit).map(|()| *partition)
         }
-        Op::Count { partition } | Op::Flush { partition } => named(layout, keyspace, *partition),
+        Op::Count { partition } | Op::Kill { partition } | Op::Flush { partition } => {
+            named(layout, keyspace, *partition)
+        }
         Op::Feed(_) | Op::Dump(_) | Op::Load(_) if keyspace.mode != Mode::Strong => {
             Err(Error::NotStrong("the change feed"))
         }

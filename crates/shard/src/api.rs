@@ -55,8 +55,10 @@ pub struct Options {
     pub raft: raft::Limits,
     /// A deliberate fault of those; nothing in a server.
     pub raft_mutation: Option<raft::Mutation>,
-    /// A monotonic clock that limits the evaluation of scripts. Without one, their work is counted.
+    /// A monotonic clock by which slow requests are suspended. Without one, the work of scripts is limited.
     pub stopwatch: Option<fn() -> Duration>,
+    /// The units of work between two readings of it, if not those of a server.
+    pub stopwatch_interval: Option<usize>,
     /// The longest value that a command may store, in bytes.
     pub max_value: usize,
 }
@@ -84,6 +86,7 @@ impl Options {
             raft: raft::Limits::SERVER,
             raft_mutation: None,
             stopwatch: None,
+            stopwatch_interval: None,
             max_value: limits::DEFAULT_MAX_VALUE,
         }
     }

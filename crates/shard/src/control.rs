@@ -144,6 +144,11 @@ impl Control {
         self.copy.running().settings.contains_key(kvorum_core::NotifyFlags::SETTING)
     }
 
+    pub(crate) fn busy_reply_threshold(&self) -> Option<Duration> {
+        let text = self.copy.running().settings.get(kvorum_core::limits::BUSY_REPLY_THRESHOLD)?;
+        text.parse().ok().map(Duration::from_millis)
+    }
+
     pub(crate) const fn is_opening(&self) -> bool {
         self.copy.is_opening()
     }

@@ -14,7 +14,7 @@ pub(crate) use self::hosted::Hosted;
 use crate::{Mutation, Options};
 
 /// Makes the group of a partition that `layout` gives to this node.
-pub(crate) type Factory = fn(&Options, &Layout, PartitionId) -> Option<Box<dyn Group + Send>>;
+pub(crate) type Factory = fn(&Options, &Layout, PartitionId) -> Option<Box<dyn Group>>;
 
 /// The groups of one node. A group keeps its index for as long as the node holds its partition.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct Entry {
     /// The partition.
     pub(crate) partition: PartitionId,
     /// The group.
-    pub(crate) group: Box<dyn Group + Send>,
+    pub(crate) group: Box<dyn Group>,
     /// The number of the rebuild in flight, while its data is incomplete.
     pub(crate) rebuild: Option<u64>,
     /// Operations received since the load was last measured.
@@ -319,7 +319,7 @@ pub(crate) fn by_mode(
     options: &Options,
     layout: &Layout,
     partition: PartitionId,
-) -> Option<Box<dyn Group + Send>> {
+) -> Option<Box<dyn Group>> {
     match layout.keyspaces_on(partition.placement).next()?.mode {
         Mode::Strong => strong::create(options, layout, partition),
         Mode::Eventual => eventual::create(options, layout, partition),

@@ -10,6 +10,7 @@ mod leaders;
 mod locality;
 mod orphans;
 mod pending;
+mod progress;
 mod relay;
 mod reroute;
 mod shedding;

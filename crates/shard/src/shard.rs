@@ -132,6 +132,9 @@ impl Shard {
         let time = ClusterClock::new(&options, layout.nodes());
         let mut pace = Pace::new(background);
         pace.runtime.stopwatch = options.stopwatch;
+        if let Some(interval) = options.stopwatch_interval {
+            pace.runtime.check_interval = interval;
+        }
         pace.runtime.max_value = options.max_value;
         Shard {
             options,

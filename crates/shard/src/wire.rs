@@ -12,6 +12,7 @@
 //! | 5 | roots compared | round varint, count varint, bits: bit `i` of byte `n` is partition `8 n + i`, set if equal |
 //! | 6 | unreachable | id u64 |
 //! | 7 | barrier | sequence number varint |
+//! | 8 | progress | id u64; only from the feature level of suspension on |
 //! | 16 | clock | a [`ClockMessage`] |
 //! | 17 | control | a [`ControlMessage`] |
 //! | 18 | broker | a [`BrokerMessage`]; only from the feature level of collections on |
@@ -81,6 +82,11 @@ pub(crate) enum Envelope {
         /// The answer.
         outcome: Outcome<Reply>,
     },
+    /// A forwarded request still runs, so its deadline is extended.
+    Progress {
+        /// The id of the [`Envelope::Forward`].
+        id: Ticket,
+    },
     /// A relay has no connection to the target and did not pass the request on.
     Unreachable {
         /// The id of the [`Envelope::Forward`].
@@ -119,7 +125,9 @@ impl Envelope {
                 Envelope::Broker(message) => message.weight(),
                 Envelope::Group { message, .. } => payload(message),
                 Envelope::Forward { request, .. } => request.op.weight(),
-                Envelope::Unreachable { .. } | Envelope::Barrier { .. } => 0,
+                Envelope::Progress { .. }
+                | Envelope::Unreachable { .. }
+                | Envelope::Barrier { .. } => 0,
                 Envelope::Roots { runs, .. } => {
                     runs.iter().map(|run| 8 + 8 * run.hashes.len()).sum()
                 }
@@ -183,6 +191,10 @@ impl Envelope {
                 out.put_u8(6);
                 out.put_u64_le(id.0);
             }
+            Envelope::Progress { id } => {
+                out.put_u8(8);
+                out.put_u64_le(id.0);
+            }
             Envelope::Barrier { seq } => {
                 out.put_u8(7);
                 put_varint(out, *seq);
@@ -242,6 +254,7 @@ impl Envelope {
             5 => Ok(Envelope::RootsCompared { round: get_varint(input)?, equal: get_bits(input)? }),
             6 => Ok(Envelope::Unreachable { id: Ticket(input.try_get_u64_le()?) }),
             7 => Ok(Envelope::Barrier { seq: get_varint(input)? }),
+            8 => Ok(Envelope::Progress { id: Ticket(input.try_get_u64_le()?) }),
             _ => Err(WireError("unknown kind of envelope")),
         }
     }

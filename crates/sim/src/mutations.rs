@@ -74,7 +74,7 @@ impl Mutation {
             (Group::PurgeAboveHorizon, &[E3, E4]),
             (Group::CountRemoteReplicas, &[E3]),
         ];
-        let raft: [(Raft, &[Property]); 10] = [
+        let raft: [(Raft, &[Property]); 11] = [
             (Raft::PromiseBeforeDurable, &[S1, S3]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2, S3]),
@@ -83,6 +83,7 @@ impl Mutation {
             (Raft::ApplyTwice, &[S1, S3]),
             (Raft::LeakPages, &[S8]),
             (Raft::RequeueThrottledReads, &[A6]),
+            (Raft::SkipReadValidation, &[S1]),
             (Raft::IgnoresHistoryFloor, &[W1]),
             (Raft::FeedIgnoresSplit, &[W3]),
         ];

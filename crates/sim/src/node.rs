@@ -20,7 +20,7 @@ use kvorum_storage::{Fatal, ReadDone, Recovery, Store, SyncJob, Work, WorkDone};
 
 use crate::journal::Recorder;
 use crate::rng::Rng;
-use crate::stopwatch;
+use crate::stopwatch::Stopwatch;
 
 /// Shorter than the server's, so that clients still find a cluster when they begin.
 const BOOTSTRAP_WAIT: Duration = Duration::from_millis(100);
@@ -75,7 +75,7 @@ pub struct Node {
     /// When the first input of the next turn arrived.
     oldest: Option<Mono>,
     /// Draws the evaluation time of each turn.
-    evaluation_rng: Rng,
+    stopwatch: Stopwatch,
 }
 
 impl std::fmt::Debug for Node {
@@ -114,7 +114,7 @@ impl Node {
             inbox: Vec::new(),
             reads_done: Vec::new(),
             oldest: None,
-            evaluation_rng: Rng::new(nonce),
+            stopwatch: Stopwatch::new(Rng::new(nonce)),
         })
     }
 
@@ -296,7 +296,7 @@ impl Node {
     /// Runs a turn. Its outputs stay in the driver.
     pub(crate) fn turn(&mut self, now: Now) {
         self.turn_due = false;
-        stopwatch::begin_turn(&mut self.evaluation_rng);
+        self.stopwatch.begin_turn(now.mono);
         for input in self.inbox.drain(..) {
             self.driver.step(now, input);
         }

@@ -159,6 +159,7 @@ pub struct World {
     log_time_stalled: Option<(Mono, Mono)>,
     /// The disk reads that parked requests have waited for.
     cold_reads: usize,
+    suspensions: usize,
 }
 
 impl World {
@@ -209,6 +210,7 @@ impl World {
             horizons: Horizons::default(),
             events: BTreeMap::new(),
             cold_reads: 0,
+            suspensions: 0,
             scheduled: 0,
             healed: None,
             incomplete: BTreeSet::new(),
@@ -296,7 +298,7 @@ impl World {
         }
         let mut coverage = self.judge_readers();
         coverage.add(&self.resp.coverage());
-        coverage.add(&[("cold reads", self.cold_reads)].into());
+        coverage.add(&[("cold reads", self.cold_reads), ("suspensions", self.suspensions)].into());
         coverage.add(&self.versions.coverage());
         let recoveries = self.operator.recoveries();
         recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));

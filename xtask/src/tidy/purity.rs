@@ -38,8 +38,8 @@ const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-commands",
         folder: "crates/commands",
-        // Only its hasher with a given seed.
-        libraries: &["bytes", "foldhash", "thiserror", "xxhash-rust"],
+        // Of `foldhash` only the hasher with a given seed. Coroutines run only when they are resumed.
+        libraries: &["bytes", "corosensei", "foldhash", "thiserror", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-script",

@@ -12,7 +12,7 @@ use crate::args::{Args, is};
 use crate::db::Db;
 use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
 use crate::key_spec::KeySpec;
-use crate::meter::{exceeded, too_slow};
+use crate::meter::exceeded;
 use crate::plan::{Invocation, Plan};
 use crate::spec::{Kind, Run, Spec, row};
 
@@ -68,14 +68,18 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     let mut interpreter = db.evaluation.environment.runtime.interpreter.take().unwrap_or_default();
     interpreter.set_seed(db.random(u64::MAX));
     let overdue = db.meter().overdue();
+    let has_clock = overdue.is_some();
+    let suspend = db.evaluation.environment.suspender.map(|suspender| suspender.suspend);
     let mut host = Caller { writes: db.command.writes && !flags.no_writes, db, abort: None };
-    let result = interpreter.run(Script { sha, source, keys, args }, &mut host, overdue);
+    let script = Script { sha, source, keys, args };
+    let result = interpreter.run_suspendable(script, &mut host, overdue, suspend);
     host.db.evaluation.environment.runtime.interpreter = Some(interpreter);
     result.map_err(|aborted| {
         Fault::Abort(host.abort.unwrap_or_else(|| match aborted {
             Aborted::Memory => exceeded(format!("allocates more than {MAX_MEMORY} bytes")),
             Aborted::Reply => exceeded(format!("returns more than {MAX_COMMAND_REPLY} bytes")),
-            Aborted::Time | Aborted::ByHost => too_slow(),
+            Aborted::Time if has_clock => CommandError::Slow,
+            Aborted::Time | Aborted::ByHost => exceeded("runs too many instructions"),
         }))
     })
 }

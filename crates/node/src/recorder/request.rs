@@ -74,6 +74,7 @@ pub(super) fn key_of(op: &Op) -> &[u8] {
         },
         Op::Scan { .. }
         | Op::Count { .. }
+        | Op::Kill { .. }
         | Op::Flush { .. }
         | Op::Batch(_)
         | Op::Feed(_)
@@ -106,7 +107,7 @@ impl Kind {
             Op::Txn(_) | Op::Batch(_) => Kind::Txn,
             Op::Scan { .. } | Op::Dump(_) => Kind::Scan,
             Op::Feed(_) => Kind::Feed,
-            Op::Count { .. } => Kind::Count,
+            Op::Count { .. } | Op::Kill { .. } => Kind::Count,
         }
     }
 

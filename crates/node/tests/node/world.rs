@@ -127,6 +127,7 @@ impl World {
             value_cache_bytes: 1 << 20,
             max_disk_bytes: 0,
             history_bytes: 64 << 20,
+            script_time_limit: kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT,
             convergence: Convergence {
                 hinted_handoff: true,
                 anti_entropy_interval: Duration::from_secs(30),

@@ -134,6 +134,7 @@ impl Replica {
                 Operation::Scan(Scan::start(&mut at, client, range)?)
             }
             Op::Count { .. } => return self.count(ctx, ticket, keyspace),
+            Op::Kill { .. } => return Err(Error::NotStrong("a script")),
             Op::Txn(_) => return Err(Error::NotStrong("a transaction")),
             Op::Flush { .. } => return Err(Error::NotStrong("a range delete")),
             Op::Batch(_) => return Err(Error::NotStrong("an ordered batch")),

@@ -83,7 +83,12 @@ pub(crate) fn retry(
     ctx: &mut Context<'_>,
 ) -> Option<Evaluated> {
     entry.attempt = Attempt::Retry(key.clone());
-    let Some(result) = evaluator.evaluate(&write, entry, ctx).transpose() else {
+    let result = evaluator.evaluate(&write, entry, ctx).map_err(|error| match error {
+        // Its next round has the same turn, and can be suspended.
+        CommandError::Slow => Error::NotLeader { leader: None }.into(),
+        error => error,
+    });
+    let Some(result) = result.transpose() else {
         let gone = !evaluator.contains(&(write.request.keyspace, Slot::of(&key), key), ctx.store);
         entry.waiters.keep(waiter, write, gone);
         return None;

@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::{
-    CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, TimeOffset,
-    command_version, ends_batch, expire,
+    CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, Savepoint,
+    Task, TaskPermit, TimeOffset, command_version, ends_batch, expire,
 };
 use kvorum_core::{
-    Action, Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc,
-    IdempotencyKey, Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store,
-    mutated,
+    Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
+    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store, mutated,
 };
 
 use crate::raft::Mutation;
@@ -71,6 +70,22 @@ pub(crate) struct EntryContext<'a> {
     pub(crate) waiters: &'a mut Waiters,
     /// The kind of the request that is evaluated next.
     pub(crate) attempt: Attempt,
+    pub(crate) task: TaskStage,
+}
+
+/// How the next operation is evaluated. A slow request takes the ordinary path twice: first up to its
+/// evaluation, which becomes a task, and then with that task's result.
+#[derive(Default)]
+pub(crate) enum TaskStage {
+    /// In this turn.
+    #[default]
+    Inline,
+    /// As a task that is yet to be created.
+    Permitted(TaskPermit),
+    /// That task has been created, and holds the overlay.
+    Started(Box<Task>),
+    /// It has finished, and the overlay has its effects since the savepoint.
+    Finished(Savepoint, Result<Reply, CommandError>),
 }
 
 /// Why a request is evaluated.
@@ -222,6 +237,16 @@ impl Evaluator {
         Payload::encode(self.next.stamp, &mut self.overlay)
     }
 
+    /// Takes the overlay back from a task.
+    pub(crate) fn restore(&mut self, overlay: Overlay) {
+        self.overlay = overlay;
+    }
+
+    /// Undoes the effects of a task whose request was not executed after all.
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
+        self.overlay.roll_back(savepoint);
+    }
+
     /// Deletes a key that the sweep has found, if that is still due.
     pub(crate) fn expire(&mut self, key: FullKey, store: &mut dyn Store) {
         expire(&mut self.overlay, store, key, command_version(self.next.stamp, self.next.ordinal));
@@ -290,7 +315,7 @@ impl Evaluator {
                 return Ok(None);
             }
         }
-        if has_flushed(&reply) && ops.iter().any(has_script) {
+        if has_flushed(&reply) && ops.iter().any(Op::has_script) {
             ctx.out.report(Report::ScriptFlush {
                 keyspace: request.keyspace,
                 user: request.identity.user().map(Box::from),
@@ -386,6 +411,8 @@ impl Evaluator {
         let mut read_bytes = 0;
         let mut prefetcher = Prefetcher::new(keyspace, ops);
         let start = (self.overlay.savepoint(), self.next.ordinal, self.intent);
+        // The timestamp of the entry is old by then, so the rest of the batch gets another.
+        let was_suspended = matches!(entry.task, TaskStage::Finished(..));
         while let Some((op, slot)) = prefetcher.next(ctx.store) {
             if op.is_write() && read_bytes > MAX_LOGGED_READS {
                 break;
@@ -416,8 +443,9 @@ impl Evaluator {
             }
             replies.push(reply);
             // As in Redis, blocked clients are served before the next command of a pipeline.
-            let yields = entry.waiters.has_work()
-                || op.may_be_slow() && ctx.pace.runtime.throttled_until(ctx.now.mono).is_some();
+            let yields = was_suspended
+                || entry.waiters.has_work()
+                || op.may_be_slow() && ctx.pace.runtime.time_share.is_overdrawn();
             if yields || ends_batch(&replies, bytes) {
                 break;
             }
@@ -434,7 +462,7 @@ impl Evaluator {
         ctx: &mut Context<'_>,
     ) {
         for op in ops.filter(|op| op.has_commands()) {
-            if ctx.pace.runtime.throttled_until(ctx.now.mono).is_some() {
+            if ctx.pace.runtime.time_share.is_overdrawn() {
                 return;
             }
             let _ = self.run((keyspace, None), op, entry, ctx);
@@ -470,7 +498,7 @@ impl Evaluator {
             let floor = load.floor.next().with_mark(ctx.peers.stamp_epoch());
             self.next.stamp = self.next.stamp.max(floor);
         }
-        let savepoint = self.overlay.savepoint();
+        let mut savepoint = self.overlay.savepoint();
         let peers = ctx.peers;
         let mut evaluation = Evaluation {
             store: ctx.store,
@@ -488,10 +516,25 @@ impl Evaluator {
                 receivers: &|channel, sharded| peers.receivers(channel, sharded),
                 woken: entry.attempt != Attempt::First,
                 signalled: entry.attempt.signalled(),
+                suspender: None,
             },
         };
         let translated = entry.offset.translate_op(op);
-        let mut reply = evaluation.run_in(keyspace, slot, translated.as_ref().unwrap_or(op))?;
+        let mut reply = match std::mem::take(&mut entry.task) {
+            TaskStage::Permitted(permit) => {
+                let op = translated.unwrap_or_else(|| op.clone());
+                entry.task =
+                    TaskStage::Started(Box::new(Task::new(&mut evaluation, keyspace, op, permit)));
+                return Err(CommandError::Slow);
+            }
+            TaskStage::Finished(before, result) => {
+                savepoint = before;
+                result?
+            }
+            TaskStage::Inline | TaskStage::Started(_) => {
+                evaluation.run_in(keyspace, slot, translated.as_ref().unwrap_or(op))?
+            }
+        };
         entry.offset.translate_reply(&mut reply);
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
@@ -548,10 +591,4 @@ fn has_flushed(reply: &Reply) -> bool {
         Reply::Batch(replies) => replies.iter().any(has_flushed),
         _ => false,
     }
-}
-
-fn has_script(op: &Op) -> bool {
-    let Op::Txn(txn) = op else { return false };
-    let mut actions = txn.then.iter().chain(&txn.otherwise).map(|step| &step.action);
-    actions.any(|action| matches!(action, Action::Command(command) if command.script.is_some()))
 }

@@ -115,8 +115,12 @@ pub enum Mutation {
     ExecuteUnblocked,
     /// Sweep a garbage marker's slot without its pages.
     LeakPages,
-    /// Make a throttled read wait for a new read index.
+    /// Make a read that waits for evaluation time wait for a new read index.
     RequeueThrottledReads,
+    /// Let a suspended read go on after a write to a key that it has read.
+    SkipReadValidation,
+    /// Let the deadline of a suspended request pass.
+    ReportNoProgress,
     /// Start a read round in every pass of a turn, so that another `Ready` follows.
     ConfirmInEveryPass,
     /// Leave out of a snapshot the history that is recorded while it is sent.
@@ -129,7 +133,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 60] = [
+    pub const ALL: [Mutation; 62] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -186,6 +190,8 @@ impl Mutation {
         Mutation::ExecuteUnblocked,
         Mutation::LeakPages,
         Mutation::RequeueThrottledReads,
+        Mutation::SkipReadValidation,
+        Mutation::ReportNoProgress,
         Mutation::ConfirmInEveryPass,
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,

@@ -114,6 +114,8 @@ pub struct Limits {
     /// Bytes of values that one command may write. Legacy entries are executed with it, so no
     /// setting changes it.
     pub max_write_bytes: usize,
+    /// How long a request may be evaluated.
+    pub script_time_limit: Duration,
     /// The target size of an entry.
     pub entry_bytes: usize,
     /// Bytes of proposed entries that are not applied; further writes are queued.
@@ -157,6 +159,7 @@ impl Limits {
         election_ticks: 10,
         lease: Duration::from_millis(500),
         max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
+        script_time_limit: kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT,
         entry_bytes: 256 << 10,
         max_uncommitted_bytes: 16 << 20,
         group_commit: Duration::from_millis(3),

@@ -1,26 +1,28 @@
 //! Queues writes, proposes their effects as entries, and holds the replies until those are applied.
 
-use std::collections::{BTreeSet, VecDeque};
+mod suspension;
 
-use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey};
+use std::collections::VecDeque;
+
+use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey, Place, TimeOffset};
 use kvorum_core::{
-    Change, Error, Executed, Mono, NodeId, Op, Outcome, Queue, Reply, Request, RequestId, mutated,
+    Change, Error, Executed, Mono, NodeId, Outcome, Queue, Reply, Request, RequestId, mutated,
 };
 
+use self::suspension::SuspendedWrite;
 use crate::raft::Mutation;
 use crate::raft::admission::{InFlight, entry_bytes};
 use crate::raft::apply::Applier;
 use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
-use crate::raft::evaluator::{Attempt, EntryContext, Evaluator};
+use crate::raft::evaluator::{Attempt, EntryContext, Evaluator, TaskStage};
 use crate::raft::group_commit::{self, GroupCommit};
 use crate::raft::log::{LogKeys, Milestone, Position};
 use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
-use crate::raft::throttle::{Throttle, signatures};
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::{Context, Event, Outbox, Ticket};
 
@@ -31,9 +33,11 @@ pub(crate) struct Proposals {
     queued: VecDeque<QueuedWrite>,
     queued_bytes: usize,
     waiters: Waiters,
-    /// Until when interpreted commands wait, because earlier ones have been slow.
-    throttled: Option<Mono>,
-    throttle: Throttle,
+    /// The write whose evaluation goes on in later turns. Its entry stays open until then.
+    suspended: Option<Box<SuspendedWrite>>,
+    /// Until when the queue waits for evaluation time.
+    resumes_at: Option<Mono>,
+    place: Place,
     /// One page of keys to delete if they are still expired.
     expired: Vec<FullKey>,
     /// Reads that need log time to advance.
@@ -68,6 +72,8 @@ struct Proposed {
 struct HeldReply {
     ticket: Ticket,
     deadline: Mono,
+    /// What a timeout means: a slow read takes this path too.
+    executed: Executed,
     outcome: Outcome<Reply>,
 }
 
@@ -90,12 +96,12 @@ impl Proposals {
     pub(crate) fn gathers_until(&self, now: Mono) -> Option<Mono> {
         let until =
             self.group_commit.waits_until(now, !self.proposed.is_empty(), self.queued.len());
-        until.filter(|_| self.has_work())
+        until.filter(|_| self.has_work() && self.suspended.is_none())
     }
 
-    /// When a blocked or throttled command is due.
+    /// When a blocked command is due, or evaluation goes on.
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.waiters.deadline().into_iter().chain(self.throttled).min()
+        self.waiters.deadline().into_iter().chain(self.resumes_at).min()
     }
 
     /// Drops the blocked commands of a node, so that nothing is popped for clients that died with it.
@@ -124,7 +130,7 @@ impl Proposals {
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
         self.queued_bytes += bytes;
-        self.queued.push_back(QueuedWrite { ticket, request, id, bytes, may_park });
+        self.queued.push_back(QueuedWrite { ticket, request, id, bytes, may_park, is_slow: false });
         Ok(())
     }
 
@@ -181,7 +187,7 @@ impl Proposals {
         ctx: &mut Context<'_>,
     ) -> Result<(), Corrupted> {
         self.waiters.advance(ctx.now.mono);
-        self.throttled = None;
+        self.resumes_at = None;
         if consensus.log().state().is_sealed() {
             for ticket in self.take_queued() {
                 ctx.out.reply(ticket, Err(Error::StaleLayout));
@@ -195,6 +201,7 @@ impl Proposals {
             }
             return Ok(());
         }
+        self.drop_suspended_if_outdated(consensus, options, ctx);
         let state = consensus.log().state();
         let caught_up = applier.is_done() && state.applied == consensus.last_and_committed().0;
         let mut evaluator = match self.evaluator.take() {
@@ -206,12 +213,12 @@ impl Proposals {
         };
         evaluator.reload_if_repaired(state, options, ctx);
         evaluator.load(ctx.store)?;
-        if applier.is_done() {
+        if applier.is_done() && self.suspended.is_none() {
             evaluator.release(state);
         }
         let splits = options.children.is_some() && consensus.may_change_members();
         // An entry just before the split trims the reply cache. It is empty only if no write waits:
-        // behind a throttled one, every pass would log another.
+        // behind one that waits for time, every pass would log another.
         let mut needs_entry = splits;
         // An entry costs every replica a sync, so a few writes wait for more.
         let gathers = !splits
@@ -220,13 +227,17 @@ impl Proposals {
         while (self.has_work() || needs_entry)
             && evaluator.is_ready()
             && !gathers
-            && self.throttled.is_none()
+            && self.resumes_at.is_none()
             && (self.proposed_bytes as u64) < options.limits.max_uncommitted_bytes
         {
             self.renews |= !self.has_work();
             let queued = self.queued.len();
-            let built =
-                self.build_entry(&mut evaluator, consensus, applier.deletions(), options, ctx);
+            let deletions = applier.deletions();
+            let built = if self.suspended.is_some() {
+                self.resume_entry(&mut evaluator, consensus, deletions, options, ctx)
+            } else {
+                self.build_entry(&mut evaluator, consensus, deletions, options, ctx)
+            };
             let Some(entry) = built else { continue };
             needs_entry = false;
             if consensus.propose(evaluator.finish(LogKeys::of(options))).is_some() {
@@ -278,55 +289,100 @@ impl Proposals {
         {
             evaluator.expire(key, ctx.store);
         }
+        let offset = consensus.log().clock().offset();
+        let waiters = &mut std::mem::take(&mut self.waiters);
+        let entry = &mut self.entry_context(consensus, deletions, offset, waiters, options, ctx);
+        let replies = Vec::with_capacity(self.queued.len().min(256));
+        let mut proposed = Proposed { position, replies, reads, bytes: 0 };
+        // Replies count towards the size, because they are held in memory until the entry commits.
+        while evaluator.weight() + proposed.bytes < most
+            && let Some(evaluated) = self.evaluate_next(evaluator, entry, ctx)
+        {
+            self.conclude(evaluated, &mut proposed, evaluator, options, ctx);
+        }
+        // A slow request gets an entry of its own, so that no other reply waits for it.
+        if proposed.replies.is_empty() && proposed.reads.is_empty() && evaluator.weight() < most {
+            self.start_task(&mut proposed, evaluator, entry, ctx);
+        }
+        self.waiters = std::mem::take(entry.waiters);
+        if self.suspended.is_some() { None } else { self.close_entry(proposed, evaluator) }
+    }
+
+    fn entry_context<'a>(
+        &self,
+        consensus: &Consensus,
+        deletions: &'a Deletions,
+        offset: TimeOffset,
+        waiters: &'a mut Waiters,
+        options: &'a Options,
+        ctx: &Context<'_>,
+    ) -> EntryContext<'a> {
         let in_flight = InFlight {
             entries: self.proposed.len(),
             bytes: self.proposed_bytes,
             shortage: self.shortage,
             is_under_pressure: self.has_full_follower || ctx.store.is_under_pressure(),
         };
-        let majority = consensus.majority();
-        let offset = consensus.log().clock().offset();
-        let waiters = &mut std::mem::take(&mut self.waiters);
-        let attempt = Attempt::First;
-        let entry =
-            &mut EntryContext { options, deletions, in_flight, majority, offset, waiters, attempt };
-        let mut replies = Vec::with_capacity(self.queued.len().min(256));
-        let mut reply_bytes = 0;
-        // Replies count towards the size, because they are held in memory until the entry commits.
-        while evaluator.weight() + reply_bytes < most
-            && let Some((write, outcome)) = self.evaluate_next(evaluator, entry, ctx)
-        {
-            let QueuedWrite { ticket, request, id, .. } = write;
-            match outcome {
-                Ok(outcome)
-                    if mutated!(options, Mutation::ReplyBeforeCommit)
-                        && !evaluator.has_effects() =>
-                {
-                    ctx.out.reply(ticket, outcome);
-                    self.renews = true;
-                }
-                Ok(outcome) => {
-                    // The outcome may depend on uncommitted writes, so even a refusal waits for the
-                    // commit.
-                    reply_bytes += outcome.as_ref().map_or(0, Reply::weight);
-                    replies.push(HeldReply { ticket, deadline: request.deadline, outcome });
-                }
-                Err(CommandError::Corrupt(CorruptValue { key, .. })) => {
-                    // The write waits until a peer has supplied an intact copy of the value.
-                    self.blocked.push(Blocked { ticket, request, id, key });
-                }
-                Err(error) => {
-                    // The write has left nothing in the entry, so the client can be told at once.
-                    ctx.out.reply(ticket, Err(self.rejection.insert(error.into()).clone()));
-                }
+        EntryContext {
+            options,
+            deletions,
+            in_flight,
+            majority: consensus.majority(),
+            offset,
+            waiters,
+            attempt: Attempt::First,
+            task: TaskStage::Inline,
+        }
+    }
+
+    /// Adds the reply of an evaluated write to its entry, or handles its error.
+    fn conclude(
+        &mut self,
+        (write, outcome): Evaluated,
+        proposed: &mut Proposed,
+        evaluator: &Evaluator,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) {
+        match outcome {
+            Ok(outcome)
+                if mutated!(options, Mutation::ReplyBeforeCommit) && !evaluator.has_effects() =>
+            {
+                ctx.out.reply(write.ticket, outcome);
+                self.renews = true;
+            }
+            Ok(outcome) => {
+                // The outcome may depend on uncommitted writes, so even a refusal waits for the commit.
+                let QueuedWrite { ticket, request, is_slow, .. } = write;
+                let is_read = is_slow && !request.op.is_write();
+                let executed = if is_read { Executed::No } else { Executed::Unknown };
+                proposed.bytes += outcome.as_ref().map_or(0, Reply::weight);
+                proposed.replies.push(HeldReply {
+                    ticket,
+                    deadline: request.deadline,
+                    executed,
+                    outcome,
+                });
+            }
+            Err(CommandError::Slow) => self.requeue_slow(write),
+            Err(CommandError::Corrupt(CorruptValue { key, .. })) => {
+                // The write waits until a peer has supplied an intact copy of the value.
+                let QueuedWrite { ticket, request, id, .. } = write;
+                self.blocked.push(Blocked { ticket, request, id, key });
+            }
+            Err(error) => {
+                // The write has left nothing in the entry, so the client can be told at once.
+                ctx.out.reply(write.ticket, Err(self.rejection.insert(error.into()).clone()));
             }
         }
-        self.waiters = std::mem::take(entry.waiters);
-        // An entry without effects is still needed if replies, reads or the lease wait for its
-        // commit.
-        let awaited = std::mem::take(&mut self.renews) || !replies.is_empty() || !reads.is_empty();
-        let bytes = evaluator.weight() + reply_bytes;
-        (awaited || evaluator.has_effects()).then_some(Proposed { position, replies, reads, bytes })
+    }
+
+    /// An entry without effects is still needed if replies, reads or the lease wait for its commit.
+    fn close_entry(&mut self, mut proposed: Proposed, evaluator: &Evaluator) -> Option<Proposed> {
+        let is_awaited = !proposed.replies.is_empty() || !proposed.reads.is_empty();
+        let renews = std::mem::take(&mut self.renews);
+        proposed.bytes += evaluator.weight();
+        (is_awaited || renews || evaluator.has_effects()).then_some(proposed)
     }
 
     /// Evaluates requests until one has an outcome. Blocked commands that are due go first.
@@ -341,29 +397,21 @@ impl Proposals {
                 let reply = evaluator.time_out(&write, entry.options, ctx.store);
                 return Some((write, Ok(Ok(reply))));
             }
-            // Slow commands are throttled, so that they cannot delay heartbeats. The queue stops at
-            // the first one, which keeps the order of the writes.
-            let is_slow = |write: &QueuedWrite| write.request.op.may_be_slow();
-            if entry.waiters.has_work() || self.queued.front().is_some_and(is_slow) {
-                self.throttled = self.throttle.wait(&ctx.pace.runtime, ctx.now.mono);
+            // Commands share the time of a turn, so that they cannot delay heartbeats. The queue stops
+            // at the first that must wait, which keeps the order of the writes.
+            let is_timed = |write: &QueuedWrite| write.request.op.may_be_slow();
+            if entry.waiters.has_work() || self.queued.front().is_some_and(is_timed) {
+                self.resumes_at = ctx.pace.runtime.time_share.wait(&mut self.place, ctx.now.mono);
             }
-            if self.throttled.is_some() {
+            if self.resumes_at.is_some() {
                 return None;
             }
             let evaluated = match entry.waiters.next_retry() {
                 Some(retry) => blocking::retry(retry, evaluator, entry, ctx),
                 None => {
-                    let write = self.queued.pop_front()?;
+                    let write = self.queued.pop_front_if(|write| !write.is_slow)?;
                     self.queued_bytes -= write.bytes;
-                    let was_admitted = is_slow(&write);
-                    let evaluated = blocking::arrive(write, evaluator, entry, ctx);
-                    if let Some((write, _)) = &evaluated
-                        && was_admitted
-                        && ctx.pace.runtime.is_overdrawn(ctx.now.mono)
-                    {
-                        self.shed_repeats(&write.request.op, ctx.out);
-                    }
-                    evaluated
+                    blocking::arrive(write, evaluator, entry, ctx)
                 }
             };
             // A command that blocks or is parked has no outcome yet.
@@ -371,21 +419,6 @@ impl Proposals {
                 return evaluated;
             }
         }
-    }
-
-    /// Refuses the queued writes that repeat a very slow one. A few of them would keep all writes
-    /// behind them waiting until their deadline.
-    fn shed_repeats(&mut self, slow: &Op, out: &mut Outbox) {
-        let slow: BTreeSet<_> = signatures(slow).collect();
-        self.queued.retain(|write| {
-            let repeats = signatures(&write.request.op).any(|signature| slow.contains(signature));
-            if repeats {
-                self.queued_bytes -= write.bytes;
-                let what = Queue::SlowCommands;
-                out.reply(write.ticket, Err(Error::Overloaded { what, executed: Executed::No }));
-            }
-            !repeats
-        });
     }
 
     /// Answers the writes of applied entries. Returns the reads that waited for them.
@@ -432,6 +465,9 @@ impl Proposals {
     /// Takes the requests whose deadline has passed, and whether they may have been executed.
     pub(crate) fn take_overdue(&mut self, now: Mono) -> Vec<(Ticket, Executed)> {
         let mut overdue = Vec::new();
+        if self.suspended.as_ref().is_some_and(|it| it.write.request.deadline <= now) {
+            overdue.extend(self.drop_suspended().map(|write| (write.ticket, Executed::No)));
+        }
         self.queued.retain(|write| {
             if write.request.deadline <= now {
                 self.queued_bytes -= write.bytes;
@@ -441,7 +477,7 @@ impl Proposals {
         });
         for entry in &mut self.proposed {
             let replies = entry.replies.extract_if(.., |reply| reply.deadline <= now);
-            overdue.extend(replies.map(|reply| (reply.ticket, Executed::Unknown)));
+            overdue.extend(replies.map(|reply| (reply.ticket, reply.executed)));
         }
         for reads in self.proposed.iter_mut().map(|entry| &mut entry.reads).chain([&mut self.late])
         {
@@ -456,7 +492,8 @@ impl Proposals {
         if !mutated!(options, Mutation::KeepOverlay) {
             self.evaluator = None;
         }
-        for ticket in self.waiters.take_all() {
+        let suspended = self.drop_suspended().map(|write| write.ticket);
+        for ticket in self.waiters.take_all().chain(suspended) {
             out.reply(ticket, Err(Error::NotLeader { leader }));
         }
         if mutated!(options, Mutation::RefuseProposed) {
@@ -476,6 +513,7 @@ impl Proposals {
 
     fn has_work(&self) -> bool {
         self.renews
+            || self.suspended.is_some()
             || !self.queued.is_empty()
             || !self.late.is_empty()
             || self.is_expiring()
@@ -485,7 +523,8 @@ impl Proposals {
     fn take_queued(&mut self) -> impl Iterator<Item = Ticket> {
         (self.renews, self.queued_bytes) = (false, 0);
         self.expired.clear();
-        let writes = self.queued.drain(..).map(|write| write.ticket).chain(self.waiters.take_all());
+        let writes = self.drop_suspended().into_iter().chain(self.queued.drain(..));
+        let writes = writes.map(|write| write.ticket).chain(self.waiters.take_all());
         writes.chain(self.late.drain(..).map(|read| read.ticket))
     }
 }

@@ -16,7 +16,9 @@ mod queue;
 
 use std::collections::BTreeMap;
 
-use kvorum_commands::{CorruptValue, Deletions, Environment, ReadError, Reader, collect_misses};
+use kvorum_commands::{
+    CorruptValue, Deletions, Environment, Place, ReadError, Reader, collect_misses,
+};
 use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want, mutated};
 
 use self::lease::Lease;
@@ -30,7 +32,7 @@ use crate::raft::message::{RaftMessage, ReadIndex, ReadIndexResponse};
 use crate::raft::options::Options;
 use crate::raft::random::Random;
 use crate::raft::repair::Blocked;
-use crate::raft::throttle::Throttle;
+use crate::raft::suspended::SuspendedReads;
 use crate::{Context, Event, Input, Message};
 
 /// The read path of one replica, as leader or follower.
@@ -91,8 +93,8 @@ impl Reads {
         self.queue.take_ready(applied)
     }
 
-    /// Takes back throttled reads. They keep their read index: a sole voter confirms a new one at
-    /// once, and would find them throttled again and again within one turn.
+    /// Takes back reads that wait for evaluation time. They keep their read index: a sole voter
+    /// confirms a new one at once, and would turn them away again and again within one turn.
     pub(crate) fn put_back(&mut self, reads: Vec<PendingRead>) {
         self.queue.put_back(reads);
     }
@@ -329,13 +331,13 @@ fn prefetch(reads: &[PendingRead], store: &dyn Store) {
 }
 
 /// Answers reads from the applied state. Those that need log time to advance go to `defer`.
-/// Returns those that met a corrupt value, and leaves those in `reads` that are throttled.
+/// Returns those that met a corrupt value, and leaves those in `reads` that wait for evaluation time.
 pub(crate) fn serve_reads(
     consensus: &Consensus,
     deletions: &Deletions,
     options: &Options,
     ctx: &mut Context<'_>,
-    (reads, throttle): (&mut Vec<PendingRead>, &mut Throttle),
+    (reads, place, suspended): (&mut Vec<PendingRead>, &mut Place, &mut SuspendedReads),
     mut defer: impl FnMut(PendingRead),
 ) -> Vec<Blocked> {
     let mut blocked = Vec::new();
@@ -355,7 +357,7 @@ pub(crate) fn serve_reads(
         let Some(mut read) = rest.next() else { break };
         let runtime = &mut ctx.pace.runtime;
         let now = ctx.now.mono;
-        if read.request.op.may_be_slow() && throttle.wait(runtime, now).is_some() {
+        if read.request.op.may_be_slow() && runtime.time_share.wait(place, now).is_some() {
             reads.push(read);
             continue;
         }
@@ -399,6 +401,7 @@ pub(crate) fn serve_reads(
             Err(ReadError::LogTimeBehind) => {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
+            Err(ReadError::Slow) => suspended.push(read, consensus, ctx.out),
             // It starts again, with a new read index.
             Err(ReadError::Cold) => {
                 let PendingRead { ticket, request, .. } = read;

@@ -123,7 +123,9 @@ fn check_slots(op: &Op, slots: &RangeInclusive<Slot>) -> Outcome<()> {
         Op::Feed(read) => Some(read.slot),
         Op::Dump(dump) => Some(dump.from.slot),
         Op::Load(load) => Some(load.slot),
-        Op::Scan { .. } | Op::Count { .. } | Op::Flush { .. } | Op::Batch(_) => None,
+        Op::Scan { .. } | Op::Count { .. } | Op::Kill { .. } | Op::Flush { .. } | Op::Batch(_) => {
+            None
+        }
     };
     if slot.is_none_or(|slot| slots.contains(&slot)) { Ok(()) } else { Err(Error::StaleLayout) }
 }

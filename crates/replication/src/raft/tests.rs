@@ -25,6 +25,6 @@ mod scripts;
 mod snapshots;
 mod space;
 mod splits;
-mod throttle;
+mod suspension;
 mod transactions;
 mod world;

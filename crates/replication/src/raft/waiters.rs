@@ -31,6 +31,8 @@ pub(crate) struct QueuedWrite {
     pub(crate) bytes: usize,
     /// See [`crate::Context::may_park`].
     pub(crate) may_park: bool,
+    /// It has outlasted a slice of time, so it is evaluated as a task.
+    pub(crate) is_slow: bool,
 }
 
 impl QueuedWrite {
@@ -180,6 +182,16 @@ impl Waiters {
     /// Ends a round that has not waited.
     pub(crate) fn end(&mut self, write: QueuedWrite) {
         self.ended.push_back(write);
+    }
+
+    /// Takes the ended rounds that can wait no longer for their entry.
+    pub(crate) fn take_ended_if(&mut self, is_due: impl Fn(&Request) -> bool) -> Vec<Ticket> {
+        let mut due = Vec::new();
+        self.ended.retain(|write| {
+            due.extend(is_due(&write.request).then_some(write.ticket));
+            !is_due(&write.request)
+        });
+        due
     }
 
     pub(crate) fn next_ended(&mut self) -> Option<QueuedWrite> {

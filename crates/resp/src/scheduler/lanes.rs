@@ -141,6 +141,7 @@ pub(super) fn first_key(op: &Op) -> Option<&Bytes> {
         Op::Txn(txn) => txn.then.first().map(|step| &step.key).or_else(|| txn.keys().next()),
         Op::Scan { .. }
         | Op::Count { .. }
+        | Op::Kill { .. }
         | Op::Flush { .. }
         | Op::Batch(_)
         | Op::Feed(_)

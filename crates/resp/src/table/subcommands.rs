@@ -5,7 +5,7 @@ use super::{Command, Kind, Run, row};
 use crate::call::{Call, Handled};
 use crate::{
     acl, admin, client_list, cluster, connection, debug, introspection, pubsub, script_cache,
-    slow_log,
+    script_kill, slow_log,
 };
 
 const SLOT_KEYS: Kind = ("cluster", &["readonly"]);
@@ -47,7 +47,7 @@ pub(super) const OF_SCRIPT: &[Command] = &[
     sub(("script|load", 3), SCRIPT, script_cache::load, "Caches a script on every node."),
     sub(("script|exists", -3), SCRIPT, script_cache::exists, "Tells which scripts are cached."),
     sub(("script|flush", -2), SCRIPT, script_cache::flush, "Empties the cache of every node."),
-    sub(("script|kill", 2), SCRIPT, script_cache::kill, "Fails: scripts time out by themselves."),
+    sub(("script|kill", 2), SCRIPT, script_kill::kill, "Aborts the scripts that are running."),
 ];
 
 /// Those of ACL.

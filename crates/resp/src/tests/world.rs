@@ -127,7 +127,8 @@ impl World {
         let keyspace = request.keyspace;
         let wall_ms = self.now().wall_ms;
         let layout = self.layout().unwrap();
-        if layout.keyspace(keyspace).unwrap().mode == Mode::Strong {
+        let is_kill = matches!(request.op, Op::Kill { .. });
+        if layout.keyspace(keyspace).unwrap().mode == Mode::Strong && !is_kill {
             let slots = match &request.op {
                 Op::Scan { partition, .. } | Op::Count { partition } | Op::Flush { partition } => {
                     layout.slots(*partition)
@@ -143,6 +144,7 @@ impl World {
                 .run(request, &slots, wall_ms);
         }
         match &request.op {
+            Op::Kill { .. } => Ok(Reply::Count(0)),
             Op::Get { key, .. } => Ok(self.get(keyspace, key, wall_ms)),
             Op::Put { key, value, expiry, .. } => {
                 let expire_ms = match *expiry {
@@ -205,7 +207,10 @@ impl World {
         let slots: Vec<Slot> = match op {
             Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => vec![Slot::of(key)],
             Op::Txn(txn) => txn.keys().map(|key| Slot::of(key)).collect(),
-            Op::Scan { partition, .. } | Op::Count { partition } | Op::Flush { partition } => {
+            Op::Scan { partition, .. }
+            | Op::Count { partition }
+            | Op::Kill { partition }
+            | Op::Flush { partition } => {
                 *routed = Some(*partition);
                 vec![*layout.slots(*partition).unwrap().start()]
             }
@@ -364,6 +369,7 @@ fn name(op: &Op) -> &'static str {
         Op::Delete { .. } => "delete",
         Op::Scan { .. } => "scan",
         Op::Count { .. } => "count",
+        Op::Kill { .. } => "kill",
         Op::Flush { .. } => "flush",
         Op::Batch(_) => "batch",
         Op::Txn(_) => "txn",

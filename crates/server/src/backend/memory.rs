@@ -178,6 +178,7 @@ impl Memory {
                 }
                 Ok(Reply::Page(items, None))
             }
+            Op::Kill { .. } => Ok(Reply::Count(0)),
             Op::Count { partition } => {
                 let slots = self.layout.slots(partition).unwrap();
                 let live = rows.iter().filter(|((ks, slot, _), (header, _))| {

@@ -11,7 +11,7 @@ pub(super) fn create(
     options: &Options,
     layout: &Layout,
     partition: PartitionId,
-) -> Option<Box<dyn Group + Send>> {
+) -> Option<Box<dyn Group>> {
     let options = leaderless::Options::new(
         layout,
         partition,

@@ -11,7 +11,7 @@ pub(super) fn create(
     options: &Options,
     layout: &Layout,
     partition: PartitionId,
-) -> Option<Box<dyn Group + Send>> {
+) -> Option<Box<dyn Group>> {
     let place = u64::from(partition.placement) << 16 | u64::from(partition.number);
     let seed = options.seed ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let limits = options.raft.for_slots(&layout.slots(partition)?);

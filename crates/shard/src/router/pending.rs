@@ -45,6 +45,8 @@ pub(crate) struct Pending {
     pub(crate) stamped: Option<Ticket>,
     /// When it first had to wait for a value from the disk.
     pub(crate) first_parked: Option<Mono>,
+    /// A replica has reported that it runs.
+    pub(crate) has_progress: bool,
 }
 
 impl Pending {
@@ -72,6 +74,7 @@ impl Pending {
             known,
             stamped: None,
             first_parked: None,
+            has_progress: false,
         }
     }
 
@@ -132,6 +135,8 @@ impl Pending {
                 true
             }
             Error::Timeout { .. } | Error::KeyReused | Error::CrossSlot => false,
+            // It was killed or ran too long. Another attempt would extend its deadline again.
+            Error::Invalid(_) if self.has_progress => false,
             // This attempt did nothing, which says nothing of the one before.
             error => named && self.is_maybe_executed() && error.executed() == Executed::No,
         }
@@ -276,6 +281,22 @@ impl Requests {
         let pending = slot.pending.as_mut().filter(|_| slot.generation == generation_of(ticket))?;
         let Stage::Group(group) = pending.stage else { return None };
         Some((group, *pending.first_parked.get_or_insert(since)))
+    }
+
+    /// Lets a request that runs wait at least until this time. Returns its origin.
+    pub(crate) fn extend(&mut self, ticket: Ticket, until: Mono) -> Option<Origin> {
+        let slot = self.slots.get_mut(index_of(ticket))?;
+        let pending = slot.pending.as_mut().filter(|_| slot.generation == generation_of(ticket))?;
+        pending.has_progress = true;
+        if let Some(request) = &mut pending.request {
+            request.deadline = request.deadline.max(until);
+        }
+        if let Stage::Forwarded { deadline, .. } = &mut pending.stage {
+            self.deadlines.remove(&(*deadline, ticket));
+            *deadline = until.max(*deadline);
+            self.deadlines.insert((*deadline, ticket));
+        }
+        Some(pending.origin)
     }
 
     /// Takes the request of a ticket out, if it has no answer yet.

@@ -1,6 +1,9 @@
 //! Connects the [`Broker`] to the shard's links, groups and replies.
 
+use std::time::Duration;
+
 use kvorum_core::format::{COLLECTIONS_LEVEL, SEALING_LEVEL};
+use kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD;
 use kvorum_core::{Answer, NodeId, Output, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
 
@@ -111,6 +114,10 @@ impl Peers for PeerView<'_> {
 
     fn stamp_epoch(&self) -> u64 {
         self.control.map_or(0, Control::stamp_epoch)
+    }
+
+    fn busy_reply_threshold(&self) -> Duration {
+        self.control.and_then(Control::busy_reply_threshold).unwrap_or(DEFAULT_BUSY_REPLY_THRESHOLD)
     }
 
     fn notifies(&self) -> bool {

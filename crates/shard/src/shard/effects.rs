@@ -153,6 +153,10 @@ impl Shard {
                     self.parked.insert(Parked { read, partition, input, since: turn.now.mono });
                     continue;
                 }
+                Wanted::Progress(ticket) => {
+                    self.route(turn, |router, ctx| router.note_progress(ticket, ctx));
+                    continue;
+                }
                 Wanted::Rebuilt { after } => (after, Effect::Rebuilt { partition, number }),
                 Wanted::GaveUp(reason) => {
                     self.groups.begin_rebuild(group);

@@ -101,6 +101,9 @@ impl Shard {
                 Envelope::Forwarded { id, outcome } => {
                     self.route(turn, |router, ctx| router.on_forwarded(from, id, outcome, ctx));
                 }
+                Envelope::Progress { id } => {
+                    self.route(turn, |router, ctx| router.on_progress(from, id, ctx));
+                }
                 Envelope::Unreachable { id } => {
                     self.route(turn, |router, ctx| router.on_unreachable(from, id, ctx));
                 }

@@ -103,6 +103,10 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
             out.put_u8(5);
             put_partition(out, *partition);
         }
+        Op::Kill { partition } => {
+            out.put_u8(14);
+            put_partition(out, *partition);
+        }
         Op::Flush { partition } => {
             out.put_u8(8);
             put_partition(out, *partition);
@@ -172,6 +176,7 @@ fn decode_single(input: &mut Bytes) -> Result<Op, WireError> {
             limit: ScanLimit { items: get_size(input)?, bytes: get_size(input)? },
             want: get_want(input)?,
         }),
+        14 => Ok(Op::Kill { partition: get_partition(input)? }),
         5 => Ok(Op::Count { partition: get_partition(input)? }),
         6 => Ok(Op::Txn(get_txn(input)?)),
         7 => Ok(Op::Txn(Txn { atomic: true, ..get_txn(input)? })),

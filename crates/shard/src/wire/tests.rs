@@ -213,6 +213,7 @@ fn envelope() -> impl Strategy<Value = Envelope> {
         (any::<u64>(), outcome)
             .prop_map(|(id, outcome)| Envelope::Forwarded { id: Ticket(id), outcome }),
         roots(),
+        any::<u64>().prop_map(|id| Envelope::Progress { id: Ticket(id) }),
         any::<u64>().prop_map(|id| Envelope::Unreachable { id: Ticket(id) }),
         any::<u64>().prop_map(|seq| Envelope::Barrier { seq }),
         clock_message().prop_map(Envelope::Clock),

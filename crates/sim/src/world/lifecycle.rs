@@ -178,7 +178,10 @@ impl World {
                     host.clean.insert(with, through);
                 }
             }
-            Out::Count(event) => self.trace.note(self.now, || format!("host {host}: {event:?}")),
+            Out::Count(event) => {
+                self.suspensions += usize::from(event == kvorum_replication::Event::Suspended);
+                self.trace.note(self.now, || format!("host {host}: {event:?}"));
+            }
             // Its frames may share a turn with its removal.
             Out::BadFrame { from, .. }
                 if from != gateway::ID && !self.layout.nodes().contains(&from) => {}

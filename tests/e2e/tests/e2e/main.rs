@@ -68,6 +68,7 @@ mod settings;
 mod space;
 mod staging;
 mod strong_commands;
+mod suspension;
 mod terminal;
 mod tls;
 mod users;

@@ -210,6 +210,7 @@ impl World {
                     | Effect::Notify { after, .. }
                     | Effect::Rebuilt { after } => *after,
                     Effect::Park { .. }
+                    | Effect::Progress(_)
                     | Effect::GaveUp(_)
                     | Effect::Report(_)
                     | Effect::Count(_) => None,
@@ -288,6 +289,7 @@ impl World {
                 self.node(node).rebuilding = false;
                 self.trace.push(format!("n{node}: rebuilt"));
             }
+            Effect::Progress(_) => panic!("nothing is suspended here"),
             Effect::Park { input, .. } => panic!("nothing may be parked here: {input:?}"),
             Effect::Notify { number, .. } => return Some(Input::Durable(number)),
             Effect::Count(Event::LateAck) => self.trace.push(format!("n{node}: too late")),

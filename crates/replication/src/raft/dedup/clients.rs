@@ -301,6 +301,7 @@ pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
         Op::Get { .. }
         | Op::Scan { .. }
         | Op::Count { .. }
+        | Op::Kill { .. }
         | Op::Flush { .. }
         | Op::Batch(_)
         | Op::Feed(_)

@@ -5,8 +5,10 @@
 //! peer.
 
 use bytes::Bytes;
+use kvorum_commands::Place;
 use kvorum_core::{
-    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId, Want, mutated,
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Reply, Request, RequestId, Want,
+    mutated,
 };
 use raft::eraftpb::Entry;
 
@@ -34,7 +36,7 @@ use crate::raft::repair::{
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
 use crate::raft::split::own_prefix;
-use crate::raft::throttle::Throttle;
+use crate::raft::suspended::{SuspendedReads, Unanswered};
 use crate::{Context, Event, Input, Message, Ticket};
 
 /// The most `Ready`s that one end of a turn handles. A few are normal; the rest waits for the next.
@@ -45,7 +47,9 @@ pub(crate) struct Running {
     consensus: Consensus,
     writer: LogWriter,
     proposals: Proposals,
-    read_throttle: Throttle,
+    /// The place of the reads in the line for evaluation time.
+    read_place: Place,
+    suspended_reads: SuspendedReads,
     applier: Applier,
     reads: Reads,
     feed: FeedReads,
@@ -117,7 +121,8 @@ impl Running {
             consensus,
             writer,
             proposals: Proposals::default(),
-            read_throttle: Throttle::default(),
+            read_place: Place::default(),
+            suspended_reads: SuspendedReads::default(),
             applier,
             reads,
             feed: FeedReads::default(),
@@ -276,6 +281,10 @@ impl Running {
             ctx.out.reply(ticket, Err(Error::NotLeader { leader }));
             return;
         }
+        if matches!(request.op, Op::Kill { .. }) {
+            let killed = self.suspended_reads.kill() + usize::from(self.proposals.kill());
+            return ctx.out.reply(ticket, Ok(Reply::Count(killed as u64)));
+        }
         if reads {
             match own_prefix(&request.op, options) {
                 Ok(ops) if ops.len() < request.op.parts().len() => {
@@ -292,6 +301,9 @@ impl Running {
             } else {
                 self.feed.hold(read, ctx.now.mono);
             }
+            return;
+        }
+        if request_id.is_some_and(|id| self.proposals.adopt_attempt(ticket, id, ctx.out)) {
             return;
         }
         if let Err(error) = self.proposals.push(ticket, request, request_id, ctx.may_park, options)
@@ -483,6 +495,7 @@ impl Running {
         }
         self.reads.grant_stale(options, ctx.system_now());
         self.observe_leader(options, ctx);
+        self.suspended_reads.supervise(options, ctx);
         // The reads of this turn share one confirmation of the leadership.
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         let shortage = self.follower_space.quorum_shortage(&self.consensus, ctx);
@@ -584,6 +597,7 @@ impl Running {
         let interrupted = changed || leader.is_none() || self.is_incomplete();
         if interrupted && (leads || !mutated!(options, Mutation::FollowerReadSurvivesTerm)) {
             self.reads.redirect(&self.consensus, ctx);
+            self.suspended_reads.fail_all(&Error::NotLeader { leader }, ctx.out);
             for read in self.proposals.take_reads() {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
@@ -636,13 +650,13 @@ impl Running {
         for read in self.feed.serve(self.applier.history(), self.consensus.log(), options, ctx) {
             self.fetcher.hold(read, options, ctx);
         }
-        let reads = (&mut ready, &mut self.read_throttle);
+        let reads = (&mut ready, &mut self.read_place, &mut self.suspended_reads);
         let blocked =
             serve_reads(&self.consensus, self.applier.deletions(), options, ctx, reads, |read| {
                 self.proposals.push_deferred_read(read);
             });
         if !ready.is_empty() {
-            let resume = self.read_throttle.wait(&ctx.pace.runtime, ctx.now.mono);
+            let resume = ctx.pace.runtime.time_share.wait(&mut self.read_place, ctx.now.mono);
             self.retry = self.retry.into_iter().chain(resume).min();
             if mutated!(options, Mutation::RequeueThrottledReads) {
                 ready.into_iter().for_each(|read| self.reads.push(read));
@@ -652,6 +666,23 @@ impl Running {
         }
         for read in blocked {
             self.fetcher.hold(read, options, ctx);
+        }
+        self.resume_reads(options, ctx);
+    }
+
+    /// Runs the suspended reads, and hands on those that cannot be answered.
+    fn resume_reads(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        let mut unanswered = Vec::new();
+        let deletions = self.applier.deletions();
+        let resume =
+            self.suspended_reads.run(&self.consensus, deletions, options, ctx, &mut unanswered);
+        self.retry = self.retry.into_iter().chain(resume).min();
+        for read in unanswered {
+            match read {
+                Unanswered::Late(read) => self.proposals.push_deferred_read(read),
+                Unanswered::Blocked(read) => self.fetcher.hold(read, options, ctx),
+                Unanswered::Conflict(read) => self.proposals.push_slow_read(read),
+            }
         }
     }
 
@@ -667,6 +698,7 @@ impl Running {
             Consensus::new(self.membership.id(), log, &options.limits, self.random.fork())?;
         self.consensus.commit_implied();
         self.writer.next_incarnation();
+        self.suspended_reads.fail_all(&Error::NotLeader { leader: None }, ctx.out);
         self.expired_ancestors = 0;
         ctx.out.count(Event::SnapshotReceived);
         self.reads.lease_mut().received(ctx.now.mono);
@@ -728,6 +760,7 @@ impl Running {
         self.trims_history = true;
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
+        self.proposals.refuse_held(ctx);
         // Reads that time out have changed nothing. A write may be in the log already, so each has
         // its own outcome.
         let need = self.consensus.majority();
@@ -802,6 +835,7 @@ impl Running {
         self.fetcher.fail_overdue(Mono(u64::MAX), &Error::NotLeader { leader: None }, ctx);
         self.feed.fail_overdue(Mono(u64::MAX), &Error::NotLeader { leader: None }, ctx);
         self.reads.abandon(&self.consensus, ctx);
+        self.suspended_reads.fail_all(&Error::NotLeader { leader: None }, ctx.out);
         for (ticket, executed) in self.proposals.take_all() {
             let error = match executed {
                 Executed::No => Error::NotLeader { leader: None },
@@ -824,6 +858,7 @@ impl Running {
             && !(self.balancer.is_reluctant() && self.consensus.leads())
             && self.proposals.is_empty()
             && self.reads.is_idle()
+            && self.suspended_reads.is_empty()
             && self.feed.is_idle()
             && self.fetcher.is_idle()
             && self.mover.is_idle()

@@ -537,6 +537,8 @@ fn every_broken_rule_is_noticed() {
         Mutation::ForgetTimeouts,
         Mutation::ExecuteUnblocked,
         Mutation::RequeueThrottledReads,
+        Mutation::SkipReadValidation,
+        Mutation::ReportNoProgress,
         Mutation::LeakPages,
         Mutation::ConfirmInEveryPass,
         Mutation::SnapshotOmitsHistoryEffects,

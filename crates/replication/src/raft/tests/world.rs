@@ -410,6 +410,7 @@ impl World {
                     | Effect::Notify { after, .. }
                     | Effect::Rebuilt { after } => *after,
                     Effect::Park { .. }
+                    | Effect::Progress(_)
                     | Effect::GaveUp(_)
                     | Effect::Report(_)
                     | Effect::Count(_) => None,
@@ -460,6 +461,7 @@ impl World {
                     (None, Effect::Park { input, .. }) => {
                         panic!("nothing may be parked here: {input:?}")
                     }
+                    (None, Effect::Progress(_)) => {}
                     (None, Effect::GaveUp(reason)) => self.given_up.push((id, reason)),
                     (None, Effect::Count(event)) => self.events.push(event),
                 }

@@ -1,0 +1,245 @@
+//! Evaluation on a stack of its own, so that it can be suspended anywhere, also inside Lua.
+//!
+//! A task owns its operation and its overlay, and borrows nothing between two slices. It yields each
+//! lookup to whoever has resumed it, so it holds no address that compaction could move.
+
+use std::cell::Cell;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, CoroutineResult, Yielder};
+use kvorum_core::{Error, KeyspaceId, Op, Reply, Store};
+
+use crate::error::CommandError;
+use crate::evaluate::Evaluation;
+use crate::meter::{Slice, Suspender};
+use crate::overlay::{Overlay, Savepoint};
+use crate::read_set::ReadSet;
+use crate::runtime::{Environment, Runtime};
+use crate::time_share::SLICE;
+use crate::view::{Found, Lookup, View};
+
+/// The tasks that a node runs at once. Each may use the memory of a whole request.
+const MAX_TASKS: usize = 8;
+/// Lua's deepest recursion fits. Only the pages that are touched take memory.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The right to run a task, and its stack.
+pub struct TaskPermit {
+    stack: DefaultStack,
+    stopwatch: fn() -> Duration,
+    count: Arc<()>,
+}
+
+/// An evaluation in progress. Dropping it discards its overlay.
+pub struct Task {
+    coroutine: Coroutine<Answer, Question, (Finished, Runtime)>,
+    slice: Slice,
+    /// Log time as the evaluation sees it.
+    time_ms: u64,
+    reads: ReadSet,
+    _count: Arc<()>,
+}
+
+/// What a task leaves.
+pub struct Finished {
+    /// The overlay that it took, with its effects unless it has failed.
+    pub overlay: Overlay,
+    /// The state of the overlay before those effects.
+    pub savepoint: Savepoint,
+    /// Its result.
+    pub result: Result<Reply, CommandError>,
+}
+
+/// Why a task yields.
+enum Question {
+    Lookup(Lookup),
+    Receivers(Bytes, bool),
+    Suspend,
+}
+
+/// What a task is resumed with.
+enum Answer {
+    Found(Found),
+    Receivers(u64),
+    Continue,
+    /// End as soon as possible; the result is discarded.
+    Cancel,
+}
+
+impl TaskPermit {
+    /// `None` while the node runs as many tasks as it may, or has no memory for a stack.
+    #[must_use]
+    pub fn acquire(runtime: &Runtime) -> Option<TaskPermit> {
+        if Arc::strong_count(&runtime.tasks) > MAX_TASKS {
+            return None;
+        }
+        Some(TaskPermit {
+            stopwatch: runtime.stopwatch?,
+            stack: DefaultStack::new(STACK_BYTES).ok()?,
+            count: Arc::clone(&runtime.tasks),
+        })
+    }
+}
+
+impl Task {
+    /// Prepares [`Evaluation::run`] as a task, which takes the evaluation's overlay.
+    #[must_use]
+    pub fn new(
+        evaluation: &mut Evaluation<'_>,
+        keyspace: KeyspaceId,
+        op: Op,
+        permit: TaskPermit,
+    ) -> Task {
+        let time_ms = evaluation.time_ms();
+        // Comparisons also depend on deletions, which the read set does not see.
+        let compares = matches!(&op, Op::Txn(txn) if !txn.compare.is_empty());
+        let reads =
+            if op.is_write() || compares { ReadSet::unbounded() } else { ReadSet::default() };
+        let Evaluation { version, max_bytes, majority, wall_ms, .. } = *evaluation;
+        let Environment { offset, woken, .. } = evaluation.environment;
+        let mut overlay = std::mem::take(evaluation.overlay);
+        let mut runtime = evaluation.environment.runtime.lend();
+        let deletions = evaluation.deletions.clone();
+        let slots = evaluation.slots.clone();
+        let slice = Slice::new(permit.stopwatch);
+        let own_slice = slice.clone();
+        let body = move |yielder: &Yielder<Answer, Question>, _| {
+            let host = Host { yielder, is_cancelled: Cell::new(false) };
+            let suspender = Suspender { slice: &own_slice, suspend: &|| host.suspend() };
+            let savepoint = overlay.savepoint();
+            let result = Evaluation {
+                store: &mut View(&|lookup| host.look_up(lookup, suspender)),
+                overlay: &mut overlay,
+                deletions: &deletions,
+                slots: &slots,
+                version,
+                max_bytes,
+                majority,
+                wall_ms,
+                environment: Environment {
+                    offset,
+                    woken,
+                    receivers: &|channel, sharded| host.receivers(channel, sharded),
+                    suspender: Some(suspender),
+                    ..Environment::new(&mut runtime)
+                },
+            }
+            .run(keyspace, &op);
+            (Finished { overlay, savepoint, result }, runtime)
+        };
+        let coroutine = Coroutine::with_stack(permit.stack, body);
+        Task { coroutine, slice, time_ms, reads, _count: permit.count }
+    }
+
+    /// Runs one slice and charges it to the runtime. It must not be called after it has returned
+    /// `Some`.
+    pub fn resume(
+        &mut self,
+        store: &mut dyn Store,
+        runtime: &mut Runtime,
+        receivers: &dyn Fn(&[u8], bool) -> u64,
+    ) -> Option<Finished> {
+        let started = self.slice.begin(SLICE);
+        let mut answer = Answer::Continue;
+        let finished = loop {
+            answer = match self.coroutine.resume(answer) {
+                CoroutineResult::Yield(Question::Lookup(lookup)) => {
+                    let found = lookup.ask(store);
+                    self.reads.record(lookup, &found);
+                    Answer::Found(found)
+                }
+                CoroutineResult::Yield(Question::Receivers(channel, sharded)) => {
+                    Answer::Receivers(receivers(&channel, sharded))
+                }
+                CoroutineResult::Yield(Question::Suspend) => break None,
+                CoroutineResult::Return((finished, lent)) => {
+                    runtime.take_back(lent);
+                    break Some(finished);
+                }
+            };
+        };
+        runtime.time_share.charge(self.slice.now().saturating_sub(started));
+        finished
+    }
+
+    /// Ends it with an error and without effects. `None` if it had finished.
+    pub fn abort(&mut self, error: Error) -> Option<Finished> {
+        let Finished { mut overlay, savepoint, .. } = self.cancel()?;
+        overlay.roll_back(savepoint);
+        Some(Finished { overlay, savepoint, result: Err(error.into()) })
+    }
+
+    /// Whether a read would have seen the same so far in this state of the store, at this log time.
+    #[must_use]
+    pub fn is_valid(&self, store: &dyn Store, time_ms: u64) -> bool {
+        self.reads.is_unchanged(store, self.time_ms, time_ms)
+    }
+
+    /// Lets the evaluation fail its way out. Its stack must not be unwound through Lua's frames.
+    fn cancel(&mut self) -> Option<Finished> {
+        self.slice.end();
+        while !self.coroutine.done() {
+            if let CoroutineResult::Return((finished, _)) = self.coroutine.resume(Answer::Cancel) {
+                return Some(finished);
+            }
+        }
+        None
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}
+
+impl fmt::Debug for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Task").finish_non_exhaustive()
+    }
+}
+
+/// A task's side of its exchange with whoever resumes it.
+struct Host<'a> {
+    yielder: &'a Yielder<Answer, Question>,
+    is_cancelled: Cell<bool>,
+}
+
+impl Host<'_> {
+    fn ask(&self, question: Question) -> Answer {
+        if self.is_cancelled.get() {
+            return Answer::Cancel;
+        }
+        let answer = self.yielder.suspend(question);
+        self.is_cancelled.set(matches!(answer, Answer::Cancel));
+        answer
+    }
+
+    fn look_up(&self, lookup: Lookup, suspender: Suspender<'_>) -> Found {
+        // A value may wait for the disk. The other lookups are not interrupted, because a count
+        // combines several of them.
+        if matches!(lookup, Lookup::Value(_)) {
+            suspender.suspend_if_due();
+        }
+        match self.ask(Question::Lookup(lookup)) {
+            Answer::Found(found) => found,
+            _ => Found::Nothing,
+        }
+    }
+
+    fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
+        match self.ask(Question::Receivers(Bytes::copy_from_slice(channel), sharded)) {
+            Answer::Receivers(count) => count,
+            _ => 0,
+        }
+    }
+
+    /// Returns false if the task is cancelled.
+    fn suspend(&self) -> bool {
+        !matches!(self.ask(Question::Suspend), Answer::Cancel)
+    }
+}

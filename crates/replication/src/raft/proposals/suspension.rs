@@ -1,0 +1,211 @@
+//! A write whose evaluation is suspended.
+//!
+//! **Invariant:** its entry is the next of the log. Nothing else is proposed meanwhile, not even an
+//! expiry or the time, so the state that it reads stands still. Reads go on against the applied state,
+//! and are ordered before it.
+
+use std::time::Duration;
+
+use kvorum_commands::{Deletions, Finished, TaskPermit, TimeOffset};
+use kvorum_core::{Change, Error, Executed, Queue, Request, RequestId};
+
+use super::{Proposals, Proposed};
+use crate::raft::blocking;
+use crate::raft::consensus::Consensus;
+use crate::raft::evaluator::{EntryContext, Evaluator, TaskStage};
+use crate::raft::log::Position;
+use crate::raft::options::Options;
+use crate::raft::read::PendingRead;
+use crate::raft::suspended::{HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long};
+use crate::raft::waiters::QueuedWrite;
+use crate::{Context, Outbox, Ticket};
+
+/// A write with its task and its open entry.
+#[derive(Debug)]
+pub(super) struct SuspendedWrite {
+    pub(super) write: QueuedWrite,
+    evaluation: Suspended,
+    position: Position,
+    offset: TimeOffset,
+}
+
+impl Proposals {
+    /// Queues a read that writes have disturbed. It holds them like a suspended write.
+    pub(crate) fn push_slow_read(&mut self, read: PendingRead) {
+        let PendingRead { ticket, mut request, .. } = read;
+        request.key = None;
+        let bytes = request.op.weight() + Change::OVERHEAD;
+        self.queued_bytes += bytes;
+        let write =
+            QueuedWrite { ticket, request, id: None, bytes, may_park: false, is_slow: true };
+        self.queued.push_back(write);
+    }
+
+    /// Lets another attempt of the suspended write take its place, so that the work is not lost with a
+    /// connection. Returns false if it is none.
+    pub(crate) fn adopt_attempt(
+        &mut self,
+        ticket: Ticket,
+        id: RequestId,
+        out: &mut Outbox,
+    ) -> bool {
+        let is_same = |own: RequestId| (own.session, own.seq) == (id.session, id.seq);
+        let suspended = self.suspended.as_mut().filter(|it| it.write.id.is_some_and(is_same));
+        let Some(suspended) = suspended else { return false };
+        let replaced = std::mem::replace(&mut suspended.write.ticket, ticket);
+        out.reply(replaced, Err(Error::CoordinatorLost { executed: Executed::Unknown }));
+        true
+    }
+
+    /// Whether a script is suspended, and will be aborted.
+    pub(crate) fn kill(&mut self) -> bool {
+        self.suspended.as_mut().is_some_and(|it| it.evaluation.kill(&it.write.request))
+    }
+
+    /// Refuses the requests that can wait no longer behind a slow one, or all if that has run too long.
+    pub(crate) fn refuse_held(&mut self, ctx: &mut Context<'_>) {
+        if self.suspended.is_none() && !self.queued.front().is_some_and(|write| write.is_slow) {
+            return;
+        }
+        let now = ctx.now.mono;
+        let threshold = ctx.peers.busy_reply_threshold();
+        let is_busy = !threshold.is_zero()
+            && self
+                .suspended
+                .as_ref()
+                .is_some_and(|it| now.since(it.evaluation.started()) > threshold);
+        let refusal = |request: &Request, may_be_busy: bool| {
+            if is_busy && may_be_busy {
+                return Some(Error::Overloaded { what: Queue::Busy, executed: Executed::No });
+            }
+            is_held_too_long(request, now).then_some(HELD_TOO_LONG)
+        };
+        self.queued.retain(|write| {
+            // As in Redis, a blocked client stays blocked.
+            let waits_anyway = write.blocking().is_some() || write.unblocks().is_some();
+            let Some(error) = refusal(&write.request, !waits_anyway) else { return true };
+            self.queued_bytes -= write.bytes;
+            ctx.out.reply(write.ticket, Err(error));
+            false
+        });
+        self.late.retain(|read| {
+            let Some(error) = refusal(&read.request, true) else { return true };
+            ctx.out.reply(read.ticket, Err(error));
+            false
+        });
+        for ticket in self.waiters.take_ended_if(|request| is_held_too_long(request, now)) {
+            ctx.out.reply(ticket, Err(HELD_TOO_LONG));
+        }
+    }
+
+    /// Puts a write back that must start again as a task.
+    pub(super) fn requeue_slow(&mut self, write: QueuedWrite) {
+        self.queued_bytes += write.bytes;
+        self.queued.push_front(QueuedWrite { is_slow: true, may_park: false, ..write });
+    }
+
+    /// Begins the task of the next write in the open entry, if that is slow and its turn has come.
+    pub(super) fn start_task(
+        &mut self,
+        proposed: &mut Proposed,
+        evaluator: &mut Evaluator,
+        entry: &mut EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) {
+        if self.resumes_at.is_some() {
+            return;
+        }
+        let Some(write) = self.queued.pop_front_if(|write| write.is_slow) else { return };
+        self.queued_bytes -= write.bytes;
+        // No request is served during a split, so it does not wait for this one.
+        if entry.options.children.is_some() {
+            return ctx.out.reply(write.ticket, Err(Error::StaleLayout));
+        }
+        let Some(permit) = TaskPermit::acquire(&ctx.pace.runtime) else {
+            self.resumes_at = Some(ctx.pace.runtime.time_share.defer(&mut self.place, PERMIT_POLL));
+            return self.requeue_slow(write);
+        };
+        entry.task = TaskStage::Permitted(permit);
+        let Some(evaluated) = blocking::arrive(write, evaluator, entry, ctx) else { return };
+        if let TaskStage::Started(task) = std::mem::take(&mut entry.task) {
+            self.suspended = Some(Box::new(SuspendedWrite {
+                write: evaluated.0,
+                evaluation: Suspended::new(*task, ctx.now.mono),
+                position: proposed.position,
+                offset: entry.offset,
+            }));
+        } else {
+            self.conclude(evaluated, proposed, evaluator, entry.options, ctx);
+        }
+    }
+
+    /// Runs a slice of the suspended write. Returns its entry once it has finished, if one is needed.
+    pub(super) fn resume_entry(
+        &mut self,
+        evaluator: &mut Evaluator,
+        consensus: &Consensus,
+        deletions: &Deletions,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Option<Proposed> {
+        let Finished { overlay, savepoint, result } = self.run_slice(options, ctx)?;
+        let SuspendedWrite { write, position, offset, .. } = *self.suspended.take()?;
+        evaluator.restore(overlay);
+        let waiters = &mut std::mem::take(&mut self.waiters);
+        let entry = &mut self.entry_context(consensus, deletions, offset, waiters, options, ctx);
+        entry.task = TaskStage::Finished(savepoint, result);
+        let evaluated = blocking::arrive(write, evaluator, entry, ctx);
+        // A check that precedes the evaluation may fail this time.
+        if matches!(entry.task, TaskStage::Finished(..)) {
+            evaluator.roll_back(savepoint);
+        }
+        self.waiters = std::mem::take(entry.waiters);
+        let mut proposed = Proposed { position, replies: Vec::new(), reads: Vec::new(), bytes: 0 };
+        if let Some(evaluated) = evaluated {
+            self.conclude(evaluated, &mut proposed, evaluator, options, ctx);
+        }
+        self.close_entry(proposed, evaluator)
+    }
+
+    fn run_slice(&mut self, options: &Options, ctx: &mut Context<'_>) -> Option<Finished> {
+        let SuspendedWrite { write, evaluation, .. } = &mut **self.suspended.as_mut()?;
+        if let Err(error) = evaluation.supervise(write.ticket, &mut write.request, options, ctx) {
+            return evaluation.task().abort(error);
+        }
+        self.resumes_at = ctx.pace.runtime.time_share.wait(&mut self.place, ctx.now.mono);
+        if self.resumes_at.is_some() {
+            return None;
+        }
+        let finished = evaluation.resume(ctx);
+        if finished.is_none() {
+            self.resumes_at =
+                Some(ctx.pace.runtime.time_share.defer(&mut self.place, Duration::ZERO));
+        }
+        finished
+    }
+
+    /// Has the suspended write start again if a change of members has taken its place in the log, or
+    /// the partition is being split.
+    pub(super) fn drop_suspended_if_outdated(
+        &mut self,
+        consensus: &Consensus,
+        options: &Options,
+        ctx: &Context<'_>,
+    ) {
+        let Some(suspended) = &self.suspended else { return };
+        let next = Position { term: consensus.term(), index: consensus.last_and_committed().0 + 1 };
+        if (suspended.position != next || options.children.is_some())
+            && let Some(write) = self.drop_suspended()
+        {
+            self.requeue_slow(write);
+            self.resumes_at = Some(ctx.now.mono);
+        }
+    }
+
+    /// Takes the suspended write, which has had no effect. The evaluator goes with its open entry.
+    pub(super) fn drop_suspended(&mut self) -> Option<QueuedWrite> {
+        let suspended = self.suspended.take()?;
+        self.evaluator = None;
+        Some(suspended.write)
+    }
+}

@@ -1,0 +1,121 @@
+//! Requests that outlast a slice of evaluation time, and go on as a [`Task`] in later turns.
+//!
+//! A suspended write holds the later writes of its partition; see `proposals`. A suspended read holds
+//! nothing; see [`reads`]. This module has what both share: progress reports, the time limit and
+//! `SCRIPT KILL`.
+
+mod reads;
+
+use std::time::Duration;
+
+use kvorum_commands::{Finished, Task};
+use kvorum_core::format::SUSPENSION_LEVEL;
+use kvorum_core::{Error, Executed, Mono, Queue, Request, limits, mutated};
+
+pub(crate) use self::reads::{SuspendedReads, Unanswered};
+use crate::raft::Mutation;
+use crate::raft::options::Options;
+use crate::{Context, Event, Ticket};
+
+/// How often the node that waits for a request is told that it still runs.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// The time limit while some nodes cannot be told of progress. It is within their deadline.
+const LIMIT_WITHOUT_PROGRESS: Duration = Duration::from_secs(1);
+/// A request that waits behind a task is refused this long before its deadline, so that its node
+/// learns in time that it was not executed.
+const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
+/// How often a request asks for a permit while the node runs as many tasks as it may.
+pub(crate) const PERMIT_POLL: Duration = Duration::from_millis(1);
+
+/// The refusal of a request that has waited behind a task. Redis sessions send it again.
+pub(crate) const HELD_TOO_LONG: Error =
+    Error::Overloaded { what: Queue::SlowCommands, executed: Executed::No };
+
+/// A task, and the supervision of its request.
+#[derive(Debug)]
+pub(crate) struct Suspended {
+    task: Task,
+    started: Mono,
+    next_report: Mono,
+    is_killed: bool,
+}
+
+impl Suspended {
+    pub(crate) const fn new(task: Task, now: Mono) -> Suspended {
+        Suspended { task, started: now, next_report: now, is_killed: false }
+    }
+
+    pub(crate) const fn task(&mut self) -> &mut Task {
+        &mut self.task
+    }
+
+    pub(crate) const fn started(&self) -> Mono {
+        self.started
+    }
+
+    /// Extends the request's deadline, here and on the node that waits for it.
+    ///
+    /// # Errors
+    /// The task must be aborted with this error.
+    pub(crate) fn supervise(
+        &mut self,
+        ticket: Ticket,
+        request: &mut Request,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), Error> {
+        if self.is_killed {
+            return Err(Error::invalid("Script killed by user with SCRIPT KILL"));
+        }
+        let now = ctx.now.mono;
+        let elapsed = now.since(self.started);
+        let limit = options.limits.script_time_limit;
+        if elapsed > limit {
+            return Err(too_long(limit, "script_time_limit"));
+        }
+        if ctx.peers.feature_level() < SUSPENSION_LEVEL {
+            if elapsed > LIMIT_WITHOUT_PROGRESS {
+                return Err(too_long(LIMIT_WITHOUT_PROGRESS, "the limit until `cluster upgrade`"));
+            }
+        } else if self.next_report <= now && !mutated!(options, Mutation::ReportNoProgress) {
+            self.next_report = now + PROGRESS_INTERVAL;
+            request.deadline = request.deadline.max(now + limits::DEFAULT_DEADLINE);
+            ctx.out.progress(ticket);
+        }
+        Ok(())
+    }
+
+    /// Runs one slice.
+    pub(crate) fn resume(&mut self, ctx: &mut Context<'_>) -> Option<Finished> {
+        let peers = ctx.peers;
+        let receivers = |channel: &[u8], sharded| peers.receivers(channel, sharded);
+        let finished = self.task.resume(ctx.store, &mut ctx.pace.runtime, &receivers);
+        if finished.is_none() {
+            ctx.out.count(Event::Suspended);
+        }
+        finished
+    }
+
+    /// Marks it for abortion if its request is a script.
+    pub(crate) fn kill(&mut self, request: &Request) -> bool {
+        self.is_killed = runs_script(request);
+        self.is_killed
+    }
+}
+
+/// Whether a request that waits behind a task must be refused now.
+pub(crate) fn is_held_too_long(request: &Request, now: Mono) -> bool {
+    request.deadline <= now + REFUSAL_MARGIN
+}
+
+/// Whether the operation that is suspended has a script. Of a batch, that is the first.
+fn runs_script(request: &Request) -> bool {
+    request.op.parts().first().is_some_and(kvorum_core::Op::has_script)
+}
+
+fn too_long(limit: Duration, setting: &str) -> Error {
+    let ms = limit.as_millis();
+    Error::invalid(format!(
+        "the request runs longer than {ms} ms ({setting}); split it into smaller ones"
+    ))
+}

@@ -1,0 +1,275 @@
+//! Slow requests are suspended: they succeed, and starve neither heartbeats nor other requests.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_core::format::FEED_LEVEL;
+use kvorum_core::{
+    Consistency, Error, Executed, NodeId, Op, PartitionId, Queue, Reply, Request, RequestId, Slot,
+    Wait, WaiterId,
+};
+
+use super::cluster::{Cluster, request};
+use super::collections::{command, text};
+use super::world::{KEYSPACE, PARTITION};
+use crate::raft::Mutation;
+use crate::{Group as _, Ticket};
+
+const ENDLESS: &str = "while true do pcall(function() while true do end end) end";
+
+thread_local! {
+    /// The time that evaluation has taken.
+    static SPENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Each reading takes time, so a script is as slow as it is long.
+fn stopwatch() -> Duration {
+    SPENT.set(SPENT.get() + Duration::from_micros(500));
+    SPENT.get()
+}
+
+/// Lua that takes about this many milliseconds of the cluster's time.
+fn spin(ms: u64) -> String {
+    format!("for i = 1, {} do end", ms * 800)
+}
+
+fn script(verb: &str, source: &str) -> Op {
+    command(&format!("{verb} {} 1 a", source.replace(' ', "\t")))
+}
+
+fn timed(members: &[u32], mutation: Option<Mutation>) -> Cluster {
+    let mut cluster = Cluster::filled(members, mutation);
+    for host in cluster.hosts.values_mut() {
+        host.pace.runtime.stopwatch = Some(stopwatch);
+    }
+    cluster
+}
+
+fn send(cluster: &mut Cluster, op: Op) -> Ticket {
+    cluster.submit(cluster.leader(PARTITION).unwrap(), PARTITION, request(op), None)
+}
+
+fn call(cluster: &mut Cluster, line: &str) -> String {
+    text(&cluster.insist("a", &request(command(line)), None))
+}
+
+fn term(cluster: &Cluster, partition: PartitionId) -> Option<u64> {
+    cluster.hosts[&1].groups[&partition].leadership().map(|led| led.term)
+}
+
+#[test]
+fn long_script_outlives_deadline_and_is_atomic() {
+    let succeeds = |members: &[u32], mutation| {
+        let mut cluster = timed(members, mutation);
+        let before = term(&cluster, PARTITION);
+        let push = "redis.call('rpush', 'a', 'x')";
+        let slow =
+            send(&mut cluster, script("EVAL", &format!("{push} {} return {push}", spin(4000))));
+        for _ in 0..6 {
+            cluster.run(500);
+            assert_eq!(call(&mut cluster, "LLEN a"), "0");
+        }
+        let behind = send(&mut cluster, command("RPUSH a y"));
+        let replies = [slow, behind].map(|ticket| text(&cluster.answer(ticket)));
+        assert_eq!(term(&cluster, PARTITION), before);
+        assert!(mutation.is_some() || replies == ["2", "3"], "{replies:?}");
+        replies[0] == "2"
+    };
+    assert!(succeeds(&[1], None) && succeeds(&[1, 2, 3], None));
+    assert!(!succeeds(&[1, 2, 3], Some(Mutation::ReportNoProgress)));
+}
+
+#[test]
+fn held_writes_are_refused_in_time_then_busy() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let endless =
+        send(&mut cluster, script("EVAL", &format!("redis.call('rpush', 'a', 1) {ENDLESS}")));
+    let refused = |what| Err(Error::Overloaded { what, executed: Executed::No });
+    let start = cluster.now;
+    let early = send(&mut cluster, command("RPUSH a x"));
+    assert_eq!(cluster.answer(early), refused(Queue::SlowCommands));
+    assert!((1400..1700).contains(&cluster.now.since(start).as_millis()));
+    cluster.run(4000);
+    let late = send(&mut cluster, command("RPUSH a x"));
+    cluster.run(150);
+    assert!(cluster.is_answered(late));
+    assert_eq!(cluster.answer(late), refused(Queue::Busy));
+    assert!(text(&cluster.answer(endless)).contains("longer than 20000 ms (script_time_limit)"));
+    assert_eq!(call(&mut cluster, "RPUSH a x"), "1");
+}
+
+#[test]
+fn kill_aborts_scripts_without_effects() {
+    for (verb, first) in [("EVAL", "redis.call('rpush', 'a', 1)"), ("EVAL_RO", "")] {
+        let mut cluster = timed(&[1, 2, 3], None);
+        let endless = send(&mut cluster, script(verb, &format!("{first} {ENDLESS}")));
+        cluster.run(3000);
+        for killed in [1, 0] {
+            let kill = send(&mut cluster, Op::Kill { partition: PARTITION });
+            assert_eq!(cluster.answer(kill), Ok(Reply::Count(killed)));
+        }
+        assert!(text(&cluster.answer(endless)).contains("SCRIPT KILL"));
+        assert_eq!(call(&mut cluster, "RPUSH a x"), "1");
+    }
+}
+
+#[test]
+fn older_cluster_limits_scripts_to_a_second() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    cluster.feature_level = FEED_LEVEL;
+    let endless = send(&mut cluster, script("EVAL", ENDLESS));
+    assert!(text(&cluster.answer(endless)).contains("longer than 1000 ms"));
+}
+
+#[test]
+fn suspended_read_holds_writes_only_after_conflict() {
+    let source = format!(
+        "local n = redis.call('llen', 'a') {} return redis.call('llen', 'a') - n",
+        spin(500)
+    );
+    let is_atomic = |mutation| {
+        let mut cluster = timed(&[1, 2, 3], mutation);
+        let read = send(&mut cluster, script("EVAL_RO", &source));
+        cluster.run(100);
+        assert_eq!(call(&mut cluster, "RPUSH other x"), "1");
+        assert_eq!(call(&mut cluster, "RPUSH a x"), "1");
+        assert!(!cluster.is_answered(read), "the writes have waited for the read");
+        // It ends although writes never do.
+        while !cluster.is_answered(read) {
+            assert!(call(&mut cluster, "RPUSH a x").parse::<u32>().unwrap() < 100);
+        }
+        text(&cluster.answer(read)) == "0"
+    };
+    assert!(is_atomic(None));
+    assert!(!is_atomic(Some(Mutation::SkipReadValidation)));
+}
+
+#[test]
+fn suspended_read_sees_no_write_beside_expired_key() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let expiring = "redis.call('rpush', 'a', 1) return redis.call('pexpire', 'a', 300)";
+    let ticket = send(&mut cluster, script("EVAL", expiring));
+    assert_eq!(text(&cluster.answer(ticket)), "1");
+    let source =
+        format!("{} return {{redis.call('llen', 'a'), redis.call('llen', 'b')}}", spin(320));
+    let read = send(&mut cluster, script("EVAL_RO", &source));
+    cluster.run(300);
+    assert_eq!(call(&mut cluster, "RPUSH b x"), "1");
+    assert_eq!(text(&cluster.answer(read)), "[0 1]");
+}
+
+#[test]
+fn follower_suspends_reads_and_redirects_scripts() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let long = "x".repeat(20_000);
+    for length in 1..=40 {
+        assert_eq!(call(&mut cluster, &format!("RPUSH a {long}")), length.to_string());
+    }
+    let leader = cluster.leader(PARTITION).unwrap();
+    let mut ask = |op| {
+        let request = Request { consistency: Some(Consistency::Follower), ..request(op) };
+        let ticket = cluster.submit(leader % 3 + 1, PARTITION, request, None);
+        cluster.answer(ticket)
+    };
+    let batch = Op::Batch([command("LRANGE a 0 -1"), command("LLEN a")].into());
+    assert_eq!(text(&ask(batch)), format!("[{}]", [long.as_str(); 40].join(" ")));
+    assert_eq!(
+        ask(script("EVAL_RO", ENDLESS)),
+        Err(Error::NotLeader { leader: NodeId::new(leader) })
+    );
+}
+
+#[test]
+fn batch_ends_around_suspended_command() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let slow = script("EVAL", &format!("{} return redis.call('rpush', 'a', 2)", spin(100)));
+    let ops = [command("RPUSH a 1"), slow, command("RPUSH a 3")];
+    for done in 0..3 {
+        let ticket = send(&mut cluster, Op::Batch(ops[done..].into()));
+        assert_eq!(text(&cluster.answer(ticket)), (done + 1).to_string());
+    }
+    assert_eq!(call(&mut cluster, "LRANGE a 0 -1"), "[1 2 3]");
+}
+
+#[test]
+fn suspended_write_survives_resend_move_split_and_failover() {
+    let id = RequestId { session: 7, seq: 1, first_incomplete: 1, ..RequestId::default() };
+    let slow =
+        request(script("EVAL", &format!("redis.call('rpush', 'a', 1) {} return 7", spin(1500))));
+    let events: [fn(&mut Cluster); 5] = [
+        |_| {},
+        |cluster| cluster.move_to(PARTITION, &[1, 2, 4]),
+        |cluster| cluster.split(),
+        |cluster| cluster.crash(cluster.leader(PARTITION).unwrap()),
+        |cluster| cluster.isolated.extend(cluster.leader(PARTITION)),
+    ];
+    for (number, event) in events.into_iter().enumerate() {
+        let mut cluster = timed(&[1, 2, 3], None);
+        let leader = cluster.leader(PARTITION).unwrap();
+        let first = cluster.submit(leader, PARTITION, slow.clone(), Some(id));
+        cluster.run(500);
+        assert!(!cluster.is_answered(first));
+        event(&mut cluster);
+        assert_eq!(text(&cluster.insist("a", &slow, Some(id))), "7", "event {number}");
+        assert_eq!(call(&mut cluster, "LLEN a"), "1", "event {number}");
+    }
+}
+
+#[test]
+fn woken_command_is_suspended_in_its_next_round() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let Op::Txn(mut txn) = command("BLMPOP 0 1 a LEFT COUNT 100") else { unreachable!() };
+    let kvorum_core::Action::Command(blocking) = &mut txn.then[0].action else { unreachable!() };
+    let waiter = WaiterId { node: NodeId::new(1).unwrap(), number: 1 };
+    let wait = Wait { waiter, since_ms: 0, duration: Wait::ROUND, renews: true };
+    Arc::make_mut(blocking).wait = Some(wait);
+    let deadline = cluster.now + Wait::ROUND + Wait::GRACE;
+    let round = Request { deadline, ..request(Op::Txn(txn)) };
+    let first = cluster.submit(cluster.leader(PARTITION).unwrap(), PARTITION, round.clone(), None);
+    cluster.run(100);
+    let long = Bytes::from("x".repeat(20_000));
+    let words = [Bytes::from("RPUSH"), Bytes::from("a")].into_iter().chain(vec![long; 40]);
+    let push = Op::Txn(kvorum_commands::transaction(words.collect()).unwrap());
+    assert_eq!(text(&cluster.insist("a", &request(push), None)), "40");
+    assert_eq!(cluster.answer(first), Err(Error::NotLeader { leader: None }));
+    assert_eq!(text(&cluster.insist("a", &round, None)).matches('x').count(), 40 * 20_000);
+    assert_eq!(call(&mut cluster, "LLEN a"), "0");
+}
+
+#[test]
+fn endless_scripts_starve_no_other_partition() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    for _ in 0..4 {
+        cluster.split();
+        cluster.run(3000);
+        cluster.drop_parent();
+    }
+    let partitions: Vec<_> = cluster.layout.partitions(KEYSPACE).collect();
+    assert!(cluster.until(|cluster| partitions.iter().all(|one| cluster.leader(*one) == Some(1))));
+    let terms =
+        |cluster: &Cluster| Vec::from_iter(partitions.iter().map(|one| term(cluster, *one)));
+    let before = terms(&cluster);
+    let partition =
+        |key: &str| cluster.layout.partition_of(KEYSPACE, Slot::of(key.as_bytes())).unwrap();
+    let keys = (0..200).map(|number| format!("key{number}"));
+    let others: Vec<_> =
+        keys.map(|key| (partition(&key), key)).filter(|it| it.0 != partition("a")).collect();
+    // More than a node runs at once.
+    for (partition, key) in others {
+        let endless = command(&format!("EVAL {} 1 {key}", ENDLESS.replace(' ', "\t")));
+        cluster.submit(1, partition, request(endless), None);
+    }
+    cluster.run(200);
+    for length in 1..=100 {
+        let start = cluster.now;
+        let spent = SPENT.get();
+        assert_eq!(call(&mut cluster, "RPUSH a x"), length.to_string());
+        let took = cluster.now.since(start);
+        assert!(took <= Duration::from_millis(40), "{took:?}");
+        // A turn of this cluster lasts 5 ms, and evaluates for two slices and their overshoot.
+        assert!(SPENT.get().saturating_sub(spent) <= took * 3);
+    }
+    assert_eq!(terms(&cluster), before, "there was an election");
+}

@@ -1,0 +1,79 @@
+//! Scripts that run for seconds: the node goes on serving, `BUSY`, `SCRIPT KILL` and the time limit.
+
+use std::time::Duration;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Layout, Node, Plan, on_both_layouts, until};
+
+const ENDLESS: &str = "redis.call('set', KEYS[1], 'new') while true do end";
+
+fn connect(node: &Node) -> Resp {
+    let client = node.resp();
+    client.set_answer_limit(Duration::from_secs(120)).unwrap();
+    client
+}
+
+fn has_error(answer: &Answer, text: &str) -> bool {
+    answer.error().is_some_and(|error| error.contains(text))
+}
+
+#[test]
+fn endless_script_is_busy_until_killed() {
+    on_both_layouts(busy_until_killed);
+}
+
+fn busy_until_killed(layout: Layout) {
+    let cluster = Plan::nodes(3).layout(layout).with("script_time_limit", "600").start();
+    let mut other = connect(cluster.node(1));
+    until("the key is stored", || other.say(&["SET", "key", "old"]).is_ok().then_some(()));
+    // Beyond the deadline of a request, which progress reports must therefore extend.
+    assert!(other.say(&["CONFIG", "SET", "lua-time-limit", "3000"]).is_ok());
+    let [_, follower, _] = cluster.roles("key");
+    let mut runner = connect(cluster.node(follower));
+    until("every node has the threshold", || {
+        let threshold = runner.say(&["CONFIG", "GET", "busy-reply-threshold"]);
+        format!("{threshold:?}").contains("3000").then_some(())
+    });
+    runner.push(&[b"EVAL", ENDLESS.as_bytes(), b"1", b"key"]);
+    runner.flush().unwrap();
+
+    let busy = until("writes are refused", || {
+        let answer = other.say(&["SET", "{key}:other", "1"]);
+        answer.error().is_some_and(|error| error.starts_with("BUSY ")).then_some(answer)
+    });
+    assert!(busy.is_not_executed(), "{busy:?}");
+    assert_eq!(other.say(&["GET", "key"]).value(), Some(&b"old"[..]));
+
+    until("the script is killed", || other.say(&["SCRIPT", "KILL"]).is_ok().then_some(()));
+    let killed = runner.receive().unwrap();
+    assert!(has_error(&killed, "SCRIPT KILL") && killed.is_not_executed(), "{killed:?}");
+    assert!(has_error(&other.say(&["SCRIPT", "KILL"]), "NOTBUSY"));
+    assert_eq!(other.say(&["GETSET", "key", "newer"]).value(), Some(&b"old"[..]));
+}
+
+#[test]
+fn script_is_aborted_at_time_limit() {
+    let cluster = Plan::nodes(1).with("script_time_limit", "0.5").start();
+    let mut client = connect(cluster.node(1));
+    let aborted = client.say(&["EVAL", ENDLESS, "1", "key"]);
+    assert!(has_error(&aborted, "500 ms (script_time_limit)"), "{aborted:?}");
+    assert!(aborted.is_not_executed());
+    assert_eq!(client.say(&["GET", "key"]), Answer::Null);
+}
+
+#[test]
+fn script_deletes_backlog_of_finished_jobs() {
+    const FILL: &str = "for i = ARGV[1], ARGV[1] + 999 do
+        redis.call('HSET', 'job:' .. i, 'data', 'x')
+        redis.call('ZADD', 'finished', i, 'job:' .. i) end";
+    const TRIM: &str = "for _, job in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1001)) do
+        redis.call('DEL', job) end
+        return redis.call('ZREMRANGEBYRANK', KEYS[1], 0, -1001)";
+    let cluster = Plan::nodes(1).with("script_time_limit", "600").start();
+    let mut client = connect(cluster.node(1));
+    for first in (0..100_000).step_by(1000) {
+        assert_eq!(client.say(&["EVAL", FILL, "0", &first.to_string()]), Answer::Null);
+    }
+    assert_eq!(client.say(&["EVAL", TRIM, "1", "finished"]), Answer::Integer(99_000));
+    assert_eq!(client.say(&["DBSIZE"]), Answer::Integer(1001));
+}
