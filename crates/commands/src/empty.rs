@@ -7,13 +7,14 @@ use kvorum_core::{Answer, Error, Hlc, KeyspaceId, Op, Outcome, Reply, Slot, Txn,
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::evaluate::{Evaluation, command_version};
+use crate::meter::exceeded;
 use crate::overlay::Overlay;
 use crate::reader::Reader;
 use crate::runtime::{Environment, Runtime};
 use crate::view::View;
 
 /// How long a script may run here, where it cannot be suspended.
-const SLICE: Duration = Duration::from_millis(50);
+const SLICE: Duration = Duration::from_millis(300);
 
 /// Answers a read as an unsharded keyspace with an empty log would, at a cluster time.
 ///
@@ -33,7 +34,7 @@ pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
 }
 
 /// Evaluates a transaction as [`read_empty`] does a read. Returns `None` if it has effects, which
-/// are discarded, or is slow: it then needs a real keyspace.
+/// are discarded: it then needs a real keyspace.
 pub fn evaluate_empty(
     txn: &Txn,
     now_ms: u64,
@@ -43,22 +44,30 @@ pub fn evaluate_empty(
     environment.runtime.seed(environment.now.0);
     environment.runtime.slice = SLICE;
     let mut overlay = Overlay::default();
-    let answer = Evaluation {
-        store: &mut View::empty(),
+    let mut store = View::empty();
+    let deletions = Deletions::new(Hlc(0), 1, 0);
+    let mut evaluation = Evaluation {
+        store: &mut store,
         overlay: &mut overlay,
-        deletions: &Deletions::new(Hlc(0), 1, 0),
+        deletions: &deletions,
         slots: &Slot::ALL,
         version: command_version(Hlc(0), u32::MAX),
         max_bytes: limits::MAX_STRONG_WRITE,
         majority: 0,
         wall_ms: now_ms,
         environment: Environment { runtime: environment.runtime, ..*environment },
-    }
-    .txn(KeyspaceId::DEFAULT, txn);
+    };
+    let mut budget = evaluation.budget();
+    let answer = evaluation.within(KeyspaceId::DEFAULT, txn, &mut budget);
     match answer {
         Ok(answer) => (overlay.weight() == 0).then_some(Ok(answer)),
         Err(CommandError::Refused(error)) => Some(Err(error)),
-        Err(CommandError::Slow) => None,
+        // Only a user who may write can cause a keyspace to be created.
+        Err(CommandError::Slow) => (overlay.weight() == 0).then(|| {
+            let ms = SLICE.as_millis();
+            Err(exceeded(format!("runs longer than {ms} ms in a database that was never written"))
+                .into())
+        }),
         // These need a value, which the transaction has written itself.
         Err(CommandError::LogTimeBehind | CommandError::Corrupt(_) | CommandError::Cold) => None,
     }

@@ -131,7 +131,7 @@ impl<'a> Evaluation<'a> {
         self.overlay.flush(keyspace, self.slots, stamp);
     }
 
-    const fn budget(&self) -> Budget<'a> {
+    pub(crate) const fn budget(&self) -> Budget<'a> {
         Budget { write: self.max_bytes, returned: 0, meter: None, scripts: Vec::new() }
     }
 

@@ -24,6 +24,8 @@ use crate::view::{Found, Lookup, View};
 
 /// The tasks that a node runs at once. Each may use the memory of a whole request.
 const MAX_TASKS: usize = 8;
+/// Reads begin only below this number, so that they cannot keep all writes waiting.
+const MAX_TASKS_FOR_READ: usize = 6;
 /// Lua's deepest recursion fits. Only the pages that are touched take memory.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -41,6 +43,7 @@ pub struct Task {
     /// Log time as the evaluation sees it.
     time_ms: u64,
     reads: ReadSet,
+    spent: Duration,
     _count: Arc<()>,
 }
 
@@ -73,8 +76,19 @@ enum Answer {
 impl TaskPermit {
     /// `None` while the node runs as many tasks as it may, or has no memory for a stack.
     #[must_use]
-    pub fn acquire(runtime: &Runtime) -> Option<TaskPermit> {
-        if Arc::strong_count(&runtime.tasks) > MAX_TASKS {
+    pub fn for_write(runtime: &Runtime) -> Option<TaskPermit> {
+        TaskPermit::acquire(runtime, MAX_TASKS)
+    }
+
+    /// The same for a task that holds no write.
+    #[must_use]
+    pub fn for_read(runtime: &Runtime) -> Option<TaskPermit> {
+        TaskPermit::acquire(runtime, MAX_TASKS_FOR_READ)
+    }
+
+    fn acquire(runtime: &Runtime, most: usize) -> Option<TaskPermit> {
+        // The runtime holds one reference itself.
+        if Arc::strong_count(&runtime.tasks) > most {
             return None;
         }
         Some(TaskPermit {
@@ -132,7 +146,7 @@ impl Task {
             (Finished { overlay, savepoint, result }, runtime)
         };
         let coroutine = Coroutine::with_stack(permit.stack, body);
-        Task { coroutine, slice, time_ms, reads, _count: permit.count }
+        Task { coroutine, slice, time_ms, reads, spent: Duration::ZERO, _count: permit.count }
     }
 
     /// Runs one slice and charges it to the runtime. It must not be called after it has returned
@@ -162,8 +176,16 @@ impl Task {
                 }
             };
         };
-        runtime.time_share.charge(self.slice.now().saturating_sub(started));
+        let spent = self.slice.now().saturating_sub(started);
+        self.spent += spent;
+        runtime.time_share.charge(spent);
         finished
+    }
+
+    /// The sum of its slices.
+    #[must_use]
+    pub const fn spent(&self) -> Duration {
+        self.spent
     }
 
     /// Ends it with an error and without effects. `None` if it had finished.

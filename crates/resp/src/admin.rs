@@ -1,7 +1,6 @@
 //! CONFIG and TIME.
 
-use kvorum_core::format::SUSPENSION_LEVEL;
-use kvorum_core::limits::BUSY_REPLY_THRESHOLD;
+use kvorum_core::limits::{BUSY_REPLY_THRESHOLD, DEFAULT_BUSY_REPLY_THRESHOLD};
 use kvorum_core::{NotifyFlags, glob};
 
 use crate::arg::Arg;
@@ -111,10 +110,15 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     }
     // Leaders enforce the threshold, so it is cluster state. A transaction cannot wait for that.
     if let Some((name, ms)) = changes.iter().rfind(|(name, _)| *name == BUSY_REPLY_THRESHOLD)
-        && call.calls.node().feature_level() >= SUSPENSION_LEVEL
         && call.client.transaction.is_none()
     {
-        shared.push((name, ms.max(&0).to_string()));
+        let value = ms.max(&0).to_string();
+        let cluster = call.calls.node().cluster();
+        let present = cluster.and_then(|cluster| cluster.metadata.settings.get(*name).cloned());
+        // Like any first use of a feature, a change may raise the feature level.
+        if present.is_some() || value != DEFAULT_BUSY_REPLY_THRESHOLD.as_millis().to_string() {
+            shared.push((name, value));
+        }
     }
     let tune = move |server: &Server| {
         changes.into_iter().for_each(|(name, value)| server.tunables().set(name, value));

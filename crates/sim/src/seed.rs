@@ -41,6 +41,10 @@ pub fn run_seed(
         settings.draw_regions(seed);
     }
     settings.resp_client = Rng::new(seed ^ 0x7265_7370).permille(400);
+    // The Redis client's model knows no command that is too slow.
+    if !settings.resp_client && Rng::new(seed ^ 0x6c69_6d69).permille(400) {
+        settings.shard.raft.script_time_limit = Duration::from_millis(150);
+    }
     let mut cache = Rng::new(seed ^ 0x636f_6c64);
     settings.page_cache_blocks = cache.pick(&[4, 16, 64]).copied().filter(|_| cache.permille(500));
     settings.leave_out(mutation);

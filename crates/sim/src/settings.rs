@@ -350,9 +350,6 @@ impl Settings {
         if Rng::new(seed ^ 0x736c_6f77).permille(500) {
             options.stopwatch = Some(stopwatch::read);
             options.stopwatch_interval = Some(1);
-            if Rng::new(seed ^ 0x6c69_6d69).permille(300) {
-                options.raft.script_time_limit = Duration::from_millis(150);
-            }
         }
         // Often enough that a run sees many rounds; drawn apart as well.
         let mut rounds = Rng::new(seed ^ 0x726f_756e_6473);

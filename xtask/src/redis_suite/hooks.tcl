@@ -45,6 +45,8 @@ proc test {name code {okpattern undefined} {tags {}}} {
         catch {[srv client] close}
         lset ::servers end [dict remove [lindex $::servers end] client]
         reconnect
+        # Or a script running, which would hold the writes of the next cases.
+        catch {r_unguarded script kill}
     }
 }
 

@@ -106,7 +106,20 @@ impl Proposals {
 
     /// Drops the blocked commands of a node, so that nothing is popped for clients that died with it.
     pub(crate) fn peer_lost(&mut self, node: NodeId, out: &mut Outbox) {
-        for ticket in self.waiters.take_of(node) {
+        let is_lost =
+            |write: &QueuedWrite| write.blocking().is_some_and(|it| it.1.waiter.node == node);
+        let mut lost = self.waiters.take_of(node);
+        if self.suspended.as_ref().is_some_and(|suspended| is_lost(&suspended.write)) {
+            lost.extend(self.drop_suspended().map(|write| write.ticket));
+        }
+        self.queued.retain(|write| {
+            if is_lost(write) {
+                self.queued_bytes -= write.bytes;
+                lost.push(write.ticket);
+            }
+            !is_lost(write)
+        });
+        for ticket in lost {
             out.reply(ticket, Err(Error::NotLeader { leader: None }));
         }
     }
@@ -122,15 +135,21 @@ impl Proposals {
         ticket: Ticket,
         request: Request,
         id: Option<RequestId>,
-        may_park: bool,
         options: &Options,
+        ctx: &Context<'_>,
     ) -> Outcome<()> {
         if self.queued_bytes >= options.limits.max_queued_bytes {
             return Err(Error::Overloaded { what: Queue::RaftLog, executed: Executed::No });
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
         self.queued_bytes += bytes;
-        self.queued.push_back(QueuedWrite { ticket, request, id, bytes, may_park, is_slow: false });
+        let write =
+            QueuedWrite { ticket, request, id, bytes, may_park: ctx.may_park, is_slow: false };
+        // The writes before it may take seconds, and must not serve a client that has gone.
+        if let Some(waiter) = write.unblocks() {
+            self.waiters.unblock(waiter, ctx.now.mono);
+        }
+        self.queued.push_back(write);
         Ok(())
     }
 

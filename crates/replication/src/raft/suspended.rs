@@ -19,7 +19,7 @@ use crate::{Context, Event, Ticket};
 
 /// How often the node that waits for a request is told that it still runs.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// The time limit while some nodes cannot be told of progress. It is within their deadline.
+/// The time limit while some nodes cannot be told of progress.
 const LIMIT_WITHOUT_PROGRESS: Duration = Duration::from_secs(1);
 /// A request that waits behind a task is refused this long before its deadline, so that its node
 /// learns in time that it was not executed.
@@ -37,12 +37,14 @@ pub(crate) struct Suspended {
     task: Task,
     started: Mono,
     next_report: Mono,
+    /// The time that the task had spent at the last report.
+    reported: Option<Duration>,
     is_killed: bool,
 }
 
 impl Suspended {
     pub(crate) const fn new(task: Task, now: Mono) -> Suspended {
-        Suspended { task, started: now, next_report: now, is_killed: false }
+        Suspended { task, started: now, next_report: now, reported: None, is_killed: false }
     }
 
     pub(crate) const fn task(&mut self) -> &mut Task {
@@ -53,7 +55,7 @@ impl Suspended {
         self.started
     }
 
-    /// Extends the request's deadline, here and on the node that waits for it.
+    /// Extends the request's deadline if the task has advanced, here and on the node that waits for it.
     ///
     /// # Errors
     /// The task must be aborted with this error.
@@ -68,17 +70,22 @@ impl Suspended {
             return Err(Error::invalid("Script killed by user with SCRIPT KILL"));
         }
         let now = ctx.now.mono;
-        let elapsed = now.since(self.started);
+        // Tasks share the thread. By the wall clock, several would all fail although each fits.
+        let spent = self.task.spent();
         let limit = options.limits.script_time_limit;
-        if elapsed > limit {
+        if spent > limit {
             return Err(too_long(limit, "script_time_limit"));
         }
         if ctx.peers.feature_level() < SUSPENSION_LEVEL {
-            if elapsed > LIMIT_WITHOUT_PROGRESS {
+            if spent > LIMIT_WITHOUT_PROGRESS {
                 return Err(too_long(LIMIT_WITHOUT_PROGRESS, "the limit until `cluster upgrade`"));
             }
-        } else if self.next_report <= now && !mutated!(options, Mutation::ReportNoProgress) {
+        } else if self.next_report <= now
+            && self.reported != Some(spent)
+            && !mutated!(options, Mutation::ReportNoProgress)
+        {
             self.next_report = now + PROGRESS_INTERVAL;
+            self.reported = Some(spent);
             request.deadline = request.deadline.max(now + limits::DEFAULT_DEADLINE);
             ctx.out.progress(ticket);
         }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use kvorum_core::{ColdRead, Error, Executed, NodeId};
-use kvorum_replication::Input;
+use kvorum_replication::{Event, Input};
 
 use super::Shard;
+use crate::Out;
 use crate::parked::Parked;
 use crate::turn::Turn;
 
@@ -25,6 +26,10 @@ impl Shard {
                 let Some((group, first)) = self.router.note_parked(ticket, since) else { return };
                 self.may_park = turn.now.mono.since(first) < PARKING_TIME;
                 self.deliver(group, *input, 0, turn);
+            }
+            // The reply would only add to a link that has choked meanwhile.
+            Input::Message { from, .. } if self.links.is_choked(from) => {
+                turn.out.push(Out::Count(Event::Shed));
             }
             // One read has covered all values of the message.
             Input::Message { from, mut message } => {

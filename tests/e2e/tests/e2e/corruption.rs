@@ -172,6 +172,33 @@ fn write_survives_one_zeroed_or_truncated_log_tail() {
 }
 
 #[test]
+fn single_node_without_last_frame_waits_for_operator() {
+    let mut cluster = filled(plan(1));
+    assert!(cluster.node(1).resp().say(&["SET", &key(KEYS), &value(KEYS)]).is_ok());
+    cluster.kill_all();
+    let (segment, offset) = occurrences(cluster.node(1).data_dir(), &value(KEYS)).swap_remove(0);
+    // Everything from that block on is zeroed, as if it had never been written.
+    let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
+    let len = file.metadata().unwrap().len();
+    file.set_len(offset - offset % 4096).unwrap();
+    file.set_len(len).unwrap();
+    cluster.node_mut(1).start();
+    until("the loss is logged", || cluster.node(1).log().contains("log is corrupt").then_some(()));
+    let answer = cluster.node(1).resp().say(&["GET", &key(KEYS)]);
+    assert!(answer.is_not_executed(), "{answer:?}");
+    until("the loss is reported", || {
+        (cluster.node(1).metric("kvorum_quorum_lost_partitions") > 0.0).then_some(())
+    });
+    cluster.cli(1, &crate::membership::RECOVER);
+    cluster.await_whole();
+    let mut client = cluster.node(1).resp();
+    for n in 0..KEYS {
+        let stored = until("a read", || client.say(&["GET", &key(n)]).value().map(<[u8]>::to_vec));
+        assert_eq!(stored, value(n).as_bytes());
+    }
+}
+
+#[test]
 fn single_node_corrects_flipped_bit() {
     on_both_layouts(|layout| {
         let mut cluster = filled(plan(1).layout(layout));

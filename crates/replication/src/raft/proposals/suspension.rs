@@ -20,6 +20,9 @@ use crate::raft::suspended::{HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_
 use crate::raft::waiters::QueuedWrite;
 use crate::{Context, Outbox, Ticket};
 
+/// A hold of up to this length refuses nothing, not even a request with a short deadline.
+const BRIEF_HOLD: Duration = Duration::from_millis(100);
+
 /// A write with its task and its open entry.
 #[derive(Debug)]
 pub(super) struct SuspendedWrite {
@@ -64,16 +67,14 @@ impl Proposals {
 
     /// Refuses the requests that can wait no longer behind a slow one, or all if that has run too long.
     pub(crate) fn refuse_held(&mut self, ctx: &mut Context<'_>) {
-        if self.suspended.is_none() && !self.queued.front().is_some_and(|write| write.is_slow) {
+        let now = ctx.now.mono;
+        let held_for = self.suspended.as_ref().map(|it| now.since(it.evaluation.started()));
+        let awaits_permit = self.queued.front().is_some_and(|write| write.is_slow);
+        if held_for.map_or(!awaits_permit, |held_for| held_for < BRIEF_HOLD) {
             return;
         }
-        let now = ctx.now.mono;
         let threshold = ctx.peers.busy_reply_threshold();
-        let is_busy = !threshold.is_zero()
-            && self
-                .suspended
-                .as_ref()
-                .is_some_and(|it| now.since(it.evaluation.started()) > threshold);
+        let is_busy = !threshold.is_zero() && held_for.is_some_and(|held_for| held_for > threshold);
         let refusal = |request: &Request, may_be_busy: bool| {
             if is_busy && may_be_busy {
                 return Some(Error::Overloaded { what: Queue::Busy, executed: Executed::No });
@@ -121,9 +122,15 @@ impl Proposals {
         if entry.options.children.is_some() {
             return ctx.out.reply(write.ticket, Err(Error::StaleLayout));
         }
-        let Some(permit) = TaskPermit::acquire(&ctx.pace.runtime) else {
-            self.resumes_at = Some(ctx.pace.runtime.time_share.defer(&mut self.place, PERMIT_POLL));
-            return self.requeue_slow(write);
+        let Some(permit) = TaskPermit::for_write(&ctx.pace.runtime) else {
+            // Short writes pass it. No two queued writes are ordered by a client.
+            if self.queued.iter().all(|other| other.is_slow) {
+                self.resumes_at =
+                    Some(ctx.pace.runtime.time_share.defer(&mut self.place, PERMIT_POLL));
+                return self.requeue_slow(write);
+            }
+            self.queued_bytes += write.bytes;
+            return self.queued.push_back(write);
         };
         entry.task = TaskStage::Permitted(permit);
         let Some(evaluated) = blocking::arrive(write, evaluator, entry, ctx) else { return };

@@ -306,8 +306,7 @@ impl Running {
         if request_id.is_some_and(|id| self.proposals.adopt_attempt(ticket, id, ctx.out)) {
             return;
         }
-        if let Err(error) = self.proposals.push(ticket, request, request_id, ctx.may_park, options)
-        {
+        if let Err(error) = self.proposals.push(ticket, request, request_id, options, ctx) {
             ctx.out.reply(ticket, Err(error));
         }
     }
@@ -597,7 +596,11 @@ impl Running {
         let interrupted = changed || leader.is_none() || self.is_incomplete();
         if interrupted && (leads || !mutated!(options, Mutation::FollowerReadSurvivesTerm)) {
             self.reads.redirect(&self.consensus, ctx);
-            self.suspended_reads.fail_all(&Error::NotLeader { leader }, ctx.out);
+            if self.is_incomplete() {
+                self.suspended_reads.fail_all(&Error::NotLeader { leader }, ctx.out);
+            } else {
+                self.suspended_reads.fail_dependent(&Error::NotLeader { leader }, ctx.out);
+            }
             for read in self.proposals.take_reads() {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }

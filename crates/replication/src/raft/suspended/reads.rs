@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvorum_commands::{
     CommandError, CorruptValue, Deletions, Environment, Place, Reader, Task, TaskPermit,
 };
-use kvorum_core::{Error, Mono, Op, Reply, mutated};
+use kvorum_core::{Consistency, Error, Executed, Mono, Op, Reply, mutated};
 
 use super::{HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long, runs_script};
 use crate::raft::Mutation;
@@ -58,7 +58,9 @@ impl SuspendedReads {
     pub(crate) fn push(&mut self, read: PendingRead, consensus: &Consensus, out: &mut Outbox) {
         match consensus.leader() {
             // `SCRIPT KILL` asks only leaders.
-            leader @ Some(_) if !consensus.leads() && runs_script(&read.request) => {
+            leader @ Some(_)
+                if !consensus.leads() && runs_script(&read.request) && !is_stale(&read) =>
+            {
                 out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
             _ => self.waiting.push_back(read),
@@ -78,13 +80,29 @@ impl SuspendedReads {
         }
     }
 
+    /// Fails the reads that depend on the leader, which has changed.
+    pub(crate) fn fail_dependent(&mut self, error: &Error, out: &mut Outbox) {
+        let mut lasts = |read: &PendingRead| {
+            if !is_stale(read) {
+                out.reply(read.ticket, Err(error.clone()));
+            }
+            is_stale(read)
+        };
+        self.running.retain(|one| lasts(&one.read));
+        self.waiting.retain(lasts);
+    }
+
     /// Reports progress, and fails the reads that have run or waited too long.
     pub(crate) fn supervise(&mut self, options: &Options, ctx: &mut Context<'_>) {
+        let now = ctx.now.mono;
         self.running.retain_mut(|RunningRead { read, evaluation, .. }| {
-            let verdict = evaluation.supervise(read.ticket, &mut read.request, options, ctx);
+            let verdict = if read.request.deadline <= now {
+                Err(Error::Timeout { need: 1, acked: 0, executed: Executed::No })
+            } else {
+                evaluation.supervise(read.ticket, &mut read.request, options, ctx)
+            };
             verdict.map_err(|error| ctx.out.reply(read.ticket, Err(error))).is_ok()
         });
-        let now = ctx.now.mono;
         while let Some(read) = self.waiting.pop_front_if(|it| is_held_too_long(&it.request, now)) {
             ctx.out.reply(read.ticket, Err(HELD_TOO_LONG));
         }
@@ -128,7 +146,7 @@ impl SuspendedReads {
         if self.running.len() >= MAX_RUNNING || self.waiting.is_empty() {
             return;
         }
-        let Some(permit) = TaskPermit::acquire(&ctx.pace.runtime) else { return };
+        let Some(permit) = TaskPermit::for_read(&ctx.pace.runtime) else { return };
         let Some(read) = self.waiting.pop_front() else { return };
         let state = consensus.log().state();
         let runtime = &mut ctx.pace.runtime;
@@ -196,4 +214,9 @@ impl RunningRead {
             || self.evaluation.task().is_valid(ctx.store, state.time_ms())
             || mutated!(options, Mutation::SkipReadValidation)
     }
+}
+
+/// Whether a read has bounded staleness, and so needs no leader.
+fn is_stale(read: &PendingRead) -> bool {
+    matches!(read.request.consistency, Some(Consistency::Stale { .. }))
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
-    Consistency, Error, Executed, NodeId, Op, PartitionId, Queue, Reply, Request, RequestId, Slot,
-    Wait, WaiterId,
+    Action, Consistency, Error, Executed, NodeId, Op, PartitionId, Queue, Reply, Request,
+    RequestId, Slot, Step, Txn, Wait, WaiterId,
 };
 
 use super::cluster::{Cluster, request};
@@ -55,6 +55,17 @@ fn call(cluster: &mut Cluster, line: &str) -> String {
     text(&cluster.insist("a", &request(command(line)), None))
 }
 
+const WAITER: WaiterId = WaiterId { node: NodeId::new(3).unwrap(), number: 1 };
+
+/// One round of a blocking command.
+fn round(cluster: &Cluster, line: &str) -> Request {
+    let Op::Txn(mut txn) = command(line) else { unreachable!() };
+    let Action::Command(blocking) = &mut txn.then[0].action else { unreachable!() };
+    let wait = Wait { waiter: WAITER, since_ms: 0, duration: Wait::ROUND, renews: true };
+    Arc::make_mut(blocking).wait = Some(wait);
+    Request { deadline: cluster.now + Wait::ROUND + Wait::GRACE, ..request(Op::Txn(txn)) }
+}
+
 fn term(cluster: &Cluster, partition: PartitionId) -> Option<u64> {
     cluster.hosts[&1].groups[&partition].leadership().map(|led| led.term)
 }
@@ -96,6 +107,7 @@ fn held_writes_are_refused_in_time_then_busy() {
     cluster.run(150);
     assert!(cluster.is_answered(late));
     assert_eq!(cluster.answer(late), refused(Queue::Busy));
+    cluster.run(20_000);
     assert!(text(&cluster.answer(endless)).contains("longer than 20000 ms (script_time_limit)"));
     assert_eq!(call(&mut cluster, "RPUSH a x"), "1");
 }
@@ -220,13 +232,7 @@ fn suspended_write_survives_resend_move_split_and_failover() {
 #[test]
 fn woken_command_is_suspended_in_its_next_round() {
     let mut cluster = timed(&[1, 2, 3], None);
-    let Op::Txn(mut txn) = command("BLMPOP 0 1 a LEFT COUNT 100") else { unreachable!() };
-    let kvorum_core::Action::Command(blocking) = &mut txn.then[0].action else { unreachable!() };
-    let waiter = WaiterId { node: NodeId::new(1).unwrap(), number: 1 };
-    let wait = Wait { waiter, since_ms: 0, duration: Wait::ROUND, renews: true };
-    Arc::make_mut(blocking).wait = Some(wait);
-    let deadline = cluster.now + Wait::ROUND + Wait::GRACE;
-    let round = Request { deadline, ..request(Op::Txn(txn)) };
+    let round = round(&cluster, "BLMPOP 0 1 a LEFT COUNT 100");
     let first = cluster.submit(cluster.leader(PARTITION).unwrap(), PARTITION, round.clone(), None);
     cluster.run(100);
     let long = Bytes::from("x".repeat(20_000));
@@ -236,6 +242,60 @@ fn woken_command_is_suspended_in_its_next_round() {
     assert_eq!(cluster.answer(first), Err(Error::NotLeader { leader: None }));
     assert_eq!(text(&cluster.insist("a", &round, None)).matches('x').count(), 40 * 20_000);
     assert_eq!(call(&mut cluster, "LLEN a"), "0");
+}
+
+#[test]
+fn held_waiter_that_has_gone_pops_nothing() {
+    for (is_parked, is_node_lost) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut cluster = timed(&[1, 2, 3], None);
+        let round = round(&cluster, "BRPOP a 0");
+        if is_parked {
+            cluster.submit(1, PARTITION, round.clone(), None);
+            cluster.run(50);
+        }
+        let push = script("EVAL", &format!("{} return redis.call('rpush', 'a', 1)", spin(1000)));
+        let push = send(&mut cluster, push);
+        cluster.run(50);
+        if !is_parked {
+            cluster.submit(1, PARTITION, round, None);
+            cluster.run(50);
+        }
+        if is_node_lost {
+            cluster.crash(WAITER.node.get());
+        } else {
+            let unblock = Step::new("a".into(), Action::Unblock(WAITER));
+            send(&mut cluster, Op::Txn(Txn::always(unblock)));
+        }
+        assert_eq!(text(&cluster.answer(push)), "1");
+        assert_eq!(call(&mut cluster, "LLEN a"), "1", "{is_parked} {is_node_lost}");
+    }
+}
+
+#[test]
+fn slow_stale_read_needs_no_leader() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let consistency = Some(Consistency::Stale { max_ms: 60_000 });
+    let read =
+        Request { consistency, ..request(script("EVAL_RO", &format!("{} return 7", spin(500)))) };
+    for _ in 0..10 {
+        let ticket = cluster.submit(2, PARTITION, read.clone(), None);
+        assert_eq!(text(&cluster.answer(ticket)), "7");
+        cluster.isolated.insert(2);
+    }
+}
+
+#[test]
+fn concurrent_tasks_each_get_their_time_limit() {
+    let mut cluster = Cluster::new(&[1, 2, 3], None);
+    cluster.limits.script_time_limit = Duration::from_secs(1);
+    cluster.fill("old");
+    cluster.host(1).pace.runtime.stopwatch = Some(stopwatch);
+    let source = format!("{} return 7", spin(1000));
+    let tickets =
+        ["EVAL_RO", "EVAL_RO", "EVAL"].map(|verb| send(&mut cluster, script(verb, &source)));
+    cluster.run(1500);
+    assert!(!tickets.iter().any(|ticket| cluster.is_answered(*ticket)));
+    assert_eq!(tickets.map(|ticket| text(&cluster.answer(ticket))), ["7"; 3]);
 }
 
 #[test]
@@ -256,12 +316,15 @@ fn endless_scripts_starve_no_other_partition() {
     let keys = (0..200).map(|number| format!("key{number}"));
     let others: Vec<_> =
         keys.map(|key| (partition(&key), key)).filter(|it| it.0 != partition("a")).collect();
+    let own = partition("a");
     // More than a node runs at once.
     for (partition, key) in others {
         let endless = command(&format!("EVAL {} 1 {key}", ENDLESS.replace(' ', "\t")));
         cluster.submit(1, partition, request(endless), None);
     }
     cluster.run(200);
+    // It finds no permit, and must not hold its partition meanwhile.
+    cluster.submit(1, own, request(script("EVAL", ENDLESS)), None);
     for length in 1..=100 {
         let start = cluster.now;
         let spent = SPENT.get();
