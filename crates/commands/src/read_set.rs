@@ -47,3 +47,28 @@ impl ReadSet {
             })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::{KeyspaceId, Slot};
+
+    use super::*;
+    use crate::testing::Client;
+
+    #[test]
+    fn expiry_or_write_of_read_key_conflicts() {
+        let mut client = Client::default();
+        client.run("SET a 1 PX 1000");
+        let key = (KeyspaceId::DEFAULT, Slot::of(b"a"), "a".into());
+        let expire_ms = client.store.header(key.0, key.1, b"a").unwrap().header.expire_ms;
+        let lookup = Lookup::Value(key);
+        let found = lookup.ask(&mut client.store);
+        let mut reads = ReadSet::default();
+        reads.record(lookup, &found);
+        client.run("SET b 1");
+        assert!(reads.is_unchanged(&client.store, 0, expire_ms - 1));
+        assert!(!reads.is_unchanged(&client.store, 0, expire_ms));
+        client.run("SET a 1 KEEPTTL");
+        assert!(!reads.is_unchanged(&client.store, 0, 0));
+    }
+}

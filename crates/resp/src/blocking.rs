@@ -185,6 +185,7 @@ impl Blocking {
         let pause = match outcome {
             _ if polled => Duration::ZERO,
             Ok(Reply::Txn(mut answer)) => {
+                calls.principal.note_denials(&answer);
                 let Some(Output::Command(reply)) = answer.steps.pop().map(|done| done.output)
                 else {
                     return Err(ErrorReply::incomplete());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kvorum_commands::{Plan, Spec, parse_integer};
-use kvorum_core::{Action, Command, Op, Step};
+use kvorum_core::Command;
 use kvorum_node::NodeView;
 
 use crate::error::ErrorReply;
@@ -45,13 +45,6 @@ pub(crate) fn plan(
     };
     *name = if spec.name.ends_with("_ro") { "evalsha_ro" } else { "evalsha" }.into();
     Ok(Plan::command(Command { script: Some(source), ..spec.command(args, node.max_value())? }))
-}
-
-/// Whether an operation runs a script.
-pub(crate) fn has_script(op: &Op) -> bool {
-    let is_script =
-        |step: &Step| matches!(&step.action, Action::Command(one) if one.script.is_some());
-    matches!(op, Op::Txn(txn) if txn.then.iter().any(is_script))
 }
 
 fn no_script() -> ErrorReply {

@@ -8,12 +8,11 @@ use kvorum_core::{Now, Op, Outcome, Output, Reply};
 use kvorum_node::NodeView;
 
 use crate::client::Client;
-use crate::eval::has_script;
 use crate::table::Command;
 
 /// Answers an admitted operation, unless it needs the keyspace to be created.
 pub(crate) fn answer(op: &Op, now: Now, node: &dyn NodeView) -> Option<Outcome<Reply>> {
-    if !op.is_write() && !has_script(op) {
+    if !op.is_write() && !op.has_script() {
         return Some(read_empty(op, now.wall_ms));
     }
     let Op::Txn(txn) = op else { return None };

@@ -125,8 +125,8 @@ impl Proposals {
         let Some(permit) = TaskPermit::for_write(&ctx.pace.runtime) else {
             // Short writes pass it. No two queued writes are ordered by a client.
             if self.queued.iter().all(|other| other.is_slow) {
-                self.resumes_at =
-                    Some(ctx.pace.runtime.time_share.defer(&mut self.place, PERMIT_POLL));
+                // It takes no place in the line for time, where the next short write would wait too.
+                self.resumes_at = Some(ctx.now.mono + PERMIT_POLL);
                 return self.requeue_slow(write);
             }
             self.queued_bytes += write.bytes;

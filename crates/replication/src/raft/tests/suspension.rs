@@ -165,7 +165,7 @@ fn suspended_read_sees_no_write_beside_expired_key() {
     let ticket = send(&mut cluster, script("EVAL", expiring));
     assert_eq!(text(&cluster.answer(ticket)), "1");
     let source =
-        format!("{} return {{redis.call('llen', 'a'), redis.call('llen', 'b')}}", spin(320));
+        format!("{} return {{redis.call('llen', 'a'), redis.call('llen', 'b')}}", spin(600));
     let read = send(&mut cluster, script("EVAL_RO", &source));
     cluster.run(300);
     assert_eq!(call(&mut cluster, "RPUSH b x"), "1");
@@ -325,6 +325,7 @@ fn endless_scripts_starve_no_other_partition() {
     cluster.run(200);
     // It finds no permit, and must not hold its partition meanwhile.
     cluster.submit(1, own, request(script("EVAL", ENDLESS)), None);
+    cluster.run(200);
     for length in 1..=100 {
         let start = cluster.now;
         let spent = SPENT.get();
