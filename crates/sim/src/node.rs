@@ -75,7 +75,7 @@ pub struct Node {
     /// When the first input of the next turn arrived.
     oldest: Option<Mono>,
     /// Draws the evaluation time of each turn.
-    stopwatch: Stopwatch,
+    pub(crate) stopwatch: Stopwatch,
 }
 
 impl std::fmt::Debug for Node {

@@ -36,6 +36,12 @@ impl Stopwatch {
         Stopwatch { rng, step: Duration::ZERO, until: Mono(0) }
     }
 
+    /// Ends the slow spells.
+    pub(crate) const fn heal(&mut self) {
+        self.step = Duration::ZERO;
+        self.until = Mono(u64::MAX);
+    }
+
     /// Sets how slow the turn at this time is.
     pub(crate) fn begin_turn(&mut self, now: Mono) {
         if self.until <= now {

@@ -543,6 +543,16 @@ impl Consensus {
         self.remote_members().map(|(node, _, progress)| (node, progress.matched)).collect()
     }
 
+    /// The other members, each with the index after which it is being sent entries. That is ahead of
+    /// its match index until it has accepted an append from this leader, or after a snapshot.
+    pub(crate) fn append_positions(&self) -> Vec<(NodeId, u64)> {
+        let position = |progress: &Progress| match progress.state {
+            ProgressState::Probe => progress.matched.max(progress.next_idx.saturating_sub(1)),
+            ProgressState::Replicate | ProgressState::Snapshot => progress.matched,
+        };
+        self.remote_members().map(|(node, _, progress)| (node, position(progress))).collect()
+    }
+
     /// As [`Self::others`], without those that wait for a snapshot and so need no entries yet.
     pub(crate) fn log_followers(&self) -> Vec<(NodeId, u64)> {
         self.remote_members()

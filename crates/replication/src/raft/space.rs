@@ -80,7 +80,7 @@ impl SpaceReporter {
 #[derive(Debug, Default)]
 pub(crate) struct FollowerSpace {
     reports: BTreeMap<NodeId, (Shortage, Mono)>,
-    /// The match index of each lagging follower that drops appends, and since when it has it.
+    /// The append position of each lagging follower that drops appends, and since when it has it.
     blocked: BTreeMap<NodeId, (u64, Mono)>,
 }
 
@@ -120,7 +120,7 @@ impl FollowerSpace {
         if self.reports.is_empty() {
             return;
         }
-        for (node, matched) in consensus.others() {
+        for (node, matched) in consensus.append_positions() {
             let drops = self.reports.get(&node).is_some_and(|(it, _)| it.intent == Intent::Append);
             if drops && matched < consensus.last_and_committed().0 {
                 let unchanged = before.get(&node).filter(|(index, _)| *index == matched);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::Metadata;
+use kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT;
 use kvorum_core::{Mode, NodeId, Outcome, Reply, Request};
 use kvorum_replication::{Report, Ticket};
 use kvorum_shard::{Class, In, Out, Shard};
@@ -96,6 +97,11 @@ impl World {
         if paused {
             node.turn_due = false;
             return;
+        }
+        // Slowness that makes requests fail is a fault, and ends with the others.
+        let is_limited = self.settings.shard.raft.script_time_limit < DEFAULT_SCRIPT_TIME_LIMIT;
+        if is_limited && self.healed.is_some() {
+            node.stopwatch.heal();
         }
         node.turn(now);
         if node.shard().is_some_and(Shard::has_unfinished_turn) {

@@ -185,6 +185,18 @@ fn full_follower_avoids_partial_snapshot_and_catches_up() {
 }
 
 #[test]
+fn full_follower_gets_deletes_from_new_leader() {
+    let mut world = world(2);
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.insist(put("b", 1, Expiry::Never)).unwrap();
+    // The next leader has no match index for the follower, which accepts none of its appends.
+    world.crash(node(1));
+    world.restart(node(1));
+    world.insist(FLUSH).unwrap();
+    assert_eq!(keys_after(&mut world, 12), [0; 3]);
+}
+
+#[test]
 fn log_retention_is_bounded_by_bytes_and_space() {
     let retained = |world: &mut World| {
         world.run(SECOND * 2);
