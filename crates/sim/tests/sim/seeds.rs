@@ -63,11 +63,9 @@ fn detects_endless_turn_in_raft_replica() {
 #[test]
 fn a_turn_that_does_not_end_is_noticed() {
     let mutation = Some(Mutation::named("RequeueThrottledReads").unwrap());
-    // These seeds have a single node, which confirms a read index within the turn.
-    let noticed = [16, 50].into_iter().any(|seed| {
-        let violations = run(seed, 60, mutation).unwrap().violations;
-        violations.iter().any(|violation| violation.property.number() == "A6")
-    });
+    // This seed has a sole voter, which confirms a read index within the turn, and an early slow spell.
+    let violations = run(30, 10, mutation).unwrap().violations;
+    let noticed = violations.iter().any(|violation| violation.property.number() == "A6");
     assert!(noticed, "no command is slow, or nothing checks that turns end");
 }
 
