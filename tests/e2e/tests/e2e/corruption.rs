@@ -193,8 +193,10 @@ fn single_node_without_last_frame_waits_for_operator() {
     cluster.await_whole();
     let mut client = cluster.node(1).resp();
     for n in 0..KEYS {
-        let stored = until("a read", || client.say(&["GET", &key(n)]).value().map(<[u8]>::to_vec));
-        assert_eq!(stored, value(n).as_bytes());
+        let answer = until("a read", || {
+            Some(client.say(&["GET", &key(n)])).filter(|answer| !answer.is_not_executed())
+        });
+        assert_eq!(answer.value(), Some(value(n).as_bytes()), "{answer:?} for key {n}");
     }
 }
 

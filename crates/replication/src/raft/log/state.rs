@@ -49,6 +49,12 @@ impl State {
         self.lineage.sealed.is_some()
     }
 
+    /// Whether the stored entries are not this replica's, but those that the replica it replaces had
+    /// not applied. They may have been acknowledged, so they stay until a snapshot supersedes them.
+    pub(crate) const fn retains_entries(&self) -> bool {
+        self.incomplete && self.applied == 0 && self.replaced.1 > 0
+    }
+
     /// The Raft ids of the voters; in a joint configuration, some appear twice.
     pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
         self.conf.voters.iter().chain(&self.conf.voters_outgoing).copied()

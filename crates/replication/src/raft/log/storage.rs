@@ -166,13 +166,13 @@ impl Log {
             log.hard.vote = get_varint(&mut value)?;
             log.hard_writes = version.hlc.0;
         }
-        log.load_entries(store)?;
+        if !log.state.retains_entries() {
+            log.load_entries(store)?;
+        }
         if log.last() < log.state.applied || log.state.applied < log.state.compacted {
             return Err(Corrupted("entries that were applied are missing"));
         }
-        let in_order = log.entries.iter().map(|entry| entry.term);
-        let terms = std::iter::once(log.state.compacted_term).chain(in_order);
-        if !terms.chain([log.hard.term]).is_sorted() {
+        if !log.terms().chain([log.hard.term]).is_sorted() {
             return Err(Corrupted("terms go back in the log"));
         }
         log.hard.commit = log.state.applied;
@@ -187,6 +187,36 @@ impl Log {
         log.raise_term(log.state.compacted_term, &mut changes);
         changes.extend(log.state_record());
         changes
+    }
+
+    /// The same, but the entries that the stored replica has not applied stay in the store.
+    pub(crate) fn create_retaining(keys: LogKeys, state: State) -> Vec<Change> {
+        let applied = keys.remove(0, state.replaced.1 + 1);
+        let all = keys.remove_kind(b'e');
+        let narrow = |change| if change == all { applied.clone() } else { change };
+        Log::create(keys, state).into_iter().map(narrow).collect()
+    }
+
+    /// Makes the [retained](State::retains_entries) entries this replica's log, or drops them if some
+    /// are missing. The changes must be committed together.
+    pub(crate) fn adopt_retained(&mut self, store: &mut dyn Store) -> Vec<Change> {
+        let (compacted_term, applied) = self.state.replaced;
+        let state = State { applied, compacted: applied, compacted_term, ..self.state.clone() };
+        let mut log = Log { state, ..self.clone() };
+        if log.load_entries(store).is_err() || log.entries.is_empty() || !log.terms().is_sorted() {
+            return vec![self.keys.remove_kind(b'e')];
+        }
+        let mut changes = Vec::new();
+        log.raise_term(log.last_term().max(log.hard.term), &mut changes);
+        log.amend(|_| {}, &mut changes);
+        *self = log;
+        changes
+    }
+
+    /// The terms of the last compacted entry and of those after it.
+    fn terms(&self) -> impl Iterator<Item = u64> {
+        let entries = self.entries.iter().map(|entry| entry.term);
+        std::iter::once(self.state.compacted_term).chain(entries)
     }
 
     fn empty(keys: LogKeys) -> Log {
@@ -313,7 +343,11 @@ impl Log {
         let keeps_suffix = self.term(state.compacted) == Ok(state.compacted_term)
             && !mutated!(options, Mutation::DropEntriesAfterSnapshot);
         let end = if keeps_suffix { state.compacted } else { self.last() };
-        out.push(self.keys.remove(self.state.compacted + 1, end + 1));
+        if self.state.retains_entries() {
+            out.push(self.keys.remove_kind(b'e'));
+        } else {
+            out.push(self.keys.remove(self.state.compacted + 1, end + 1));
+        }
         while let Some(gone) = self.entries.pop_front_if(|entry| entry.index <= end) {
             self.bytes -= weight(&gone);
             self.damaged.remove(&gone.index);

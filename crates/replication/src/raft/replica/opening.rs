@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Change, Lsn, Mono, NodeId, Store, mutated};
 use raft::eraftpb::ConfState;
 
@@ -141,7 +142,7 @@ impl Opening {
             let id = self.new_id(options, ctx);
             let changes = match self.task {
                 Task::Force => recovery::force(log?, id, options, ctx),
-                _ => replace(log.ok(), id, options),
+                _ => replace(log.ok(), id, options, ctx.peers.feature_level()),
             };
             if self.commit(&changes, ctx).is_none() {
                 return Ok(None);
@@ -238,7 +239,7 @@ fn initial_state(options: &Options) -> State {
 }
 
 /// The atomic changes that turn the `old` replica into a joiner. Its data stays until a snapshot replaces it.
-fn replace(old: Option<Log>, id: ReplicaId, options: &Options) -> Vec<Change> {
+fn replace(old: Option<Log>, id: ReplicaId, options: &Options, feature_level: u16) -> Vec<Change> {
     let mut state = State { incomplete: true, generation: id.generation(), ..State::default() };
     let Some(mut old) = old else { return Log::create(LogKeys::of(options), state) };
     if recovery::is_survivor(options, id.node()) {
@@ -253,8 +254,20 @@ fn replace(old: Option<Log>, id: ReplicaId, options: &Options) -> Vec<Change> {
         );
         return changes;
     }
-    state.replaced = old.state().replaced.max((old.applied_term(), old.state().applied));
+    let applied = (old.applied_term(), old.state().applied);
+    state.replaced = old.state().replaced.max(applied);
     state.lineage.ancestors.clone_from(&old.state().lineage.ancestors);
     state.lineage.sealed = old.state().lineage.sealed;
-    Log::create(LogKeys::of(options), state)
+    // The lost records may have applied entries that are intact, and a forced recovery needs those.
+    // Older releases would take them for a log with a gap.
+    let can_retain = feature_level >= SEALING_LEVEL
+        && state.retains_entries()
+        && state.replaced == applied
+        && old.state().ordinal == 0
+        && !state.is_sealed();
+    if can_retain || old.state().retains_entries() {
+        Log::create_retaining(LogKeys::of(options), state)
+    } else {
+        Log::create(LogKeys::of(options), state)
+    }
 }

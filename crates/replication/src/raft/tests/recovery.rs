@@ -5,7 +5,7 @@ use kvorum_core::{
     Change, Cursor, Hlc, PartitionId, Record, Reply, SLOTS, ScanLimit, Slot, Store, Want,
 };
 
-use super::cluster::{Cluster, catches, request};
+use super::cluster::{Cluster, catches, put, request};
 use super::collections::{command, text};
 use super::world::{KEYSPACE, PARTITION, WALL_MS};
 use crate::Group;
@@ -82,6 +82,56 @@ fn rebuilding_replica_recovers_store_with_monotonic_versions() {
     assert!(
         matches!(cluster.write("k0", "new"), Ok(Reply::Written { version, .. }) if version.hlc > ahead)
     );
+}
+
+/// The node that the test keeps has acknowledged `k0 = new`, and lost the record that applied it.
+fn with_unapplied_write(members: &[u32]) -> (Cluster, u32) {
+    let mut cluster = Cluster::filled(members, None);
+    cluster.run(1000);
+    let leader = cluster.leader(PARTITION).unwrap();
+    let ticket = cluster.submit(leader, PARTITION, request(put("k0", "new")), None);
+    cluster.step();
+    let mut image = cluster.host(leader).store.clone();
+    image.sync();
+    cluster.answer(ticket).unwrap();
+    cluster.restore(leader, image);
+    (cluster, leader)
+}
+
+#[test]
+fn rebuilding_survivor_keeps_unapplied_entries() {
+    for members in [&[1][..], &[1, 2, 3]] {
+        for rebuilds in 0..2 {
+            let (mut cluster, survivor) = with_unapplied_write(members);
+            members.iter().filter(|id| **id != survivor).for_each(|id| cluster.crash(*id));
+            cluster.run(1000);
+            for _ in 0..rebuilds {
+                let image = cluster.host(survivor).store.clone();
+                cluster.restore(survivor, image);
+                cluster.run(1000);
+            }
+            cluster.force(PARTITION, &[survivor]);
+            cluster.finish_move(PARTITION);
+            assert!(cluster.reads("k0", "new"), "{members:?}, {rebuilds}");
+            cluster.crash(survivor);
+            cluster.start(survivor);
+            assert!(cluster.reads("k0", "new") && cluster.reads("k19", "old"));
+        }
+    }
+}
+
+#[test]
+fn snapshot_removes_entries_of_replaced_replica() {
+    let (mut cluster, rebuilt) = with_unapplied_write(&[1, 2, 3]);
+    cluster.fill("newer");
+    assert!(cluster.until(|cluster| cluster.voters() == [1, 2, 3]));
+    cluster.run(1000);
+    // A log with leftover entries would count as corrupt when it is read again.
+    cluster.crash(rebuilt);
+    cluster.start(rebuilt);
+    cluster.run(1000);
+    assert_eq!(cluster.voters(), [1, 2, 3]);
+    assert!(cluster.reads_all("newer"));
 }
 
 #[test]

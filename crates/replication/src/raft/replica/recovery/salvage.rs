@@ -48,9 +48,15 @@ impl Salvage {
         store: &mut dyn Store,
     ) -> Result<bool, Corrupted> {
         if !self.is_replayed {
-            let log = load(store)?;
+            let mut log = load(store)?;
             if !log.state().incomplete {
                 return Ok(true);
+            }
+            if log.state().retains_entries() {
+                let changes = log.adopt_retained(store);
+                if store.commit(&changes).is_err() {
+                    return Ok(false);
+                }
             }
             self.is_replayed = replay(log, store)?;
         }
