@@ -23,7 +23,7 @@ use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want, 
 
 use self::lease::Lease;
 pub(crate) use self::queue::PendingRead;
-use self::queue::{FollowerRequests, ReadQueue, is_safe};
+use self::queue::{FollowerRequests, ParkedRead, ReadQueue, is_safe};
 use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
@@ -33,7 +33,7 @@ use crate::raft::options::Options;
 use crate::raft::random::Random;
 use crate::raft::repair::Blocked;
 use crate::raft::suspended::SuspendedReads;
-use crate::{Context, Event, Input, Message};
+use crate::{Context, Event, Input, Message, Ticket};
 
 /// The read path of one replica, as leader or follower.
 pub(crate) struct Reads {
@@ -74,6 +74,17 @@ impl Reads {
     /// Whether no read is pending and the lease needs no renewal.
     pub(crate) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.withheld.is_empty() && !self.lease.is_wanted()
+    }
+
+    /// See [`ReadQueue::unpark`].
+    pub(crate) fn unpark(&mut self, ticket: Ticket) -> Option<ParkedRead> {
+        self.queue.unpark(ticket)
+    }
+
+    /// Takes back a parked read. It keeps its read index, since another can cost a round trip between
+    /// regions, and a read of a large collection is parked once for each level of its tree.
+    pub(crate) fn resume(&mut self, read: PendingRead, parked: ParkedRead) {
+        self.queue.resume(read, parked);
     }
 
     pub(crate) fn push(&mut self, read: PendingRead) {
@@ -338,6 +349,7 @@ pub(crate) fn serve_reads(
     options: &Options,
     ctx: &mut Context<'_>,
     (reads, place, suspended): (&mut Vec<PendingRead>, &mut Place, &mut SuspendedReads),
+    path: &mut Reads,
     mut defer: impl FnMut(PendingRead),
 ) -> Vec<Blocked> {
     let mut blocked = Vec::new();
@@ -402,16 +414,14 @@ pub(crate) fn serve_reads(
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
             Err(ReadError::Slow) => suspended.push(read, consensus, ctx.out),
-            // It starts again, with a new read index.
-            Err(ReadError::Cold) => {
-                let PendingRead { ticket, request, .. } = read;
-                match cold_read {
-                    Some(cold_read) => {
-                        ctx.out.park(cold_read, Input::Request { ticket, request, attempt: None });
-                    }
-                    None => ctx.out.reply(ticket, Err(Error::NotLeader { leader })),
+            Err(ReadError::Cold) => match cold_read {
+                Some(cold_read) => {
+                    path.queue.park(&read);
+                    let PendingRead { ticket, request, .. } = read;
+                    ctx.out.park(cold_read, Input::Request { ticket, request, attempt: None });
                 }
-            }
+                None => ctx.out.reply(read.ticket, Err(Error::NotLeader { leader })),
+            },
             Err(ReadError::Corrupted(CorruptValue { key, .. })) => {
                 // The read waits until a peer has supplied an intact copy of the value.
                 blocked.push(Blocked { ticket: read.ticket, request: read.request, id: None, key });

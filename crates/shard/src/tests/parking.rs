@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Action, Error, Executed, NodeId, Op, Reply, Step, Txn};
-use kvorum_replication::Ticket;
+use kvorum_core::{Action, Consistency, Error, Executed, NodeId, Op, Reply, Request, Step, Txn};
+use kvorum_replication::{Event, Ticket};
 
-use super::world::{TIMEOUT, World, get, id, key_in, put};
-use crate::In;
+use super::world::{TIMEOUT, World, get, id, key_in, put, request};
+use crate::{In, Out};
 
 const MOMENT: Duration = Duration::from_millis(50);
 
@@ -57,6 +57,22 @@ fn other_requests_overtake_a_parked_read() {
         (1..=3).for_each(|node| finish_reads(&mut world, id(node)));
         assert_eq!(value(&world, cold), "1");
     }
+}
+
+#[test]
+fn parked_read_keeps_its_read_index() {
+    let (mut world, key) = with_cold_key(World::strong(3, |_| {}));
+    let safe =
+        Request { consistency: Some(Consistency::Safe), ..request(get(&key), world.now + TIMEOUT) };
+    world.others.clear();
+    let read = world.submit(id(1), safe);
+    world.end_turn(id(1));
+    world.live(MOMENT);
+    assert_eq!(world.answer(read), None);
+    finish_reads(&mut world, id(1));
+    assert_eq!(value(&world, read), "1");
+    let rounds = world.others.iter().filter(|(_, out)| matches!(out, Out::Count(Event::ReadRound)));
+    assert_eq!(rounds.count(), 1);
 }
 
 #[test]

@@ -37,6 +37,13 @@ impl PendingRead {
     }
 }
 
+/// What is kept of a read that was parked after its read index had been applied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ParkedRead {
+    arrived_ms: u64,
+    deadline: Mono,
+}
+
 /// Whether a level wants a read not to be answered by lease.
 pub(crate) const fn is_safe(level: Consistency) -> bool {
     matches!(level, Consistency::Safe | Consistency::Quorum)
@@ -54,6 +61,8 @@ pub(crate) struct ReadQueue {
     requests: FollowerRequests,
     rounds: VecDeque<Round>,
     granted: Vec<Granted>,
+    /// The reads that the shard holds while their values are read from the disk.
+    parked: BTreeMap<Ticket, ParkedRead>,
     /// The number before that of the first round, and that of the last one.
     first: u64,
     begun: u64,
@@ -105,6 +114,7 @@ impl ReadQueue {
             requests: FollowerRequests::new(),
             rounds: VecDeque::new(),
             granted: Vec::new(),
+            parked: BTreeMap::new(),
             first,
             begun: first,
             known: None,
@@ -187,6 +197,24 @@ impl ReadQueue {
         self.granted.insert(0, Granted { index: 0, reads, lasts: false });
     }
 
+    /// Remembers that a ready read waits for the disk.
+    pub(crate) fn park(&mut self, read: &PendingRead) {
+        let parked = ParkedRead { arrived_ms: read.arrived_ms, deadline: read.request.deadline };
+        self.parked.insert(read.ticket, parked);
+    }
+
+    /// Forgets a parked read. `None` if it is none, or the leader has changed since.
+    pub(crate) fn unpark(&mut self, ticket: Ticket) -> Option<ParkedRead> {
+        self.parked.remove(&ticket)
+    }
+
+    /// Adds a read that was parked, and is therefore ready.
+    pub(crate) fn resume(&mut self, mut read: PendingRead, parked: ParkedRead) {
+        read.arrived_ms = parked.arrived_ms;
+        let lasts = read.max_staleness().is_some();
+        self.granted.push(Granted { index: 0, reads: vec![read], lasts });
+    }
+
     /// Whether nobody waits for anything.
     pub(crate) fn is_empty(&self) -> bool {
         let nothing = self.arrived.is_empty() && self.requests.is_empty();
@@ -200,6 +228,7 @@ impl ReadQueue {
 
     /// Takes the reads and requests that a change of leader invalidates.
     pub(crate) fn take_dependent(&mut self) -> (Vec<PendingRead>, FollowerRequests) {
+        self.parked.clear();
         let mut requests = std::mem::take(&mut self.requests);
         let mut reads = std::mem::take(&mut self.arrived);
         for round in self.rounds.drain(..) {
@@ -238,6 +267,7 @@ impl ReadQueue {
         for granted in &mut self.granted {
             taken.extend(granted.reads.extract_if(.., overdue));
         }
+        self.parked.retain(|_, parked| now < parked.deadline);
         self.granted.retain(|granted| !granted.reads.is_empty());
         self.rounds.retain(|round| !round.reads.is_empty() || !round.requests.is_empty());
         taken

@@ -262,6 +262,7 @@ impl Running {
         mut request: Request,
         request_id: Option<RequestId>,
     ) {
+        let parked = self.reads.unpark(ticket);
         let reads = !request.op.is_write();
         let is_split = options.children.is_some() || self.consensus.log().state().is_sealed();
         if is_split && !(reads && mutated!(options, Mutation::ReadAfterSplit)) {
@@ -296,7 +297,9 @@ impl Running {
             let arrived_ms = self.consensus.log().clock_ms(ctx);
             let needs_index = !matches!(request.op, Op::Feed(read) if !read.is_linearizable());
             let read = PendingRead { ticket, request, arrived_ms, may_park: ctx.may_park };
-            if needs_index {
+            if let Some(parked) = parked {
+                self.reads.resume(read, parked);
+            } else if needs_index {
                 self.reads.push(read);
             } else {
                 self.feed.hold(read, ctx.now.mono);
@@ -654,10 +657,10 @@ impl Running {
             self.fetcher.hold(read, options, ctx);
         }
         let reads = (&mut ready, &mut self.read_place, &mut self.suspended_reads);
+        let deletions = self.applier.deletions();
+        let defer = |read| self.proposals.push_deferred_read(read);
         let blocked =
-            serve_reads(&self.consensus, self.applier.deletions(), options, ctx, reads, |read| {
-                self.proposals.push_deferred_read(read);
-            });
+            serve_reads(&self.consensus, deletions, options, ctx, reads, &mut self.reads, defer);
         if !ready.is_empty() {
             let resume = ctx.pace.runtime.time_share.wait(&mut self.read_place, ctx.now.mono);
             self.retry = self.retry.into_iter().chain(resume).min();
