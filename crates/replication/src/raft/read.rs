@@ -413,7 +413,7 @@ pub(crate) fn serve_reads(
             Err(ReadError::LogTimeBehind) => {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
-            Err(ReadError::Slow) => suspended.push(read, consensus, ctx.out),
+            Err(ReadError::Slow) => suspended.push(read, consensus, ctx),
             Err(ReadError::Cold) => match cold_read {
                 Some(cold_read) => {
                     path.queue.park(&read);

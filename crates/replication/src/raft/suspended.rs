@@ -15,7 +15,7 @@ use kvorum_core::{Error, Executed, Mono, Queue, Request, limits, mutated};
 pub(crate) use self::reads::{SuspendedReads, Unanswered};
 use crate::raft::Mutation;
 use crate::raft::options::Options;
-use crate::{Context, Event, Ticket};
+use crate::{Context, Event, Outbox, Ticket};
 
 /// How often the node that waits for a request is told that it still runs.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,6 +24,8 @@ const LIMIT_WITHOUT_PROGRESS: Duration = Duration::from_secs(1);
 /// A request that waits behind a task is refused this long before its deadline, so that its node
 /// learns in time that it was not executed.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
+/// A hold of up to this length refuses nothing, not even a request with a short deadline.
+pub(crate) const BRIEF_HOLD: Duration = Duration::from_millis(100);
 /// How often a request asks for a permit while the node runs as many tasks as it may.
 pub(crate) const PERMIT_POLL: Duration = Duration::from_millis(1);
 
@@ -39,12 +41,11 @@ pub(crate) struct Suspended {
     next_report: Mono,
     /// The time that the task had spent at the last report.
     reported: Option<Duration>,
-    is_killed: bool,
 }
 
 impl Suspended {
     pub(crate) const fn new(task: Task, now: Mono) -> Suspended {
-        Suspended { task, started: now, next_report: now, reported: None, is_killed: false }
+        Suspended { task, started: now, next_report: now, reported: None }
     }
 
     pub(crate) const fn task(&mut self) -> &mut Task {
@@ -66,9 +67,6 @@ impl Suspended {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<(), Error> {
-        if self.is_killed {
-            return Err(Error::invalid("Script killed by user with SCRIPT KILL"));
-        }
         let now = ctx.now.mono;
         // Tasks share the thread. By the wall clock, several would all fail although each fits.
         let spent = self.task.spent();
@@ -103,11 +101,21 @@ impl Suspended {
         finished
     }
 
-    /// Marks it for abortion if its request is a script.
-    pub(crate) fn kill(&mut self, request: &Request) -> bool {
-        self.is_killed = runs_script(request);
-        self.is_killed
+    /// Has the next supervision report progress, for a request that has just taken the task over.
+    pub(crate) const fn report_at_once(&mut self, now: Mono) {
+        self.next_report = now;
+        self.reported = None;
     }
+}
+
+/// Fails a request if it is a script, and returns whether it was. The caller must then drop it at
+/// once: a change of leader or members would start it again.
+pub(crate) fn kill_script(ticket: Ticket, request: &Request, out: &mut Outbox) -> bool {
+    let is_script = runs_script(request);
+    if is_script {
+        out.reply(ticket, Err(Error::invalid("Script killed by user with SCRIPT KILL")));
+    }
+    is_script
 }
 
 /// Whether a request that waits behind a task must be refused now.

@@ -16,12 +16,11 @@ use crate::raft::evaluator::{EntryContext, Evaluator, TaskStage};
 use crate::raft::log::Position;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
-use crate::raft::suspended::{HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long};
+use crate::raft::suspended::{
+    BRIEF_HOLD, HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long, kill_script,
+};
 use crate::raft::waiters::QueuedWrite;
 use crate::{Context, Outbox, Ticket};
-
-/// A hold of up to this length refuses nothing, not even a request with a short deadline.
-const BRIEF_HOLD: Duration = Duration::from_millis(100);
 
 /// A write with its task and its open entry.
 #[derive(Debug)]
@@ -50,19 +49,36 @@ impl Proposals {
         &mut self,
         ticket: Ticket,
         id: RequestId,
-        out: &mut Outbox,
+        ctx: &mut Context<'_>,
     ) -> bool {
         let is_same = |own: RequestId| (own.session, own.seq) == (id.session, id.seq);
         let suspended = self.suspended.as_mut().filter(|it| it.write.id.is_some_and(is_same));
         let Some(suspended) = suspended else { return false };
         let replaced = std::mem::replace(&mut suspended.write.ticket, ticket);
-        out.reply(replaced, Err(Error::CoordinatorLost { executed: Executed::Unknown }));
+        suspended.evaluation.report_at_once(ctx.now.mono);
+        ctx.out.reply(replaced, Err(Error::CoordinatorLost { executed: Executed::Unknown }));
         true
     }
 
-    /// Whether a script is suspended, and will be aborted.
-    pub(crate) fn kill(&mut self) -> bool {
-        self.suspended.as_mut().is_some_and(|it| it.evaluation.kill(&it.write.request))
+    /// Aborts the scripts that are suspended or wait for a permit, and returns their number.
+    pub(crate) fn kill(&mut self, out: &mut Outbox) -> usize {
+        let mut killed = 0;
+        let mut kill = |write: &QueuedWrite| {
+            let is_killed = write.is_slow && kill_script(write.ticket, &write.request, out);
+            killed += usize::from(is_killed);
+            is_killed
+        };
+        if self.suspended.as_ref().is_some_and(|suspended| kill(&suspended.write)) {
+            self.drop_suspended();
+        }
+        self.queued.retain(|write| {
+            let is_killed = kill(write);
+            if is_killed {
+                self.queued_bytes -= write.bytes;
+            }
+            !is_killed
+        });
+        killed
     }
 
     /// Refuses the requests that can wait no longer behind a slow one, or all if that has run too long.

@@ -283,7 +283,7 @@ impl Running {
             return;
         }
         if matches!(request.op, Op::Kill { .. }) {
-            let killed = self.suspended_reads.kill() + usize::from(self.proposals.kill());
+            let killed = self.suspended_reads.kill(ctx.out) + self.proposals.kill(ctx.out);
             return ctx.out.reply(ticket, Ok(Reply::Count(killed as u64)));
         }
         if reads {
@@ -306,7 +306,7 @@ impl Running {
             }
             return;
         }
-        if request_id.is_some_and(|id| self.proposals.adopt_attempt(ticket, id, ctx.out)) {
+        if request_id.is_some_and(|id| self.proposals.adopt_attempt(ticket, id, ctx)) {
             return;
         }
         if let Err(error) = self.proposals.push(ticket, request, request_id, options, ctx) {

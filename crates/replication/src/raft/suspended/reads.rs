@@ -12,7 +12,9 @@ use kvorum_commands::{
 };
 use kvorum_core::{Consistency, Error, Executed, Mono, Op, Reply, mutated};
 
-use super::{HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long, runs_script};
+use super::{
+    BRIEF_HOLD, HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long, kill_script, runs_script,
+};
 use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
@@ -26,7 +28,8 @@ const MAX_RUNNING: usize = 2;
 /// The slow reads of one replica. Each has its read index, and that is applied.
 #[derive(Debug, Default)]
 pub(crate) struct SuspendedReads {
-    waiting: VecDeque<PendingRead>,
+    /// Those that have not begun, with the time since which they wait. The router counts their bytes.
+    waiting: VecDeque<(PendingRead, Mono)>,
     running: VecDeque<RunningRead>,
     place: Place,
 }
@@ -55,27 +58,30 @@ impl SuspendedReads {
     }
 
     /// Takes a read that has outlasted its slice.
-    pub(crate) fn push(&mut self, read: PendingRead, consensus: &Consensus, out: &mut Outbox) {
+    pub(crate) fn push(&mut self, read: PendingRead, consensus: &Consensus, ctx: &mut Context<'_>) {
         match consensus.leader() {
             // `SCRIPT KILL` asks only leaders.
             leader @ Some(_)
                 if !consensus.leads() && runs_script(&read.request) && !is_stale(&read) =>
             {
-                out.reply(read.ticket, Err(Error::NotLeader { leader }));
+                ctx.out.reply(read.ticket, Err(Error::NotLeader { leader }));
             }
-            _ => self.waiting.push_back(read),
+            _ => self.waiting.push_back((read, ctx.now.mono)),
         }
     }
 
-    /// Returns how many scripts will be aborted.
-    pub(crate) fn kill(&mut self) -> usize {
-        let kill = |one: &mut RunningRead| one.evaluation.kill(&one.read.request);
-        self.running.iter_mut().map(kill).filter(|killed| *killed).count()
+    /// Aborts the scripts, and returns their number.
+    pub(crate) fn kill(&mut self, out: &mut Outbox) -> usize {
+        let before = self.running.len() + self.waiting.len();
+        self.running.retain(|one| !kill_script(one.read.ticket, &one.read.request, out));
+        self.waiting.retain(|(read, _)| !kill_script(read.ticket, &read.request, out));
+        before - self.running.len() - self.waiting.len()
     }
 
     /// Fails all reads.
     pub(crate) fn fail_all(&mut self, error: &Error, out: &mut Outbox) {
-        for read in self.running.drain(..).map(|one| one.read).chain(self.waiting.drain(..)) {
+        let waiting = self.waiting.drain(..).map(|(read, _)| read);
+        for read in self.running.drain(..).map(|one| one.read).chain(waiting) {
             out.reply(read.ticket, Err(error.clone()));
         }
     }
@@ -89,7 +95,7 @@ impl SuspendedReads {
             is_stale(read)
         };
         self.running.retain(|one| lasts(&one.read));
-        self.waiting.retain(lasts);
+        self.waiting.retain(|(read, _)| lasts(read));
     }
 
     /// Reports progress, and fails the reads that have run or waited too long.
@@ -103,7 +109,11 @@ impl SuspendedReads {
             };
             verdict.map_err(|error| ctx.out.reply(read.ticket, Err(error))).is_ok()
         });
-        while let Some(read) = self.waiting.pop_front_if(|it| is_held_too_long(&it.request, now)) {
+        let is_overdue = |(read, since): &mut (PendingRead, Mono)| {
+            let earliest = read.request.deadline.min(*since + BRIEF_HOLD);
+            earliest <= now && is_held_too_long(&read.request, now)
+        };
+        while let Some((read, _)) = self.waiting.pop_front_if(is_overdue) {
             ctx.out.reply(read.ticket, Err(HELD_TOO_LONG));
         }
     }
@@ -147,7 +157,7 @@ impl SuspendedReads {
             return;
         }
         let Some(permit) = TaskPermit::for_read(&ctx.pace.runtime) else { return };
-        let Some(read) = self.waiting.pop_front() else { return };
+        let Some((read, _)) = self.waiting.pop_front() else { return };
         let state = consensus.log().state();
         let runtime = &mut ctx.pace.runtime;
         runtime.begin_request(options.seed ^ read.ticket.0);

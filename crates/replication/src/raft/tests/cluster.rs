@@ -48,7 +48,7 @@ pub(super) struct Host {
     layout: Layout,
     up: bool,
     data_lost: bool,
-    inputs: Vec<(PartitionId, Input)>,
+    pub(super) inputs: Vec<(PartitionId, Input)>,
     unsynced: Vec<(PartitionId, Effect)>,
 }
 

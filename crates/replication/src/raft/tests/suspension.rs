@@ -15,7 +15,7 @@ use super::cluster::{Cluster, request};
 use super::collections::{command, text};
 use super::world::{KEYSPACE, PARTITION};
 use crate::raft::Mutation;
-use crate::{Group as _, Ticket};
+use crate::{Group as _, Input, Ticket};
 
 const ENDLESS: &str = "while true do pcall(function() while true do end end) end";
 
@@ -125,6 +125,48 @@ fn kill_aborts_scripts_without_effects() {
         assert!(text(&cluster.answer(endless)).contains("SCRIPT KILL"));
         assert_eq!(call(&mut cluster, "RPUSH a x"), "1");
     }
+}
+
+#[test]
+fn killed_script_does_not_restart_elsewhere() {
+    for verb in ["EVAL", "EVAL_RO"] {
+        let mut cluster = timed(&[1, 2, 3], None);
+        let endless = send(&mut cluster, script(verb, ENDLESS));
+        cluster.run(500);
+        // A leader that hands over redirects its requests, here in the turn of the kill.
+        let leader = cluster.leader(PARTITION).unwrap();
+        let kill = send(&mut cluster, Op::Kill { partition: PARTITION });
+        let group = cluster.host(leader).groups.get_mut(&PARTITION).unwrap();
+        group.transfer_leadership(NodeId::new(leader % 3 + 1).unwrap());
+        assert_eq!(cluster.answer(kill), Ok(Reply::Count(1)));
+        assert!(text(&cluster.answer(endless)).contains("SCRIPT KILL"), "{verb}");
+    }
+}
+
+#[test]
+fn kill_finds_scripts_that_wait_to_run() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let scripts = [(); 4].map(|()| send(&mut cluster, script("EVAL_RO", ENDLESS)));
+    cluster.run(500);
+    let kill = send(&mut cluster, Op::Kill { partition: PARTITION });
+    assert_eq!(cluster.answer(kill), Ok(Reply::Count(4)));
+    for ticket in scripts {
+        assert!(text(&cluster.answer(ticket)).contains("SCRIPT KILL"));
+    }
+}
+
+#[test]
+fn slow_read_with_short_deadline_is_served() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let leader = cluster.leader(PARTITION).unwrap();
+    let slow = request(script("EVAL_RO", &format!("{} return 7", spin(20))));
+    let ticket = cluster.submit(leader, PARTITION, slow, None);
+    let deadline = cluster.now + Duration::from_millis(400);
+    let Some((_, Input::Request { request, .. })) = cluster.host(leader).inputs.last_mut() else {
+        unreachable!()
+    };
+    request.deadline = deadline;
+    assert_eq!(text(&cluster.answer(ticket)), "7");
 }
 
 #[test]
