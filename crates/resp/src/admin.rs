@@ -108,15 +108,20 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
         notifications::check_change(call, flags)?;
         shared.push((NotifyFlags::SETTING, flags.to_string()));
     }
-    // Leaders enforce the threshold, so it is cluster state. A transaction cannot wait for that.
-    if let Some((name, ms)) = changes.iter().rfind(|(name, _)| *name == BUSY_REPLY_THRESHOLD)
-        && call.client.transaction.is_none()
-    {
+    // Leaders enforce the threshold, so it is cluster state.
+    if let Some((name, ms)) = changes.iter().rfind(|(name, _)| *name == BUSY_REPLY_THRESHOLD) {
         let value = ms.max(&0).to_string();
         let cluster = call.calls.node().cluster();
         let present = cluster.and_then(|cluster| cluster.metadata.settings.get(*name).cloned());
-        // Like any first use of a feature, a change may raise the feature level.
-        if present.is_some() || value != DEFAULT_BUSY_REPLY_THRESHOLD.as_millis().to_string() {
+        let default = DEFAULT_BUSY_REPLY_THRESHOLD.as_millis().to_string();
+        if call.client.transaction.is_some() {
+            // A transaction cannot wait for the metadata group.
+            if value != present.unwrap_or(default) {
+                let refusal = format!("{name} cannot be changed inside a transaction");
+                return Err(ErrorReply::err(refusal));
+            }
+        } else if present.is_some() || value != default {
+            // Like any first use of a feature, a change may raise the feature level.
             shared.push((name, value));
         }
     }

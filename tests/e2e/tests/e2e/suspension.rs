@@ -52,6 +52,20 @@ fn busy_until_killed(layout: Layout) {
 }
 
 #[test]
+fn transaction_refuses_to_change_busy_threshold() {
+    let cluster = Plan::nodes(1).start();
+    let mut client = connect(cluster.node(1));
+    for (value, is_refused) in [("5000", false), ("3000", true)] {
+        assert!(client.say(&["MULTI"]).is_ok());
+        client.say(&["CONFIG", "SET", "lua-time-limit", value]);
+        let replies = format!("{:?}", client.say(&["EXEC"]));
+        assert_eq!(replies.contains("inside a transaction"), is_refused, "{replies}");
+    }
+    let threshold = client.say(&["CONFIG", "GET", "lua-time-limit"]);
+    assert!(format!("{threshold:?}").contains("5000"), "{threshold:?}");
+}
+
+#[test]
 fn script_is_aborted_at_time_limit() {
     let cluster = Plan::nodes(1).with("script_time_limit", "0.5").start();
     let mut client = connect(cluster.node(1));
