@@ -159,7 +159,7 @@ impl Group for Replica {
         let retired = state.is_sealed() && self.options.children.is_some();
         ReplicaProgress {
             done: if retired { self.options.assignment.version } else { state.lineage.done },
-            last: state.replaced.max((last.term, last.index)),
+            last: consensus.log().replaced_end().max((last.term, last.index)),
         }
     }
 

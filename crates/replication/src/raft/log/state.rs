@@ -49,8 +49,8 @@ impl State {
         self.lineage.sealed.is_some()
     }
 
-    /// Whether the stored entries are not this replica's, but those that the replica it replaces had
-    /// not applied. They may have been acknowledged, so they stay until a snapshot supersedes them.
+    /// Whether the stored entries are not this replica's, but [retained](super::retained) from the one
+    /// that it replaces.
     pub(crate) const fn retains_entries(&self) -> bool {
         self.incomplete && self.applied == 0 && self.replaced.1 > 0
     }

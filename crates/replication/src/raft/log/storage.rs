@@ -14,6 +14,7 @@ use super::entry::{Position, get_entry, put_entry_header};
 use super::keys::{LogKeys, PAGE};
 use super::lineage::Milestone;
 use super::payload::Payload;
+use super::retained::last_stored;
 use super::state::State;
 use crate::Context;
 use crate::raft::Mutation;
@@ -35,6 +36,8 @@ pub(crate) struct Log {
     bytes: usize,
     /// Entries that were unreadable at startup. They have only their index and term.
     damaged: BTreeSet<u64>,
+    /// The last of the [retained](super::retained) entries.
+    last_retained: Option<Position>,
 }
 
 impl Log {
@@ -127,6 +130,12 @@ impl Log {
         self.term(self.last()).unwrap_or(0)
     }
 
+    /// Term and index of the last entry that the replaced replica has left in the store, applied or not.
+    pub(crate) fn replaced_end(&self) -> (u64, u64) {
+        let retained = self.last_retained.map(|last| (last.term, last.index));
+        self.state.replaced.max(retained.unwrap_or_default())
+    }
+
     /// The term of the last applied entry.
     pub(crate) fn applied_term(&self) -> u64 {
         self.term(self.state.applied).unwrap_or(0)
@@ -166,13 +175,17 @@ impl Log {
             log.hard.vote = get_varint(&mut value)?;
             log.hard_writes = version.hlc.0;
         }
-        if !log.state.retains_entries() {
+        if log.state.retains_entries() {
+            log.last_retained = last_stored(keys, u64::MAX, store);
+        } else {
             log.load_entries(store)?;
         }
         if log.last() < log.state.applied || log.state.applied < log.state.compacted {
             return Err(Corrupted("entries that were applied are missing"));
         }
-        if !log.terms().chain([log.hard.term]).is_sorted() {
+        let in_order = log.entries.iter().map(|entry| entry.term);
+        let terms = std::iter::once(log.state.compacted_term).chain(in_order);
+        if !terms.chain([log.hard.term]).is_sorted() {
             return Err(Corrupted("terms go back in the log"));
         }
         log.hard.commit = log.state.applied;
@@ -189,36 +202,6 @@ impl Log {
         changes
     }
 
-    /// The same, but the entries that the stored replica has not applied stay in the store.
-    pub(crate) fn create_retaining(keys: LogKeys, state: State) -> Vec<Change> {
-        let applied = keys.remove(0, state.replaced.1 + 1);
-        let all = keys.remove_kind(b'e');
-        let narrow = |change| if change == all { applied.clone() } else { change };
-        Log::create(keys, state).into_iter().map(narrow).collect()
-    }
-
-    /// Makes the [retained](State::retains_entries) entries this replica's log, or drops them if some
-    /// are missing. The changes must be committed together.
-    pub(crate) fn adopt_retained(&mut self, store: &mut dyn Store) -> Vec<Change> {
-        let (compacted_term, applied) = self.state.replaced;
-        let state = State { applied, compacted: applied, compacted_term, ..self.state.clone() };
-        let mut log = Log { state, ..self.clone() };
-        if log.load_entries(store).is_err() || log.entries.is_empty() || !log.terms().is_sorted() {
-            return vec![self.keys.remove_kind(b'e')];
-        }
-        let mut changes = Vec::new();
-        log.raise_term(log.last_term().max(log.hard.term), &mut changes);
-        log.amend(|_| {}, &mut changes);
-        *self = log;
-        changes
-    }
-
-    /// The terms of the last compacted entry and of those after it.
-    fn terms(&self) -> impl Iterator<Item = u64> {
-        let entries = self.entries.iter().map(|entry| entry.term);
-        std::iter::once(self.state.compacted_term).chain(entries)
-    }
-
     fn empty(keys: LogKeys) -> Log {
         Log {
             keys,
@@ -230,6 +213,7 @@ impl Log {
             entries: VecDeque::new(),
             bytes: 0,
             damaged: BTreeSet::new(),
+            last_retained: None,
         }
     }
 
@@ -343,7 +327,7 @@ impl Log {
         let keeps_suffix = self.term(state.compacted) == Ok(state.compacted_term)
             && !mutated!(options, Mutation::DropEntriesAfterSnapshot);
         let end = if keeps_suffix { state.compacted } else { self.last() };
-        if self.state.retains_entries() {
+        if self.last_retained.take().is_some() {
             out.push(self.keys.remove_kind(b'e'));
         } else {
             out.push(self.keys.remove(self.state.compacted + 1, end + 1));
@@ -503,7 +487,7 @@ impl Storage for Log {
 }
 
 /// The index in an entry's key.
-fn index_of(key: &[u8]) -> u64 {
+pub(super) fn index_of(key: &[u8]) -> u64 {
     key.last_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 

@@ -12,7 +12,7 @@ use crate::raft::Mutation;
 use crate::raft::error::Corrupted;
 use crate::raft::id::ReplicaId;
 use crate::raft::legacy::recover_applied;
-use crate::raft::log::{Log, LogKeys, LogWriter, State};
+use crate::raft::log::{Log, LogKeys, LogWriter, State, create_retaining, last_stored};
 use crate::raft::options::{Options, Parent};
 use crate::raft::random::Random;
 use crate::raft::split::child_state;
@@ -47,8 +47,7 @@ struct Forcing {
 
 impl Forcing {
     fn begin(log: Option<&Log>, now: Mono) -> Forcing {
-        let last =
-            log.map_or((0, 0), |log| log.state().replaced.max((log.last_term(), log.last())));
+        let last = log.map_or((0, 0), |log| log.replaced_end().max((log.last_term(), log.last())));
         Forcing { clock_wait: now + CLOCK_WAIT, last }
     }
 }
@@ -142,7 +141,7 @@ impl Opening {
             let id = self.new_id(options, ctx);
             let changes = match self.task {
                 Task::Force => recovery::force(log?, id, options, ctx),
-                _ => replace(log.ok(), id, options, ctx.peers.feature_level()),
+                _ => replace(log.ok(), id, options, ctx),
             };
             if self.commit(&changes, ctx).is_none() {
                 return Ok(None);
@@ -239,35 +238,50 @@ fn initial_state(options: &Options) -> State {
 }
 
 /// The atomic changes that turn the `old` replica into a joiner. Its data stays until a snapshot replaces it.
-fn replace(old: Option<Log>, id: ReplicaId, options: &Options, feature_level: u16) -> Vec<Change> {
+fn replace(
+    log: Option<Log>,
+    id: ReplicaId,
+    options: &Options,
+    ctx: &mut Context<'_>,
+) -> Vec<Change> {
+    let keys = LogKeys::of(options);
     let mut state = State { incomplete: true, generation: id.generation(), ..State::default() };
-    let Some(mut old) = old else { return Log::create(LogKeys::of(options), state) };
-    if recovery::is_survivor(options, id.node()) {
+    let (old, applied_term) = match log {
         // No other replica may have its entries.
-        let mut changes = Vec::new();
-        old.amend(
-            |kept| {
-                (kept.incomplete, kept.generation, kept.conf) =
-                    (true, id.generation(), ConfState::default());
-            },
-            &mut changes,
-        );
-        return changes;
-    }
-    let applied = (old.applied_term(), old.state().applied);
-    state.replaced = old.state().replaced.max(applied);
-    state.lineage.ancestors.clone_from(&old.state().lineage.ancestors);
-    state.lineage.sealed = old.state().lineage.sealed;
-    // The lost records may have applied entries that are intact, and a forced recovery needs those.
-    // Older releases would take them for a log with a gap.
-    let can_retain = feature_level >= SEALING_LEVEL
+        Some(mut log) if recovery::is_survivor(options, id.node()) => {
+            let mut changes = Vec::new();
+            log.amend(
+                |kept| {
+                    (kept.incomplete, kept.generation, kept.conf) =
+                        (true, id.generation(), ConfState::default());
+                },
+                &mut changes,
+            );
+            return changes;
+        }
+        Some(log) => (log.state().clone(), log.applied_term()),
+        // The log has a gap, or a lost term and vote.
+        None => {
+            let Ok(Some(old)) = Log::load_state(keys, ctx.store) else {
+                return Log::create(keys, state);
+            };
+            let applied = last_stored(keys, old.applied, ctx.store);
+            let term = applied.map_or(old.compacted_term, |applied| applied.term);
+            (old, term)
+        }
+    };
+    let applied = (applied_term, old.applied);
+    state.replaced = old.replaced.max(applied);
+    state.lineage.ancestors.clone_from(&old.lineage.ancestors);
+    state.lineage.sealed = old.lineage.sealed;
+    // Older releases would take retained entries for a log with a gap.
+    let can_retain = ctx.peers.feature_level() >= SEALING_LEVEL
         && state.retains_entries()
         && state.replaced == applied
-        && old.state().ordinal == 0
         && !state.is_sealed();
-    if can_retain || old.state().retains_entries() {
-        Log::create_retaining(LogKeys::of(options), state)
+    if can_retain || old.retains_entries() {
+        create_retaining(keys, state)
     } else {
-        Log::create(LogKeys::of(options), state)
+        Log::create(keys, state)
     }
 }

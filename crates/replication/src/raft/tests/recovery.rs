@@ -10,6 +10,7 @@ use super::collections::{command, text};
 use super::world::{KEYSPACE, PARTITION, WALL_MS};
 use crate::Group;
 use crate::raft::Mutation;
+use crate::raft::log::{Log, LogKeys};
 
 /// Only node 3 is left. It does not know that its last entry is committed.
 fn survivor(mutation: Option<Mutation>) -> Cluster {
@@ -118,6 +119,30 @@ fn rebuilding_survivor_keeps_unapplied_entries() {
             assert!(cluster.reads("k0", "new") && cluster.reads("k19", "old"));
         }
     }
+}
+
+#[test]
+fn survivor_keeps_unapplied_entries_behind_log_gap() {
+    let (mut cluster, survivor) = with_unapplied_write(&[1]);
+    let keys = LogKeys::new(PARTITION, &Slot::ALL);
+    let store = &mut cluster.host(survivor).store;
+    let applied = Log::load_state(keys, store).unwrap().unwrap().applied;
+    store.commit(&[keys.remove(applied, applied + 1)]).unwrap();
+    store.sync();
+    cluster.run(1000);
+    cluster.force(PARTITION, &[survivor]);
+    cluster.finish_move(PARTITION);
+    assert!(cluster.reads("k0", "new") && cluster.reads("k19", "old"));
+}
+
+#[test]
+fn retained_entries_count_in_choice_of_survivor() {
+    let (mut cluster, holder) = with_unapplied_write(&[1, 2, 3]);
+    let keys = LogKeys::new(PARTITION, &Slot::ALL);
+    let applied = Log::load_state(keys, &mut cluster.host(holder).store).unwrap().unwrap().applied;
+    (1..=3).filter(|id| *id != holder).for_each(|id| cluster.crash(id));
+    cluster.run(1000);
+    assert_eq!(cluster.hosts[&holder].groups[&PARTITION].progress().last.1, applied + 1);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use kvorum_core::{
 };
 
 use crate::raft::error::Corrupted;
-use crate::raft::log::{Log, PAGE, Payload, Position};
+use crate::raft::log::{Log, LogKeys, PAGE, Payload, Position, first_retained};
 use crate::raft::options::Options;
 
 /// A step ends with the slot in which it has examined this many records.
@@ -48,17 +48,15 @@ impl Salvage {
         store: &mut dyn Store,
     ) -> Result<bool, Corrupted> {
         if !self.is_replayed {
-            let mut log = load(store)?;
+            let log = load(store)?;
             if !log.state().incomplete {
                 return Ok(true);
             }
-            if log.state().retains_entries() {
-                let changes = log.adopt_retained(store);
-                if store.commit(&changes).is_err() {
-                    return Ok(false);
-                }
-            }
-            self.is_replayed = replay(log, store)?;
+            self.is_replayed = if log.state().retains_entries() {
+                replay_retained(LogKeys::of(options), store)
+            } else {
+                replay(log, store)?
+            };
         }
         let mut examined = 0;
         while self.is_replayed && examined < STEP_RECORDS {
@@ -156,6 +154,25 @@ fn replay(mut log: Log, store: &mut dyn Store) -> Result<bool, Corrupted> {
         }
     }
     Ok(true)
+}
+
+/// Applies and removes the retained entries. Returns false if some are left for another step.
+fn replay_retained(keys: LogKeys, store: &mut dyn Store) -> bool {
+    for _ in 0..STEP_RECORDS {
+        let Some((index, entry)) = first_retained(keys, store) else { return true };
+        // Configuration entries are void, and the recovery accepts the loss of a damaged one.
+        let mut changes = match entry.as_ref().map(Payload::decode) {
+            Some(Ok(Payload::Effects { stamp, batch })) => {
+                effects_beneath_snapshot(stamp, &batch, store)
+            }
+            _ => Vec::new(),
+        };
+        changes.push(keys.remove(index, index + 1));
+        if store.commit(&changes).is_err() {
+            break;
+        }
+    }
+    false
 }
 
 /// The effects of an entry, without those on keys of which the snapshot has brought a later version.
