@@ -8,7 +8,9 @@ use crate::error::ErrorReply;
 impl From<&Error> for ErrorReply {
     fn from(error: &Error) -> ErrorReply {
         let code = match error {
-            Error::Invalid(_) | Error::KeyReused | Error::Compacted => "ERR",
+            Error::Invalid(_) | Error::ScriptAborted(_) | Error::KeyReused | Error::Compacted => {
+                "ERR"
+            }
             Error::NoKeyspace(_) => "NOKEYSPACE",
             Error::NotStrong(_) => "NOTSTRONG",
             Error::CrossSlot => "CROSSSLOT",
@@ -35,7 +37,11 @@ impl From<&Error> for ErrorReply {
             Error::WrongType(_) => return ErrorReply::wrong_type(),
         };
         let text = match error {
-            Error::Invalid(_) | Error::NoKeyspace(_) | Error::NotStrong(_) | Error::CrossSlot => {
+            Error::Invalid(_)
+            | Error::ScriptAborted(_)
+            | Error::NoKeyspace(_)
+            | Error::NotStrong(_)
+            | Error::CrossSlot => {
                 format!("{error}; nothing was executed")
             }
             _ => error.to_string(),

@@ -29,6 +29,10 @@ pub enum Error {
     /// The request itself is wrong; sending it again will not help.
     #[error("{0}")]
     Invalid(Cow<'static, str>),
+    /// A script was killed, or ran too long. In a batch it is the first operation, which must not be
+    /// sent again. To a client it is a case of [`Error::Invalid`]. From feature level 5 on.
+    #[error("{0}")]
+    ScriptAborted(Cow<'static, str>),
     /// There is no keyspace of that name.
     #[error("there is no keyspace {0:?}")]
     NoKeyspace(String),
@@ -179,6 +183,7 @@ impl Error {
     pub const fn executed(&self) -> Executed {
         match self {
             Error::Invalid(_)
+            | Error::ScriptAborted(_)
             | Error::NoKeyspace(_)
             | Error::NotStrong(_)
             | Error::CrossSlot
@@ -209,6 +214,7 @@ impl Error {
             && matches!(
                 self,
                 Error::Invalid(_)
+                    | Error::ScriptAborted(_)
                     | Error::CrossSlot
                     | Error::DiskFull { .. }
                     | Error::IndexFull { .. }
@@ -234,7 +240,7 @@ impl Error {
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {
-            Error::Invalid(_) => "INVALID",
+            Error::Invalid(_) | Error::ScriptAborted(_) => "INVALID",
             Error::NoKeyspace(_) => "NOKEYSPACE",
             Error::NotStrong(_) => "NOTSTRONG",
             Error::CrossSlot => "CROSSSLOT",

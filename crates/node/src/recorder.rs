@@ -229,6 +229,7 @@ const fn is_ours(error: &Error) -> bool {
     !matches!(
         error,
         Error::Invalid(_)
+            | Error::ScriptAborted(_)
             | Error::NoKeyspace(_)
             | Error::NotStrong(_)
             | Error::CrossSlot

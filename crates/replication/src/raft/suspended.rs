@@ -71,12 +71,16 @@ impl Suspended {
         // Tasks share the thread. By the wall clock, several would all fail although each fits.
         let spent = self.task.spent();
         let limit = options.limits.script_time_limit;
+        let is_upgraded = ctx.peers.feature_level() >= SUSPENSION_LEVEL;
         if spent > limit {
-            return Err(too_long(limit, "script_time_limit"));
+            let text = too_long(limit, "script_time_limit").into();
+            let is_script = is_upgraded && runs_script(request);
+            return Err(if is_script { Error::ScriptAborted(text) } else { Error::Invalid(text) });
         }
-        if ctx.peers.feature_level() < SUSPENSION_LEVEL {
+        if !is_upgraded {
             if spent > LIMIT_WITHOUT_PROGRESS {
-                return Err(too_long(LIMIT_WITHOUT_PROGRESS, "the limit until `cluster upgrade`"));
+                let text = too_long(LIMIT_WITHOUT_PROGRESS, "the limit until `cluster upgrade`");
+                return Err(Error::invalid(text));
             }
         } else if self.next_report <= now
             && self.reported != Some(spent)
@@ -113,7 +117,10 @@ impl Suspended {
 pub(crate) fn kill_script(ticket: Ticket, request: &Request, out: &mut Outbox) -> bool {
     let is_script = runs_script(request);
     if is_script {
-        out.reply(ticket, Err(Error::invalid("Script killed by user with SCRIPT KILL")));
+        out.reply(
+            ticket,
+            Err(Error::ScriptAborted("Script killed by user with SCRIPT KILL".into())),
+        );
     }
     is_script
 }
@@ -128,9 +135,7 @@ fn runs_script(request: &Request) -> bool {
     request.op.parts().first().is_some_and(kvorum_core::Op::has_script)
 }
 
-fn too_long(limit: Duration, setting: &str) -> Error {
+fn too_long(limit: Duration, setting: &str) -> String {
     let ms = limit.as_millis();
-    Error::invalid(format!(
-        "the request runs longer than {ms} ms ({setting}); split it into smaller ones"
-    ))
+    format!("the request runs longer than {ms} ms ({setting}); split it into smaller ones")
 }

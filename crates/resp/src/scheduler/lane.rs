@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use kvorum_core::limits::MAX_BATCH_OPS;
-use kvorum_core::{Consistency, Op, Outcome, Reply};
+use kvorum_core::{Consistency, Error, Op, Outcome, Reply};
 use kvorum_node::CallId;
 
 use super::context::{Context, Owner};
@@ -124,6 +124,12 @@ impl Lane {
                     context.finish(task.owner, task.values, Ok(reply));
                 }
                 (executed, if executed < sent { executed } else { doubled })
+            }
+            Err(error @ Error::ScriptAborted(_)) => {
+                if let Some(task) = self.tasks.pop_front() {
+                    context.finish(task.owner, Values::NONE, Err(error));
+                }
+                (1, doubled)
             }
             // Validation may have objected to any operation, so only a lone one is blamed.
             Err(error) if error.is_specific_to_op() && sent > 1 => (0, 1),

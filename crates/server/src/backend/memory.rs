@@ -296,6 +296,7 @@ fn layout(nodes: Vec<NodeId>) -> Layout {
 pub fn every_error() -> Vec<Error> {
     let mut errors = vec![
         Error::invalid("wrong"),
+        Error::ScriptAborted("killed".into()),
         Error::NoKeyspace("none".to_owned()),
         Error::NotStrong("INCR"),
         Error::Unavailable { need: 2, live: 1 },
@@ -323,6 +324,7 @@ pub fn every_error() -> Vec<Error> {
     }
     let listed = |error: &Error| match error {
         Error::Invalid(_)
+        | Error::ScriptAborted(_)
         | Error::NoKeyspace(_)
         | Error::NotStrong(_)
         | Error::Unavailable { .. }

@@ -16,7 +16,9 @@ pub const EXECUTED: &str = "kvorum-executed";
 #[must_use]
 pub const fn code(error: &Error) -> Code {
     match error {
-        Error::Invalid(_) | Error::CrossSlot | Error::KeyReused => Code::InvalidArgument,
+        Error::Invalid(_) | Error::ScriptAborted(_) | Error::CrossSlot | Error::KeyReused => {
+            Code::InvalidArgument
+        }
         Error::NoKeyspace(_) => Code::NotFound,
         Error::NotStrong(_) | Error::WrongType(_) => Code::FailedPrecondition,
         Error::Unauthenticated(_) => Code::Unauthenticated,

@@ -15,7 +15,7 @@ use super::keys::etag;
 #[must_use]
 pub const fn status(error: &Error) -> StatusCode {
     match error {
-        Error::Invalid(_) | Error::CrossSlot => StatusCode::BAD_REQUEST,
+        Error::Invalid(_) | Error::ScriptAborted(_) | Error::CrossSlot => StatusCode::BAD_REQUEST,
         Error::NoKeyspace(_) => StatusCode::NOT_FOUND,
         Error::NotStrong(_) | Error::WrongType(_) => StatusCode::CONFLICT,
         Error::Compacted => StatusCode::GONE,

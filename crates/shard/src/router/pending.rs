@@ -136,6 +136,7 @@ impl Pending {
             }
             Error::Timeout { .. } | Error::KeyReused | Error::CrossSlot => false,
             // It was killed or ran too long. Another attempt would extend its deadline again.
+            Error::ScriptAborted(_) => false,
             Error::Invalid(_) if self.has_progress => false,
             // This attempt did nothing, which says nothing of the one before.
             error => named && self.is_maybe_executed() && error.executed() == Executed::No,

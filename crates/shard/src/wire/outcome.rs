@@ -54,6 +54,10 @@ fn encode_error(error: &Error, out: &mut BytesMut) {
             out.put_u8(1);
             put_text(out, text);
         }
+        Error::ScriptAborted(text) => {
+            out.put_u8(21);
+            put_text(out, text);
+        }
         Error::NoKeyspace(name) => {
             out.put_u8(2);
             put_text(out, name);
@@ -142,6 +146,7 @@ fn decode_error(input: &mut Bytes) -> Result<Error, WireError> {
         18 => Error::Forbidden(get_text(input)?),
         19 => Error::WrongType(ValueType(input.try_get_u8()?)),
         20 => Error::Compacted,
+        21 => Error::ScriptAborted(get_text(input)?.into()),
         _ => return Err(WireError("unknown error")),
     })
 }

@@ -188,6 +188,7 @@ fn error() -> impl Strategy<Value = Error> {
         executed().prop_map(|executed| Error::CoordinatorLost { executed }),
         Just(Error::SessionLost),
         Just(Error::KeyReused),
+        Just(Error::ScriptAborted("killed".into())),
         Just(Error::Compacted),
         "\\PC{0,20}".prop_map(|text: String| Error::Unauthenticated(text.into())),
         "\\PC{0,20}".prop_map(Error::Forbidden),

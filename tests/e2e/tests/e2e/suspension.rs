@@ -52,6 +52,21 @@ fn busy_until_killed(layout: Layout) {
 }
 
 #[test]
+fn killed_script_in_pipeline_does_not_restart() {
+    let cluster = Plan::nodes(1).with("script_time_limit", "600").start();
+    let mut other = connect(cluster.node(1));
+    until("the key is stored", || other.say(&["SET", "key", "old"]).is_ok().then_some(()));
+    let mut runner = connect(cluster.node(1));
+    runner.push(&[b"EVAL", ENDLESS.as_bytes(), b"1", b"key"]);
+    runner.push(&[b"GETSET", b"key", b"new"]);
+    runner.flush().unwrap();
+    until("the script is killed", || other.say(&["SCRIPT", "KILL"]).is_ok().then_some(()));
+    let killed = runner.receive().unwrap();
+    assert!(has_error(&killed, "SCRIPT KILL"), "{killed:?}");
+    assert_eq!(runner.receive().unwrap().value(), Some(&b"old"[..]));
+}
+
+#[test]
 fn transaction_refuses_to_change_busy_threshold() {
     let cluster = Plan::nodes(1).start();
     let mut client = connect(cluster.node(1));
