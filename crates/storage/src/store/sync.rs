@@ -26,7 +26,8 @@ pub struct SyncJob {
     target: Target,
     buffer: Arc<Vec<u8>>,
     offset: u32,
-    skip_sync: bool,
+    /// With [`Mutation::SkipSync`], the file of the previous frame, which is synced in its place.
+    previous: Option<BlockFile>,
     /// What is durable once the frame is, and where to record that.
     durable: DurableLsn,
     durable_file: Arc<DurableLsnFile>,
@@ -82,11 +83,11 @@ impl SyncJob {
                 (initialized.file.clone(), Some(initialized))
             }
         };
-        if self.skip_sync {
-            file.sync().map_err(failed("sync"))?;
+        if let Some(previous) = &self.previous {
+            previous.sync().map_err(failed("sync"))?;
         }
         file.write_at(&self.buffer, u64::from(self.offset)).map_err(failed("write"))?;
-        if !self.skip_sync {
+        if self.previous.is_none() {
             file.sync().map_err(failed("sync"))?;
             self.durable_file.write(self.durable).map_err(failed("record the durable LSN of"))?;
         }
@@ -138,6 +139,9 @@ impl Store {
             return None;
         }
         let (number, opens) = self.tail.open.as_ref().map(|open| (open.at.segment, open.opens))?;
+        let previous = mutated!(self.options, Mutation::SkipSync)
+            .then(|| self.segments.get(&self.tail.segment)?.file.clone())
+            .flatten();
         let target = if opens {
             Target::SegmentInit(self.init(number)?)
         } else {
@@ -163,10 +167,9 @@ impl Store {
             count: summary.count,
             opens: open.opens,
         });
-        let skip_sync = mutated!(self.options, Mutation::SkipSync);
         let lock = Arc::clone(&self.lock);
         let durable_file = Arc::clone(&self.durable_file);
-        Some(SyncJob { target, buffer, offset, skip_sync, durable, durable_file, lock })
+        Some(SyncJob { target, buffer, offset, previous, durable, durable_file, lock })
     }
 
     /// When the log was idle for a while, and at a clean stop: closes an empty frame that proves
