@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 47] = [
+pub(crate) static SETTINGS: [Setting; 48] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -358,6 +358,16 @@ pub(crate) static SETTINGS: [Setting; 47] = [
         show: |config| parse::name_of(&config.wal_sync, &WAL_SYNCS),
     },
     Setting {
+        name: "sync_durable_lsn",
+        compat: &[],
+        help: "Adds a second fsync before each acknowledgement, for disks that may damage synced \
+               data when the power fails. A damaged last write is then told from a torn one.",
+        default: "false",
+        switch: true,
+        apply: |config, text| parse::flag(text).map(|on| config.sync_durable_lsn = on),
+        show: |config| config.sync_durable_lsn.to_string(),
+    },
+    Setting {
         name: "segment_size",
         compat: &[],
         help: "The size of a log segment, from 256KiB to 1GiB. Below 44MiB, read-modify-write \
@@ -419,8 +429,8 @@ pub(crate) static SETTINGS: [Setting; 47] = [
     Setting {
         name: "script_time_limit",
         compat: &[],
-        help: "Seconds after which a script, transaction or command is aborted. It then has written \
-               nothing.",
+        help: "Seconds of evaluation time after which a script, transaction or command is aborted. \
+               It then has written nothing.",
         default: "20",
         switch: false,
         apply: |config, text| {

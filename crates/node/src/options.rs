@@ -134,6 +134,8 @@ pub struct Options {
     pub showcase: bool,
     /// Where the log is synced.
     pub wal_sync: WalSync,
+    /// See [`kvorum_storage::Options::sync_durable_lsn`].
+    pub sync_durable_lsn: bool,
     /// The longest value, in bytes.
     pub max_value: usize,
     /// The size of the log's segments, in bytes.

@@ -412,6 +412,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
         engine,
         max_disk_bytes: options.max_disk_bytes,
         scrub_bytes_per_second: options.scrub_bytes_per_second,
+        sync_durable_lsn: options.sync_durable_lsn,
         master_keys,
         check_format: local::check_format,
         parallel: kvorum_storage::Parallel(on_all_cores),

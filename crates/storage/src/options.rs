@@ -50,6 +50,9 @@ pub struct Options {
     pub compaction_turn_bytes: u32,
     /// How fast old segments are read again to verify them, in bytes per second; zero for never.
     pub scrub_bytes_per_second: u64,
+    /// Each sync of the log is followed by one of the durable-LSN file, so that a power cut cannot
+    /// make a damaged last frame pass for a torn one.
+    pub sync_durable_lsn: bool,
     /// With these the store is encrypted: the first one wraps its keyring, each one opens it.
     pub master_keys: Vec<MasterKey>,
     /// Leaves out one rule, to prove that the tests would notice.
@@ -72,6 +75,7 @@ impl Default for Options {
             compaction_dead_percent: 40,
             compaction_turn_bytes: 64 << 10,
             scrub_bytes_per_second: 4 << 20,
+            sync_durable_lsn: false,
             master_keys: Vec::new(),
             mutation: None,
         }

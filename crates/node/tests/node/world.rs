@@ -120,6 +120,7 @@ impl World {
             default_mode: Some(Mode::Eventual),
             showcase: false,
             wal_sync: self.wal_sync,
+            sync_durable_lsn: false,
             max_value: 128 << 10,
             segment_bytes: 1 << 20,
             engine: EngineKind::Log,

@@ -2,8 +2,8 @@
 //!
 //! Within the log only a later frame can prove that, so a last frame that the disk has lost would
 //! pass for a torn one. This file is overwritten after every fsync of the log and before any
-//! acknowledgement. It is never synced itself: it survives a crash of the process in the page cache,
-//! and after a power cut it is a lower bound or missing.
+//! acknowledgement. It survives a crash of the process in the page cache. After a power cut it is a
+//! lower bound or missing, unless [`Options::sync_durable_lsn`](crate::Options) has it synced too.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -76,18 +76,23 @@ impl DurableLsn {
 /// Writes the file, and creates it as soon as there is space.
 pub(crate) struct DurableLsnFile {
     disk: Arc<dyn Disk>,
+    syncs: bool,
     file: OnceLock<Arc<dyn DiskFile>>,
 }
 
 impl DurableLsnFile {
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> DurableLsnFile {
-        DurableLsnFile { disk, file: OnceLock::new() }
+    pub(crate) fn new(disk: Arc<dyn Disk>, syncs: bool) -> DurableLsnFile {
+        DurableLsnFile { disk, syncs, file: OnceLock::new() }
     }
 
     /// # Errors
     /// Those of the operating system, except a full disk: a node must still be able to delete there.
     pub(crate) fn write(&self, durable: DurableLsn) -> io::Result<()> {
-        match self.file().and_then(|file| file.write_at(&durable.encode(), 0)) {
+        let written = self.file().and_then(|file| {
+            file.write_at(&durable.encode(), 0)?;
+            if self.syncs { file.sync() } else { Ok(()) }
+        });
+        match written {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
             written => written,
         }
@@ -103,6 +108,9 @@ impl DurableLsnFile {
             }
             opened => opened?,
         };
+        if self.syncs {
+            self.disk.sync_dir()?;
+        }
         Ok(self.file.get_or_init(|| file))
     }
 }
@@ -116,7 +124,7 @@ mod tests {
 
     fn written() -> SimDisk {
         let disk = SimDisk::new();
-        DurableLsnFile::new(Arc::new(disk.clone())).write(DURABLE).unwrap();
+        DurableLsnFile::new(Arc::new(disk.clone()), false).write(DURABLE).unwrap();
         disk
     }
 
@@ -145,7 +153,7 @@ mod tests {
     #[test]
     fn file_is_created_once_disk_has_space() {
         let disk = SimDisk::new();
-        let file = DurableLsnFile::new(Arc::new(disk.clone()));
+        let file = DurableLsnFile::new(Arc::new(disk.clone()), false);
         disk.set_capacity(Some(0));
         file.write(DURABLE).unwrap();
         assert_eq!(disk.contents(NAME), None);

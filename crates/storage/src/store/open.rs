@@ -64,8 +64,10 @@ impl Store {
             corruption: marker,
             highest: recovered.highest,
         };
+        let durable_file =
+            DurableLsnFile::new(Arc::clone(&start.disk), start.options.sync_durable_lsn);
         let mut store = Store {
-            durable_file: Arc::new(DurableLsnFile::new(Arc::clone(&start.disk))),
+            durable_file: Arc::new(durable_file),
             disk: start.disk,
             lock: Arc::new(lock),
             cache: ValueCache::new(start.options.value_cache_bytes),

@@ -196,7 +196,17 @@ fn tail_is_ambiguous_without_clean_close() {
 
 #[test]
 fn lost_last_frame_is_corruption_after_process_crash() {
-    for (options, upgrades) in all().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
+    assert_lost_last_frame_is_corruption(false);
+}
+
+#[test]
+fn synced_durable_lsn_survives_power_cut() {
+    assert_lost_last_frame_is_corruption(true);
+}
+
+fn assert_lost_last_frame_is_corruption(cuts_power: bool) {
+    let all = all().into_iter().map(|it| Options { sync_durable_lsn: cuts_power, ..it });
+    for (options, upgrades) in all.flat_map(|it| [(it.clone(), true), (it, false)]) {
         // Some of these frames open a segment, which is then blank.
         for count in 1..12 {
             let disk = SimDisk::new();
@@ -210,6 +220,9 @@ fn lost_last_frame_is_corruption_after_process_crash() {
             let name = segment::name(store.tail.segment);
             let durable = store.durable();
             drop(store);
+            if cuts_power {
+                disk.power_cycle(Survival::Nothing);
+            }
             let len = disk.contents(&name).unwrap().len();
             let before = before.contents(&name).unwrap_or_else(|| vec![0; len]);
             disk.overwrite(&name, BLOCK, &before[BLOCK..len - BLOCK]);
