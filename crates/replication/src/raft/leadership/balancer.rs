@@ -47,6 +47,8 @@ pub(crate) struct Balancer {
     reluctant: bool,
     /// Recent transfers for either reason, for the backoff.
     transfers: usize,
+    /// The last of them was for lack of space.
+    was_full: bool,
     members: BTreeMap<NodeId, Stability>,
     /// The replica that was offered leadership and has not been seen to take it.
     offered: Option<NodeId>,
@@ -189,13 +191,18 @@ impl Balancer {
         } else if self.election == Election::AwaitsMajority {
             self.leader_lost(consensus, options, ctx);
         }
+        // A shortage that has ended must not delay the transfer when the next one begins.
+        if self.was_full && !ctx.store.is_under_pressure() {
+            self.was_full = false;
+            self.transfers = 0;
+        }
         let full = self.disk_full;
         let least = if full { LeaderPreference::Reluctant } else { LeaderPreference::Willing };
         match ctx.leader_preference.max(least) {
             LeaderPreference::Willing => self.spread(consensus, ticks, options, ctx),
             LeaderPreference::Reluctant => {
                 if consensus.leads() && ticks.is_multiple_of(self.backoff_ticks()) {
-                    self.disk_full = false;
+                    self.was_full = std::mem::take(&mut self.disk_full);
                     self.transfers += 1;
                     self.step_aside(consensus, options, ctx, LeaderPreference::Reluctant);
                 }

@@ -6,6 +6,7 @@ use kvorum_core::{
     Cursor, Error, Executed, Expiry, Intent, KeyspaceId, NodeId, Op, ScanLimit, Slot, Store, Want,
 };
 
+use super::cluster::Cluster;
 use super::collections::{command, run};
 use super::world::{PARTITION, World};
 
@@ -194,6 +195,20 @@ fn full_follower_gets_deletes_from_new_leader() {
     world.restart(node(1));
     world.insist(FLUSH).unwrap();
     assert_eq!(keys_after(&mut world, 12), [0; 3]);
+}
+
+#[test]
+fn earlier_shortages_do_not_delay_transfer() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    for episode in 0..9 {
+        let leader = cluster.leader(PARTITION).unwrap();
+        cluster.host(leader).store.rejects = Some(Intent::Value);
+        assert!(matches!(cluster.write("k", "v"), Err(Error::DiskFull { .. })));
+        cluster.run(1200);
+        assert!(cluster.write("k", "v").is_ok(), "episode {episode}");
+        cluster.host(leader).store.rejects = None;
+        cluster.run(500);
+    }
 }
 
 #[test]
