@@ -6,7 +6,7 @@ use kvorum_core::{
     Cursor, Error, Executed, Expiry, Intent, KeyspaceId, NodeId, Op, ScanLimit, Slot, Store, Want,
 };
 
-use super::cluster::Cluster;
+use super::cluster::{self, Cluster, request};
 use super::collections::{command, run};
 use super::world::{PARTITION, World};
 
@@ -203,9 +203,12 @@ fn earlier_shortages_do_not_delay_transfer() {
     for episode in 0..9 {
         let leader = cluster.leader(PARTITION).unwrap();
         cluster.host(leader).store.rejects = Some(Intent::Value);
-        assert!(matches!(cluster.write("k", "v"), Err(Error::DiskFull { .. })));
+        let key = format!("new{episode}");
+        let ticket = cluster.submit(leader, PARTITION, request(cluster::put(&key, "v")), None);
+        let refused = cluster.answer(ticket);
+        assert_eq!(refused, Err(Error::DiskFull { executed: Executed::No }), "episode {episode}");
         cluster.run(1200);
-        assert!(cluster.write("k", "v").is_ok(), "episode {episode}");
+        assert!(cluster.write(&key, "v").is_ok(), "episode {episode}");
         cluster.host(leader).store.rejects = None;
         cluster.run(500);
     }
