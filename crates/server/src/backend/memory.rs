@@ -323,9 +323,7 @@ pub fn every_error() -> Vec<Error> {
         ]);
     }
     let listed = |error: &Error| match error {
-        Error::Invalid(_)
-        | Error::ScriptAborted(_)
-        | Error::NoKeyspace(_)
+        Error::NoKeyspace(_)
         | Error::NotStrong(_)
         | Error::Unavailable { .. }
         | Error::NotServing(_)
@@ -338,7 +336,8 @@ pub fn every_error() -> Vec<Error> {
         | Error::Compacted
         | Error::Unauthenticated(_)
         | Error::Forbidden(_) => 1,
-        // These share a code.
+        // These pairs share a code.
+        Error::Invalid(_) | Error::ScriptAborted(_) => 2,
         Error::Timeout { .. } | Error::Unconfirmed(_) => 3,
         Error::Overloaded { .. }
         | Error::DiskFull { .. }
