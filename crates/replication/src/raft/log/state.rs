@@ -36,6 +36,7 @@ pub(crate) struct State {
     /// Configuration entries up to this index precede a forced recovery and are void.
     pub(crate) forced_index: u64,
     /// Term and applied index of the replica that this one replaces, whose data is still stored.
+    /// `(1, 0)` if that one has left entries, and none is known to be applied.
     pub(crate) replaced: (u64, u64),
 }
 
@@ -52,7 +53,7 @@ impl State {
     /// Whether the stored entries are not this replica's, but [retained](super::retained) from the one
     /// that it replaces.
     pub(crate) const fn retains_entries(&self) -> bool {
-        self.incomplete && self.applied == 0 && self.replaced.1 > 0
+        self.incomplete && self.applied == 0 && (self.replaced.0 > 0 || self.replaced.1 > 0)
     }
 
     /// The Raft ids of the voters; in a joint configuration, some appear twice.

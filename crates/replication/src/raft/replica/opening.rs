@@ -260,25 +260,31 @@ fn replace(
             return changes;
         }
         Some(log) => (log.state().clone(), log.applied_term()),
-        // The log has a gap, or a lost term and vote.
+        // The log has a gap, or has lost its term and vote or its state.
         None => {
-            let Ok(Some(old)) = Log::load_state(keys, ctx.store) else {
-                return Log::create(keys, state);
+            let old = match Log::load_state(keys, ctx.store) {
+                Ok(Some(old)) => old,
+                // It may be sealed, and its entries would then undo the deletions of its children.
+                Err(_) if options.children.is_some() => return Log::create(keys, state),
+                Ok(None) | Err(_) => State::default(),
             };
             let applied = last_stored(keys, old.applied, ctx.store);
             let term = applied.map_or(old.compacted_term, |applied| applied.term);
             (old, term)
         }
     };
-    let applied = (applied_term, old.applied);
+    // Older releases would take retained entries for a log with a gap.
+    let is_allowed = ctx.peers.feature_level() >= SEALING_LEVEL;
+    let mut applied = (applied_term, old.applied);
+    if is_allowed && old.applied == 0 && last_stored(keys, u64::MAX, ctx.store).is_some() {
+        // An entry need not be applied to be acknowledged.
+        applied = (1, 0);
+    }
     state.replaced = old.replaced.max(applied);
     state.lineage.ancestors.clone_from(&old.lineage.ancestors);
     state.lineage.sealed = old.lineage.sealed;
-    // Older releases would take retained entries for a log with a gap.
-    let can_retain = ctx.peers.feature_level() >= SEALING_LEVEL
-        && state.retains_entries()
-        && state.replaced == applied
-        && !state.is_sealed();
+    let can_retain =
+        is_allowed && state.retains_entries() && state.replaced == applied && !state.is_sealed();
     if can_retain || old.retains_entries() {
         create_retaining(keys, state)
     } else {

@@ -4,6 +4,7 @@
 //! the configuration entries in it are void. Its history ends there, so that no reader of the feed
 //! continues from entries that were lost.
 
+mod replay;
 mod salvage;
 
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, NodeId, Store, Want, mutated};
@@ -23,6 +24,8 @@ use crate::raft::options::Options;
 const TERM_GAP: u64 = 1000;
 /// The same for the indexes of a survivor that has lost its log.
 const INDEX_GAP: u64 = 1 << 32;
+/// A step of the salvage ends with the page or slot in which it has examined this many records.
+const STEP_RECORDS: usize = 4096;
 
 /// Whether the layout names this node as the survivor of a recovery that has not ended.
 pub(super) fn is_survivor(options: &Options, me: NodeId) -> bool {

@@ -2,15 +2,17 @@
 
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    Change, Cursor, Hlc, PartitionId, Record, Reply, SLOTS, ScanLimit, Slot, Store, Want,
+    BatchOp, BatchOpKind, Change, Cursor, Hlc, KeyspaceId, Op, PartitionId, Record, Reply, SLOTS,
+    ScanLimit, Slot, Store, Version, Want, WriteBatch, Writer,
 };
+use raft::eraftpb::Entry;
 
 use super::cluster::{Cluster, catches, put, request};
 use super::collections::{command, text};
 use super::world::{KEYSPACE, PARTITION, WALL_MS};
 use crate::Group;
 use crate::raft::Mutation;
-use crate::raft::log::{Log, LogKeys};
+use crate::raft::log::{Log, LogKeys, Payload, State};
 
 /// Only node 3 is left. It does not know that its last entry is committed.
 fn survivor(mutation: Option<Mutation>) -> Cluster {
@@ -136,6 +138,93 @@ fn survivor_keeps_unapplied_entries_behind_log_gap() {
 }
 
 #[test]
+fn survivor_keeps_entries_without_state_record() {
+    for is_unreadable in [false, true] {
+        let (mut cluster, survivor) = with_unapplied_write(&[1]);
+        let keys = LogKeys::new(PARTITION, &Slot::ALL);
+        let store = &mut cluster.host(survivor).store;
+        if is_unreadable {
+            store.corrupt_raft(|key| key.starts_with(&keys.key(b's', None)));
+        } else {
+            store.commit(&[keys.remove_kind(b's')]).unwrap();
+            store.sync();
+        }
+        cluster.run(1000);
+        cluster.force(PARTITION, &[survivor]);
+        cluster.finish_move(PARTITION);
+        assert!(cluster.reads("k0", "new") && cluster.reads("k19", "old"), "{is_unreadable}");
+    }
+}
+
+#[test]
+fn survivor_that_applied_nothing_keeps_entries() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.crash(3);
+    let keys = LogKeys::new(PARTITION, &Slot::ALL);
+    let mut image = MemoryStore::default();
+    let mut log = Log::load(keys, State::default(), &mut image).unwrap();
+    let version = Version { hlc: Hlc::from_wall_ms(WALL_MS), writer: Writer(0) };
+    let header = keys.record("k0".into(), version, "new".into()).header();
+    let kind = BatchOpKind::Put { key: b"k0", header, value: b"new" };
+    let batch = [BatchOp { keyspace: KEYSPACE, slot: Slot::of(b"k0"), kind }].into_iter().collect();
+    let data = [&Payload::without_effects(version.hlc)[..], WriteBatch::bytes(&batch)].concat();
+    let mut changes = Vec::new();
+    log.raise_term(1, &mut changes);
+    log.append(&[Entry { term: 1, index: 1, data: data.into(), ..Entry::default() }], &mut changes);
+    image.commit(&changes).unwrap();
+    image.sync();
+
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.restore(3, image);
+    cluster.run(1000);
+    assert_eq!(cluster.hosts[&3].groups[&PARTITION].progress().last, (1, 1));
+    cluster.force(PARTITION, &[3]);
+    cluster.finish_move(PARTITION);
+    assert!(cluster.reads("k0", "new"));
+}
+
+#[test]
+fn replayed_flush_keeps_keys_newer_than_log() {
+    // Keys of one slot, so that older and newer ones alternate in it.
+    let key = |n: usize| format!("{{tag}}{n:04}");
+    for retains in [false, true] {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        let pairs: Vec<_> = (0..2500).map(|n| format!("{} old", key(n))).collect();
+        for pairs in pairs.chunks(100) {
+            run(&mut cluster, &format!("MSET {}", pairs.join(" ")));
+        }
+        cluster.run(1000);
+        // Node 3 does not learn that this entry is committed.
+        cluster.insist("", &request(Op::Flush { partition: PARTITION }), None).unwrap();
+        cluster.crash(3);
+        let newer = [key(0), key(7), key(8), key(1500), "k5".to_owned()];
+        for key in &newer {
+            cluster.write(key, "new").unwrap();
+        }
+        cluster.run(1000);
+
+        // A snapshot has copied these keys.
+        let mut image = cluster.host(3).store.clone();
+        for record in records(&mut cluster.host(1).store, KEYSPACE) {
+            image.commit(&[Change::Put(record)]).unwrap();
+        }
+        image.sync();
+        cluster.crash(1);
+        cluster.crash(2);
+        cluster.restore(3, image);
+        if retains {
+            cluster.run(1000);
+        }
+        cluster.force(PARTITION, &[3]);
+        cluster.finish_move(PARTITION);
+
+        assert!(newer.iter().all(|key| cluster.reads(key, "new")), "{retains}");
+        assert_eq!(records(&mut cluster.host(3).store, KEYSPACE).len(), newer.len(), "{retains}");
+    }
+}
+
+#[test]
 fn retained_entries_count_in_choice_of_survivor() {
     let (mut cluster, holder) = with_unapplied_write(&[1, 2, 3]);
     let keys = LogKeys::new(PARTITION, &Slot::ALL);
@@ -247,10 +336,14 @@ fn words(numbers: std::ops::Range<usize>) -> String {
 }
 
 fn pages(store: &mut MemoryStore) -> Vec<Record> {
+    records(store, KEYSPACE.pages())
+}
+
+fn records(store: &mut MemoryStore, keyspace: KeyspaceId) -> Vec<Record> {
     let last = Slot::new(SLOTS - 1).unwrap();
     let limit = ScanLimit { items: usize::MAX, bytes: usize::MAX };
     let from = Cursor::start_of(Slot::default());
-    let page = store.page(KEYSPACE.pages(), &from, last, b"", limit, Want::Value);
+    let page = store.page(keyspace, &from, last, b"", limit, Want::Value);
     page.items.into_iter().map(|(record, _)| record).collect()
 }
 

@@ -1,9 +1,10 @@
 //! Makes the data of an incomplete survivor consistent before it leads.
 //!
 //! An interrupted snapshot leaves records from two points in time, and so does a lost entry. A string
-//! is one record, but a collection's metadata may then not fit its pages. The salvage first applies
-//! the rest of the log, which would otherwise undo its work. Then it deletes the torn collections
-//! and the pages that nothing reaches. The replica stays incomplete meanwhile, so a crash repeats it.
+//! is one record, but a collection's metadata may then not fit its pages. The salvage first
+//! [replays](super::replay) the rest of the log, which would otherwise undo its work. Then it deletes
+//! the torn collections and the pages that nothing reaches. The replica stays incomplete meanwhile, so a
+//! crash repeats it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,21 +12,18 @@ use bytes::Bytes;
 use kvorum_commands::{
     Defect, FullKey, page_prefix, pages_of_collection, pages_of_garbage, verify_collection,
 };
-use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, Hlc, KeyspaceId, Record, ScanLimit, Slot, Store, Want,
-    WriteBatch,
-};
+use kvorum_core::{Change, Cursor, KeyspaceId, Record, ScanLimit, Slot, Store, Want};
 
+use super::STEP_RECORDS;
+use super::replay::Replay;
 use crate::raft::error::Corrupted;
-use crate::raft::log::{Log, LogKeys, PAGE, Payload, Position, first_retained};
+use crate::raft::log::{Log, LogKeys, PAGE};
 use crate::raft::options::Options;
-
-/// A step ends with the slot in which it has examined this many records.
-const STEP_RECORDS: usize = 4096;
 
 /// The progress of a salvage.
 #[derive(Debug)]
 pub(in crate::raft::replica) struct Salvage {
+    replay: Option<Replay>,
     is_replayed: bool,
     /// The keyspaces that are left, each with its next slot.
     cursors: Vec<(KeyspaceId, Slot)>,
@@ -37,7 +35,7 @@ impl Salvage {
         let owners =
             options.keyspaces.iter().filter(|one| one.holds_pages()).map(|one| one.owner());
         let cursors = owners.map(|keyspace| (keyspace, *options.slots.start())).collect();
-        Salvage { is_replayed: false, cursors, removals: VecDeque::new() }
+        Salvage { replay: None, is_replayed: false, cursors, removals: VecDeque::new() }
     }
 
     /// Takes a step, and returns whether the salvage has ended.
@@ -48,15 +46,17 @@ impl Salvage {
         store: &mut dyn Store,
     ) -> Result<bool, Corrupted> {
         if !self.is_replayed {
-            let log = load(store)?;
-            if !log.state().incomplete {
-                return Ok(true);
-            }
-            self.is_replayed = if log.state().retains_entries() {
-                replay_retained(LogKeys::of(options), store)
-            } else {
-                replay(log, store)?
+            let replay = match &mut self.replay {
+                Some(replay) => replay,
+                none => {
+                    let log = load(store)?;
+                    if !log.state().incomplete {
+                        return Ok(true);
+                    }
+                    none.insert(Replay::new(log, LogKeys::of(options)))
+                }
             };
+            self.is_replayed = replay.advance(store)?;
         }
         let mut examined = 0;
         while self.is_replayed && examined < STEP_RECORDS {
@@ -126,71 +126,6 @@ impl Salvage {
         });
         keys + pages
     }
-}
-
-/// Applies the unapplied entries. Returns false if the store must sync before it takes more.
-fn replay(mut log: Log, store: &mut dyn Store) -> Result<bool, Corrupted> {
-    let unapplied: Vec<Position> =
-        log.unapplied().map(|entry| Position { term: entry.term, index: entry.index }).collect();
-    for position in unapplied {
-        let entry =
-            log.intact_entry(position).cloned().or_else(|| log.salvage(position.index, store));
-        let mut changes = Vec::new();
-        let stamp = match entry.as_ref().map(Payload::decode).transpose()? {
-            Some(Payload::Effects { stamp, batch }) => {
-                changes = effects_beneath_snapshot(stamp, &batch, store);
-                stamp
-            }
-            // These precede all collections, and only a running replica can execute them.
-            Some(Payload::Legacy(_)) => break,
-            // Configuration entries are void, and the recovery accepts the loss of a damaged one.
-            Some(Payload::Membership | Payload::NoOp) | None => Hlc::default(),
-        };
-        log.begin_entry(stamp);
-        log.entry_applied(position.index);
-        changes.extend(log.state_record());
-        if store.commit(&changes).is_err() {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Applies and removes the retained entries. Returns false if some are left for another step.
-fn replay_retained(keys: LogKeys, store: &mut dyn Store) -> bool {
-    for _ in 0..STEP_RECORDS {
-        let Some((index, entry)) = first_retained(keys, store) else { return true };
-        // Configuration entries are void, and the recovery accepts the loss of a damaged one.
-        let mut changes = match entry.as_ref().map(Payload::decode) {
-            Some(Ok(Payload::Effects { stamp, batch })) => {
-                effects_beneath_snapshot(stamp, &batch, store)
-            }
-            _ => Vec::new(),
-        };
-        changes.push(keys.remove(index, index + 1));
-        if store.commit(&changes).is_err() {
-            break;
-        }
-    }
-    false
-}
-
-/// The effects of an entry, without those on keys of which the snapshot has brought a later version.
-/// They would tear a collection that it has copied completely.
-fn effects_beneath_snapshot(stamp: Hlc, batch: &WriteBatch, store: &dyn Store) -> Vec<Change> {
-    let is_outdated = |op: &BatchOp<'_>| {
-        let (key, version) = match op.kind {
-            BatchOpKind::Put { key, header, .. } => (key, header.version),
-            BatchOpKind::Delete { key, version, .. } => (key, version),
-            BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => return false,
-        };
-        let stored = store.header(op.keyspace, op.slot, key);
-        op.keyspace != KeyspaceId::RAFT
-            && stored.is_some_and(|stored| stored.header.version.hlc > stamp.max(version.hlc))
-    };
-    let apply = Change::Apply { slot: Slot::default(), key: Bytes::new(), batch: batch.clone() };
-    let changes = batch.ops().zip(apply.flatten());
-    changes.filter(|(op, _)| !is_outdated(op)).map(|(_, change)| change).collect()
 }
 
 fn first_used(store: &mut dyn Store, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
