@@ -85,15 +85,21 @@ impl DurableLsnFile {
         DurableLsnFile { disk, syncs, file: OnceLock::new() }
     }
 
+    /// Creates the file now if every acknowledgement will depend on it.
+    pub(crate) fn reserve(&self) -> io::Result<()> {
+        if self.syncs { self.file().map(drop) } else { Ok(()) }
+    }
+
     /// # Errors
-    /// Those of the operating system, except a full disk: a node must still be able to delete there.
+    /// Those of the operating system. If the file is not synced it is only a hint, and a full disk is no
+    /// error: a node must still be able to delete there.
     pub(crate) fn write(&self, durable: DurableLsn) -> io::Result<()> {
         let written = self.file().and_then(|file| {
             file.write_at(&durable.encode(), 0)?;
             if self.syncs { file.sync() } else { Ok(()) }
         });
         match written {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && !self.syncs => Ok(()),
             written => written,
         }
     }

@@ -66,6 +66,8 @@ impl Store {
         };
         let durable_file =
             DurableLsnFile::new(Arc::clone(&start.disk), start.options.sync_durable_lsn);
+        let doing = "create the file durable-lsn, which sync_durable_lsn needs";
+        durable_file.reserve().map_err(OpenError::io(doing))?;
         let mut store = Store {
             durable_file: Arc::new(durable_file),
             disk: start.disk,

@@ -204,6 +204,30 @@ fn synced_durable_lsn_survives_power_cut() {
     assert_lost_last_frame_is_corruption(true);
 }
 
+#[test]
+fn write_is_not_durable_without_synced_durable_lsn() {
+    let options = Options { sync_durable_lsn: true, ..small() };
+    // The calls of a sync: write and fsync of the log, then those of the durable-LSN file.
+    for call in 0..4 {
+        let disk = SimDisk::new();
+        let mut store = upgraded(&disk, &options);
+        write(&mut store, &[numbered(0, 10)]);
+        let durable = store.durable();
+        store.put(numbered(1, 10)).unwrap();
+        disk.fail_at(disk.calls() + 1 + call, std::io::ErrorKind::StorageFull);
+        let done = store.seal().unwrap().run();
+        assert!(store.complete(done).is_err(), "call {call}");
+        assert_eq!(store.durable(), durable);
+    }
+}
+
+#[test]
+fn synced_durable_lsn_is_reserved_at_start() {
+    let disk = SimDisk::new();
+    let _store = open(&disk, &Options { sync_durable_lsn: true, ..small() }, 1);
+    assert!(disk.contents(crate::log::durable_lsn::NAME).is_some());
+}
+
 fn assert_lost_last_frame_is_corruption(cuts_power: bool) {
     let all = all().into_iter().map(|it| Options { sync_durable_lsn: cuts_power, ..it });
     for (options, upgrades) in all.flat_map(|it| [(it.clone(), true), (it, false)]) {
