@@ -29,7 +29,7 @@ tidy *ARGS:
 sim SEEDS="200" *ARGS:
     cargo run --release --package kvorum-sim -- --seeds {{SEEDS}} --seconds 60 {{ARGS}}
 
-# Leave out one rule after the other: the checkers of the simulation have to notice each (ten minutes).
+# Leave out one rule after the other: the checkers of the simulation have to notice each.
 mutations:
     cargo run --release --package kvorum-sim -- --mutations --seeds 1000
 

@@ -41,31 +41,27 @@ impl Mutation {
         use Property::{
             AnswersAreNotTooOld as S5, CompactedIsJustified as W3, DeletesStayDeleted as E5,
             DurableIsRecovered as D1, FeedIsExact as W1, HintsAreBounded as E9, HorizonsHold as E8,
-            IncrementsCountOnce as S3, LaterWritesWin as E7, NoAcknowledgedWriteLost as E1,
-            NotExecutedNeverShows as S2, PagesHaveOwners as S8, ReadersCatchUp as W2,
-            ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
-            ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
-            RespRepliesMatch as S9, StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
-            TurnsEnd as A6,
+            IncrementsCountOnce as S3, NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2,
+            PagesHaveOwners as S8, ReadersCatchUp as W2, ReadsNeverGoBack as E4,
+            ReadsReturnWhatWasWritten as E6, ReadsSeeAcknowledgedWrites as E3,
+            RecoversAfterHealing as E10, ReplicasConverge as E2, RespRepliesMatch as S9,
+            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4, TurnsEnd as A6,
         };
         use kvorum_replication::leaderless::Mutation as Group;
         use kvorum_replication::raft::Mutation as Raft;
         use kvorum_storage::Mutation as Log;
-        let storage: [(Log, &[Property]); 10] = [
-            (Log::SkipSync, &[D1, E1, E3, E10, S1, S3, S4, W2]),
+        let storage: [(Log, &[Property]); 8] = [
+            (Log::SkipSync, &[D1, E3, E10, S4, W2]),
             (Log::SkipDirectorySync, &[D1, E3]),
             (Log::ConstantEpoch, &[D1]),
-            (Log::TrustUnproved, &[D1]),
             (Log::RepeatStart, &[D1]),
-            (Log::FreeBeforeCopies, &[D1]),
-            (Log::FreeAboveCheckpoint, &[D1, E10]),
+            (Log::FreeAboveCheckpoint, &[D1]),
             (Log::DropCheckpointFirst, &[D1]),
             (Log::CopyDead, &[D1]),
             (Log::TrustValues, &[E6]),
         ];
-        let groups: [(Group, &[Property]); 9] = [
+        let groups: [(Group, &[Property]); 8] = [
             (Group::RevealBeforeDurable, &[E1, E3]),
-            (Group::CountSupersededInFirstAttempt, &[E7]),
             (Group::NonBlockingRepair, &[E4]),
             (Group::StampWithWallClock, &[E6]),
             (Group::UnboundedHints, &[E9]),
@@ -75,9 +71,9 @@ impl Mutation {
             (Group::CountRemoteReplicas, &[E3]),
         ];
         let raft: [(Raft, &[Property]); 11] = [
-            (Raft::PromiseBeforeDurable, &[S1, S3]),
+            (Raft::PromiseBeforeDurable, &[S1]),
             (Raft::ReadWithoutRound, &[S1]),
-            (Raft::RefuseProposed, &[S2, S3]),
+            (Raft::RefuseProposed, &[S2]),
             (Raft::FollowerReadWithoutIndex, &[S1]),
             (Raft::StaleWithoutBound, &[S5]),
             (Raft::ApplyTwice, &[S1, S3]),

@@ -12,6 +12,7 @@ mod layouts;
 mod local_quorums;
 mod majority;
 mod network;
+mod power_cuts;
 mod regions;
 mod scaling;
 mod seals;
@@ -24,13 +25,15 @@ use clap::ValueEnum;
 use kvorum_replication::leaderless::Mutation as Eventual;
 use kvorum_replication::raft::Mutation as Raft;
 use kvorum_shard::Mutation as Shard;
+use kvorum_storage::Mutation as Log;
 
 use crate::mutations::Mutation;
 use crate::property::Property::{
     self, AvailableDuringFault as A1, BackupIsExact as W4, ClusterSettles as C1,
-    CompactedIsJustified as W3, DiscardedIsFenced as C3, ExpiryFollowsTrueTime as T1,
-    FeedIsExact as W1, IncrementsCountOnce as S3, IntactCopyIsServed as A3,
-    LeadershipIsStable as A2, MetadataIsConsistent as C2, PipelinesAreOrdered as S6,
+    CompactedIsJustified as W3, DiscardedIsFenced as C3, DurableIsRecovered as D1,
+    ExpiryFollowsTrueTime as T1, FeedIsExact as W1, IncrementsCountOnce as S3,
+    IntactCopyIsServed as A3, LaterWritesWin as E7, LeadershipIsStable as A2,
+    MetadataIsConsistent as C2, NoAcknowledgedWriteLost as E1, PipelinesAreOrdered as S6,
     ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
     RequestsStayLocal as A5, RetriesGetTheirReply as S7, SpaceIsReclaimed as A4,
     StrongIsLinearizable as S1,
@@ -89,6 +92,20 @@ pub enum Scenario {
     FailedTransfer,
     /// A key is read as expired, and all nodes restart with their clocks set back.
     ExpiryBeforeCrash,
+    /// A leader is cut off after it has sent an entry, and its successor commits that entry.
+    OrphanedProposal,
+    /// Two coordinators write a key one after the other, within a millisecond.
+    SameMillisecond,
+    /// The power fails as a strong write is acknowledged.
+    PowerCutAtStrongAck,
+    /// The power fails as an eventual write is acknowledged.
+    PowerCutAtEventualAck,
+    /// The power fails after a restart has recovered a frame that was never synced.
+    PowerCutAfterKill,
+    /// The power fails as a compacted segment is freed.
+    PowerCutAtFree,
+    /// The same with segments that empty by themselves, before a checkpoint covers them.
+    PowerCutAtEarlyFree,
     /// Data is served while the metadata group has no quorum.
     NoMetadataQuorum,
     /// Moves and splits without faults fail no request.
@@ -192,6 +209,18 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::AbandonedWrite, Mutation::Shard(Shard::KeepEpoch), &[S6]),
     (Scenario::AbandonedWrite, Mutation::Shard(Shard::AcknowledgeIncomplete), &[S7]),
     (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
+    (Scenario::OrphanedProposal, Mutation::Raft(Raft::RefuseProposed), &[S3]),
+    (
+        Scenario::SameMillisecond,
+        Mutation::Leaderless(Eventual::CountSupersededInFirstAttempt),
+        &[E7],
+    ),
+    (Scenario::PowerCutAtStrongAck, Mutation::Raft(Raft::PromiseBeforeDurable), &[S1, S3]),
+    (Scenario::PowerCutAtStrongAck, Mutation::Storage(Log::SkipSync), &[S1, S3]),
+    (Scenario::PowerCutAtEventualAck, Mutation::Storage(Log::SkipSync), &[E1]),
+    (Scenario::PowerCutAfterKill, Mutation::Storage(Log::TrustUnproved), &[D1]),
+    (Scenario::PowerCutAtFree, Mutation::Storage(Log::FreeBeforeCopies), &[D1]),
+    (Scenario::PowerCutAtEarlyFree, Mutation::Storage(Log::FreeAboveCheckpoint), &[D1, E10]),
     (Scenario::OnlineChanges, Mutation::Shard(Shard::KeepMovedData), &[C1]),
     (Scenario::ConcurrentCommands, Mutation::Shard(Shard::BlindMetadataWrite), &[C2]),
     (Scenario::SealedDrop, Mutation::Shard(Shard::IgnoreSeals), &[C3]),
@@ -249,6 +278,11 @@ impl Scenario {
             Scenario::RetryAfterSnapshot => writes::compact_eagerly(settings),
             Scenario::DeposedLeader => settings.nodes = 5,
             Scenario::LateAttempt => settings.shard.raft.reply_cache_bytes = 2 << 10,
+            Scenario::PowerCutAtStrongAck
+            | Scenario::PowerCutAtEventualAck
+            | Scenario::PowerCutAfterKill
+            | Scenario::PowerCutAtEarlyFree => power_cuts::configure(settings, 2 << 20),
+            Scenario::PowerCutAtFree => power_cuts::configure(settings, 16 << 10),
             Scenario::NoMetadataQuorum => scaling::configure(settings, 5, 16),
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
@@ -312,6 +346,17 @@ impl Scenario {
             Scenario::RetryAfterSnapshot => writes::retry_after_snapshot,
             Scenario::FailedTransfer => writes::failed_transfer,
             Scenario::ExpiryBeforeCrash => writes::expiry_before_crash,
+            Scenario::OrphanedProposal => writes::orphaned_proposal,
+            Scenario::SameMillisecond => clocks::same_millisecond,
+            Scenario::PowerCutAtStrongAck => power_cuts::at_strong_ack,
+            Scenario::PowerCutAtEventualAck => power_cuts::at_eventual_ack,
+            Scenario::PowerCutAfterKill => power_cuts::after_kill,
+            Scenario::PowerCutAtFree => {
+                |world: &mut World| power_cuts::at_segment_free(world, true)
+            }
+            Scenario::PowerCutAtEarlyFree => {
+                |world: &mut World| power_cuts::at_segment_free(world, false)
+            }
             Scenario::ReadAfterSplit => writes::read_after_split,
             Scenario::SplitLeaderDies => majority::split_leader_dies,
             Scenario::RestartMidRebuild => majority::restart_mid_rebuild,

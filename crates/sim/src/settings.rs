@@ -204,7 +204,8 @@ impl Settings {
             4..8 => rng.between(0, 240),
             _ => rng.between(240, 10_000),
         };
-        let storage = Settings::storage(&mut rng);
+        let mut storage = Settings::storage(&mut rng);
+        storage.sync_durable_lsn = Rng::new(seed ^ 0x6c_736e).permille(200);
         let changes = Changes::draw(seed, replicas, faults);
         Settings {
             changes,

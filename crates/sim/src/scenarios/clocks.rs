@@ -1,5 +1,7 @@
 //! Scenarios that check expiry against true time while wall clocks are wrong.
 
+use anyhow::bail;
+use kvorum_core::limits::DEFAULT_DEADLINE;
 use kvorum_core::{Error, Expiry, KeyspaceId, Op, Reply};
 use kvorum_shard::In;
 
@@ -39,6 +41,32 @@ pub(super) fn minority_jump(world: &mut World) -> anyhow::Result<()> {
     world.heal_network();
     world.pass_ms(3_000)?;
     expiry_is_timely(world, 1, &BOTH)
+}
+
+/// A coordinator that has missed a write stamps the next one in the same millisecond, and so below
+/// it. The replicas that hold the first make it try again.
+pub(super) fn same_millisecond(world: &mut World) -> anyhow::Result<()> {
+    // The higher node id wins a tie.
+    let [lower, _, higher] = [0, 1, 2];
+    world.network.steady((10, 20));
+    world.hosts.iter_mut().for_each(|host| host.sync_micros = (10, 20));
+    for number in 0..40 {
+        let put = Probe::new(number, 20, 0).put();
+        world.isolate(lower);
+        let first = world.call(higher, EVENTUAL, put.clone())??;
+        let second = world.send(lower, EVENTUAL, put, DEFAULT_DEADLINE);
+        world.pass_ms(1)?;
+        world.heal_network();
+        let replies = [first, world.outcome(second)??];
+        let [Reply::Written { version: earlier, .. }, Reply::Written { version: later, .. }] =
+            replies
+        else {
+            bail!("a put has another reply");
+        };
+        require!(LaterWritesWin, later > earlier, "{later:?} follows {earlier:?}");
+        world.pass_ms(20)?;
+    }
+    Ok(())
 }
 
 /// Until the third node starts, no majority of clocks agrees and log time is behind.

@@ -52,6 +52,21 @@ pub(super) fn deposed_leader(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The leader steps down with an entry that may yet commit, so the outcome is unknown.
+pub(super) fn orphaned_proposal(world: &mut World) -> anyhow::Result<()> {
+    let (object, [leader, follower, third]) = Object::new(world, true)?;
+    object.call(world, leader, add())?;
+    world.cut_one_way(follower, leader);
+    world.cut_one_way(third, leader);
+    let orphaned = object.send(world, leader, add(), LONG);
+    world.pass_ms(50)?;
+    world.isolate(leader);
+    ensure!(world.outcome(orphaned)?.is_err(), "the leader was not cut off");
+    object.call(world, follower, add())?;
+    world.heal_network();
+    Ok(())
+}
+
 /// The old leader must not answer a read once its successor has acknowledged a write.
 pub(super) fn stale_lease(world: &mut World) -> anyhow::Result<()> {
     let (object, [leader, follower, _]) = Object::new(world, false)?;
@@ -289,11 +304,11 @@ pub(super) fn read_after_split(world: &mut World) -> anyhow::Result<()> {
 
 /// An object that only the script uses.
 #[derive(Clone, Copy)]
-struct Object(usize);
+pub(super) struct Object(usize);
 
 impl Object {
     /// A new object, and the hosts of its leader and followers.
-    fn new(world: &mut World, counts: bool) -> anyhow::Result<(Object, [usize; 3])> {
+    pub(super) fn new(world: &mut World, counts: bool) -> anyhow::Result<(Object, [usize; 3])> {
         let object = Object(world.strong.create(counts));
         Ok((object, world.roles(world.strong.partition(object.0))?))
     }
@@ -304,14 +319,25 @@ impl Object {
         world.wait("leadership has moved", |world| world.leader(partition) == Some(to))
     }
 
-    fn send(self, world: &mut World, host: usize, asked: Invocation, timeout: Duration) -> Ticket {
+    pub(super) fn send(
+        self,
+        world: &mut World,
+        host: usize,
+        asked: Invocation,
+        timeout: Duration,
+    ) -> Ticket {
         let level = (!asked.is_write()).then_some(Consistency::Lease);
         let operation = Operation { level, ..Operation::new(self.0, asked, world.now) };
         let request = world.strong.submit(None, operation, host);
         world.dispatch(host, request, timeout)
     }
 
-    fn call(self, world: &mut World, host: usize, asked: Invocation) -> anyhow::Result<Reply> {
+    pub(super) fn call(
+        self,
+        world: &mut World,
+        host: usize,
+        asked: Invocation,
+    ) -> anyhow::Result<Reply> {
         let ticket = self.send(world, host, asked, LONG);
         Ok(world.outcome(ticket)??)
     }
@@ -335,7 +361,7 @@ fn expect_reply(world: &mut World, ticket: Ticket) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn add() -> Invocation {
+pub(super) fn add() -> Invocation {
     Invocation::always(&[Add(0)])
 }
 

@@ -42,7 +42,10 @@ fn a_store_that_skips_its_syncs_is_noticed() {
 fn detects_counting_superseded_acks_in_first_attempt() {
     let mutation = Some(Mutation::named("CountSupersededInFirstAttempt").unwrap());
     // About one seed in sixteen shows it, the first of these among them.
-    let noticed = (348..400).any(|seed| !run(seed, 30, mutation).unwrap().violations.is_empty());
+    let noticed = (348..400).any(|seed| {
+        let violations = run(seed, 30, mutation).unwrap().violations;
+        violations.iter().any(|violation| violation.property.number() == "E7")
+    });
     assert!(noticed, "a checker that notices nothing is worthless");
 }
 
