@@ -105,7 +105,7 @@ impl System<'_> {
 /// If a program is missing, a server does not start, or an answer is not understood.
 pub fn run(root: &Path, options: &Options) -> Result<()> {
     let conditions = page::conditions(options)?;
-    let scratch = server::scratch_folder("bench")?;
+    let scratch = server::scratch_directory("bench")?;
     let measured = comparisons::measure(root, &scratch, options)
         .and_then(|compared| Ok((compared, scale::measure(root, &scratch, options)?)));
     fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;

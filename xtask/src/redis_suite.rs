@@ -63,7 +63,7 @@ pub fn run(root: &Path, only: &[&str]) -> Result<bool> {
     }
     let page = fs::read_to_string(root.join("docs/redis-compat.md"))?;
     let listed = Listed::read(&page)?;
-    let scratch = server::scratch_folder("redis-suite")?;
+    let scratch = server::scratch_directory("redis-suite")?;
     let result = run_all(root, &scratch, &listed, only);
     fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;
     result

@@ -27,17 +27,21 @@ pub(crate) struct Server {
     children: Vec<(Process, PortBlock)>,
 }
 
-/// A cluster of our own build, or of the binary that `KVORUM_BIN` names, with its data in `folder`.
-pub(crate) fn plan(root: &Path, folder: &Path) -> Result<Plan> {
-    fs::create_dir_all(folder)?;
-    Ok(Plan::nodes(NODES).below(folder).binary(&binary(root)?))
+/// A cluster of our own build, or of the binary that `KVORUM_BIN` names, with its data in `directory`.
+pub(crate) fn plan(root: &Path, directory: &Path) -> Result<Plan> {
+    fs::create_dir_all(directory)?;
+    Ok(Plan::nodes(NODES).below(directory).binary(&binary(root)?))
 }
 
 impl Server {
     /// Three nodes with these settings and the keyspaces of `kvorum dev`, every write synced on a
     /// majority.
-    pub(crate) fn cluster(root: &Path, folder: &Path, settings: &[(&str, &str)]) -> Result<Server> {
-        let mut cluster = plan(root, folder)?.with("showcase", "true").prepare();
+    pub(crate) fn cluster(
+        root: &Path,
+        directory: &Path,
+        settings: &[(&str, &str)],
+    ) -> Result<Server> {
+        let mut cluster = plan(root, directory)?.with("showcase", "true").prepare();
         for (name, value) in settings {
             cluster.set(name, value);
         }
@@ -47,43 +51,46 @@ impl Server {
     }
 
     /// One redis-server that syncs every write before it answers.
-    pub(crate) fn redis(folder: &Path) -> Result<Server> {
-        Server::redis_with(folder, &["--appendonly", "yes", "--appendfsync", "always"])
+    pub(crate) fn redis(directory: &Path) -> Result<Server> {
+        Server::redis_with(directory, &["--appendonly", "yes", "--appendfsync", "always"])
     }
 
     /// The same of Valkey.
-    pub(crate) fn valkey(folder: &Path) -> Result<Server> {
+    pub(crate) fn valkey(directory: &Path) -> Result<Server> {
         Server::like_redis(
             "valkey-server",
-            folder,
+            directory,
             &["--appendonly", "yes", "--appendfsync", "always"],
         )
     }
 
     /// One redis-server with these flags, which makes no snapshots.
-    pub(crate) fn redis_with(folder: &Path, flags: &[&str]) -> Result<Server> {
-        Server::like_redis("redis-server", folder, flags)
+    pub(crate) fn redis_with(directory: &Path, flags: &[&str]) -> Result<Server> {
+        Server::like_redis("redis-server", directory, flags)
     }
 
-    fn like_redis(program: &str, folder: &Path, flags: &[&str]) -> Result<Server> {
+    fn like_redis(program: &str, directory: &Path, flags: &[&str]) -> Result<Server> {
         let block = PortBlock::take();
         let port = block.of(1).resp;
         let mut command = Command::new(program);
-        command.args(["--port", &port.to_string(), "--save", "", "--dir"]).arg(folder).args(flags);
-        let children = vec![(spawn(&command, folder)?, block)];
+        command
+            .args(["--port", &port.to_string(), "--save", "", "--dir"])
+            .arg(directory)
+            .args(flags);
+        let children = vec![(spawn(&command, directory)?, block)];
         await_answer(port, &["PING"], &Answer::Simple("PONG".to_owned()));
         Ok(Server { port, ports: vec![port], cluster: None, children })
     }
 
     /// A redis-server with two replicas, all of which sync every write before they answer.
-    pub(crate) fn replicated_redis(folder: &Path) -> Result<Server> {
-        fs::create_dir_all(folder)?;
-        let mut primary = Server::redis(&folder.join("primary"))?;
+    pub(crate) fn replicated_redis(directory: &Path) -> Result<Server> {
+        fs::create_dir_all(directory)?;
+        let mut primary = Server::redis(&directory.join("primary"))?;
         let port = primary.port.to_string();
         for name in ["second", "third"] {
             let flags = ["--appendonly", "yes", "--appendfsync", "always", "--replicaof"];
             let flags = [&flags[..], &["127.0.0.1", &port]].concat();
-            let mut replica = Server::redis_with(&folder.join(name), &flags)?;
+            let mut replica = Server::redis_with(&directory.join(name), &flags)?;
             primary.children.append(&mut replica.children);
         }
         await_answer(primary.port, &["WAIT", "2", "100"], &Answer::Integer(2));
@@ -91,7 +98,7 @@ impl Server {
     }
 
     /// Three members of etcd, which syncs every write on a majority.
-    pub(crate) fn etcd(folder: &Path) -> Result<Server> {
+    pub(crate) fn etcd(directory: &Path) -> Result<Server> {
         let blocks = [PortBlock::take(), PortBlock::take(), PortBlock::take()];
         let clients = blocks.each_ref().map(|block| block.of(1).grpc);
         let peers = blocks.each_ref().map(|block| block.of(1).peer);
@@ -112,9 +119,11 @@ impl Server {
             // Large values are put by the second here; it keeps all that ever were.
             command.args(["--quota-backend-bytes", "8589934592"]);
             command.args(["--logger", "zap", "--log-level", "error", "--data-dir"]);
-            let folder = folder.join(client.to_string());
-            command.arg(&folder);
-            server.children.push((spawn(&command, &folder).context("Debian: etcd-server")?, block));
+            let directory = directory.join(client.to_string());
+            command.arg(&directory);
+            server
+                .children
+                .push((spawn(&command, &directory).context("Debian: etcd-server")?, block));
         }
         for port in clients {
             await_http(port, "/health");
@@ -205,9 +214,9 @@ fn family(processes: &[u32]) -> Result<Vec<(u32, Stat)>> {
 }
 
 /// Starts a server; the kernel ends it if this process ends without doing so.
-pub(super) fn spawn(command: &Command, folder: &Path) -> Result<Process> {
-    fs::create_dir_all(folder)?;
-    let log = File::create(folder.with_extension("log"))?;
+pub(super) fn spawn(command: &Command, directory: &Path) -> Result<Process> {
+    fs::create_dir_all(directory)?;
+    let log = File::create(directory.with_extension("log"))?;
     let program = command.get_program();
     let missing = || format!("starting {}", program.display());
     Command::new(program).arg("--version").output().with_context(missing)?;
@@ -225,10 +234,10 @@ impl Drop for Server {
     }
 }
 
-/// A folder of our own on the disk that the build uses: temporary file systems often have none.
-pub(crate) fn scratch_folder(purpose: &str) -> Result<PathBuf> {
+/// A directory of our own on the disk that the build uses: temporary file systems often have none.
+pub(crate) fn scratch_directory(purpose: &str) -> Result<PathBuf> {
     let binary = std::env::current_exe()?;
-    let target = binary.parent().context("the program lies in a folder")?;
+    let target = binary.parent().context("the program lies in a directory")?;
     let scratch = target.join(format!("{purpose}-{}", std::process::id()));
     fs::create_dir_all(&scratch)?;
     Ok(scratch)

@@ -25,14 +25,14 @@ pub use chain::{ChainError, Verified, verify};
 const FULL: u64 = 64 << 20;
 /// How often what was written is synced.
 const SYNC: Duration = Duration::from_secs(1);
-/// How many events that strangers can cause are recorded per second; the others are counted.
+/// How many events that unauthenticated clients can cause are recorded per second; the others are counted.
 const PER_SECOND: u32 = 100;
 /// Events that may wait for the disk.
 const WAITING: usize = 1024;
 
 /// How often a log that failed is opened again.
 const RETRY: Duration = Duration::from_secs(5);
-/// The longest name of a user and the longest detail that are recorded, in characters: strangers choose
+/// The longest name of a user and the longest detail that are recorded, in characters: unauthenticated clients choose
 /// both.
 const LONGEST_USER: usize = crate::policy::LONGEST_NAME;
 const LONGEST_DETAIL: usize = 512;
@@ -54,7 +54,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Whether strangers can cause as many of these as they like.
+    /// Whether unauthenticated clients can cause as many of these as they like.
     fn is_cheap(&self) -> bool {
         matches!(self.event, "login_failed" | "refused")
     }
@@ -84,7 +84,7 @@ pub struct Audit {
 /// State shared between the writer thread and the producers of events.
 #[derive(Debug, Default)]
 struct Counts {
-    /// Events that strangers can cause and that wait for the disk.
+    /// Events that unauthenticated clients can cause and that wait for the disk.
     cheap: AtomicUsize,
     /// Such events that are counted only.
     suppressed: AtomicU64,
@@ -125,7 +125,7 @@ impl Audit {
             }
             return;
         }
-        // Half of the queue is left to what strangers cannot cause.
+        // Half of the queue is left to what unauthenticated clients cannot cause.
         let has_place = cheap.fetch_add(1, Ordering::Relaxed) < WAITING / 2;
         if !has_place || events.try_send(event.shortened()).is_err() {
             cheap.fetch_sub(1, Ordering::Relaxed);

@@ -15,7 +15,7 @@ use kvorum_core::{NodeId, Outcome, text};
 
 use crate::access::{Access, FileId, UsersFile};
 use crate::copy_mark::CopyMark;
-use crate::editor::{RoleGrant, check_characters, folder_of};
+use crate::editor::{RoleGrant, check_characters, directory_of};
 use crate::entries::{Entries, fingerprint};
 use crate::policy::Policy;
 use crate::tokens::LEEWAY_S;
@@ -158,8 +158,8 @@ impl Directory {
     /// Reads the file, and returns whether its entries or its mark have changed. A blank file changes none.
     pub fn read_file(&mut self, path: &Path) -> Result<bool, String> {
         self.file_is_valid = false;
-        let folder = File::open(folder_of(path));
-        let lock = folder.as_ref().map(File::try_lock_shared);
+        let dir = File::open(directory_of(path));
+        let lock = dir.as_ref().map(File::try_lock_shared);
         let is_locked = matches!(lock, Ok(Err(TryLockError::WouldBlock)));
         self.locked_since = is_locked.then(|| self.locked_since.unwrap_or_else(Instant::now));
         let text = File::open(path).and_then(text::read).map_err(|error| error.to_string())?;

@@ -30,7 +30,7 @@ pub struct Editor {
     /// Kept outside the document, where it would be removed with the entry that follows it.
     mark: Option<CopyMark>,
     /// The directory, locked; the file itself is replaced, and a lock on it with it. `None` in memory.
-    folder: Option<File>,
+    directory: Option<File>,
 }
 
 /// A failed edit.
@@ -113,23 +113,23 @@ impl Editor {
     /// [`EditError`].
     pub fn open(path: &Path) -> Result<Editor, EditError> {
         let failed = |path: &Path, why| EditError::File { path: path.to_owned(), why };
-        let folder = folder_of(path);
-        let lock = File::open(folder).map_err(|why| failed(folder, why))?;
-        lock.lock().map_err(|why| failed(folder, why))?;
+        let directory = directory_of(path);
+        let lock = File::open(directory).map_err(|why| failed(directory, why))?;
+        lock.lock().map_err(|why| failed(directory, why))?;
         Editor::read(path, Some(lock))
     }
 
     /// Reads the file again, and keeps the lock.
     pub(crate) fn reopen(self) -> Result<Editor, EditError> {
-        Editor::read(&self.path, self.folder)
+        Editor::read(&self.path, self.directory)
     }
 
-    fn read(path: &Path, folder: Option<File>) -> Result<Editor, EditError> {
+    fn read(path: &Path, directory: Option<File>) -> Result<Editor, EditError> {
         let text = match File::open(path).and_then(kvorum_core::text::read) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text.map_err(|why| EditError::File { path: path.to_owned(), why })?,
         };
-        Ok(Editor { folder, ..Editor::in_memory(path, &text)? })
+        Ok(Editor { directory, ..Editor::in_memory(path, &text)? })
     }
 
     /// Edits a text instead of a file; `path` names it in errors.
@@ -139,7 +139,7 @@ impl Editor {
             let fault = Fault { line: 1, why: error.message().to_owned() };
             EditError::Fault { path: path.to_owned(), fault }
         })?;
-        Ok(Editor { path: path.to_owned(), document, mark: CopyMark::find(text), folder: None })
+        Ok(Editor { path: path.to_owned(), document, mark: CopyMark::find(text), directory: None })
     }
 
     /// The entries after the edits.
@@ -330,11 +330,11 @@ impl Editor {
         check(&self.path, &text)?;
         let replace = || {
             // Such files are made with mode 0600.
-            let mut file = tempfile::NamedTempFile::new_in(folder_of(&self.path))?;
+            let mut file = tempfile::NamedTempFile::new_in(directory_of(&self.path))?;
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
             file.persist(&self.path).map_err(|error| error.error)?;
-            self.folder.as_ref().map_or(Ok(()), File::sync_all)
+            self.directory.as_ref().map_or(Ok(()), File::sync_all)
         };
         replace().map_err(|why| EditError::File { path: self.path.clone(), why })
     }
@@ -384,8 +384,8 @@ impl Editor {
 }
 
 /// The directory of a users file, which its editors lock.
-pub(crate) fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."))
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|directory| *directory != Path::new("")).unwrap_or(Path::new("."))
 }
 
 fn revocations(section: &Table) -> Revoked {
@@ -442,8 +442,8 @@ mod tests {
 
     #[test]
     fn edits_users_and_roles_preserving_comments() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("users.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users.toml");
         let grant = RoleGrant {
             keyspaces: "*".to_owned(),
             prefix: "a:".to_owned(),
@@ -482,8 +482,8 @@ mod tests {
 
     #[test]
     fn invalid_change_is_not_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("users.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users.toml");
         edit(&path, |file| file.add_user("ann", None, &["admin".to_owned()]).unwrap()).unwrap();
         let before = std::fs::read_to_string(&path).unwrap();
         let added = edit(&path, |file| file.add_user("bob", None, &["x".to_owned()]).unwrap());

@@ -18,7 +18,7 @@ const FOLLOWER_SILENCE: Duration = Duration::from_secs(600);
 /// One backup.
 #[derive(Clone, Debug)]
 pub struct Listing {
-    /// The name of its folder.
+    /// The name of its directory.
     pub id: String,
     /// Whether it can be restored.
     pub state: State,
@@ -106,7 +106,7 @@ impl Listing {
         }
     }
 
-    /// `None` if the folder holds no file of a backup. Fails only if the whole location does.
+    /// `None` if the directory holds no file of a backup. Fails only if the whole location does.
     pub(crate) async fn read(location: &Location, id: String) -> Result<Option<Listing>, Error> {
         let mut listing = Listing {
             id,
@@ -157,7 +157,7 @@ impl Listing {
         let summary: Summary = location.read(&self.id, Name::Manifest).await?.header()?;
         let Summary { chunks, bytes, segments: needed, .. } = summary;
         self.summary = Some(summary);
-        // A listing of a folder that is being written may miss a file and show a later one.
+        // A listing of a directory that is being written may miss a file and show a later one.
         for name in (0..chunks).map(Name::Chunk) {
             if let Entry::Vacant(unlisted) = sizes.entry(name) {
                 unlisted.insert(location.read(&self.id, name).await?.bytes.len() as u64);

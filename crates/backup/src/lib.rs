@@ -3,7 +3,7 @@
 //! A backup is a dump of each keyspace, the changes made during and after the dump, and a manifest.
 //! `docs/formats.md` describes its files.
 //!
-//! **Invariant:** the manifest is written after every file that it lists is durable. A folder
+//! **Invariant:** the manifest is written after every file that it lists is durable. A directory
 //! without one is never restored.
 //!
 //! **Invariant:** a restore publishes nothing before every file that it needs has been verified and

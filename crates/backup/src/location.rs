@@ -29,7 +29,7 @@ enum Store {
     Bucket(Bucket),
 }
 
-/// A file in the folder of a backup.
+/// A file in the directory of a backup.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) name: String,
@@ -67,17 +67,17 @@ impl Location {
 
     /// The ids of its backups, oldest first.
     pub(crate) async fn ids(&self) -> Result<Vec<String>, Error> {
-        let folders = match &self.store {
-            Store::Directory(directory) => directory.folders(),
-            Store::Bucket(bucket) => bucket.folders().await,
+        let dirs = match &self.store {
+            Store::Directory(directory) => directory.directories(),
+            Store::Bucket(bucket) => bucket.directories().await,
         };
-        let mut ids = folders.map_err(|why| self.failed("list", "", &why))?;
+        let mut ids = dirs.map_err(|why| self.failed("list", "", &why))?;
         ids.retain(|id| names::is_id(id));
         ids.sort();
         Ok(ids)
     }
 
-    /// The files in a backup's folder, without those of others.
+    /// The files in a backup's directory, without those of others.
     pub(crate) async fn entries(&self, id: &str) -> Result<Vec<Entry>, Error> {
         let entries = match &self.store {
             Store::Directory(directory) => directory.entries(id),
@@ -117,7 +117,7 @@ impl Location {
         written.map_err(|why| self.failed("write", path, &why))
     }
 
-    /// Deletes files of a backup, and its folder if that leaves it empty.
+    /// Deletes files of a backup, and its directory if that leaves it empty.
     pub(crate) async fn delete(&self, id: &str, entries: &[Entry]) -> Result<(), Error> {
         let deleted = match &self.store {
             Store::Directory(directory) => directory.delete(id, entries),

@@ -30,11 +30,11 @@ struct Fixture {
 impl Fixture {
     async fn copy(kind: &str) -> Fixture {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1").join(kind);
-        let folder = files(&source).remove(0);
+        let directory = files(&source).remove(0);
         let root = TempDir::new().unwrap();
-        let id = name(&folder).to_owned();
+        let id = name(&directory).to_owned();
         fs::create_dir(root.path().join(&id)).unwrap();
-        for file in files(&folder) {
+        for file in files(&directory) {
             fs::copy(&file, root.path().join(&id).join(name(&file))).unwrap();
         }
         let url = format!("file://{}", root.path().display());
@@ -70,8 +70,8 @@ impl Fixture {
     }
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::from_iter(fs::read_dir(folder).unwrap().map(|one| one.unwrap().path()));
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::from_iter(fs::read_dir(directory).unwrap().map(|one| one.unwrap().path()));
     files.sort();
     files
 }
@@ -238,12 +238,12 @@ async fn newer_format_and_oversized_body_are_rejected() {
 #[tokio::test]
 async fn deleting_a_backup_leaves_the_files_of_others() {
     let fixture = Fixture::copy("plain").await;
-    let folder = fixture.root.path().join(&fixture.id);
+    let directory = fixture.root.path().join(&fixture.id);
     for name in ["data-1", "manifest.bak", "manifest.0123abcd.tmp"] {
-        fs::write(folder.join(name), "").unwrap();
+        fs::write(directory.join(name), "").unwrap();
     }
     delete(&fixture.location, &fixture.id).await.unwrap();
-    assert_eq!(fixture.files(), ["data-1", "manifest.bak"].map(|name| folder.join(name)));
+    assert_eq!(fixture.files(), ["data-1", "manifest.bak"].map(|name| directory.join(name)));
     assert!(list(&fixture.location, None).await.unwrap().is_empty());
 }
 

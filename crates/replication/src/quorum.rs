@@ -148,7 +148,7 @@ impl MemberSet {
         MemberSet(self.0 | other.0)
     }
 
-    /// The bit of a member; none for a stranger, whose answers therefore never count.
+    /// The bit of a member; none for a non-member, whose answers therefore never count.
     fn bit(members: &[NodeId], node: NodeId) -> u32 {
         let at = members.iter().position(|&member| member == node);
         at.and_then(|at| u32::try_from(at).ok()).and_then(|at| 1u32.checked_shl(at)).unwrap_or(0)

@@ -222,7 +222,7 @@ impl Blocking {
             Some(Unblock::Error) => {
                 Err(ErrorReply::new("UNBLOCKED", "client unblocked via CLIENT UNBLOCK"))
             }
-            None if calls.principal.is_stranger() => Err(no_login()),
+            None if calls.principal.is_unauthenticated() => Err(no_login()),
             None if !timed_out => {
                 self.start_round(pause, calls);
                 Ok(Progress::Waiting)

@@ -86,7 +86,7 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
     let answer = Answer::Greeting { version, name };
     match login {
         Some(shown) => log_in(call, shown, answer),
-        None if call.calls.principal.is_stranger() => {
+        None if call.calls.principal.is_unauthenticated() => {
             let text = "HELLO must be called with the client already authenticated, otherwise the \
                         HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
                         client and select the RESP protocol version at the same time";

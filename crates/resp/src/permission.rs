@@ -36,7 +36,7 @@ pub(crate) fn need(command: &Command) -> Privilege {
 pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     let principal = &*call.calls.principal;
     // Without users this is all that a command pays for them.
-    if !principal.is_stranger() && principal.identity().permissions().is_none() {
+    if !principal.is_unauthenticated() && principal.identity().permissions().is_none() {
         return Ok(());
     }
     let command = call.command;
@@ -44,7 +44,7 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     if need == Privilege::Nothing {
         return Ok(());
     }
-    if principal.is_stranger() {
+    if principal.is_unauthenticated() {
         return Err(principal.suspension().map_or_else(no_login, ErrorReply::from));
     }
     acl::check(call)?;

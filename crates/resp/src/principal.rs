@@ -43,7 +43,7 @@ pub(crate) struct Principal {
     /// The user whose login is suspended. It resumes without another `AUTH`, which clients would not send.
     suspended: Option<String>,
     /// It has not said who it is although it must.
-    stranger: bool,
+    unauthenticated: bool,
     /// It has logged in at least once.
     pub(crate) welcomed: bool,
     /// The generation of the policy that the login is of.
@@ -63,7 +63,7 @@ impl Principal {
     ) -> Principal {
         let address = connection.address.ip();
         let login = authenticator.unauthenticated();
-        let stranger = authenticator.is_required();
+        let unauthenticated = authenticator.is_required();
         let generation = authenticator.generation();
         let mut principal = Principal {
             offloaded_task: None,
@@ -77,8 +77,8 @@ impl Principal {
             token: None,
             revision: 0,
             suspended: None,
-            stranger,
-            welcomed: !stranger,
+            unauthenticated,
+            welcomed: !unauthenticated,
             generation,
             place: None,
             keyspace: (KeyspaceId::LOCAL, String::new()),
@@ -98,8 +98,8 @@ impl Principal {
     }
 
     /// Whether it must log in before anything else.
-    pub(crate) const fn is_stranger(&self) -> bool {
-        self.stranger
+    pub(crate) const fn is_unauthenticated(&self) -> bool {
+        self.unauthenticated
     }
 
     /// Where it comes from.
@@ -140,7 +140,7 @@ impl Principal {
         self.token = None;
         self.revision += 1;
         self.filter = CommandFilter::of(&login.identity);
-        (self.login, self.stranger, self.welcomed) = (login, false, true);
+        (self.login, self.unauthenticated, self.welcomed) = (login, false, true);
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl Principal {
     /// Goes back to what a new connection is.
     pub(crate) fn leave(&mut self) {
         (self.login, self.place) = (self.authenticator.unauthenticated(), None);
-        self.stranger = self.authenticator.is_required();
+        self.unauthenticated = self.authenticator.is_required();
         self.filter = CommandFilter::default();
         self.suspended = None;
         self.token = None;
@@ -170,7 +170,7 @@ impl Principal {
         let generation = self.authenticator.generation();
         let is_current = self.generation == generation
             && self.token.as_ref().is_none_or(|token| self.authenticator.is_current(token));
-        if is_current || self.stranger && self.suspended.is_none() {
+        if is_current || self.unauthenticated && self.suspended.is_none() {
             return;
         }
         let user = self.suspended.take().or_else(|| self.identity().user().map(str::to_owned));

@@ -34,9 +34,9 @@ const MAX_PENDING: usize = 1 << 20;
 /// Bytes of values that may wait behind an unanswered call before no more calls start.
 const MAX_UNENCODED: usize = 4 << 20;
 /// The longest argument of a client that has not logged in, in bytes.
-const STRANGER_ARGUMENT: usize = MAX_TOKEN_BYTES;
+const UNAUTHENTICATED_ARGUMENT: usize = MAX_TOKEN_BYTES;
 /// Bytes that such a client can make a connection hold.
-const STRANGER_BYTES: usize = 16 << 10;
+const UNAUTHENTICATED_BYTES: usize = 16 << 10;
 /// What each waiting command counts on top of its bytes.
 const ENTRY_OVERHEAD: usize = 64;
 
@@ -157,7 +157,7 @@ impl Session {
         } else {
             self.client.is_unassigned() && command.touches_data()
         };
-        affected && !self.principal.is_stranger()
+        affected && !self.principal.is_unauthenticated()
     }
 
     /// Continues with what waited for the control plane.
@@ -209,7 +209,11 @@ impl Session {
             if self.closing || self.is_full() {
                 break;
             }
-            let longest = if self.principal.is_stranger() { STRANGER_ARGUMENT } else { max_value };
+            let longest = if self.principal.is_unauthenticated() {
+                UNAUTHENTICATED_ARGUMENT
+            } else {
+                max_value
+            };
             match self.parser.next(input, longest) {
                 Ok(Some(command)) => {
                     let followed = !input.is_empty();
@@ -220,7 +224,7 @@ impl Session {
                         port,
                     );
                 }
-                Ok(None) if self.principal.is_stranger() && self.holds_too_much(input) => {
+                Ok(None) if self.principal.is_unauthenticated() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
                     self.closing = true;
                 }
@@ -268,7 +272,7 @@ impl Session {
 
     /// Whether a client that has not logged in makes the connection hold more than it may.
     fn holds_too_much(&self, input: &BytesMut) -> bool {
-        self.parser.held() + input.len() > STRANGER_BYTES
+        self.parser.held() + input.len() > UNAUTHENTICATED_BYTES
     }
 
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
@@ -294,7 +298,8 @@ impl Session {
     }
 
     fn advance_once(&mut self, port: &mut Port<'_>) {
-        self.budget.update(port.node().client_buffers_are_full(), !self.principal.is_stranger());
+        self.budget
+            .update(port.node().client_buffers_are_full(), !self.principal.is_unauthenticated());
         self.write_replies(port.node());
         self.deliver(port.node());
         let has_room = !self.output_is_full();
@@ -352,7 +357,7 @@ impl Session {
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
             (Err(error), _) => Err(self.client.spoil(error)),
-            (Ok(_), Some(_)) if self.principal.is_stranger() => Err(no_login()),
+            (Ok(_), Some(_)) if self.principal.is_unauthenticated() => Err(no_login()),
             (Ok(command), Some(rejection)) => {
                 Err(self.client.spoil(rejected(command, rejection, max_value)))
             }
@@ -572,7 +577,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn pending_bytes(&self) -> usize {
-        if self.principal.is_stranger() && self.backlog.len() > STRANGER_BYTES {
+        if self.principal.is_unauthenticated() && self.backlog.len() > UNAUTHENTICATED_BYTES {
             // Nothing more is read before the login that it waits for.
             return usize::MAX;
         }
@@ -586,7 +591,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn buffers_input(&self) -> bool {
-        self.output_is_full() && !self.principal.is_stranger()
+        self.output_is_full() && !self.principal.is_unauthenticated()
     }
 
     fn overflow(&mut self, limit: usize, port: &mut Port<'_>) -> Flow {

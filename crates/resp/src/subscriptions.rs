@@ -142,7 +142,8 @@ impl Subscriptions {
         let Some(subscriber) = &self.subscriber else { return Ok(()) };
         principal.renew();
         if self.checked != Some(principal.revision()) {
-            let is_open = !principal.is_stranger() && principal.identity().permissions().is_none();
+            let is_open =
+                !principal.is_unauthenticated() && principal.identity().permissions().is_none();
             if !is_open && !subscriber.topics().iter().all(|topic| may_read(principal, topic)) {
                 return Err(Eviction::Revoked);
             }
@@ -167,7 +168,8 @@ impl Subscriptions {
 
 /// Whether a user may read every channel of a topic.
 pub(crate) fn may_read(principal: &Principal, topic: &Topic) -> bool {
-    !principal.is_stranger() && principal.identity().may(CHANNELS, &topic.prefix(), Verbs::READ)
+    !principal.is_unauthenticated()
+        && principal.identity().may(CHANNELS, &topic.prefix(), Verbs::READ)
 }
 
 /// Begins a message or confirmation of `items` items, the first being `kind`.

@@ -227,9 +227,9 @@ fn repetition(text: &str) -> Option<(Vec<u8>, &str)> {
 
 #[test]
 fn dialogues_pass_with_any_chunk_size() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/dialogues");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/dialogues");
     let mut count = 0;
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let script = std::fs::read_to_string(&path).unwrap();
         let name = path.file_name().unwrap().to_string_lossy();

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_strangers_send_shares_its_memory() {
+    async fn unauthenticated_bodies_share_memory_budget() {
         let json = interface();
         let held = json.hold(None, MEMORY - PAGE).unwrap();
         let more = json.hold(None, 1).unwrap();

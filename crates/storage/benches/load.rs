@@ -155,7 +155,7 @@ fn written(directory: &Path) -> Outcome<f64> {
     let mut disks = disks.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let disk = disks.find(|disk| disk.iter().take(2).eq(&numbers));
     let disk =
-        disk.ok_or("the folder for temporary files is not on a disk of its own: set TMPDIR")?;
+        disk.ok_or("the directory for temporary files is not on a disk of its own: set TMPDIR")?;
     let sectors: f64 = disk.get(9).ok_or("no number")?.parse()?;
     Ok(sectors * 512.0)
 }

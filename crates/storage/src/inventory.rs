@@ -92,7 +92,7 @@ impl Inventory {
         keyring: &Keyring,
     ) -> Result<Inventory, OpenError> {
         let mut inventory = Inventory::default();
-        let mut stranger = None;
+        let mut foreign = None;
         let mut spares = Vec::new();
         for name in disk.list().map_err(OpenError::io("list the data directory"))? {
             if let Some(number) = segment::number(&name) {
@@ -114,10 +114,10 @@ impl Inventory {
                 inventory.untrusted |= name == UNTRUSTED;
                 inventory.scraps.push(name);
             } else if !is_ignored(&name) {
-                stranger = Some(name);
+                foreign = Some(name);
             }
         }
-        inventory.check(stranger)?;
+        inventory.check(foreign)?;
         let initial = options.initial_segment_bytes();
         let grown = inventory.segments.values().any(|found| found.header.bytes > initial)
             || spares.iter().any(|(_, size)| *size == u64::from(options.segment_bytes));
@@ -164,13 +164,13 @@ impl Inventory {
         Ok(())
     }
 
-    fn check(&self, stranger: Option<String>) -> Result<(), OpenError> {
+    fn check(&self, foreign: Option<String>) -> Result<(), OpenError> {
         let no_log = self.segments.is_empty() && self.checkpoints.is_empty();
         if let Some(number) = self.broken.first().filter(|_| no_log) {
             let name = segment::name(*number);
             return Err(OpenError::Foreign(format!("no segment can be read, including {name}")));
         }
-        match stranger.filter(|_| no_log && self.next_spare == 0) {
+        match foreign.filter(|_| no_log && self.next_spare == 0) {
             Some(name) => Err(OpenError::Foreign(format!("it contains {name}"))),
             None => Ok(()),
         }

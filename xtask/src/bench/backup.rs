@@ -52,28 +52,28 @@ pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
     section::measure_into(&root.join("docs/backup.md"), "Performance", |scratch| {
         let mut text = HEAD.to_owned();
         for &keys in if sizes.is_empty() { &SIZES } else { sizes.as_slice() } {
-            let folder = scratch.join(keys.to_string());
-            writeln!(text, "{}", row(root, &folder, keys)?)?;
-            fs::remove_dir_all(&folder)?;
+            let dir = scratch.join(keys.to_string());
+            writeln!(text, "{}", row(root, &dir, keys)?)?;
+            fs::remove_dir_all(&dir)?;
         }
         Ok(text)
     })
 }
 
-fn row(root: &Path, folder: &Path, keys: u32) -> Result<String> {
+fn row(root: &Path, dir: &Path, keys: u32) -> Result<String> {
     let binary = server::binary(root)?;
-    let location = folder.join("backup");
-    let source = Server::cluster(root, &folder.join("source"), &SETTINGS)?;
+    let location = dir.join("backup");
+    let source = Server::cluster(root, &dir.join("source"), &SETTINGS)?;
     let began = Instant::now();
     Client::connect(source.port)?.fill_random(0..keys)?;
     let sets = began.elapsed().as_secs_f64();
     thread::sleep(SETTLING);
     let create = backup(&binary, &source, &["create"], &location, || false)?;
-    let throughput = relative_throughput(&binary, &source, keys, &folder.join("discarded"))?;
+    let throughput = relative_throughput(&binary, &source, keys, &dir.join("discarded"))?;
     drop(source);
-    fs::remove_dir_all(folder.join("source"))?;
+    fs::remove_dir_all(dir.join("source"))?;
 
-    let target = Server::cluster(root, &folder.join("target"), &SETTINGS)?;
+    let target = Server::cluster(root, &dir.join("target"), &SETTINGS)?;
     let restore = backup(&binary, &target, &["restore"], &location, || false)?;
     server::await_answer(target.port, &["DBSIZE"], &Answer::Integer(keys.into()));
     let cells = |Cost { seconds, peak_mib }: &Cost| {

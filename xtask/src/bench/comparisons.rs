@@ -219,8 +219,8 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
     for (name, setting, value) in
         [("sharded", "default_partitions", "16"), ("eventual", "default_mode", "eventual")]
     {
-        let start = |folder: String, binary: Option<&Path>| {
-            let plan = server::plan(root, &scratch.join(folder))?;
+        let start = |directory: String, binary: Option<&Path>| {
+            let plan = server::plan(root, &scratch.join(directory))?;
             let mut nodes =
                 if let Some(binary) = binary { plan.binary(binary) } else { plan }.prepare();
             // Builds without `default_partitions` always have 16.

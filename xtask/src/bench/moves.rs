@@ -46,11 +46,11 @@ pub fn run(root: &Path) -> Result<()> {
 /// Three new nodes that hold `keys` keys, and a source of load on these keys.
 fn filled(
     root: &Path,
-    folder: &Path,
+    directory: &Path,
     mode: &str,
     keys: u32,
 ) -> Result<(Cluster, impl Fn() -> Generator + use<>)> {
-    let mut nodes = server::plan(root, folder)?.prepare();
+    let mut nodes = server::plan(root, directory)?.prepare();
     nodes.set("default_mode", mode);
     nodes.set("evict_after", "10s");
     if mode == "strong" {
@@ -69,8 +69,8 @@ fn filled(
     Ok((nodes, generator))
 }
 
-fn heal(root: &Path, folder: &Path, mode: &str) -> Result<String> {
-    let (mut nodes, _) = filled(root, folder, mode, HEALED_KEYS)?;
+fn heal(root: &Path, directory: &Path, mode: &str) -> Result<String> {
+    let (mut nodes, _) = filled(root, directory, mode, HEALED_KEYS)?;
     let joined = nodes.join();
     await_settled(&nodes);
     let least = f64::from(HEALED_KEYS * VALUE_BYTES) * 0.75;
@@ -82,8 +82,8 @@ fn heal(root: &Path, folder: &Path, mode: &str) -> Result<String> {
     Ok(format!("{traffic:.2} | {:.0}", killed.elapsed().as_secs_f64()))
 }
 
-fn join_under_load(root: &Path, folder: &Path, mode: &str) -> Result<String> {
-    let (mut nodes, generator) = filled(root, folder, mode, KEYS)?;
+fn join_under_load(root: &Path, directory: &Path, mode: &str) -> Result<String> {
+    let (mut nodes, generator) = filled(root, directory, mode, KEYS)?;
     let load = || generator().without_preload().duration(WINDOW).with("warm-up", "200ms");
     let rate = (median((0..3).map(|_| Ok(load().run()?.per_second)).collect::<Result<_>>()?)?
         / 2.0)

@@ -10,7 +10,7 @@ use crate::server;
 
 const PAGE: &str = "docs/measurements.md";
 
-/// Measures in a folder that is removed afterwards, prints the section that comes of it, and writes it into
+/// Measures in a directory that is removed afterwards, prints the section that comes of it, and writes it into
 /// the page.
 pub(super) fn measure(
     root: &Path,
@@ -26,7 +26,7 @@ pub(super) fn measure_into(
     heading: &str,
     measure: impl FnOnce(&Path) -> Result<String>,
 ) -> Result<()> {
-    let scratch = server::scratch_folder("bench")?;
+    let scratch = server::scratch_directory("bench")?;
     let measured = measure(&scratch);
     fs::remove_dir_all(&scratch)?;
     let text = measured?;

@@ -44,10 +44,10 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
 fn delivery_table(
     binary: &Path,
     ports: &[u16],
-    folder: &Path,
+    directory: &Path,
     options: &Options,
 ) -> Result<String> {
-    let etcd = Server::etcd(folder)?;
+    let etcd = Server::etcd(directory)?;
     let mut text = format!(
         "Milliseconds from sending a write to receiving its event, with {WATCHERS} watchers:\n\n\
          | watched | writes/s | kvorum p50 | p99 | etcd p50 | p99 | p99, times etcd |\n\

@@ -37,7 +37,7 @@ struct Prometheus {
 /// # Errors
 /// Names the queries and metrics that stay empty, or the node whose metrics promtool rejects.
 pub fn check(root: &Path) -> Result<()> {
-    let scratch = server::scratch_folder("monitoring")?;
+    let scratch = server::scratch_directory("monitoring")?;
     let checked = check_in(root, &scratch);
     fs::remove_dir_all(&scratch)?;
     checked

@@ -15,7 +15,7 @@ deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.de
 /// What the package holds of redis-server itself.
 const ARCHIVE: &str = "redis_7.0.15.orig.tar.gz";
 
-/// Fetches and unpacks the suite. Returns the folder of its runner.
+/// Fetches and unpacks the suite. Returns the directory of its runner.
 ///
 /// # Errors
 /// If apt or tar fails, or Debian has another version.
@@ -24,8 +24,8 @@ pub(super) fn suite(scratch: &Path) -> Result<PathBuf> {
     fs::write(&sources, SOURCES)?;
     let state = scratch.join("apt/state");
     let cache = scratch.join("apt/cache");
-    for folder in [state.join("lists/partial"), cache.join("archives/partial")] {
-        fs::create_dir_all(folder)?;
+    for directory in [state.join("lists/partial"), cache.join("archives/partial")] {
+        fs::create_dir_all(directory)?;
     }
     // A list of sources and a cache of our own: the machine's stay as they are.
     let apt = |arguments: &[&str]| {

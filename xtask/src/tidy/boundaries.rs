@@ -87,11 +87,11 @@ impl Rule for FrontEnds {
 
     fn check(&self, tree: &Tree, report: &mut Report) {
         for own in FRONT_ENDS {
-            let folder = format!("crates/server/src/{own}");
-            let root = format!("{folder}.rs");
+            let directory = format!("crates/server/src/{own}");
+            let root = format!("{directory}.rs");
             let inside = tree
                 .sources("crates/server/src")
-                .filter(|(file, _)| is_below(&file.path, &folder) || file.path == root);
+                .filter(|(file, _)| is_below(&file.path, &directory) || file.path == root);
             for (file, source) in inside {
                 let mut import = String::new();
                 for (line, code) in source.product_code() {

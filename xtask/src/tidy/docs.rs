@@ -71,10 +71,12 @@ fn mentions(line: &str) -> Vec<String> {
     let words = line.split(|c| !is_path(c)).map(|word| word.trim_end_matches('.'));
     words
         .filter(|word| {
-            let (folder, page) = word.split_once('/').unwrap_or_default();
-            let numbered = folder == "design" && page.starts_with(|c: char| c.is_ascii_digit());
+            let (directory, page) = word.split_once('/').unwrap_or_default();
+            let numbered = directory == "design" && page.starts_with(|c: char| c.is_ascii_digit());
             numbered
-                || (folder == "docs" && page.ends_with(".md") && !page.starts_with("design/NNNN"))
+                || (directory == "docs"
+                    && page.ends_with(".md")
+                    && !page.starts_with("design/NNNN"))
         })
         .map(str::to_owned)
         .collect()
@@ -126,9 +128,9 @@ impl Rule for Pages {
             return;
         };
         for package in tree.packages() {
-            if !architecture.text.contains(&format!("`{}`", package.folder)) {
-                let found = format!("the package in {} is not mentioned", package.folder);
-                let fix = format!("say in the table of packages what `{}` is", package.folder);
+            if !architecture.text.contains(&format!("`{}`", package.directory)) {
+                let found = format!("the package in {} is not mentioned", package.directory);
+                let fix = format!("say in the table of packages what `{}` is", package.directory);
                 report.add("ARCHITECTURE.md", 1, found, fix);
             }
         }
@@ -147,7 +149,7 @@ impl Rule for ProtoLink {
     fn check(&self, tree: &Tree, report: &mut Report) {
         let target = tree.file("proto").map_or("", |link| link.text.as_str());
         if target.is_empty() || !tree.exists(&format!("{target}/kvorum/v1/kv.proto")) {
-            let fix = "make it a symbolic link to the folder with kvorum/v1/kv.proto";
+            let fix = "make it a symbolic link to the directory with kvorum/v1/kv.proto";
             report.add("proto", 1, "it does not lead to the protocol", fix);
         }
     }

@@ -244,8 +244,8 @@ mod tests {
 
     #[test]
     fn reports_package_missing_from_table() {
-        let stranger = manifest("kvorum-stranger", "");
-        assert_eq!(violations_of(&Edges, &[("crates/s/Cargo.toml", &stranger)]).len(), 1);
+        let unknown = manifest("kvorum-unknown", "");
+        assert_eq!(violations_of(&Edges, &[("crates/s/Cargo.toml", &unknown)]).len(), 1);
     }
 
     #[test]

@@ -5,10 +5,10 @@
 use super::source::names_path;
 use super::{DependencyKind, Report, Rule, Tree};
 
-/// A crate without I/O: its package, its folder, and the libraries it may use.
+/// A crate without I/O: its package, its directory, and the libraries it may use.
 struct PureCrate {
     package: &'static str,
-    folder: &'static str,
+    directory: &'static str,
     libraries: &'static [&'static str],
 }
 
@@ -16,12 +16,12 @@ struct PureCrate {
 const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-core",
-        folder: "crates/core",
+        directory: "crates/core",
         libraries: &["bytes", "crc32c", "thiserror", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-storage",
-        folder: "crates/storage",
+        directory: "crates/storage",
         // Of `aws-lc-rs` storage uses what takes keys and nonces as arguments, never its generator.
         libraries: &[
             "aws-lc-rs",
@@ -37,24 +37,24 @@ const PURE_CRATES: &[PureCrate] = &[
     },
     PureCrate {
         package: "kvorum-commands",
-        folder: "crates/commands",
+        directory: "crates/commands",
         // Of `foldhash` only the hasher with a given seed. Coroutines run only when they are resumed.
         libraries: &["bytes", "corosensei", "foldhash", "thiserror", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-script",
-        folder: "crates/script",
+        directory: "crates/script",
         // Lua's `io` and `os` are not loaded, and `math.random` is replaced.
         libraries: &["bytes", "memchr", "mlua", "rmp", "sha1", "thiserror"],
     },
     PureCrate {
         package: "kvorum-control",
-        folder: "crates/control",
+        directory: "crates/control",
         libraries: &["bytes", "thiserror", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-replication",
-        folder: "crates/replication",
+        directory: "crates/replication",
         // The library `raft` draws its election timeouts itself; the module that contains it
         // replaces them.
         libraries: &[
@@ -69,7 +69,7 @@ const PURE_CRATES: &[PureCrate] = &[
     },
     PureCrate {
         package: "kvorum-cluster",
-        folder: "crates/cluster",
+        directory: "crates/cluster",
         // The library `foca` takes time and a generator as arguments, and the generator of
         // `rand_chacha` its seed.
         libraries: &[
@@ -86,17 +86,17 @@ const PURE_CRATES: &[PureCrate] = &[
     },
     PureCrate {
         package: "kvorum-shard",
-        folder: "crates/shard",
+        directory: "crates/shard",
         libraries: &["bytes", "crc32c", "rand_xoshiro", "thiserror"],
     },
     PureCrate {
         package: "kvorum-driver",
-        folder: "crates/driver",
+        directory: "crates/driver",
         libraries: &["bytes", "thiserror"],
     },
     PureCrate {
         package: "kvorum-rdb",
-        folder: "crates/rdb",
+        directory: "crates/rdb",
         libraries: &["bytes", "crc-fast", "thiserror"],
     },
 ];
@@ -161,7 +161,7 @@ impl Rule for PureSources {
     }
 
     fn check(&self, tree: &Tree, report: &mut Report) {
-        let sources = PURE_CRATES.iter().flat_map(|pure| tree.sources(pure.folder));
+        let sources = PURE_CRATES.iter().flat_map(|pure| tree.sources(pure.directory));
         for (file, source) in sources.filter(|(file, _)| !REAL_DISK.contains(&file.path.as_str())) {
             for (line, code) in source.product_code() {
                 let named = FORBIDDEN.iter().find(|(name, _)| uses(code, name));

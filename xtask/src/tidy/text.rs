@@ -2,8 +2,8 @@
 
 use super::{File, Report, Rule, Tree};
 
-/// First folders of absolute paths that exist on one machine only.
-const MACHINE_FOLDERS: [&str; 5] = ["tmp", "root", "home", "work", "Users"];
+/// First directories of absolute paths that exist on one machine only.
+const MACHINE_DIRECTORIES: [&str; 5] = ["tmp", "root", "home", "work", "Users"];
 
 /// No file names an absolute path of the machine it was written on.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ impl Rule for MachinePaths {
                 if let Some(path) = machine_path(line) {
                     let found = format!("{path} exists on one machine only");
                     let fix = "use a path relative to the repository, an option, or a temporary \
-                               folder made for the purpose (tempfile, mktemp)";
+                               directory made for the purpose (tempfile, mktemp)";
                     report.add(&file.path, at + 1, found, fix);
                 }
             }
@@ -31,7 +31,7 @@ impl Rule for MachinePaths {
 /// The machine's path that begins in `line`, if there is one; parts of URLs and of relative paths
 /// do not count.
 fn machine_path(line: &str) -> Option<String> {
-    MACHINE_FOLDERS.iter().map(|folder| format!("/{folder}/")).find(|path| {
+    MACHINE_DIRECTORIES.iter().map(|directory| format!("/{directory}/")).find(|path| {
         line.match_indices(path.as_str()).any(|(at, _)| {
             let before = line.get(..at).and_then(|text| text.chars().next_back());
             let begins = before.is_none_or(|c| c.is_whitespace() || "\"'`(=:<>[,".contains(c));

@@ -8,11 +8,12 @@ use anyhow::{Context, Result};
 
 use super::Source;
 
-/// Folders that hold nothing anybody wrote.
-const SKIPPED_FOLDERS: [&str; 5] = ["target", "dist", "kvorum-data", "node_modules", "__pycache__"];
+/// Directories that hold nothing anybody wrote.
+const SKIPPED_DIRECTORIES: [&str; 5] =
+    ["target", "dist", "kvorum-data", "node_modules", "__pycache__"];
 
-/// Folders beginning with a dot that belong to the project all the same.
-const DOT_FOLDERS: [&str; 3] = [".ci", ".cargo", ".github"];
+/// Directories beginning with a dot that belong to the project all the same.
+const DOT_DIRECTORIES: [&str; 3] = [".ci", ".cargo", ".github"];
 
 /// A file, or a symbolic link.
 #[derive(Clone, Debug)]
@@ -70,8 +71,8 @@ pub struct Package {
     pub name: String,
     /// The path of its manifest.
     pub manifest: String,
-    /// Its folder, without a slash at the end.
-    pub folder: String,
+    /// Its directory, without a slash at the end.
+    pub directory: String,
     /// What it depends on.
     pub dependencies: Vec<Dependency>,
     /// The features that are on by default.
@@ -89,10 +90,10 @@ impl Tree {
     /// Reads the repository at `root`.
     ///
     /// # Errors
-    /// If a folder cannot be read or a manifest is not TOML. Files that are not UTF-8 have no text.
+    /// If a directory cannot be read or a manifest is not TOML. Files that are not UTF-8 have no text.
     pub fn read(root: &Path) -> Result<Tree> {
         let mut texts = Vec::new();
-        read_folder(root, "", &mut texts)?;
+        read_directory(root, "", &mut texts)?;
         Tree::from_texts(texts)
     }
 
@@ -129,18 +130,21 @@ impl Tree {
         self.files.get(path)
     }
 
-    /// Whether there is a file or a folder at a path.
+    /// Whether there is a file or a directory at a path.
     #[must_use]
     pub fn exists(&self, path: &str) -> bool {
-        let folder = format!("{path}/");
-        self.files.contains_key(path) || self.files.keys().any(|file| file.starts_with(&folder))
+        let directory = format!("{path}/");
+        self.files.contains_key(path) || self.files.keys().any(|file| file.starts_with(&directory))
     }
 
-    /// All Rust files below a folder (`""` for all), with their parts.
-    pub fn sources<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a File, &'a Source)> {
+    /// All Rust files below a directory (`""` for all), with their parts.
+    pub fn sources<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> impl Iterator<Item = (&'a File, &'a Source)> {
         let below = move |file: &&File| {
-            let rest = file.path.strip_prefix(folder);
-            rest.is_some_and(|rest| folder.is_empty() || rest.starts_with('/'))
+            let rest = file.path.strip_prefix(directory);
+            rest.is_some_and(|rest| directory.is_empty() || rest.starts_with('/'))
         };
         self.files().filter(below).filter_map(|file| Some((file, file.source.as_ref()?)))
     }
@@ -152,23 +156,23 @@ impl Tree {
     }
 }
 
-fn read_folder(root: &Path, folder: &str, texts: &mut Vec<(String, String)>) -> Result<()> {
-    let path = root.join(folder);
+fn read_directory(root: &Path, directory: &str, texts: &mut Vec<(String, String)>) -> Result<()> {
+    let path = root.join(directory);
     let entries = fs::read_dir(&path).with_context(|| format!("listing {}", path.display()))?;
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let child = if folder.is_empty() { name.clone() } else { format!("{folder}/{name}") };
+        let child = if directory.is_empty() { name.clone() } else { format!("{directory}/{name}") };
         let kind = entry.file_type()?;
-        let hidden = name.starts_with('.') && !DOT_FOLDERS.contains(&name.as_str());
-        let skipped = hidden || SKIPPED_FOLDERS.contains(&name.as_str());
+        let hidden = name.starts_with('.') && !DOT_DIRECTORIES.contains(&name.as_str());
+        let skipped = hidden || SKIPPED_DIRECTORIES.contains(&name.as_str());
         if kind.is_dir() && !skipped {
-            read_folder(root, &child, texts)?;
+            read_directory(root, &child, texts)?;
         } else if kind.is_symlink() && !skipped {
             let target = fs::read_link(entry.path()).with_context(|| format!("reading {child}"))?;
             texts.push((child, target.to_string_lossy().into_owned()));
         } else if kind.is_file()
-            // In a worktree of its own this is a file that names a folder of the machine.
+            // In a worktree of its own this is a file that names a directory of the machine.
             && name != ".git"
         {
             // A binary file has no text to check, but documents may link to it.
@@ -211,11 +215,11 @@ fn package_of(file: &File) -> Result<Option<Package>> {
             });
         }
     }
-    let folder = file.path.strip_suffix("/Cargo.toml").unwrap_or_default().to_owned();
+    let directory = file.path.strip_suffix("/Cargo.toml").unwrap_or_default().to_owned();
     Ok(Some(Package {
         name: name.to_owned(),
         manifest: file.path.clone(),
-        folder,
+        directory,
         dependencies,
         default_features: words(table.get("features").and_then(|features| features.get("default"))),
     }))
@@ -239,7 +243,7 @@ mod tests {
                         [dev-dependencies]\ne = \"1\"\n";
         let tree = Tree::of(&[("crates/a/Cargo.toml", manifest)]).unwrap();
         let package = &tree.packages()[0];
-        assert_eq!(package.folder, "crates/a");
+        assert_eq!(package.directory, "crates/a");
         let seen: Vec<_> = package
             .dependencies
             .iter()

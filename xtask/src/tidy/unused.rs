@@ -42,7 +42,7 @@ impl Rule for UnusedDependencies {
 }
 
 fn is_named(tree: &Tree, package: &Package, identifier: &str) -> bool {
-    let mut sources = tree.sources(&package.folder);
+    let mut sources = tree.sources(&package.directory);
     sources.any(|(_, source)| source.code().any(|(_, code)| names_path(code, identifier)))
 }
 

@@ -17,8 +17,8 @@ fn record(path: &Path, events: &[Event]) {
 
 #[test]
 fn hash_chain_survives_restart_and_torn_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     record(&path, &[event("admin", "one"), event("admin", "two")]);
     let first = verify(&path).unwrap();
     assert_eq!((first.lines, first.previous.as_str()), (2, ""));
@@ -32,8 +32,8 @@ fn hash_chain_survives_restart_and_torn_line() {
 
 #[test]
 fn verify_detects_altered_removed_or_reordered_lines() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     record(&path, &["one", "two", "three"].map(|detail| event("admin", detail)));
     let text = std::fs::read_to_string(&path).unwrap();
     let lines: Vec<&str> = text.lines().collect();
@@ -52,8 +52,8 @@ fn verify_detects_altered_removed_or_reordered_lines() {
 
 #[test]
 fn refusal_flood_is_summarized_keeping_other_events() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     let (events, waiting) = sync_channel(WAITING);
     let counts = Arc::<Counts>::default();
     let audit = Audit { events: Some(events), writer: None, counts: Arc::clone(&counts) };
@@ -77,8 +77,8 @@ fn refusal_flood_is_summarized_keeping_other_events() {
 
 #[test]
 fn failed_log_recovers_and_reports_lost_events() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     record(&path, &[event("admin", "one")]);
     let mut log = Log::open(&path).unwrap();
     // As good as a full disk: nothing can be written to it.

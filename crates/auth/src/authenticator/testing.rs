@@ -51,17 +51,17 @@ const HASH: &str =
 pub struct World {
     /// Requires a login by one of the test users.
     pub authenticator: Authenticator,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl World {
     /// Writes the users file to a temporary directory.
     #[allow(clippy::new_without_default, reason = "it creates files")]
     pub fn new() -> World {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("users.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users.toml");
         std::fs::write(&path, USERS.replace("HASH", HASH)).unwrap();
-        let audit_log = folder.path().join("audit.log");
+        let audit_log = directory.path().join("audit.log");
         let settings = Settings {
             required: true,
             users_file: Some(path.as_path().into()),
@@ -71,19 +71,19 @@ impl World {
             ..Settings::default()
         };
         let tokens = Tokens::new(Some(SECRET), "kvorum", "shop");
-        World { authenticator: Authenticator::start(settings, tokens).unwrap(), folder }
+        World { authenticator: Authenticator::start(settings, tokens).unwrap(), directory }
     }
 
     /// The users file.
     pub fn file(&self) -> PathBuf {
-        self.folder.path().join("users.toml")
+        self.directory.path().join("users.toml")
     }
 
     /// What has been recorded, once the record is closed.
     pub fn record(self) -> String {
-        let World { authenticator, folder } = self;
+        let World { authenticator, directory } = self;
         drop(authenticator);
-        std::fs::read_to_string(folder.path().join("audit.log")).unwrap()
+        std::fs::read_to_string(directory.path().join("audit.log")).unwrap()
     }
 }
 

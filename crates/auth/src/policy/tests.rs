@@ -60,13 +60,13 @@ fn builtin_roles_exist_and_operator_cannot_read() {
 #[test]
 fn token_roles_override_file_roles() {
     let policy = Policy::parse(TEXT).unwrap();
-    let shop = policy.log_in_with(&claims("stranger", Some(&["shop"]), "1")).unwrap();
+    let shop = policy.log_in_with(&claims("unknown", Some(&["shop"]), "1")).unwrap();
     assert!(reads(&shop, "shop-eu", "a:1"));
     let none = policy.log_in_with(&claims("ann", Some(&["no such role"]), "1")).unwrap();
     assert!(!reads(&none, "default", "b") && none.rate_limit.is_some());
     assert!(reads(&policy.log_in_with(&claims("ann", None, "1")).unwrap(), "default", "b"));
     for (claims, denied) in [
-        (claims("stranger", None, "1"), Denied::Unknown),
+        (claims("unknown", None, "1"), Denied::Unknown),
         (claims("bob", Some(&["shop"]), "1"), Denied::Disabled),
         (claims("ann", None, "stolen"), Denied::Revoked),
     ] {

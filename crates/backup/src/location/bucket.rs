@@ -53,14 +53,14 @@ impl Bucket {
         Ok(Bucket { store, prefix, notes })
     }
 
-    pub(super) async fn folders(&self) -> io::Result<Vec<String>> {
+    pub(super) async fn directories(&self) -> io::Result<Vec<String>> {
         let listed = self.list(&self.prefix).await?;
         Ok(listed.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned).collect())
     }
 
-    pub(super) async fn entries(&self, folder: &str) -> io::Result<Vec<Entry>> {
+    pub(super) async fn entries(&self, directory: &str) -> io::Result<Vec<Entry>> {
         let entries =
-            self.list(&self.path(folder)).await?.objects.into_iter().map(|object| Entry {
+            self.list(&self.path(directory)).await?.objects.into_iter().map(|object| Entry {
                 name: object.location.filename().unwrap_or_default().to_owned(),
                 size: object.size,
                 modified_ms: object.last_modified.timestamp_millis().try_into().unwrap_or_default(),
@@ -85,16 +85,16 @@ impl Bucket {
         retry(request, self.note("write", &path)).await.map(drop)
     }
 
-    pub(super) async fn delete(&self, folder: &str, entries: &[Entry]) -> io::Result<()> {
+    pub(super) async fn delete(&self, directory: &str, entries: &[Entry]) -> io::Result<()> {
         // The most that one request takes.
         for entries in entries.chunks(1000) {
-            let path = |entry: &Entry| self.path(&format!("{folder}/{}", entry.name));
+            let path = |entry: &Entry| self.path(&format!("{directory}/{}", entry.name));
             let request = async || {
                 let paths = stream::iter(entries.iter().map(path).collect::<Vec<_>>()).map(Ok);
                 let deleted = self.store.delete_stream(paths.boxed());
                 Ok(deleted.try_for_each(|_| future::ok(())).await?)
             };
-            retry(request, self.note("delete", &self.path(folder))).await?;
+            retry(request, self.note("delete", &self.path(directory))).await?;
         }
         Ok(())
     }

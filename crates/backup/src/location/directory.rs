@@ -27,18 +27,19 @@ impl Directory {
         Ok(Directory(Path::new("/").join(path.ok_or_else(invalid)?.as_ref())))
     }
 
-    pub(super) fn folders(&self) -> io::Result<Vec<String>> {
-        let mut folders = Vec::new();
+    pub(super) fn directories(&self) -> io::Result<Vec<String>> {
+        let mut directories = Vec::new();
         for entry in fs::read_dir(&self.0)? {
             let entry = entry?;
-            folders.extend(entry.file_name().into_string().ok().filter(|_| entry.path().is_dir()));
+            directories
+                .extend(entry.file_name().into_string().ok().filter(|_| entry.path().is_dir()));
         }
-        Ok(folders)
+        Ok(directories)
     }
 
-    pub(super) fn entries(&self, folder: &str) -> io::Result<Vec<Entry>> {
+    pub(super) fn entries(&self, directory: &str) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
-        for entry in if_present(fs::read_dir(self.0.join(folder)))?.into_iter().flatten() {
+        for entry in if_present(fs::read_dir(self.0.join(directory)))?.into_iter().flatten() {
             let entry = entry?;
             let metadata = if_present(fs::metadata(entry.path()))?.filter(fs::Metadata::is_file);
             if let (Some(metadata), Ok(name)) = (metadata, entry.file_name().into_string()) {
@@ -68,36 +69,36 @@ impl Directory {
         let path = root.join(path);
         let temporary = root.join(temporary);
         let write = move || {
-            let folder = path.parent().unwrap_or(&root);
-            create_folder(folder)?;
+            let directory = path.parent().unwrap_or(&root);
+            create_directory(directory)?;
             let mut file =
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
             let written = file.write_all(&bytes).and_then(|()| file.sync_all());
             written.and_then(|()| fs::rename(&temporary, &path)).inspect_err(|_| {
                 let _ = fs::remove_file(&temporary);
             })?;
-            File::open(folder)?.sync_all()
+            File::open(directory)?.sync_all()
         };
         tokio::task::spawn_blocking(write).await?
     }
 
-    pub(super) fn delete(&self, folder: &str, entries: &[Entry]) -> io::Result<()> {
-        let folder = self.0.join(folder);
+    pub(super) fn delete(&self, directory: &str, entries: &[Entry]) -> io::Result<()> {
+        let directory = self.0.join(directory);
         for entry in entries {
-            if_present(fs::remove_file(folder.join(&entry.name)))?;
+            if_present(fs::remove_file(directory.join(&entry.name)))?;
         }
-        if_present(File::open(&folder))?.map_or(Ok(()), |folder| folder.sync_all())?;
+        if_present(File::open(&directory))?.map_or(Ok(()), |directory| directory.sync_all())?;
         // This fails if other files remain.
-        let _ = fs::remove_dir(folder);
+        let _ = fs::remove_dir(directory);
         Ok(())
     }
 }
 
-/// Creates a folder and its missing ancestors, durably.
-fn create_folder(folder: &Path) -> io::Result<()> {
-    let Some(parent) = folder.parent().filter(|_| !folder.exists()) else { return Ok(()) };
-    create_folder(parent)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+/// Creates a directory and its missing ancestors, durably.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    let Some(parent) = directory.parent().filter(|_| !directory.exists()) else { return Ok(()) };
+    create_directory(parent)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     File::open(parent)?.sync_all()
 }
 

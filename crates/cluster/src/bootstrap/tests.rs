@@ -344,13 +344,13 @@ fn member_of_lookalike_cluster_is_rejected_harmlessly() {
     ours.start(2);
     for at in 0..2 {
         let known = ours.processes[at].as_mut().unwrap();
-        let stranger = theirs.processes[2].as_ref().unwrap();
-        let refused = known.receive(&hello(stranger, at as u32 + 1), Mono(0));
+        let foreign = theirs.processes[2].as_ref().unwrap();
+        let refused = known.receive(&hello(foreign, at as u32 + 1), Mono(0));
         assert_eq!(kind(refused.clone()), RefusalKind::OtherCluster);
         assert_eq!(known.decide(Mono(0)), Decision::Serve);
-        let stranger = ours.processes[2].as_mut().unwrap();
-        stranger.refused(refused.unwrap_err());
-        assert!(matches!(stranger.decide(Mono(0)), Decision::Refuse(_)));
+        let foreign = ours.processes[2].as_mut().unwrap();
+        foreign.refused(refused.unwrap_err());
+        assert!(matches!(foreign.decide(Mono(0)), Decision::Refuse(_)));
     }
 }
 
@@ -381,7 +381,7 @@ fn hello_announces_bootstrap_only_once_durable() {
 }
 
 #[test]
-fn strangers_are_refused_with_one_sentence() {
+fn foreign_nodes_are_refused_with_one_sentence() {
     let mut a = bootstrap(1, 3);
     let with = |change: &dyn Fn(&mut Hello)| {
         let mut hello = hello(&bootstrap(2, 3), 1);

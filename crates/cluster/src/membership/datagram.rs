@@ -89,7 +89,7 @@ pub enum Refusal {
     /// It belongs to another cluster.
     OtherCluster,
     /// The sender is not a member, or claims to be this node.
-    Stranger,
+    UnknownNode,
     /// It is meant for another node.
     Misaddressed,
     /// It was taken before, or comes from a process that was replaced.
@@ -102,7 +102,7 @@ impl Refusal {
         Refusal::Malformed,
         Refusal::Unauthentic,
         Refusal::OtherCluster,
-        Refusal::Stranger,
+        Refusal::UnknownNode,
         Refusal::Misaddressed,
         Refusal::Replayed,
     ];
@@ -114,7 +114,7 @@ impl Refusal {
             Refusal::Malformed => "malformed",
             Refusal::Unauthentic => "unauthentic",
             Refusal::OtherCluster => "other_cluster",
-            Refusal::Stranger => "stranger",
+            Refusal::UnknownNode => "stranger",
             Refusal::Misaddressed => "misaddressed",
             Refusal::Replayed => "replayed",
         }

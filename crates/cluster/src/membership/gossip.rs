@@ -159,7 +159,7 @@ impl Gossip {
         if header.cluster != self.options.cluster {
             return Err(Refusal::OtherCluster);
         }
-        let peer = self.peers.get_mut(&header.from).ok_or(Refusal::Stranger)?;
+        let peer = self.peers.get_mut(&header.from).ok_or(Refusal::UnknownNode)?;
         if header.to != self.options.me {
             return Err(Refusal::Misaddressed);
         }

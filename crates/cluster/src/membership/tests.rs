@@ -361,8 +361,8 @@ fn each_invalid_datagram_gets_specific_refusal() {
         |header: &Header| gossip.receive(Now::default(), Path::Udp, &sealer.seal(header, &[0; 8]));
     let refusals = [
         (Header { cluster: 1, ..header }, Refusal::OtherCluster),
-        (Header { from: id(9), ..header }, Refusal::Stranger),
-        (Header { from: id(1), ..header }, Refusal::Stranger),
+        (Header { from: id(9), ..header }, Refusal::UnknownNode),
+        (Header { from: id(1), ..header }, Refusal::UnknownNode),
         (Header { to: id(3), ..header }, Refusal::Misaddressed),
     ];
     for (header, refusal) in refusals {

@@ -93,8 +93,8 @@ async fn cluster_name_mismatch_stops_both_nodes() {
     let first = world.start(1).await;
     let mut options = world.options(2);
     options.cluster = "other".to_owned();
-    let stranger = world.start_with(options, Vec::new()).await.unwrap();
-    for node in [&first, &stranger] {
+    let foreign = world.start_with(options, Vec::new()).await.unwrap();
+    for node in [&first, &foreign] {
         let ended = tokio::time::timeout(TIMEOUT, node.node.ended()).await.unwrap();
         assert!(matches!(ended, Err(StartError::Refused(why)) if why.reason.contains("cluster")));
         assert!(node.node.layout().is_none());
@@ -102,15 +102,15 @@ async fn cluster_name_mismatch_stops_both_nodes() {
 }
 
 #[tokio::test]
-async fn a_stranger_does_not_disturb_a_cluster() {
+async fn foreign_node_does_not_disturb_cluster() {
     let world = World::new(3);
     let mut nodes = world.start_all().await;
     nodes.remove(2).stop().await;
     let mut options = world.options(3);
     options.cluster = "other".to_owned();
     std::fs::remove_dir_all(&options.data_dir).unwrap();
-    let stranger = world.start_with(options, Vec::new()).await.unwrap();
-    let ended = tokio::time::timeout(TIMEOUT, stranger.node.ended()).await.unwrap();
+    let foreign = world.start_with(options, Vec::new()).await.unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, foreign.node.ended()).await.unwrap();
     assert!(matches!(ended, Err(StartError::Refused(why)) if why.reason.contains("cluster")));
     nodes[0].put("a", "1").await.unwrap();
     assert_eq!(nodes[1].get("a").await.unwrap().unwrap(), "1");

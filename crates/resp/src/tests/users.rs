@@ -58,7 +58,7 @@ fn every_line() -> Vec<(&'static Command, String)> {
 }
 
 #[test]
-fn a_stranger_can_log_in_and_nothing_else() {
+fn unauthenticated_client_can_only_log_in() {
     let users = Users::new();
     let world = World::new();
     for (command, line) in every_line() {
@@ -185,7 +185,7 @@ fn recreated_user_does_not_inherit_idle_connection() {
 }
 
 #[test]
-fn a_stranger_cannot_make_a_connection_hold_much() {
+fn unauthenticated_client_has_small_buffers() {
     let users = Users::new();
     let world = World::new();
     let mut client = Client::new(&users, &world);

@@ -13,7 +13,7 @@ use crate::data::Data;
 /// How often the node is asked.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// The longest question in bytes: strangers may ask.
+/// The longest question in bytes: unauthenticated clients may ask.
 const LONGEST: usize = 1 << 10;
 
 /// The services whose health can be asked for; the empty name stands for all.

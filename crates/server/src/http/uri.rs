@@ -71,7 +71,7 @@ impl Query {
     /// Checks that there is nothing else, so that no misspelt parameter goes unnoticed.
     ///
     /// # Errors
-    /// [`Error::Invalid`] that names the stranger.
+    /// [`Error::Invalid`] that names the unknown parameter.
     pub fn only(&self, names: &[&str]) -> Outcome<()> {
         match self.0.iter().find(|(name, _)| !names.contains(&name.as_str())) {
             None => Ok(()),
@@ -195,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn queries_know_blanks_numbers_flags_and_strangers() {
+    fn query_parses_values_and_rejects_unknown_names() {
         let query = Query::of("prefix=a+b%2b&limit=10&values&&x=").unwrap();
         assert_eq!(query.bytes("prefix"), Some(Bytes::from_static(b"a b+")));
         assert_eq!(query.number("limit"), Ok(Some(10)));
         assert_eq!(query.flag("values"), Ok(true));
         assert_eq!(query.flag("other"), Ok(false));
         assert!(query.number("prefix").is_err() && query.flag("prefix").is_err());
-        let stranger = query.only(&["prefix", "limit", "values"]).unwrap_err();
-        assert!(stranger.to_string().contains("\"x\""), "{stranger}");
+        let unknown = query.only(&["prefix", "limit", "values"]).unwrap_err();
+        assert!(unknown.to_string().contains("\"x\""), "{unknown}");
     }
 }

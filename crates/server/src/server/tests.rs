@@ -143,10 +143,10 @@ async fn an_introduction_is_short_and_one_line() {
     let data_dir = tempfile::tempdir().unwrap();
     let server = started(data_dir.path()).await;
     let grpc = server.endpoints().grpc;
-    let mut stranger = IntroductionClient::connect(format!("http://{grpc}")).await.unwrap();
+    let mut foreign = IntroductionClient::connect(format!("http://{grpc}")).await.unwrap();
     for (name, why) in [("x".repeat(1 << 20), "too large"), ("x\ny".into(), "visible ASCII")] {
         let said = Announcement { name, ..Announcement::default() };
-        let refused = stranger.hello(said).await.unwrap_err();
+        let refused = foreign.hello(said).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(why), "{refused:?}");
     }

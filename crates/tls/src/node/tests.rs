@@ -104,8 +104,8 @@ async fn peers_authenticate_by_name_within_cluster_only() {
     let (dialled, accepted) = meet(&one, &two).await;
     assert_eq!((&*dialled.unwrap().name, &*accepted.unwrap().name), ("node-2", "node-1"));
 
-    let stranger = open(&theirs, "node-3", &other_ca);
-    let (dialled, accepted) = meet(&stranger, &one).await;
+    let foreign = open(&theirs, "node-3", &other_ca);
+    let (dialled, accepted) = meet(&foreign, &one).await;
     assert!(dialled.is_err() && accepted.is_none());
     // One that trusts us is still not trusted.
     let both = format!("{ca}{other_ca}");

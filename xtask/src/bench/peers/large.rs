@@ -35,10 +35,10 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
         ("etcd", Protocol::Etcd),
     ];
     for (name, protocol) in systems {
-        let folder = scratch.join(name);
+        let directory = scratch.join(name);
         let server = match protocol {
-            Protocol::Etcd => Server::etcd(&folder)?,
-            _ => Server::cluster(root, &folder, &[])?,
+            Protocol::Etcd => Server::etcd(&directory)?,
+            _ => Server::cluster(root, &directory, &[])?,
         };
         if !server.limit_memory(MEMORY_BYTES)? {
             return Ok(
@@ -55,7 +55,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
             rows => text += &rows?,
         }
         drop(server);
-        std::fs::remove_dir_all(&folder)?;
+        std::fs::remove_dir_all(&directory)?;
     }
     Ok(text)
 }

@@ -25,9 +25,9 @@ pub(super) struct Protection {
 }
 
 impl Protection {
-    /// All ports speak TLS, with certificates that are made in a folder.
-    pub(super) fn tls(binary: &Path, folder: &Path) -> Result<Protection> {
-        let path = |name: &str| folder.join(name).display().to_string();
+    /// All ports speak TLS, with certificates that are made in a directory.
+    pub(super) fn tls(binary: &Path, directory: &Path) -> Result<Protection> {
+        let path = |name: &str| directory.join(name).display().to_string();
         let authority = path("");
         run(binary, &["cert", "init", "--dir", &authority], "")?;
         for node in 1..=NODES {
@@ -45,8 +45,8 @@ impl Protection {
     }
 
     /// Only a user is let in, whose role allows what redis-benchmark does and nothing else.
-    pub(super) fn users(binary: &Path, folder: &Path) -> Result<Protection> {
-        let file = folder.join("users.toml").display().to_string();
+    pub(super) fn users(binary: &Path, directory: &Path) -> Result<Protection> {
+        let file = directory.join("users.toml").display().to_string();
         let grant = ["--keyspace", "default", "--prefix", "key:", "--allow", "read,write"];
         let role = ["role", "add", USER, "--users-file", &file];
         run(binary, &[&role, &grant[..]].concat(), "")?;
@@ -99,11 +99,11 @@ impl Cluster {
     /// Starts nodes, and waits until each of them serves.
     pub(super) fn start(
         root: &Path,
-        folder: &Path,
+        directory: &Path,
         name: &'static str,
         protection: &Protection,
     ) -> Result<Cluster> {
-        let mut nodes = server::plan(root, folder)?.prepare();
+        let mut nodes = server::plan(root, directory)?.prepare();
         for node in nodes.nodes_mut() {
             for (setting, value) in &protection.settings {
                 node.set(setting, &value.replace("{node}", &node.id().to_string()));

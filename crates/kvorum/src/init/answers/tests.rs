@@ -12,9 +12,9 @@ fn answers(nodes: u32, node: u32, hosts: Option<&[&str]>, secure: bool) -> Answe
 
 /// What a server makes of the file.
 fn loaded(answers: &Answers) -> Config {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("kvorum.toml");
-    let secrets = folder.path().join("secrets");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("kvorum.toml");
+    let secrets = directory.path().join("secrets");
     if answers.secure {
         answers.make_secrets(&secrets).unwrap();
         assert!(answers.are_secrets_in(&secrets));

@@ -19,16 +19,16 @@ async fn only_health_routes_need_no_permissions() {
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys().map(|name| name.to_uppercase()) {
             let uri = path.replace("{ks}", "default").replace("{key}", "k");
-            let stranger = page.send(&method, &uri, &[], "").await;
+            let unauthenticated = page.send(&method, &uri, &[], "").await;
             if privileges.of(&method.parse().unwrap(), Some(path)) == Privilege::Nothing {
                 assert!(["/healthz", "/livez", "/readyz"].contains(&path.as_str()), "{path}");
-                assert_eq!(stranger.status, StatusCode::OK, "{path}");
+                assert_eq!(unauthenticated.status, StatusCode::OK, "{path}");
                 continue;
             }
             refused += 1;
-            assert_eq!(stranger.status, StatusCode::UNAUTHORIZED, "{method} {path}");
-            assert!(stranger.headers.contains_key("www-authenticate"));
-            assert_eq!(stranger.json()["executed"], "no");
+            assert_eq!(unauthenticated.status, StatusCode::UNAUTHORIZED, "{method} {path}");
+            assert!(unauthenticated.headers.contains_key("www-authenticate"));
+            assert_eq!(unauthenticated.json()["executed"], "no");
             let nobody = page.send(&method, &uri, &[("authorization", &nobody)], "").await;
             assert_eq!(nobody.status, StatusCode::FORBIDDEN, "{method} {path}");
             assert_eq!(nobody.json()["executed"], "no");

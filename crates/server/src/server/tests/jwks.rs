@@ -14,9 +14,9 @@ use tokio::task::JoinHandle;
 
 #[tokio::test]
 async fn keys_are_fetched_only_from_trusted_tls_server() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).unwrap();
         path
     };
@@ -38,8 +38,8 @@ async fn keys_are_fetched_only_from_trusted_tls_server() {
     let authenticator = config(&files.ca).authenticator().unwrap();
     assert!(first_keys(authenticator).await.contains("new"));
 
-    let stranger = config(&write("another", &another.cert)).authenticator().unwrap();
-    let refused = fetch_error(&stranger, &uri.parse().unwrap()).await;
+    let foreign = config(&write("another", &another.cert)).authenticator().unwrap();
+    let refused = fetch_error(&foreign, &uri.parse().unwrap()).await;
     assert!(refused.contains("invalid peer certificate"), "{refused}");
     served.abort();
 }

@@ -119,9 +119,9 @@ fn open_refuses_locked_or_foreign_directory() {
     drop(first);
     assert!(Store::open(disk, small(), seed(2)).is_ok());
     for name in ["photo.jpg", "index.html"] {
-        let stranger = SimDisk::new();
-        crate::Disk::create(&stranger, name, 10).unwrap();
-        let refused = Store::open(Arc::new(stranger), small(), seed(1));
+        let foreign = SimDisk::new();
+        crate::Disk::create(&foreign, name, 10).unwrap();
+        let refused = Store::open(Arc::new(foreign), small(), seed(1));
         assert!(matches!(refused, Err(OpenError::Foreign(text)) if text.contains(name)));
     }
 }
