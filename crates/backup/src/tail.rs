@@ -4,7 +4,7 @@
 //! segment is kept until it is written. So every future here may be cancelled, and retried after an
 //! error.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -98,8 +98,10 @@ impl<'a> Tail<'a> {
         // The time up to which each range is complete, and those that no read is queued for.
         let mut complete = BTreeMap::new();
         let mut idle = Vec::new();
+        // The ranges whose last page was cut, perhaps amid the parts of one write.
+        let mut cut = BTreeSet::new();
         let mut next_poll = Instant::now() + POLL_INTERVAL;
-        while complete.len() < self.feed.ranges.len() {
+        while complete.len() < self.feed.ranges.len() || !cut.is_empty() {
             if self.feed.body.len() >= FULL_BODY {
                 self.uploads.await_capacity(self.feed.body.len()).await?;
                 self.seal(false)?;
@@ -111,7 +113,9 @@ impl<'a> Tail<'a> {
             let Ok(next) = self.uploads.during(next).await else {
                 // While a partition is unavailable, the others must not outrun their history, and
                 // the backup must not look abandoned.
-                due.append(&mut idle);
+                if complete.len() < self.feed.ranges.len() {
+                    due.append(&mut idle);
+                }
                 if self.sealed > 0 {
                     self.seal_if_due()?;
                 }
@@ -125,7 +129,9 @@ impl<'a> Tail<'a> {
             self.feed.check_recovery(response.recovery_id)?;
             if response.complete_at_ms == 0 {
                 due.push(index);
+                cut.insert(index);
             } else {
+                cut.remove(&index);
                 complete.insert(index, response.complete_at_ms);
                 idle.push(index);
             }

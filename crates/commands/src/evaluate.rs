@@ -12,9 +12,12 @@ use crate::action::{ActionContext, Effect, Value, Write, builds_on_value};
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::meter::Meter;
-use crate::overlay::{FullKey, Overlay};
+use crate::overlay::{FullKey, Overlay, Savepoint};
 use crate::runtime::Environment;
 use crate::{bulk, collection, db, notify};
+
+/// A transaction that has written this many bytes of values is metered from then on.
+const UNMETERED_BYTES: usize = 1 << 20;
 
 /// The state and parameters with which an operation is evaluated.
 pub struct Evaluation<'a> {
@@ -28,7 +31,7 @@ pub struct Evaluation<'a> {
     pub slots: &'a RangeInclusive<Slot>,
     /// The version of everything written; see [`command_version`]. Its timestamp is log time.
     pub version: Version,
-    /// Limit on the total size of the values written.
+    /// Limit on each value that is written. Without a budget for large requests, also on their sum.
     pub max_bytes: usize,
     /// The number of acknowledgements reported in the reply.
     pub majority: usize,
@@ -116,11 +119,30 @@ impl<'a> Evaluation<'a> {
         if txn.operations() > limits::MAX_TXN_OPS {
             budget.meter(self);
         }
-        let answer = self.within(keyspace, txn, &mut budget);
+        let mut answer = self.within(keyspace, txn, &mut budget);
+        if self.environment.suspender.is_some() && answer.is_ok() {
+            answer = self.write_back(savepoint, &mut budget).and(answer);
+        }
         if let Some(meter) = budget.meter {
             self.environment.runtime.time_share.charge(meter.elapsed());
         }
         answer.inspect_err(|_| self.overlay.roll_back(savepoint))
+    }
+
+    /// Logs the deferred writes of a task, which ends its entry, while it can still be suspended.
+    fn write_back(
+        &mut self,
+        savepoint: Savepoint,
+        budget: &mut Budget<'a>,
+    ) -> Result<(), CommandError> {
+        for write in self.overlay.writes_since(savepoint) {
+            let bytes = self.overlay.write_back(write);
+            if bytes > 0 {
+                budget.meter(self).work(bytes)?;
+            }
+        }
+        self.overlay.written_back(savepoint);
+        Ok(())
     }
 
     pub(crate) fn flush(&mut self, keyspace: KeyspaceId) {
@@ -132,7 +154,7 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(crate) const fn budget(&self) -> Budget<'a> {
-        Budget { write: self.max_bytes, returned: 0, meter: None, scripts: Vec::new() }
+        Budget { written: 0, returned: 0, meter: None, scripts: Vec::new() }
     }
 
     pub(crate) const fn time_ms(&self) -> u64 {
@@ -233,8 +255,13 @@ impl<'a> Evaluation<'a> {
     ) -> Result<Done, CommandError> {
         let needed = step.previous || builds_on_value(&step.action);
         let stored = self.stored(&key, needed)?;
+        if budget.written > UNMETERED_BYTES {
+            budget.meter(self);
+        }
         if let Some(meter) = &mut budget.meter {
-            meter.work(stored.as_ref().map_or(0, |value| value.bytes.len()) + 500)?;
+            let stored_len = stored.as_ref().map_or(0, |value| value.bytes.len());
+            meter.work(stored_len + step.action.weight() + 500)?;
+            meter.check_effects(self.overlay.weight())?;
         }
         let old = stored.as_ref().map(|value| value.header);
         let before = stored.filter(|value| value.header.live_at(self.time_ms()));
@@ -270,7 +297,7 @@ impl<'a> Evaluation<'a> {
                 output
             }
             Ok(Effect { write: Write::Put(value), output }) => {
-                budget.write = budget.write.saturating_sub(value.bytes.len());
+                budget.written += value.bytes.len();
                 version = Some(self.version);
                 if let Some(old) = old.filter(|_| !matches!(step.action, Action::Expire { .. })) {
                     collection::replace(self.overlay, self.store, &key, &old, self.version);
@@ -318,7 +345,16 @@ impl<'a> Evaluation<'a> {
     }
 
     const fn context(&self, budget: &Budget<'_>) -> ActionContext {
-        ActionContext { version: self.version, time_ms: self.time_ms(), budget: budget.write }
+        ActionContext { version: self.version, time_ms: self.time_ms(), budget: self.room(budget) }
+    }
+
+    /// The length that the next value may have. The meter limits the sum of a large request.
+    const fn room(&self, budget: &Budget<'_>) -> usize {
+        if self.environment.runtime.memory.is_enabled() {
+            self.max_bytes
+        } else {
+            self.max_bytes.saturating_sub(budget.written)
+        }
     }
 
     /// The value that a copy gives to `to`. The `next` step tells whether it is a move.
@@ -335,7 +371,7 @@ impl<'a> Evaluation<'a> {
         if let Some(meter) = &mut budget.meter {
             meter.work(bytes.len())?;
         }
-        if bytes.len() > budget.write {
+        if bytes.len() > self.room(budget) {
             return Ok(Err(Refusal::TooLong));
         }
         if header.value_type.is_collection() {
@@ -410,8 +446,8 @@ const fn needs_string(step: &Step, atomic: bool) -> bool {
 
 /// What the steps of one operation share.
 pub(crate) struct Budget<'a> {
-    /// The value bytes that they may still write.
-    write: usize,
+    /// The value bytes that they have written.
+    written: usize,
     /// The value bytes that they have returned.
     pub(crate) returned: usize,
     /// Starts with a long transaction, or with the first command or copy of a collection.

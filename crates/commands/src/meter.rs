@@ -4,17 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kvorum_core::Error;
-use kvorum_core::limits::MAX_COMMAND_REPLY;
+use kvorum_core::{Error, RequestLimits, RequestMemory, Reservation};
 use kvorum_script::{Overdue, Suspend};
 
 use crate::error::CommandError;
 use crate::runtime::Environment;
 
-/// Bytes that one command may read, which bounds its memory.
-const MAX_READ: usize = 64 << 20;
-/// Bytes of effects that no log entry has room for.
-const MAX_EFFECTS: usize = 12 << 20;
+/// The effects are held by the overlay, in their encoding, and in the log.
+const EFFECT_COPIES: usize = 3;
 
 /// The slice of time in which a task runs. Its clones share it.
 #[derive(Clone)]
@@ -74,8 +71,11 @@ pub(crate) struct Meter<'a> {
     unchecked: usize,
     read: usize,
     replied: usize,
+    written: usize,
     /// The weight of the overlay at the start.
     effects: usize,
+    /// Empty while the operation is within the small limits.
+    memory: Reservation,
 }
 
 impl<'a> Meter<'a> {
@@ -90,7 +90,9 @@ impl<'a> Meter<'a> {
             unchecked: 0,
             read: 0,
             replied: 0,
+            written: 0,
             effects,
+            memory: runtime.memory.reservation(),
         }
     }
 
@@ -131,27 +133,45 @@ impl<'a> Meter<'a> {
 
     pub(crate) fn read(&mut self, bytes: usize) -> Result<(), CommandError> {
         self.read = self.read.saturating_add(bytes);
-        if self.read > MAX_READ {
-            return Err(exceeded(format!("reads more than {MAX_READ} bytes")));
+        if self.read > RequestLimits::SMALL.read {
+            self.reserve()?;
         }
         self.work(bytes)
     }
 
     pub(crate) fn reply(&mut self, bytes: usize) -> Result<(), CommandError> {
         self.replied = self.replied.saturating_add(bytes);
-        if self.replied > MAX_COMMAND_REPLY {
-            return Err(exceeded(format!("replies with more than {MAX_COMMAND_REPLY} bytes")));
-        }
-        Ok(())
+        if self.replied > RequestLimits::SMALL.reply { self.reserve() } else { Ok(()) }
     }
 
     /// Checks the effects, given the weight of the overlay.
-    pub(crate) fn check_effects(&self, weight: usize) -> Result<(), CommandError> {
-        if weight.saturating_sub(self.effects) > MAX_EFFECTS {
-            return Err(exceeded(format!("writes more than {MAX_EFFECTS} bytes")));
-        }
-        Ok(())
+    pub(crate) fn check_effects(&mut self, weight: usize) -> Result<(), CommandError> {
+        self.written = weight.saturating_sub(self.effects);
+        if self.written > RequestLimits::SMALL.written { self.reserve() } else { Ok(()) }
     }
+
+    /// Checks the limits of an operation that has passed a small one, and reserves its memory.
+    fn reserve(&mut self) -> Result<(), CommandError> {
+        let memory = self.memory.memory();
+        let limits = memory.limits();
+        let amounts = [
+            ("reads", self.read, limits.read),
+            ("replies with", self.replied, limits.reply),
+            ("writes", self.written, limits.written),
+        ];
+        if let Some((verb, _, limit)) = amounts.into_iter().find(|(_, bytes, limit)| bytes > limit)
+        {
+            return Err(over_limit(verb, limit, memory));
+        }
+        // A reply refers to what was read.
+        let bytes = self.read.max(self.replied) + EFFECT_COPIES * self.written;
+        Ok(self.memory.resize(bytes)?)
+    }
+}
+
+/// The error of an operation that has passed one of its [`RequestLimits`].
+pub(crate) fn over_limit(verb: &str, limit: usize, memory: &RequestMemory) -> CommandError {
+    exceeded(format!("{verb} more than {limit} bytes ({})", memory.setting()))
 }
 
 /// The error of an operation that is discarded whole.

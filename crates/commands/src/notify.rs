@@ -70,12 +70,23 @@ impl Notifications {
         }
     }
 
-    /// Moves them to the effects of the entry with this timestamp.
-    pub(crate) fn take(&mut self, stamp: Hlc, effects: &mut BytesMut) {
+    /// Moves them to the effects of the entry with this timestamp, in records that end once they have
+    /// `record_bytes`.
+    pub(crate) fn take(&mut self, stamp: Hlc, record_bytes: usize, effects: &mut BytesMut) {
         self.added = Vec::new();
         for (keyspace, list) in self.lists.drain(..) {
-            if let Some(slot) = self.slot.filter(|_| !list.is_empty()) {
-                Notification::encode_record(&list, (keyspace, slot), stamp, effects);
+            let Some(slot) = self.slot else { continue };
+            let mut bytes = 0;
+            let ends_record = |one: &Notification| {
+                bytes += one.weight(None);
+                let is_full = bytes >= record_bytes;
+                if is_full {
+                    bytes = 0;
+                }
+                is_full
+            };
+            for record in list.split_inclusive(ends_record) {
+                Notification::encode_record(record, (keyspace, slot), stamp, effects);
             }
         }
     }

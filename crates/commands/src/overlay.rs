@@ -6,12 +6,12 @@
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, LookupError,
-    NotifyEvent, ScanLimit, Slot, Store, Version, Want,
+    NotifyEvent, ScanLimit, Slot, Store, Version, Want, WriteBatch,
 };
 
 use self::writes::Writes;
@@ -40,6 +40,8 @@ pub struct Overlay {
     newest: Hlc,
     effects: BytesMut,
     weight: usize,
+    /// Upper bound on the key and value of any of them, in bytes.
+    longest: usize,
     undo: Vec<Undo>,
     /// Some writes of the open entry may be deferred.
     has_deferred: bool,
@@ -133,6 +135,12 @@ impl Overlay {
         self.weight
     }
 
+    /// Upper bound on the weight of any one write that is not yet taken.
+    #[must_use]
+    pub const fn heaviest(&self) -> usize {
+        self.longest + Change::OVERHEAD + 1
+    }
+
     /// Adds an effect on a record that commands do not read.
     pub fn emit(&mut self, op: BatchOp<'_>) {
         op.encode(&mut self.effects);
@@ -166,17 +174,30 @@ impl Overlay {
 
     /// Moves the effects to `out`, encoded as a write batch. They stay visible until released.
     pub fn take_effects(&mut self, out: &mut Vec<u8>) {
-        if std::mem::take(&mut self.has_deferred) {
-            self.write_back();
-        }
-        self.notifications.take(self.newest, &mut self.effects);
+        self.close_effects(usize::MAX);
         out.extend_from_slice(&self.effects);
         self.effects.clear();
         if self.effects.capacity() > REUSED_BYTES {
             self.effects = BytesMut::new();
         }
+    }
+
+    /// Takes the effects without a copy, to be cut into several entries. No record of notifications
+    /// is much longer than `record_bytes`.
+    pub fn take_batch(&mut self, record_bytes: usize) -> WriteBatch {
+        self.close_effects(record_bytes);
+        self.undo = Vec::new();
+        WriteBatch::decode(std::mem::take(&mut self.effects).freeze()).unwrap_or_default()
+    }
+
+    fn close_effects(&mut self, record_bytes: usize) {
+        if std::mem::take(&mut self.has_deferred) {
+            (0..self.undo.len()).for_each(|write| _ = self.write_back(write));
+        }
+        self.notifications.take(self.newest, record_bytes, &mut self.effects);
         self.undo.clear();
         self.weight = 0;
+        self.longest = 0;
     }
 
     /// Drops the writes of the entries stamped up to `applied`, which the store now has.
@@ -407,26 +428,36 @@ impl Overlay {
         };
     }
 
-    fn write_back(&mut self) {
-        for Undo { key, .. } in &self.undo {
-            let Some(write) = self.writes.get_mut(key).filter(|write| write.deferred) else {
-                continue;
-            };
-            write.deferred = false;
-            let version = write.version;
-            let flushed = self
-                .flushes
-                .iter()
-                .any(|flush| flush.keyspace == key.0 && flush.sequence > write.sequence);
-            let kind = match write.value.as_ref().filter(|_| !flushed) {
-                Some(value) => {
-                    BatchOpKind::Put { key: &key.2, header: value.header, value: &value.bytes }
-                }
-                // WATCH must learn that the key has existed.
-                None => BatchOpKind::Delete { key: &key.2, version, expired: false },
-            };
-            BatchOp { keyspace: key.0, slot: key.1, kind }.encode(&mut self.effects);
-        }
+    /// The numbers of the writes since a savepoint, for [`Overlay::write_back`].
+    pub(crate) const fn writes_since(&self, savepoint: Savepoint) -> Range<usize> {
+        savepoint.undo..self.undo.len()
+    }
+
+    /// Logs the key of a write if that is deferred, and returns the bytes that this has taken.
+    pub(crate) fn write_back(&mut self, number: usize) -> usize {
+        let Some(Undo { key, .. }) = self.undo.get(number) else { return 0 };
+        let Some(write) = self.writes.get_mut(key).filter(|write| write.deferred) else { return 0 };
+        write.deferred = false;
+        let version = write.version;
+        let flushed = self
+            .flushes
+            .iter()
+            .any(|flush| flush.keyspace == key.0 && flush.sequence > write.sequence);
+        let kind = match write.value.as_ref().filter(|_| !flushed) {
+            Some(value) => {
+                BatchOpKind::Put { key: &key.2, header: value.header, value: &value.bytes }
+            }
+            // WATCH must learn that the key has existed.
+            None => BatchOpKind::Delete { key: &key.2, version, expired: false },
+        };
+        let op = BatchOp { keyspace: key.0, slot: key.1, kind };
+        op.encode(&mut self.effects);
+        op.weight()
+    }
+
+    /// Notes that no write of the open entry is deferred any more, if the savepoint is its beginning.
+    pub(crate) const fn written_back(&mut self, savepoint: Savepoint) {
+        self.has_deferred &= savepoint.undo > 0;
     }
 
     pub(crate) fn delete(&mut self, key: FullKey, old: &Header, deletion: Version) {
@@ -460,6 +491,8 @@ impl Overlay {
 
     fn insert(&mut self, key: FullKey, write: Write, intent: Intent, wakes: bool) {
         self.newest = write.stamp;
+        let value_len = write.value.as_ref().map_or(0, |value| value.bytes.len());
+        self.longest = self.longest.max(2 * key.2.len() + value_len);
         let wakes = wakes && !key.0.holds_pages();
         let replaced = self.writes.insert(key.clone(), write);
         self.undo.push(Undo { key, replaced, intent, wakes });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Mono, limits};
+use kvorum_core::{Mono, RequestMemory, limits};
 use kvorum_script::Interpreter;
 
 use crate::meter::Suspender;
@@ -22,6 +22,8 @@ pub struct Runtime {
     pub time_share: TimeShare,
     /// The longest value that a script may pass to a command, in bytes.
     pub max_value: usize,
+    /// The budget for large requests, once the cluster allows them.
+    pub memory: RequestMemory,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that the last task has used, for the next.
@@ -75,6 +77,7 @@ impl Default for Runtime {
         Runtime {
             stopwatch: None,
             max_value,
+            memory: RequestMemory::NONE,
             interpreter: None,
             spare_interpreter: None,
             check_interval: Runtime::CHECK_INTERVAL,
@@ -102,6 +105,7 @@ impl Runtime {
             seed,
             draws,
             interpreter,
+            memory: self.memory.clone(),
             ..Runtime::default()
         }
     }

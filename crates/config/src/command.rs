@@ -54,6 +54,7 @@ mod tests {
             ],
             file: Some("kvorum.toml".into()),
             memory_limit: None,
+            physical_memory: None,
         };
         assert_eq!(
             given.command_line("kvorum", &[("resp_port", "7002".to_owned())]),

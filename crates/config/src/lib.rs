@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use kvorum_core::{Mode, NodeId, limits};
+use kvorum_core::{Mode, NodeId, RequestMemory, limits};
 use kvorum_node::{
     Advertised, Convergence, Cuts, EngineKind, MasterKeySource, Options, PeerAddress, Secret,
     WalSync,
@@ -98,6 +98,7 @@ pub struct Config {
     gossip_port: Option<u16>,
     max_connections: usize,
     client_buffer_limit: u64,
+    request_memory: u64,
     peers: Vec<PeerAddress>,
     gossip_peers: Vec<PeerAddress>,
     cluster_secret: Option<Secret>,
@@ -168,6 +169,7 @@ impl Config {
             gossip_port: None,
             max_connections: 10_000,
             client_buffer_limit: 256 << 20,
+            request_memory: RequestMemory::DEFAULT_BYTES as u64,
             peers: Vec::new(),
             gossip_peers: Vec::new(),
             cluster_secret: None,
@@ -391,6 +393,9 @@ impl Config {
             max_connections: self.max_connections,
             connection_budget: kvorum_node::ConnectionBudget::new(usize::MAX),
             max_connections_per_address: self.users.per_address(self.max_connections),
+            request_memory: RequestMemory::new(
+                usize::try_from(self.request_memory).unwrap_or(usize::MAX),
+            ),
             client_buffer_bytes: usize::try_from(self.client_buffer_limit).unwrap_or(usize::MAX),
             advertised: Advertised {
                 host: self.advertise_host(),

@@ -59,6 +59,8 @@ pub struct Inputs {
     pub file: Option<PathBuf>,
     /// The memory limit of the process's cgroup, in bytes.
     pub memory_limit: Option<u64>,
+    /// The memory of the machine, in bytes.
+    pub physical_memory: Option<u64>,
 }
 
 impl Inputs {
@@ -72,6 +74,7 @@ impl Inputs {
             environment: environment.collect(),
             file,
             memory_limit: crate::memory::cgroup_limit(),
+            physical_memory: crate::memory::physical(),
         }
     }
 
@@ -163,6 +166,9 @@ impl Config {
         let mut config = Config::defaults();
         if let Some(limit) = given.memory_limit {
             config.fit_defaults(limit);
+        }
+        if let Some(bytes) = given.physical_memory {
+            config.fit_request_memory(bytes);
         }
         config.host_name = given.variable("HOSTNAME").map(str::to_owned);
         config.unknown = given.unknown_variables();

@@ -12,6 +12,13 @@ pub(crate) fn cgroup_limit() -> Option<u64> {
     limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
 }
 
+/// The memory of the machine, in bytes.
+pub(crate) fn physical() -> Option<u64> {
+    let info = fs::read_to_string("/proc/meminfo").ok()?;
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    Some(total.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
 /// `groups` has the format of `/proc/PID/cgroup`, and the hierarchies are mounted under `root`.
 ///
 /// A container without a cgroup namespace sees its path on the host, but has only its own group
@@ -42,6 +49,12 @@ impl Config {
         self.index_limit = self.index_limit.min(share(3));
         self.client_buffer_limit = self.client_buffer_limit.min(share(8));
         self.value_cache = self.value_cache.min(share(16));
+        self.fit_request_memory(limit);
+    }
+
+    /// Lowers the default that any client can use up, and that therefore also follows the machine.
+    pub(crate) fn fit_request_memory(&mut self, limit: u64) {
+        self.request_memory = self.request_memory.min((limit / 3 / MIB).max(1) * MIB);
     }
 }
 
@@ -69,6 +82,17 @@ mod tests {
         assert_eq!(limit_with("0::/a/b:c\n", &nested), Some(512));
         let docker_v1 = "5:cpu,cpuacct:/docker/1f\n4:memory:/docker/1f\n0::/\n";
         assert_eq!(limit_with(docker_v1, &[("memory/memory.limit_in_bytes", "256\n")]), Some(256));
+    }
+
+    #[test]
+    fn request_memory_follows_container_and_machine() {
+        let in_mib = |memory_limit, physical_memory| {
+            let given = Inputs { memory_limit, physical_memory, ..Inputs::default() };
+            Config::load(&given).unwrap().request_memory / MIB
+        };
+        assert_eq!(in_mib(Some(1 << 30), Some(64 << 30)), 341);
+        assert_eq!(in_mib(None, Some(3 << 30)), 1024);
+        assert_eq!(in_mib(None, Some(64 << 30)), 2048);
     }
 
     #[test]

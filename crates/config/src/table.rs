@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 48] = [
+pub(crate) static SETTINGS: [Setting; 49] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -214,6 +214,19 @@ pub(crate) static SETTINGS: [Setting; 48] = [
             parse::bytes(text, 1 << 20, 1 << 40).map(|size| config.client_buffer_limit = size)
         },
         show: |config| parse::in_units(config.client_buffer_limit),
+    },
+    Setting {
+        name: "request_memory",
+        compat: &[],
+        help: "Memory for large requests and their replies together. One request may have a sixteenth of \
+               it in arguments, write an eighth and return a quarter, up to 128, 256 and 512 MiB. \
+               The default is at most a third of the container's or the machine's memory.",
+        default: "2GiB",
+        switch: false,
+        apply: |config, text| {
+            parse::bytes(text, 1 << 20, 1 << 40).map(|size| config.request_memory = size)
+        },
+        show: |config| parse::in_units(config.request_memory),
     },
     Setting {
         name: "peers",

@@ -204,6 +204,25 @@ impl WriteBatch {
         out.extend_from_slice(run.get(..len).unwrap_or_default());
     }
 
+    /// Cuts it between operations. Every piece but the last weighs at least `least`.
+    #[must_use]
+    pub fn split(&self, least: usize) -> Vec<WriteBatch> {
+        let mut pieces = Vec::new();
+        let mut input = Reader::new(&self.bytes);
+        let mut start = 0;
+        let mut weight = 0;
+        while let Ok(op) = BatchOp::decode(&mut input) {
+            weight += op.weight();
+            if weight >= least || input.0.is_empty() {
+                let end = self.bytes.len() - input.0.len();
+                pieces.push(WriteBatch { bytes: self.bytes.slice(start..end), weight });
+                start = end;
+                weight = 0;
+            }
+        }
+        pieces
+    }
+
     /// The operations in order.
     pub fn ops(&self) -> impl Iterator<Item = BatchOp<'_>> {
         let mut input = Reader::new(&self.bytes);

@@ -34,10 +34,12 @@ pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
 pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, current: 5 };
 /// How far the logs of the peers were durable.
 pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 3 };
-/// The payload of a Raft entry: commands up to version 3, then effects. Replicated.
-pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 5 };
-/// The applied index and membership of a Raft replica.
-pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 2 };
+/// The payload of a Raft entry: commands up to version 3, then effects. Version 6 is written only for
+/// the parts of a write that spans entries, from [`LARGE_REQUESTS_LEVEL`] on. Replicated.
+pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 6 };
+/// The applied index and membership of a Raft replica. Version 3 is written only while such parts are
+/// applied.
+pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 3 };
 /// Node sessions and their cached replies; version 1 is the legacy dedup ring. Version 3 is written
 /// only for replies that need [`COLLECTIONS_LEVEL`]. Replicated.
 pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 3 };
@@ -95,6 +97,9 @@ pub const FEED_FENCE_LEVEL: u16 = 5;
 
 /// The feature level of progress reports on suspended requests, and of `SCRIPT KILL`.
 pub const SUSPENSION_LEVEL: u16 = 5;
+
+/// The feature level of writes that span entries, and of messages that span frames.
+pub const LARGE_REQUESTS_LEVEL: u16 = 5;
 
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].
 pub const BASE_SEGMENT_VERSION: u8 = 8;
@@ -180,7 +185,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[5, 3, 2, 3, 1, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 2, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 3, 2, 3, 1, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -1,7 +1,10 @@
 //! The reply to a Redis command, independent of the protocol version.
 
+mod tokens;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+pub use self::tokens::{Token, Tokens};
 use crate::codec::{DecodeError, get_bytes, get_flag, get_size, put_bytes, put_flag, put_size};
 
 /// A RESP3 value. Each variant says what it becomes in RESP2.
@@ -102,23 +105,7 @@ impl Frame {
 
     /// Appends its wire format: a kind byte and its fields.
     pub fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(match self {
-            Frame::Null => 1,
-            Frame::NullArray => 2,
-            Frame::Simple(_) => 3,
-            Frame::Error(_) => 4,
-            Frame::Integer(_) => 5,
-            Frame::Bulk(_) => 6,
-            Frame::Double(_) => 7,
-            Frame::BigNumber(_) => 8,
-            Frame::Verbatim(_) => 9,
-            Frame::Boolean(_) => 10,
-            Frame::Array(_) => 11,
-            Frame::Set(_) => 12,
-            Frame::Map(_) => 13,
-            Frame::Pairs(_) => 14,
-            Frame::Keyed(_) => 15,
-        });
+        out.put_u8(self.kind());
         match self {
             Frame::Null | Frame::NullArray => {}
             Frame::Integer(number) => out.put_i64_le(*number),
@@ -137,6 +124,32 @@ impl Frame {
                 put_size(out, pairs.len());
                 pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|one| one.encode(out));
             }
+        }
+    }
+
+    /// Appends what precedes the children of a container like this one with so many.
+    fn encode_header(&self, len: usize, out: &mut BytesMut) {
+        out.put_u8(self.kind());
+        put_size(out, len);
+    }
+
+    const fn kind(&self) -> u8 {
+        match self {
+            Frame::Null => 1,
+            Frame::NullArray => 2,
+            Frame::Simple(_) => 3,
+            Frame::Error(_) => 4,
+            Frame::Integer(_) => 5,
+            Frame::Bulk(_) => 6,
+            Frame::Double(_) => 7,
+            Frame::BigNumber(_) => 8,
+            Frame::Verbatim(_) => 9,
+            Frame::Boolean(_) => 10,
+            Frame::Array(_) => 11,
+            Frame::Set(_) => 12,
+            Frame::Map(_) => 13,
+            Frame::Pairs(_) => 14,
+            Frame::Keyed(_) => 15,
         }
     }
 

@@ -37,6 +37,7 @@ mod op;
 mod permissions;
 mod queue;
 mod record;
+mod request_memory;
 mod session;
 mod slot;
 mod store;
@@ -54,7 +55,7 @@ pub use command::{Access, CHANNELS, Command, CommandReply, Publication, Wait, Wa
 pub use consistency::{Consistency, UnknownConsistency};
 pub use error::{Error, Executed, Outcome};
 pub use feed::{EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent};
-pub use frame::{Frame, format_double};
+pub use frame::{Frame, Token, Tokens, format_double};
 pub use identity::Identity;
 pub use keyspace::{ERASURE_TARGET, Keyspace, KeyspaceId, Mode};
 pub use layout::{Layout, PartitionId};
@@ -64,6 +65,7 @@ pub use op::{Expiry, Item, Op, Reply, Request, Want};
 pub use permissions::{Denial, DeniedCall, DeniedObject, Grant, KEYS_ONLY, Permissions, Verbs};
 pub use queue::Queue;
 pub use record::{Header, Record, ValueType};
+pub use request_memory::{RequestLimits, RequestMemory, Reservation};
 pub use session::{IdempotencyKey, RequestId};
 pub use slot::{SLOTS, Slot};
 pub use store::{

@@ -12,10 +12,6 @@ pub const DEFAULT_MAX_VALUE: usize = 1 << 20;
 pub const HARD_MAX_VALUE: usize = 16 << 20;
 /// The most comparisons and steps a transaction has together.
 pub const MAX_TXN_OPS: usize = 1024;
-/// The same between MULTI and EXEC.
-pub const MAX_EXEC_OPS: usize = 64 << 10;
-/// The largest reply of the Redis commands of one request, by [`Frame::weight`](crate::Frame::weight).
-pub const MAX_COMMAND_REPLY: usize = 16 << 20;
 /// How long one request may be evaluated, unless configured otherwise.
 pub const DEFAULT_SCRIPT_TIME_LIMIT: Duration = Duration::from_secs(20);
 /// How long a request may hold the writes of its partition before they are refused as `BUSY`.
@@ -25,7 +21,8 @@ pub const BUSY_REPLY_THRESHOLD: &str = "busy-reply-threshold";
 /// The most bytes of values that the answer to a transaction tells; one value is told whatever its
 /// length.
 pub const MAX_TXN_ANSWER: usize = 8 << 20;
-/// The most bytes of values that one command of a strong keyspace writes.
+/// The longest value that a command of a strong keyspace can build. Without a
+/// [`RequestMemory`](crate::RequestMemory), also the most bytes of values that one request writes.
 pub const MAX_STRONG_WRITE: usize = 8 << 20;
 /// The most operations in a batch.
 pub const MAX_BATCH_OPS: usize = 4096;

@@ -73,13 +73,22 @@ impl Notification {
     /// # Errors
     /// [`DecodeError`] if the record is malformed or of an unknown format.
     pub fn of(keyspace: KeyspaceId, batch: &WriteBatch) -> Result<Vec<Notification>, DecodeError> {
-        let record = batch.ops().find_map(|op| match op.kind {
+        let records = batch.ops().filter_map(|op| match op.kind {
             BatchOpKind::Put { key: RECORD, value, .. } if op.keyspace == keyspace.history() => {
                 Some(batch.bytes().slice_ref(value))
             }
             _ => None,
         });
-        let Some(mut input) = record.map(Reader) else { return Ok(Vec::new()) };
+        // Only a part of a write that spans entries may have several.
+        let mut notifications = Vec::new();
+        for record in records {
+            notifications.append(&mut Notification::decode_record(record)?);
+        }
+        Ok(notifications)
+    }
+
+    fn decode_record(record: Bytes) -> Result<Vec<Notification>, DecodeError> {
+        let mut input = Reader(record);
         NOTIFICATIONS
             .check(input.u8()?.into())
             .map_err(|_| DecodeError("unknown format version"))?;

@@ -31,6 +31,8 @@ pub enum Queue {
     Busy,
     /// Requests that wait for a corrupt value to be repaired.
     Repair,
+    /// The [memory for large requests](crate::RequestMemory).
+    RequestMemory,
     /// A queue of another node that this release does not know.
     Unknown,
     /// A limit outside the data path, such as a quota. The text is only ever shown.
@@ -53,6 +55,7 @@ impl fmt::Display for Queue {
             Queue::SlowCommands => "the queue of slow commands",
             Queue::Busy => "the queue behind a long-running script",
             Queue::Repair => "the queue of requests that wait for a repair",
+            Queue::RequestMemory => "the memory for large requests (request_memory)",
             Queue::Unknown => "a queue of the coordinating node",
             Queue::Other(name) => name,
         })

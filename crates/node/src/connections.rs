@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_control::{ClusterState, Command};
-use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request};
+use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request, RequestLimits, RequestMemory};
 use kvorum_shard::Broker;
 use slotmap::SlotMap;
 use tokio::io::{AsyncReadExt, copy, sink};
@@ -37,7 +37,7 @@ use crate::protocol::{
 use crate::status::Status;
 
 /// A client that leaves more bytes than this unread is disconnected.
-const OUTPUT_BYTES: usize = 64 << 20;
+const OUTPUT_BYTES: usize = 2 * RequestLimits::LARGEST.reply;
 
 /// The connections of all protocols. Lives on the shard thread.
 pub(crate) struct Connections {
@@ -85,6 +85,10 @@ impl NodeView for View {
 
     fn max_value(&self) -> usize {
         self.node.max_value()
+    }
+
+    fn request_memory(&self) -> RequestMemory {
+        self.node.request_memory()
     }
 
     fn max_connections(&self) -> Option<usize> {

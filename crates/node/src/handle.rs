@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::{
-    Error, Executed, Layout, NodeId, Now, Outcome, Queue, Reply, Request, ScanLimit, Version,
+    Error, Executed, Layout, NodeId, Now, Outcome, Queue, Reply, Request, RequestMemory, ScanLimit,
+    Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::TimeBase;
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) metadata: watch::Sender<Option<Arc<Metadata>>>,
     pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
+    pub(crate) request_memory: RequestMemory,
     /// The connection limit of each port.
     pub(crate) max_connections: usize,
     pub(crate) peer_address: SocketAddr,
@@ -332,6 +334,10 @@ impl NodeView for Node {
 
     fn max_value(&self) -> usize {
         Node::max_value(self)
+    }
+
+    fn request_memory(&self) -> RequestMemory {
+        self.shared.request_memory.at_level(self.feature_level())
     }
 
     fn max_connections(&self) -> Option<usize> {

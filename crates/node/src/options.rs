@@ -9,7 +9,7 @@ use std::time::Duration;
 use kvorum_cluster::challenge::Secrets;
 use kvorum_cluster::membership::Secret;
 use kvorum_cluster::peers::Peer;
-use kvorum_core::{Mode, NodeId};
+use kvorum_core::{Mode, NodeId, RequestMemory};
 use kvorum_storage::EngineKind;
 use kvorum_tls::NodeTls;
 
@@ -138,6 +138,8 @@ pub struct Options {
     pub sync_durable_lsn: bool,
     /// The longest value, in bytes.
     pub max_value: usize,
+    /// The budget for large requests. Each node needs one of its own.
+    pub request_memory: RequestMemory,
     /// The size of the log's segments, in bytes.
     pub segment_bytes: u64,
     /// The index engine. Fixed at the node's first start.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_control::{ClusterState, Command, Plan};
-use kvorum_core::{Layout, Mono, NodeId, Now, Outcome, Reply, Request};
+use kvorum_core::{Layout, Mono, NodeId, Now, Outcome, Reply, Request, RequestMemory};
 use kvorum_shard::Broker;
 use kvorum_tls::UserCertificate;
 
@@ -179,6 +179,11 @@ pub trait NodeView {
 
     /// The longest value the node takes, in bytes.
     fn max_value(&self) -> usize;
+
+    /// The budget for large requests, if the cluster allows them.
+    fn request_memory(&self) -> RequestMemory {
+        RequestMemory::NONE
+    }
 
     /// The connection limit of each port, if there are ports.
     fn max_connections(&self) -> Option<usize> {

@@ -224,6 +224,7 @@ fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
         (hinted_handoff, gc_lag, gc_interval);
     options.stopwatch = Some(crate::clock::stopwatch);
     options.max_value = node.max_value;
+    options.request_memory = node.request_memory.clone();
     options.raft.script_time_limit = node.script_time_limit;
     options.raft.history_bytes = usize::try_from(node.history_bytes).unwrap_or(usize::MAX);
     options.anti_entropy_interval = anti_entropy_interval;
@@ -249,6 +250,7 @@ fn share(
         metadata: watch::Sender::new(None),
         join_audit: OnceLock::new(),
         max_value: options.max_value,
+        request_memory: options.request_memory.clone(),
         max_connections: options.max_connections,
         peer_address,
         master_key: options.master_key.clone(),

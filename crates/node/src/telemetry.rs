@@ -181,6 +181,7 @@ fn describe() {
         "kvorum_background_bytes_per_second",
         "Current rate limit of repair traffic; lower under queue delay"
     );
+    describe_counter!("kvorum_spanning_writes_total", "Writes that were logged as several entries");
     describe_counter!("kvorum_suspensions_total", "Times that a slow request was suspended");
     describe_gauge!("kvorum_waiting_for_log", "Replies and messages waiting for a WAL sync");
     describe_gauge!("kvorum_replay_bytes", "Bytes of log that a start would replay");
@@ -249,6 +250,7 @@ pub(crate) struct EventMetrics {
     proposed: Counter,
     read_rounds: Counter,
     suspensions: Counter,
+    spanning_writes: Counter,
     snapshots_sent: AliasedCounter,
     snapshots_received: AliasedCounter,
 }
@@ -282,6 +284,7 @@ impl EventMetrics {
                 counter!("kvorum_raft_hand_overs_total"),
             ),
             proposed: counter!("kvorum_raft_proposals_total"),
+            spanning_writes: counter!("kvorum_spanning_writes_total"),
             suspensions: counter!("kvorum_suspensions_total"),
             read_rounds: counter!("kvorum_raft_read_rounds_total"),
             snapshots_sent: AliasedCounter::new(
@@ -318,6 +321,7 @@ impl EventMetrics {
             Event::Elected => self.elected.increment(1),
             Event::LeadershipTransferred => self.transfers.increment(1),
             Event::Proposed => self.proposed.increment(1),
+            Event::Spanned => self.spanning_writes.increment(1),
             Event::Suspended => self.suspensions.increment(1),
             Event::ReadRound => self.read_rounds.increment(1),
             Event::SnapshotSent => self.snapshots_sent.increment(1),

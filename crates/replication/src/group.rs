@@ -391,6 +391,8 @@ pub enum Event {
     ReadRound,
     /// A request has used up a slice of evaluation time, and was suspended.
     Suspended,
+    /// A leader has begun to log a write as several entries.
+    Spanned,
     /// A leader has sent a copy of a partition, and it was taken to the last piece.
     SnapshotSent,
     /// A replica has taken a copy of its partition.

@@ -115,6 +115,7 @@ mod snapshot;
 #[cfg(any(test, feature = "testing"))]
 mod solo;
 mod space;
+mod spanning;
 mod split;
 mod suspended;
 #[cfg(test)]

@@ -265,7 +265,7 @@ impl Job for Blocking {
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
         if let Some(frame) = self.reply? {
             note_write(self.written, finish);
-            finish.frame(&frame);
+            finish.frame(frame);
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! Command lookup and dispatch.
 
-use kvorum_core::{Error, limits};
+use kvorum_core::{Error, RequestMemory, limits};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::client::Client;
 use crate::error::{ErrorReply, layout_unknown};
-use crate::parser::{self, Rejection};
+use crate::parser::Rejection;
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{
     feature_level, introspection, permission, plan, pubsub, redirect, strong_only, transactions,
@@ -79,7 +79,13 @@ fn excerpt(bytes: &[u8]) -> String {
 }
 
 /// The error of a command that was too large to be kept.
-pub(crate) fn rejected(command: &Command, rejection: Rejection, max_value: usize) -> ErrorReply {
+pub(crate) fn rejected(
+    command: &Command,
+    rejection: Rejection,
+    max_value: usize,
+    memory: &RequestMemory,
+) -> ErrorReply {
+    let setting = memory.setting();
     let error = match rejection {
         Rejection::Argument(index, len) if command.is_key(index) => {
             Error::invalid(format!("key is {len} bytes long; the limit is {}", limits::MAX_KEY))
@@ -88,13 +94,14 @@ pub(crate) fn rejected(command: &Command, rejection: Rejection, max_value: usize
             Err(error) => error,
             Ok(()) => Error::invalid(format!("an argument of {len} bytes is too long")),
         },
-        Rejection::Command(limit) => {
-            Error::invalid(format!("the arguments are larger than {limit} bytes together"))
-        }
+        Rejection::Command(limit) => Error::invalid(format!(
+            "the arguments are larger than {limit} bytes together ({setting})"
+        )),
         Rejection::Count(count) => Error::invalid(format!(
             "the command has {count} arguments; the limit is {}",
-            parser::MAX_ARGS
+            memory.limits().arguments
         )),
+        Rejection::Exhausted => RequestMemory::EXHAUSTED,
     };
     ErrorReply::from(error)
 }

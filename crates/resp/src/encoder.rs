@@ -1,7 +1,14 @@
 //! Writes replies in RESP2 or RESP3 (Redis serialization protocol specification).
 
+mod stream;
+
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::Frame;
+use kvorum_core::{Frame, Token};
+
+use self::stream::Stream;
+
+/// A reply of more bytes than this is streamed.
+pub(crate) const STREAMED_BYTES: usize = 1 << 20;
 
 /// The version of the protocol a client speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +33,8 @@ impl Version {
 /// A buffer of replies.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
+    /// Large replies, and all that precedes the last of them.
+    stream: Option<Box<Stream>>,
     buffer: BytesMut,
     /// The version in which replies are written from now on.
     pub(crate) version: Version,
@@ -37,9 +46,33 @@ impl Encoder {
         &mut self.buffer
     }
 
+    /// The bytes that go to the socket next. It is empty only if nothing waits.
+    pub(crate) fn output(&mut self) -> &mut BytesMut {
+        self.stream.take_if(|stream| stream.head().is_empty());
+        match &mut self.stream {
+            Some(stream) => stream.head(),
+            None => &mut self.buffer,
+        }
+    }
+
     /// How many bytes wait.
     pub(crate) fn len(&self) -> usize {
-        self.buffer.len()
+        self.buffer.len() + self.stream.as_ref().map_or(0, |stream| stream.len())
+    }
+
+    /// How many of them are not in [`Encoder::output`] yet, at most.
+    pub(crate) fn streamed_len(&self) -> usize {
+        if self.stream.is_some() { self.len() } else { 0 }
+    }
+
+    /// As [`Encoder::frame`], but a large one is encoded bit by bit in [`Encoder::output`].
+    pub(crate) fn stream(&mut self, frame: Frame) {
+        let weight = frame.weight();
+        if weight <= STREAMED_BYTES {
+            return self.frame(&frame);
+        }
+        let before = self.take();
+        self.stream.get_or_insert_default().push(before, frame, weight, self.version);
     }
 
     /// Adds a reply that was encoded before.
@@ -67,13 +100,17 @@ impl Encoder {
             }
             Frame::Verbatim(text) => self.bulk(text.get("txt:".len()..).unwrap_or_default()),
             Frame::Array(items) | Frame::Set(items) => {
-                let is_set = resp3 && matches!(frame, Frame::Set(_));
-                self.length(if is_set { b'~' } else { b'*' }, items.len());
+                self.open(frame, items.len());
                 items.iter().for_each(|item| self.frame(item));
             }
-            Frame::Map(pairs) => self.pairs(pairs, false),
-            Frame::Pairs(pairs) => self.pairs(pairs, resp3),
-            Frame::Keyed(pairs) => self.pairs(pairs, !resp3),
+            Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::Keyed(pairs) => {
+                self.open(frame, pairs.len());
+                for (key, value) in pairs {
+                    self.open_pair(frame);
+                    self.frame(key);
+                    self.frame(value);
+                }
+            }
         }
     }
 
@@ -198,20 +235,37 @@ impl Encoder {
         self.buffer.split().freeze()
     }
 
-    /// An array of pairs, or else a map.
-    fn pairs(&mut self, pairs: &[(Frame, Frame)], nested: bool) {
-        if nested {
-            self.array(pairs.len());
-        } else {
-            self.map(pairs.len());
+    fn token(&mut self, token: &Token) {
+        match token {
+            Token::Leaf(frame) => self.frame(frame),
+            Token::Open(container, len) => self.open(container, *len),
+            Token::Pair(container) => self.open_pair(container),
         }
-        for (key, value) in pairs {
-            if nested {
-                self.array(2);
+    }
+
+    /// The beginning of a container like this one, with so many items or pairs.
+    fn open(&mut self, container: &Frame, len: usize) {
+        match container {
+            Frame::Set(_) => self.set(len),
+            Frame::Map(_) | Frame::Pairs(_) | Frame::Keyed(_) if !self.nests_pairs(container) => {
+                self.map(len);
             }
-            self.frame(key);
-            self.frame(value);
+            _ => self.array(len),
         }
+    }
+
+    fn open_pair(&mut self, container: &Frame) {
+        if self.nests_pairs(container) {
+            self.array(2);
+        }
+    }
+
+    /// Whether a container is an array of pairs in this version, and not a map.
+    const fn nests_pairs(&self, container: &Frame) -> bool {
+        matches!(
+            (container, self.version),
+            (Frame::Pairs(_), Version::Resp3) | (Frame::Keyed(_), Version::Resp2)
+        )
     }
 
     fn line(&mut self, kind: u8, text: impl AsRef<[u8]>) {
@@ -281,6 +335,27 @@ mod tests {
         };
         assert_eq!(written(Version::Resp2, write), r"*2\r\n$-1\r\n$1\r\na\r\n*0\r\n*-1\r\n");
         assert_eq!(written(Version::Resp3, write), r"%1\r\n_\r\n=5\r\ntxt:a\r\n~0\r\n_\r\n");
+    }
+
+    #[test]
+    fn streamed_reply_keeps_its_bytes_and_its_place() {
+        let pair = (Frame::Bulk(vec![b'k'; 1000].into()), Frame::Set(vec![Frame::Null]));
+        let large =
+            Frame::Array(vec![Frame::Pairs(vec![pair.clone(); 2000]), Frame::Keyed(vec![pair])]);
+        for version in [Version::Resp2, Version::Resp3] {
+            let mut whole = Encoder { version, ..Encoder::default() };
+            let mut streamed = Encoder { version, ..Encoder::default() };
+            for frame in [Frame::OK, large.clone(), Frame::Integer(1), large.clone(), Frame::OK] {
+                whole.frame(&frame);
+                streamed.stream(frame);
+            }
+            let mut sent = BytesMut::new();
+            while !streamed.output().is_empty() {
+                assert!(streamed.output().len() < STREAMED_BYTES / 2);
+                sent.extend_from_slice(&streamed.output().split());
+            }
+            assert!(sent == whole.take() && streamed.len() == 0);
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::vec;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Change, Error, Executed, Expiry, Item, Op, Outcome, Reply, Slot,
+    Action, Answer, Change, Error, Executed, Expiry, Frame, Item, Op, Outcome, Reply, Slot,
     Step as TxnStep, Txn, Want, limits, mutated,
 };
 
@@ -16,7 +16,7 @@ use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
 use crate::mutation::Mutation;
 use crate::plan;
-use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
+use crate::queue::{Calls, Collected, Finish, Job, Target};
 
 /// A transaction that logs this many bytes fits even the smallest `segment_size`.
 const ALWAYS_FITS: usize = 24 << 10;
@@ -77,7 +77,7 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         live: 0,
         acked: usize::MAX,
         values: if kind == Kind::Get { vec![None; keys] } else { Vec::new() },
-        bytes: 0,
+        collected: Collected::default(),
         failure: None,
     };
     let barrier = if atomic {
@@ -124,7 +124,7 @@ struct MultiKey {
     /// The fewest acknowledgements of any write.
     acked: usize,
     values: Vec<Option<Bytes>>,
-    bytes: usize,
+    collected: Collected,
     failure: Option<Failure>,
 }
 
@@ -132,7 +132,7 @@ enum Failure {
     /// An operation failed; one whose outcome is unknown comes before others.
     Operation(Error),
     /// The values are too large together.
-    Reply,
+    Reply(Error),
     /// The node answered another question.
     Unexpected(ErrorReply),
 }
@@ -198,13 +198,12 @@ impl MultiKey {
         }
     }
 
-    fn succeed(&mut self, part: u32, reply: Reply) {
+    fn succeed(&mut self, part: u32, reply: Reply, calls: &Calls<'_, '_>) {
         self.succeeded += 1;
         match (self.kind, reply) {
             (Kind::Get, Reply::Found(item)) => {
-                self.bytes += item.value.len();
-                if self.bytes > MAX_REPLY {
-                    self.failure = Some(Failure::Reply);
+                if let Err(error) = self.collected.add(item.value.len(), calls.node()) {
+                    self.failure = Some(Failure::Reply(error));
                     self.values = Vec::new();
                 }
                 let place = usize::try_from(part).ok().and_then(|at| self.values.get_mut(at));
@@ -239,10 +238,7 @@ impl MultiKey {
         let keys = self.keys;
         match failure {
             Failure::Unexpected(reply) => reply.clone(),
-            Failure::Reply => ErrorReply::err(format!(
-                "the values are more than {MAX_REPLY} bytes together; ask for fewer keys; nothing \
-                 was executed"
-            )),
+            Failure::Reply(error) => ErrorReply::from(error),
             Failure::Operation(error) => {
                 let mut reply = ErrorReply::from(error);
                 if keys > 1 && !self.atomic {
@@ -277,7 +273,7 @@ impl Job for MultiKey {
         } else {
             self.open -= 1;
             match outcome {
-                Ok(reply) => self.succeed(part, reply),
+                Ok(reply) => self.succeed(part, reply, calls),
                 Err(error) => self.fail(error),
             }
         }
@@ -298,13 +294,9 @@ impl Job for MultiKey {
             Kind::Set => finish.out.simple("OK"),
             Kind::Delete | Kind::Exists => finish.out.count(self.live),
             Kind::Get => {
-                finish.out.array(self.values.len());
-                for value in &self.values {
-                    match value {
-                        Some(value) => finish.out.bulk(value),
-                        None => finish.out.null(),
-                    }
-                }
+                let values =
+                    self.values.into_iter().map(|value| value.map_or(Frame::Null, Frame::Bulk));
+                finish.frame(Frame::Array(values.collect()));
             }
         }
         Ok(())

@@ -8,21 +8,22 @@
 
 use bytes::{Buf, BytesMut};
 use kvorum_commands::parse_integer;
+use kvorum_core::{RequestLimits, RequestMemory, Reservation};
 
 use super::arg::Arg;
 use super::inline;
 
 /// The longest line of an inline command, in bytes.
 const MAX_INLINE: usize = 64 << 10;
-/// The most arguments of a command, its name included.
-pub(crate) const MAX_ARGS: i64 = 64 << 10;
 /// The most arguments that are at least skipped; more end the connection (as in redis-server).
 const MAX_SKIPPED_ARGS: i64 = i32::MAX as i64;
 /// The longest bulk string that is at least skipped, in bytes; a longer one ends the connection
 /// (the default of redis-server's `proto-max-bulk-len`).
 const MAX_BULK: i64 = 512 << 20;
-/// What the arguments of a command may hold beside one value of the largest size, in bytes.
+/// What the arguments of a small command may hold beside one value of the largest size, in bytes.
 const COMMAND_SLACK: usize = 4 << 20;
+/// The arguments of a large command are copied once while it is planned.
+const COPIES: usize = 2;
 /// What each kept argument counts on top of its bytes.
 const ARG_OVERHEAD: usize = 48;
 /// Arguments from here on are never copied when they are complete in the input.
@@ -48,8 +49,10 @@ pub(crate) enum Rejection {
     Argument(usize, usize),
     /// The arguments together are larger than this limit in bytes.
     Command(usize),
-    /// There are so many arguments, the name included: more than [`MAX_ARGS`].
+    /// There are so many arguments, the name included: more than [`RequestLimits::arguments`].
     Count(i64),
+    /// Other large requests have left too little memory.
+    Exhausted,
 }
 
 /// A violation of the protocol; the connection cannot go on.
@@ -112,6 +115,8 @@ pub(crate) struct Parser {
     held: usize,
     /// Bytes of an incomplete line that are known to hold no line end.
     scanned: usize,
+    /// The memory of a large command that is not complete.
+    memory: Reservation,
 }
 
 /// The result of one parsing step.
@@ -125,7 +130,7 @@ enum Progress {
 }
 
 impl Parser {
-    pub(crate) const fn new() -> Parser {
+    pub(crate) fn new() -> Parser {
         Parser {
             state: State::Start,
             args: Vec::new(),
@@ -133,7 +138,13 @@ impl Parser {
             rejected: None,
             held: 0,
             scanned: 0,
+            memory: Reservation::default(),
         }
+    }
+
+    /// Takes large commands from now on, if there is a budget.
+    pub(crate) fn set_memory(&mut self, memory: &RequestMemory) {
+        self.memory = memory.reservation();
     }
 
     /// Bytes it holds of a command that is not complete.
@@ -240,21 +251,43 @@ impl Parser {
         }
         let len = usize::try_from(len).map_err(|_| ProtocolError::BulkLength)?;
         input.advance(consumed);
-        self.rejected = self.rejected.or_else(|| self.rejection(len, max_value));
+        if self.rejected.is_none() {
+            self.rejected = self.rejection(len, max_value);
+            if matches!(self.rejected, Some(Rejection::Command(_) | Rejection::Exhausted)) {
+                // The name and the subcommand decide who answers. The rest is freed for others.
+                self.args.truncate(2);
+                self.args.shrink_to_fit();
+                self.memory.force(0);
+            }
+        }
         self.state = if self.rejected.is_some() { State::Skip(len + 2) } else { State::Body(len) };
         Ok(Progress::Consumed)
     }
 
     /// Why the next argument, of this many bytes, and all behind it are skipped, if they are.
-    fn rejection(&self, len: usize, max_value: usize) -> Option<Rejection> {
-        let limit = max_value + COMMAND_SLACK;
+    fn rejection(&mut self, len: usize, max_value: usize) -> Option<Rejection> {
         if len > max_value {
-            Some(Rejection::Argument(self.args.len(), len))
-        } else if self.args.len() == 1 && self.missing >= MAX_ARGS {
-            // Judged behind the name, which is kept: it decides who answers.
-            Some(Rejection::Count(self.missing + 1))
-        } else {
-            (self.held + len + ARG_OVERHEAD > limit).then_some(Rejection::Command(limit))
+            return Some(Rejection::Argument(self.args.len(), len));
+        }
+        let memory = self.memory.memory();
+        let RequestLimits { arguments, argument_bytes, .. } = *memory.limits();
+        // Judged behind the name, which is kept: it decides who answers.
+        if self.args.len() == 1 && self.missing >= arguments as i64 {
+            return Some(Rejection::Count(self.missing + 1));
+        }
+        let bytes = self.held + len + ARG_OVERHEAD;
+        let small = max_value + COMMAND_SLACK;
+        if bytes <= small {
+            return None;
+        }
+        let limit = if memory.is_enabled() { argument_bytes.max(small) } else { small };
+        if bytes > limit {
+            return Some(Rejection::Command(limit));
+        }
+        match self.memory.resize(COPIES * bytes) {
+            Ok(()) => None,
+            Err(error) if error == RequestMemory::EXHAUSTED => Some(Rejection::Exhausted),
+            Err(_) => Some(Rejection::Command(self.held.max(small))),
         }
     }
 
@@ -318,6 +351,7 @@ impl Parser {
     fn complete(&mut self) -> Progress {
         self.state = State::Start;
         self.held = 0;
+        self.memory.force(0);
         Progress::Complete(Command {
             args: std::mem::take(&mut self.args),
             rejected: self.rejected.take(),

@@ -87,7 +87,7 @@ impl Job for PlannedCommand {
         };
         note_write(self.written, finish);
         finish.principal.note_denials(&answer);
-        finish.frame(&(self.render)(answer, finish.node.now().wall_ms)?);
+        finish.frame((self.render)(answer, finish.node.now().wall_ms)?);
         Ok(())
     }
 }

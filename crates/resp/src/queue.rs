@@ -24,7 +24,8 @@ use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
 use crate::unassigned;
 
-/// The most bytes of values or keys that one reply holds.
+/// The most bytes of values or keys that a reply collects from several calls without a share
+/// of the memory for large requests.
 pub(crate) const MAX_REPLY: usize = 32 << 20;
 /// An idle connection keeps memory for this many commands.
 const IDLE_CAPACITY: usize = 1024;
@@ -47,17 +48,19 @@ pub(crate) struct Finish<'a> {
     pub(crate) client: &'a mut Client,
     /// The connection's user.
     pub(crate) principal: &'a mut Principal,
+    /// The reply may be worth streaming.
+    pub(crate) is_large: bool,
 }
 
 impl Finish<'_> {
     /// Writes a reply, and counts it if it is an error. A script's own codes count as `ERR`.
-    pub(crate) fn frame(&mut self, frame: &Frame) {
-        if let Frame::Error(text) = frame {
+    pub(crate) fn frame(&mut self, frame: Frame) {
+        if let Frame::Error(text) = &frame {
             let word = text.split(|byte| *byte == b' ').next();
             let code = CODES.into_iter().find(|code| word == Some(code.as_bytes()));
             self.server.meters.error(code.unwrap_or("ERR"));
         }
-        self.out.frame(frame);
+        if self.is_large { self.out.stream(frame) } else { self.out.frame(&frame) }
     }
 }
 
@@ -84,6 +87,33 @@ pub(crate) struct Target {
     pub(crate) read: Option<Consistency>,
     /// For writes.
     pub(crate) write: Option<Consistency>,
+}
+
+/// The bytes that a job has collected for its reply from several calls.
+#[derive(Default)]
+pub(crate) struct Collected(usize);
+
+impl Collected {
+    /// Counts more. The session reserves the memory, once the job has returned.
+    ///
+    /// # Errors
+    /// The reply has become too large, or other requests have left no room for it.
+    pub(crate) fn add(&mut self, bytes: usize, node: &dyn NodeView) -> Outcome<()> {
+        self.0 += bytes;
+        if self.0 <= MAX_REPLY {
+            return Ok(());
+        }
+        let memory = node.request_memory();
+        let limit = memory.limits().reply.max(MAX_REPLY);
+        if self.0 > limit {
+            let setting = memory.setting();
+            let text = format!(
+                "the reply would be more than {limit} bytes ({setting}); ask for fewer keys"
+            );
+            return Err(kvorum_core::Error::invalid(text));
+        }
+        memory.reservation().resize(bytes)
+    }
 }
 
 /// The outstanding work of a pending command.
@@ -401,7 +431,6 @@ impl Queue {
                 bytes = bytes.max(job.key_bytes());
             }
         }
-        let bytes = bytes.min(MAX_REPLY);
         self.reply_bytes += bytes - std::mem::replace(&mut entry.reply_bytes, bytes);
     }
 

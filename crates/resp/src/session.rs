@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
-use kvorum_core::{Error, Now, Outcome, Reply};
+use kvorum_core::{Error, Now, Outcome, Reply, RequestLimits, Reservation};
 use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
 use crate::arg::Arg;
@@ -18,7 +18,7 @@ use crate::client::{Client, Replies};
 use crate::clients::Interrupt;
 use crate::control_plane::Waiting;
 use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
-use crate::encoder::{Encoder, Version};
+use crate::encoder::{Encoder, STREAMED_BYTES, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
@@ -53,6 +53,10 @@ pub(crate) struct Session {
     /// The version of the protocol for commands from now on.
     version: Version,
     budget: ReplyBudget,
+    /// Counts large replies against the node's budget until they are written.
+    memory: Reservation,
+    /// The most output since there was none.
+    unwritten: usize,
     /// Complete commands that wait because too much is pending, and what follows them.
     backlog: Backlog,
     /// A command that starts once the earlier ones have replied.
@@ -98,6 +102,8 @@ impl Session {
             aside: Encoder::default(),
             version: Version::default(),
             budget: ReplyBudget::default(),
+            memory: Reservation::default(),
+            unwritten: 0,
             backlog: Backlog::default(),
             held: None,
             pause: None,
@@ -150,6 +156,24 @@ impl Session {
         }
     }
 
+    /// Takes large commands once the cluster allows them. Its level never goes down.
+    fn follow_feature_level(&mut self, node: &dyn NodeView) {
+        if !self.memory.memory().is_enabled() {
+            let memory = node.request_memory();
+            self.parser.set_memory(&memory);
+            self.memory = memory.reservation();
+        }
+    }
+
+    /// Reserves the memory of large replies. They have been admitted, and only hold up other requests.
+    fn count_replies(&mut self) {
+        let is_large = |bytes: &usize| *bytes > RequestLimits::SMALL.reply;
+        // Written bytes stay allocated until the buffer is empty.
+        self.unwritten = if self.out.len() == 0 { 0 } else { self.unwritten.max(self.out.len()) };
+        let held = [self.queue.reply_bytes(), self.unwritten];
+        self.memory.force(held.into_iter().filter(is_large).sum());
+    }
+
     /// Whether a command must not miss a database that another node has just created.
     fn needs_metadata(&self, command: &Command, node: &dyn NodeView) -> bool {
         let affected = if command.name == "flushall" {
@@ -200,6 +224,7 @@ impl Session {
     fn execute(&mut self, input: &mut BytesMut, port: &mut Port<'_>) {
         self.principal.renew();
         self.follow_layout(port.node());
+        self.follow_feature_level(port.node());
         let first = self.queue.next();
         let now = port.node().now();
         let max_value = port.node().max_value();
@@ -283,6 +308,7 @@ impl Session {
             self.advance_once(port);
         }
         self.deliver(port.node());
+        self.count_replies();
         self.client.note_activity(|activity| {
             activity.blocked = self.is_blocked();
             activity.input_bytes = self.backlog.len() + self.queue.weight();
@@ -358,9 +384,12 @@ impl Session {
         let handled = match (found.command, parsed.rejected) {
             (Err(error), _) => Err(self.client.spoil(error)),
             (Ok(_), Some(_)) if self.principal.is_unauthenticated() => Err(no_login()),
-            (Ok(command), Some(rejection)) => {
-                Err(self.client.spoil(rejected(command, rejection, max_value)))
-            }
+            (Ok(command), Some(rejection)) => Err(self.client.spoil(rejected(
+                command,
+                rejection,
+                max_value,
+                self.memory.memory(),
+            ))),
             (Ok(command), None) => {
                 let calls = self.queue.calls(port, now, &mut self.principal);
                 let args = &mut *parsed.args;
@@ -468,12 +497,15 @@ impl Session {
 
     fn write_reply(&mut self, entry: Entry, node: &dyn NodeView) {
         let out = if entry.mute { &mut self.aside } else { &mut self.out };
-        out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
+        let is_large = entry.reply_bytes > STREAMED_BYTES && !entry.mute;
+        if !is_large {
+            out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
+        }
         out.version = entry.version;
         let server = &*self.server;
         let client = &mut self.client;
         let principal = &mut self.principal;
-        let mut finish = Finish { out, node, server, client, principal };
+        let mut finish = Finish { out, node, server, client, principal, is_large };
         let written = match entry.work {
             Work::Ready(reply) => {
                 finish.out.encoded(&reply);
@@ -569,7 +601,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn output(&mut self) -> &mut BytesMut {
-        self.out.buffer()
+        self.out.output()
     }
 
     fn written(&mut self, port: &mut Port<'_>) -> Flow {
@@ -586,7 +618,9 @@ impl kvorum_node::Session for Session {
 
     fn buffered_bytes(&self) -> usize {
         // Values count twice, because encoding copies them.
-        let replies = 2 * self.queue.reply_bytes() + self.client.subscriptions.backlog();
+        let replies = 2 * self.queue.reply_bytes()
+            + self.out.streamed_len()
+            + self.client.subscriptions.backlog();
         self.backlog.len() + self.queue.weight() + replies
     }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kvorum_commands::{Plan, Render};
 use kvorum_core::{
     Action, Answer, Compare, Condition, Done, Error, Frame, Keyspace, KeyspaceId, Layout, Op,
-    Outcome, Output, Reply, Slot, Step as TxnStep, Txn, limits,
+    Outcome, Output, Reply, RequestLimits, Reservation, Slot, Step as TxnStep, Txn, limits,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -25,8 +25,8 @@ use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
 use crate::{acl, dispatch, flush_log, strong_only};
 
-/// Bytes of keys and values that a transaction may hold before EXEC.
-const MAX_QUEUED: usize = 8 << 20;
+/// What a queued command takes beside its keys and values, in bytes.
+const QUEUED_OVERHEAD: usize = 384;
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = limits::MAX_TXN_OPS / 2;
 
@@ -47,6 +47,8 @@ pub(crate) struct Transaction {
     interpreted: LevelNeed,
     /// A command could not be queued: nothing will be executed.
     aborted: bool,
+    /// Empty while it is within the small limits.
+    memory: Reservation,
 }
 
 /// A command that waits for EXEC.
@@ -104,7 +106,8 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
     if call.client.transaction.is_some() {
         return Err(ErrorReply::err("MULTI calls can not be nested"));
     }
-    call.client.transaction = Some(Transaction::default());
+    let memory = call.calls.node().request_memory().reservation();
+    call.client.transaction = Some(Transaction { memory, ..Transaction::default() });
     call.simple("OK")
 }
 
@@ -185,7 +188,8 @@ impl Transaction {
             bytes += txn.weight();
         }
         self.bytes += bytes;
-        let most = limits::MAX_EXEC_OPS;
+        let memory = self.memory.memory();
+        let RequestLimits { arguments: most, argument_bytes, .. } = *memory.limits();
         if self.operations > most || self.queued.len() >= most {
             let text = format!(
                 "a transaction has at most {most} steps and comparisons; this command exceeds \
@@ -193,14 +197,19 @@ impl Transaction {
             );
             return Err(ErrorReply::err(text));
         }
-        if self.bytes > MAX_QUEUED {
+        if self.bytes > argument_bytes {
+            let setting = memory.setting();
             let text = format!(
-                "a transaction holds at most {MAX_QUEUED} bytes; this command exceeds that, and \
+                "a transaction holds at most {argument_bytes} bytes ({setting}); this command exceeds that, and \
                  EXEC will execute nothing"
             );
             return Err(ErrorReply::err(text));
         }
         if !self.aborted {
+            let small = RequestLimits::SMALL;
+            if self.bytes > small.argument_bytes || self.queued.len() > small.arguments {
+                self.memory.resize(self.bytes + self.queued.len() * QUEUED_OVERHEAD)?;
+            }
             self.queued.push(queued);
         }
         Ok(())
@@ -220,7 +229,8 @@ impl Transaction {
     /// Nothing of it will be executed.
     pub(crate) fn abort(&mut self) {
         self.aborted = true;
-        self.queued.clear();
+        self.queued = Vec::new();
+        self.memory.force(0);
     }
 }
 
@@ -262,6 +272,8 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         let text = "Transaction discarded because keys of another keyspace are watched.";
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
+    // The router reserves the memory from here on.
+    drop(transaction.memory);
     let compare = watched.into_iter().map(|watched| watched.unchanged).collect();
     let mut txn = Txn { compare, ..Txn::default() };
     let mut parts = Vec::with_capacity(transaction.queued.len());
@@ -399,7 +411,7 @@ impl Job for Exec {
                     _ => Err(ErrorReply::incomplete()),
                 },
             };
-            finish.frame(&rendered.unwrap_or_else(Frame::from));
+            finish.frame(rendered.unwrap_or_else(Frame::from));
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::Frame;
+use kvorum_core::{Frame, RequestMemory};
 use mlua::{Lua, LuaOptions, StdLib};
 use sha1::{Digest, Sha1};
 
@@ -36,6 +36,7 @@ use crate::sandbox::Sandbox;
 pub struct Interpreter {
     sandbox: Option<Box<Sandbox>>,
     seed: i32,
+    memory: RequestMemory,
 }
 
 /// One invocation.
@@ -74,9 +75,11 @@ pub enum Aborted {
     ByHost,
     /// It ran too long.
     Time,
-    /// It exceeded [`MAX_MEMORY`].
+    /// It allocated more than [its limit](kvorum_core::RequestLimits::script).
     Memory,
-    /// Its result exceeded [`MAX_COMMAND_REPLY`](kvorum_core::limits::MAX_COMMAND_REPLY).
+    /// Other requests have left too little of the node's [`RequestMemory`].
+    Exhausted,
+    /// Its result exceeded [its limit](kvorum_core::RequestLimits::reply).
     Reply,
 }
 
@@ -86,9 +89,6 @@ pub struct Flags {
     /// `no-writes`
     pub no_writes: bool,
 }
-
-/// Bytes that a script may allocate.
-pub const MAX_MEMORY: usize = 64 << 20;
 
 /// Bytes of a script's source.
 pub const MAX_SOURCE: usize = 1 << 20;
@@ -123,12 +123,19 @@ impl Interpreter {
             Some(sandbox) => sandbox,
             None => Box::new(Sandbox::new().map_err(|_| Aborted::Memory)?),
         };
-        let reply = sandbox.run(script, host, overdue, suspend, self.seed);
+        let reply = sandbox.run(script, host, overdue, suspend, self.seed, &self.memory);
         // Restarts are routine, and must not cost the compiled scripts.
-        if reply != Err(Aborted::Memory) && matches!(sandbox.clean_up(), Ok(true)) {
+        if !matches!(reply, Err(Aborted::Memory | Aborted::Exhausted))
+            && matches!(sandbox.clean_up(), Ok(true))
+        {
             self.sandbox = Some(sandbox);
         }
         reply
+    }
+
+    /// Sets the budget that later runs draw on. By default the small limits apply.
+    pub fn set_memory(&mut self, memory: &RequestMemory) {
+        self.memory.clone_from(memory);
     }
 
     /// Sets the seed with which `math.random` begins each later run. The default is 0.
@@ -166,7 +173,7 @@ pub fn check(source: &[u8]) -> Result<(), String> {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::new())?;
         lua.gc_stop();
         let meter = Arc::new(Meter::default());
-        meter.start(&lua, None)?;
+        meter.start(&lua, None, &RequestMemory::NONE)?;
         Compiler::new(&lua)?.script(&lua, &meter, source).map(|compiled| compiled.map(drop))
     };
     compile().unwrap_or_else(|_| {

@@ -10,9 +10,10 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use kvorum_core::{RequestLimits, RequestMemory, Reservation};
 use mlua::{Error, Function, HookTriggers, Lua, Result, VmState};
 
-use crate::{Aborted, MAX_MEMORY, Overdue};
+use crate::{Aborted, Overdue};
 
 /// The work of creating or visiting one Lua value from Rust. The unit is one instruction.
 pub const VALUE: usize = 16;
@@ -38,6 +39,9 @@ pub struct Meter {
     /// The instructions between two hooks.
     interval: Cell,
     memory_limit: Cell,
+    /// A larger heap draws on the node's budget.
+    unreserved: Cell,
+    reply_limit: Cell,
     /// Garbage is collected when the heap reaches this size.
     collect_at: Cell,
     /// Bytes outside the heap that the next collection frees.
@@ -49,19 +53,32 @@ struct Run {
     overdue: Option<Overdue>,
     /// Calls the run's [`Suspend`](crate::Suspend).
     suspend: Option<Function>,
+    memory: Reservation,
     aborted: Option<Aborted>,
     panic: Option<Box<dyn Any + Send>>,
 }
 
 impl Meter {
     /// Begins a run. The memory limit is not in force until [`Meter::enforce`].
-    pub fn start(self: &Arc<Self>, lua: &Lua, overdue: Option<Overdue>) -> Result<()> {
-        *self.run() = Run { overdue, ..Run::default() };
+    pub fn start(
+        self: &Arc<Self>,
+        lua: &Lua,
+        overdue: Option<Overdue>,
+        memory: &RequestMemory,
+    ) -> Result<()> {
+        *self.run() = Run { overdue, memory: memory.reservation(), ..Run::default() };
         self.work.set(0);
         self.poll_at.set(POLL_WORK);
         let heap = lua.used_memory();
-        self.memory_limit.set(heap + MAX_MEMORY);
+        self.memory_limit.set(heap.saturating_add(memory.limits().script));
+        self.unreserved.set(heap + RequestLimits::SMALL.script);
+        self.reply_limit.set(memory.limits().reply);
         self.set_interval(lua, interval_for(heap))
+    }
+
+    /// The most that the run's result may weigh.
+    pub fn reply_limit(&self) -> usize {
+        self.reply_limit.get()
     }
 
     /// Lets the run be suspended by this function when it is overdue.
@@ -132,6 +149,8 @@ impl Meter {
         let heap = lua.used_memory();
         if self.is_collection_due(heap) || heap > self.memory_limit.get() {
             self.collect(lua);
+            self.make_room(lua, 0)?;
+        } else if heap > self.unreserved.get() {
             self.make_room(lua, 0)?;
         }
         self.poll_at.set(self.work.get() + POLL_WORK);
@@ -209,6 +228,10 @@ impl Meter {
             if !fits() {
                 return Err(self.abort(Aborted::Memory));
             }
+        }
+        let needed = lua.used_memory() + bytes;
+        if needed > self.unreserved.get() && self.run().memory.resize(needed).is_err() {
+            return Err(self.abort(Aborted::Exhausted));
         }
         Ok(())
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_core::Frame;
-use kvorum_core::limits::MAX_COMMAND_REPLY;
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 use crate::Aborted;
@@ -264,7 +263,7 @@ impl Conversion<'_> {
 
     fn add(&mut self, weight: usize) -> Result<()> {
         self.weight += weight;
-        if self.weight > MAX_COMMAND_REPLY {
+        if self.weight > self.call.meter.reply_limit() {
             return Err(self.call.meter.abort(Aborted::Reply));
         }
         self.call.spend(VALUE / 2 + weight / 64)

@@ -81,9 +81,10 @@ impl Sandbox {
         overdue: Option<Overdue>,
         suspend: Option<Suspend<'_>>,
         seed: i32,
+        memory: &kvorum_core::RequestMemory,
     ) -> std::result::Result<Frame, Aborted> {
         self.settings.reset(seed);
-        let reply = self.meter.start(&self.lua, overdue).and_then(|()| {
+        let reply = self.meter.start(&self.lua, overdue, memory).and_then(|()| {
             let Some(suspend) = suspend else { return self.execute(script, host) };
             // The hook outlives this call, so it reaches the borrowed closure through a Lua function.
             self.lua.scope(|scope| {

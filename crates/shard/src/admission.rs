@@ -1,10 +1,12 @@
 //! Request validation and routing.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Hlc, Keyspace, Layout, Mode, Mono, Op, PartitionId,
-    Request, RequestId, ScanLimit, Slot, Store, Txn, Want, limits,
+    Request, RequestId, RequestLimits, RequestMemory, Reservation, ScanLimit, Slot, Store, Txn,
+    Want, limits,
 };
 use kvorum_replication::leaderless::PAGE;
 
@@ -111,6 +113,44 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
     REQUEST_OVERHEAD + request.op.weight() + answers
 }
 
+/// A node holds a large request in the router, in its group or on a link, and in the task.
+const REQUEST_COPIES: usize = 3;
+/// Bytes assumed for each step of a transaction beside its key and value, with its result.
+const STEP_OVERHEAD: usize = 128;
+
+/// Reserves the memory of a large transaction, whose `weight` then no longer counts among the pending
+/// requests in full. `None` for any other request.
+///
+/// # Errors
+/// It is too large, or the budget is exhausted.
+pub(crate) fn reserve(
+    request: &Request,
+    weight: &mut usize,
+    memory: &RequestMemory,
+) -> Result<Option<Arc<Reservation>>, Error> {
+    let Some(Op::Txn(txn)) = request.op.parts().first() else { return Ok(None) };
+    let small = RequestLimits::SMALL;
+    if *weight <= small.argument_bytes && txn.then.len() <= limits::MAX_TXN_OPS {
+        return Ok(None);
+    }
+    let operations = txn.operations();
+    let most = memory.limits().arguments;
+    if operations > most {
+        let setting = memory.setting();
+        return Err(Error::invalid(format!(
+            "a transaction has at most {most} operations ({setting})"
+        )));
+    }
+    let bytes = txn.weight();
+    if !memory.is_enabled() || bytes <= small.argument_bytes && operations <= small.arguments {
+        return Ok(None);
+    }
+    let mut reservation = memory.reservation();
+    reservation.resize(REQUEST_COPIES * (bytes + operations * STEP_OVERHEAD))?;
+    *weight -= bytes;
+    Ok(Some(Arc::new(reservation)))
+}
+
 /// The bytes of a page of a partition with `live` keys.
 fn page(limit: ScanLimit, want: Want, live: usize) -> usize {
     let items = limit.items.min(PAGE.items).min(live);
@@ -208,9 +248,9 @@ fn of_slot(layout: &Layout, keyspace: &Keyspace, slot: Slot) -> Result<Partition
 
 /// In a sharded keyspace all keys of a transaction lie in one slot, so that no split can part them.
 fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId, Error> {
-    if txn.operations() > limits::MAX_EXEC_OPS {
-        let text = format!("a transaction has at most {} operations", limits::MAX_EXEC_OPS);
-        return Err(Error::invalid(text));
+    let most = RequestLimits::LARGEST.arguments;
+    if txn.operations() > most {
+        return Err(Error::invalid(format!("a transaction has at most {most} operations")));
     }
     if txn.depth() > Txn::MAX_DEPTH {
         return Err(Error::invalid(format!("transactions nest at most {} deep", Txn::MAX_DEPTH)));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvorum_control::{Command, Metadata, NodeInfo, Plan, Policy};
 use kvorum_core::{
     ColdRead, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request,
-    Slot, limits,
+    RequestMemory, Slot, limits,
 };
 use kvorum_replication::pace::{BackgroundLimits, PendingHints};
 use kvorum_replication::{Event, Report, Ticket, leaderless, raft};
@@ -61,6 +61,8 @@ pub struct Options {
     pub stopwatch_interval: Option<usize>,
     /// The longest value that a command may store, in bytes.
     pub max_value: usize,
+    /// The budget for large requests, which the node's sessions share.
+    pub request_memory: RequestMemory,
 }
 
 impl Options {
@@ -88,6 +90,7 @@ impl Options {
             stopwatch: None,
             stopwatch_interval: None,
             max_value: limits::DEFAULT_MAX_VALUE,
+            request_memory: RequestMemory::NONE,
         }
     }
 }

@@ -8,14 +8,16 @@
 //!
 //! All counters reset with each incarnation of the connection.
 
+mod fragments;
 mod reorder;
 
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::{Lsn, NodeId, mutated};
-use kvorum_replication::{LeaderPreference, Peers};
+use kvorum_core::{Lsn, NodeId, Outcome, Reply, RequestMemory, Reservation, mutated};
+use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
+use self::fragments::{Fragments, Subject};
 use self::reorder::ReorderBuffer;
 use crate::frame::{self, HEADER, Header};
 use crate::wire::Envelope;
@@ -25,7 +27,7 @@ use crate::{Class, Mutation, Options, Out};
 const ACK_FRAMES: usize = 64;
 /// ... or after this part of `max_peer_bytes`.
 const ACK_SHARE: usize = 8;
-/// The broker stops at this part of `max_peer_bytes`, which is enough to be acknowledged.
+/// The broker and fragments stop at this part of `max_peer_bytes`, which is enough to be acknowledged.
 const BROKER_SHARE: usize = ACK_SHARE / 2;
 /// Where answers stop too, in units of `max_peer_bytes`.
 const CHOKED: usize = 2;
@@ -45,6 +47,8 @@ pub(crate) struct Links {
     appends_on_data_lane: bool,
     /// The node that disconnected last, if it had announced that.
     left: Option<NodeId>,
+    /// Counts the fragmented envelopes. Without a budget, none is fragmented.
+    memory: Reservation,
     /// By node id.
     links: Vec<Link>,
 }
@@ -92,6 +96,7 @@ struct Link {
     /// The data frame named by the last barrier sent.
     barrier: u64,
     early: ReorderBuffer,
+    fragments: Fragments,
     owed_bytes: usize,
     owed_frames: usize,
     /// How far the peer's log is durable, as far as its frames have told.
@@ -129,6 +134,7 @@ impl Links {
             incarnations: 0,
             appends_on_data_lane: mutated!(options, Mutation::AppendsOnDataLane),
             left: None,
+            memory: Reservation::default(),
             links: Vec::new(),
         }
     }
@@ -220,6 +226,24 @@ impl Links {
         place
     }
 
+    /// Queues the answer to a forwarded request.
+    pub(crate) fn push_reply(
+        &mut self,
+        to: NodeId,
+        id: Ticket,
+        outcome: Outcome<Reply>,
+        weight: usize,
+        out: &mut Vec<Out>,
+    ) {
+        if weight <= self.max_peer_bytes.saturating_mul(CHOKED)
+            || !self.memory.memory().is_enabled()
+        {
+            self.push(to, &Envelope::Forwarded { id, outcome }, out);
+        } else if let Some(link) = self.link_mut(to) {
+            link.fragments.push_reply(id, outcome, weight);
+        }
+    }
+
     fn push_on(
         &mut self,
         class: Class,
@@ -231,6 +255,8 @@ impl Links {
         let frame_bytes = self.frame_bytes;
         let stamp = self.stamp;
         let envelopes = self.envelopes;
+        let most = self.max_peer_bytes.saturating_mul(CHOKED);
+        let may_fragment = self.memory.memory().is_enabled();
         let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
         if link.lane(class).open.len() + weight > frame_bytes {
             link.close(class, stamp, out);
@@ -239,7 +265,21 @@ impl Links {
         if lane.open.is_empty() {
             lane.open.put_bytes(0, HEADER);
         }
+        let start = lane.open.len();
         envelope.encode(&mut lane.open);
+        if lane.open.len() - start > most
+            && let Some(subject) = Subject::of(envelope).filter(|_| may_fragment)
+        {
+            // The frame goes on in a new buffer, so that it does not keep the large one alive.
+            let mut before = std::mem::take(&mut lane.open);
+            let encoded = before.split_off(start);
+            if lane.count > 0 {
+                lane.open.extend_from_slice(&before);
+            }
+            link.fragments.push(subject, encoded);
+            // Its first fragments may leave at any time.
+            return Some(FramePosition { class: Class::Bulk, seq: 0 });
+        }
         lane.count = lane.count.saturating_add(1);
         let place = FramePosition { class, seq: lane.next_seq };
         if lane.open.len() >= frame_bytes || lane.count == envelopes {
@@ -265,6 +305,42 @@ impl Links {
             link.incarnation = None;
         }
         received
+    }
+
+    /// Fragments large requests and replies from now on.
+    pub(crate) fn allow_fragments(&mut self, memory: &RequestMemory) {
+        self.memory = memory.reservation();
+    }
+
+    /// Sends the fragments that the windows have room for. The requests that wait for a link that has
+    /// advanced must not time out: peers are told, and this node's tickets are returned.
+    pub(crate) fn send_fragments(&mut self, out: &mut Vec<Out>) -> Vec<Ticket> {
+        let mut waiting = Vec::new();
+        self.memory.force(self.links.iter().map(|link| link.fragments.bytes()).sum());
+        let has_fragments = |link: &&Link| link.fragments.subjects().next().is_some();
+        let busy: Vec<_> = self.links.iter().filter(has_fragments).map(|link| link.node).collect();
+        let most = self.frame_bytes;
+        for node in busy {
+            if !self.is_up(node) || !self.has_bulk_room(node) {
+                continue;
+            }
+            let subjects: Vec<_> =
+                self.link(node).into_iter().flat_map(|link| link.fragments.subjects()).collect();
+            for subject in subjects {
+                match subject {
+                    Subject::Request(ticket) => waiting.push(ticket),
+                    Subject::Reply(id) => {
+                        self.push(node, &Envelope::Progress { id }, out);
+                    }
+                }
+            }
+            while self.has_bulk_room(node)
+                && let Some(fragment) = self.link_mut(node).and_then(|it| it.fragments.pop(most))
+            {
+                self.push_on(Class::Bulk, node, &fragment, fragment.weight(), out);
+            }
+        }
+        waiting
     }
 
     /// Closes the open frames, and acknowledges where much is owed and nothing else is sent.
@@ -356,6 +432,7 @@ impl Link {
             ordered: None,
             barrier: 0,
             early: ReorderBuffer::default(),
+            fragments: Fragments::default(),
             owed_bytes: 0,
             owed_frames: 0,
             durable: Lsn(0),
@@ -438,6 +515,9 @@ impl Link {
             self.lane_mut(header.class).received = header.seq;
             let received = self.lane(Class::Data).received;
             self.early.reorder(header.class, received, reorder_limit, envelopes);
+            if header.class == Class::Bulk {
+                self.fragments.join(envelopes)?;
+            }
             self.owed_bytes += len;
             self.owed_frames += 1;
         }

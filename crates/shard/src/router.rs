@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use kvorum_core::{
     Error, Executed, KeyspaceId, Layout, Mono, NodeId, Op, Outcome, PartitionId, Queue, Reply,
-    Request, RequestId, Store, limits, mutated,
+    Request, RequestId, RequestLimits, Store, limits, mutated,
 };
 use kvorum_replication::pace::Pace;
 use kvorum_replication::{Event, Message, Ticket};
@@ -38,7 +38,6 @@ use crate::groups::Groups;
 use crate::links::Links;
 use crate::local_lease::Contacts;
 use crate::time::ClusterClock;
-use crate::wire::Envelope;
 use crate::{Mutation, Options, Out};
 
 /// The pending requests of a node, and what it has learned about where to send them.
@@ -195,7 +194,8 @@ impl Router {
             ctx.out.push(Out::Count(Event::Refused));
             return Err(Error::Overloaded { what: Queue::Turn, executed: Executed::No });
         }
-        let weight = admission::weight(&request, route, ctx.layout, ctx.store);
+        let mut weight = admission::weight(&request, route, ctx.layout, ctx.store);
+        let memory = admission::reserve(&request, &mut weight, &ctx.pace.runtime.memory)?;
         let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
         self.check_pending_limits(replied + weight, ctx)?;
         // Whoever takes it says where it stands.
@@ -204,6 +204,7 @@ impl Router {
             is_write: request.op.is_write(),
             is_feed: matches!(request.op, Op::Feed(_)),
             attempt,
+            _memory: memory,
             ..Pending::new(origin, stage, weight)
         };
         self.dispatch(pending, route, request, ctx)
@@ -315,9 +316,11 @@ impl Router {
         outcome: Outcome<Reply>,
         ctx: &mut Context<'_>,
     ) {
-        if let Ok(reply @ (Reply::Found(_) | Reply::Txn(_) | Reply::Batch(_))) = &outcome {
-            self.requests.replied_bytes += reply.weight();
-        }
+        let weight = match &outcome {
+            Ok(reply @ (Reply::Found(_) | Reply::Txn(_) | Reply::Batch(_))) => reply.weight(),
+            _ => 0,
+        };
+        self.requests.replied_bytes += weight;
         match origin {
             Origin::Client(ticket) => self.decisions.push_back(Decision::Reply { ticket, outcome }),
             Origin::Session { ticket, partition, seq } => {
@@ -327,7 +330,7 @@ impl Router {
             Origin::Peer { node: to, id, incarnation } => {
                 // The peer's id means nothing on a later connection.
                 if ctx.links.incarnation(to) == Some(incarnation) {
-                    ctx.links.push(to, &Envelope::Forwarded { id, outcome }, ctx.out);
+                    ctx.links.push_reply(to, id, outcome, weight, ctx.out);
                 }
             }
         }
@@ -338,9 +341,15 @@ impl Router {
         &mut self,
         from: NodeId,
         id: Ticket,
-        outcome: Outcome<Reply>,
+        mut outcome: Outcome<Reply>,
         ctx: &mut Context<'_>,
     ) {
+        // The peer's budget has covered a large reply so far. That of a write can no longer be refused.
+        let is_read = self.requests.get(id).is_some_and(|pending| !pending.is_write);
+        let bytes = outcome.as_ref().ok().filter(|_| is_read).map_or(0, Reply::weight);
+        if bytes > RequestLimits::SMALL.reply {
+            outcome = ctx.pace.runtime.memory.reservation().resize(bytes).and(outcome);
+        }
         // Only the node that the request was last sent to may answer it.
         let stage = self.requests.get(id).map(|pending| pending.stage);
         if matches!(stage, Some(Stage::Forwarded { to, .. }) if to == from) {

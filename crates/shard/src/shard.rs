@@ -322,14 +322,29 @@ impl Shard {
         // The control plane runs before the groups, so that its request to the metadata group is
         // proposed in this turn.
         self.run_control(turn);
+        self.follow_feature_level();
         self.sync_clock(turn);
         self.tell_locally(turn);
         self.end_turn_of_groups(turn);
         self.run_broker(turn);
+        for ticket in self.links.send_fragments(turn.out) {
+            self.route(turn, |router, ctx| router.note_progress(ticket, ctx));
+        }
         // Last, so that each frame carries all that the steps above have sent to its peer.
         self.links.flush(out);
         self.held.end_of_turn();
         self.router.end_of_turn();
+    }
+
+    /// Allows large requests once the cluster does. Its level never goes down.
+    fn follow_feature_level(&mut self) {
+        if let Some(control) =
+            self.control.as_ref().filter(|_| !self.pace.runtime.memory.is_enabled())
+        {
+            self.pace.runtime.memory =
+                self.options.request_memory.at_level(control.feature_level());
+            self.links.allow_fragments(&self.pace.runtime.memory);
+        }
     }
 
     /// When [`In::Deadline`] is wanted next; sometimes earlier than anything is due, never later

@@ -13,6 +13,7 @@
 //! | 6 | unreachable | id u64 |
 //! | 7 | barrier | sequence number varint |
 //! | 8 | progress | id u64; only from the feature level of suspension on |
+//! | 9 | fragment | offset varint, last flag, bytes of an envelope of kind 2 or 3, which the frames of its command replies may follow; only from the feature level of large requests on |
 //! | 16 | clock | a [`ClockMessage`] |
 //! | 17 | control | a [`ControlMessage`] |
 //! | 18 | broker | a [`BrokerMessage`]; only from the feature level of collections on |
@@ -24,8 +25,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
-    get_bytes, get_duration, get_optional, get_size, get_slice, get_varint, put_bytes,
-    put_duration, put_optional, put_size, put_varint,
+    get_bytes, get_duration, get_flag, get_optional, get_size, get_slice, get_varint, put_bytes,
+    put_duration, put_flag, put_optional, put_size, put_varint,
 };
 use kvorum_core::{Hlc, NodeId, Outcome, PartitionId, Reply, Request, RequestId};
 use kvorum_replication::wire::{self, WireError};
@@ -87,6 +88,15 @@ pub(crate) enum Envelope {
         /// The id of the [`Envelope::Forward`].
         id: Ticket,
     },
+    /// A piece of an encoded [`Envelope::Forward`] or [`Envelope::Forwarded`].
+    Fragment {
+        /// Where it begins.
+        offset: usize,
+        /// Whether it ends the envelope.
+        is_last: bool,
+        /// The piece.
+        bytes: Bytes,
+    },
     /// A relay has no connection to the target and did not pass the request on.
     Unreachable {
         /// The id of the [`Envelope::Forward`].
@@ -128,6 +138,7 @@ impl Envelope {
                 Envelope::Progress { .. }
                 | Envelope::Unreachable { .. }
                 | Envelope::Barrier { .. } => 0,
+                Envelope::Fragment { bytes, .. } => bytes.len(),
                 Envelope::Roots { runs, .. } => {
                     runs.iter().map(|run| 8 + 8 * run.hashes.len()).sum()
                 }
@@ -195,6 +206,12 @@ impl Envelope {
                 out.put_u8(8);
                 out.put_u64_le(id.0);
             }
+            Envelope::Fragment { offset, is_last, bytes } => {
+                out.put_u8(9);
+                put_size(out, *offset);
+                put_flag(out, *is_last);
+                put_bytes(out, bytes);
+            }
             Envelope::Barrier { seq } => {
                 out.put_u8(7);
                 put_varint(out, *seq);
@@ -255,6 +272,11 @@ impl Envelope {
             6 => Ok(Envelope::Unreachable { id: Ticket(input.try_get_u64_le()?) }),
             7 => Ok(Envelope::Barrier { seq: get_varint(input)? }),
             8 => Ok(Envelope::Progress { id: Ticket(input.try_get_u64_le()?) }),
+            9 => Ok(Envelope::Fragment {
+                offset: get_size(input)?,
+                is_last: get_flag(input)?,
+                bytes: get_bytes(input)?,
+            }),
             _ => Err(WireError("unknown kind of envelope")),
         }
     }

@@ -18,8 +18,8 @@ pub(crate) type Group = [u8; 4];
 /// All entries that some replica has applied.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    /// The timestamp of each logged entry, by the key of its record and its term.
-    logged: BTreeMap<(Bytes, Hlc), Hlc>,
+    /// The timestamps of each logged entry and of its versions, by the key of its record and its term.
+    logged: BTreeMap<(Bytes, Hlc), (Hlc, Hlc)>,
     applied: BTreeMap<(KeyspaceId, Hlc), Vec<Entry>>,
     /// The nodes on which each history record has failed its checksum.
     damaged: BTreeMap<(KeyspaceId, Hlc), BTreeSet<NodeId>>,
@@ -35,6 +35,8 @@ pub(crate) struct Entry {
     pub(crate) group: Group,
     pub(crate) term: Hlc,
     pub(crate) stamp: Hlc,
+    /// The timestamp of its versions. That of a part is the timestamp of the last part.
+    pub(crate) version_stamp: Hlc,
     pub(crate) batch: WriteBatch,
     /// When it was first and last applied.
     pub(crate) applied: (Mono, Mono),
@@ -71,7 +73,7 @@ impl Journal {
     fn apply(&mut self, key: &Bytes, term: Hlc, batch: &WriteBatch) {
         let now = self.now;
         let is_user = |id: &KeyspaceId| !id.is_local() && *id != KeyspaceId::METADATA;
-        let (Some(keyspace), Some(&stamp), Some(&group)) = (
+        let (Some(keyspace), Some(&(stamp, version_stamp)), Some(&group)) = (
             batch.ops().map(|op| op.keyspace.owner()).find(is_user),
             self.logged.get(&(key.clone(), term)),
             key.first_chunk(),
@@ -86,6 +88,7 @@ impl Journal {
                     group,
                     term,
                     stamp,
+                    version_stamp,
                     batch: batch.clone(),
                     applied: (now, now),
                 });

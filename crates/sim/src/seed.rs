@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kvorum_control::Command;
+use kvorum_core::RequestMemory;
 
 use crate::mutations::Mutation;
 use crate::rng::Rng;
@@ -44,6 +45,12 @@ pub fn run_seed(
     // The Redis client's model knows no command that is too slow.
     if !settings.resp_client && Rng::new(seed ^ 0x6c69_6d69).permille(400) {
         settings.shard.raft.script_time_limit = Duration::from_millis(150);
+    }
+    // With tiny parts, ordinary transactions and commands span entries.
+    let mut large = Rng::new(seed ^ 0x7370_616e);
+    if large.permille(600) {
+        settings.request_memory = Some(RequestMemory::DEFAULT_BYTES);
+        settings.shard.raft.part_bytes = large.pick(&[16, 64, 512]).copied().unwrap_or(1);
     }
     let mut cache = Rng::new(seed ^ 0x636f_6c64);
     settings.page_cache_blocks = cache.pick(&[4, 16, 64]).copied().filter(|_| cache.permille(500));

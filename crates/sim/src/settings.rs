@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kvorum_control::{NodeInfo, Policy};
 use kvorum_core::NodeId;
+use kvorum_core::RequestMemory;
 use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_replication::{leaderless, raft};
 
@@ -39,6 +40,8 @@ pub struct Settings {
     pub calm_micros: u64,
     /// Options of every store.
     pub storage: kvorum_storage::Options,
+    /// Each node's budget for large requests, if it has one.
+    pub request_memory: Option<usize>,
     /// Options of every shard.
     pub shard: kvorum_shard::Options,
     /// What there is of a strong keyspace.
@@ -234,6 +237,7 @@ impl Settings {
             storage,
             strong: Strong::draw(seed, nodes, replicas),
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
+            request_memory: None,
             resp_client: false,
             resp_mutation: None,
             page_cache_blocks: None,
@@ -247,8 +251,9 @@ impl Settings {
 
     /// The settings of a driver that reports nothing about itself.
     pub(crate) fn driver(&self, me: NodeId, seed: u64) -> kvorum_driver::Config {
+        let request_memory = self.request_memory.map(RequestMemory::new).unwrap_or_default();
         kvorum_driver::Config {
-            shard: kvorum_shard::Options { me, seed, ..self.shard.clone() },
+            shard: kvorum_shard::Options { me, seed, request_memory, ..self.shard.clone() },
             info: NodeInfo { feature_levels: FEATURE_LEVELS, ..NodeInfo::default() },
             policy: self.policy,
             origin_level: self.origin_level,

@@ -160,6 +160,7 @@ pub struct World {
     /// The disk reads that parked requests have waited for.
     cold_reads: usize,
     suspensions: usize,
+    spanning_writes: usize,
 }
 
 impl World {
@@ -211,6 +212,7 @@ impl World {
             events: BTreeMap::new(),
             cold_reads: 0,
             suspensions: 0,
+            spanning_writes: 0,
             scheduled: 0,
             healed: None,
             incomplete: BTreeSet::new(),
@@ -299,6 +301,7 @@ impl World {
         let mut coverage = self.judge_readers();
         coverage.add(&self.resp.coverage());
         coverage.add(&[("cold reads", self.cold_reads), ("suspensions", self.suspensions)].into());
+        coverage.add(&[("spanning writes", self.spanning_writes)].into());
         coverage.add(&self.versions.coverage());
         let recoveries = self.operator.recoveries();
         recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));

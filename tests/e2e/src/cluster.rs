@@ -210,7 +210,7 @@ impl Cluster {
     /// A node that is not one of the cluster's, on free ports of the cluster's block and with a
     /// data directory of its own.
     #[must_use]
-    pub fn stranger(&self, id: u32, peers: &str) -> Node {
+    pub fn foreign_node(&self, id: u32, peers: &str) -> Node {
         let place = u32::try_from(self.nodes.len()).expect("few nodes") + 1;
         let data_dir = self.scratch().join(format!("stranger{id}"));
         Node::new(id, self.ports.of(place), peers, data_dir, self.scratch().join("stranger.log"))

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::limits::MAX_COMMAND_REPLY;
-use kvorum_core::{Access, Action, Denial, DeniedObject, Frame, Refusal, Txn, Verbs};
-use kvorum_script::{Aborted, Host, MAX_MEMORY, Script};
+use kvorum_core::{
+    Access, Action, Denial, DeniedObject, Frame, Refusal, RequestMemory, Txn, Verbs,
+};
+use kvorum_script::{Aborted, Host, Script};
 
 use crate::args::{Args, is};
 use crate::db::Db;
 use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
 use crate::key_spec::KeySpec;
-use crate::meter::exceeded;
+use crate::meter::{exceeded, over_limit};
 use crate::plan::{Invocation, Plan};
 use crate::spec::{Kind, Run, Spec, row};
 
@@ -67,6 +68,7 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     db.work(usize::MAX)?;
     let mut interpreter = db.evaluation.environment.runtime.interpreter.take().unwrap_or_default();
     interpreter.set_seed(db.random(u64::MAX));
+    interpreter.set_memory(&db.evaluation.environment.runtime.memory);
     let overdue = db.meter().overdue();
     let has_clock = overdue.is_some();
     let suspend = db.evaluation.environment.suspender.map(|suspender| suspender.suspend);
@@ -74,10 +76,12 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     let script = Script { sha, source, keys, args };
     let result = interpreter.run_suspendable(script, &mut host, overdue, suspend);
     host.db.evaluation.environment.runtime.interpreter = Some(interpreter);
+    let memory = &host.db.evaluation.environment.runtime.memory;
     result.map_err(|aborted| {
         Fault::Abort(host.abort.unwrap_or_else(|| match aborted {
-            Aborted::Memory => exceeded(format!("allocates more than {MAX_MEMORY} bytes")),
-            Aborted::Reply => exceeded(format!("returns more than {MAX_COMMAND_REPLY} bytes")),
+            Aborted::Memory => over_limit("allocates", memory.limits().script, memory),
+            Aborted::Exhausted => RequestMemory::EXHAUSTED.into(),
+            Aborted::Reply => over_limit("returns", memory.limits().reply, memory),
             Aborted::Time if has_clock => CommandError::Slow,
             Aborted::Time | Aborted::ByHost => exceeded("runs too many instructions"),
         }))

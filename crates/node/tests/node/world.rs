@@ -110,6 +110,7 @@ impl World {
             connection_budget: kvorum_node::ConnectionBudget::new(usize::MAX),
             max_connections_per_address: 0,
             client_buffer_bytes: 256 << 20,
+            request_memory: kvorum_core::RequestMemory::new(1 << 30),
             advertised: Advertised {
                 host: "127.0.0.1".to_owned(),
                 grpc_port: self.port(id),

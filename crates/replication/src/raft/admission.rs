@@ -1,21 +1,23 @@
 //! Admission control: size and space checks before an entry is logged.
 //!
-//! A committed entry must be applied. So the leader rejects a write whose effects exceed one store
-//! commit or the free space. A follower without room drops entries, as if the network had lost
+//! A committed entry must be applied. So the leader rejects a write whose effects exceed the free
+//! space, or one store commit unless it can span entries. A follower without room drops entries, as if the network had lost
 //! them, and the leader resends them.
 //!
 //! A full store must be drainable, but a pop rewrites pages like any other write. So while space is
 //! short, the leader judges an operation by its [`Growth`], and marks the entry for its followers.
 
-use kvorum_commands::{GARBAGE, Growth, Overlay};
+use kvorum_commands::{GARBAGE, Growth};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, Store, Version,
+    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, RequestMemory, Store,
+    Version, WriteBatch,
 };
 use raft::eraftpb::Entry;
 
 use crate::raft::log::{LogKeys, Payload};
 use crate::raft::message::Shortage;
 use crate::raft::options::{Limits, Options};
+use crate::raft::spanning;
 
 /// An entry is budgeted in this many parts: one for earlier requests, one for dedup records, and
 /// the rest for a last write of maximum size.
@@ -60,42 +62,65 @@ pub(crate) fn draining_intent(growth: Growth, reply_bytes: usize) -> Option<Inte
 
 /// Tells the followers which reserve the open entry may use, since they cannot see what it frees. The
 /// marker deletes a key that never exists, so every release can apply it.
-pub(crate) fn mark_entry(intent: Intent, keys: LogKeys, overlay: &mut Overlay) {
-    if let Some(&(kind, _)) = MARKERS.iter().find(|(_, marked)| *marked == intent) {
-        let key = keys.key(kind, None);
-        let version = Version::default();
-        overlay.emit(keys.op(BatchOpKind::Delete { key: &key, version, expired: false }));
-    }
+pub(crate) fn marker(intent: Option<Intent>, keys: LogKeys) -> WriteBatch {
+    let Some(&(kind, _)) = MARKERS.iter().find(|(_, marked)| Some(*marked) == intent) else {
+        return WriteBatch::default();
+    };
+    let key = keys.key(kind, None);
+    let delete = BatchOpKind::Delete { key: &key, version: Version::default(), expired: false };
+    WriteBatch::from_iter([keys.op(delete)])
 }
 
 /// Checks the size of an operation's keys and values.
-pub(crate) fn check_size(op: &Op, limits: &Limits) -> Result<(), Error> {
+pub(crate) fn check_size(op: &Op, limits: &Limits, memory: &RequestMemory) -> Result<(), Error> {
     let weight = op.weight();
+    // The router has reserved the memory of a large transaction. A load holds a stored record whole,
+    // header included.
+    let is_exempt = matches!(op, Op::Load(_)) || matches!(op, Op::Txn(_)) && memory.is_enabled();
     let limit = limits.max_write_bytes;
-    // A load holds a stored record whole, header included.
-    if weight > limit && !matches!(op, Op::Load(_)) {
+    if weight > limit && !is_exempt {
         let text = format!("the operation holds {weight} bytes; the limit is {limit}");
         return Err(Error::invalid(text));
     }
     Ok(())
 }
 
-/// Checks that there is room for `bytes` of effects, which grow the open entry to `entry` bytes.
-pub(crate) fn admit_effects(
-    intent: Intent,
+/// Checks that `bytes` of effects fit into one entry, beside the dedup records and earlier requests.
+pub(crate) fn check_entry_size(bytes: usize, store: &dyn Store) -> Result<(), Error> {
+    check_log_limit(bytes, max_write(store))
+}
+
+/// Checks that `bytes` of effects can be cut into entries, and returns into how many at most.
+pub(crate) fn count_parts(
     bytes: usize,
-    entry: usize,
-    in_flight: InFlight,
-    options: &Options,
+    heaviest: usize,
+    limits: &Limits,
     store: &dyn Store,
-) -> Result<(), Error> {
-    let most = (max_entry(store) / PARTS * (PARTS - 2)).saturating_sub(STATE);
+) -> Result<usize, Error> {
+    check_log_limit(heaviest, max_write(store))?;
+    check_log_limit(bytes, spanning::max_bytes(max_entry(store) / PARTS))?;
+    Ok(bytes / part_bytes(limits, store) + 1)
+}
+
+fn check_log_limit(bytes: usize, most: usize) -> Result<(), Error> {
     if bytes > most {
         return Err(Error::invalid(format!(
             "the operation may write {bytes} bytes at once; this node's segment_size has room \
              for {most}"
         )));
     }
+    Ok(())
+}
+
+/// Checks that there is room for the open entry, which has `entry` bytes and becomes so many `parts`.
+pub(crate) fn admit_effects(
+    intent: Intent,
+    entry: usize,
+    parts: usize,
+    in_flight: InFlight,
+    options: &Options,
+    store: &dyn Store,
+) -> Result<(), Error> {
     if options.is_metadata() {
         return Ok(());
     }
@@ -104,7 +129,7 @@ pub(crate) fn admit_effects(
     }
     // Each entry takes two commits: one stages it, one applies it.
     store
-        .room_for(intent, 2 * (in_flight.entries + 1), in_flight.bytes + entry)
+        .room_for(intent, 2 * (in_flight.entries + parts), in_flight.bytes + entry)
         .map_err(Error::no_room)
 }
 
@@ -136,6 +161,21 @@ pub(crate) fn batch_bytes(limits: &Limits, store: &dyn Store) -> usize {
 /// The bytes left for a cached reply in an entry of this size.
 pub(crate) fn reply_room(entry: usize, store: &dyn Store) -> usize {
     max_entry(store).saturating_sub(entry + STATE)
+}
+
+/// The target size of a part. With one more operation of the largest size, it still fits an entry.
+pub(crate) fn part_bytes(limits: &Limits, store: &dyn Store) -> usize {
+    limits.part_bytes.min(max_entry(store) / PARTS)
+}
+
+/// A write with more bytes of effects spans entries if it can.
+pub(crate) fn spanning_bytes(limits: &Limits, store: &dyn Store) -> usize {
+    (8 * limits.part_bytes).min(max_write(store))
+}
+
+/// The most bytes of one write in an ordinary entry, and of one operation in a part.
+pub(crate) fn max_write(store: &dyn Store) -> usize {
+    (max_entry(store) / PARTS * (PARTS - 2)).saturating_sub(STATE)
 }
 
 fn max_entry(store: &dyn Store) -> usize {

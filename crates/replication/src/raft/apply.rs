@@ -2,12 +2,16 @@
 //!
 //! No sync is awaited, since the log can replay them. A commit that does not fit into the store's
 //! frame waits for the next turn, and so do its replies.
+//!
+//! The parts of a write that [spans entries](super::spanning) are staged until the last is committed,
+//! and the applied index stays before them. Then each is applied in a commit of its own. The state
+//! record names the last one meanwhile, so that a replica that restarts finishes before it serves.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kvorum_commands::Deletions;
-use kvorum_core::{Change, Hlc, Refused, Store, mutated};
+use kvorum_core::{Change, Hlc, Refused, RequestMemory, Reservation, Store, mutated};
 use raft::eraftpb::Entry;
 
 use crate::Context;
@@ -26,6 +30,10 @@ use crate::raft::snapshot::SnapshotSender;
 #[derive(Debug)]
 pub(crate) struct Applier {
     entries: VecDeque<Entry>,
+    /// The parts before them, whose write has not ended.
+    staged: Vec<Entry>,
+    /// Counts the parts against the node's budget until they are applied or discarded.
+    memory: Reservation,
     /// The next commit. The log's state in memory already counts it as applied.
     changes: Vec<Change>,
     /// The changes of the history, which are committed before it: together they might not fit.
@@ -45,6 +53,8 @@ impl Applier {
     pub(crate) fn new(log: &Log, options: &Options) -> Applier {
         Applier {
             entries: VecDeque::new(),
+            staged: Vec::new(),
+            memory: Reservation::default(),
             changes: Vec::new(),
             history_changes: Vec::new(),
             history: None,
@@ -111,25 +121,34 @@ impl Applier {
         }
     }
 
-    /// Whether the store has the effects of all committed entries.
+    /// The index of the last staged part. The store shows the state at that index.
+    pub(crate) fn staged_index(&self) -> Option<u64> {
+        self.staged.last().map(|part| part.index)
+    }
+
+    /// Whether the store has the effects of all committed entries, other than staged parts.
     pub(crate) fn is_done(&self) -> bool {
         self.entries.is_empty() && self.changes.is_empty() && self.history_changes.is_empty()
     }
 
-    /// Applies entries until none is left, or returns why the store refused a commit.
+    /// Applies entries until none is left or one was a part, or returns why the store refused a commit.
     pub(crate) fn run(
         &mut self,
         consensus: &mut Consensus,
         sender: &mut SnapshotSender,
         sweep: &mut Sweep,
-        store: &mut dyn Store,
         options: &Options,
+        ctx: &mut Context<'_>,
     ) -> Result<Option<Refused>, Corrupted> {
+        let store = &mut *ctx.store;
         if self.history.is_none() {
             self.history = History::load(options, store);
         }
         while !self.is_done() {
             if self.changes.is_empty() && self.history_changes.is_empty() {
+                if self.stage(consensus.log_mut(), options, &ctx.pace.runtime.memory) {
+                    continue;
+                }
                 self.prepare(consensus, sender, sweep, store, options)?;
                 sender.record_history(&self.history_changes, options);
                 self.changes.extend(consensus.log().state_record());
@@ -147,8 +166,43 @@ impl Applier {
             self.changes.clear();
             self.applied.append(&mut self.pending);
             consensus.applied();
+            // A long write takes many turns, in which the node serves its other groups.
+            if consensus.log().state().applying_until > 0 {
+                break;
+            }
+            if self.staged.is_empty() {
+                self.memory.force(0);
+            }
         }
         Ok(None)
+    }
+
+    /// Returns true if the next entry is a part that must wait for others. Otherwise it decides the fate
+    /// of the staged parts: they are applied before it, or discarded.
+    fn stage(&mut self, log: &mut Log, options: &Options, memory: &RequestMemory) -> bool {
+        let Some(next) = self.entries.front() else { return false };
+        if next.index <= log.state().applying_until || mutated!(options, Mutation::ApplyPartsAtOnce)
+        {
+            return false;
+        }
+        let is_foreign = |part: &Entry| {
+            !Payload::are_same_write(part, next) && !mutated!(options, Mutation::KeepAbandonedParts)
+        };
+        if let Some(discarded) = self.staged.last().filter(|part| is_foreign(part)) {
+            log.entry_applied(discarded.index);
+            self.staged.clear();
+        }
+        if Payload::is_continued(next) {
+            self.staged.extend(self.entries.pop_front());
+            self.memory = memory.reservation();
+            self.memory.force(self.staged.iter().map(|part| part.data.len()).sum());
+            return true;
+        }
+        if !self.staged.is_empty() {
+            log.begin_parts(next.index);
+            self.staged.drain(..).rev().for_each(|part| self.entries.push_front(part));
+        }
+        false
     }
 
     /// Moves one entry, or several small ones, into the next commit.
@@ -166,6 +220,11 @@ impl Applier {
             let Entry { term, index, .. } = *entry;
             if index != consensus.log().state().applied + 1 {
                 return Err(Corrupted("an entry to apply is missing"));
+            }
+            // A part begins a commit, and ends it.
+            let is_part = Payload::last_part(entry).is_some();
+            if is_part && !self.pending.is_empty() {
+                break;
             }
             let before = consensus.log().state().clock;
             let mut effects = None;
@@ -219,6 +278,9 @@ impl Applier {
             }
             self.pending.push(Position { term, index });
             self.entries.pop_front();
+            if is_part {
+                break;
+            }
         }
         Ok(())
     }

@@ -12,13 +12,14 @@ use kvorum_commands::{
 };
 use kvorum_core::{
     Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, Slot, Store, mutated,
+    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits, Slot, Store,
+    mutated,
 };
 
 use crate::raft::Mutation;
 use crate::raft::admission::{
-    InFlight, admit_effects, batch_bytes, check_size, draining_intent, entry_bytes, mark_entry,
-    reply_room,
+    InFlight, admit_effects, batch_bytes, check_entry_size, check_size, count_parts,
+    draining_intent, entry_bytes, marker, max_write, part_bytes, reply_room, spanning_bytes,
 };
 use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
@@ -26,6 +27,7 @@ use crate::raft::dedup::{
 use crate::raft::error::Corrupted;
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
+use crate::raft::spanning::{Parts, reserve_stamps};
 use crate::raft::split::own_prefix;
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::wire::reply::{needs_collections, put_batch_reply, put_reply};
@@ -57,6 +59,24 @@ pub(crate) struct Evaluator {
     applied: u64,
     /// The lowest intent with which the open entry's values were admitted, if it has any.
     intent: Option<Intent>,
+    extent: Extent,
+}
+
+/// Whether the open entry may become several.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extent {
+    /// No.
+    One,
+    /// It belongs to a task, and there are timestamps for parts.
+    MaySpan,
+    /// That task has written so much that it does.
+    Spans,
+}
+
+/// What a closed entry is proposed as.
+pub(crate) enum Closed {
+    Entry(Vec<u8>),
+    Parts(Parts),
 }
 
 /// The inputs that all requests of an entry share.
@@ -124,6 +144,7 @@ impl Evaluator {
             next: CommandPosition { index: state.applied, stamp: state.clock, ordinal: 0 },
             applied: state.applied,
             intent: None,
+            extent: Extent::One,
         }
     }
 
@@ -202,6 +223,7 @@ impl Evaluator {
         let stamp = least.max(Hlc::from_wall_ms(time_ms)).with_mark(ctx.peers.stamp_epoch());
         self.next = CommandPosition { index, stamp, ordinal: 0 };
         self.intent = None;
+        self.extent = Extent::One;
         if mutated!(options, Mutation::IgnoreOverlay) {
             self.overlay = Overlay::default();
         }
@@ -227,14 +249,28 @@ impl Evaluator {
         self.overlay.weight() + self.sessions.pending_bytes() + self.clients.changed_bytes()
     }
 
-    /// Ends the entry and returns its payload.
-    pub(crate) fn finish(&mut self, keys: LogKeys) -> Vec<u8> {
-        if let Some(intent) = self.intent {
-            mark_entry(intent, keys, &mut self.overlay);
+    /// Ends the entry.
+    pub(crate) fn finish(&mut self, options: &Options, store: &dyn Store) -> Closed {
+        let keys = LogKeys::of(options);
+        let marker = marker(self.intent, keys);
+        if self.extent != Extent::Spans {
+            marker.ops().for_each(|op| self.overlay.emit(op));
         }
         self.sessions.emit(keys, &mut self.overlay);
         self.clients.emit(keys, &mut self.overlay);
-        Payload::encode(self.next.stamp, &mut self.overlay)
+        if self.extent != Extent::Spans {
+            return Closed::Entry(Payload::encode(self.next.stamp, &mut self.overlay));
+        }
+        let part_bytes = part_bytes(&options.limits, store);
+        let effects = self.overlay.take_batch(part_bytes);
+        let parts = Parts::new(&effects, part_bytes, self.next.stamp, marker);
+        self.next.index += parts.len() as u64 - 1;
+        Closed::Parts(parts)
+    }
+
+    /// Records a request as executed without a reply, so that no later attempt of it is.
+    pub(crate) fn retire(&mut self, id: &RequestId) {
+        self.sessions.remember(id, 0, |_| {});
     }
 
     /// Takes the overlay back from a task.
@@ -384,8 +420,14 @@ impl Evaluator {
 
     fn remember(&mut self, write: &QueuedWrite, reply: &Reply, store: &dyn Store) {
         let Some(id) = &write.id else { return };
-        self.sessions.remember(id, reply_room(self.weight(), store), |out| {
+        let room = match self.extent {
+            Extent::Spans => max_write(store).saturating_sub(self.sessions.pending_bytes()),
+            Extent::One | Extent::MaySpan => reply_room(self.weight(), store),
+        };
+        self.sessions.remember(id, room, |out| {
             match (&write.request.op, reply) {
+                // It would only be encoded to be left out.
+                (Op::Txn(_), _) if reply.weight() > RequestLimits::SMALL.reply => {}
                 (Op::Batch(ops), Reply::Batch(replies)) => {
                     put_batch_reply(out, to_last_write(ops, replies));
                 }
@@ -490,7 +532,17 @@ impl Evaluator {
             };
             return Err(error.into());
         }
-        check_size(op, &entry.options.limits)?;
+        let runtime = &ctx.pace.runtime;
+        check_size(op, &entry.options.limits, &runtime.memory)?;
+        // Only a task has an entry to itself, and only a transaction writes more than one value.
+        let may_span = runtime.memory.is_enabled()
+            && runtime.stopwatch.is_some()
+            && matches!(op, Op::Txn(_))
+            && !entry.options.is_metadata();
+        if may_span && matches!(entry.task, TaskStage::Permitted(_)) {
+            self.next.stamp = reserve_stamps(self.next.stamp);
+            self.extent = Extent::MaySpan;
+        }
         if let Op::Load(load) = op {
             if !entry.options.is_staging {
                 return Err(Error::invalid("only a staging keyspace can be loaded").into());
@@ -547,17 +599,21 @@ impl Evaluator {
             } else {
                 intent
             };
-            // The reply is logged too. Without it, a retry could not return what was popped.
-            let bytes = if bytes > 0 && op.has_commands() { bytes + reply.weight() } else { bytes };
-            admit_effects(
-                intent,
-                bytes,
-                self.weight() + reply.weight(),
-                entry.in_flight,
-                entry.options,
-                ctx.store,
-            )
-            .inspect_err(|_| self.overlay.roll_back(savepoint))?;
+            let reply_bytes = reply.weight();
+            let admitted = if may_span && bytes > spanning_bytes(&entry.options.limits, ctx.store) {
+                self.admit_parts(intent, reply_bytes, entry, ctx.store)
+            } else {
+                // The reply is logged too, so that a retry can return what was popped. A large
+                // request may have one that is too long for that.
+                let has_reply = bytes > 0 && op.has_commands() && !may_span;
+                let weight = self.weight() + reply_bytes.min(max_write(ctx.store));
+                check_entry_size(bytes + if has_reply { reply_bytes } else { 0 }, ctx.store)
+                    .and_then(|()| {
+                        admit_effects(intent, weight, 1, entry.in_flight, entry.options, ctx.store)
+                    })
+                    .map_err(CommandError::from)
+            };
+            admitted.inspect_err(|_| self.overlay.roll_back(savepoint))?;
             if has_values || intent != Intent::Delete {
                 self.intent = Some(self.intent.map_or(intent, |lowest| lowest.min(intent)));
             }
@@ -567,6 +623,25 @@ impl Evaluator {
         }
         self.next.ordinal += 1;
         Ok(reply)
+    }
+
+    /// Checks that there is room for all parts of the open entry, before the first is proposed.
+    fn admit_parts(
+        &mut self,
+        intent: Intent,
+        reply_bytes: usize,
+        entry: &EntryContext<'_>,
+        store: &dyn Store,
+    ) -> Result<(), CommandError> {
+        if self.extent == Extent::One {
+            return Err(CommandError::Slow);
+        }
+        let EntryContext { options, in_flight, .. } = *entry;
+        let parts = count_parts(self.weight(), self.overlay.heaviest(), &options.limits, store)?;
+        let weight = self.weight() + reply_bytes.min(max_write(store));
+        admit_effects(intent, weight, parts, in_flight, options, store)?;
+        self.extent = Extent::Spans;
+        Ok(())
     }
 }
 

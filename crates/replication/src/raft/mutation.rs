@@ -129,11 +129,19 @@ pub enum Mutation {
     IgnoresHistoryFloor,
     /// Let a child serve the feed as if it had never had a parent.
     FeedIgnoresSplit,
+    /// Apply each part of a write as soon as it is committed.
+    ApplyPartsAtOnce,
+    /// Apply staged parts when another entry follows them.
+    KeepAbandonedParts,
+    /// Go on proposing parts after another entry has got in between.
+    ContinueInterruptedParts,
+    /// Serve reads while the parts of a write are applied.
+    ReadAmidParts,
 }
 
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 62] = [
+    pub const ALL: [Mutation; 66] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -196,5 +204,9 @@ impl Mutation {
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,
+        Mutation::ApplyPartsAtOnce,
+        Mutation::KeepAbandonedParts,
+        Mutation::ContinueInterruptedParts,
+        Mutation::ReadAmidParts,
     ];
 }

@@ -111,13 +111,16 @@ pub struct Limits {
     /// How long after it created an entry a leader may answer reads by itself. The same on all
     /// nodes, because a new leader is silent for so long; at most the shortest election timeout.
     pub lease: Duration,
-    /// Bytes of values that one command may write. Legacy entries are executed with it, so no
+    /// The longest value that a command may build, and the most bytes of values that a request may
+    /// write unless it can span entries. Legacy entries are executed with it, so no
     /// setting changes it.
     pub max_write_bytes: usize,
     /// How long a request may be evaluated.
     pub script_time_limit: Duration,
     /// The target size of an entry.
     pub entry_bytes: usize,
+    /// The target size of the parts of a write that spans entries. One does from eight times this on.
+    pub part_bytes: usize,
     /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
     /// The longest wait of queued writes for an entry in flight, and again for its clients. Slow
@@ -161,6 +164,7 @@ impl Limits {
         max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
         script_time_limit: kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT,
         entry_bytes: 256 << 10,
+        part_bytes: 512 << 10,
         max_uncommitted_bytes: 16 << 20,
         group_commit: Duration::from_millis(3),
         max_queued_bytes: 16 << 20,

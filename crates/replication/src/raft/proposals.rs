@@ -1,14 +1,18 @@
 //! Queues writes, proposes their effects as entries, and holds the replies until those are applied.
 
+mod kills;
+mod spanning;
 mod suspension;
 
 use std::collections::VecDeque;
 
 use kvorum_commands::{CommandError, CorruptValue, Deletions, FullKey, Place, TimeOffset};
 use kvorum_core::{
-    Change, Error, Executed, Mono, NodeId, Outcome, Queue, Reply, Request, RequestId, mutated,
+    Change, Error, Executed, Mono, NodeId, Op, Outcome, Queue, Reply, Request, RequestId, mutated,
 };
 
+use self::kills::Kills;
+use self::spanning::{SpanningWrite, discard_abandoned_parts};
 use self::suspension::SuspendedWrite;
 use crate::raft::Mutation;
 use crate::raft::admission::{InFlight, entry_bytes};
@@ -16,9 +20,9 @@ use crate::raft::apply::Applier;
 use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
-use crate::raft::evaluator::{Attempt, EntryContext, Evaluator, TaskStage};
+use crate::raft::evaluator::{Attempt, Closed, EntryContext, Evaluator, TaskStage};
 use crate::raft::group_commit::{self, GroupCommit};
-use crate::raft::log::{LogKeys, Milestone, Position};
+use crate::raft::log::{Milestone, Position};
 use crate::raft::message::Shortage;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
@@ -35,6 +39,9 @@ pub(crate) struct Proposals {
     waiters: Waiters,
     /// The write whose evaluation goes on in later turns. Its entry stays open until then.
     suspended: Option<Box<SuspendedWrite>>,
+    /// The write that is logged as several entries. No other is evaluated until it is applied.
+    spanning: Option<Box<SpanningWrite>>,
+    kills: Kills,
     /// Until when the queue waits for evaluation time.
     resumes_at: Option<Mono>,
     place: Place,
@@ -96,7 +103,7 @@ impl Proposals {
     pub(crate) fn gathers_until(&self, now: Mono) -> Option<Mono> {
         let until =
             self.group_commit.waits_until(now, !self.proposed.is_empty(), self.queued.len());
-        until.filter(|_| self.has_work() && self.suspended.is_none())
+        until.filter(|_| self.has_work() && self.held_since().is_none())
     }
 
     /// When a blocked command is due, or evaluation goes on.
@@ -143,8 +150,14 @@ impl Proposals {
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
         self.queued_bytes += bytes;
-        let write =
-            QueuedWrite { ticket, request, id, bytes, may_park: ctx.may_park, is_slow: false };
+        // A large transaction begins as a task, and so never waits among the parked requests.
+        let runtime = &ctx.pace.runtime;
+        let is_slow = bytes > options.limits.max_write_bytes
+            && matches!(request.op.parts().first(), Some(Op::Txn(_)))
+            && runtime.memory.is_enabled()
+            && runtime.stopwatch.is_some();
+        let may_park = ctx.may_park && !is_slow;
+        let write = QueuedWrite { ticket, request, id, bytes, may_park, is_slow };
         // The writes before it may take seconds, and must not serve a client that has gone.
         if let Some(waiter) = write.unblocks() {
             self.waiters.unblock(waiter, ctx.now.mono);
@@ -207,6 +220,8 @@ impl Proposals {
     ) -> Result<(), Corrupted> {
         self.waiters.advance(ctx.now.mono);
         self.resumes_at = None;
+        self.propose_parts(consensus, options, ctx);
+        self.supervise_spanning(consensus, ctx);
         if consensus.log().state().is_sealed() {
             for ticket in self.take_queued() {
                 ctx.out.reply(ticket, Err(Error::StaleLayout));
@@ -220,6 +235,10 @@ impl Proposals {
             }
             return Ok(());
         }
+        if self.spanning.is_some() {
+            return Ok(());
+        }
+        discard_abandoned_parts(consensus, applier);
         self.drop_suspended_if_outdated(consensus, options, ctx);
         let state = consensus.log().state();
         let caught_up = applier.is_done() && state.applied == consensus.last_and_committed().0;
@@ -259,7 +278,16 @@ impl Proposals {
             };
             let Some(entry) = built else { continue };
             needs_entry = false;
-            if consensus.propose(evaluator.finish(LogKeys::of(options))).is_some() {
+            let payload = match evaluator.finish(options, ctx.store) {
+                Closed::Entry(payload) => payload,
+                Closed::Parts(parts) => {
+                    self.evaluator = Some(evaluator);
+                    self.begin_spanning(entry, parts, ctx);
+                    self.propose_parts(consensus, options, ctx);
+                    return Ok(());
+                }
+            };
+            if consensus.propose(payload).is_some() {
                 ctx.out.count(Event::Proposed);
                 self.proposed_bytes += entry.bytes;
                 self.proposed.push_back(entry);
@@ -313,6 +341,8 @@ impl Proposals {
         let entry = &mut self.entry_context(consensus, deletions, offset, waiters, options, ctx);
         let replies = Vec::with_capacity(self.queued.len().min(256));
         let mut proposed = Proposed { position, replies, reads, bytes: 0 };
+        let has_kills = !self.kills.is_empty();
+        self.kills.record(&mut proposed, evaluator);
         // Replies count towards the size, because they are held in memory until the entry commits.
         while evaluator.weight() + proposed.bytes < most
             && let Some(evaluated) = self.evaluate_next(evaluator, entry, ctx)
@@ -320,7 +350,9 @@ impl Proposals {
             self.conclude(evaluated, &mut proposed, evaluator, options, ctx);
         }
         // A slow request gets an entry of its own, so that no other reply waits for it.
-        if proposed.replies.is_empty() && proposed.reads.is_empty() && evaluator.weight() < most {
+        let is_awaited = has_kills || !proposed.replies.is_empty() || !proposed.reads.is_empty();
+        self.renews |= has_kills;
+        if !is_awaited && evaluator.weight() < most {
             self.start_task(&mut proposed, evaluator, entry, ctx);
         }
         self.waiters = std::mem::take(entry.waiters);
@@ -494,8 +526,9 @@ impl Proposals {
             }
             write.request.deadline > now
         });
-        for entry in &mut self.proposed {
-            let replies = entry.replies.extract_if(.., |reply| reply.deadline <= now);
+        let held = self.proposed.iter_mut().map(|entry| &mut entry.replies);
+        for replies in held.chain([&mut self.kills.replies]) {
+            let replies = replies.extract_if(.., |reply| reply.deadline <= now);
             overdue.extend(replies.map(|reply| (reply.ticket, reply.executed)));
         }
         for reads in self.proposed.iter_mut().map(|entry| &mut entry.reads).chain([&mut self.late])
@@ -511,6 +544,8 @@ impl Proposals {
         if !mutated!(options, Mutation::KeepOverlay) {
             self.evaluator = None;
         }
+        self.abandon_spanning(out);
+        self.spanning = None;
         let suspended = self.drop_suspended().map(|write| write.ticket);
         for ticket in self.waiters.take_all().chain(suspended) {
             out.reply(ticket, Err(Error::NotLeader { leader }));
@@ -532,6 +567,7 @@ impl Proposals {
 
     fn has_work(&self) -> bool {
         self.renews
+            || !self.kills.is_empty()
             || self.suspended.is_some()
             || !self.queued.is_empty()
             || !self.late.is_empty()
@@ -544,7 +580,8 @@ impl Proposals {
         self.expired.clear();
         let writes = self.drop_suspended().into_iter().chain(self.queued.drain(..));
         let writes = writes.map(|write| write.ticket).chain(self.waiters.take_all());
-        writes.chain(self.late.drain(..).map(|read| read.ticket))
+        let kills = std::mem::take(&mut self.kills).replies.into_iter().map(|reply| reply.ticket);
+        writes.chain(kills).chain(self.late.drain(..).map(|read| read.ticket))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::raft::options::Options;
 use crate::{Context, Event, Outbox, Ticket};
 
 /// How often the node that waits for a request is told that it still runs.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// The time limit while some nodes cannot be told of progress.
 const LIMIT_WITHOUT_PROGRESS: Duration = Duration::from_secs(1);
 /// A request that waits behind a task is refused this long before its deadline, so that its node

@@ -24,6 +24,7 @@ mod replacement;
 mod scripts;
 mod snapshots;
 mod space;
+mod spanning;
 mod splits;
 mod suspension;
 mod transactions;

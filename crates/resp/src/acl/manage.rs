@@ -125,7 +125,7 @@ impl Job for PendingChange {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        finish.frame(&self.0.get().cloned().ok_or_else(ErrorReply::incomplete)??);
+        finish.frame(self.0.get().cloned().ok_or_else(ErrorReply::incomplete)??);
         Ok(())
     }
 }

@@ -98,14 +98,14 @@ fn oversized_command_is_skipped_whole() {
 
 #[test]
 fn too_many_arguments_keeps_only_command_name() {
-    let most = usize::try_from(super::MAX_ARGS).unwrap();
+    let most = kvorum_core::RequestLimits::SMALL.arguments;
     let mut bytes = encode(&vec![b"DEL".to_vec(); most]);
     bytes.extend_from_slice(&encode(&vec![b"DEL".to_vec(); most + 1]));
     bytes.extend_from_slice(b"PING\r\n");
     let pieces: Vec<&[u8]> = bytes.chunks(50_000).collect();
     let (commands, _) = parse(&pieces);
     assert_eq!((commands[0].args.len(), commands[0].rejected), (most, None));
-    assert_eq!(commands[1].rejected, Some(Rejection::Count(super::MAX_ARGS + 1)));
+    assert_eq!(commands[1].rejected, Some(Rejection::Count(most as i64 + 1)));
     assert_eq!(commands[1].args.len(), 1);
     assert_eq!(commands[2], words(&["PING"]));
 }

@@ -1,12 +1,12 @@
 //! The limit on the values that one connection reads concurrently.
 
-use kvorum_core::limits::{DEFAULT_MAX_VALUE, MAX_BATCH_REPLY, MAX_COMMAND_REPLY, MAX_TXN_ANSWER};
-use kvorum_core::{Action, Answer, Command, Op, Outcome, Output, Reply, Txn, Want};
+use kvorum_core::limits::{DEFAULT_MAX_VALUE, MAX_BATCH_REPLY, MAX_TXN_ANSWER};
+use kvorum_core::{Action, Answer, Command, Op, Outcome, Output, Reply, RequestLimits, Txn, Want};
 
 /// Values that may be read concurrently, however small recent ones were.
 pub(crate) const MAX_VALUES: usize = 64;
-/// The largest reply of interpreted commands, in values of maximum size.
-const COMMAND_VALUES: usize = MAX_COMMAND_REPLY / DEFAULT_MAX_VALUE;
+/// The largest reply of interpreted commands that no budget covers, in values of maximum size.
+const COMMAND_VALUES: usize = RequestLimits::SMALL.reply / DEFAULT_MAX_VALUE;
 /// Bytes of values that may be read concurrently, estimated from recent ones.
 const MAX_VALUE_BYTES: usize = 4 << 20;
 /// The same while the node's client buffers are full.

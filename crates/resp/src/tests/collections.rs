@@ -101,9 +101,12 @@ fn transaction_deduplicates_scripts_and_routes_by_keys() {
 
 #[test]
 fn a_transaction_takes_commands_up_to_its_limit() {
-    let lines = format!("MULTI\r\n{}EXEC", "INCR n\r\n".repeat(limits::MAX_EXEC_OPS));
+    let lines = format!(
+        "MULTI\r\n{}EXEC",
+        "INCR n\r\n".repeat(kvorum_core::RequestLimits::SMALL.arguments)
+    );
     let replies = connect().say(&lines, &World::new());
-    assert!(replies.ends_with(&format!(":{}", limits::MAX_EXEC_OPS)));
+    assert!(replies.ends_with(&format!(":{}", kvorum_core::RequestLimits::SMALL.arguments)));
 }
 
 #[test]

@@ -4,9 +4,12 @@
 //! that every request is answered exactly once.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, PartitionId, Queue, Request, RequestId};
+use kvorum_core::{
+    Error, Executed, Hlc, Mono, NodeId, PartitionId, Queue, Request, RequestId, Reservation,
+};
 use kvorum_replication::Ticket;
 
 use crate::links::{FramePosition, Incarnation};
@@ -23,6 +26,8 @@ pub(crate) struct Pending {
     pub(crate) stage: Stage,
     /// Bytes it makes this node hold.
     pub(crate) weight: usize,
+    /// The memory of a large request, which is not part of the weight.
+    pub(crate) _memory: Option<Arc<Reservation>>,
     /// Whether it changes anything.
     pub(crate) is_write: bool,
     /// Whether it reads the change feed, and so may be held for seconds.
@@ -63,6 +68,7 @@ impl Pending {
             origin,
             stage,
             weight,
+            _memory: None,
             is_write,
             is_feed: false,
             need,

@@ -111,7 +111,9 @@ impl Router {
         if !ctx.links.has_room(target) {
             return Err(Error::Overloaded { what: Queue::Peer, executed: Executed::No });
         }
-        let weight = admission::weight(&request, route, ctx.layout, ctx.store);
+        let mut weight = admission::weight(&request, route, ctx.layout, ctx.store);
+        // The link counts a large request from now on.
+        admission::reserve(&request, &mut weight, &ctx.pace.runtime.memory)?;
         self.check_pending_limits(weight, ctx)?;
         let pending = Pending {
             is_write: request.op.is_write() && !mutated!(ctx.options, Mutation::RelayLossAsRefusal),

@@ -107,8 +107,8 @@ impl Shard {
                 Envelope::Unreachable { id } => {
                     self.route(turn, |router, ctx| router.on_unreachable(from, id, ctx));
                 }
-                // The link has consumed it.
-                Envelope::Barrier { .. } => {}
+                // The link has consumed these.
+                Envelope::Barrier { .. } | Envelope::Fragment { .. } => {}
                 Envelope::Forward { id, timeout, attempt, relay_to, mut request } => {
                     let Some(incarnation) = self.links.incarnation(from) else { continue };
                     let origin = Origin::Peer { node: from, id, incarnation };

@@ -71,8 +71,10 @@ impl Truth<'_> {
     fn check_acknowledged(&self) -> Result<(), String> {
         let is_missing = |one: &&Acknowledged| {
             let slots = Slot::of(&one.key)..=Slot::of(&one.key);
-            let just = (Hlc(one.stamp.0.saturating_sub(1)), one.stamp);
-            let entries = self.journal.entries(one.keyspace, &slots, just);
+            // The parts of a write lie just below its version.
+            let parts = (Hlc(one.stamp.0.saturating_sub(512)), one.stamp);
+            let entries = self.journal.entries(one.keyspace, &slots, parts);
+            let entries = entries.filter(|entry| entry.version_stamp == one.stamp);
             !entries.flat_map(|entry| entry.batch.ops()).any(|op| match op.kind {
                 BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. } => key == one.key,
                 BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => false,

@@ -41,10 +41,8 @@ impl Recorder {
         for change in changes {
             match change {
                 Change::Stage { record, .. } => {
-                    // The entry's timestamp directly precedes its batch.
-                    let stamp = record.value.as_ref().and_then(|value| value.last_chunk());
-                    let stamp = Hlc(stamp.copied().map_or(0, u64::from_le_bytes));
-                    self.journal().logged.insert((record.key.clone(), record.version.hlc), stamp);
+                    let stamps = stamps(record.value.as_deref().unwrap_or_default());
+                    self.journal().logged.insert((record.key.clone(), record.version.hlc), stamps);
                 }
                 Change::Apply { slot, key, batch } => {
                     if let Some(logged) = self.store.header(KeyspaceId::RAFT, *slot, key) {
@@ -62,6 +60,18 @@ impl Recorder {
             journal.short_of_space = Some(journal.now);
         }
     }
+}
+
+/// The timestamps of an entry and of its versions, from the bytes that precede its batch.
+fn stamps(header: &[u8]) -> (Hlc, Hlc) {
+    let Some((before, stamp)) = header.split_last_chunk() else { return Default::default() };
+    let stamp = u64::from_le_bytes(*stamp);
+    // Format 6 counts the parts that follow, which are fewer than 512. Format 5 ends with its number.
+    let following = match *before {
+        [.., 6, low, high @ 0..=1] => u16::from_le_bytes([low, high]),
+        _ => 0,
+    };
+    (Hlc(stamp), Hlc(stamp + u64::from(following)))
 }
 
 impl Store for Recorder {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::Metadata;
-use kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT;
 use kvorum_core::{Mode, NodeId, Outcome, Reply, Request};
 use kvorum_replication::{Report, Ticket};
 use kvorum_shard::{Class, In, Out, Shard};
@@ -98,9 +97,8 @@ impl World {
             node.turn_due = false;
             return;
         }
-        // Slowness that makes requests fail is a fault, and ends with the others.
-        let is_limited = self.settings.shard.raft.script_time_limit < DEFAULT_SCRIPT_TIME_LIMIT;
-        if is_limited && self.healed.is_some() {
+        // A slow spell is a fault: a write behind it is refused shortly before its deadline.
+        if self.healed.is_some() {
             node.stopwatch.heal();
         }
         node.turn(now);
@@ -185,6 +183,7 @@ impl World {
                 }
             }
             Out::Count(event) => {
+                self.spanning_writes += usize::from(event == kvorum_replication::Event::Spanned);
                 self.suspensions += usize::from(event == kvorum_replication::Event::Suspended);
                 self.trace.note(self.now, || format!("host {host}: {event:?}"));
             }

@@ -89,7 +89,7 @@ fn wiped_founder_rejoins_through_peers_or_join() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
     // The members call its old port.
-    let moved = cluster.stranger(4, "").ports().grpc;
+    let moved = cluster.foreign_node(4, "").ports().grpc;
     let founder = blank(&mut cluster, 1);
     founder.set("bootstrap_wait", LONG_WAIT);
     founder.set_flag("grpc_port", &moved.to_string());
@@ -368,7 +368,7 @@ fn wiped_founder_admitting_no_peers_detects_members() {
 fn wiped_founder_on_other_grpc_port_is_suspended() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
-    let moved = cluster.stranger(4, "").ports().grpc;
+    let moved = cluster.foreign_node(4, "").ports().grpc;
     let node = blank(&mut cluster, 1);
     node.set_flag("grpc_port", &moved.to_string());
     node.unset("bootstrap_wait");

@@ -178,7 +178,7 @@ fn gateway_needs_one_peer_and_is_not_one() {
     assert!(short.refuse().sentence.contains("needs the nodes of its cluster"));
 
     let gateway = gateway(&cluster, 2);
-    let mut lost = cluster.stranger(9, &format!("127.0.0.1:{}", gateway.ports().grpc));
+    let mut lost = cluster.foreign_node(9, &format!("127.0.0.1:{}", gateway.ports().grpc));
     lost.start();
     until("a node that takes a gateway for a peer says so", || {
         lost.log().contains("this is a gateway").then_some(())

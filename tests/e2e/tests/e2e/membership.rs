@@ -107,22 +107,22 @@ fn joins_are_audited_and_impossible_ones_change_nothing() {
         node.refuse()
     };
     for id in [1, 2] {
-        assert_refused(&joining(cluster.stranger(id, "")), "already runs");
+        assert_refused(&joining(cluster.foreign_node(id, "")), "already runs");
     }
-    let mut renamed = cluster.stranger(7, "");
+    let mut renamed = cluster.foreign_node(7, "");
     renamed.set("cluster", "elsewhere");
     assert_refused(&joining(renamed), "elsewhere");
-    let mut foreign = cluster.stranger(8, "");
+    let mut foreign = cluster.foreign_node(8, "");
     foreign.start();
     foreign.await_whole();
     foreign.stop();
     assert_refused(&joining(foreign), "another cluster");
-    let mut small = cluster.stranger(9, "");
+    let mut small = cluster.foreign_node(9, "");
     small.set_flag("max_value", "1KiB");
     small.set_flag("segment_size", "256KiB");
     assert_refused(&joining(small), "set segment_size");
     cluster.cli(1, &["cluster", "wait"]);
-    let mut namesake = cluster.stranger(10, "");
+    let mut namesake = cluster.foreign_node(10, "");
     namesake.set_flag("name", "node-2");
     assert_refused(&joining(namesake), "already has the name");
     assert!(!cluster.node(1).log().contains("is joining"));

@@ -375,7 +375,7 @@ fn json_lines_round_trip_and_reject_bad_file() {
 
     // It fails at the first collection, after some strings.
     fs::write(file, "before").unwrap();
-    let closed = format!("127.0.0.1:{}", cluster.stranger(2, "").ports().resp);
+    let closed = format!("127.0.0.1:{}", cluster.foreign_node(2, "").ports().resp);
     let (code, text) = kvorum(&cluster, &["export", file, "--resp-endpoint", &closed], "");
     assert!(code == 3 && text.contains("--resp-endpoint"), "{text}");
     assert_eq!(fs::read_to_string(file).unwrap(), "before");

@@ -48,7 +48,7 @@ fn rejects_node_of_same_named_foreign_cluster() {
 #[test]
 fn rejects_second_process_on_data_directory() {
     let cluster = Plan::nodes(1).start();
-    let mut second = cluster.stranger(1, "");
+    let mut second = cluster.foreign_node(1, "");
     second.set_data_dir(cluster.node(1).data_dir());
     assert_refused(&second, &["in use", &cluster.node(1).data_dir().display().to_string()]);
 }
@@ -104,7 +104,7 @@ fn rejects_mismatched_peer_list() {
 fn rejects_new_node_missing_from_peer_list() {
     let cluster = Cluster::start();
     let peers = cluster.peers();
-    assert_refused(&cluster.stranger(4, &peers), &["peers"]);
+    assert_refused(&cluster.foreign_node(4, &peers), &["peers"]);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn rejects_invalid_settings_with_location() {
     let file = cluster.scratch().join("kvorum.toml");
     let refused = |text: &str, words: &[&str]| {
         std::fs::write(&file, text).unwrap();
-        let mut node = cluster.stranger(1, "");
+        let mut node = cluster.foreign_node(1, "");
         node.set("config", file.to_str().unwrap());
         assert_refused(&node, words);
     };
@@ -121,16 +121,16 @@ fn rejects_invalid_settings_with_location() {
     refused("max_value = \"17MiB\"", &["max_value", "16MiB", "kvorum.toml"]);
     refused("segment_size = 1", &["segment_size", "256KiB"]);
     refused("max_value = [", &["kvorum.toml", "line 1"]);
-    let mut node = cluster.stranger(1, "");
+    let mut node = cluster.foreign_node(1, "");
     node.set("replication_factor", "three");
     assert_refused(&node, &["replication_factor", "three", "KVORUM_REPLICATION_FACTOR"]);
-    let mut node = cluster.stranger(1, "");
+    let mut node = cluster.foreign_node(1, "");
     node.set("compat_keyspace", "elsewhere");
     assert_refused(&node, &["compat_keyspace", "elsewhere", "of this cluster"]);
-    let mut node = cluster.stranger(1, "");
+    let mut node = cluster.foreign_node(1, "");
     node.set("compat_keyspace", "eventual");
     assert_refused(&node, &["compat_keyspace", "eventual", "of this cluster"]);
-    let mut node = cluster.stranger(1, "");
+    let mut node = cluster.foreign_node(1, "");
     node.set("bind", "0.0.0.0");
     assert_refused(&node, &["0.0.0.0", "insecure"]);
 }

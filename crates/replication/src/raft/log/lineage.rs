@@ -6,10 +6,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
     get_optional, get_size, get_slot, get_varint, put_optional, put_size, put_slot, put_varint,
 };
-use kvorum_core::format::RAFT_ENTRY;
 use kvorum_core::{Hlc, PartitionId, Slot};
 
 use super::keys::LogKeys;
+use super::payload::BASE_FORMAT;
 use crate::wire::WireError;
 
 /// Ties a group's configuration to the layout. Part of the state record and of snapshots.
@@ -104,7 +104,7 @@ impl Milestone {
             Milestone::Done(version) => (1, version),
             Milestone::Split => (2, 0),
         };
-        let mut out = BytesMut::from(&[RAFT_ENTRY.current, kind][..]);
+        let mut out = BytesMut::from(&[BASE_FORMAT, kind][..]);
         put_varint(&mut out, version);
         out.freeze()
     }

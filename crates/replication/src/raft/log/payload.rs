@@ -1,7 +1,8 @@
 //! Entry payload: `format u8 | timestamp u64 | write batch`, little endian.
 //!
 //! The batch holds the effects of the requests that the leader evaluated in one turn, and the dedup
-//! records with their replies.
+//! records with their replies. A part of a write that [spans entries](crate::raft::spanning) has
+//! format 6, and the number of the parts that follow it as a `u16` before its timestamp.
 
 use bytes::{Buf, Bytes};
 use kvorum_commands::Overlay;
@@ -10,6 +11,10 @@ use kvorum_core::{Hlc, WriteBatch};
 use raft::eraftpb::{Entry, EntryType};
 
 use crate::wire::WireError;
+
+/// The format of every entry but a part. Releases without large requests read it.
+pub(crate) const BASE_FORMAT: u8 = 5;
+const PART_FORMAT: u8 = RAFT_ENTRY.current;
 
 /// The content of an entry.
 #[derive(Debug)]
@@ -27,20 +32,53 @@ pub(crate) enum Payload {
 
 impl Payload {
     /// Bytes before the write batch.
-    pub(crate) const HEADER: usize = 9;
+    const HEADER: usize = 9;
 
     /// Takes the overlay's new effects and encodes them.
     pub(crate) fn encode(stamp: Hlc, overlay: &mut Overlay) -> Vec<u8> {
         let mut out = Vec::with_capacity(Payload::HEADER + overlay.weight());
-        out.push(RAFT_ENTRY.current);
+        out.push(BASE_FORMAT);
         out.extend_from_slice(&stamp.0.to_le_bytes());
         overlay.take_effects(&mut out);
         out
     }
 
+    /// A part with the operations of some batches.
+    pub(crate) fn encode_part(following: u16, stamp: Hlc, batches: [&WriteBatch; 2]) -> Vec<u8> {
+        let [first, second] = batches.map(|batch| &batch.bytes()[..]);
+        [&[PART_FORMAT][..], &following.to_le_bytes(), &stamp.0.to_le_bytes(), first, second]
+            .concat()
+    }
+
+    /// If the entry is a part, the index of the last part of its write.
+    pub(crate) fn last_part(entry: &Entry) -> Option<u64> {
+        match *entry.data {
+            [PART_FORMAT, low, high, ..] if entry.get_entry_type() == EntryType::EntryNormal => {
+                Some(entry.index + u64::from(u16::from_le_bytes([low, high])))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the entry is a part that others must follow.
+    pub(crate) fn is_continued(entry: &Entry) -> bool {
+        Payload::last_part(entry).is_some_and(|last| last > entry.index)
+    }
+
+    /// Whether two entries are parts of one write. An abandoned write may have been meant to end at the
+    /// same index, but not with the same timestamp.
+    pub(crate) fn are_same_write(one: &Entry, other: &Entry) -> bool {
+        let end = |entry: &Entry| {
+            let last = Payload::last_part(entry)?;
+            let stamp = entry.data.get(3..)?.try_get_u64_le().ok()?;
+            Some((entry.term, last, stamp.wrapping_add(last - entry.index)))
+        };
+        end(one).is_some_and(|end_of_one| Some(end_of_one) == end(other))
+    }
+
     /// An entry that only advances the log clock.
     pub(crate) fn without_effects(stamp: Hlc) -> Bytes {
-        [&[RAFT_ENTRY.current][..], &stamp.0.to_le_bytes()].concat().into()
+        [&[BASE_FORMAT][..], &stamp.0.to_le_bytes()].concat().into()
     }
 
     pub(crate) fn decode(entry: &Entry) -> Result<Payload, WireError> {
@@ -51,7 +89,10 @@ impl Payload {
         match input.try_get_u8().ok() {
             None => Ok(Payload::NoOp),
             Some(2 | 3) => Ok(Payload::Legacy(input)),
-            Some(4 | 5) => {
+            Some(format @ (4 | BASE_FORMAT | PART_FORMAT)) => {
+                if format == PART_FORMAT {
+                    input.try_get_u16_le()?;
+                }
                 let stamp = Hlc(input.try_get_u64_le()?);
                 Ok(Payload::Effects { stamp, batch: WriteBatch::decode(input)? })
             }

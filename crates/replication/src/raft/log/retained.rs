@@ -4,7 +4,7 @@
 //! store, outside the new replica's log, until a snapshot supersedes them or a forced recovery applies
 //! them. There may be gaps between them. See [`State::retains_entries`].
 
-use kvorum_core::{Change, ScanLimit, Store, Want};
+use kvorum_core::{Change, Cursor, ScanLimit, Store, Want};
 use raft::eraftpb::Entry;
 
 use super::entry::{Position, get_entry};
@@ -38,9 +38,13 @@ pub(crate) fn last_stored(keys: LogKeys, limit: u64, store: &mut dyn Store) -> O
     }
 }
 
-/// The index of the first retained entry, and the entry unless it is damaged beyond salvage.
-pub(crate) fn first_retained(keys: LogKeys, store: &mut dyn Store) -> Option<(u64, Option<Entry>)> {
-    let mut from = None;
+/// The index of the first retained entry from `least` on, and the entry unless it is damaged beyond salvage.
+pub(crate) fn first_retained(
+    keys: LogKeys,
+    least: u64,
+    store: &mut dyn Store,
+) -> Option<(u64, Option<Entry>)> {
+    let mut from = Some(Cursor { slot: keys.slot, key: keys.key(b'e', Some(least)) });
     let (record, stored) = loop {
         let mut page = keys.page(b'e', from, ScanLimit { items: 1, ..PAGE }, Want::Value, store);
         if let Some(item) = page.items.pop() {

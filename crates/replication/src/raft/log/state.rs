@@ -12,6 +12,8 @@ use crate::raft::id::ReplicaId;
 use crate::wire::WireError;
 
 const FORMAT: u8 = kvorum_core::format::RAFT_STATE.current;
+/// The format without [`State::applying_until`], which releases without large requests read.
+const BASE_FORMAT: u8 = 2;
 
 /// A replica's persistent state besides entries, term and vote.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,12 +40,19 @@ pub(crate) struct State {
     /// Term and applied index of the replica that this one replaces, whose data is still stored.
     /// `(1, 0)` if that one has left entries, and none is known to be applied.
     pub(crate) replaced: (u64, u64),
+    /// While the parts of a write are applied, the index of the last, which is committed; else zero.
+    pub(crate) applying_until: u64,
 }
 
 impl State {
     /// The time of the log, in milliseconds since 1970.
     pub(crate) const fn time_ms(&self) -> u64 {
         self.clock.wall_ms()
+    }
+
+    /// Whether the store holds a part of one write or entry, so that it must not be read.
+    pub(crate) const fn is_partly_applied(&self) -> bool {
+        self.applying_until > 0 || self.ordinal > 0
     }
 
     pub(crate) const fn is_sealed(&self) -> bool {
@@ -80,7 +89,7 @@ impl State {
 
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(96);
-        out.put_u8(FORMAT);
+        out.put_u8(if self.applying_until > 0 { FORMAT } else { BASE_FORMAT });
         put_varint(&mut out, self.applied);
         put_varint(&mut out, self.ordinal.into());
         put_varint(&mut out, self.clock.0);
@@ -92,6 +101,9 @@ impl State {
         self.lineage.encode(&mut out);
         for number in [self.forced_index, self.replaced.0, self.replaced.1] {
             put_varint(&mut out, number);
+        }
+        if self.applying_until > 0 {
+            put_varint(&mut out, self.applying_until);
         }
         out.freeze()
     }
@@ -119,6 +131,9 @@ impl State {
             state.lineage = Lineage::decode(input)?;
             state.forced_index = get_varint(input)?;
             state.replaced = (get_varint(input)?, get_varint(input)?);
+        }
+        if format > BASE_FORMAT {
+            state.applying_until = get_varint(input)?;
         }
         Ok(state)
     }

@@ -83,6 +83,21 @@ impl Log {
     pub(crate) const fn entry_applied(&mut self, index: u64) {
         self.state.applied = index;
         self.state.ordinal = 0;
+        if self.state.applying_until <= index {
+            self.state.applying_until = 0;
+        }
+    }
+
+    /// Notes that the parts up to this index are applied from now on.
+    pub(crate) const fn begin_parts(&mut self, last: u64) {
+        self.state.applying_until = last;
+    }
+
+    /// The highest index up to this one that does not lie amid the parts of a write. A replica that has
+    /// applied it has all that is visible at this one.
+    pub(crate) fn settled(&self, index: u64) -> u64 {
+        let is_settled = |index: &u64| !self.entry(*index).is_some_and(Payload::is_continued);
+        (0..=index).rev().find(is_settled).unwrap_or(0)
     }
 
     /// Applies a configuration entry.
@@ -93,11 +108,14 @@ impl Log {
         }
     }
 
-    /// The last configuration entry but one. It is committed, or no leader had proposed the next.
+    /// The last entry that is known to be committed without a leader's word: the last configuration
+    /// entry but one, or no leader had proposed the next, and the end of a write that is partly applied.
     pub(crate) fn implied_commit(&self) -> Option<Position> {
         let changes =
             self.entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal);
-        changes.rev().nth(1).map(|entry| Position { term: entry.term, index: entry.index })
+        let known = changes.rev().nth(1).into_iter().chain(self.entry(self.state.applying_until));
+        let last = known.max_by_key(|entry| entry.index)?;
+        Some(Position { term: last.term, index: last.index })
     }
 
     /// The split entry, if the log holds one that is not applied.
@@ -180,7 +198,9 @@ impl Log {
         } else {
             log.load_entries(store)?;
         }
-        if log.last() < log.state.applied || log.state.applied < log.state.compacted {
+        if log.last() < log.state.applied.max(log.state.applying_until)
+            || log.state.applied < log.state.compacted
+        {
             return Err(Corrupted("entries that were applied are missing"));
         }
         let in_order = log.entries.iter().map(|entry| entry.term);
@@ -283,7 +303,7 @@ impl Log {
         let mut value = BytesMut::with_capacity(48);
         put_entry_header(&mut value, entry);
         if let Ok(Payload::Effects { batch, .. }) = Payload::decode(entry) {
-            value.extend_from_slice(&entry.data.slice(..Payload::HEADER));
+            value.extend_from_slice(&entry.data.slice(..entry.data.len() - batch.bytes().len()));
             return Change::Stage { record: self.keys.record(key, version, value.freeze()), batch };
         }
         value.extend_from_slice(&entry.data);
@@ -418,7 +438,8 @@ impl Log {
         })
     }
 
-    fn entry(&self, index: u64) -> Option<&Entry> {
+    /// The entry at an index. A damaged one has no payload.
+    pub(crate) fn entry(&self, index: u64) -> Option<&Entry> {
         let at = usize::try_from(index.checked_sub(self.state.compacted + 1)?).ok()?;
         self.entries.get(at)
     }
@@ -474,7 +495,7 @@ impl Storage for Log {
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let applied = self.state.applied;
         let term = self.term(applied)?;
-        if applied < request_index || applied == 0 {
+        if applied < self.settled(request_index) || applied == 0 {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         let mut snapshot = Snapshot::default();

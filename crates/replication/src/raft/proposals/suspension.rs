@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use kvorum_commands::{Deletions, Finished, TaskPermit, TimeOffset};
-use kvorum_core::{Change, Error, Executed, Queue, Request, RequestId};
+use kvorum_core::{Change, Error, Executed, Mono, Queue, Request, RequestId};
 
 use super::{Proposals, Proposed};
 use crate::raft::blocking;
@@ -16,11 +16,9 @@ use crate::raft::evaluator::{EntryContext, Evaluator, TaskStage};
 use crate::raft::log::Position;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
-use crate::raft::suspended::{
-    BRIEF_HOLD, HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long, kill_script,
-};
+use crate::raft::suspended::{BRIEF_HOLD, HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long};
 use crate::raft::waiters::QueuedWrite;
-use crate::{Context, Outbox, Ticket};
+use crate::{Context, Ticket};
 
 /// A write with its task and its open entry.
 #[derive(Debug)]
@@ -60,37 +58,24 @@ impl Proposals {
         true
     }
 
-    /// Aborts the scripts that are suspended or wait for a permit, and returns their number.
-    pub(crate) fn kill(&mut self, out: &mut Outbox) -> usize {
-        let mut killed = 0;
-        let mut kill = |write: &QueuedWrite| {
-            let is_killed = write.is_slow && kill_script(write.ticket, &write.request, out);
-            killed += usize::from(is_killed);
-            is_killed
-        };
-        if self.suspended.as_ref().is_some_and(|suspended| kill(&suspended.write)) {
-            self.drop_suspended();
-        }
-        self.queued.retain(|write| {
-            let is_killed = kill(write);
-            if is_killed {
-                self.queued_bytes -= write.bytes;
-            }
-            !is_killed
-        });
-        killed
+    /// Since when a long write has kept the others from being evaluated.
+    pub(super) fn held_since(&self) -> Option<Mono> {
+        let suspended = self.suspended.as_ref().map(|write| write.evaluation.started());
+        suspended.or(self.spanning.as_ref().map(|write| write.started))
     }
 
     /// Refuses the requests that can wait no longer behind a slow one, or all if that has run too long.
     pub(crate) fn refuse_held(&mut self, ctx: &mut Context<'_>) {
         let now = ctx.now.mono;
-        let held_for = self.suspended.as_ref().map(|it| now.since(it.evaluation.started()));
+        let held_for = self.held_since().map(|since| now.since(since));
         let awaits_permit = self.queued.front().is_some_and(|write| write.is_slow);
         if held_for.map_or(!awaits_permit, |held_for| held_for < BRIEF_HOLD) {
             return;
         }
         let threshold = ctx.peers.busy_reply_threshold();
-        let is_busy = !threshold.is_zero() && held_for.is_some_and(|held_for| held_for > threshold);
+        let is_busy = self.suspended.is_some()
+            && !threshold.is_zero()
+            && held_for.is_some_and(|held_for| held_for > threshold);
         let refusal = |request: &Request, may_be_busy: bool| {
             if is_busy && may_be_busy {
                 return Some(Error::Overloaded { what: Queue::Busy, executed: Executed::No });

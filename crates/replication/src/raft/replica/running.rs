@@ -7,8 +7,7 @@
 use bytes::Bytes;
 use kvorum_commands::Place;
 use kvorum_core::{
-    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Reply, Request, RequestId, Want,
-    mutated,
+    Consistency, Error, Executed, Hlc, Mono, NodeId, Op, Refused, Request, RequestId, Want, mutated,
 };
 use raft::eraftpb::Entry;
 
@@ -283,8 +282,8 @@ impl Running {
             return;
         }
         if matches!(request.op, Op::Kill { .. }) {
-            let killed = self.suspended_reads.kill(ctx.out) + self.proposals.kill(ctx.out);
-            return ctx.out.reply(ticket, Ok(Reply::Count(killed as u64)));
+            let reads = self.suspended_reads.kill(ctx.out);
+            return self.proposals.kill(ticket, request.deadline, reads, ctx.out);
         }
         if reads {
             match own_prefix(&request.op, options) {
@@ -528,8 +527,7 @@ impl Running {
                 self.fetcher.hold(write, options, ctx);
             }
             // The store has refused a change, or the turn is long enough. Go on in a later turn.
-            let blocked = !self.applier.is_done() && !self.is_incomplete();
-            if !self.writer.is_empty() || blocked || pass == MAX_PASSES {
+            if !self.writer.is_empty() || refused.is_some() || pass == MAX_PASSES {
                 self.retry = Some(ctx.now.mono + std::time::Duration::from_millis(1));
                 break;
             }
@@ -550,7 +548,8 @@ impl Running {
         }
         self.was_turn_cut_short = idle_passes >= MAX_PASSES / 2;
         self.gathering = self.proposals.gathers_until(ctx.now.mono);
-        if self.proposals.is_loading() {
+        let has_parts_to_apply = !self.applier.is_done() && !self.is_incomplete();
+        if self.proposals.is_loading() || has_parts_to_apply && self.retry.is_none() {
             self.retry = Some(ctx.now.mono);
         }
         if let Some(error) = self.proposals.take_rejection() {
@@ -626,8 +625,8 @@ impl Running {
             &mut self.consensus,
             &mut self.sender,
             &mut self.sweep,
-            ctx.store,
             options,
+            ctx,
         )?;
         self.sender.abort_if_invalid(&mut self.consensus);
         Ok(refused)
@@ -644,12 +643,19 @@ impl Running {
         }
         let mut reads = self.proposals.settle(self.applier.take_applied(), options, ctx);
         self.reads.send_withheld(&self.consensus, ctx);
-        if !self.applier.is_done() || self.is_incomplete() {
-            // The store is behind the log's clock, by which these would judge expiry.
+        let state = self.consensus.log().state();
+        let is_behind = if state.is_partly_applied() {
+            !mutated!(options, Mutation::ReadAmidParts)
+        } else {
+            !self.applier.is_done()
+        };
+        if is_behind || self.is_incomplete() {
+            // The store holds half a write, or is behind the log's clock, by which these would judge
+            // expiry.
             reads.into_iter().for_each(|read| self.proposals.push_deferred_read(read));
             return;
         }
-        let mut ready = self.reads.take_ready(self.consensus.log().state().applied);
+        let mut ready = self.reads.take_ready(self.applier.staged_index().unwrap_or(state.applied));
         ready.append(&mut reads);
         let mut ready: Vec<_> =
             ready.into_iter().filter_map(|read| self.feed.hold(read, ctx.now.mono)).collect();

@@ -82,6 +82,7 @@ impl SnapshotReceiver {
         if number == 0 && !begun {
             let (_, committed) = consensus.last_and_committed();
             // A snapshot from before the commit index would undo committed entries.
+            let committed = consensus.log().settled(committed);
             if ctx.now.mono < self.not_before || meta.position.index < committed {
                 return None;
             }

@@ -148,7 +148,7 @@ impl SnapshotSender {
             return self.behind.clear();
         }
         // What the store holds must be the state at one position of the log.
-        if !all_applied || consensus.log().state().ordinal > 0 {
+        if !all_applied || consensus.log().state().is_partly_applied() {
             return;
         }
         let urgent = self.urgent_receiver(consensus, options, ctx);

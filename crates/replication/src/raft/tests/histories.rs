@@ -544,6 +544,10 @@ fn every_broken_rule_is_noticed() {
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,
+        Mutation::ApplyPartsAtOnce,
+        Mutation::KeepAbandonedParts,
+        Mutation::ContinueInterruptedParts,
+        Mutation::ReadAmidParts,
     ];
     for mutation in Mutation::ALL.into_iter().filter(|mutation| !told.contains(mutation)) {
         assert!(seeds_until_noticed(mutation, 200).is_some(), "{mutation:?}");

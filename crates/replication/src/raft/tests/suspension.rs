@@ -35,12 +35,17 @@ fn spin(ms: u64) -> String {
     format!("for i = 1, {} do end", ms * 800)
 }
 
-fn script(verb: &str, source: &str) -> Op {
+pub(super) fn script(verb: &str, source: &str) -> Op {
     command(&format!("{verb} {} 1 a", source.replace(' ', "\t")))
 }
 
 fn timed(members: &[u32], mutation: Option<Mutation>) -> Cluster {
-    let mut cluster = Cluster::filled(members, mutation);
+    fill_and_time(Cluster::new(members, mutation))
+}
+
+/// Fills a new cluster, and gives it a stopwatch.
+pub(super) fn fill_and_time(mut cluster: Cluster) -> Cluster {
+    cluster.fill("old");
     for host in cluster.hosts.values_mut() {
         host.pace.runtime.stopwatch = Some(stopwatch);
     }
@@ -110,6 +115,25 @@ fn held_writes_are_refused_in_time_then_busy() {
     cluster.run(20_000);
     assert!(text(&cluster.answer(endless)).contains("longer than 20000 ms (script_time_limit)"));
     assert_eq!(call(&mut cluster, "RPUSH a x"), "1");
+}
+
+#[test]
+fn killed_script_is_not_run_by_its_resend() {
+    for fails_over in [false, true] {
+        let mut cluster = timed(&[1, 2, 3], None);
+        let id = RequestId { session: 7, seq: 1, since: None, first_incomplete: 0, epoch: 0 };
+        let slow = request(script("EVAL", &format!("redis.call('rpush', 'a', 1) {}", spin(1000))));
+        let leader = cluster.leader(PARTITION).unwrap();
+        cluster.submit(leader, PARTITION, slow.clone(), Some(id));
+        cluster.run(200);
+        let kill = send(&mut cluster, Op::Kill { partition: PARTITION });
+        assert_eq!(cluster.answer(kill), Ok(Reply::Count(1)));
+        if fails_over {
+            cluster.crash(leader);
+        }
+        assert_eq!(cluster.insist("a", &slow, Some(id)), Err(Error::SessionLost));
+        assert_eq!(call(&mut cluster, "LLEN a"), "0");
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kvorum_core::{
     BatchOpKind, Change, Cursor, Hlc, KeyspaceId, Record, Slot, Store, Want, WriteBatch,
 };
+use raft::eraftpb::Entry;
 
 use super::STEP_RECORDS;
 use crate::raft::error::Corrupted;
@@ -80,9 +81,8 @@ impl Replay {
     /// Queues the next entry of the log. Returns false if there is none to replay.
     fn queue_unapplied(&mut self, store: &mut dyn Store) -> Result<bool, Corrupted> {
         let Some(next) = self.log.unapplied().next() else { return Ok(false) };
-        let position = Position { term: next.term, index: next.index };
-        let intact = self.log.intact_entry(position).cloned();
-        let entry = intact.or_else(|| self.log.salvage(position.index, store));
+        let index = next.index;
+        let entry = self.entry(index, store).filter(|entry| !self.is_abandoned(entry, store));
         let stamp = match entry.as_ref().map(Payload::decode).transpose()? {
             Some(Payload::Effects { stamp, batch }) => {
                 self.queue_effects(stamp, &batch, store);
@@ -94,19 +94,36 @@ impl Replay {
             Some(Payload::Membership | Payload::NoOp) | None => Hlc::default(),
         };
         self.log.begin_entry(stamp);
-        self.log.entry_applied(position.index);
+        self.log.entry_applied(index);
         self.steps.push_back(Step::Commit(self.log.state_record().into()));
         Ok(true)
     }
 
     /// Queues the first retained entry and its removal. Returns false if there is none.
     fn queue_retained(&mut self, store: &mut dyn Store) -> bool {
-        let Some((index, entry)) = first_retained(self.keys, store) else { return false };
+        let Some((index, entry)) = first_retained(self.keys, 0, store) else { return false };
+        let entry = entry.filter(|entry| !self.is_abandoned(entry, store));
         if let Some(Ok(Payload::Effects { stamp, batch })) = entry.as_ref().map(Payload::decode) {
             self.queue_effects(stamp, &batch, store);
         }
         self.steps.push_back(Step::Commit(vec![self.keys.remove(index, index + 1)]));
         true
+    }
+
+    /// The stored entry at an index, unless it is damaged beyond salvage.
+    fn entry(&self, index: u64, store: &mut dyn Store) -> Option<Entry> {
+        if self.log.state().retains_entries() {
+            return first_retained(self.keys, index, store)?.1.filter(|entry| entry.index == index);
+        }
+        let position = Position { term: self.log.entry(index)?.term, index };
+        self.log.intact_entry(position).cloned().or_else(|| self.log.salvage(index, store))
+    }
+
+    /// Whether an entry is a part of a write whose last part is not stored.
+    fn is_abandoned(&self, entry: &Entry, store: &mut dyn Store) -> bool {
+        Payload::last_part(entry).is_some_and(|last| {
+            !self.entry(last, store).is_some_and(|last| Payload::are_same_write(entry, &last))
+        })
     }
 
     fn queue_effects(&mut self, stamp: Hlc, batch: &WriteBatch, store: &dyn Store) {

@@ -1,0 +1,209 @@
+//! The memory that a node lends to large requests, and the limits that follow from it.
+//!
+//! A request within [`RequestLimits::SMALL`] draws nothing. A larger one reserves memory as it grows,
+//! and is refused when none is left. It never waits while it holds some, so requests cannot deadlock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::format::LARGE_REQUESTS_LEVEL;
+use crate::{Error, Executed, Queue};
+
+/// The limits of one request to a strong keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestLimits {
+    /// The arguments of a command, or the steps of a transaction.
+    pub arguments: usize,
+    /// Their bytes.
+    pub argument_bytes: usize,
+    /// The bytes of its effects.
+    pub written: usize,
+    /// The bytes that one command reads.
+    pub read: usize,
+    /// The bytes of its reply, by [`Frame::weight`](crate::Frame::weight).
+    pub reply: usize,
+    /// The bytes that its script allocates.
+    pub script: usize,
+}
+
+impl RequestLimits {
+    /// What fits into one log entry and one message of every release.
+    pub const SMALL: RequestLimits = RequestLimits {
+        arguments: 64 << 10,
+        argument_bytes: 8 << 20,
+        written: 12 << 20,
+        read: 64 << 20,
+        reply: 16 << 20,
+        script: 64 << 20,
+    };
+
+    /// The limits of a node that has enough memory.
+    pub const LARGEST: RequestLimits = RequestLimits::of(RequestMemory::DEFAULT_BYTES);
+
+    const fn of(bytes: usize) -> RequestLimits {
+        const fn between(value: usize, least: usize, most: usize) -> usize {
+            if value < least {
+                least
+            } else if value > most {
+                most
+            } else {
+                value
+            }
+        }
+        let small = RequestLimits::SMALL;
+        RequestLimits {
+            arguments: 2_000_000,
+            argument_bytes: between(bytes / 16, small.argument_bytes, 128 << 20),
+            written: between(bytes / 8, small.written, 256 << 20),
+            read: between(bytes / 2, small.read, usize::MAX),
+            reply: between(bytes / 4, small.reply, 512 << 20),
+            script: between(bytes / 4, small.script, usize::MAX),
+        }
+    }
+}
+
+/// A node's budget for large requests. Its clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct RequestMemory(Option<Arc<Pool>>);
+
+#[derive(Debug)]
+struct Pool {
+    bytes: usize,
+    limits: RequestLimits,
+    used: AtomicUsize,
+}
+
+/// A share of the budget, which is returned when this is dropped.
+#[derive(Debug, Default)]
+pub struct Reservation {
+    memory: RequestMemory,
+    bytes: usize,
+}
+
+impl RequestMemory {
+    /// The default of the setting `request_memory`.
+    pub const DEFAULT_BYTES: usize = 2 << 30;
+
+    /// No budget: the small limits apply.
+    pub const NONE: RequestMemory = RequestMemory(None);
+
+    /// The refusal of a request for which other large requests leave no room.
+    pub const EXHAUSTED: Error =
+        Error::Overloaded { what: Queue::RequestMemory, executed: Executed::No };
+
+    /// A budget of so many bytes.
+    #[must_use]
+    pub fn new(bytes: usize) -> RequestMemory {
+        let limits = RequestLimits::of(bytes);
+        RequestMemory(Some(Arc::new(Pool { bytes, limits, used: AtomicUsize::new(0) })))
+    }
+
+    /// This budget if every node of a cluster with this feature level can take large requests.
+    #[must_use]
+    pub fn at_level(&self, feature_level: u16) -> RequestMemory {
+        if feature_level >= LARGE_REQUESTS_LEVEL { self.clone() } else { RequestMemory::NONE }
+    }
+
+    /// Whether requests may be larger than [`RequestLimits::SMALL`].
+    #[must_use]
+    pub const fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// The limits of one request.
+    #[must_use]
+    pub fn limits(&self) -> &RequestLimits {
+        self.0.as_ref().map_or(&RequestLimits::SMALL, |pool| &pool.limits)
+    }
+
+    /// What sets these limits, for the message of a refusal.
+    #[must_use]
+    pub const fn setting(&self) -> &'static str {
+        if self.is_enabled() { "see request_memory" } else { "the limit below feature level 5" }
+    }
+
+    /// The bytes that are reserved.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.0.as_ref().map_or(0, |pool| pool.used.load(Relaxed))
+    }
+
+    /// An empty share.
+    #[must_use]
+    pub fn reservation(&self) -> Reservation {
+        Reservation { memory: self.clone(), bytes: 0 }
+    }
+}
+
+impl Reservation {
+    /// The budget that it draws on.
+    #[must_use]
+    pub const fn memory(&self) -> &RequestMemory {
+        &self.memory
+    }
+
+    /// Changes the share to so many bytes.
+    ///
+    /// # Errors
+    /// [`RequestMemory::EXHAUSTED`], or [`Error::Invalid`] if the whole budget is too small. The
+    /// share is then unchanged.
+    pub fn resize(&mut self, bytes: usize) -> Result<(), Error> {
+        if let Some(pool) = self.memory.0.as_ref().filter(|_| bytes > self.bytes) {
+            if bytes > pool.bytes {
+                return Err(Error::invalid(format!(
+                    "the request needs more than {} bytes of memory (request_memory); split it \
+                     into smaller ones",
+                    pool.bytes
+                )));
+            }
+            if pool.used.load(Relaxed) + (bytes - self.bytes) > pool.bytes {
+                return Err(RequestMemory::EXHAUSTED);
+            }
+        }
+        self.force(bytes);
+        Ok(())
+    }
+
+    /// Changes the share even beyond the budget, for memory that can no longer be refused.
+    pub fn force(&mut self, bytes: usize) {
+        if let Some(pool) = self.memory.0.as_ref().filter(|_| bytes != self.bytes) {
+            pool.used.fetch_add(bytes, Relaxed);
+            pool.used.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Relaxed);
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.force(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reservations_share_budget_and_return_it() {
+        let memory = RequestMemory::new(100);
+        let mut first = memory.reservation();
+        let mut second = memory.reservation();
+        assert_eq!(first.resize(60), Ok(()));
+        assert_eq!(second.resize(41), Err(RequestMemory::EXHAUSTED));
+        assert!(matches!(second.resize(101), Err(Error::Invalid(_))));
+        second.force(70);
+        assert_eq!(memory.used(), 130);
+        assert_eq!(first.resize(50), Ok(()), "shrinking always succeeds");
+        drop(second);
+        assert_eq!(memory.used(), 50);
+    }
+
+    #[test]
+    fn limits_follow_budget_and_feature_level() {
+        let memory = RequestMemory::new(RequestMemory::DEFAULT_BYTES);
+        let RequestLimits { argument_bytes, written, reply, .. } = *memory.limits();
+        assert_eq!([argument_bytes, written, reply], [128 << 20, 256 << 20, 512 << 20]);
+        assert_eq!(*memory.at_level(LARGE_REQUESTS_LEVEL - 1).limits(), RequestLimits::SMALL);
+        assert_eq!(RequestMemory::new(1 << 20).limits().reply, RequestLimits::SMALL.reply);
+    }
+}

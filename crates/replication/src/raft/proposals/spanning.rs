@@ -1,0 +1,141 @@
+//! Proposes the parts of a write that [spans entries](crate::raft::spanning).
+//!
+//! **Invariant:** its parts are consecutive in the log. If anything else gets in between, the write is
+//! abandoned, and evaluated again under its request id.
+
+use kvorum_core::{Mono, Reservation, limits, mutated};
+
+use super::{Proposals, Proposed};
+use crate::raft::Mutation;
+use crate::raft::apply::Applier;
+use crate::raft::consensus::Consensus;
+use crate::raft::log::Position;
+use crate::raft::options::Options;
+use crate::raft::spanning::Parts;
+use crate::raft::suspended::PROGRESS_INTERVAL;
+use crate::{Context, Event, Outbox};
+
+/// The uncommitted parts. They are few, so that neither heartbeats nor the entries of other groups
+/// wait long behind them, on a link or for the disk.
+const WINDOW: u64 = 2;
+
+/// A write from its first part until it is applied.
+#[derive(Debug)]
+pub(super) struct SpanningWrite {
+    parts: Parts,
+    /// The position of its last part, and of its [`Proposed`].
+    last: Position,
+    pub(super) started: Mono,
+    next_report: Mono,
+    /// The commit index and the applied index at the last report.
+    reported: (u64, u64),
+    _memory: Reservation,
+}
+
+impl SpanningWrite {
+    /// Whether some parts are not in the log.
+    pub(super) fn is_open(&self) -> bool {
+        self.parts.len() > 0
+    }
+
+    fn next(&self) -> Position {
+        Position { index: self.last.index + 1 - self.parts.len() as u64, ..self.last }
+    }
+}
+
+impl Proposals {
+    /// Takes an entry that has become several. Its replies wait for the last.
+    pub(super) fn begin_spanning(
+        &mut self,
+        mut entry: Proposed,
+        parts: Parts,
+        ctx: &mut Context<'_>,
+    ) {
+        entry.position.index += parts.len() as u64 - 1;
+        // The overlay and the parts each hold the effects.
+        let mut memory = ctx.pace.runtime.memory.reservation();
+        memory.force(2 * entry.bytes);
+        self.spanning = Some(Box::new(SpanningWrite {
+            parts,
+            last: entry.position,
+            started: ctx.now.mono,
+            next_report: ctx.now.mono,
+            reported: (0, 0),
+            _memory: memory,
+        }));
+        ctx.out.count(Event::Spanned);
+        self.proposed_bytes += entry.bytes;
+        self.proposed.push_back(entry);
+    }
+
+    /// Proposes the parts that the window has room for, or abandons the write.
+    pub(super) fn propose_parts(
+        &mut self,
+        consensus: &mut Consensus,
+        options: &Options,
+        ctx: &mut Context<'_>,
+    ) {
+        while let Some(write) = self.spanning.as_mut().filter(|write| write.is_open()) {
+            let (last, committed) = consensus.last_and_committed();
+            let is_next = write.next() == Position { term: consensus.term(), index: last + 1 };
+            if !consensus.takes_proposals()
+                || !is_next && !mutated!(options, Mutation::ContinueInterruptedParts)
+            {
+                return self.abandon_spanning(ctx.out);
+            }
+            if last - committed >= WINDOW {
+                return;
+            }
+            let position = write.parts.pop().and_then(|payload| consensus.propose(payload));
+            if position.is_none() {
+                return self.fail_last_entry(ctx.out);
+            }
+            ctx.out.count(Event::Proposed);
+        }
+    }
+
+    /// Extends the deadline of the write while its parts are committed or applied.
+    pub(super) fn supervise_spanning(&mut self, consensus: &Consensus, ctx: &mut Context<'_>) {
+        let Some(write) = &mut self.spanning else { return };
+        let Some(entry) = self.proposed.iter_mut().find(|entry| entry.position == write.last)
+        else {
+            self.spanning = None;
+            return;
+        };
+        let now = ctx.now.mono;
+        let reached = (consensus.last_and_committed().1, consensus.log().state().applied);
+        if write.next_report <= now && write.reported != reached {
+            write.next_report = now + PROGRESS_INTERVAL;
+            write.reported = reached;
+            for reply in &mut entry.replies {
+                reply.deadline = reply.deadline.max(now + limits::DEFAULT_DEADLINE);
+                ctx.out.progress(reply.ticket);
+            }
+        }
+    }
+
+    /// Redirects a write whose last part will never be proposed.
+    pub(super) fn abandon_spanning(&mut self, out: &mut Outbox) {
+        if self.spanning.as_ref().is_some_and(|write| write.is_open()) {
+            self.fail_last_entry(out);
+        }
+    }
+
+    fn fail_last_entry(&mut self, out: &mut Outbox) {
+        self.spanning = None;
+        // Its overlay holds the effects.
+        self.evaluator = None;
+        if let Some(entry) = self.proposed.pop_back() {
+            self.proposed_bytes -= entry.bytes;
+            entry.fail(out);
+        }
+    }
+}
+
+/// Appends an empty entry after the parts of an abandoned write, so that the replicas discard them.
+pub(super) fn discard_abandoned_parts(consensus: &mut Consensus, applier: &Applier) {
+    let (last, _) = consensus.last_and_committed();
+    if applier.staged_index() == Some(last) {
+        consensus.propose(Vec::new());
+    }
+}

@@ -1,0 +1,87 @@
+//! Writes whose effects exceed one entry.
+//!
+//! Such a write is logged as consecutive *parts*, each of which says how many follow. Replicas stage
+//! committed parts and apply none until the last is committed too. Any other entry before that
+//! discards them. See [`Applier`](super::apply::Applier) for that side.
+//!
+//! Each part has a timestamp of its own, and so a record in the history. The last has the timestamp
+//! of the write's versions, and the others lie just below it in the same millisecond. So a reader of
+//! the feed that resumes after that version, or a restore to a point in time, takes all parts or none.
+
+use std::collections::VecDeque;
+
+use kvorum_core::{Hlc, WriteBatch};
+
+use crate::raft::log::Payload;
+
+/// The most parts of one write. Their timestamps all keep the mark of a recovery epoch.
+const MAX_PARTS: usize = 400;
+
+/// The parts of a write that are not proposed yet.
+#[derive(Debug)]
+pub(crate) struct Parts {
+    batches: VecDeque<WriteBatch>,
+    /// The timestamp of the last part.
+    stamp: Hlc,
+    /// Operations that every part ends with.
+    marker: WriteBatch,
+}
+
+impl Parts {
+    /// Cuts effects into parts of about `part_bytes`, or larger ones if those would be too many.
+    pub(crate) fn new(
+        effects: &WriteBatch,
+        part_bytes: usize,
+        stamp: Hlc,
+        marker: WriteBatch,
+    ) -> Parts {
+        let least = part_bytes.max(effects.weight().div_ceil(MAX_PARTS));
+        Parts { batches: effects.split(least).into(), stamp, marker }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.batches.len()
+    }
+
+    /// The payload of the next entry.
+    pub(crate) fn pop(&mut self) -> Option<Vec<u8>> {
+        let batch = self.batches.pop_front()?;
+        let following = u16::try_from(self.batches.len()).ok()?;
+        let stamp = Hlc(self.stamp.0 - u64::from(following));
+        Some(Payload::encode_part(following, stamp, [&batch, &self.marker]))
+    }
+}
+
+/// The timestamp for a write that may span entries, with room for its parts from `first` on.
+pub(crate) fn reserve_stamps(first: Hlc) -> Hlc {
+    let last = Hlc(first.0 + MAX_PARTS as u64);
+    if last.wall_ms() == first.wall_ms() {
+        last
+    } else {
+        reserve_stamps(Hlc::from_wall_ms(last.wall_ms()))
+    }
+}
+
+/// The most bytes that a write may have if no part may be meant to exceed `part_bytes`.
+pub(crate) const fn max_bytes(part_bytes: usize) -> usize {
+    // The rest is for the cached reply and the other dedup records.
+    (MAX_PARTS - 10) * part_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stamps_of_parts_share_millisecond_and_mark() {
+        for epoch in [0, 1, 31] {
+            for counter in (0..=0xffff).step_by(37) {
+                let first = Hlc(Hlc::from_wall_ms(1_000).0 + counter).with_mark(epoch);
+                let last = reserve_stamps(first);
+                let lowest = Hlc(last.0 - MAX_PARTS as u64);
+                assert!(lowest >= first && lowest.wall_ms() == last.wall_ms());
+                assert!(lowest.has_mark(epoch) && last.has_mark(epoch));
+            }
+        }
+    }
+}

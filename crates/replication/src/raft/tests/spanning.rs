@@ -1,0 +1,237 @@
+//! Writes that span entries: everybody sees all of one or none, whatever interrupts it.
+
+use bytes::Bytes;
+use kvorum_core::memory_store::MemoryStore;
+use kvorum_core::{
+    BatchOpKind, Consistency, FeedRead, Hlc, Op, Reply, Request, RequestId, RequestMemory, Slot,
+    Store,
+};
+use raft::eraftpb::Entry;
+
+use super::cluster::{Cluster, catches, request};
+use super::collections::{command, text};
+use super::suspension::{fill_and_time, script};
+use super::world::{KEYSPACE, PARTITION};
+use crate::Ticket;
+use crate::raft::Mutation;
+use crate::raft::log::{Payload, State};
+
+const KEYS: u64 = 40;
+/// The write has ended after so many steps of the cluster.
+const STEPS: usize = 70;
+const ID: RequestId = RequestId { session: 7, seq: 1, since: None, first_incomplete: 0, epoch: 0 };
+
+/// A cluster in which [`write`] becomes about twenty entries.
+fn with_small_parts(members: &[u32], mutation: Option<Mutation>) -> Cluster {
+    let mut cluster = Cluster::new(members, mutation);
+    cluster.limits.part_bytes = 200;
+    let mut cluster = fill_and_time(cluster);
+    for host in cluster.hosts.values_mut() {
+        host.pace.runtime.memory = RequestMemory::new(1 << 30);
+    }
+    cluster.run(1000);
+    cluster
+}
+
+/// Creates the keys, and returns how often it has been executed.
+fn write() -> Request {
+    let value = "v".repeat(50);
+    let source = format!(
+        "for i = 1, {KEYS} do redis.call('set', 'n' .. i, '{value}') end return redis.call('incr', 'a')"
+    );
+    request(script("EVAL", &source))
+}
+
+fn begin_write(cluster: &mut Cluster) -> (u32, Ticket) {
+    let leader = cluster.leader(PARTITION).unwrap();
+    (leader, cluster.submit(leader, PARTITION, write(), Some(ID)))
+}
+
+/// Counts the keys, twenty of which `Cluster::fill` has written.
+fn probe() -> Request {
+    request(command("DBSIZE"))
+}
+
+fn is_all_or_none(cluster: &mut Cluster) -> bool {
+    let found = text(&cluster.insist("a", &probe(), None));
+    [20, 21 + KEYS].contains(&found.parse().unwrap())
+}
+
+fn is_executed_once(cluster: &mut Cluster) -> bool {
+    text(&cluster.insist("a", &write(), Some(ID))) == "1"
+}
+
+#[test]
+fn readers_see_all_parts_or_none() {
+    let holds = |members: &[u32], mutation| {
+        let mut cluster = with_small_parts(members, mutation);
+        let (_, write) = begin_write(&mut cluster);
+        let mut reads = Vec::new();
+        for _ in 0..STEPS {
+            for &node in members {
+                let read = Request { consistency: Some(Consistency::Follower), ..probe() };
+                reads.push(cluster.submit(node, PARTITION, read, None));
+            }
+            cluster.step();
+        }
+        assert!(cluster.is_answered(write));
+        let mut seen: Vec<_> = reads.into_iter().map(|read| text(&cluster.answer(read))).collect();
+        seen.sort();
+        seen.dedup();
+        seen == ["20", "61"]
+    };
+    assert!(holds(&[1], None));
+    for mutation in [Mutation::ApplyPartsAtOnce, Mutation::ReadAmidParts] {
+        catches(mutation, |mutation| holds(&[1, 2, 3], mutation));
+    }
+}
+
+#[test]
+fn reads_go_on_while_parts_are_staged() {
+    let mut cluster = with_small_parts(&[1, 2, 3], None);
+    let (leader, write) = begin_write(&mut cluster);
+    let last = |cluster: &Cluster| {
+        crate::Group::progress(&cluster.hosts[&leader].groups[&PARTITION]).last.1
+    };
+    let before = last(&cluster);
+    assert!(cluster.until(|cluster| last(cluster) > before + 4));
+    let read = cluster.submit(leader, PARTITION, probe(), None);
+    assert_eq!(text(&cluster.answer(read)), "20");
+    assert!(!cluster.is_answered(write));
+}
+
+#[test]
+fn crash_at_any_step_leaves_all_or_none() {
+    catches(Mutation::KeepAbandonedParts, |mutation| {
+        let mut cases = (0..STEPS).flat_map(|steps| [(steps, false), (steps, true)]);
+        cases.all(|(steps, crashes_all)| {
+            let mut cluster = with_small_parts(&[1, 2, 3], mutation);
+            let (leader, _) = begin_write(&mut cluster);
+            (0..steps).for_each(|_| cluster.step());
+            for node in (1..=3).filter(|node| crashes_all || *node == leader) {
+                cluster.host(node).store.sync();
+                cluster.crash(node);
+                cluster.start(node);
+            }
+            is_all_or_none(&mut cluster) && is_executed_once(&mut cluster)
+        })
+    });
+}
+
+#[test]
+fn membership_change_amid_parts_restarts_write() {
+    catches(Mutation::ContinueInterruptedParts, |mutation| {
+        (0..STEPS).step_by(3).all(|steps| {
+            let mut cluster = with_small_parts(&[1, 2, 3], mutation);
+            cluster.begin_move(PARTITION, &[1, 2, 3, 4]);
+            (0..steps).for_each(|_| cluster.step());
+            begin_write(&mut cluster);
+            cluster.finish_move(PARTITION);
+            cluster.run(1000);
+            is_all_or_none(&mut cluster) && is_executed_once(&mut cluster)
+        })
+    });
+}
+
+#[test]
+fn split_at_any_step_keeps_all_or_none() {
+    for steps in (0..STEPS).step_by(3) {
+        let mut cluster = with_small_parts(&[1, 2, 3], None);
+        let (_, write) = begin_write(&mut cluster);
+        (0..steps).for_each(|_| cluster.step());
+        cluster.split();
+        cluster.run(3000);
+        let expected = if cluster.answer(write).is_ok() { 21 + KEYS } else { 20 };
+        for node in 1..=3 {
+            let live =
+                cluster.host(node).store.live(KEYSPACE, *Slot::ALL.start(), *Slot::ALL.end());
+            assert_eq!(live, expected, "{steps} steps");
+        }
+    }
+}
+
+#[test]
+fn forced_recovery_at_any_step_keeps_all_or_none() {
+    for (steps, rebuilds) in (0..STEPS).flat_map(|steps| [(steps, false), (steps, true)]) {
+        let mut cluster = with_small_parts(&[1, 2, 3], None);
+        let (leader, write) = begin_write(&mut cluster);
+        (0..steps).for_each(|_| cluster.step());
+        let is_acknowledged = cluster.is_answered(write);
+        cluster.host(leader).store.sync();
+        (1..=3).for_each(|node| cluster.crash(node));
+        if rebuilds {
+            let image = cluster.host(leader).store.clone();
+            cluster.restore(leader, image);
+            cluster.run(500);
+        }
+        cluster.start(leader);
+        cluster.force(PARTITION, &[leader]);
+        cluster.finish_move(PARTITION);
+        assert!(is_all_or_none(&mut cluster), "{steps} steps, {rebuilds}");
+        assert!(!is_acknowledged || cluster.reads("a", "1"), "{steps} steps, {rebuilds}");
+    }
+}
+
+/// The write cannot end without the follower, which needs a snapshot from before its first part.
+#[test]
+fn snapshot_amid_parts_completes_the_quorum() {
+    for steps in (0..STEPS).step_by(2) {
+        let mut cluster = with_small_parts(&[1, 2, 3], None);
+        let leader = cluster.leader(PARTITION).unwrap();
+        let [behind, dying] = [1, 2].map(|offset| (leader + offset - 1) % 3 + 1);
+        cluster.crash(behind);
+        (0..3).for_each(|_| cluster.fill("newer"));
+        cluster.run(1000);
+        begin_write(&mut cluster);
+        (0..steps).for_each(|_| cluster.step());
+        cluster.crash(dying);
+        cluster.start(behind);
+        assert!(is_executed_once(&mut cluster), "{steps} steps");
+        cluster.run(1000);
+        let store: &MemoryStore = &cluster.host(behind).store;
+        assert_eq!(store.live(KEYSPACE, *Slot::ALL.start(), *Slot::ALL.end()), 21 + KEYS);
+        assert!(cluster.snapshots > 0);
+    }
+}
+
+#[test]
+fn feed_has_parts_up_to_version_of_write() {
+    let mut cluster = with_small_parts(&[1, 2, 3], None);
+    let read = |cluster: &mut Cluster, read: FeedRead| {
+        let Ok(Reply::Feed(page)) = cluster.insist("a", &request(Op::Feed(read)), None) else {
+            panic!("no page");
+        };
+        page
+    };
+    let head = read(&mut cluster, FeedRead::head(Slot::default())).through;
+    assert!(is_executed_once(&mut cluster));
+    let page = read(&mut cluster, FeedRead::after(Slot::default(), head, Default::default()));
+    let events: Vec<_> = page.entries.iter().flat_map(|entry| entry.events()).collect();
+    let keys: Vec<_> = (1..=KEYS).map(|n| format!("n{n}")).chain(["a".to_owned()]).collect();
+    assert_eq!(events.iter().map(|event| event.key.clone()).collect::<Vec<_>>(), keys);
+    assert!(page.entries.len() > 10);
+    for entry in &page.entries {
+        assert!(entry.stamp <= events[0].version.hlc && entry.time_ms == page.entries[0].time_ms);
+    }
+}
+
+#[test]
+fn reads_fixtures_of_part_and_partial_state() {
+    let data = b"\x06\x02\0\x09\0\0\0\0\0\0\0\x05\x01\0\0\0\0\0\x07\0";
+    let entry = Entry { index: 10, data: Bytes::from_static(data), ..Entry::default() };
+    let Ok(Payload::Effects { stamp, batch }) = Payload::decode(&entry) else {
+        panic!("no effects")
+    };
+    assert_eq!((stamp, Payload::last_part(&entry)), (Hlc(9), Some(12)));
+    assert_eq!(
+        batch.ops().next().unwrap().kind,
+        BatchOpKind::Clear { last: Slot::new(7).unwrap() }
+    );
+    assert_eq!(Payload::encode_part(2, stamp, [&batch, &Default::default()]), data);
+
+    let state = State { applied: 10, applying_until: 12, ..State::default() };
+    let record = b"\x03\x0a\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x0c";
+    assert_eq!(state.encode(), &record[..]);
+    assert_eq!(State::decode(&mut Bytes::from_static(record)), Ok(state));
+    assert_eq!(State::default().encode()[0], 2, "older releases read every other state");
+}
