@@ -87,7 +87,14 @@ impl DurableLsnFile {
 
     /// Creates the file now if every acknowledgement will depend on it.
     pub(crate) fn reserve(&self) -> io::Result<()> {
-        if self.syncs { self.file().map(drop) } else { Ok(()) }
+        if !self.syncs {
+            return Ok(());
+        }
+        // A copied file may need new space for each overwrite. The log has just proved what it says.
+        if !self.disk.is_recyclable(NAME) {
+            self.disk.remove(NAME)?;
+        }
+        self.file().map(drop)
     }
 
     /// # Errors
