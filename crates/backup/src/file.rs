@@ -14,10 +14,13 @@ use serde::de::DeserializeOwned;
 
 use crate::Error;
 use crate::encryption::Cipher;
+use crate::manifest::SegmentHeader;
 use crate::names::Name;
 
 const MAGIC: &[u8] = b"KVBACKUP";
 const VERSION: u16 = 1;
+/// Of a segment that ends amid a large write. A reader of format 1 would restore half of that write.
+const MID_WRITE_VERSION: u16 = 2;
 const MAX_HEADER: usize = 64 << 10;
 const COMPRESSION_LEVEL: i32 = 1;
 /// A chunk or segment is written once its body has this size.
@@ -40,13 +43,33 @@ impl Codec {
         header: &impl Serialize,
         body: &[u8],
     ) -> Result<File, Error> {
+        self.seal_as(VERSION, name, header, body)
+    }
+
+    pub(crate) fn seal_segment(
+        &self,
+        number: u64,
+        header: &SegmentHeader,
+        body: &[u8],
+    ) -> Result<File, Error> {
+        let version = if header.mid_write { MID_WRITE_VERSION } else { VERSION };
+        self.seal_as(version, Name::Segment(number), header, body)
+    }
+
+    fn seal_as(
+        &self,
+        version: u16,
+        name: Name,
+        header: &impl Serialize,
+        body: &[u8],
+    ) -> Result<File, Error> {
         let path = name.path(&self.id);
         let header = serde_json::to_vec(header).map_err(|error| Error::malformed(&path, error))?;
         if body.len() > MAX_BODY || header.len() > MAX_HEADER {
             return Err(Error::file(&path, format!("would exceed the limit of {MAX_BODY} bytes")));
         }
         let length = u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes();
-        let mut bytes = [MAGIC, &VERSION.to_le_bytes(), &length, &header].concat();
+        let mut bytes = [MAGIC, &version.to_le_bytes(), &length, &header].concat();
         let mut body = zstd::bulk::compress(body, COMPRESSION_LEVEL)
             .map_err(|error| Error::file(&path, format!("cannot be compressed: {error}")))?;
         if let Some(cipher) = &self.cipher {
@@ -102,7 +125,7 @@ impl File {
         let mut input = Reader::new(&content);
         let malformed = |error| Error::malformed(&path, error);
         let version = input.bytes(MAGIC.len()).and_then(|_| input.u16()).map_err(malformed)?;
-        if version != VERSION {
+        if !matches!(version, VERSION | MID_WRITE_VERSION) {
             return Err(Error::Unsupported { file: path, version });
         }
         let header = input.u32().and_then(|len| input.bytes(len as usize)).map_err(malformed)?;

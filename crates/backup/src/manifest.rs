@@ -113,4 +113,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) newest: u64,
     /// Whether the writer has finished.
     pub(crate) last: bool,
+    /// It ends amid the parts of a large write, and is of use only with later segments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) mid_write: bool,
 }

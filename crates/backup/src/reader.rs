@@ -67,7 +67,16 @@ impl<'a> Reader<'a> {
         }
         let users = STANDARD.decode(&manifest.users);
         let users = users.map_err(|error| Error::malformed(&file.path, error))?.into();
-        let segments = listing.segments.max(summary.segments);
+        let mut segments = listing.segments.max(summary.segments);
+        // The writer may have stopped amid a large write.
+        let mut is_mid_write = listing.end.mid_write;
+        while is_mid_write && segments > summary.segments {
+            segments -= 1;
+            // An unreadable segment is reported by whoever gets that far.
+            let last = location.read(&listing.id, Name::Segment(segments.saturating_sub(1))).await;
+            let header = last.and_then(|file| file.header::<SegmentHeader>());
+            is_mid_write = header.is_ok_and(|header| header.mid_write);
+        }
         let files_read = Cell::new(0);
         Ok(Reader { location, observer, codec, summary, manifest, users, segments, files_read })
     }

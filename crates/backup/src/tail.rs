@@ -4,7 +4,7 @@
 //! segment is kept until it is written. So every future here may be cancelled, and retried after an
 //! error.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout, timeout_at};
 use crate::block::{self, Block};
 use crate::file::{Codec, FULL_BODY};
 use crate::manifest::SegmentHeader;
-use crate::names::Name;
 use crate::reads::Reads;
 use crate::uploads::Uploads;
 use crate::{Error, Summary};
@@ -42,6 +41,8 @@ pub(crate) struct Tail<'a> {
     /// The number of sealed segments.
     sealed: u64,
     sealed_at: Instant,
+    /// The `complete_ms` of the last one.
+    sealed_ms: u64,
     uploads: Uploads<'a>,
 }
 
@@ -64,6 +65,7 @@ impl<'a> Tail<'a> {
             header: SegmentHeader { complete_ms: summary.started_ms, ..SegmentHeader::default() },
             sealed: 0,
             sealed_at: Instant::now(),
+            sealed_ms: summary.started_ms,
             uploads,
         };
         tail.catch_up().await?;
@@ -98,10 +100,8 @@ impl<'a> Tail<'a> {
         // The time up to which each range is complete, and those that no read is queued for.
         let mut complete = BTreeMap::new();
         let mut idle = Vec::new();
-        // The ranges whose last page was cut, perhaps amid the parts of one write.
-        let mut cut = BTreeSet::new();
         let mut next_poll = Instant::now() + POLL_INTERVAL;
-        while complete.len() < self.feed.ranges.len() || !cut.is_empty() {
+        while complete.len() < self.feed.ranges.len() || self.feed.is_mid_write() {
             if self.feed.body.len() >= FULL_BODY {
                 self.uploads.await_capacity(self.feed.body.len()).await?;
                 self.seal(false)?;
@@ -129,9 +129,7 @@ impl<'a> Tail<'a> {
             self.feed.check_recovery(response.recovery_id)?;
             if response.complete_at_ms == 0 {
                 due.push(index);
-                cut.insert(index);
             } else {
-                cut.remove(&index);
                 complete.insert(index, response.complete_at_ms);
                 idle.push(index);
             }
@@ -147,13 +145,20 @@ impl<'a> Tail<'a> {
     /// Queues a segment. `last` marks the end of the backup.
     pub(crate) fn seal(&mut self, last: bool) -> Result<(), Error> {
         (self.header.last, self.header.newest) = (last, self.feed.newest);
-        let file = self.codec.seal(Name::Segment(self.sealed), &self.header, &self.feed.body)?;
+        // No restore may end with a segment that holds only some parts of a write.
+        let mid_write = self.feed.is_mid_write();
+        if !mid_write {
+            self.sealed_ms = self.header.complete_ms;
+        }
+        let header =
+            SegmentHeader { complete_ms: self.sealed_ms, mid_write, ..self.header.clone() };
+        let file = self.codec.seal_segment(self.sealed, &header, &self.feed.body)?;
         self.feed.body.clear();
         self.feed.body.shrink_to(2 * FULL_BODY);
         self.header.previous = file.digest();
         self.sealed += 1;
         self.sealed_at = Instant::now();
-        self.uploads.push(file, self.header.complete_ms);
+        self.uploads.push(file, self.sealed_ms);
         Ok(())
     }
 
@@ -231,6 +236,8 @@ struct Range {
     after: Option<u64>,
     /// How long its last read took.
     took: Duration,
+    /// Its last change is a part of a write that goes on.
+    is_mid_write: bool,
 }
 
 impl Feed {
@@ -240,8 +247,13 @@ impl Feed {
             slots: Slot::ALL,
             after: None,
             took: Duration::ZERO,
+            is_mid_write: false,
         });
         Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms, recovery_id: None }
+    }
+
+    fn is_mid_write(&self) -> bool {
+        self.ranges.iter().any(|range| range.is_mid_write)
     }
 
     /// Fails if a recovery may have lost changes that were read.
@@ -254,7 +266,7 @@ impl Feed {
 
     /// The next request of a range, and how long its last took.
     fn request(&self, index: usize) -> Option<(ChangesRequest, Duration)> {
-        let Range { keyspace, slots, after, took } = self.ranges.get(index)?;
+        let Range { keyspace, slots, after, took, .. } = self.ranges.get(index)?;
         let slot = slots.start().get().into();
         Some((ChangesRequest { keyspace_id: *keyspace, slot, after: *after, wait_ms: 0 }, *took))
     }
@@ -273,6 +285,8 @@ impl Feed {
         if slots.start() != range.slots.start() || slots.end() > range.slots.end() {
             return Err(FOREIGN);
         }
+        let last_stamp = response.changes.last().map_or(0, |change| change.stamp);
+        let mut is_mid_write = range.is_mid_write;
         let blocks = response.changes.into_iter().map(|change| {
             let batch = WriteBatch::decode(change.records)?;
             let time_ms = change.time_ms;
@@ -280,7 +294,10 @@ impl Feed {
         });
         for block in blocks.collect::<Result<Vec<_>, DecodeError>>()? {
             block.encode(&mut self.body);
-            self.newest = self.newest.max(block.newest());
+            let newest = block.newest();
+            // A part carries the timestamp of the last part.
+            is_mid_write = newest > last_stamp;
+            self.newest = self.newest.max(newest);
             self.latest_ms = self.latest_ms.max(block.time_ms);
         }
         self.newest = self.newest.max(response.through);
@@ -289,6 +306,7 @@ impl Feed {
         let rest = next.map(|next| Range { slots: next..=*range.slots.end(), ..range.clone() });
         (range.slots, range.after) = (slots, Some(response.through));
         range.took = took;
+        range.is_mid_write = is_mid_write;
         self.ranges.extend(rest);
         Ok(())
     }
@@ -306,6 +324,25 @@ mod tests {
         }
         for other in [0, 4, 6] {
             assert!(feed.check_recovery(Some(other)).unwrap_err().is_gap());
+        }
+    }
+
+    #[test]
+    fn feed_is_mid_write_until_last_part() {
+        use kvorum_client::backup::ChangeSet;
+        use kvorum_core::{BatchOp, BatchOpKind, Hlc, KeyspaceId, Version, Writer};
+
+        let version = Version { hlc: Hlc(12), writer: Writer(0) };
+        let kind = BatchOpKind::Delete { key: b"k", version, expired: false };
+        let op = BatchOp { keyspace: KeyspaceId(7), slot: Slot::default(), kind };
+        let records = WriteBatch::from_iter([op]).bytes().clone();
+        let mut feed = Feed::new([7].into_iter(), 0);
+        for (stamps, is_mid_write) in [(10..12, true), (0..0, true), (12..13, false)] {
+            let change = |stamp| ChangeSet { stamp, time_ms: 0, records: records.clone() };
+            let changes = stamps.map(change).collect();
+            let page = ChangesResponse { last_slot: 16383, changes, ..ChangesResponse::default() };
+            feed.consume(0, page, Duration::ZERO).unwrap();
+            assert_eq!(feed.is_mid_write(), is_mid_write);
         }
     }
 

@@ -1,8 +1,8 @@
-//! The reader against the fixtures of format 1, intact and damaged.
+//! The reader against the fixtures, intact and damaged.
 //!
-//! Each fixture is a backup of a one-node cluster, taken with `--follow`. `default` held `greeting`
-//! and a hash, and the eventual keyspace `carts` one key. Then `later` was set, and then `greeting`
-//! was deleted.
+//! Each fixture is a backup of a one-node cluster, taken with `--follow`. In format 1, `default`
+//! held `greeting` and a hash, and the eventual keyspace `carts` one key. Then `later` was set, and
+//! then `greeting` was deleted. In format 2, `before` was set, and then a script set 20 keys of 1 MB.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,11 @@ struct Fixture {
 
 impl Fixture {
     async fn copy(kind: &str) -> Fixture {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-1").join(kind);
+        Fixture::copy_of("format-1", kind).await
+    }
+
+    async fn copy_of(format: &str, kind: &str) -> Fixture {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(format).join(kind);
         let directory = files(&source).remove(0);
         let root = TempDir::new().unwrap();
         let id = name(&directory).to_owned();
@@ -141,6 +145,24 @@ async fn format_1_stays_readable() {
 }
 
 #[tokio::test]
+async fn large_write_is_restored_whole_or_not_at_all() {
+    let fixture = Fixture::copy_of("format-2", "plain").await;
+    let mut counts = Vec::new();
+    // The writer stops one segment earlier each time.
+    while fixture.listing().await.state == State::Complete {
+        let listing = fixture.listing().await;
+        let reader = Reader::open(&fixture.location, &listing, None, &|_| ()).await.unwrap();
+        let blocks: Vec<_> = reader.changes(None).try_collect().await.unwrap();
+        let keys = blocks.iter().map(|block| block.batch.ops().count()).sum::<usize>();
+        counts.push((keys, listing.end.mid_write));
+        fs::remove_file(fixture.path(Name::Segment(listing.segments - 1))).unwrap();
+    }
+    counts.dedup();
+    assert_eq!(counts[..2], [(21, false), (1, true)]);
+    assert!(counts[2..].iter().all(|(keys, _)| *keys <= 1), "{counts:?}");
+}
+
+#[tokio::test]
 async fn corrupt_or_swapped_file_is_rejected_by_name() {
     for kind in ["plain", "encrypted"] {
         let fixture = Fixture::copy(kind).await;
@@ -224,9 +246,9 @@ async fn newer_format_and_oversized_body_are_rejected() {
     let fixture = Fixture::copy("plain").await;
     let manifest = fixture.path(Name::Manifest);
     let mut content = without_checksum(&manifest);
-    content[8] = 2;
+    content[8] = 3;
     fixture.forge(&manifest, content);
-    assert!(matches!(fixture.verify().await, Err(Error::Unsupported { version: 2, .. })));
+    assert!(matches!(fixture.verify().await, Err(Error::Unsupported { version: 3, .. })));
 
     let bomb = zstd::bulk::compress(&vec![0; 41 << 20], 1).unwrap();
     let mut content = [b"KVBACKUP\x01\0\0\0\0\0", &bomb[..]].concat();
