@@ -12,7 +12,7 @@ use std::time::Duration;
 pub use self::cursor::FeedCursor;
 pub use self::event::{EventKind, KeyEvent};
 use crate::format::FEED_FENCE_LEVEL;
-use crate::{Hlc, Slot, WriteBatch};
+use crate::{BatchOpKind, Hlc, Slot, WriteBatch};
 
 /// A read of the feed ([`Op::Feed`](crate::Op::Feed)).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl FeedPage {
     }
 }
 
-/// The effects of one log entry, which holds whole transactions.
+/// The effects of one log entry, which holds whole transactions or a part of a large one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedEntry {
     /// Its position.
@@ -103,6 +103,19 @@ pub struct FeedEntry {
 }
 
 impl FeedEntry {
+    /// A key of the history that never exists. Every part of a write that spans entries deletes it, with
+    /// the version of that write.
+    pub const PART_MARKER: &[u8] = &[0, 2];
+
+    /// Whether it is a part of such a write.
+    #[must_use]
+    pub fn is_part(&self) -> bool {
+        self.batch.ops().any(|op| {
+            op.keyspace.holds_history()
+                && matches!(op.kind, BatchOpKind::Delete { key: FeedEntry::PART_MARKER, .. })
+        })
+    }
+
     /// Its changes of keys, in commit order. Changes to one collection appear as the last of them.
     #[must_use]
     pub fn events(&self) -> Vec<KeyEvent> {

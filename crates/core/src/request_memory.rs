@@ -142,6 +142,12 @@ impl Reservation {
         &self.memory
     }
 
+    /// Its size.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Changes the share to so many bytes.
     ///
     /// # Errors

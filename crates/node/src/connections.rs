@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_control::{ClusterState, Command};
-use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request, RequestLimits, RequestMemory};
+use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request, RequestMemory};
 use kvorum_shard::Broker;
 use slotmap::SlotMap;
 use tokio::io::{AsyncReadExt, copy, sink};
@@ -36,8 +36,8 @@ use crate::protocol::{
 };
 use crate::status::Status;
 
-/// A client that leaves more bytes than this unread is disconnected.
-const OUTPUT_BYTES: usize = 2 * RequestLimits::LARGEST.reply;
+/// A client that leaves more bytes than this unread, beyond what it has reserved, is disconnected.
+const OUTPUT_BYTES: usize = 64 << 20;
 
 /// The connections of all protocols. Lives on the shard thread.
 pub(crate) struct Connections {
@@ -194,6 +194,7 @@ impl Connections {
             let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
             let arrived = input.room(connection.is_sealed(), chunk);
             let time_limit = connection.state.borrow().session.timeout();
+            let idle_limit = connection.state.borrow().session.idle_timeout();
             offloaded_task =
                 offloaded_task.or_else(|| connection.state.borrow_mut().offloaded_task.take());
             tokio::select! {
@@ -228,6 +229,10 @@ impl Connections {
                 }
                 () = hangup(&connection.writer), if may_miss_eof => self.disconnect(connection),
                 () = recheck(), if wait.throttled => self.resume_writing(connection),
+                () = idle(idle_limit), if idle_limit.is_some() => {
+                    tracing::warn!("disconnecting an idle client that holds a large request or reply");
+                    connection.state.borrow_mut().broken = true;
+                }
                 () = lose(time_limit, begun), if time_limit.is_some() => {
                     connection.state.borrow_mut().broken = true;
                 }
@@ -392,7 +397,7 @@ impl Connections {
         if left == 0 && output.try_reclaim(KEPT_BYTES + 1) {
             *output = BytesMut::new();
         }
-        if left > OUTPUT_BYTES {
+        if left > OUTPUT_BYTES + state.session.reserved_bytes() {
             tracing::warn!(
                 "disconnecting a client with over {OUTPUT_BYTES} bytes of unread replies"
             );
@@ -439,6 +444,11 @@ async fn hangup(writer: &OwnedWriteHalf) {
 /// A function of its own, so that the timer is created only when it is awaited.
 async fn recheck() {
     tokio::time::sleep(RECHECK).await;
+}
+
+/// Waits for so long from its first poll.
+async fn idle(limit: Option<Duration>) {
+    lose(limit, Instant::now()).await;
 }
 
 /// Waits until a client has had its time since the connection began.

@@ -128,6 +128,16 @@ pub trait Session {
     fn timeout(&self) -> Option<Duration> {
         None
     }
+
+    /// The bytes of replies that count against the node's memory for large requests.
+    fn reserved_bytes(&self) -> usize {
+        0
+    }
+
+    /// How long the connection may now be without any event before it is closed.
+    fn idle_timeout(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// Whether to keep the connection open.

@@ -142,6 +142,11 @@ impl Parser {
         }
     }
 
+    /// Whether it is amid a large command.
+    pub(crate) const fn is_large(&self) -> bool {
+        self.memory.bytes() > 0
+    }
+
     /// Takes large commands from now on, if there is a budget.
     pub(crate) fn set_memory(&mut self, memory: &RequestMemory) {
         self.memory = memory.reservation();

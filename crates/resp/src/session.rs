@@ -37,6 +37,8 @@ const MAX_UNENCODED: usize = 4 << 20;
 const UNAUTHENTICATED_ARGUMENT: usize = MAX_TOKEN_BYTES;
 /// Bytes that such a client can make a connection hold.
 const UNAUTHENTICATED_BYTES: usize = 16 << 10;
+/// A client that holds memory for large requests is disconnected if it neither sends nor reads for so long.
+const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// What each waiting command counts on top of its bytes.
 const ENTRY_OVERHEAD: usize = 64;
 
@@ -167,11 +169,16 @@ impl Session {
 
     /// Reserves the memory of large replies. They have been admitted, and only hold up other requests.
     fn count_replies(&mut self) {
-        let is_large = |bytes: &usize| *bytes > RequestLimits::SMALL.reply;
-        // Written bytes stay allocated until the buffer is empty.
+        // Written bytes may stay allocated until nothing waits.
         self.unwritten = if self.out.len() == 0 { 0 } else { self.unwritten.max(self.out.len()) };
         let held = [self.queue.reply_bytes(), self.unwritten];
-        self.memory.force(held.into_iter().filter(is_large).sum());
+        let bytes = held.into_iter().filter(|bytes| self.is_reserved(*bytes)).sum();
+        self.memory.force(bytes);
+    }
+
+    /// Whether replies of this size count against the budget for large requests.
+    const fn is_reserved(&self, bytes: usize) -> bool {
+        bytes > RequestLimits::SMALL.reply && self.memory.memory().is_enabled()
     }
 
     /// Whether a command must not miss a database that another node has just created.
@@ -497,7 +504,7 @@ impl Session {
 
     fn write_reply(&mut self, entry: Entry, node: &dyn NodeView) {
         let out = if entry.mute { &mut self.aside } else { &mut self.out };
-        let is_large = entry.reply_bytes > STREAMED_BYTES && !entry.mute;
+        let is_large = entry.reply_bytes > STREAMED_BYTES;
         if !is_large {
             out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
         }
@@ -532,7 +539,9 @@ impl Session {
             // HELLO may have waited for its login; nothing behind it has run yet.
             self.version = out.version;
         }
-        if entry.mute {
+        if entry.mute && is_large {
+            self.aside = Encoder::default();
+        } else if entry.mute {
             self.aside.buffer().clear();
         }
         if let Some(arrived) = entry.arrived {
@@ -617,10 +626,11 @@ impl kvorum_node::Session for Session {
     }
 
     fn buffered_bytes(&self) -> usize {
-        // Values count twice, because encoding copies them.
-        let replies = 2 * self.queue.reply_bytes()
-            + self.out.streamed_len()
-            + self.client.subscriptions.backlog();
+        // Values count twice, because encoding copies them. Large replies have a budget of their own.
+        let unencoded = self.queue.reply_bytes();
+        let unencoded = if self.is_reserved(unencoded) { 0 } else { unencoded };
+        let streamed = if self.is_reserved(self.unwritten) { 0 } else { self.out.streamed_len() };
+        let replies = 2 * unencoded + streamed + self.client.subscriptions.backlog();
         self.backlog.len() + self.queue.weight() + replies
     }
 
@@ -673,6 +683,18 @@ impl kvorum_node::Session for Session {
 
     fn timeout(&self) -> Option<Duration> {
         (!self.principal.welcomed).then_some(LOGIN_TIMEOUT)
+    }
+
+    fn reserved_bytes(&self) -> usize {
+        self.memory.bytes()
+    }
+
+    fn idle_timeout(&self) -> Option<Duration> {
+        let transaction = self.client.transaction.as_ref();
+        let is_sending = self.parser.is_large() || transaction.is_some_and(|open| open.is_large());
+        let awaits_client =
+            is_sending && self.queue.is_empty() || self.memory.bytes() > 0 && self.out.len() > 0;
+        awaits_client.then_some(LARGE_REQUEST_TIMEOUT)
     }
 }
 

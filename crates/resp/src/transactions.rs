@@ -158,6 +158,11 @@ fn is_keyless(step: &TxnStep) -> bool {
 }
 
 impl Transaction {
+    /// Whether it draws on the budget for large requests.
+    pub(crate) const fn is_large(&self) -> bool {
+        self.memory.bytes() > 0
+    }
+
     /// How many commands it holds.
     pub(crate) const fn commands(&self) -> usize {
         self.queued.len()

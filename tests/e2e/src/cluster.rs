@@ -212,8 +212,8 @@ impl Cluster {
     #[must_use]
     pub fn foreign_node(&self, id: u32, peers: &str) -> Node {
         let place = u32::try_from(self.nodes.len()).expect("few nodes") + 1;
-        let data_dir = self.scratch().join(format!("stranger{id}"));
-        Node::new(id, self.ports.of(place), peers, data_dir, self.scratch().join("stranger.log"))
+        let data_dir = self.scratch().join(format!("foreign{id}"));
+        Node::new(id, self.ports.of(place), peers, data_dir, self.scratch().join("foreign.log"))
     }
 
     /// A gateway before the cluster that is not running, on free ports of the cluster's block. There may

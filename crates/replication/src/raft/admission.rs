@@ -170,7 +170,7 @@ pub(crate) fn part_bytes(limits: &Limits, store: &dyn Store) -> usize {
 
 /// A write with more bytes of effects spans entries if it can.
 pub(crate) fn spanning_bytes(limits: &Limits, store: &dyn Store) -> usize {
-    (8 * limits.part_bytes).min(max_write(store))
+    limits.spanning_bytes.min(max_write(store))
 }
 
 /// The most bytes of one write in an ordinary entry, and of one operation in a part.

@@ -222,7 +222,7 @@ impl Applier {
                 return Err(Corrupted("an entry to apply is missing"));
             }
             // A part begins a commit, and ends it.
-            let is_part = Payload::last_part(entry).is_some();
+            let is_part = Payload::parts(entry).is_some();
             if is_part && !self.pending.is_empty() {
                 break;
             }

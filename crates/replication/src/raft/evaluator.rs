@@ -27,7 +27,7 @@ use crate::raft::dedup::{
 use crate::raft::error::Corrupted;
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
-use crate::raft::spanning::{Parts, reserve_stamps};
+use crate::raft::spanning::{Parts, feed_marker, reserve_stamps};
 use crate::raft::split::own_prefix;
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::wire::reply::{needs_collections, put_batch_reply, put_reply};
@@ -263,7 +263,10 @@ impl Evaluator {
         }
         let part_bytes = part_bytes(&options.limits, store);
         let effects = self.overlay.take_batch(part_bytes);
-        let parts = Parts::new(&effects, part_bytes, self.next.stamp, marker);
+        let stamp = self.next.stamp;
+        let marker = marker.ops().chain(feed_marker(stamp, options)).collect();
+        let intent = self.intent.unwrap_or(Intent::Delete);
+        let parts = Parts::new(&effects, part_bytes, stamp, intent, marker);
         self.next.index += parts.len() as u64 - 1;
         Closed::Parts(parts)
     }

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `0 0` | the floor | none |
 //! | `0 1` | | the event names of the last entry that had any, written by that entry |
+//! | `0 2` | | never stored: the parts of a large write delete it |
 //! | `1`, inverted timestamp, big endian | the entry's timestamp | `format u8`, write batch |
 //!
 //! Newer records sort first, so a snapshot never chases them: they arrive as its effects.
@@ -34,6 +35,8 @@ const RECORD: u8 = 1;
 const MIN_RECORD_BYTES: usize = 1024;
 /// The most records that one commit removes.
 const TRIM_RECORDS: usize = 1024;
+/// Records that appear at once get one more grace period for each time this size.
+const GRACE_BYTES: usize = 16 << 20;
 
 /// The index of a replica's history records, and the changes that maintain them.
 #[derive(Debug)]
@@ -44,6 +47,12 @@ pub(crate) struct History {
     /// Timestamps and sizes, oldest first. Some may lie below the floor.
     records: VecDeque<(Hlc, usize)>,
     bytes: usize,
+    /// The bytes recorded since the last trim.
+    new_bytes: usize,
+    /// Timestamps of records, each with the end of the grace for those up to it, oldest first.
+    graces: VecDeque<(Hlc, u64)>,
+    /// The records up to this one have had that grace, or were found at the start.
+    past_grace: Hlc,
 }
 
 impl History {
@@ -62,7 +71,9 @@ impl History {
             next = page.next;
         }
         let bytes = records.iter().map(|(_, bytes)| bytes).sum();
-        Some(History { keyspace, slot, floor, records, bytes })
+        let past_grace = records.back().map(|(stamp, _)| *stamp).unwrap_or_default();
+        let graces = VecDeque::new();
+        Some(History { keyspace, slot, floor, records, bytes, new_bytes: 0, graces, past_grace })
     }
 
     /// The oldest position from which it is complete, given the applied clock.
@@ -101,6 +112,7 @@ impl History {
         }
         self.records.push_back((stamp, charge(value.len())));
         self.bytes += charge(value.len());
+        self.new_bytes += value.len();
         out.push(self.put(key(stamp), stamp, value.freeze()));
     }
 
@@ -130,6 +142,16 @@ impl History {
         let Some(floor) = self.floor else { return false };
         let limits = &options.limits;
         let grace_ms = limits.history_grace.as_millis() as u64;
+        // The grace runs from now, when readers can have the new records. Their timestamp may be that of
+        // a request which began long ago.
+        let new_bytes = std::mem::take(&mut self.new_bytes);
+        if let Some(newest) = self.newest().filter(|_| new_bytes > 0) {
+            let periods = 1 + (new_bytes / GRACE_BYTES) as u64;
+            self.graces.push_back((newest, time_ms + periods * grace_ms));
+        }
+        while let Some((stamp, _)) = self.graces.pop_front_if(|(_, end_ms)| *end_ms <= time_ms) {
+            self.past_grace = stamp;
+        }
         let (limit, grace_ms) = match store.is_under_pressure() {
             false => (limits.history_bytes, grace_ms),
             true if store.room_for(Intent::NewKey, 1, store.max_commit_bytes()).is_ok() => {
@@ -142,7 +164,9 @@ impl History {
         let mut newest = floor;
         while removals.len() < most
             && let Some((stamp, bytes)) = self.records.pop_front_if(|(stamp, _)| {
-                *stamp <= floor || self.bytes > limit && stamp.wall_ms() + grace_ms <= time_ms
+                let has_had_grace = grace_ms == 0 || *stamp <= self.past_grace;
+                let is_old = has_had_grace && stamp.wall_ms() + grace_ms <= time_ms;
+                *stamp <= floor || self.bytes > limit && is_old
             })
         {
             self.bytes -= bytes;

@@ -119,8 +119,14 @@ pub struct Limits {
     pub script_time_limit: Duration,
     /// The target size of an entry.
     pub entry_bytes: usize,
-    /// The target size of the parts of a write that spans entries. One does from eight times this on.
+    /// A write with more bytes of effects spans entries, even if one entry could hold it. Watchers of
+    /// older releases expect every write that those could log in one response.
+    pub spanning_bytes: usize,
+    /// The target size of its parts.
     pub part_bytes: usize,
+    /// How many of them may be uncommitted. With few, neither heartbeats nor the entries of other groups
+    /// wait long behind them, on a link or for the disk.
+    pub parts_in_flight: u64,
     /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
     /// The longest wait of queued writes for an entry in flight, and again for its clients. Slow
@@ -164,7 +170,9 @@ impl Limits {
         max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
         script_time_limit: kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT,
         entry_bytes: 256 << 10,
+        spanning_bytes: usize::MAX,
         part_bytes: 512 << 10,
+        parts_in_flight: 2,
         max_uncommitted_bytes: 16 << 20,
         group_commit: Duration::from_millis(3),
         max_queued_bytes: 16 << 20,

@@ -39,7 +39,7 @@ pub(crate) struct Proposals {
     waiters: Waiters,
     /// The write whose evaluation goes on in later turns. Its entry stays open until then.
     suspended: Option<Box<SuspendedWrite>>,
-    /// The write that is logged as several entries. No other is evaluated until it is applied.
+    /// The last write that is logged as several entries. No other is evaluated until all are proposed.
     spanning: Option<Box<SpanningWrite>>,
     kills: Kills,
     /// Until when the queue waits for evaluation time.
@@ -78,6 +78,8 @@ struct Proposed {
 #[derive(Debug)]
 struct HeldReply {
     ticket: Ticket,
+    /// The session and number of its request.
+    id: Option<(u64, u64)>,
     deadline: Mono,
     /// What a timeout means: a slow read takes this path too.
     executed: Executed,
@@ -149,13 +151,15 @@ impl Proposals {
             return Err(Error::Overloaded { what: Queue::RaftLog, executed: Executed::No });
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
-        self.queued_bytes += bytes;
         // A large transaction begins as a task, and so never waits among the parked requests.
         let runtime = &ctx.pace.runtime;
         let is_slow = bytes > options.limits.max_write_bytes
             && matches!(request.op.parts().first(), Some(Op::Txn(_)))
             && runtime.memory.is_enabled()
             && runtime.stopwatch.is_some();
+        // The router has reserved its memory, and it must not shut out the short writes.
+        let bytes = if is_slow { Change::OVERHEAD } else { bytes };
+        self.queued_bytes += bytes;
         let may_park = ctx.may_park && !is_slow;
         let write = QueuedWrite { ticket, request, id, bytes, may_park, is_slow };
         // The writes before it may take seconds, and must not serve a client that has gone.
@@ -235,7 +239,7 @@ impl Proposals {
             }
             return Ok(());
         }
-        if self.spanning.is_some() {
+        if self.spanning.as_ref().is_some_and(|write| write.is_open()) {
             return Ok(());
         }
         discard_abandoned_parts(consensus, applier);
@@ -282,7 +286,7 @@ impl Proposals {
                 Closed::Entry(payload) => payload,
                 Closed::Parts(parts) => {
                     self.evaluator = Some(evaluator);
-                    self.begin_spanning(entry, parts, ctx);
+                    self.begin_spanning(entry, parts, options, ctx);
                     self.propose_parts(consensus, options, ctx);
                     return Ok(());
                 }
@@ -404,12 +408,13 @@ impl Proposals {
             }
             Ok(outcome) => {
                 // The outcome may depend on uncommitted writes, so even a refusal waits for the commit.
-                let QueuedWrite { ticket, request, is_slow, .. } = write;
+                let QueuedWrite { ticket, request, id, is_slow, .. } = write;
                 let is_read = is_slow && !request.op.is_write();
                 let executed = if is_read { Executed::No } else { Executed::Unknown };
                 proposed.bytes += outcome.as_ref().map_or(0, Reply::weight);
                 proposed.replies.push(HeldReply {
                     ticket,
+                    id: id.map(|id| (id.session, id.seq)),
                     deadline: request.deadline,
                     executed,
                     outcome,

@@ -10,9 +10,12 @@
 
 use std::collections::VecDeque;
 
-use kvorum_core::{Hlc, WriteBatch};
+use kvorum_core::{
+    BatchOp, BatchOpKind, FeedEntry, Hlc, Intent, Refused, Store, Version, WriteBatch, Writer,
+};
 
 use crate::raft::log::Payload;
+use crate::raft::options::Options;
 
 /// The most parts of one write. Their timestamps all keep the mark of a recovery epoch.
 const MAX_PARTS: usize = 400;
@@ -21,6 +24,11 @@ const MAX_PARTS: usize = 400;
 #[derive(Debug)]
 pub(crate) struct Parts {
     batches: VecDeque<WriteBatch>,
+    /// The number of those that are, and the weight of the others.
+    proposed: u16,
+    weight: usize,
+    /// The kind of space that they need.
+    intent: Intent,
     /// The timestamp of the last part.
     stamp: Hlc,
     /// Operations that every part ends with.
@@ -33,14 +41,22 @@ impl Parts {
         effects: &WriteBatch,
         part_bytes: usize,
         stamp: Hlc,
+        intent: Intent,
         marker: WriteBatch,
     ) -> Parts {
         let least = part_bytes.max(effects.weight().div_ceil(MAX_PARTS));
-        Parts { batches: effects.split(least).into(), stamp, marker }
+        let batches = effects.split(least).into();
+        Parts { batches, proposed: 0, weight: effects.weight(), intent, stamp, marker }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.batches.len()
+    }
+
+    /// Checks that the store still has room to stage the rest and to apply all. Other writes may have
+    /// taken it since the admission.
+    pub(crate) fn check_room(&self, store: &dyn Store) -> Result<(), Refused> {
+        store.room_for(self.intent, 2 * self.len() + usize::from(self.proposed), self.weight)
     }
 
     /// The payload of the next entry.
@@ -48,8 +64,19 @@ impl Parts {
         let batch = self.batches.pop_front()?;
         let following = u16::try_from(self.batches.len()).ok()?;
         let stamp = Hlc(self.stamp.0 - u64::from(following));
-        Some(Payload::encode_part(following, stamp, [&batch, &self.marker]))
+        let around = [self.proposed, following];
+        self.proposed += 1;
+        self.weight -= batch.weight();
+        Some(Payload::encode_part(around, stamp, [&batch, &self.marker]))
     }
+}
+
+/// The operation by which readers of the feed tell a part, and the last one by its timestamp.
+pub(crate) fn feed_marker(stamp: Hlc, options: &Options) -> Option<BatchOp<'static>> {
+    let keyspace = options.keyspaces.iter().copied().find(|one| one.holds_history())?;
+    let version = Version { hlc: stamp, writer: Writer(0) };
+    let kind = BatchOpKind::Delete { key: FeedEntry::PART_MARKER, version, expired: false };
+    Some(BatchOp { keyspace, slot: *options.slots.start(), kind })
 }
 
 /// The timestamp for a write that may span entries, with room for its parts from `first` on.

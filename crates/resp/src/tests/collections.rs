@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvorum_auth::testing::World as Users;
 use kvorum_control::{ClusterState, ClusterView, Command, Metadata, NodeReport};
-use kvorum_core::{Action, NodeId, limits};
+use kvorum_core::{Action, NodeId};
 use kvorum_node::NodeView;
 
 use super::acl::certified;

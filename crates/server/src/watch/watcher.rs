@@ -258,6 +258,10 @@ impl Watcher {
         for entry in &page.entries {
             let events = entry.events();
             let after = self.cursor.after.filter(|version| version.hlc == entry.stamp);
+            // The version does not tell how many parts of a large write the client has received.
+            if after.is_some() && entry.is_part() {
+                return Err(Error::Compacted);
+            }
             let seen = after.map_or(0, |version| KeyEvent::count_through(&events, version));
             let events = events.into_iter().skip(seen).filter(|event| self.target.matches(event));
             matching.extend(events.filter_map(|event| clip(event, &slots)));

@@ -66,9 +66,9 @@ impl Recorder {
 fn stamps(header: &[u8]) -> (Hlc, Hlc) {
     let Some((before, stamp)) = header.split_last_chunk() else { return Default::default() };
     let stamp = u64::from_le_bytes(*stamp);
-    // Format 6 counts the parts that follow, which are fewer than 512. Format 5 ends with its number.
+    // Format 6 ends with the parts that follow, which are fewer than 512. Format 5 ends with its number.
     let following = match *before {
-        [.., 6, low, high @ 0..=1] => u16::from_le_bytes([low, high]),
+        [.., 6, _, _, low, high @ 0..=1] => u16::from_le_bytes([low, high]),
         _ => 0,
     };
     (Hlc(stamp), Hlc(stamp + u64::from(following)))

@@ -85,7 +85,7 @@ impl Location {
         until(&format!("the backups are {states:?}"), || (self.states() == states).then_some(()));
     }
 
-    /// The folder of the newest backup in a directory.
+    /// The subdirectory of the newest backup in a directory.
     fn newest(&self) -> PathBuf {
         PathBuf::from(&self.name).join(self.list().last().unwrap()["id"].as_str().unwrap())
     }

@@ -1,4 +1,4 @@
-//! What strangers and broken clients send: a precise error, nothing stored, and a process that
+//! What unauthenticated and broken clients send: a precise error, nothing stored, and a process that
 //! stays up and small.
 
 use std::io::Write;
@@ -65,9 +65,14 @@ fn oversized_redis_commands_fail_without_closing_connection() {
     // Far beyond everything: skipped as it arrives, not kept.
     let huge = vec![b'x'; 64 << 20];
     assert_error(&said(client, &[b"SET", b"k", &huge]), &["ERR", "67108864", "1048576"]);
-    let mset: Vec<&[u8]> = [&[b"MSET".as_slice()], &vec![b"k".as_slice(); 65_536][..]].concat();
-    assert_error(&said(client, &mset), &["ERR", "65537 arguments", "65536"]);
-    assert_error(&said(client, &mset[..65_536]), &["ERR", "wrong number of arguments"]);
+    let mset: Vec<&[u8]> = [&[b"MSET".as_slice()], &vec![b"k".as_slice(); 2_000_000][..]].concat();
+    // A new cluster has a lower limit until it has raised its feature level.
+    until("the limit is raised", || {
+        let answer = said(client, &mset[..70_000]);
+        answer.error()?.contains("wrong number of arguments").then_some(())
+    });
+    assert_error(&said(client, &mset), &["ERR", "2000001 arguments", "2000000"]);
+    assert_error(&said(client, &mset[..2_000_000]), &["ERR", "wrong number of arguments"]);
     for (words, expected) in [
         (&["FLY", "high"][..], "unknown command 'FLY'"),
         (&["SET", "k"], "wrong number of arguments for 'set' command"),

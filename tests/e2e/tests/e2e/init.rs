@@ -43,8 +43,8 @@ fn separately_initialized_nodes_form_secure_cluster() {
 
 #[test]
 fn remote_node_waits_for_first_nodes_secrets() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let file = path("kvorum.toml");
     let secrets = path("secrets");
     let init = |node: &str| {
@@ -56,7 +56,7 @@ fn remote_node_waits_for_first_nodes_secrets() {
     assert_eq!((code, said.contains("run `kvorum init` for node 1")), (2, true), "{said}");
     assert!(!Path::new(&secrets).exists() && !Path::new(&file).exists());
     assert_eq!(init("1").0, 0);
-    assert_eq!(init("2").0, 0, "the folder is there now");
+    assert_eq!(init("2").0, 0, "the directory is there now");
 }
 
 /// Runs a command line in a directory; returns its exit code and all that it printed.
@@ -129,10 +129,10 @@ fn invited_node_on_same_host_gets_distinct_ports() {
 
 #[test]
 fn prompts_for_settings_and_keeps_existing_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("kvorum.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("kvorum.toml");
     let file = file.to_str().unwrap();
-    let data = folder.path().join("some where");
+    let data = directory.path().join("some where");
     let typed = format!("1\n\n{}\nno\n", data.display());
     let (code, said) = run_with(&["init", "--file", file], &[], &typed);
     assert_eq!(code, 0, "{said}");

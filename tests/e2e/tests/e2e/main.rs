@@ -41,6 +41,7 @@ mod init;
 mod job_queues;
 mod key_types;
 mod keyspaces;
+mod large_requests;
 mod layouts;
 mod leaders;
 mod libraries;

@@ -1,4 +1,4 @@
-//! What strangers, and users who want too much, get from a node that knows its users.
+//! What unauthenticated clients, and users who want too much, get from a node that knows its users.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -155,7 +155,7 @@ fn unauthenticated_flood_is_evicted_with_bounded_memory() {
     let mut held = Vec::new();
     for _ in 0..10_000 {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", node.ports().resp)) else { continue };
-        // More than a stranger may make the node keep.
+        // More than an unauthenticated client may make the node keep.
         let _ = stream.write_all(b"*9\r\n$900\r\n");
         if held.len() < 100 {
             held.push(stream);
@@ -163,7 +163,7 @@ fn unauthenticated_flood_is_evicted_with_bounded_memory() {
     }
     let grown = node.process().memory().saturating_sub(before);
     assert!(grown < 64 << 20, "{grown} bytes");
-    until("the strangers have lost their places", || {
+    until("the unauthenticated clients have lost their places", || {
         let mut resp = kvorum_e2e::resp::Resp::connect(node.ports().resp).ok()?;
         resp.call(&[b"AUTH", b"ann", PASSWORD.as_bytes()]).ok()?.is_ok().then_some(())
     });

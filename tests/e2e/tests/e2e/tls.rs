@@ -406,8 +406,8 @@ fn cluster_secret_authenticates_plaintext_peers_and_resists_replay() {
     assert_eq!(answer.len(), 32, "a new number, and no proof: {}", answer.escape_ascii());
     await_log(&cluster, 2, "it does not know the cluster_secret");
 
-    let stranger = http::exchange(ports.peer, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-    assert_eq!(text(&stranger.unwrap_or_default()), "");
+    let unauthenticated = http::exchange(ports.peer, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    assert_eq!(text(&unauthenticated.unwrap_or_default()), "");
     // Clients need no secret.
     assert!(cluster.node(2).rpc().put("greeting", "hello").is_ok());
 
@@ -476,8 +476,8 @@ fn dev_makes_a_secure_cluster_that_commands_find() {
     let certs = Certs { dir: Path::new(&path("ca")).parent().unwrap().to_owned() };
     assert!(curl(&certs, port, "/readyz", &[]).status.success());
     let key = "/v1/keyspaces/default/keys/greeting";
-    let stranger = curl(&certs, port, key, &[]);
-    assert!(text(&stranger.stdout).contains("NOAUTH"), "{stranger:?}");
+    let unauthenticated = curl(&certs, port, key, &[]);
+    assert!(text(&unauthenticated.stdout).contains("NOAUTH"), "{unauthenticated:?}");
     let token = fs::read_to_string(path("token")).unwrap();
     let known = curl(&certs, port, key, &["-H", &format!("authorization: Bearer {token}")]);
     assert!(text(&known.stdout).contains("hello"), "{known:?}");

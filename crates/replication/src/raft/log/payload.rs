@@ -2,7 +2,9 @@
 //!
 //! The batch holds the effects of the requests that the leader evaluated in one turn, and the dedup
 //! records with their replies. A part of a write that [spans entries](crate::raft::spanning) has
-//! format 6, and the number of the parts that follow it as a `u16` before its timestamp.
+//! format 6, and before its timestamp the numbers of the parts that precede and follow it, each a `u16`.
+
+use std::ops::RangeInclusive;
 
 use bytes::{Buf, Bytes};
 use kvorum_commands::Overlay;
@@ -43,37 +45,30 @@ impl Payload {
         out
     }
 
-    /// A part with the operations of some batches.
-    pub(crate) fn encode_part(following: u16, stamp: Hlc, batches: [&WriteBatch; 2]) -> Vec<u8> {
+    /// A part between so many others, with the operations of some batches.
+    pub(crate) fn encode_part(around: [u16; 2], stamp: Hlc, batches: [&WriteBatch; 2]) -> Vec<u8> {
+        let [preceding, following] = around.map(u16::to_le_bytes);
         let [first, second] = batches.map(|batch| &batch.bytes()[..]);
-        [&[PART_FORMAT][..], &following.to_le_bytes(), &stamp.0.to_le_bytes(), first, second]
-            .concat()
+        [&[PART_FORMAT][..], &preceding, &following, &stamp.0.to_le_bytes(), first, second].concat()
     }
 
-    /// If the entry is a part, the index of the last part of its write.
-    pub(crate) fn last_part(entry: &Entry) -> Option<u64> {
-        match *entry.data {
-            [PART_FORMAT, low, high, ..] if entry.get_entry_type() == EntryType::EntryNormal => {
-                Some(entry.index + u64::from(u16::from_le_bytes([low, high])))
-            }
-            _ => None,
-        }
+    /// If the entry is a part, the indexes of all parts of its write.
+    pub(crate) fn parts(entry: &Entry) -> Option<RangeInclusive<u64>> {
+        let mut input = entry.data.strip_prefix(&[PART_FORMAT])?;
+        let first = entry.index.checked_sub(input.try_get_u16_le().ok()?.into())?;
+        let last = entry.index + u64::from(input.try_get_u16_le().ok()?);
+        (entry.get_entry_type() == EntryType::EntryNormal).then_some(first..=last)
     }
 
     /// Whether the entry is a part that others must follow.
     pub(crate) fn is_continued(entry: &Entry) -> bool {
-        Payload::last_part(entry).is_some_and(|last| last > entry.index)
+        Payload::parts(entry).is_some_and(|parts| *parts.end() > entry.index)
     }
 
-    /// Whether two entries are parts of one write. An abandoned write may have been meant to end at the
-    /// same index, but not with the same timestamp.
+    /// Whether two entries are parts of one write. In one term, no other begins at the same index.
     pub(crate) fn are_same_write(one: &Entry, other: &Entry) -> bool {
-        let end = |entry: &Entry| {
-            let last = Payload::last_part(entry)?;
-            let stamp = entry.data.get(3..)?.try_get_u64_le().ok()?;
-            Some((entry.term, last, stamp.wrapping_add(last - entry.index)))
-        };
-        end(one).is_some_and(|end_of_one| Some(end_of_one) == end(other))
+        one.term == other.term
+            && Payload::parts(one).is_some_and(|it| Some(it) == Payload::parts(other))
     }
 
     /// An entry that only advances the log clock.
@@ -91,7 +86,7 @@ impl Payload {
             Some(2 | 3) => Ok(Payload::Legacy(input)),
             Some(format @ (4 | BASE_FORMAT | PART_FORMAT)) => {
                 if format == PART_FORMAT {
-                    input.try_get_u16_le()?;
+                    input.try_get_u32_le()?;
                 }
                 let stamp = Hlc(input.try_get_u64_le()?);
                 Ok(Payload::Effects { stamp, batch: WriteBatch::decode(input)? })

@@ -58,7 +58,7 @@ impl Proposals {
             out.reply(ticket, outcome);
         } else {
             let executed = Executed::Unknown;
-            self.kills.replies.push(HeldReply { ticket, deadline, executed, outcome });
+            self.kills.replies.push(HeldReply { ticket, id: None, deadline, executed, outcome });
         }
     }
 }

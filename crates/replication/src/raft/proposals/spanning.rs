@@ -3,7 +3,7 @@
 //! **Invariant:** its parts are consecutive in the log. If anything else gets in between, the write is
 //! abandoned, and evaluated again under its request id.
 
-use kvorum_core::{Mono, Reservation, limits, mutated};
+use kvorum_core::{Error, Mono, RequestId, Reservation, limits, mutated};
 
 use super::{Proposals, Proposed};
 use crate::raft::Mutation;
@@ -13,11 +13,10 @@ use crate::raft::log::Position;
 use crate::raft::options::Options;
 use crate::raft::spanning::Parts;
 use crate::raft::suspended::PROGRESS_INTERVAL;
-use crate::{Context, Event, Outbox};
+use crate::{Context, Event, Outbox, Ticket};
 
-/// The uncommitted parts. They are few, so that neither heartbeats nor the entries of other groups
-/// wait long behind them, on a link or for the disk.
-const WINDOW: u64 = 2;
+/// The answer to an abandoned write, which its node then sends again.
+const REDIRECT: Error = Error::NotLeader { leader: None };
 
 /// A write from its first part until it is applied.
 #[derive(Debug)]
@@ -25,7 +24,9 @@ pub(super) struct SpanningWrite {
     parts: Parts,
     /// The position of its last part, and of its [`Proposed`].
     last: Position,
-    pub(super) started: Mono,
+    started: Mono,
+    /// It is so large that no other entry is proposed until it is applied.
+    fills_log: bool,
     next_report: Mono,
     /// The commit index and the applied index at the last report.
     reported: (u64, u64),
@@ -36,6 +37,11 @@ impl SpanningWrite {
     /// Whether some parts are not in the log.
     pub(super) fn is_open(&self) -> bool {
         self.parts.len() > 0
+    }
+
+    /// Since when it has kept other writes from being evaluated, if it still does.
+    pub(super) fn holds_since(&self) -> Option<Mono> {
+        (self.is_open() || self.fills_log).then_some(self.started)
     }
 
     fn next(&self) -> Position {
@@ -49,6 +55,7 @@ impl Proposals {
         &mut self,
         mut entry: Proposed,
         parts: Parts,
+        options: &Options,
         ctx: &mut Context<'_>,
     ) {
         entry.position.index += parts.len() as u64 - 1;
@@ -59,6 +66,7 @@ impl Proposals {
             parts,
             last: entry.position,
             started: ctx.now.mono,
+            fills_log: entry.bytes as u64 >= options.limits.max_uncommitted_bytes,
             next_report: ctx.now.mono,
             reported: (0, 0),
             _memory: memory,
@@ -83,12 +91,15 @@ impl Proposals {
             {
                 return self.abandon_spanning(ctx.out);
             }
-            if last - committed >= WINDOW {
+            if last - committed >= options.limits.parts_in_flight {
                 return;
+            }
+            if let Err(refused) = write.parts.check_room(ctx.store) {
+                return self.fail_last_entry(&Error::no_room(refused), ctx.out);
             }
             let position = write.parts.pop().and_then(|payload| consensus.propose(payload));
             if position.is_none() {
-                return self.fail_last_entry(ctx.out);
+                return self.fail_last_entry(&REDIRECT, ctx.out);
             }
             ctx.out.count(Event::Proposed);
         }
@@ -114,20 +125,36 @@ impl Proposals {
         }
     }
 
+    /// Gives the reply to another attempt of the write. Returns the ticket that it was meant for.
+    pub(super) fn adopt_spanning(
+        &mut self,
+        ticket: Ticket,
+        id: RequestId,
+        now: Mono,
+    ) -> Option<Ticket> {
+        let write = self.spanning.as_mut()?;
+        let entry = self.proposed.iter_mut().find(|entry| entry.position == write.last)?;
+        let reply =
+            entry.replies.iter_mut().find(|reply| reply.id == Some((id.session, id.seq)))?;
+        write.next_report = now;
+        write.reported = (0, 0);
+        Some(std::mem::replace(&mut reply.ticket, ticket))
+    }
+
     /// Redirects a write whose last part will never be proposed.
     pub(super) fn abandon_spanning(&mut self, out: &mut Outbox) {
         if self.spanning.as_ref().is_some_and(|write| write.is_open()) {
-            self.fail_last_entry(out);
+            self.fail_last_entry(&REDIRECT, out);
         }
     }
 
-    fn fail_last_entry(&mut self, out: &mut Outbox) {
+    fn fail_last_entry(&mut self, error: &Error, out: &mut Outbox) {
         self.spanning = None;
         // Its overlay holds the effects.
         self.evaluator = None;
         if let Some(entry) = self.proposed.pop_back() {
             self.proposed_bytes -= entry.bytes;
-            entry.fail(out);
+            entry.replies.into_iter().for_each(|reply| out.reply(reply.ticket, Err(error.clone())));
         }
     }
 }

@@ -41,7 +41,7 @@ impl Proposals {
         self.queued.push_back(write);
     }
 
-    /// Lets another attempt of the suspended write take its place, so that the work is not lost with a
+    /// Lets another attempt of a long write take its place, so that the work is not lost with a
     /// connection. Returns false if it is none.
     pub(crate) fn adopt_attempt(
         &mut self,
@@ -51,9 +51,14 @@ impl Proposals {
     ) -> bool {
         let is_same = |own: RequestId| (own.session, own.seq) == (id.session, id.seq);
         let suspended = self.suspended.as_mut().filter(|it| it.write.id.is_some_and(is_same));
-        let Some(suspended) = suspended else { return false };
-        let replaced = std::mem::replace(&mut suspended.write.ticket, ticket);
-        suspended.evaluation.report_at_once(ctx.now.mono);
+        let replaced = match suspended {
+            Some(suspended) => {
+                suspended.evaluation.report_at_once(ctx.now.mono);
+                Some(std::mem::replace(&mut suspended.write.ticket, ticket))
+            }
+            None => self.adopt_spanning(ticket, id, ctx.now.mono),
+        };
+        let Some(replaced) = replaced else { return false };
         ctx.out.reply(replaced, Err(Error::CoordinatorLost { executed: Executed::Unknown }));
         true
     }
@@ -61,7 +66,7 @@ impl Proposals {
     /// Since when a long write has kept the others from being evaluated.
     pub(super) fn held_since(&self) -> Option<Mono> {
         let suspended = self.suspended.as_ref().map(|write| write.evaluation.started());
-        suspended.or(self.spanning.as_ref().map(|write| write.started))
+        suspended.or(self.spanning.as_ref().and_then(|write| write.holds_since()))
     }
 
     /// Refuses the requests that can wait no longer behind a slow one, or all if that has run too long.

@@ -265,7 +265,7 @@ fn replace(
             let old = match Log::load_state(keys, ctx.store) {
                 Ok(Some(old)) => old,
                 // It may be sealed, and its entries would then undo the deletions of its children.
-                Err(_) if options.children.is_some() => return Log::create(keys, state),
+                _ if options.children.is_some() => return Log::create(keys, state),
                 Ok(None) | Err(_) => State::default(),
             };
             let applied = last_stored(keys, old.applied, ctx.store);

@@ -1,20 +1,22 @@
 //! Writes that span entries: everybody sees all of one or none, whatever interrupts it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    BatchOpKind, Consistency, FeedRead, Hlc, Op, Reply, Request, RequestId, RequestMemory, Slot,
-    Store,
+    BatchOpKind, Consistency, Error, FeedPage, FeedRead, Hlc, Op, Outcome, Reply, Request,
+    RequestId, RequestMemory, Slot, Store,
 };
 use raft::eraftpb::Entry;
 
 use super::cluster::{Cluster, catches, request};
 use super::collections::{command, text};
-use super::suspension::{fill_and_time, script};
+use super::suspension::{fill_and_time, script, spin};
 use super::world::{KEYSPACE, PARTITION};
-use crate::Ticket;
-use crate::raft::Mutation;
 use crate::raft::log::{Payload, State};
+use crate::raft::{Limits, Mutation};
+use crate::{Group as _, Ticket};
 
 const KEYS: u64 = 40;
 /// The write has ended after so many steps of the cluster.
@@ -23,7 +25,13 @@ const ID: RequestId = RequestId { session: 7, seq: 1, since: None, first_incompl
 
 /// A cluster in which [`write`] becomes about twenty entries.
 fn with_small_parts(members: &[u32], mutation: Option<Mutation>) -> Cluster {
+    with_limits(members, mutation, |_| {})
+}
+
+fn with_limits(members: &[u32], mutation: Option<Mutation>, edit: fn(&mut Limits)) -> Cluster {
     let mut cluster = Cluster::new(members, mutation);
+    edit(&mut cluster.limits);
+    cluster.limits.spanning_bytes = 1000;
     cluster.limits.part_bytes = 200;
     let mut cluster = fill_and_time(cluster);
     for host in cluster.hosts.values_mut() {
@@ -40,6 +48,17 @@ fn write() -> Request {
         "for i = 1, {KEYS} do redis.call('set', 'n' .. i, '{value}') end return redis.call('incr', 'a')"
     );
     request(script("EVAL", &source))
+}
+
+fn last_index(cluster: &Cluster, node: u32) -> u64 {
+    cluster.hosts[&node].groups[&PARTITION].progress().last.1
+}
+
+fn read_feed(cluster: &mut Cluster, read: FeedRead) -> Outcome<Box<FeedPage>> {
+    let Reply::Feed(page) = cluster.insist("a", &request(Op::Feed(read)), None)? else {
+        panic!("no page");
+    };
+    Ok(page)
 }
 
 fn begin_write(cluster: &mut Cluster) -> (u32, Ticket) {
@@ -69,8 +88,10 @@ fn readers_see_all_parts_or_none() {
         let mut reads = Vec::new();
         for _ in 0..STEPS {
             for &node in members {
-                let read = Request { consistency: Some(Consistency::Follower), ..probe() };
-                reads.push(cluster.submit(node, PARTITION, read, None));
+                for level in [Consistency::Follower, Consistency::Stale { max_ms: 10_000 }] {
+                    let read = Request { consistency: Some(level), ..probe() };
+                    reads.push(cluster.submit(node, PARTITION, read, None));
+                }
             }
             cluster.step();
         }
@@ -90,11 +111,8 @@ fn readers_see_all_parts_or_none() {
 fn reads_go_on_while_parts_are_staged() {
     let mut cluster = with_small_parts(&[1, 2, 3], None);
     let (leader, write) = begin_write(&mut cluster);
-    let last = |cluster: &Cluster| {
-        crate::Group::progress(&cluster.hosts[&leader].groups[&PARTITION]).last.1
-    };
-    let before = last(&cluster);
-    assert!(cluster.until(|cluster| last(cluster) > before + 4));
+    let before = last_index(&cluster, leader);
+    assert!(cluster.until(|cluster| last_index(cluster, leader) > before + 4));
     let read = cluster.submit(leader, PARTITION, probe(), None);
     assert_eq!(text(&cluster.answer(read)), "20");
     assert!(!cluster.is_answered(write));
@@ -172,6 +190,53 @@ fn forced_recovery_at_any_step_keeps_all_or_none() {
     }
 }
 
+#[test]
+fn forced_recovery_drops_write_with_lost_part() {
+    for (lost, rebuilds) in [1, 5, 0].into_iter().flat_map(|lost| [(lost, false), (lost, true)]) {
+        let mut cluster = with_small_parts(&[1, 2, 3], None);
+        let before = last_index(&cluster, 3);
+        let (leader, write) = begin_write(&mut cluster);
+        assert!(leader != 3 && cluster.until(|cluster| cluster.is_answered(write)));
+        // Node 3 has all parts, and does not know that the last is committed.
+        let index = if lost == 0 { last_index(&cluster, 3) } else { before + lost };
+        (1..=3).for_each(|node| cluster.crash(node));
+        cluster.host(3).store.corrupt_raft(|key| key.ends_with(&index.to_be_bytes()));
+        if rebuilds {
+            let image = cluster.host(3).store.clone();
+            cluster.restore(3, image);
+            cluster.run(500);
+        }
+        cluster.start(3);
+        cluster.force(PARTITION, &[3]);
+        cluster.finish_move(PARTITION);
+        assert!(is_all_or_none(&mut cluster), "part {lost}, {rebuilds}");
+    }
+}
+
+#[test]
+fn resend_takes_over_spanning_write() {
+    let mut cluster = with_small_parts(&[1, 2, 3], None);
+    let (leader, first) = begin_write(&mut cluster);
+    let before = last_index(&cluster, leader);
+    assert!(cluster.until(|cluster| last_index(cluster, leader) > before + 4));
+    let (_, second) = begin_write(&mut cluster);
+    assert!(matches!(cluster.answer(first), Err(Error::CoordinatorLost { .. })));
+    assert_eq!(text(&cluster.answer(second)), "1");
+}
+
+#[test]
+fn history_keeps_slow_write_for_whole_grace() {
+    let mut cluster = with_limits(&[1], None, |limits| limits.history_bytes = 1);
+    let head = read_feed(&mut cluster, FeedRead::head(Slot::default())).unwrap().through;
+    let slow = script("EVAL", &format!("redis.call('set', 'a', 1) {}", spin(8000)));
+    cluster.insist("a", &request(slow), None).unwrap();
+    let after = FeedRead::after(Slot::default(), head, Duration::ZERO);
+    cluster.run(4000);
+    assert_eq!(read_feed(&mut cluster, after).unwrap().entries.len(), 1);
+    cluster.run(3000);
+    assert_eq!(read_feed(&mut cluster, after), Err(Error::Compacted));
+}
+
 /// The write cannot end without the follower, which needs a snapshot from before its first part.
 #[test]
 fn snapshot_amid_parts_completes_the_quorum() {
@@ -197,19 +262,15 @@ fn snapshot_amid_parts_completes_the_quorum() {
 #[test]
 fn feed_has_parts_up_to_version_of_write() {
     let mut cluster = with_small_parts(&[1, 2, 3], None);
-    let read = |cluster: &mut Cluster, read: FeedRead| {
-        let Ok(Reply::Feed(page)) = cluster.insist("a", &request(Op::Feed(read)), None) else {
-            panic!("no page");
-        };
-        page
-    };
-    let head = read(&mut cluster, FeedRead::head(Slot::default())).through;
+    let head = read_feed(&mut cluster, FeedRead::head(Slot::default())).unwrap().through;
     assert!(is_executed_once(&mut cluster));
-    let page = read(&mut cluster, FeedRead::after(Slot::default(), head, Default::default()));
+    let page =
+        read_feed(&mut cluster, FeedRead::after(Slot::default(), head, Duration::ZERO)).unwrap();
     let events: Vec<_> = page.entries.iter().flat_map(|entry| entry.events()).collect();
     let keys: Vec<_> = (1..=KEYS).map(|n| format!("n{n}")).chain(["a".to_owned()]).collect();
     assert_eq!(events.iter().map(|event| event.key.clone()).collect::<Vec<_>>(), keys);
-    assert!(page.entries.len() > 10);
+    assert!(page.entries.len() > 10 && page.entries.iter().all(|entry| entry.is_part()));
+    assert_eq!(page.entries.last().unwrap().stamp, events[0].version.hlc);
     for entry in &page.entries {
         assert!(entry.stamp <= events[0].version.hlc && entry.time_ms == page.entries[0].time_ms);
     }
@@ -217,17 +278,17 @@ fn feed_has_parts_up_to_version_of_write() {
 
 #[test]
 fn reads_fixtures_of_part_and_partial_state() {
-    let data = b"\x06\x02\0\x09\0\0\0\0\0\0\0\x05\x01\0\0\0\0\0\x07\0";
+    let data = b"\x06\x01\0\x02\0\x09\0\0\0\0\0\0\0\x05\x01\0\0\0\0\0\x07\0";
     let entry = Entry { index: 10, data: Bytes::from_static(data), ..Entry::default() };
     let Ok(Payload::Effects { stamp, batch }) = Payload::decode(&entry) else {
         panic!("no effects")
     };
-    assert_eq!((stamp, Payload::last_part(&entry)), (Hlc(9), Some(12)));
+    assert_eq!((stamp, Payload::parts(&entry)), (Hlc(9), Some(9..=12)));
     assert_eq!(
         batch.ops().next().unwrap().kind,
         BatchOpKind::Clear { last: Slot::new(7).unwrap() }
     );
-    assert_eq!(Payload::encode_part(2, stamp, [&batch, &Default::default()]), data);
+    assert_eq!(Payload::encode_part([1, 2], stamp, [&batch, &Default::default()]), data);
 
     let state = State { applied: 10, applying_until: 12, ..State::default() };
     let record = b"\x03\x0a\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x0c";

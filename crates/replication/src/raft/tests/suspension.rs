@@ -31,7 +31,7 @@ fn stopwatch() -> Duration {
 }
 
 /// Lua that takes about this many milliseconds of the cluster's time.
-fn spin(ms: u64) -> String {
+pub(super) fn spin(ms: u64) -> String {
     format!("for i = 1, {} do end", ms * 800)
 }
 

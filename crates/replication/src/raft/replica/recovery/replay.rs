@@ -3,8 +3,8 @@
 //! An interrupted snapshot may have brought keys that are newer than those entries. They stay as they
 //! are: an older effect would lose their writes, or tear a collection that was copied completely.
 //!
-//! An entry takes many commits, and counts as applied with the last. Repeating it after a crash gives
-//! the same result.
+//! An entry takes many commits, and counts as applied with the last. Retained entries are removed only
+//! at the end. Repeating any of them after a crash gives the same result.
 
 use std::collections::VecDeque;
 
@@ -27,6 +27,10 @@ pub(super) struct Replay {
     horizon: Hlc,
     /// What is left to do for the current entry.
     steps: VecDeque<Step>,
+    /// The lowest index of the next retained entry; `None` once their removal is queued.
+    next_retained: Option<u64>,
+    /// The last write that spans entries, by its last index, and whether its parts are applied.
+    verdict: Option<(u64, bool)>,
 }
 
 #[derive(Debug)]
@@ -47,7 +51,14 @@ struct Range {
 
 impl Replay {
     pub(super) fn new(log: Log, keys: LogKeys) -> Replay {
-        Replay { log, keys, horizon: Hlc::default(), steps: VecDeque::new() }
+        Replay {
+            log,
+            keys,
+            horizon: Hlc::default(),
+            steps: VecDeque::new(),
+            next_retained: Some(0),
+            verdict: None,
+        }
     }
 
     /// Does a bounded amount of work, and returns whether all entries are applied.
@@ -82,7 +93,10 @@ impl Replay {
     fn queue_unapplied(&mut self, store: &mut dyn Store) -> Result<bool, Corrupted> {
         let Some(next) = self.log.unapplied().next() else { return Ok(false) };
         let index = next.index;
-        let entry = self.entry(index, store).filter(|entry| !self.is_abandoned(entry, store));
+        let entry = self.entry(index, store).filter(|entry| self.is_applied(entry, store));
+        if let Some(parts) = entry.as_ref().and_then(Payload::parts) {
+            self.log.begin_parts(*parts.end());
+        }
         let stamp = match entry.as_ref().map(Payload::decode).transpose()? {
             Some(Payload::Effects { stamp, batch }) => {
                 self.queue_effects(stamp, &batch, store);
@@ -99,14 +113,18 @@ impl Replay {
         Ok(true)
     }
 
-    /// Queues the first retained entry and its removal. Returns false if there is none.
+    /// Queues the next retained entry, or the removal of all. Returns false when that is done.
     fn queue_retained(&mut self, store: &mut dyn Store) -> bool {
-        let Some((index, entry)) = first_retained(self.keys, 0, store) else { return false };
-        let entry = entry.filter(|entry| !self.is_abandoned(entry, store));
+        let Some(least) = self.next_retained.take() else { return false };
+        let Some((index, entry)) = first_retained(self.keys, least, store) else {
+            self.steps.push_back(Step::Commit(vec![self.keys.remove_kind(b'e')]));
+            return true;
+        };
+        self.next_retained = Some(index + 1);
+        let entry = entry.filter(|entry| self.is_applied(entry, store));
         if let Some(Ok(Payload::Effects { stamp, batch })) = entry.as_ref().map(Payload::decode) {
             self.queue_effects(stamp, &batch, store);
         }
-        self.steps.push_back(Step::Commit(vec![self.keys.remove(index, index + 1)]));
         true
     }
 
@@ -119,11 +137,26 @@ impl Replay {
         self.log.intact_entry(position).cloned().or_else(|| self.log.salvage(index, store))
     }
 
-    /// Whether an entry is a part of a write whose last part is not stored.
-    fn is_abandoned(&self, entry: &Entry, store: &mut dyn Store) -> bool {
-        Payload::last_part(entry).is_some_and(|last| {
-            !self.entry(last, store).is_some_and(|last| Payload::are_same_write(entry, &last))
-        })
+    /// A part is applied only if all parts of its write are stored, or some are applied already.
+    fn is_applied(&mut self, entry: &Entry, store: &mut dyn Store) -> bool {
+        let Some(mut parts) = Payload::parts(entry) else { return true };
+        let last = *parts.end();
+        if let Some((_, verdict)) =
+            self.verdict.filter(|(of, _)| *of == last && entry.index > *parts.start())
+        {
+            return verdict;
+        }
+        let state = self.log.state();
+        let has_begun = if state.retains_entries() {
+            *parts.start() <= state.replaced.1
+        } else {
+            last == state.applying_until
+        };
+        let is_stored =
+            |index| self.entry(index, store).is_some_and(|it| Payload::are_same_write(entry, &it));
+        let verdict = has_begun || parts.all(is_stored);
+        self.verdict = Some((last, verdict));
+        verdict
     }
 
     fn queue_effects(&mut self, stamp: Hlc, batch: &WriteBatch, store: &dyn Store) {

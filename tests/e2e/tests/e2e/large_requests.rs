@@ -1,0 +1,123 @@
+//! Requests and replies beyond one log entry or peer frame, and the budget that limits them.
+
+use std::thread;
+use std::time::Duration;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Layout, Node, Plan, on_both_layouts, until};
+
+const ELEMENT: [u8; 2000] = [b'j'; 2000];
+/// So many are more than 16 MiB.
+const ELEMENTS: usize = 10_000;
+
+/// Connects once the node takes large commands: a new cluster first raises its feature level.
+fn connect(node: &Node) -> Resp {
+    let mut client = node.resp();
+    client.set_answer_limit(Duration::from_secs(120)).unwrap();
+    until("large commands are taken", || {
+        let answer = client.call(&repeated(&[b"SMISMEMBER", b"{key}:none"], b"m", 70_000)).unwrap();
+        answer.error().is_none().then_some(())
+    });
+    client
+}
+
+fn repeated<'a>(words: &[&'a [u8]], word: &'a [u8], count: usize) -> Vec<&'a [u8]> {
+    words.iter().copied().chain(std::iter::repeat_n(word, count)).collect()
+}
+
+fn length(answer: &Answer) -> usize {
+    let Answer::Array(items) = answer else { panic!("{answer:?}") };
+    items.len()
+}
+
+fn follower(cluster: &Cluster) -> Resp {
+    connect(cluster.node(cluster.roles("key")[1]))
+}
+
+#[test]
+fn commands_take_many_arguments() {
+    let cluster = Cluster::start();
+    let mut client = follower(&cluster);
+    let names: Vec<String> = (0..100_000).map(|number| format!("k{number}")).collect();
+    let names = || names.iter().map(String::as_bytes);
+    let hset: Vec<&[u8]> = [&b"HSET"[..], b"key"].into_iter().chain(names()).collect();
+    assert_eq!(client.call(&hset).unwrap(), Answer::Integer(50_000));
+    let pairs = names().take(5_000).flat_map(|name| [name, &ELEMENT]);
+    let mset: Vec<&[u8]> = [&b"MSET"[..]].into_iter().chain(pairs).collect();
+    assert!(client.call(&mset).unwrap().is_ok());
+    let del: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(names()).collect();
+    assert_eq!(client.call(&del).unwrap(), Answer::Integer(5_000));
+}
+
+#[test]
+fn backlog_is_written_and_read_in_one_command() {
+    on_both_layouts(write_and_read_backlog);
+}
+
+fn write_and_read_backlog(layout: Layout) {
+    let mut cluster = Plan::nodes(3).layout(layout).start();
+    let mut client = follower(&cluster);
+    let pushed = client.call(&repeated(&[b"RPUSH", b"key"], &ELEMENT, ELEMENTS)).unwrap();
+    assert_eq!(pushed, Answer::Integer(ELEMENTS as i64));
+    let spans = cluster.running().map(|node| node.metric("kvorum_spanning_writes_total"));
+    assert!(spans.sum::<f64>() >= 1.0);
+
+    assert!(client.say(&["MULTI"]).is_ok());
+    client.say(&["XGROUP", "CREATE", "{key}:events", "workers", "$", "MKSTREAM"]);
+    let add: Vec<&[u8]> = vec![b"XADD", b"{key}:events", b"*", b"data", &ELEMENT];
+    for _ in 0..ELEMENTS / 500 {
+        client.pipeline(&vec![add.clone(); 500]);
+    }
+    assert_eq!(length(&client.say(&["EXEC"])), 1 + ELEMENTS);
+
+    cluster.kill_all();
+    cluster.start_all();
+    let mut client = follower(&cluster);
+    let read =
+        ["XREADGROUP", "GROUP", "workers", "w", "BLOCK", "1000", "STREAMS", "{key}:events", ">"];
+    let Answer::Array(streams) = client.say(&read) else { panic!("no streams") };
+    let Answer::Array(stream) = &streams[0] else { panic!("no stream") };
+    assert_eq!(length(&stream[1]), ELEMENTS);
+    // The reply behind a streamed one keeps its place.
+    let answers = client.pipeline(&[vec![b"LRANGE", b"key", b"0", b"-1"], vec![b"ECHO", b"end"]]);
+    assert!(answers[0] == Answer::Array(vec![Answer::Bulk(ELEMENT.into()); ELEMENTS]));
+    assert_eq!(answers[1].value(), Some(&b"end"[..]));
+}
+
+#[test]
+fn refusal_names_limit_and_stores_nothing() {
+    let cluster = Plan::nodes(1).with("request_memory", "128MiB").start();
+    let mut client = connect(cluster.node(1));
+    let fill = "for i = 1, 9000 do redis.call('rpush', KEYS[1], ARGV[1]) end";
+    let echo = "local all = {} for i = 1, 18000 do all[i] = ARGV[1] end return all";
+    let refused = [
+        (repeated(&[b"RPUSH", b"key"], &ELEMENT, 5_000), 8 << 20),
+        (vec![b"EVAL", fill.as_bytes(), b"1", b"key", &ELEMENT], 16 << 20),
+        (vec![b"EVAL", echo.as_bytes(), b"0", &ELEMENT], 32 << 20),
+        (vec![b"EVAL", b"return #string.rep('x', 70e6)", b"0"], 64 << 20),
+    ];
+    for (command, limit) in refused {
+        let answer = client.call(&command).unwrap();
+        let error = answer.error().unwrap_or_default();
+        assert!(error.contains(&format!("{limit} bytes")), "{error}");
+        assert!(error.contains("request_memory") && answer.is_not_executed(), "{error}");
+    }
+    assert_eq!(client.say(&["DBSIZE"]), Answer::Integer(0));
+}
+
+#[test]
+fn concurrent_large_requests_are_served_or_refused() {
+    let cluster = Plan::nodes(1).with("request_memory", "128MiB").start();
+    let push = repeated(&[b"RPUSH", b"key"], &ELEMENT, 4_000);
+    let clients: Vec<Resp> = (0..20).map(|_| connect(cluster.node(1))).collect();
+    let answers: Vec<Answer> = thread::scope(|scope| {
+        let push = &push;
+        let calls = clients.into_iter().map(|mut client| scope.spawn(move || client.call(push)));
+        calls.collect::<Vec<_>>().into_iter().map(|call| call.join().unwrap().unwrap()).collect()
+    });
+    let (served, refused): (Vec<_>, Vec<_>) = answers.iter().partition(|it| it.error().is_none());
+    assert!(!served.is_empty() && refused.iter().all(|it| it.is_not_executed()), "{refused:?}");
+    // The memory of each has been returned.
+    let pushed = connect(cluster.node(1)).call(&push).unwrap();
+    assert_eq!(pushed, Answer::Integer(4_000 * (served.len() as i64 + 1)));
+}
