@@ -149,17 +149,15 @@ async fn large_write_is_restored_whole_or_not_at_all() {
     let fixture = Fixture::copy_of("format-2", "plain").await;
     let mut counts = Vec::new();
     // The writer stops one segment earlier each time.
-    while fixture.listing().await.state == State::Complete {
+    for _ in 0..6 {
         let listing = fixture.listing().await;
         let reader = Reader::open(&fixture.location, &listing, None, &|_| ()).await.unwrap();
         let blocks: Vec<_> = reader.changes(None).try_collect().await.unwrap();
-        let keys = blocks.iter().map(|block| block.batch.ops().count()).sum::<usize>();
-        counts.push((keys, listing.end.mid_write));
+        let ops = blocks.iter().flat_map(|block| block.batch.ops());
+        counts.push(ops.filter(|op| matches!(op.kind, BatchOpKind::Put { .. })).count());
         fs::remove_file(fixture.path(Name::Segment(listing.segments - 1))).unwrap();
     }
-    counts.dedup();
-    assert_eq!(counts[..2], [(21, false), (1, true)]);
-    assert!(counts[2..].iter().all(|(keys, _)| *keys <= 1), "{counts:?}");
+    assert_eq!(counts, [21, 21, 1, 1, 1, 1]);
 }
 
 #[tokio::test]

@@ -84,15 +84,16 @@ fn is_executed_once(cluster: &mut Cluster) -> bool {
 fn readers_see_all_parts_or_none() {
     let holds = |members: &[u32], mutation| {
         let mut cluster = with_small_parts(members, mutation);
-        let (_, write) = begin_write(&mut cluster);
+        let (leader, write) = begin_write(&mut cluster);
         let mut reads = Vec::new();
         for _ in 0..STEPS {
             for &node in members {
-                for level in [Consistency::Follower, Consistency::Stale { max_ms: 10_000 }] {
-                    let read = Request { consistency: Some(level), ..probe() };
-                    reads.push(cluster.submit(node, PARTITION, read, None));
-                }
+                let read = Request { consistency: Some(Consistency::Follower), ..probe() };
+                reads.push(cluster.submit(node, PARTITION, read, None));
             }
+            // Its read index lies amid the parts, and the last is committed while it is confirmed.
+            let read = Request { consistency: Some(Consistency::Safe), ..probe() };
+            reads.push(cluster.submit(leader, PARTITION, read, None));
             cluster.step();
         }
         assert!(cluster.is_answered(write));
