@@ -54,7 +54,7 @@ pub use key_spec::{BeginSearch, FindKeys, KeySpec};
 pub use meter::Suspender;
 pub use overlay::{CorruptValue, FullKey, Growth, Overlay, Savepoint};
 pub use plan::{Invocation, Plan, Render};
-pub use prefetch::{Prefetcher, collect_misses};
+pub use prefetch::{Prefetcher, collect_misses, defer_misses};
 pub use reader::{ReadError, Reader, ends_batch};
 pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding, transaction};
 pub use redis::{SetOptions, TimeUnit, time_to_live};

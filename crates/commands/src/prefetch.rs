@@ -1,6 +1,15 @@
 //! Looks up the keys of a request ahead of its evaluation.
 
-use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Want, limits};
+use std::vec;
+
+use bytes::Bytes;
+use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Txn, Want, limits};
+
+/// The most keys of a request that are looked at ahead of its evaluation. That is not sliced, but
+/// must cover a whole batch.
+const MAX_COLLECTED: usize = 4096;
+/// The most keys that one slice of a task reads ahead.
+const READ_AHEAD: usize = 512;
 
 /// The operations of a batch, with the slots of their keys.
 pub struct Prefetcher<'a> {
@@ -43,23 +52,144 @@ impl<'a> Prefetcher<'a> {
     }
 }
 
-/// After a miss, looks up the values of all keys that the request names, so that it waits for the
+/// Defers the misses of a request. An on-disk index is first asked for the keys that the request
+/// names, because a later lookup of a header would wait. After a miss it need not be evaluated.
+pub fn defer_misses(keyspace: KeyspaceId, op: &Op, store: &mut dyn Store) {
+    store.defer_misses();
+    if store.has_index_on_disk() {
+        for (key, want) in first_keys(op, Want::Header) {
+            store.locate(keyspace, Slot::of(key), key, want);
+        }
+    }
+}
+
+/// After a miss, looks up the values of the keys that the request names, so that it waits for the
 /// disk once and not for each.
 pub fn collect_misses(keyspace: KeyspaceId, op: &Op, store: &mut dyn Store) {
     // Cached values are read too, and a request may name more of them than it could return.
     let mut bytes = 0;
-    let mut look_up = |key: &[u8]| {
-        let slot = Slot::of(key);
-        if bytes < limits::MAX_BATCH_REPLY {
-            bytes += store.header(keyspace, slot, key).map_or(0, |it| it.header.value_len as usize);
-            let _ = store.cached_value(keyspace, slot, key);
+    for (key, want) in first_keys(op, Want::Value) {
+        if want == Want::Value && bytes < limits::MAX_BATCH_REPLY {
+            bytes += look_up(keyspace, key, store);
         }
-    };
-    for part in op.parts() {
-        match part {
-            Op::Get { key, want: Want::Value } => look_up(key),
-            Op::Txn(txn) => txn.keys().for_each(|key| look_up(key)),
-            _ => {}
+    }
+}
+
+/// The first keys that a request names, each with what it needs. Those of transactions get `of_txn`.
+fn first_keys(op: &Op, of_txn: Want) -> impl Iterator<Item = (&Bytes, Want)> {
+    let keys = op.parts().iter().flat_map(move |part| {
+        let (own, txn) = match part {
+            Op::Get { key, want } => (Some((key, *want)), None),
+            Op::Put { key, .. } | Op::Delete { key } => (Some((key, Want::Header)), None),
+            Op::Txn(txn) => (None, Some(txn)),
+            _ => (None, None),
+        };
+        let named = txn.into_iter().flat_map(Txn::keys).map(move |key| (key, of_txn));
+        own.into_iter().chain(named)
+    });
+    keys.take(MAX_COLLECTED)
+}
+
+/// Looks up a value only to find out whether it is a miss, and returns its length if that is known.
+fn look_up(keyspace: KeyspaceId, key: &[u8], store: &mut dyn Store) -> usize {
+    let slot = Slot::of(key);
+    if !store.locate(keyspace, slot, key, Want::Value) {
+        return 0;
+    }
+    let _ = store.cached_value(keyspace, slot, key);
+    store.header(keyspace, slot, key).map_or(0, |stored| stored.header.value_len as usize)
+}
+
+/// Has the pool read the keys of a long transaction ahead of its task, which cannot be parked.
+pub(crate) struct ReadAhead {
+    keyspace: KeyspaceId,
+    keys: vec::IntoIter<Bytes>,
+    want: Want,
+}
+
+impl ReadAhead {
+    pub(crate) fn new(keyspace: KeyspaceId, op: &Op) -> ReadAhead {
+        let keys = match op {
+            Op::Txn(txn) if txn.operations() > limits::MAX_TXN_OPS => txn.keys().cloned().collect(),
+            _ => Vec::new(),
+        };
+        let want = if op.is_write() { Want::Header } else { Want::Value };
+        ReadAhead { keyspace, keys: keys.into_iter(), want }
+    }
+
+    /// Starts the reads of the next keys, while `has_time`. Nobody waits for them.
+    pub(crate) fn advance(&mut self, store: &mut dyn Store, has_time: impl Fn() -> bool) {
+        if self.keys.as_slice().is_empty() {
+            return;
         }
+        store.defer_misses();
+        for key in self.keys.by_ref().take(READ_AHEAD).take_while(|_| has_time()) {
+            match self.want {
+                Want::Header => _ = store.locate(self.keyspace, Slot::of(&key), &key, Want::Header),
+                Want::Value => _ = look_up(self.keyspace, &key, store),
+            }
+        }
+        store.read_misses();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::memory_store::MemoryStore;
+    use kvorum_core::{LookupError, Record, Step, ValueType, Version};
+
+    use super::*;
+
+    const KEYSPACE: KeyspaceId = KeyspaceId::DEFAULT;
+
+    /// A store with 5,000 cold values, and a transaction that reads them.
+    fn cold_values() -> (MemoryStore, Op) {
+        let mut store = MemoryStore::default();
+        let keys = (0..5000).map(|number: u32| Bytes::from(number.to_string()));
+        for key in keys.clone() {
+            let record = Record {
+                keyspace: KEYSPACE,
+                slot: Slot::of(&key),
+                key,
+                version: Version::default(),
+                value_type: ValueType::default(),
+                tag: 0,
+                expire_ms: 0,
+                value: Some("v".into()),
+            };
+            store.put(record).unwrap();
+        }
+        store.evict();
+        (store, Op::Txn(Txn { then: keys.map(Step::read).collect(), ..Txn::default() }))
+    }
+
+    fn count_warm(store: &mut MemoryStore) -> usize {
+        store.finish_reads();
+        store.defer_misses();
+        let is_warm = |number: &u32| {
+            let key = number.to_string().into_bytes();
+            store.cached_value(KEYSPACE, Slot::of(&key), &key) != Err(LookupError::Cold)
+        };
+        (0..5000).filter(is_warm).count()
+    }
+
+    #[test]
+    fn collection_of_misses_is_bounded() {
+        let (mut store, op) = cold_values();
+        defer_misses(KEYSPACE, &op, &mut store);
+        collect_misses(KEYSPACE, &op, &mut store);
+        assert!(store.read_misses().is_some());
+        assert_eq!(count_warm(&mut store), MAX_COLLECTED);
+    }
+
+    #[test]
+    fn read_ahead_advances_while_it_has_time() {
+        let (mut store, op) = cold_values();
+        let mut ahead = ReadAhead::new(KEYSPACE, &op);
+        for has_time in [true, true, false] {
+            ahead.advance(&mut store, || has_time);
+            assert!(!store.has_missed());
+        }
+        assert_eq!(count_warm(&mut store), 2 * READ_AHEAD);
     }
 }

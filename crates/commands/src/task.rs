@@ -17,6 +17,7 @@ use crate::error::CommandError;
 use crate::evaluate::Evaluation;
 use crate::meter::{Slice, Suspender};
 use crate::overlay::{Overlay, Savepoint};
+use crate::prefetch::ReadAhead;
 use crate::read_set::ReadSet;
 use crate::runtime::{Environment, Runtime};
 use crate::time_share::SLICE;
@@ -28,6 +29,8 @@ const MAX_TASKS: usize = 8;
 const MAX_TASKS_FOR_READ: usize = 6;
 /// Lua's deepest recursion fits. Only the pages that are touched take memory.
 const STACK_BYTES: usize = 8 << 20;
+/// A slice with fewer lookups may have waited for the disk.
+const FEW_LOOKUPS: usize = 128;
 
 /// The right to run a task, and its stack.
 pub struct TaskPermit {
@@ -43,6 +46,9 @@ pub struct Task {
     /// Log time as the evaluation sees it.
     time_ms: u64,
     reads: ReadSet,
+    read_ahead: ReadAhead,
+    /// The lookups of the last slice.
+    lookups: usize,
     spent: Duration,
     _count: Arc<()>,
 }
@@ -113,6 +119,7 @@ impl Task {
         let compares = matches!(&op, Op::Txn(txn) if !txn.compare.is_empty());
         let reads =
             if op.is_write() || compares { ReadSet::unbounded() } else { ReadSet::default() };
+        let read_ahead = ReadAhead::new(keyspace, &op);
         let Evaluation { version, max_bytes, majority, wall_ms, .. } = *evaluation;
         let Environment { offset, woken, .. } = evaluation.environment;
         let mut overlay = std::mem::take(evaluation.overlay);
@@ -146,7 +153,16 @@ impl Task {
             (Finished { overlay, savepoint, result }, runtime)
         };
         let coroutine = Coroutine::with_stack(permit.stack, body);
-        Task { coroutine, slice, time_ms, reads, spent: Duration::ZERO, _count: permit.count }
+        Task {
+            coroutine,
+            slice,
+            time_ms,
+            reads,
+            read_ahead,
+            lookups: 0,
+            spent: Duration::ZERO,
+            _count: permit.count,
+        }
     }
 
     /// Runs one slice and charges it to the runtime. It must not be called after it has returned
@@ -158,11 +174,15 @@ impl Task {
         receivers: &dyn Fn(&[u8], bool) -> u64,
     ) -> Option<Finished> {
         let started = self.slice.begin(SLICE);
+        if std::mem::take(&mut self.lookups) < FEW_LOOKUPS {
+            self.read_ahead.advance(store, || self.slice.now() < started + SLICE / 2);
+        }
         let mut answer = Answer::Continue;
         let finished = loop {
             answer = match self.coroutine.resume(answer) {
                 CoroutineResult::Yield(Question::Lookup(lookup)) => {
                     let found = lookup.ask(store);
+                    self.lookups += 1;
                     self.reads.record(lookup, &found);
                     Answer::Found(found)
                 }

@@ -22,6 +22,10 @@ pub struct MemoryStore {
     ambiguous_tail: bool,
     /// The store is under pressure and has no room for this intent and the earlier ones.
     pub rejects: Option<Intent>,
+    /// It claims to have an on-disk index.
+    pub index_on_disk: bool,
+    /// How many more commits it has room for.
+    pub room_for_commits: usize,
     /// What a commit may weigh.
     pub max_commit: usize,
     /// How many records were looked at, one by one or in pages.
@@ -48,6 +52,8 @@ impl Default for MemoryStore {
             full: false,
             ambiguous_tail: false,
             rejects: None,
+            index_on_disk: false,
+            room_for_commits: usize::MAX,
             max_commit: 16 << 20,
             looked: 0,
             reads: 0,
@@ -283,6 +289,10 @@ impl Store for MemoryStore {
         self.misses = Some(BTreeSet::new());
     }
 
+    fn has_index_on_disk(&self) -> bool {
+        self.index_on_disk
+    }
+
     fn has_missed(&self) -> bool {
         self.misses.as_ref().is_some_and(|misses| !misses.is_empty())
     }
@@ -408,7 +418,8 @@ impl Store for MemoryStore {
         self.max_commit
     }
 
-    fn room_for(&self, intent: Intent, _: usize, _: usize) -> Result<(), Refused> {
-        if self.full || self.rejects >= Some(intent) { Err(Refused::DiskFull) } else { Ok(()) }
+    fn room_for(&self, intent: Intent, commits: usize, _: usize) -> Result<(), Refused> {
+        let is_full = self.full || self.rejects >= Some(intent) || commits > self.room_for_commits;
+        if is_full { Err(Refused::DiskFull) } else { Ok(()) }
     }
 }

@@ -238,7 +238,7 @@ pub type Lookups<'k> = [Option<(Slot, &'k [u8])>; PREFETCHED];
 ///
 /// Changes are visible to reads at once and durable later; the driver reports the LSN up to
 /// which the log is durable, and nothing that depends on a record may leave the node before.
-/// Reads never touch the disk except for values ([`Store::value`], [`Store::page`] with values).
+/// With the index in memory, only values are read from the disk.
 pub trait Store {
     /// Looks up a key without reading its value.
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored>;
@@ -269,9 +269,19 @@ pub trait Store {
     }
 
     /// Until [`Store::read_misses`], [`Store::cached_value`] and [`Store::page`] do not wait for the
-    /// disk. A value that is not in memory is a *miss*: the first fails, and the second leaves the
-    /// value empty.
+    /// disk. A value or a part of the index that is not in memory is a *miss*: the first fails, and the
+    /// second leaves the value or the page empty.
     fn defer_misses(&mut self) {}
+
+    /// Whether even [`Store::header`] may wait for the disk.
+    fn has_index_on_disk(&self) -> bool {
+        false
+    }
+
+    /// Whether a key can be looked up without waiting for the disk. If not, that is a miss.
+    fn locate(&mut self, _keyspace: KeyspaceId, _slot: Slot, _key: &[u8], _want: Want) -> bool {
+        true
+    }
 
     /// Whether there was a miss since [`Store::defer_misses`]. Whatever was computed from the store
     /// since then must be discarded.

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kvorum_storage::{Batch, Disk, Engine, EngineKind, Fill, OpenEngine, Visit};
@@ -15,6 +16,9 @@ const FILE: &str = "index.sqlite";
 const READ: &str = "SELECT key, value FROM rows WHERE key > ?1 ORDER BY key";
 const PUT: &str = "INSERT OR REPLACE INTO rows (key, value) VALUES (?1, ?2)";
 const REMOVE: &str = "DELETE FROM rows WHERE key = ?1";
+/// The connections that prefetch. They fill the page cache, and so need little cache of their own.
+const PREFETCHERS: usize = 16;
+const PREFETCHER_CACHE_BYTES: usize = 64 << 10;
 
 /// The `SQLite` engine.
 #[derive(Clone, Debug)]
@@ -50,6 +54,9 @@ struct Opened {
     /// Two threads read: that of the turns and that of the background, whose look at the whole table
     /// takes long. Whoever finds the first one taken uses the other.
     readers: [Mutex<Connection>; 2],
+    prefetchers: Vec<Mutex<Connection>>,
+    /// The number of prefetches, which take the connections in turn.
+    prefetches: AtomicUsize,
     writer: Mutex<Connection>,
 }
 
@@ -74,7 +81,10 @@ impl Opened {
         // Most of it for readers: changes come in the order of the rows.
         let writer = connect(cache_bytes / 4).map_err(failed)?;
         let first = connect(cache_bytes / 2).map_err(failed)?;
-        Ok(Opened { readers: [first, connect(cache_bytes / 4).map_err(failed)?], writer })
+        let readers = [first, connect(cache_bytes / 4).map_err(failed)?];
+        let prefetchers = (0..PREFETCHERS).map(|_| connect(PREFETCHER_CACHE_BYTES));
+        let prefetchers = prefetchers.collect::<Result<_, _>>().map_err(failed)?;
+        Ok(Opened { readers, prefetchers, prefetches: AtomicUsize::new(0), writer })
     }
 
     fn reader(&self) -> MutexGuard<'_, Connection> {
@@ -87,22 +97,30 @@ fn lock(connection: &Mutex<Connection>) -> MutexGuard<'_, Connection> {
     connection.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn read_rows(reader: &Connection, after: &[u8], visit: &mut Visit<'_>) -> rusqlite::Result<()> {
+    let mut statement = reader.prepare_cached(READ)?;
+    let mut rows = statement.query([after])?;
+    while let Some(row) = rows.next()? {
+        let key = row.get_ref(0)?.as_blob()?;
+        let value = row.get_ref(1)?.as_blob()?;
+        if visit(key, value) == ControlFlow::Break(()) {
+            break;
+        }
+    }
+    Ok(())
+}
+
 impl Engine for Rows {
     fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
-        let mut read = |opened: &Opened| -> rusqlite::Result<()> {
-            let reader = opened.reader();
-            let mut statement = reader.prepare_cached(READ)?;
-            let mut rows = statement.query([after])?;
-            while let Some(row) = rows.next()? {
-                let key = row.get_ref(0)?.as_blob()?;
-                let value = row.get_ref(1)?.as_blob()?;
-                if visit(key, value) == ControlFlow::Break(()) {
-                    break;
-                }
-            }
-            Ok(())
-        };
-        self.opened.read(|opened| read(opened).map_err(failed))
+        self.opened.read(|opened| read_rows(&opened.reader(), after, visit).map_err(failed))
+    }
+
+    fn prefetch(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
+        self.opened.read(|opened| {
+            let turn = opened.prefetches.fetch_add(1, Ordering::Relaxed) % PREFETCHERS;
+            let Some(reader) = opened.prefetchers.get(turn) else { return Ok(()) };
+            read_rows(&lock(reader), after, visit).map_err(failed)
+        })
     }
 
     fn write(&self, fill: &mut Fill<'_>) -> io::Result<()> {

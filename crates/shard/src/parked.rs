@@ -26,6 +26,8 @@ pub(crate) struct Parked {
     pub(crate) partition: PartitionId,
     pub(crate) input: Box<Input>,
     pub(crate) since: Mono,
+    /// It has been parked before.
+    pub(crate) is_repeated: bool,
 }
 
 impl Parked {

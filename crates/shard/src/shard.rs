@@ -70,6 +70,8 @@ pub struct Shard {
     pub(crate) parked: ParkedInputs,
     /// False while an input is delivered that must not be parked again.
     may_park: bool,
+    /// True while an input is delivered that has been parked.
+    is_unparking: bool,
     pace: Pace,
     /// What groups are to be told by this node itself, before the step ends.
     local: VecDeque<(usize, Input)>,
@@ -155,6 +157,7 @@ impl Shard {
             deferred: DeferredWrites::default(),
             parked: ParkedInputs::default(),
             may_park: true,
+            is_unparking: false,
             pace,
             local: VecDeque::new(),
             rounds,

@@ -13,7 +13,7 @@ use crate::disk::Disk;
 /// A callback that receives a row's key and value. It must not call the engine.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
-/// One ordered table of byte strings. Reads on one thread may overlap a transaction on another;
+/// One ordered table of byte strings. Reads on any thread may overlap a transaction on another;
 /// there is one transaction at a time.
 ///
 /// An error of the kind [`io::ErrorKind::InvalidData`] says that the table is corrupted: it is made
@@ -27,6 +27,15 @@ pub trait Engine: Send + Sync {
     /// # Errors
     /// Those of the disk and of the library. What cannot be read is never left out.
     fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()>;
+
+    /// As [`Engine::range`], for the many threads that read rows only to have them cached. They must
+    /// not keep [`Engine::range`] waiting.
+    ///
+    /// # Errors
+    /// As [`Engine::range`].
+    fn prefetch(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
+        self.range(after, visit)
+    }
 
     /// Makes the changes that `fill` asks for, in one transaction: they become visible at once, and
     /// are durable before this returns. After a crash all of them are there or none.

@@ -32,7 +32,8 @@ pub(crate) use leaf::{MAX_BUILT, Row};
 pub(crate) use memory::{LoadedSlot, MemoryIndex};
 pub(crate) use slot::SlotIndex;
 pub(crate) use table::{
-    Frozen, Head, Journal, Search, Table, UNFINISHED, UNFINISHED_JOURNAL, Verified,
+    Frozen, Head, Journal, KeyRange, Prefetch, Search, Table, UNFINISHED, UNFINISHED_JOURNAL,
+    Verified,
 };
 pub(crate) use tally::Tally;
 

@@ -1,6 +1,8 @@
 //! Runs the disk reads of parked requests on the runtime's blocking threads.
 
-use kvorum_storage::ReadJob;
+use std::fs;
+
+use kvorum_storage::{ReadDone, ReadJob};
 use metrics::{Counter, counter};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::spawn_blocking;
@@ -32,7 +34,7 @@ impl ReadPool {
             self.started.increment(1);
             let completions = self.completions.clone();
             // Nobody listens any more only when the shard thread has ended.
-            spawn_blocking(move || drop(completions.send(Arrival::Read(job.run()))));
+            spawn_blocking(move || drop(completions.send(Arrival::Read(run(job)))));
         }
     }
 
@@ -40,4 +42,19 @@ impl ReadPool {
     pub(super) const fn finished(&mut self) {
         self.running -= 1;
     }
+}
+
+/// Runs a job, and finds out whether the index was cached. Its duration would not tell: busy cores and
+/// an engine's locks lengthen that too.
+fn run(job: ReadJob) -> ReadDone {
+    let before = job.reads_index().then(disk_bytes_read).flatten();
+    let mut done = job.run();
+    done.was_cached = before.is_some() && before == disk_bytes_read();
+    done
+}
+
+/// The bytes that this thread has had read from a device, where the system counts them.
+fn disk_bytes_read() -> Option<u64> {
+    let counters = fs::read_to_string("/proc/thread-self/io").ok()?;
+    counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
 }

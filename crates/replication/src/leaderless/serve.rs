@@ -250,6 +250,7 @@ impl Server<'_, '_> {
             (Found::Rebuilding, None)
         } else {
             match want {
+                Want::Header if !self.ctx.store.locate(keyspace, slot, key, want) => return,
                 Want::Header => self.header(keyspace, slot, key),
                 Want::Value => match self.value(keyspace, slot, key) {
                     Some(found) => found,

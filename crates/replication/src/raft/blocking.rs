@@ -1,7 +1,7 @@
 //! Takes a write through the evaluator and, if it blocks, in and out of the queues of waiters.
 
 use bytes::Bytes;
-use kvorum_commands::{CommandError, collect_misses};
+use kvorum_commands::{CommandError, collect_misses, defer_misses};
 use kvorum_core::{Error, Executed, Outcome, Queue, Reply, Slot, WaiterId, mutated};
 
 use crate::raft::Mutation;
@@ -43,12 +43,17 @@ pub(crate) fn arrive(
     };
     // A round that has a place in a queue of waiters would lose it while it is parked.
     if write.may_park && arrival == Arrival::New {
-        ctx.store.defer_misses();
+        defer_misses(write.request.keyspace, &write.request.op, ctx.store);
     }
-    let result = evaluator.evaluate(&write, entry, ctx);
-    if ctx.store.has_missed() {
-        collect_misses(write.request.keyspace, &write.request.op, ctx.store);
-    }
+    let result = if ctx.store.has_missed() {
+        Err(CommandError::Cold)
+    } else {
+        let result = evaluator.evaluate(&write, entry, ctx);
+        if ctx.store.has_missed() {
+            collect_misses(write.request.keyspace, &write.request.op, ctx.store);
+        }
+        result
+    };
     if let Some(read) = ctx.store.read_misses()
         && matches!(result, Err(CommandError::Cold))
     {

@@ -17,7 +17,7 @@ mod queue;
 use std::collections::BTreeMap;
 
 use kvorum_commands::{
-    CorruptValue, Deletions, Environment, Place, ReadError, Reader, collect_misses,
+    CorruptValue, Deletions, Environment, Place, ReadError, Reader, collect_misses, defer_misses,
 };
 use kvorum_core::{Error, Hlc, Mono, NodeId, Now, PREFETCHED, Slot, Store, Want, mutated};
 
@@ -384,7 +384,7 @@ pub(crate) fn serve_reads(
         runtime.begin_request(options.seed ^ read.ticket.0);
         let environment = Environment { now, offset, ..Environment::new(runtime) };
         if read.may_park {
-            ctx.store.defer_misses();
+            defer_misses(read.request.keyspace, &read.request.op, ctx.store);
         }
         let mut reader = Reader {
             store: ctx.store,
@@ -394,7 +394,11 @@ pub(crate) fn serve_reads(
             wall_ms,
             environment,
         };
-        let answer = reader.answer(read.request.keyspace, &read.request.op);
+        let answer = if reader.store.has_missed() {
+            Err(ReadError::Cold)
+        } else {
+            reader.answer(read.request.keyspace, &read.request.op)
+        };
         if matches!(answer, Err(ReadError::Cold)) {
             collect_misses(read.request.keyspace, &read.request.op, ctx.store);
         }

@@ -150,7 +150,9 @@ impl Shard {
                     (after, Effect::Local { group, input: Input::Durable(number) })
                 }
                 Wanted::Park { read, input } => {
-                    self.parked.insert(Parked { read, partition, input, since: turn.now.mono });
+                    let since = turn.now.mono;
+                    let is_repeated = self.is_unparking;
+                    self.parked.insert(Parked { read, partition, input, since, is_repeated });
                     continue;
                 }
                 Wanted::Progress(ticket) => {

@@ -19,7 +19,7 @@ impl Shard {
     pub(super) fn unpark(&mut self, read: ColdRead, turn: &mut Turn<'_>) {
         let Some(parked) = self.parked.take(read) else { return };
         let weight = parked.weight();
-        let Parked { partition, input, since, .. } = parked;
+        let Parked { partition, input, since, is_repeated, .. } = parked;
         match *input {
             Input::Request { ticket, .. } => {
                 // If its group is gone, the router has taken the request back.
@@ -31,11 +31,13 @@ impl Shard {
             Input::Message { from, .. } if self.links.is_choked(from) => {
                 turn.out.push(Out::Count(Event::Shed));
             }
-            // One read has covered all values of the message.
+            // One read covers all values of a message, unless it was for the leaves of the index.
             Input::Message { from, mut message } => {
                 message.age(turn.now.mono.since(since));
-                self.may_park = false;
+                self.may_park = !is_repeated && turn.store.has_index_on_disk();
+                self.is_unparking = true;
                 self.redeliver(from, partition, message, weight, turn);
+                self.is_unparking = false;
             }
             _ => {}
         }

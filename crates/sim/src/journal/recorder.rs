@@ -128,6 +128,14 @@ impl Store for Recorder {
         self.store.defer_misses();
     }
 
+    fn has_index_on_disk(&self) -> bool {
+        self.store.has_index_on_disk()
+    }
+
+    fn locate(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8], want: Want) -> bool {
+        self.store.locate(keyspace, slot, key, want)
+    }
+
     fn has_missed(&self) -> bool {
         self.store.has_missed()
     }

@@ -16,6 +16,7 @@ mod journal;
 mod leaf;
 mod load;
 mod manifest;
+mod prefetch;
 mod removal;
 mod row;
 mod search;
@@ -37,6 +38,7 @@ use delta::{Delta, SlotDelta, over};
 pub(crate) use frozen::{Frozen, Head, UNFINISHED};
 use frozen::{SlotStats, Totals};
 pub(crate) use journal::{Journal, UNFINISHED_JOURNAL};
+pub(crate) use prefetch::{KeyRange, Prefetch};
 use row::RowKey;
 pub(crate) use search::Search;
 pub(crate) use verified::Verified;
@@ -111,6 +113,19 @@ impl Table {
                 None
             }
         }
+    }
+
+    /// Whether a lookup of this key would read the engine's table.
+    pub(crate) fn needs_engine(&self, unit: SlotId, key: &[u8]) -> bool {
+        let frozen = || self.frozen.as_ref().and_then(|frozen| frozen.delta.get(unit, key));
+        !self.blank
+            && self.stats(unit).keys > 0
+            && self.delta.get(unit, key).or_else(frozen).is_none()
+    }
+
+    /// A job that reads the leaves of a range.
+    pub(crate) fn prefetch(&self, range: KeyRange) -> Prefetch {
+        Prefetch::new(self.engine(), range)
     }
 
     /// Whether a key has changed since the last transaction began.

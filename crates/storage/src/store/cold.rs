@@ -2,16 +2,26 @@
 //!
 //! A job returns no bytes. The request starts again and finds them cached, so values are verified in
 //! one place, and it does not matter if their record has moved or their segment is freed meanwhile.
+//!
+//! The leaves of an on-disk index are read in the same way. Such a job is followed by those for the
+//! values that it has found, so that the request starts again only once.
+
+mod lookups;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use kvorum_core::{ColdRead, Mono};
+use bytes::Bytes;
+use kvorum_core::{
+    BatchOpKind, ColdRead, Cursor, KeyspaceId, Mono, ScanLimit, Slot, Want, WriteBatch,
+};
 
+use self::lookups::{Tag, WarmKeys};
 use super::Store;
 use crate::encryption::BlockFile;
+use crate::index::{Entry, KeyRange, Prefetch};
 use crate::log::BLOCK;
 
 /// The misses that one request collects. Each costs a system call in the turn.
@@ -38,59 +48,114 @@ pub(super) struct ColdReads {
     /// The number of queued jobs.
     queued: usize,
     last: u64,
+    warm_keys: WarmKeys,
 }
 
 /// The jobs of one cold read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Unfinished {
     queued: VecDeque<ReadJob>,
     running: usize,
 }
 
-/// The blocks that a request has missed.
+/// The blocks and leaves that a request has missed.
 #[derive(Debug, Default)]
 pub(super) struct Misses {
     is_deferring: bool,
     blocks: BTreeSet<Block>,
     count: usize,
+    lookups: BTreeMap<Tag, Lookup>,
     /// The blocks that jobs have just read, in the current period and in the one before.
     recent: [BTreeSet<Block>; 2],
     period_end: Mono,
 }
 
-/// A read of adjacent blocks. It may run on any thread, beside others.
+/// A lookup or scan of an on-disk index.
+#[derive(Debug)]
+struct Lookup {
+    range: KeyRange,
+    /// How many bytes of its values the request will read.
+    value_bytes: usize,
+}
+
+/// A read of adjacent blocks, or of leaves of the index. It may run on any thread, beside others.
 #[must_use = "a request waits until the job has run"]
 pub struct ReadJob {
     read: ColdRead,
-    segment: u32,
-    /// `None` if the segment has no file, which the request will find out by itself.
-    file: Option<BlockFile>,
-    blocks: Range<u64>,
+    target: Target,
+}
+
+enum Target {
+    /// Without a file if the segment has none, which the request will find out by itself.
+    Blocks {
+        segment: u32,
+        blocks: Range<u64>,
+        file: Option<BlockFile>,
+    },
+    Leaves {
+        tag: Tag,
+        prefetch: Prefetch,
+        value_bytes: usize,
+    },
 }
 
 /// The end of a [`ReadJob`], for [`Store::read_done`].
 #[derive(Debug)]
 pub struct ReadDone {
     read: ColdRead,
-    segment: u32,
-    blocks: Range<u64>,
+    result: Cached,
+    /// The caller may set this if it knows that the job has read nothing from the disk.
+    pub was_cached: bool,
+}
+
+#[derive(Debug)]
+enum Cached {
+    Blocks {
+        segment: u32,
+        blocks: Range<u64>,
+    },
+    /// With the entries whose values are wanted, and the lengths of their keys.
+    Leaves {
+        tag: Tag,
+        values: Vec<(Entry, usize)>,
+    },
 }
 
 impl ReadJob {
-    /// Reads the blocks. Errors are left to the request, which in the end reads them itself.
+    /// Whether it reads the index, so that [`ReadDone::was_cached`] matters.
+    pub const fn reads_index(&self) -> bool {
+        matches!(self.target, Target::Leaves { .. })
+    }
+
+    /// Does the reading. Errors are left to the request, which in the end reads by itself.
     #[must_use]
     pub fn run(self) -> ReadDone {
-        if let Some(file) = &self.file {
-            let mut buffer = vec![0; self.blocks.clone().count() * BLOCK];
-            let _ = file.raw().read_at(&mut buffer, self.blocks.start * BLOCK as u64);
-        }
-        ReadDone { read: self.read, segment: self.segment, blocks: self.blocks }
+        let result = match self.target {
+            Target::Blocks { segment, blocks, file } => {
+                if let Some(file) = file {
+                    let mut buffer = vec![0; blocks.clone().count() * BLOCK];
+                    let _ = file.raw().read_at(&mut buffer, blocks.start * BLOCK as u64);
+                }
+                Cached::Blocks { segment, blocks }
+            }
+            Target::Leaves { tag, prefetch, value_bytes } => {
+                let mut left = value_bytes;
+                let mut values = prefetch.run();
+                values.retain(|(entry, _)| {
+                    let is_wanted = left > 0 && !entry.tombstone();
+                    left = left.saturating_sub(entry.header().value_len as usize);
+                    is_wanted
+                });
+                Cached::Leaves { tag, values }
+            }
+        };
+        ReadDone { read: self.read, result, was_cached: false }
     }
 }
 
 impl fmt::Debug for ReadJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReadJob").field("blocks", &self.blocks).finish_non_exhaustive()
+        f.debug_struct("ReadJob").field("read", &self.read).finish_non_exhaustive()
     }
 }
 
@@ -100,7 +165,7 @@ impl Misses {
     }
 
     pub(super) fn any(&self) -> bool {
-        !self.blocks.is_empty()
+        !self.blocks.is_empty() || !self.lookups.is_empty()
     }
 
     /// Whether it is not worth asking the page cache for these blocks.
@@ -130,6 +195,35 @@ impl Misses {
 }
 
 impl ColdReads {
+    /// Whether a lookup may read the index now. If not, it is a miss.
+    fn admit(&mut self, tag: Tag, lookup: impl FnOnce() -> Lookup) -> bool {
+        let lookups = &mut self.misses.lookups;
+        if lookups.contains_key(&tag) {
+            return false;
+        }
+        if self.warm_keys.admit(tag) {
+            return true;
+        }
+        if lookups.len() < MAX_MISSES {
+            lookups.insert(tag, lookup());
+        }
+        false
+    }
+
+    fn enqueue(&mut self, read: ColdRead, targets: Vec<Target>) {
+        let jobs = self.unfinished.entry(read).or_default();
+        if jobs.queued.is_empty() && !targets.is_empty() {
+            self.turns.push_back(read);
+        }
+        self.queued += targets.len();
+        jobs.queued.extend(targets.into_iter().map(|target| ReadJob { read, target }));
+    }
+
+    const fn next_id(&mut self) -> ColdRead {
+        self.last += 1;
+        ColdRead(self.last)
+    }
+
     pub(super) const fn defer(&mut self) {
         self.misses.is_deferring = self.queued < MAX_JOBS;
     }
@@ -144,18 +238,105 @@ impl ColdReads {
 }
 
 impl Store {
+    /// See [`kvorum_core::Store::locate`].
+    pub(super) fn may_look_up(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+        want: Want,
+    ) -> bool {
+        let Some(table) = self.index.table() else { return true };
+        if !self.defers_lookups(keyspace) || !table.needs_engine((keyspace, slot), key) {
+            return true;
+        }
+        self.cold.admit(Tag::of_key(keyspace, slot, key), || Lookup {
+            range: KeyRange::of_key(keyspace, slot, key),
+            value_bytes: usize::from(want == Want::Value),
+        })
+    }
+
+    /// The same for a page of a scan.
+    pub(super) fn may_scan(
+        &mut self,
+        keyspace: KeyspaceId,
+        (from, last): (&Cursor, Slot),
+        prefix: &[u8],
+        limit: ScanLimit,
+        want: Want,
+    ) -> bool {
+        let is_stored = self.index.table().is_some_and(|table| !table.is_blank());
+        if !is_stored || !self.defers_lookups(keyspace) {
+            return true;
+        }
+        self.cold.admit(Tag::of_key(keyspace, from.slot, &from.key).of_scan(prefix), || {
+            let prefix = Bytes::copy_from_slice(prefix);
+            // A page also looks at the key behind it.
+            let items = limit.items.min(MAX_MISSES) + 1;
+            let range = KeyRange { keyspace, from: from.clone(), last, prefix, items };
+            Lookup { range, value_bytes: if want == Want::Value { limit.bytes } else { 0 } }
+        })
+    }
+
+    /// The node's own records are read by code that expects no miss.
+    const fn defers_lookups(&self, keyspace: KeyspaceId) -> bool {
+        self.cold.misses.is_deferring && !keyspace.is_local()
+    }
+
+    /// Has the leaves read that applying a staged batch will need. Nobody waits for that: the jobs run
+    /// while the batch is synced and committed.
+    pub(super) fn prefetch_leaves(&mut self, batch: &WriteBatch) {
+        let Some(table) = self.index.table() else { return };
+        let mut targets = Vec::new();
+        for op in batch.ops() {
+            let (BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. }) = op.kind else {
+                continue;
+            };
+            if self.cold.queued + targets.len() >= MAX_JOBS / 4 {
+                break;
+            }
+            // History and the node's own records are appended to leaves that are in use.
+            let is_data = !op.keyspace.is_local() && !op.keyspace.holds_history();
+            let tag = Tag::of_key(op.keyspace, op.slot, key);
+            if is_data
+                && table.needs_engine((op.keyspace, op.slot), key)
+                && !self.cold.warm_keys.admit(tag)
+            {
+                let prefetch = table.prefetch(KeyRange::of_key(op.keyspace, op.slot, key));
+                targets.push(Target::Leaves { tag, prefetch, value_bytes: 0 });
+            }
+        }
+        if !targets.is_empty() {
+            let read = self.cold.next_id();
+            self.cold.enqueue(read, targets);
+        }
+    }
+
     /// See [`kvorum_core::Store::read_misses`].
     pub(super) fn queue_misses(&mut self) -> Option<ColdRead> {
-        let cold = &mut self.cold;
-        cold.misses.is_deferring = false;
-        if !cold.misses.any() {
+        let misses = &mut self.cold.misses;
+        misses.is_deferring = false;
+        if !misses.any() {
             return None;
         }
-        cold.last += 1;
-        let read = ColdRead(cold.last);
+        misses.count = 0;
+        let blocks = std::mem::take(&mut misses.blocks);
+        let lookups = std::mem::take(&mut misses.lookups);
+        let mut targets = self.block_targets(blocks);
+        if let Some(table) = self.index.table() {
+            targets.extend(lookups.into_iter().map(|(tag, Lookup { range, value_bytes })| {
+                Target::Leaves { tag, prefetch: table.prefetch(range), value_bytes }
+            }));
+        }
+        let read = self.cold.next_id();
+        self.cold.enqueue(read, targets);
+        Some(read)
+    }
+
+    /// Joins adjacent blocks into jobs.
+    fn block_targets(&self, blocks: BTreeSet<Block>) -> Vec<Target> {
         let mut runs: Vec<(u32, Range<u64>)> = Vec::new();
-        cold.misses.count = 0;
-        for (segment, block) in std::mem::take(&mut cold.misses.blocks) {
+        for (segment, block) in blocks {
             match runs.last_mut() {
                 Some((last, run))
                     if *last == segment && run.end == block && block - run.start < JOB_BLOCKS =>
@@ -165,15 +346,20 @@ impl Store {
                 _ => runs.push((segment, block..block + 1)),
             }
         }
-        let jobs = runs.into_iter().map(|(segment, blocks)| {
+        let targets = runs.into_iter().map(|(segment, blocks)| {
             let file = self.segments.get(&segment).and_then(|segment| segment.file.clone());
-            ReadJob { read, segment, file, blocks }
+            Target::Blocks { segment, blocks, file }
         });
-        let queued: VecDeque<_> = jobs.collect();
-        cold.queued += queued.len();
-        cold.unfinished.insert(read, Unfinished { queued, running: 0 });
-        cold.turns.push_back(read);
-        Some(read)
+        targets.collect()
+    }
+
+    /// The blocks of a record, unless an outdated entry points to none.
+    fn blocks_of(&self, entry: &Entry, key_len: usize) -> Option<impl Iterator<Item = Block>> {
+        let address = entry.address();
+        let len = entry.stored_len(key_len);
+        let segment = self.segments.get(&address.segment)?;
+        let file = segment.file.as_ref().filter(|_| segment.holds(address.offset, len as u64))?;
+        Some(file.raw_blocks(address.offset.into(), len).map(move |block| (address.segment, block)))
     }
 
     /// The next job to start.
@@ -194,10 +380,23 @@ impl Store {
 
     /// Takes the end of a job. Returns its cold read if that is complete now.
     pub fn read_done(&mut self, done: ReadDone) -> Option<ColdRead> {
-        let ReadDone { read, segment, blocks } = done;
-        self.cold.misses.age(self.maintenance.now());
-        let [current, _] = &mut self.cold.misses.recent;
-        current.extend(blocks.map(|block| (segment, block)));
+        let ReadDone { read, result, was_cached } = done;
+        match result {
+            Cached::Blocks { segment, blocks } => {
+                self.cold.misses.age(self.maintenance.now());
+                let [current, _] = &mut self.cold.misses.recent;
+                current.extend(blocks.map(|block| (segment, block)));
+            }
+            Cached::Leaves { tag, values } => {
+                self.cold.warm_keys.prefetched(tag, was_cached);
+                if self.cold.unfinished.contains_key(&read) && self.cold.queued < MAX_JOBS {
+                    let blocks =
+                        values.iter().filter_map(|(entry, len)| self.blocks_of(entry, *len));
+                    let targets = self.block_targets(blocks.flatten().collect());
+                    self.cold.enqueue(read, targets);
+                }
+            }
+        }
         let jobs = self.cold.unfinished.get_mut(&read)?;
         jobs.running -= 1;
         if jobs.running > 0 || !jobs.queued.is_empty() {

@@ -107,6 +107,7 @@ impl Store {
         self.write(&staged)?;
         let open = self.open_frame(0)?;
         batch.ops().for_each(|op| batch::member(op).encode(open.seed, &mut open.buffer));
+        self.prefetch_leaves(batch);
         Ok(())
     }
 

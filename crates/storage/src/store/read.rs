@@ -39,6 +39,9 @@ impl kvorum_core::Store for Store {
         slot: Slot,
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        if !self.may_look_up(keyspace, slot, key, Want::Value) {
+            return Err(LookupError::Cold);
+        }
         let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
         let address = entry.address();
         let len = entry.header().value_len as usize;
@@ -58,6 +61,14 @@ impl kvorum_core::Store for Store {
 
     fn defer_misses(&mut self) {
         self.cold.defer();
+    }
+
+    fn has_index_on_disk(&self) -> bool {
+        self.index.table().is_some()
+    }
+
+    fn locate(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8], want: Want) -> bool {
+        self.may_look_up(keyspace, slot, key, want)
     }
 
     fn has_missed(&self) -> bool {
@@ -101,6 +112,9 @@ impl kvorum_core::Store for Store {
         want: Want,
     ) -> Page {
         let mut page = Page::default();
+        if !self.may_scan(keyspace, (from, last), prefix, limit, want) {
+            return page;
+        }
         let mut bytes = 0;
         let (values, index, misses) = self.values_with_misses();
         index.walk(keyspace, from, last, prefix, |slot, key, entry| {

@@ -1,7 +1,7 @@
 //! Values that are not in the page cache are read off the shard thread.
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Plan, http};
+use kvorum_e2e::{Plan, http, until};
 
 use crate::faults::has_strace;
 use crate::keyspaces::Keyspace;
@@ -58,5 +58,35 @@ fn misses_are_read_by_the_pool() {
     reads_cold_data(Plan::nodes(1), true);
     for keyspace in Keyspace::ALL {
         reads_cold_data(keyspace.plan(), matches!(keyspace, Keyspace::Strong(_)));
+    }
+}
+
+#[test]
+fn index_lookups_are_read_by_the_pool() {
+    for (engine, mode) in [("redb", "eventual"), ("fjall", "strong"), ("sqlite", "strong")] {
+        let plan = Plan::nodes(1).with("engine", engine).with("index_limit", "4MiB");
+        let mut cluster = plan.with("default_mode", mode).start();
+        let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
+        let mut client = cluster.node(1).resp();
+        for key in &keys {
+            assert!(client.say(&["SET", key, key]).is_ok());
+        }
+        // These exceed `index_limit`, so the first keys must have gone into the table.
+        for number in 0..1500 {
+            let filler = format!("{number:04000}");
+            until("the engine keeps up", || {
+                client.say(&["SET", &filler, "v"]).is_ok().then_some(())
+            });
+        }
+        cluster.stop_all();
+        cluster.start_all();
+        cluster.await_whole();
+        let node = cluster.node(1);
+        let mut client = node.resp();
+        for key in &keys {
+            assert_eq!(client.say(&["EXISTS", key]), Answer::Integer(1));
+        }
+        let reads = node.metric("kvorum_cold_reads_total");
+        assert!(reads >= 50.0, "{engine}: {reads} cold reads");
     }
 }

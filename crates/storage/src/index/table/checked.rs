@@ -64,6 +64,11 @@ impl Checked {
         self.engine.bytes()
     }
 
+    /// The intact rows, through [`Engine::prefetch`].
+    pub(super) fn prefetching(&self) -> impl Rows {
+        Prefetching(&*self.engine)
+    }
+
     fn repairs(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
         self.repairs.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -126,6 +131,16 @@ impl Rows for Checked {
             flow.unwrap_or(ControlFlow::Break(()))
         })?;
         if intact { Ok(()) } else { Err(corrupted("a row of the index")) }
+    }
+}
+
+struct Prefetching<'a>(&'a dyn Engine);
+
+impl Rows for Prefetching<'_> {
+    fn range(&self, after: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
+        self.0.prefetch(after, &mut |key, row| {
+            open(key, row).map_or(ControlFlow::Break(()), |value| visit(key, value))
+        })
     }
 }
 

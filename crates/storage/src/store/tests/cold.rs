@@ -1,8 +1,15 @@
 //! Deferred misses: values that are only on disk are read by jobs, and never taken for anything else.
 
-use kvorum_core::{ColdRead, Cursor, LookupError, Mono, ScanLimit, Slot, Store as _, Want};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use super::rig::{KEYSPACE, all, get, open, put, rest, small, sync};
+use kvorum_core::{
+    ColdRead, Cursor, KeyspaceId, LookupError, Mono, Record, ScanLimit, Slot, Store as _, Want,
+};
+
+use super::batches::stage_and_apply;
+use super::rig::{KEYSPACE, all, get, open, put, record, rest, small, sync};
+use crate::engine::pages::{Pages, Watch};
 use crate::{Options, SimDisk, Store};
 
 const VALUE: &[u8] = &[7; 6000];
@@ -130,4 +137,91 @@ fn cold_corrupt_value_is_reported_after_its_job() {
     let found = store.cached_value(KEYSPACE, Slot::of(&[0]), &[0]);
     assert!(matches!(found, Err(LookupError::Corrupt(_))), "{found:?}");
     assert_eq!(store.read_misses(), None);
+}
+
+fn key(number: u32) -> Vec<u8> {
+    format!("{}:{number}", ["even", "odd"][number as usize % 2]).into_bytes()
+}
+
+/// A store with 400 keys that are only in its table, and the count of the rows that are read.
+fn cold_table() -> (Store, impl Fn() -> u64) {
+    let watch = Arc::new(Watch::default());
+    let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, &options, 1);
+    for number in 0..400 {
+        put(&mut store, &key(number), 1, Some(&VALUE[..500])).unwrap();
+        sync(&mut store);
+    }
+    // Writes of another keyspace, until a transaction has covered all keys.
+    let is_in_table = |store: &Store, key: &[u8]| {
+        store.index.table().unwrap().needs_engine((KEYSPACE, Slot::of(key)), key)
+    };
+    for number in 0..100 {
+        if !(0..400).all(|number| is_in_table(&store, &key(number))) {
+            let filler = record(&key(number), 1, Some(VALUE));
+            store.put(Record { keyspace: KeyspaceId(9), ..filler }).unwrap();
+            rest(&mut store);
+        }
+    }
+    disk.limit_page_cache(Some(1000));
+    watch.read.store(0, Ordering::Relaxed);
+    (store, move || watch.read.load(Ordering::Relaxed))
+}
+
+#[test]
+fn cold_lookup_waits_once_for_leaf_and_value() {
+    let (mut store, rows_read) = cold_table();
+    let read = miss(&mut store, &key(7));
+    assert_eq!(rows_read(), 0);
+    assert_eq!(run_jobs(&mut store), []);
+    assert_eq!(rows_read(), 1);
+    assert_eq!(run_jobs(&mut store), [read]);
+    store.defer_misses();
+    assert_eq!(get(&mut store, &key(7)).unwrap().1, VALUE[..500]);
+    assert_eq!(store.read_misses(), None);
+}
+
+#[test]
+fn only_keys_in_the_table_are_cold() {
+    let (mut store, _) = cold_table();
+    put(&mut store, &key(1), 2, Some(b"changed")).unwrap();
+    let locate =
+        |store: &mut Store, key: &[u8]| store.locate(KEYSPACE, Slot::of(key), key, Want::Header);
+    assert!(locate(&mut store, &key(2)), "misses are not deferred");
+    store.defer_misses();
+    assert!(locate(&mut store, &key(1)) && !store.has_missed());
+    assert!(!locate(&mut store, &key(2)) && store.has_missed());
+    let read = store.read_misses().unwrap();
+    assert_eq!(run_jobs(&mut store), [read]);
+}
+
+#[test]
+fn cold_scan_prefetches_its_leaves_and_values() {
+    for (prefix, items, expected) in [(&b""[..], 30, 30), (b"odd", 1000, 200), (b"none", 10, 0)] {
+        let (mut store, rows_read) = cold_table();
+        let page = |store: &mut Store| {
+            store.defer_misses();
+            let from = Cursor::start_of(Slot::default());
+            let limit = ScanLimit { items, bytes: 1 << 20 };
+            let page = store.page(KEYSPACE, &from, *Slot::ALL.end(), prefix, limit, Want::Value);
+            (page.items.len(), store.read_misses())
+        };
+        let (_, read) = page(&mut store);
+        assert_eq!(rows_read(), 0);
+        let done = [run_jobs(&mut store), run_jobs(&mut store)].concat();
+        assert_eq!(done, [read.unwrap()]);
+        assert!((1..=if items == 30 { 3 } else { 40 }).contains(&rows_read()), "{}", rows_read());
+        assert_eq!(page(&mut store), (expected, None));
+    }
+}
+
+#[test]
+fn staged_batch_prefetches_its_leaves() {
+    let (mut store, rows_read) = cold_table();
+    let [stage, _] = stage_and_apply(&[3, 4].map(|number| record(&key(number), 2, Some(b"new"))));
+    store.commit(&[stage]).unwrap();
+    assert_eq!(rows_read(), 0);
+    run_jobs(&mut store);
+    assert_eq!(rows_read(), 2);
 }
