@@ -433,6 +433,12 @@ impl Overlay {
         savepoint.undo..self.undo.len()
     }
 
+    /// The number of writes since a savepoint.
+    #[must_use]
+    pub const fn count_since(&self, savepoint: Savepoint) -> usize {
+        self.undo.len() - savepoint.undo
+    }
+
     /// Logs the key of a write if that is deferred, and returns the bytes that this has taken.
     pub(crate) fn write_back(&mut self, number: usize) -> usize {
         let Some(Undo { key, .. }) = self.undo.get(number) else { return 0 };

@@ -98,12 +98,17 @@ impl Pace {
         nodes.iter().map(|&node| self.round_trip(node)).max().unwrap_or_default()
     }
 
+    /// How many times more bytes than to a nearby node must be in flight to this one, up to eight.
+    pub(crate) fn window_scale(&self, node: NodeId) -> usize {
+        let scale = usize::try_from(self.round_trip(node).as_millis() / 10).unwrap_or(usize::MAX);
+        scale.clamp(1, 8)
+    }
+
     /// The size of one step of a bulk transfer with a node. Only one step is in flight, so it grows
-    /// with the round trip, up to eight times.
+    /// with the round trip.
     #[must_use]
     pub fn step(&self, node: NodeId, nearby: ScanLimit) -> ScanLimit {
-        let scale = usize::try_from(self.round_trip(node).as_millis() / 10).unwrap_or(usize::MAX);
-        let scale = scale.clamp(1, 8);
+        let scale = self.window_scale(node);
         ScanLimit { items: nearby.items * scale, bytes: nearby.bytes * scale }
     }
 

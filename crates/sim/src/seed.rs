@@ -53,10 +53,6 @@ pub fn run_seed(
         let raft = &mut settings.shard.raft;
         raft.part_bytes = large.pick(&[16, 64, 512]).copied().unwrap_or(1);
         raft.spanning_bytes = 8 * raft.part_bytes;
-        // Where a commit is slow, a small window would make the clients' usual load an overload.
-        if has_regions(seed) || settings.sync_micros > 2_000 {
-            raft.parts_in_flight = 64;
-        }
     }
     let mut cache = Rng::new(seed ^ 0x636f_6c64);
     settings.page_cache_blocks = cache.pick(&[4, 16, 64]).copied().filter(|_| cache.permille(500));

@@ -29,6 +29,10 @@ const STATE: usize = 1024;
 /// The largest entry, whatever the leader's store would take.
 const MAX_ENTRY: usize = 16 << 20;
 
+/// The most writes of one entry for an on-disk index. An entry is applied in one turn, and there each
+/// write costs a lookup in the engine.
+const MAX_TABLE_WRITES: usize = 8192;
+
 /// How much a consumer may add to the data beyond the size of its reply: a new list for the job that
 /// it has taken, a lock, a timestamp.
 const CONSUMER_BYTES: usize = 16 << 10;
@@ -90,16 +94,14 @@ pub(crate) fn check_entry_size(bytes: usize, store: &dyn Store) -> Result<(), Er
     check_log_limit(bytes, max_write(store))
 }
 
-/// Checks that `bytes` of effects can be cut into entries, and returns into how many at most.
-pub(crate) fn count_parts(
+/// Checks that `bytes` of effects can be cut into entries.
+pub(crate) fn check_spanning_size(
     bytes: usize,
     heaviest: usize,
-    limits: &Limits,
     store: &dyn Store,
-) -> Result<usize, Error> {
+) -> Result<(), Error> {
     check_log_limit(heaviest, max_write(store))?;
-    check_log_limit(bytes, spanning::max_bytes(max_entry(store) / PARTS))?;
-    Ok(bytes / part_bytes(limits, store) + 1)
+    check_log_limit(bytes, spanning::max_bytes(max_entry(store) / PARTS))
 }
 
 fn check_log_limit(bytes: usize, most: usize) -> Result<(), Error> {
@@ -112,11 +114,10 @@ fn check_log_limit(bytes: usize, most: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that there is room for the open entry, which has `entry` bytes and becomes so many `parts`.
+/// Checks that there is room for the open entry, which has `entry` bytes.
 pub(crate) fn admit_effects(
     intent: Intent,
     entry: usize,
-    parts: usize,
     in_flight: InFlight,
     options: &Options,
     store: &dyn Store,
@@ -129,7 +130,7 @@ pub(crate) fn admit_effects(
     }
     // Each entry takes two commits: one stages it, one applies it.
     store
-        .room_for(intent, 2 * (in_flight.entries + parts), in_flight.bytes + entry)
+        .room_for(intent, 2 * (in_flight.entries + 1), in_flight.bytes + entry)
         .map_err(Error::no_room)
 }
 
@@ -168,9 +169,10 @@ pub(crate) fn part_bytes(limits: &Limits, store: &dyn Store) -> usize {
     limits.part_bytes.min(max_entry(store) / PARTS)
 }
 
-/// A write with more bytes of effects spans entries if it can.
-pub(crate) fn spanning_bytes(limits: &Limits, store: &dyn Store) -> usize {
-    limits.spanning_bytes.min(max_write(store))
+/// Whether effects of so many `bytes` and `writes` span entries if they can.
+pub(crate) fn spans(bytes: usize, writes: usize, limits: &Limits, store: &dyn Store) -> bool {
+    bytes > limits.spanning_bytes.min(max_write(store))
+        || writes > MAX_TABLE_WRITES && store.has_index_on_disk()
 }
 
 /// The most bytes of one write in an ordinary entry, and of one operation in a part.

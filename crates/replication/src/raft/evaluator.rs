@@ -18,8 +18,8 @@ use kvorum_core::{
 
 use crate::raft::Mutation;
 use crate::raft::admission::{
-    InFlight, admit_effects, batch_bytes, check_entry_size, check_size, count_parts,
-    draining_intent, entry_bytes, marker, max_write, part_bytes, reply_room, spanning_bytes,
+    InFlight, admit_effects, batch_bytes, check_entry_size, check_size, check_spanning_size,
+    draining_intent, entry_bytes, marker, max_write, part_bytes, reply_room, spans,
 };
 use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
@@ -603,7 +603,8 @@ impl Evaluator {
                 intent
             };
             let reply_bytes = reply.weight();
-            let admitted = if may_span && bytes > spanning_bytes(&entry.options.limits, ctx.store) {
+            let writes = self.overlay.count_since(savepoint);
+            let admitted = if may_span && spans(bytes, writes, &entry.options.limits, ctx.store) {
                 self.admit_parts(intent, reply_bytes, entry, ctx.store)
             } else {
                 // The reply is logged too, so that a retry can return what was popped. A large
@@ -612,7 +613,7 @@ impl Evaluator {
                 let weight = self.weight() + reply_bytes.min(max_write(ctx.store));
                 check_entry_size(bytes + if has_reply { reply_bytes } else { 0 }, ctx.store)
                     .and_then(|()| {
-                        admit_effects(intent, weight, 1, entry.in_flight, entry.options, ctx.store)
+                        admit_effects(intent, weight, entry.in_flight, entry.options, ctx.store)
                     })
                     .map_err(CommandError::from)
             };
@@ -628,7 +629,7 @@ impl Evaluator {
         Ok(reply)
     }
 
-    /// Checks that there is room for all parts of the open entry, before the first is proposed.
+    /// Checks that there is room for the bytes of the open entry, and lets it span.
     fn admit_parts(
         &mut self,
         intent: Intent,
@@ -640,9 +641,9 @@ impl Evaluator {
             return Err(CommandError::Slow);
         }
         let EntryContext { options, in_flight, .. } = *entry;
-        let parts = count_parts(self.weight(), self.overlay.heaviest(), &options.limits, store)?;
+        check_spanning_size(self.weight(), self.overlay.heaviest(), store)?;
         let weight = self.weight() + reply_bytes.min(max_write(store));
-        admit_effects(intent, weight, parts, in_flight, options, store)?;
+        admit_effects(intent, weight, in_flight, options, store)?;
         self.extent = Extent::Spans;
         Ok(())
     }

@@ -124,9 +124,9 @@ pub struct Limits {
     pub spanning_bytes: usize,
     /// The target size of its parts.
     pub part_bytes: usize,
-    /// How many of them may be uncommitted. With few, neither heartbeats nor the entries of other groups
-    /// wait long behind them, on a link or for the disk.
-    pub parts_in_flight: u64,
+    /// Bytes of parts that may be uncommitted among nearby replicas. With few, neither heartbeats nor the
+    /// entries of other groups wait long behind them, on a link or for the disk.
+    pub part_window_bytes: usize,
     /// Bytes of proposed entries that are not applied; further writes are queued.
     pub max_uncommitted_bytes: u64,
     /// The longest wait of queued writes for an entry in flight, and again for its clients. Slow
@@ -172,7 +172,7 @@ impl Limits {
         entry_bytes: 256 << 10,
         spanning_bytes: usize::MAX,
         part_bytes: 512 << 10,
-        parts_in_flight: 2,
+        part_window_bytes: 1 << 20,
         max_uncommitted_bytes: 16 << 20,
         group_commit: Duration::from_millis(3),
         max_queued_bytes: 16 << 20,

@@ -19,6 +19,8 @@ use crate::raft::options::Options;
 
 /// The most parts of one write. Their timestamps all keep the mark of a recovery epoch.
 const MAX_PARTS: usize = 400;
+/// The parts that may always be uncommitted: one is sent while the other is synced.
+const MIN_WINDOW: usize = 2;
 
 /// The parts of a write that are not proposed yet.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub(crate) struct Parts {
     /// The number of those that are, and the weight of the others.
     proposed: u16,
     weight: usize,
+    /// The average weight of all parts.
+    average_weight: usize,
     /// The kind of space that they need.
     intent: Intent,
     /// The timestamp of the last part.
@@ -45,18 +49,25 @@ impl Parts {
         marker: WriteBatch,
     ) -> Parts {
         let least = part_bytes.max(effects.weight().div_ceil(MAX_PARTS));
-        let batches = effects.split(least).into();
-        Parts { batches, proposed: 0, weight: effects.weight(), intent, stamp, marker }
+        let batches = VecDeque::from(effects.split(least));
+        let weight = effects.weight();
+        let average_weight = (weight / batches.len().max(1)).max(1);
+        Parts { batches, proposed: 0, weight, average_weight, intent, stamp, marker }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.batches.len()
     }
 
-    /// Checks that the store still has room to stage the rest and to apply all. Other writes may have
-    /// taken it since the admission.
+    /// Checks that the store has room to stage the rest and to apply all. The admission could not count
+    /// the parts yet, and other writes may have taken the room since.
     pub(crate) fn check_room(&self, store: &dyn Store) -> Result<(), Refused> {
         store.room_for(self.intent, 2 * self.len() + usize::from(self.proposed), self.weight)
+    }
+
+    /// Whether the next part may follow so many `uncommitted` entries.
+    pub(crate) fn fits_window(&self, uncommitted: usize, window_bytes: usize) -> bool {
+        uncommitted < (window_bytes / self.average_weight).max(MIN_WINDOW)
     }
 
     /// The payload of the next entry.
@@ -97,7 +108,19 @@ pub(crate) const fn max_bytes(part_bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_core::{KeyspaceId, Slot};
+
     use super::*;
+
+    #[test]
+    fn window_holds_its_bytes_or_two_parts() {
+        let kind = BatchOpKind::Delete { key: b"key", version: Version::default(), expired: false };
+        let op = BatchOp { keyspace: KeyspaceId::DEFAULT, slot: Slot::default(), kind };
+        let effects = WriteBatch::from_iter([op; 40]);
+        let parts = Parts::new(&effects, 1, Hlc(1000), Intent::Delete, WriteBatch::default());
+        let window = |bytes| (0..).take_while(|count| parts.fits_window(*count, bytes)).count();
+        assert_eq!([0, 10 * op.weight()].map(window), [2, 10]);
+    }
 
     #[test]
     fn stamps_of_parts_share_millisecond_and_mark() {

@@ -3,6 +3,8 @@
 //! **Invariant:** its parts are consecutive in the log. If anything else gets in between, the write is
 //! abandoned, and evaluated again under its request id.
 
+use std::time::Duration;
+
 use kvorum_core::{Error, Mono, RequestId, Reservation, limits, mutated};
 
 use super::{Proposals, Proposed};
@@ -17,6 +19,8 @@ use crate::{Context, Event, Outbox, Ticket};
 
 /// The answer to an abandoned write, which its node then sends again.
 const REDIRECT: Error = Error::NotLeader { leader: None };
+/// The least time between two parts, so that a wide window does not make one turn long.
+const PART_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A write from its first part until it is applied.
 #[derive(Debug)]
@@ -25,6 +29,7 @@ pub(super) struct SpanningWrite {
     /// The position of its last part, and of its [`Proposed`].
     last: Position,
     started: Mono,
+    next_part: Mono,
     /// It is so large that no other entry is proposed until it is applied.
     fills_log: bool,
     next_report: Mono,
@@ -66,6 +71,7 @@ impl Proposals {
             parts,
             last: entry.position,
             started: ctx.now.mono,
+            next_part: ctx.now.mono,
             fills_log: entry.bytes as u64 >= options.limits.max_uncommitted_bytes,
             next_report: ctx.now.mono,
             reported: (0, 0),
@@ -76,7 +82,7 @@ impl Proposals {
         self.proposed.push_back(entry);
     }
 
-    /// Proposes the parts that the window has room for, or abandons the write.
+    /// Proposes the next part if it is due and the window has room, or abandons the write.
     pub(super) fn propose_parts(
         &mut self,
         consensus: &mut Consensus,
@@ -91,9 +97,15 @@ impl Proposals {
             {
                 return self.abandon_spanning(ctx.out);
             }
-            if last - committed >= options.limits.parts_in_flight {
+            let uncommitted = usize::try_from(last - committed).unwrap_or(usize::MAX);
+            if !write.parts.fits_window(uncommitted, window_bytes(consensus, options, ctx)) {
                 return;
             }
+            if ctx.now.mono < write.next_part {
+                self.resumes_at = Some(write.next_part);
+                return;
+            }
+            write.next_part = ctx.now.mono + PART_INTERVAL;
             if let Err(refused) = write.parts.check_room(ctx.store) {
                 return self.fail_last_entry(&Error::no_room(refused), ctx.out);
             }
@@ -157,6 +169,16 @@ impl Proposals {
             entry.replies.into_iter().for_each(|reply| out.reply(reply.ticket, Err(error.clone())));
         }
     }
+}
+
+/// The most bytes of uncommitted parts. It takes more of them to keep a long link busy.
+fn window_bytes(consensus: &Consensus, options: &Options, ctx: &Context<'_>) -> usize {
+    let mut scales: Vec<usize> =
+        consensus.other_voters().map(|(node, _)| ctx.pace.window_scale(node)).collect();
+    scales.sort_unstable();
+    // The nearest followers complete the majority.
+    let farthest = consensus.majority().checked_sub(2).and_then(|at| scales.get(at));
+    options.limits.part_window_bytes * farthest.copied().unwrap_or(1)
 }
 
 /// Appends an empty entry after the parts of an abandoned write, so that the replicas discard them.
