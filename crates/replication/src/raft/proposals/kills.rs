@@ -53,8 +53,7 @@ impl Proposals {
         });
         let outcome = Ok(Reply::Count((reads + killed.len()) as u64));
         self.kills.ids.extend(killed.into_iter().flatten());
-        // Behind another long write, the next entry may be seconds away.
-        if self.kills.is_empty() || self.held_since().is_some() {
+        if self.kills.is_empty() {
             out.reply(ticket, outcome);
         } else {
             let executed = Executed::Unknown;
