@@ -184,7 +184,7 @@ impl Config {
             compat_keyspace: DEFAULT_KEYSPACE.to_owned(),
             max_value: limits::DEFAULT_MAX_VALUE as u64,
             wal_sync: WalSync::Auto,
-            sync_durable_lsn: false,
+            sync_durable_lsn: true,
             segment_size: 64 << 20,
             engine: EngineKind::Log,
             index_limit: 1 << 30,

@@ -373,10 +373,11 @@ pub(crate) static SETTINGS: [Setting; 49] = [
     Setting {
         name: "sync_durable_lsn",
         compat: &[],
-        help: "Adds a second fsync before each acknowledgement, for disks that may damage synced \
-               data when the power fails. A damaged last write is then told from a torn one.",
-        default: "false",
-        switch: true,
+        help: "Whether a second fsync precedes each acknowledgement, so that a last write which the \
+               disk damages in a power cut is told from a torn one. Without it writes are faster, \
+               and rest on the disk's promise to keep what it has synced.",
+        default: "true",
+        switch: false,
         apply: |config, text| parse::flag(text).map(|on| config.sync_durable_lsn = on),
         show: |config| config.sync_durable_lsn.to_string(),
     },

@@ -208,7 +208,7 @@ impl Settings {
             _ => rng.between(240, 10_000),
         };
         let mut storage = Settings::storage(&mut rng);
-        storage.sync_durable_lsn = Rng::new(seed ^ 0x6c_736e).permille(200);
+        storage.sync_durable_lsn = Rng::new(seed ^ 0x6c_736e).permille(500);
         let changes = Changes::draw(seed, replicas, faults);
         Settings {
             changes,

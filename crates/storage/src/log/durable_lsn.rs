@@ -2,8 +2,8 @@
 //!
 //! Within the log only a later frame can prove that, so a last frame that the disk has lost would
 //! pass for a torn one. This file is overwritten after every fsync of the log and before any
-//! acknowledgement. It survives a crash of the process in the page cache. After a power cut it is a
-//! lower bound or missing, unless [`Options::sync_durable_lsn`](crate::Options) has it synced too.
+//! acknowledgement. [`Options::sync_durable_lsn`](crate::Options) has it synced too. Otherwise it
+//! survives a crash of the process in the page cache, and after a power cut is a lower bound or missing.
 
 use std::io;
 use std::sync::{Arc, OnceLock};

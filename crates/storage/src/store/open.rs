@@ -55,7 +55,7 @@ impl Store {
         let mut start = Start { disk, options, seed, keys, inventory, header, incarnation, used };
         let (log_id, marker) = start.identity(&recovered);
         // Writing goes on in a new segment, which makes the recovered state durable.
-        let (tail, space, segments) = start.begin(&recovered, log_id, marker)?;
+        let (tail, mut space, segments) = start.begin(&recovered, log_id, marker)?;
         let recovery = Recovery {
             log_id,
             start: header.start,
@@ -67,7 +67,15 @@ impl Store {
         let durable_file =
             DurableLsnFile::new(Arc::clone(&start.disk), start.options.sync_durable_lsn);
         let doing = "create the file durable-lsn, which sync_durable_lsn needs";
-        durable_file.reserve().map_err(OpenError::io(doing))?;
+        // A store of an older release lacks the file, and must open on a full disk too.
+        let reserved = durable_file.reserve().or_else(|error| {
+            let is_full = error.kind() == io::ErrorKind::StorageFull;
+            let spare = space.spares.pop_if(|_| is_full).ok_or(error)?;
+            start.disk.remove(&spare)?;
+            start.disk.sync_dir()?;
+            durable_file.reserve()
+        });
+        reserved.map_err(OpenError::io(doing))?;
         let mut store = Store {
             durable_file: Arc::new(durable_file),
             disk: start.disk,

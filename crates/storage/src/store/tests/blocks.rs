@@ -228,6 +228,22 @@ fn synced_durable_lsn_is_reserved_at_start() {
     assert!(disk.contents(crate::log::durable_lsn::NAME).is_some());
 }
 
+#[test]
+fn durable_lsn_is_reserved_on_full_disk() {
+    let name = crate::log::durable_lsn::NAME;
+    let disk = SimDisk::new();
+    let mut store = upgraded(&disk, &small());
+    let records: Vec<_> = (0..40).map(|n| numbered(n, 5000)).collect();
+    records.chunks(1).for_each(|record| write(&mut store, record));
+    rest(&mut store);
+    drop(store);
+    disk.remove(name).unwrap();
+    let size = |name: &String| disk.contents(name).unwrap().len() as u64;
+    disk.set_capacity(Some(disk.list().unwrap().iter().map(size).sum()));
+    let (mut store, _) = open(&disk, &Options { sync_durable_lsn: true, ..small() }, 2);
+    assert!(disk.contents(name).is_some() && holds(&mut store, &records));
+}
+
 fn assert_lost_last_frame_is_corruption(cuts_power: bool) {
     let all = all().into_iter().map(|it| Options { sync_durable_lsn: cuts_power, ..it });
     for (options, upgrades) in all.flat_map(|it| [(it.clone(), true), (it, false)]) {
