@@ -34,9 +34,10 @@ pub fn read_empty(op: &Op, now_ms: u64) -> Outcome<Reply> {
 }
 
 /// Evaluates a transaction as [`read_empty`] does a read. Returns `None` if it has effects, which
-/// are discarded: it then needs a real keyspace.
+/// are discarded, or if it must be suspended and its user `may_write`: it then needs a real keyspace.
 pub fn evaluate_empty(
     txn: &Txn,
+    may_write: bool,
     now_ms: u64,
     environment: &mut Environment<'_>,
 ) -> Option<Outcome<Answer>> {
@@ -63,9 +64,9 @@ pub fn evaluate_empty(
         Ok(answer) => (overlay.weight() == 0).then_some(Ok(answer)),
         Err(CommandError::Refused(error)) => Some(Err(error)),
         // Only a user who may write can cause a keyspace to be created.
-        Err(CommandError::Slow) => (overlay.weight() == 0).then(|| {
+        Err(CommandError::Slow) => (!may_write).then(|| {
             let ms = SLICE.as_millis();
-            Err(exceeded(format!("runs longer than {ms} ms in a database that was never written"))
+            Err(exceeded(format!("runs longer than {ms} ms in a database that was never written, and that this user may not write"))
                 .into())
         }),
         // These need a value, which the transaction has written itself.

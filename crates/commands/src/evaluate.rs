@@ -115,7 +115,7 @@ impl<'a> Evaluation<'a> {
 
     pub(crate) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, CommandError> {
         let savepoint = self.overlay.savepoint();
-        let mut budget = self.budget();
+        let mut budget = Budget { large_reply: txn.large_reply, ..self.budget() };
         if txn.operations() > limits::MAX_TXN_OPS {
             budget.meter(self);
         }
@@ -154,7 +154,7 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(crate) const fn budget(&self) -> Budget<'a> {
-        Budget { written: 0, returned: 0, meter: None, scripts: Vec::new() }
+        Budget { written: 0, returned: 0, large_reply: false, meter: None, scripts: Vec::new() }
     }
 
     pub(crate) const fn time_ms(&self) -> u64 {
@@ -273,10 +273,10 @@ impl<'a> Evaluation<'a> {
         let previous = before.as_ref().filter(|_| step.previous);
         let is_collection =
             before.as_ref().is_some_and(|value| value.header.value_type.is_collection());
-        let admitted = match is_collection {
-            true if needs_string(step, atomic) => Err(Refusal::WrongType),
-            true => Ok(()),
-            false => previous.map_or(Ok(()), |value| budget.charge(value.bytes.len())),
+        let admitted = match previous {
+            _ if is_collection && needs_string(step, atomic) => Err(Refusal::WrongType),
+            Some(value) if !is_collection => budget.charge(value.bytes.len(), self)?,
+            _ => Ok(()),
         };
         let after = match (admitted, &step.action) {
             (Ok(()), Action::Copy { from }) => {
@@ -450,6 +450,8 @@ pub(crate) struct Budget<'a> {
     written: usize,
     /// The value bytes that they have returned.
     pub(crate) returned: usize,
+    /// See [`Txn::large_reply`].
+    large_reply: bool,
     /// Starts with a long transaction, or with the first command or copy of a collection.
     meter: Option<Meter<'a>>,
     /// The SHA-1 and source of the scripts that they have carried.
@@ -462,13 +464,23 @@ impl<'a> Budget<'a> {
         self.meter.get_or_insert_with(start)
     }
 
-    /// Counts bytes towards the reply limit, from which the first value is exempt.
-    fn charge(&mut self, bytes: usize) -> Result<(), Refusal> {
-        if self.returned > 0 && self.returned + bytes > limits::MAX_TXN_ANSWER {
-            return Err(Refusal::AnswerTooLong);
+    /// Counts a value towards the reply. Beyond the usual limit, from which the first value is exempt,
+    /// it draws on the request memory or is refused.
+    fn charge(
+        &mut self,
+        bytes: usize,
+        evaluation: &Evaluation<'a>,
+    ) -> Result<Result<(), Refusal>, CommandError> {
+        let returned = self.returned + bytes;
+        if self.returned > 0 && returned > limits::MAX_TXN_ANSWER {
+            if !self.large_reply || !evaluation.environment.runtime.memory.is_enabled() {
+                return Ok(Err(Refusal::AnswerTooLong));
+            }
+            let was_metered = self.returned > limits::MAX_TXN_ANSWER;
+            self.meter(evaluation).reply(if was_metered { bytes } else { returned })?;
         }
-        self.returned += bytes;
-        Ok(())
+        self.returned = returned;
+        Ok(Ok(()))
     }
 }
 

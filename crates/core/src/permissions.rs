@@ -183,6 +183,12 @@ impl Permissions {
         self.allow(keyspace, b"", verbs)
     }
 
+    /// Whether the verbs are allowed on some key of a keyspace.
+    #[must_use]
+    pub fn any_of(&self, keyspace: &str, verbs: Verbs) -> bool {
+        self.grants().iter().any(|grant| grant.verbs.contains(verbs) && grant.covers(keyspace))
+    }
+
     /// Whether these operations are allowed on a key.
     #[must_use]
     pub fn allow(&self, keyspace: &str, key: &[u8], verbs: Verbs) -> bool {

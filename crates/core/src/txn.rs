@@ -23,6 +23,9 @@ pub struct Txn {
     /// Whether a failed step rolls back the steps before it. The answer then ends with that step;
     /// see [`Answer::first_refusal`]. Otherwise the other steps take effect, as in Redis.
     pub atomic: bool,
+    /// Whether the values in its answer may exceed [`MAX_TXN_ANSWER`], because the front end counts them
+    /// against the request memory. Needs feature level 5.
+    pub large_reply: bool,
 }
 
 impl Txn {

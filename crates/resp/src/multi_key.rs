@@ -7,8 +7,8 @@ use std::vec;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Change, Error, Executed, Expiry, Frame, Item, Op, Outcome, Reply, Slot,
-    Step as TxnStep, Txn, Want, limits, mutated,
+    Action, Answer, Change, Error, Executed, Expiry, Frame, Item, Op, Outcome, Reply,
+    RequestLimits, Slot, Step as TxnStep, Txn, Want, limits, mutated,
 };
 
 use crate::arg::Arg;
@@ -49,10 +49,12 @@ pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
     start(call, Kind::Exists, 1)
 }
 
-/// Whether the command has several keys, and one transaction may span them.
-fn can_be_atomic(call: &Call<'_, '_>, step: usize) -> bool {
+/// Whether the command has several keys, and one transaction may span them and hold its `bytes`.
+fn can_be_atomic(call: &Call<'_, '_>, step: usize, bytes: usize) -> bool {
     let mut slots = call.args_from(1).iter().step_by(step).map(|key| Slot::of(key.as_slice()));
-    (2..=limits::MAX_TXN_OPS).contains(&slots.len())
+    let is_small = slots.len() <= limits::MAX_TXN_OPS && bytes <= limits::MAX_STRONG_WRITE;
+    slots.len() > 1
+        && (is_small || call.calls.node().request_memory().is_enabled())
         && call.is_strong()
         && (!call.is_sharded() || slots.next().is_some_and(|first| slots.all(|slot| slot == first)))
 }
@@ -62,12 +64,15 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         limits::check_key(key.as_slice())?;
     }
     let bytes: usize = call.args_from(1).iter().map(Arg::len).sum();
-    let atomic = bytes <= limits::MAX_STRONG_WRITE && can_be_atomic(call, step);
+    let atomic = can_be_atomic(call, step, bytes);
+    let small = RequestLimits::SMALL;
+    let is_large = call.args.len() > small.arguments || bytes > small.argument_bytes;
     let args: Vec<Bytes> = call.args.iter_mut().skip(1).map(Arg::take).collect();
     let keys = args.len() / step;
     let mut many = MultiKey {
         kind,
         atomic,
+        is_large,
         aim: call.client.aim(call.calls.node()),
         keys,
         args: args.into_iter(),
@@ -81,7 +86,8 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         failure: None,
     };
     let barrier = if atomic {
-        let txn = many.transaction(step);
+        let large_reply = call.calls.node().request_memory().is_enabled();
+        let txn = Txn { large_reply, ..many.transaction(step) };
         let overhead: usize = txn.then.iter().map(|step| step.key.len() + Change::OVERHEAD).sum();
         call.calls.submit(many.aim, Op::Txn(txn), 0);
         // It may have to be repeated key by key. The scheduler keeps that in order for reads.
@@ -113,6 +119,8 @@ struct MultiKey {
     kind: Kind,
     /// It runs as one transaction.
     atomic: bool,
+    /// It exceeds the limits below feature level 5.
+    is_large: bool,
     aim: Target,
     keys: usize,
     args: vec::IntoIter<Bytes>,
@@ -169,7 +177,13 @@ impl MultiKey {
             }
             Ok(other) => self.failure = Some(Failure::Unexpected(unexpected(&other))),
             Err(Error::CrossSlot) => return false,
-            Err(Error::Invalid(_)) if self.kind.writes() => return false,
+            // Older releases ran such a write key by key if it did not fit into the log.
+            Err(Error::Invalid(_)) if self.kind.writes() && !self.is_large => return false,
+            // A full store may still have room for single deletes, which then free more.
+            Err(
+                Error::DiskFull { executed: Executed::No }
+                | Error::IndexFull { executed: Executed::No },
+            ) if self.kind == Kind::Delete => return false,
             Err(error) => self.fail(error),
         }
         true
@@ -293,10 +307,19 @@ impl Job for MultiKey {
         match self.kind {
             Kind::Set => finish.out.simple("OK"),
             Kind::Delete | Kind::Exists => finish.out.count(self.live),
-            Kind::Get => {
+            Kind::Get if finish.is_large => {
                 let values =
                     self.values.into_iter().map(|value| value.map_or(Frame::Null, Frame::Bulk));
                 finish.frame(Frame::Array(values.collect()));
+            }
+            Kind::Get => {
+                finish.out.array(self.values.len());
+                for value in &self.values {
+                    match value {
+                        Some(value) => finish.out.bulk(value),
+                        None => finish.out.null(),
+                    }
+                }
             }
         }
         Ok(())

@@ -259,6 +259,16 @@ impl Principal {
         check(permissions, &self.keyspace.1).map_err(|denial| self.deny(&denial))
     }
 
+    /// Whether it may write some key of a keyspace with `SET`.
+    pub(crate) fn may_write(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) -> bool {
+        if self.identity().permissions().is_some() {
+            self.look_up(keyspace, node);
+        }
+        let permissions = self.identity().permissions();
+        permissions.is_none_or(|own| own.any_of(&self.keyspace.1, Verbs::WRITE))
+            && !self.filter.denies("set")
+    }
+
     /// Whether it may neither write anywhere nor administer.
     pub(crate) fn is_read_only(&self) -> bool {
         let changes = |verbs: Verbs| verbs.contains(Verbs::WRITE) || verbs.contains(Verbs::ADMIN);

@@ -94,6 +94,10 @@ pub(crate) struct Target {
 pub(crate) struct Collected(usize);
 
 impl Collected {
+    pub(crate) const fn bytes(&self) -> usize {
+        self.0
+    }
+
     /// Counts more. The session reserves the memory, once the job has returned.
     ///
     /// # Errors
@@ -180,7 +184,7 @@ impl Calls<'_, '_> {
             return self.scheduler.finish(owner, Err(error));
         }
         if let Some(number) = unassigned_number(aim.keyspace) {
-            if let Err(error) = self.submit_unassigned(number, owner, op) {
+            if let Err(error) = self.submit_unassigned(aim.keyspace, number, owner, op) {
                 self.scheduler.finish(owner, Err(error));
             }
             return;
@@ -198,9 +202,17 @@ impl Calls<'_, '_> {
         self.scheduler.push(owner, request, node);
     }
 
-    fn submit_unassigned(&mut self, number: u16, owner: Owner, op: Op) -> Outcome<()> {
+    fn submit_unassigned(
+        &mut self,
+        keyspace: KeyspaceId,
+        number: u16,
+        owner: Owner,
+        op: Op,
+    ) -> Outcome<()> {
         self.check_unassigned()?;
-        if let Some(outcome) = unassigned::answer(&op, self.now, self.port.node()) {
+        let node = self.port.node();
+        let may_write = self.principal.may_write(keyspace, node);
+        if let Some(outcome) = unassigned::answer(&op, may_write, self.now, node) {
             self.scheduler.finish(owner, outcome);
             return Ok(());
         }

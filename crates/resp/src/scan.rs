@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::limits::MAX_KEY;
 use kvorum_core::{
-    Cursor, Error, Item, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit, Slot,
-    ValueType, Want, glob,
+    Cursor, Error, Frame, Item, KeyspaceId, Layout, Mono, Op, Outcome, Reply, SLOTS, ScanLimit,
+    Slot, ValueType, Want, glob,
 };
 
 use crate::arg::Arg;
@@ -16,7 +16,7 @@ use crate::call::{Call, Handled, Step};
 use crate::cursors::{Resume, key_id};
 use crate::encoder::Encoder;
 use crate::error::{ErrorReply, layout_unknown, unexpected};
-use crate::queue::{Calls, Finish, Job, MAX_REPLY, Target};
+use crate::queue::{Calls, Collected, Finish, Job, Target};
 use crate::server::Server;
 use crate::slot_set::SlotSet;
 
@@ -115,7 +115,7 @@ fn begin(call: &mut Call<'_, '_>, purpose: Purpose, resume: Resume, options: Opt
         slots,
         search,
         last: None,
-        bytes: 0,
+        collected: Collected::default(),
         round: Vec::new(),
         open: 0,
         keys: Vec::new(),
@@ -246,7 +246,7 @@ struct Scan {
     open: usize,
     keys: Vec<Bytes>,
     /// Bytes of the keys.
-    bytes: usize,
+    collected: Collected,
     examined: usize,
     failure: Option<ErrorReply>,
 }
@@ -302,7 +302,7 @@ impl Scan {
     }
 
     fn page_is_full(&self) -> bool {
-        matches!(self.purpose, Purpose::Page) && self.bytes >= SCAN_BYTES
+        matches!(self.purpose, Purpose::Page) && self.collected.bytes() >= SCAN_BYTES
     }
 
     /// Takes over the pages of a round, up to the first partition that is not finished or failed.
@@ -329,13 +329,9 @@ impl Scan {
                     let before = self.keys.len();
                     self.keys.extend(items.into_iter().map(|item| item.key));
                     let new = self.keys.iter().skip(before);
-                    self.bytes += new.map(|key| key.len() + size_of::<Bytes>()).sum::<usize>();
-                    if self.bytes > MAX_REPLY {
-                        let text = format!(
-                            "the keys exceed the limit of {MAX_REPLY} bytes for one reply; use \
-                             SCAN; nothing was executed"
-                        );
-                        self.failure = Some(ErrorReply::err(text));
+                    let bytes = new.map(|key| key.len() + size_of::<Bytes>()).sum();
+                    if let Err(error) = self.collected.add(bytes, calls.node()) {
+                        self.failure = Some(ErrorReply::from(error));
                         return;
                     }
                     if !finished || self.page_is_full() {
@@ -436,10 +432,17 @@ impl Job for Scan {
     }
 
     fn key_bytes(&self) -> usize {
-        self.bytes
+        self.collected.bytes()
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+        if finish.is_large
+            && self.failure.is_none()
+            && matches!(self.purpose, Purpose::First(usize::MAX))
+        {
+            finish.frame(Frame::Array(self.keys.into_iter().map(Frame::Bulk).collect()));
+            return Ok(());
+        }
         self.render(finish.server, finish.out)
     }
 }

@@ -280,7 +280,8 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     // The router reserves the memory from here on.
     drop(transaction.memory);
     let compare = watched.into_iter().map(|watched| watched.unchanged).collect();
-    let mut txn = Txn { compare, ..Txn::default() };
+    let large_reply = call.calls.node().request_memory().is_enabled();
+    let mut txn = Txn { compare, large_reply, ..Txn::default() };
     let mut parts = Vec::with_capacity(transaction.queued.len());
     for queued in transaction.queued {
         parts.push(match queued {

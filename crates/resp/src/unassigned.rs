@@ -1,4 +1,5 @@
-//! Operations in a database that has no keyspace. Only a permitted write creates one.
+//! Operations in a database that has no keyspace. Only a permitted write creates one, or
+//! a slow script of a user who may write.
 //!
 //! Scripts and other interpreted commands check some permissions as they run, and may not write at
 //! all. So they first run here, against an empty store.
@@ -11,7 +12,12 @@ use crate::client::Client;
 use crate::table::Command;
 
 /// Answers an admitted operation, unless it needs the keyspace to be created.
-pub(crate) fn answer(op: &Op, now: Now, node: &dyn NodeView) -> Option<Outcome<Reply>> {
+pub(crate) fn answer(
+    op: &Op,
+    may_write: bool,
+    now: Now,
+    node: &dyn NodeView,
+) -> Option<Outcome<Reply>> {
     if !op.is_write() && !op.has_script() {
         return Some(read_empty(op, now.wall_ms));
     }
@@ -28,7 +34,7 @@ pub(crate) fn answer(op: &Op, now: Now, node: &dyn NodeView) -> Option<Outcome<R
         |channel: &[u8], sharded| broker.map_or(0, |broker| broker.receivers(channel, sharded));
     let mut environment =
         Environment { now: now.mono, receivers: &receivers, ..Environment::new(&mut runtime) };
-    let answer = evaluate_empty(txn, now.wall_ms, &mut environment)?;
+    let answer = evaluate_empty(txn, may_write, now.wall_ms, &mut environment)?;
     for done in answer.iter().flat_map(|answer| &answer.steps) {
         if let (Output::Command(reply), Some(broker)) = (&done.output, broker) {
             for publication in &reply.published {

@@ -481,9 +481,20 @@ fn every_transaction_and_every_answer_survives_the_wire() {
         Condition::TagBelow(4),
     ];
     let compare = compare.map(|condition| Compare { key: "k".into(), condition }).to_vec();
-    let flat =
-        Txn { compare: compare.clone(), then: steps(None), otherwise: steps(None), atomic: true };
-    let deep = Txn { compare, then: steps(Some(flat)), otherwise: Vec::new(), atomic: false };
+    let flat = Txn {
+        compare: compare.clone(),
+        then: steps(None),
+        otherwise: steps(None),
+        atomic: true,
+        large_reply: false,
+    };
+    let deep = Txn {
+        compare,
+        then: steps(Some(flat)),
+        otherwise: Vec::new(),
+        atomic: false,
+        large_reply: false,
+    };
     assert_eq!(deep.depth(), Txn::MAX_DEPTH);
     let mut out = BytesMut::new();
     txn::put_txn(&mut out, &deep);

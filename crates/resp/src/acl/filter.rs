@@ -45,6 +45,10 @@ impl CommandFilter {
         }
     }
 
+    pub(crate) fn denies(&self, command: &str) -> bool {
+        self.denied.contains(command)
+    }
+
     /// Whether the user has ACL rules.
     pub(crate) const fn has_rules(&self) -> bool {
         self.has_rules

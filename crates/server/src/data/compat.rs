@@ -86,6 +86,7 @@ impl Data {
             then: vec![put(key.clone(), text.into(), Expiry::Never, tag)],
             otherwise: vec![Step::read(key)],
             atomic: false,
+            large_reply: false,
         };
         let call = Call { timeout, ..Call::new(keyspace, Op::Txn(txn)) };
         let done = self.transact(identity, call).await?;

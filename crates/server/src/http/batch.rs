@@ -248,6 +248,7 @@ async fn transact(
         then: steps(asked.then)?,
         otherwise: steps(asked.otherwise)?,
         atomic: asked.atomic,
+        large_reply: false,
     };
     let done = app.data().transact(&identity, options.call(keyspace, Op::Txn(txn))).await?;
     let results = done.steps.into_iter().map(|result| json!(step(&result))).collect();

@@ -261,6 +261,7 @@ async fn write_if(
             then: vec![step.clone()],
             otherwise: vec![Step::new(step.key.clone(), Action::Read)],
             atomic: false,
+            large_reply: false,
         };
         let done =
             app.data().transact(identity, options.call(keyspace.clone(), Op::Txn(txn))).await?;

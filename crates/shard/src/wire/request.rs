@@ -140,7 +140,12 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
             }
         }
         Op::Txn(txn) => {
-            out.put_u8(if txn.atomic { 7 } else { 6 });
+            if txn.large_reply {
+                out.put_u8(LARGE_TXN);
+                put_flag(out, txn.atomic);
+            } else {
+                out.put_u8(if txn.atomic { 7 } else { 6 });
+            }
             put_txn(out, txn);
         }
     }
@@ -150,6 +155,8 @@ fn encode_op(op: &Op, out: &mut BytesMut) {
 const BATCH: u8 = 9;
 /// A feed read that ends with a layout version.
 const FENCED_FEED: u8 = 13;
+/// A transaction that may have a large reply.
+const LARGE_TXN: u8 = 15;
 
 fn decode_op(input: &mut Bytes) -> Result<Op, WireError> {
     if input.first() != Some(&BATCH) {
@@ -180,6 +187,10 @@ fn decode_single(input: &mut Bytes) -> Result<Op, WireError> {
         5 => Ok(Op::Count { partition: get_partition(input)? }),
         6 => Ok(Op::Txn(get_txn(input)?)),
         7 => Ok(Op::Txn(Txn { atomic: true, ..get_txn(input)? })),
+        LARGE_TXN => {
+            let atomic = get_flag(input)?;
+            Ok(Op::Txn(Txn { atomic, large_reply: true, ..get_txn(input)? }))
+        }
         8 => Ok(Op::Flush { partition: get_partition(input)? }),
         tag @ (10 | FENCED_FEED) => Ok(Op::Feed(FeedRead {
             slot: get_slot(input)?,

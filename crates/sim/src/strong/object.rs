@@ -193,6 +193,7 @@ impl Invocation {
             then: steps(&self.then),
             otherwise: steps(&self.otherwise),
             atomic: false,
+            large_reply: false,
         })
     }
 

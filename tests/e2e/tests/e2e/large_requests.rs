@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Layout, Node, Plan, on_both_layouts, until};
+use kvorum_e2e::{Cluster, Layout, MemoryGroup, Node, Plan, on_both_layouts, until};
 
 const ELEMENT: [u8; 2000] = [b'j'; 2000];
 /// So many are more than 16 MiB.
@@ -47,6 +47,69 @@ fn commands_take_many_arguments() {
     assert!(client.call(&mset).unwrap().is_ok());
     let del: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(names()).collect();
     assert_eq!(client.call(&del).unwrap(), Answer::Integer(5_000));
+}
+
+#[test]
+fn long_mset_and_del_are_atomic() {
+    let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let mut writer = follower(&cluster);
+    let mut reader = follower(&cluster);
+    let names: Vec<String> = (0..5_000).map(|number| format!("k{number}")).collect();
+    let names = || names.iter().map(String::as_bytes);
+    let pairs = names().flat_map(|name| [name, b"v"]);
+    let mset: Vec<&[u8]> = [&b"MSET"[..]].into_iter().chain(pairs).collect();
+    let del: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(names()).collect();
+    thread::scope(|scope| {
+        let writes = scope.spawn(|| {
+            for _ in 0..5 {
+                assert!(writer.call(&mset).unwrap().is_ok());
+                assert_eq!(writer.call(&del).unwrap(), Answer::Integer(5_000));
+            }
+        });
+        while !writes.is_finished() {
+            let seen = reader.say(&["EXISTS", "k0", "k4999"]);
+            assert!(matches!(seen, Answer::Integer(0 | 2)), "{seen:?}");
+        }
+    });
+}
+
+#[test]
+fn transaction_and_keys_return_large_replies() {
+    let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let mut client = follower(&cluster);
+    // Together the keys are more than 32 MiB, and the values more than 16.
+    let keys: Vec<String> = (0..ELEMENTS).map(|number| format!("{number:03500}")).collect();
+    for keys in keys.chunks(500) {
+        let sets: Vec<Vec<&[u8]>> =
+            keys.iter().map(|key| vec![b"SET", key.as_bytes(), &ELEMENT]).collect();
+        assert!(client.pipeline(&sets).iter().all(Answer::is_ok));
+    }
+    assert_eq!(length(&client.say(&["KEYS", "*"])), ELEMENTS);
+    for last in [&["PING"][..], &["INCR", "counter"]] {
+        assert!(client.say(&["MULTI"]).is_ok());
+        for keys in keys.chunks(500) {
+            let gets: Vec<Vec<&[u8]>> =
+                keys.iter().map(|key| vec![b"GET", key.as_bytes()]).collect();
+            client.pipeline(&gets);
+        }
+        client.say(last);
+        let Answer::Array(answers) = client.say(&["EXEC"]) else { panic!("no replies") };
+        assert!(answers[..ELEMENTS].iter().all(|it| *it == Answer::Bulk(ELEMENT.into())));
+    }
+}
+
+#[test]
+fn slow_script_runs_in_unwritten_database() {
+    let cluster = Plan::nodes(1).start();
+    let mut client = connect(cluster.node(1));
+    client.select(7).unwrap();
+    // It must outlast the 300 ms for which a script runs without a keyspace.
+    let mut iterations = 10_000_000_u64;
+    while !cluster.cli(1, &["keyspace", "list"]).contains("db7") {
+        let script = format!("for i = 1, {iterations} do end return 1");
+        assert_eq!(client.say(&["EVAL", &script, "0"]), Answer::Integer(1));
+        iterations *= 2;
+    }
 }
 
 #[test]
@@ -120,4 +183,32 @@ fn concurrent_large_requests_are_served_or_refused() {
     // The memory of each has been returned.
     let pushed = connect(cluster.node(1)).call(&push).unwrap();
     assert_eq!(pushed, Answer::Integer(4_000 * (served.len() as i64 + 1)));
+}
+
+#[test]
+fn node_survives_largest_requests_in_one_gibibyte() {
+    let Some(group) = MemoryGroup::new() else {
+        return eprintln!("skipped: this process may not make a memory cgroup");
+    };
+    group.cap(1 << 30);
+    let mut cluster = Plan::nodes(1).prepare();
+    let node = cluster.node_mut(1);
+    node.start_with(&group.lead().each_ref().map(String::as_str));
+    node.start();
+    node.await_whole();
+    // The budget is a third of the memory, and the arguments of a request may take a sixteenth of that.
+    let at_limit = (341 << 20) / 16 / (ELEMENT.len() + 48) - 2;
+    let pushes =
+        [at_limit, 2 * at_limit].map(|count| repeated(&[b"RPUSH", b"key"], &ELEMENT, count));
+    let clients: Vec<Resp> = (0..40).map(|_| connect(node)).collect();
+    let answers: Vec<Answer> = thread::scope(|scope| {
+        let calls = clients.into_iter().zip(pushes.iter().cycle());
+        let calls = calls.map(|(mut client, push)| scope.spawn(move || client.call(push)));
+        calls.collect::<Vec<_>>().into_iter().map(|call| call.join().unwrap().unwrap()).collect()
+    });
+    assert!(answers.iter().skip(1).step_by(2).all(Answer::is_not_executed), "{answers:?}");
+    let (served, refused): (Vec<_>, Vec<_>) = answers.iter().partition(|it| it.error().is_none());
+    assert!(refused.iter().all(|it| it.is_not_executed()), "{refused:?}");
+    let pushed = connect(node).call(&pushes[0]).unwrap();
+    assert_eq!(pushed, Answer::Integer((at_limit * (served.len() + 1)) as i64));
 }

@@ -78,7 +78,8 @@ pub(super) fn renamenx(call: &Invocation) -> Planned {
     let to = key(call, 2)?;
     let compare = vec![present(from.clone()), absent(to.clone())];
     let otherwise = vec![Step::new(from.clone(), Action::Read)];
-    plan(Txn { compare, then: moved(from, to), otherwise, atomic: true }, |answer| {
+    let txn = Txn { compare, then: moved(from, to), otherwise, atomic: true, large_reply: false };
+    plan(txn, |answer| {
         let source = answer.steps.first().ok_or_else(ErrorReply::incomplete)?;
         if !answer.held && !source.existed {
             return Err(no_such_key());

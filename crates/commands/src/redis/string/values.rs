@@ -28,6 +28,7 @@ pub(super) fn set(call: &Invocation) -> Planned {
         then: vec![Step { key, action: Action::Put { value, expiry, tag: 0 }, previous: get }],
         otherwise: read.into_iter().collect(),
         atomic: false,
+        large_reply: false,
     };
     plan(txn, move |answer| match (get, answer.held) {
         (true, _) => previous(first(answer)?),

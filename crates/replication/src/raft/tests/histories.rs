@@ -133,7 +133,8 @@ impl Run {
                 let action = Action::Put { value: text(), expiry: None, tag: 0 };
                 let compare = vec![Compare { key: key.clone(), condition }];
                 let then = vec![Step { key, action, previous: false }];
-                let txn = Txn { compare, then, otherwise: Vec::new(), atomic: false };
+                let txn =
+                    Txn { compare, then, otherwise: Vec::new(), atomic: false, large_reply: false };
                 (Did::Swapped(old, new, None), Op::Txn(txn))
             }
         }

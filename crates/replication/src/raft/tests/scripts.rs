@@ -78,6 +78,7 @@ fn a_transaction_compares_and_changes_in_one_step() {
             then: vec![step("k", Action::Put { value, expiry: None, tag: 0 })],
             otherwise: vec![Step { previous: true, ..step("k", Action::Read) }],
             atomic: false,
+            large_reply: false,
         })
     };
     world.insist(put("k", "1")).unwrap();

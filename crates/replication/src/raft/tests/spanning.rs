@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::limits::MAX_TXN_ANSWER;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    BatchOpKind, Consistency, Error, FeedPage, FeedRead, Hlc, Op, Outcome, Reply, Request,
-    RequestId, RequestMemory, Slot, Store,
+    BatchOpKind, Consistency, Error, Executed, FeedPage, FeedRead, Hlc, Op, Outcome, Reply,
+    Request, RequestId, RequestMemory, Slot, Step, Store, Txn,
 };
 use raft::eraftpb::Entry;
 
@@ -33,6 +34,7 @@ fn with_limits(members: &[u32], mutation: Option<Mutation>, edit: fn(&mut Limits
     edit(&mut cluster.limits);
     cluster.limits.spanning_bytes = 1000;
     cluster.limits.part_bytes = 200;
+    cluster.limits.part_window_bytes = 400;
     let mut cluster = fill_and_time(cluster);
     for host in cluster.hosts.values_mut() {
         host.pace.runtime.memory = RequestMemory::new(1 << 30);
@@ -117,6 +119,63 @@ fn reads_go_on_while_parts_are_staged() {
     let read = cluster.submit(leader, PARTITION, probe(), None);
     assert_eq!(text(&cluster.answer(read)), "20");
     assert!(!cluster.is_answered(write));
+}
+
+#[test]
+fn room_is_checked_for_the_actual_parts() {
+    let mut cluster = with_small_parts(&[1], None);
+    cluster.host(1).store.room_for_commits = 10;
+    let (_, many_parts) = begin_write(&mut cluster);
+    assert_eq!(cluster.answer(many_parts), Err(Error::DiskFull { executed: Executed::No }));
+    assert_eq!(text(&cluster.insist("a", &probe(), None)), "20");
+    // One value is never cut, however many parts its size suggests.
+    let few_parts = request(command(&format!("RPUSH list {}", "v".repeat(3000))));
+    assert_eq!(text(&cluster.insist("a", &few_parts, None)), "1");
+}
+
+#[test]
+fn many_writes_span_entries_with_index_on_disk() {
+    for index_on_disk in [false, true] {
+        let mut cluster = fill_and_time(Cluster::new(&[1], None));
+        cluster.host(1).pace.runtime.memory = RequestMemory::new(1 << 30);
+        cluster.host(1).store.index_on_disk = index_on_disk;
+        let fill = script("EVAL", "for i = 1, 9000 do redis.call('set', i, 'v') end");
+        let before = last_index(&cluster, 1);
+        let write = cluster.submit(1, PARTITION, request(fill), None);
+        cluster.answer(write).unwrap();
+        let entries = last_index(&cluster, 1) - before;
+        assert_eq!(entries > 1, index_on_disk, "{entries} entries");
+    }
+}
+
+#[test]
+fn only_marked_transaction_has_large_reply() {
+    let mut cluster = with_small_parts(&[1], None);
+    cluster.write("a", &"v".repeat(MAX_TXN_ANSWER / 8)).unwrap();
+    for (large_reply, expected) in [(false, 8), (true, 20)] {
+        let txn = Txn { then: vec![Step::read("a".into()); 20], large_reply, ..Txn::default() };
+        let Ok(Reply::Txn(answer)) = cluster.insist("a", &request(Op::Txn(txn)), None) else {
+            panic!("no answer");
+        };
+        assert_eq!(answer.steps.iter().filter(|done| done.previous.is_some()).count(), expected);
+    }
+}
+
+#[test]
+fn kill_behind_spanning_write_waits_for_its_entry() {
+    let mut cluster = with_limits(&[1, 2, 3], None, |limits| limits.max_write_bytes = 4000);
+    let (leader, _) = begin_write(&mut cluster);
+    // A request of this size counts as slow while it is still queued.
+    let source = format!("redis.call('incr', 'b') while true do end --{}", "-".repeat(4000));
+    let endless = request(script("EVAL", &source));
+    let id = RequestId { session: ID.session + 1, ..ID };
+    cluster.submit(leader, PARTITION, endless.clone(), Some(id));
+    let before = last_index(&cluster, leader);
+    assert!(cluster.until(|cluster| last_index(cluster, leader) > before + 2));
+    let kill = cluster.submit(leader, PARTITION, request(Op::Kill { partition: PARTITION }), None);
+    assert_eq!(cluster.answer(kill), Ok(Reply::Count(1)));
+    cluster.crash(leader);
+    assert_eq!(cluster.insist("a", &endless, Some(id)), Err(Error::SessionLost));
 }
 
 #[test]

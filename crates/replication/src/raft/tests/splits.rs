@@ -19,7 +19,13 @@ const CHILDREN: [PartitionId; 2] =
 
 fn increment(keys: &[&'static str]) -> Request {
     let then = keys.iter().map(|key| Step::new((*key).into(), Action::Add(1))).collect();
-    request(Op::Txn(Txn { compare: Vec::new(), then, otherwise: Vec::new(), atomic: false }))
+    request(Op::Txn(Txn {
+        compare: Vec::new(),
+        then,
+        otherwise: Vec::new(),
+        atomic: false,
+        large_reply: false,
+    }))
 }
 
 /// Whether all replicas of the newest placement are complete. A sealed parent is never refilled.

@@ -24,7 +24,10 @@ fn copy(from: &str, to: &str) -> Step {
 }
 
 fn nested(compare: Vec<Compare>, then: Vec<Step>, otherwise: Vec<Step>) -> Step {
-    Step::new(key(""), Action::Txn(Box::new(Txn { compare, then, otherwise, atomic: false })))
+    Step::new(
+        key(""),
+        Action::Txn(Box::new(Txn { compare, then, otherwise, atomic: false, large_reply: false })),
+    )
 }
 
 fn all(then: Vec<Step>) -> Txn {

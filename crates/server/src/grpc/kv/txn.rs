@@ -26,6 +26,7 @@ impl IntoCall for v1::TxnRequest {
             then: steps(self.success)?,
             otherwise: steps(self.failure)?,
             atomic: self.atomic,
+            large_reply: false,
         };
         let timeout = caller.timeout(self.timeout_ms);
         let key = caller.key.clone();
