@@ -81,11 +81,15 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
         if longest <= SHORT_VALUE {
             return longest;
         }
-        let stored = store.header(request.keyspace, Slot::of(key), key);
-        stored.map_or(0, |stored| stored.header.value_len as usize)
+        store.value_len_hint(request.keyspace, Slot::of(key), key)
     };
     let value_len = |op: &Op| match op {
         Op::Get { key, want: Want::Value } => stored_len(key),
+        // To look at all its keys would take too long for one turn.
+        Op::Txn(txn) if txn.then.len() > limits::MAX_TXN_OPS => {
+            let reads = txn.then.iter().filter(|step| step.previous).count();
+            reads.saturating_mul(longest).min(limits::MAX_TXN_ANSWER)
+        }
         Op::Txn(txn) => {
             let reads = txn.then.iter().filter(|step| step.previous);
             reads.map(|step| stored_len(&step.key)).sum::<usize>().min(limits::MAX_TXN_ANSWER)

@@ -136,6 +136,10 @@ impl Store for Recorder {
         self.store.locate(keyspace, slot, key, want)
     }
 
+    fn value_len_hint(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> usize {
+        self.store.value_len_hint(keyspace, slot, key)
+    }
+
     fn has_missed(&self) -> bool {
         self.store.has_missed()
     }

@@ -256,7 +256,13 @@ impl Store {
         })
     }
 
-    /// The same for a page of a scan.
+    /// Whether a lookup might wait for the disk.
+    pub(super) fn is_cold(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> bool {
+        self.index.table().is_some_and(|table| table.needs_engine((keyspace, slot), key))
+            && !self.cold.warm_keys.contains(Tag::of_key(keyspace, slot, key))
+    }
+
+    /// As [`Store::may_look_up`], for a page of a scan.
     pub(super) fn may_scan(
         &mut self,
         keyspace: KeyspaceId,

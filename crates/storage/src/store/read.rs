@@ -14,6 +14,7 @@ use super::values::Cold;
 use crate::error::Fatal;
 use crate::index::Entry;
 use crate::inventory::UNTRUSTED;
+use crate::log::BLOCK;
 use crate::log::record::RecordRef;
 use crate::options::Mutation;
 
@@ -69,6 +70,13 @@ impl kvorum_core::Store for Store {
 
     fn locate(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8], want: Want) -> bool {
         self.may_look_up(keyspace, slot, key, want)
+    }
+
+    fn value_len_hint(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> usize {
+        if self.is_cold(keyspace, slot, key) {
+            return BLOCK;
+        }
+        self.index.get(keyspace, slot, key).map_or(0, |entry| entry.header().value_len as usize)
     }
 
     fn has_missed(&self) -> bool {

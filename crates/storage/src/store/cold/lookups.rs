@@ -40,9 +40,13 @@ pub(super) struct WarmKeys {
 }
 
 impl WarmKeys {
+    pub(super) fn contains(&self, tag: Tag) -> bool {
+        self.tags.iter().any(|tags| tags.contains(&tag))
+    }
+
     /// Whether a lookup is made at once, which keeps its key warm. Otherwise it needs a job.
     pub(super) fn admit(&mut self, tag: Tag) -> bool {
-        if !self.tags.iter().any(|tags| tags.contains(&tag)) {
+        if !self.contains(tag) {
             self.unsampled += 1;
             if self.cached_jobs < SAMPLE || self.unsampled >= SAMPLE {
                 self.unsampled = 0;

@@ -172,6 +172,8 @@ fn cold_table() -> (Store, impl Fn() -> u64) {
 #[test]
 fn cold_lookup_waits_once_for_leaf_and_value() {
     let (mut store, rows_read) = cold_table();
+    let hint = |store: &Store| store.value_len_hint(KEYSPACE, Slot::of(&key(7)), &key(7));
+    assert_eq!(hint(&store), 4096);
     let read = miss(&mut store, &key(7));
     assert_eq!(rows_read(), 0);
     assert_eq!(run_jobs(&mut store), []);
@@ -180,6 +182,7 @@ fn cold_lookup_waits_once_for_leaf_and_value() {
     store.defer_misses();
     assert_eq!(get(&mut store, &key(7)).unwrap().1, VALUE[..500]);
     assert_eq!(store.read_misses(), None);
+    assert_eq!(hint(&store), 500);
 }
 
 #[test]
