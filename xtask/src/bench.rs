@@ -4,6 +4,7 @@
 pub mod backup;
 mod chart;
 mod cluster;
+pub mod cold_reads;
 pub mod collections;
 mod comparisons;
 pub mod convergence;
@@ -13,6 +14,7 @@ pub mod failover;
 mod generator;
 mod h2load;
 pub mod import;
+pub mod large_requests;
 mod load;
 pub mod moves;
 mod page;

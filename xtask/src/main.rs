@@ -18,12 +18,16 @@ cargo xtask COMMAND
   bench backup [KEYS …]
                   measure backup and restore of one and ten million keys, or as many as said, and
                   write its section there
+  bench cold-reads [--rounds N]
+                  measure GETs from a slow disk, and write its section there
   bench collections [--rounds N] [--scale X]
                   measure HSET, LPUSH, SADD and ZADD beside SET, and write their section there
   bench failover  kill leaders, measure how long writes stand still, and write its section there
   bench import [KEYS …]
                   measure imports of one and ten million keys, or as many as said, from an RDB file
                   and a live redis-server, and write a section of docs/migration.md
+  bench large-requests [--rounds N]
+                  measure how they delay other clients, and write its section there
   bench moves     add and kill a node, measure what the moves cost, and write its section there
   bench convergence [--scale X]
                   measure what it costs to keep replicas equal, and how soon they are after a node
@@ -68,6 +72,12 @@ fn main() -> Result<ExitCode> {
         ["bench", "backup", keys @ ..] => done(bench::backup::run(root()?, keys)),
         ["bench", "collections", rest @ ..] => {
             done(bench::collections::run(root()?, &bench::Options::parse(rest)?))
+        }
+        ["bench", "cold-reads", rest @ ..] => {
+            done(bench::cold_reads::run(root()?, &bench::Options::parse(rest)?))
+        }
+        ["bench", "large-requests", rest @ ..] => {
+            done(bench::large_requests::run(root()?, &bench::Options::parse(rest)?))
         }
         ["bench", "import", keys @ ..] => done(bench::import::run(root()?, keys)),
         ["bench", "moves"] => done(bench::moves::run(root()?)),
