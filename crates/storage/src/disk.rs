@@ -37,7 +37,8 @@ pub trait Disk: Send + Sync {
     /// Those of the operating system.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Creates a file of `len` zero bytes that occupy space on the device.
+    /// Creates a file of `len` zero bytes that occupy space on the device. One that is neither empty
+    /// nor a block long may get a whole block.
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`] if there is no space (the file is removed again), and those

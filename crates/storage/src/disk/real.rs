@@ -15,6 +15,8 @@ use super::{DirectoryLock, Disk, DiskFile};
 
 /// An empty file that is locked along with the directory.
 const LOCK_FILE: &str = ".lock";
+/// btrfs keeps a shorter file in its metadata, where every overwrite needs new space.
+const MIN_RESERVED: u64 = 4096;
 /// How many zero bytes are written at once when a file is created.
 const ZEROS: usize = 128 << 10;
 /// How many are handed to the device at once: a longer burst would hold up the log's own syncs.
@@ -98,6 +100,7 @@ impl Disk for RealDisk {
         let path = self.path.join(name);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
+        let len = if len == 0 { 0 } else { len.max(MIN_RESERVED) };
         // Zeros are written, not merely reserved: the first write into an unwritten extent costs
         // a journal commit of the file system at every sync.
         if let Err(error) = fill_with_zeros(&file, len) {
