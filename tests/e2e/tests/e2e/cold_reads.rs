@@ -64,7 +64,7 @@ fn misses_are_read_by_the_pool() {
 #[test]
 fn index_lookups_are_read_by_the_pool() {
     for (engine, mode) in [("redb", "eventual"), ("fjall", "strong"), ("sqlite", "strong")] {
-        let plan = Plan::nodes(1).with("engine", engine).with("index_limit", "4MiB");
+        let plan = Plan::nodes(1).with("engine", engine).with("index_limit", "1MiB");
         let mut cluster = plan.with("default_mode", mode).start();
         let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
         let mut client = cluster.node(1).resp();
@@ -72,10 +72,12 @@ fn index_lookups_are_read_by_the_pool() {
             assert!(client.say(&["SET", key, key]).is_ok());
         }
         // These exceed `index_limit`, so the first keys must have gone into the table.
-        for number in 0..1500 {
-            let filler = format!("{number:04000}");
+        let fillers: Vec<String> = (0..12_000).map(|number| format!("{number:0100}")).collect();
+        for fillers in fillers.chunks(200) {
+            let sets: Vec<Vec<&[u8]>> =
+                fillers.iter().map(|key| vec![b"SET", key.as_bytes(), b"v"]).collect();
             until("the engine keeps up", || {
-                client.say(&["SET", &filler, "v"]).is_ok().then_some(())
+                client.pipeline(&sets).iter().all(Answer::is_ok).then_some(())
             });
         }
         cluster.stop_all();
