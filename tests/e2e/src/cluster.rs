@@ -274,6 +274,19 @@ impl Cluster {
         }
     }
 
+    /// Waits until every node knows that the new cluster has left its first feature level, which happens a
+    /// moment after they serve.
+    ///
+    /// # Panics
+    /// It takes too long.
+    pub fn await_feature_level(&self) {
+        for node in &self.nodes {
+            until(&format!("node {} has the initial feature level", node.id()), || {
+                (node.metric("kvorum_feature_level") > 1.0).then_some(())
+            });
+        }
+    }
+
     /// Waits until every partition of the keyspace `default`, which is a strong one, is led by the
     /// node that the layout names first.
     ///

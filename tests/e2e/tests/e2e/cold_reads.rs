@@ -66,16 +66,12 @@ fn index_lookups_are_read_by_the_pool() {
     for (engine, mode) in [("redb", "eventual"), ("fjall", "strong"), ("sqlite", "strong")] {
         let plan = Plan::nodes(1).with("engine", engine).with("index_limit", "1MiB");
         let mut cluster = plan.with("default_mode", mode).start();
-        let keys: Vec<String> = (0..50).map(|number| format!("k{number}")).collect();
+        // These are three times `index_limit`, so most of them are only in the table at any time.
+        let keys: Vec<String> = (0..15_000).map(|number| format!("{number:0200}")).collect();
         let mut client = cluster.node(1).resp();
-        for key in &keys {
-            assert!(client.say(&["SET", key, key]).is_ok());
-        }
-        // These exceed `index_limit`, so the first keys must have gone into the table.
-        let fillers: Vec<String> = (0..12_000).map(|number| format!("{number:0100}")).collect();
-        for fillers in fillers.chunks(200) {
+        for keys in keys.chunks(200) {
             let sets: Vec<Vec<&[u8]>> =
-                fillers.iter().map(|key| vec![b"SET", key.as_bytes(), b"v"]).collect();
+                keys.iter().map(|key| vec![b"SET", key.as_bytes(), b"v"]).collect();
             until("the engine keeps up", || {
                 client.pipeline(&sets).iter().all(Answer::is_ok).then_some(())
             });
@@ -85,10 +81,14 @@ fn index_lookups_are_read_by_the_pool() {
         cluster.await_whole();
         let node = cluster.node(1);
         let mut client = node.resp();
-        for key in &keys {
-            assert_eq!(client.say(&["EXISTS", key]), Answer::Integer(1));
+        let before = node.metric("kvorum_cold_reads_total");
+        for keys in keys.chunks(200) {
+            let checks: Vec<Vec<&[u8]>> =
+                keys.iter().map(|key| vec![b"EXISTS", key.as_bytes()]).collect();
+            assert!(client.pipeline(&checks).iter().all(|answer| *answer == Answer::Integer(1)));
         }
-        let reads = node.metric("kvorum_cold_reads_total");
+        // Even in a cached table, the pool looks up every 64th of those.
+        let reads = node.metric("kvorum_cold_reads_total") - before;
         assert!(reads >= 50.0, "{engine}: {reads} cold reads");
     }
 }
