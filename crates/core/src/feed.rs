@@ -106,6 +106,9 @@ impl FeedEntry {
     /// A key of the history that never exists. Every part of a write that spans entries deletes it, with
     /// the version of that write.
     pub const PART_MARKER: &[u8] = &[0, 2];
+    /// Its counterpart in a write that is small enough for one entry of the feed. The leader joins
+    /// those parts, so readers never see them apart.
+    pub const JOINED_MARKER: &[u8] = &[0, 3];
 
     /// Whether it is a part of such a write.
     #[must_use]

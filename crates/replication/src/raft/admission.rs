@@ -17,7 +17,7 @@ use raft::eraftpb::Entry;
 use crate::raft::log::{LogKeys, Payload};
 use crate::raft::message::Shortage;
 use crate::raft::options::{Limits, Options};
-use crate::raft::spanning;
+use crate::raft::spanning::{self, Cause};
 
 /// An entry is budgeted in this many parts: one for earlier requests, one for dedup records, and
 /// the rest for a last write of maximum size.
@@ -169,10 +169,17 @@ pub(crate) fn part_bytes(limits: &Limits, store: &dyn Store) -> usize {
     limits.part_bytes.min(max_entry(store) / PARTS)
 }
 
-/// Whether effects of so many `bytes` and `writes` span entries if they can.
-pub(crate) fn spans(bytes: usize, writes: usize, limits: &Limits, store: &dyn Store) -> bool {
-    bytes > limits.spanning_bytes.min(max_write(store))
-        || writes > MAX_TABLE_WRITES && store.has_index_on_disk()
+/// Why effects of so many `bytes` and `writes` span entries if they can; `None` if they do not.
+pub(crate) fn spans(
+    bytes: usize,
+    writes: usize,
+    limits: &Limits,
+    store: &dyn Store,
+) -> Option<Cause> {
+    if bytes > limits.spanning_bytes.min(max_write(store)) {
+        return Some(Cause::Bytes);
+    }
+    (writes > MAX_TABLE_WRITES && store.has_index_on_disk()).then_some(Cause::Keys)
 }
 
 /// The most bytes of one write in an ordinary entry, and of one operation in a part.

@@ -27,7 +27,7 @@ use crate::raft::dedup::{
 use crate::raft::error::Corrupted;
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
-use crate::raft::spanning::{Parts, feed_marker, reserve_stamps};
+use crate::raft::spanning::{Cause, Parts, feed_marker, reserve_stamps};
 use crate::raft::split::own_prefix;
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::wire::reply::{needs_collections, put_batch_reply, put_reply};
@@ -70,7 +70,7 @@ enum Extent {
     /// It belongs to a task, and there are timestamps for parts.
     MaySpan,
     /// That task has written so much that it does.
-    Spans,
+    Spans(Cause),
 }
 
 /// What a closed entry is proposed as.
@@ -253,18 +253,18 @@ impl Evaluator {
     pub(crate) fn finish(&mut self, options: &Options, store: &dyn Store) -> Closed {
         let keys = LogKeys::of(options);
         let marker = marker(self.intent, keys);
-        if self.extent != Extent::Spans {
+        if !matches!(self.extent, Extent::Spans(_)) {
             marker.ops().for_each(|op| self.overlay.emit(op));
         }
         self.sessions.emit(keys, &mut self.overlay);
         self.clients.emit(keys, &mut self.overlay);
-        if self.extent != Extent::Spans {
+        let Extent::Spans(cause) = self.extent else {
             return Closed::Entry(Payload::encode(self.next.stamp, &mut self.overlay));
-        }
+        };
         let part_bytes = part_bytes(&options.limits, store);
         let effects = self.overlay.take_batch(part_bytes);
         let stamp = self.next.stamp;
-        let marker = marker.ops().chain(feed_marker(stamp, options)).collect();
+        let marker = marker.ops().chain(feed_marker(stamp, cause, options)).collect();
         let intent = self.intent.unwrap_or(Intent::Delete);
         let parts = Parts::new(&effects, part_bytes, stamp, intent, marker);
         self.next.index += parts.len() as u64 - 1;
@@ -424,7 +424,7 @@ impl Evaluator {
     fn remember(&mut self, write: &QueuedWrite, reply: &Reply, store: &dyn Store) {
         let Some(id) = &write.id else { return };
         let room = match self.extent {
-            Extent::Spans => max_write(store).saturating_sub(self.sessions.pending_bytes()),
+            Extent::Spans(_) => max_write(store).saturating_sub(self.sessions.pending_bytes()),
             Extent::One | Extent::MaySpan => reply_room(self.weight(), store),
         };
         self.sessions.remember(id, room, |out| {
@@ -604,8 +604,9 @@ impl Evaluator {
             };
             let reply_bytes = reply.weight();
             let writes = self.overlay.count_since(savepoint);
-            let admitted = if may_span && spans(bytes, writes, &entry.options.limits, ctx.store) {
-                self.admit_parts(intent, reply_bytes, entry, ctx.store)
+            let cause = spans(bytes, writes, &entry.options.limits, ctx.store);
+            let admitted = if let Some(cause) = cause.filter(|_| may_span) {
+                self.admit_parts(cause, intent, reply_bytes, entry, ctx.store)
             } else {
                 // The reply is logged too, so that a retry can return what was popped. A large
                 // request may have one that is too long for that.
@@ -632,6 +633,7 @@ impl Evaluator {
     /// Checks that there is room for the bytes of the open entry, and lets it span.
     fn admit_parts(
         &mut self,
+        cause: Cause,
         intent: Intent,
         reply_bytes: usize,
         entry: &EntryContext<'_>,
@@ -644,7 +646,7 @@ impl Evaluator {
         check_spanning_size(self.weight(), self.overlay.heaviest(), store)?;
         let weight = self.weight() + reply_bytes.min(max_write(store));
         admit_effects(intent, weight, in_flight, options, store)?;
-        self.extent = Extent::Spans;
+        self.extent = Extent::Spans(cause);
         Ok(())
     }
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Error, Executed, FeedEntry, FeedPage, FeedRead, Mono, Op, Reply, mutated};
+use kvorum_core::{
+    Error, Executed, FeedEntry, FeedPage, FeedRead, Hlc, Mono, Op, Reply, Store, WriteBatch,
+    mutated,
+};
 
 use crate::Context;
 use crate::raft::Mutation;
@@ -11,6 +14,7 @@ use crate::raft::log::Log;
 use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::repair::Blocked;
+use crate::raft::spanning::joined_until;
 
 /// The size of a page; one entry always fits.
 const PAGE_BYTES: usize = 1 << 20;
@@ -149,11 +153,23 @@ fn read_page(
         if !page.entries.is_empty() && bytes > PAGE_BYTES {
             return Ok(Some(page));
         }
-        let batch =
-            offset.to_cluster_time(history.read(stamp, ctx.store).map_err(Failure::Unreadable)?);
+        let mut batch = history.read(stamp, ctx.store).map_err(Failure::Unreadable)?;
+        let joined = joined_until(&batch);
+        if let Some(last) = joined {
+            // The joined parts may be as large as any entry, so they get a page of their own.
+            if !page.entries.is_empty() {
+                return Ok(Some(page));
+            }
+            batch = read_joined(history, after, last, ctx.store).map_err(Failure::Unreadable)?;
+        }
+        let stamp = joined.unwrap_or(stamp);
+        let batch = offset.to_cluster_time(batch);
         let time_ms = stamp.wall_ms().saturating_sub(offset.0);
         page.entries.push(FeedEntry { stamp, time_ms, batch });
         page.through = stamp;
+        if joined.is_some() {
+            return Ok(Some(page));
+        }
     }
     // A new leader may not have applied as much as the reader has seen.
     page.through = after.max(end);
@@ -164,4 +180,17 @@ fn read_page(
     let is_at_split = state.lineage.ancestors.iter().any(|one| one.sealed == after) && end > after;
     let waits = page.entries.is_empty() && ancestor.is_none() && !is_at_split && until.is_some();
     Ok((!waits).then_some(page))
+}
+
+/// The effects of the records after a position and up to `last`, as one batch.
+fn read_joined(
+    history: &History,
+    after: Hlc,
+    last: Hlc,
+    store: &mut dyn Store,
+) -> Result<WriteBatch, Unreadable> {
+    let stamps = history.after(after).take_while(|(stamp, _)| *stamp <= last);
+    let parts: Vec<WriteBatch> =
+        stamps.map(|(stamp, _)| history.read(stamp, store)).collect::<Result<_, _>>()?;
+    Ok(parts.iter().flat_map(WriteBatch::ops).collect())
 }

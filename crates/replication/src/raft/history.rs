@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `0 0` | the floor | none |
 //! | `0 1` | | the event names of the last entry that had any, written by that entry |
-//! | `0 2` | | never stored: the parts of a large write delete it |
+//! | `0 2`, `0 3` | | never stored: the parts of a large write delete one of them |
 //! | `1`, inverted timestamp, big endian | the entry's timestamp | `format u8`, write batch |
 //!
 //! Newer records sort first, so a snapshot never chases them: they arrive as its effects.

@@ -7,6 +7,9 @@
 //! Each part has a timestamp of its own, and so a record in the history. The last has the timestamp
 //! of the write's versions, and the others lie just below it in the same millisecond. So a reader of
 //! the feed that resumes after that version, or a restore to a point in time, takes all parts or none.
+//!
+//! A write that spans entries only because it has many keys is one entry of the feed, as it is with an
+//! index in memory.
 
 use std::collections::VecDeque;
 
@@ -82,12 +85,37 @@ impl Parts {
     }
 }
 
+/// Why a write spans entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// It has more bytes than one entry.
+    Bytes,
+    /// It has more keys than an on-disk index can apply in one turn.
+    Keys,
+}
+
 /// The operation by which readers of the feed tell a part, and the last one by its timestamp.
-pub(crate) fn feed_marker(stamp: Hlc, options: &Options) -> Option<BatchOp<'static>> {
+pub(crate) fn feed_marker(stamp: Hlc, cause: Cause, options: &Options) -> Option<BatchOp<'static>> {
     let keyspace = options.keyspaces.iter().copied().find(|one| one.holds_history())?;
     let version = Version { hlc: stamp, writer: Writer(0) };
-    let kind = BatchOpKind::Delete { key: FeedEntry::PART_MARKER, version, expired: false };
+    let key = match cause {
+        Cause::Bytes => FeedEntry::PART_MARKER,
+        Cause::Keys => FeedEntry::JOINED_MARKER,
+    };
+    let kind = BatchOpKind::Delete { key, version, expired: false };
     Some(BatchOp { keyspace, slot: *options.slots.start(), kind })
+}
+
+/// The timestamp of the last part, if the feed joins these effects with the parts that follow.
+pub(crate) fn joined_until(effects: &WriteBatch) -> Option<Hlc> {
+    effects.ops().find_map(|op| match op.kind {
+        BatchOpKind::Delete { key: FeedEntry::JOINED_MARKER, version, .. }
+            if op.keyspace.holds_history() =>
+        {
+            Some(version.hlc)
+        }
+        _ => None,
+    })
 }
 
 /// The timestamp for a write that may span entries, with room for its parts from `first` on.

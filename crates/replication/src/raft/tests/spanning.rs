@@ -149,6 +149,27 @@ fn many_writes_span_entries_with_index_on_disk() {
 }
 
 #[test]
+fn feed_joins_parts_of_many_small_writes() {
+    let mut cluster = fill_and_time(Cluster::new(&[1], None));
+    cluster.host(1).pace.runtime.memory = RequestMemory::new(1 << 30);
+    cluster.host(1).store.index_on_disk = true;
+    let mut after = read_feed(&mut cluster, FeedRead::head(Slot::default())).unwrap().through;
+    for keys in [1, 9000, 2] {
+        let source = format!("for i = 1, {keys} do redis.call('set', i, 'v') end");
+        let write = cluster.submit(1, PARTITION, request(script("EVAL", &source)), None);
+        cluster.answer(write).unwrap();
+    }
+    for keys in [1, 9000, 2] {
+        let read = FeedRead::after(Slot::default(), after, Duration::ZERO);
+        let page = read_feed(&mut cluster, read).unwrap();
+        let [entry] = &page.entries[..] else { panic!("{} entries", page.entries.len()) };
+        assert_eq!(entry.events().len(), keys);
+        assert!(!entry.is_part() && entry.events()[0].version.hlc == entry.stamp);
+        after = page.through;
+    }
+}
+
+#[test]
 fn only_marked_transaction_has_large_reply() {
     let mut cluster = with_small_parts(&[1], None);
     cluster.write("a", &"v".repeat(MAX_TXN_ANSWER / 8)).unwrap();
