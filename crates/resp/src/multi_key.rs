@@ -179,11 +179,12 @@ impl MultiKey {
             Err(Error::CrossSlot) => return false,
             // Older releases ran such a write key by key if it did not fit into the log.
             Err(Error::Invalid(_)) if self.kind.writes() && !self.is_large => return false,
-            // A full store may still have room for single deletes, which then free more.
+            // Older releases also ran so long a delete key by key. A full store may have room for
+            // single deletes, which then free more.
             Err(
                 Error::DiskFull { executed: Executed::No }
                 | Error::IndexFull { executed: Executed::No },
-            ) if self.kind == Kind::Delete => return false,
+            ) if self.kind == Kind::Delete && self.keys > limits::MAX_TXN_OPS => return false,
             Err(error) => self.fail(error),
         }
         true

@@ -1,7 +1,7 @@
 //! How strong commands are grouped into batches, and what becomes of a batch that fails.
 
 use kvorum_auth::Authenticator;
-use kvorum_core::{Consistency, Error, Executed, Op, Outcome, Reply, Request};
+use kvorum_core::{Consistency, Error, Executed, Op, Outcome, Reply, Request, RequestMemory};
 use kvorum_node::Port;
 
 use super::{Connection, World, talk};
@@ -145,5 +145,27 @@ fn per_key_mget_retry_precedes_later_writes() {
         let pipeline = format!("{}MGET{}\r\n{later}", set("big", 1_000_000), " big".repeat(10));
         let (replies, _) = run(&world, &pipeline, |request| world.run(request));
         assert_eq!(replies.iter().filter(|line| line.len() == 1_000_000).count(), 10);
+    }
+}
+
+#[test]
+fn full_store_splits_only_long_deletes() {
+    for keys in [1024, 1025] {
+        let mut world = unsharded();
+        world.request_memory = RequestMemory::new(1 << 30);
+        let names: String = (0..keys).map(|n| format!(" {n}")).collect();
+        let pipeline = format!("SET 0 old\r\nDEL{names}\r\nSET 1 new\r\nEXISTS 0\r\nGET 1\r\n");
+        let (replies, _) = run(&world, &pipeline, |request| {
+            if request.op.parts().iter().any(|op| matches!(op, Op::Txn(_))) {
+                return Err(Error::DiskFull { executed: Executed::No });
+            }
+            world.run(request)
+        });
+        if keys == 1024 {
+            assert!(replies[1].starts_with("-DISKFULL too few"), "{}", replies[1]);
+            assert_eq!(replies[2..], ["+OK", ":1", "$3", "new"]);
+        } else {
+            assert_eq!(replies[1..], [":1", "+OK", ":0", "$3", "new"]);
+        }
     }
 }

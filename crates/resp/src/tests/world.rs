@@ -10,8 +10,8 @@ use kvorum_control::{ClusterState, Command, Metadata, Plan};
 use kvorum_core::layout::{LayoutParts, Placement};
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, Item, Keyspace, KeyspaceId, Layout,
-    Mode, Mono, NodeId, Now, Op, Outcome, PartitionId, Reply, Request, SLOTS, Slot, ValueType,
-    Version, Writer,
+    Mode, Mono, NodeId, Now, Op, Outcome, PartitionId, Reply, Request, RequestMemory, SLOTS, Slot,
+    ValueType, Version, Writer,
 };
 use kvorum_node::{
     Activity, Broker, EngineKind, NodeStatus, NodeView, PendingPlan, Serving, SlowRequest, Status,
@@ -29,6 +29,7 @@ pub(super) struct World {
     elapsed_ms: Cell<u64>,
     layout: RefCell<Option<Arc<Layout>>>,
     pub(super) max_value: Cell<usize>,
+    pub(super) request_memory: RequestMemory,
     data: RefCell<BTreeMap<(KeyspaceId, Slot, Bytes), Stored>>,
     /// The strong keyspaces, in the real state machine.
     strong: RefCell<BTreeMap<KeyspaceId, Solo>>,
@@ -53,6 +54,7 @@ impl World {
             elapsed_ms: Cell::new(0),
             layout: RefCell::new(Some(Arc::new(layout(PARTITIONS)))),
             max_value: Cell::new(1 << 20),
+            request_memory: RequestMemory::NONE,
             data: RefCell::default(),
             strong: RefCell::default(),
             failure: RefCell::default(),
@@ -339,6 +341,10 @@ impl NodeView for World {
 
     fn max_value(&self) -> usize {
         self.max_value.get()
+    }
+
+    fn request_memory(&self) -> RequestMemory {
+        self.request_memory.clone()
     }
 }
 
