@@ -7,7 +7,7 @@ use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Txn, Want, l
 
 /// The most keys of a request that are looked at ahead of its evaluation. That is not sliced, but
 /// must cover a whole batch.
-const MAX_COLLECTED: usize = 4096;
+const MAX_COLLECTED: usize = limits::MAX_BATCH_OPS;
 /// The most keys that one slice of a task reads ahead.
 const READ_AHEAD: usize = 512;
 

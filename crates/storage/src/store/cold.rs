@@ -7,21 +7,20 @@
 //! values that it has found, so that the request starts again only once.
 
 mod lookups;
+mod warm_keys;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
-use kvorum_core::{
-    BatchOpKind, ColdRead, Cursor, KeyspaceId, Mono, ScanLimit, Slot, Want, WriteBatch,
-};
+use kvorum_core::{ColdRead, Mono};
 
-use self::lookups::{Tag, WarmKeys};
+use self::lookups::Lookup;
+use self::warm_keys::{Tag, WarmKeys};
 use super::Store;
 use crate::encryption::BlockFile;
-use crate::index::{Entry, KeyRange, Prefetch};
+use crate::index::{Entry, Prefetch};
 use crate::log::BLOCK;
 
 /// The misses that one request collects. Each costs a system call in the turn.
@@ -68,14 +67,6 @@ pub(super) struct Misses {
     /// The blocks that jobs have just read, in the current period and in the one before.
     recent: [BTreeSet<Block>; 2],
     period_end: Mono,
-}
-
-/// A lookup or scan of an on-disk index.
-#[derive(Debug)]
-struct Lookup {
-    range: KeyRange,
-    /// How many bytes of its values the request will read.
-    value_bytes: usize,
 }
 
 /// A read of adjacent blocks, or of leaves of the index. It may run on any thread, beside others.
@@ -195,21 +186,6 @@ impl Misses {
 }
 
 impl ColdReads {
-    /// Whether a lookup may read the index now. If not, it is a miss.
-    fn admit(&mut self, tag: Tag, lookup: impl FnOnce() -> Lookup) -> bool {
-        let lookups = &mut self.misses.lookups;
-        if lookups.contains_key(&tag) {
-            return false;
-        }
-        if self.warm_keys.admit(tag) {
-            return true;
-        }
-        if lookups.len() < MAX_MISSES {
-            lookups.insert(tag, lookup());
-        }
-        false
-    }
-
     fn enqueue(&mut self, read: ColdRead, targets: Vec<Target>) {
         let jobs = self.unfinished.entry(read).or_default();
         if jobs.queued.is_empty() && !targets.is_empty() {
@@ -238,86 +214,6 @@ impl ColdReads {
 }
 
 impl Store {
-    /// See [`kvorum_core::Store::locate`].
-    pub(super) fn may_look_up(
-        &mut self,
-        keyspace: KeyspaceId,
-        slot: Slot,
-        key: &[u8],
-        want: Want,
-    ) -> bool {
-        let Some(table) = self.index.table() else { return true };
-        if !self.defers_lookups(keyspace) || !table.needs_engine((keyspace, slot), key) {
-            return true;
-        }
-        self.cold.admit(Tag::of_key(keyspace, slot, key), || Lookup {
-            range: KeyRange::of_key(keyspace, slot, key),
-            value_bytes: usize::from(want == Want::Value),
-        })
-    }
-
-    /// Whether a lookup might wait for the disk.
-    pub(super) fn is_cold(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> bool {
-        self.index.table().is_some_and(|table| table.needs_engine((keyspace, slot), key))
-            && !self.cold.warm_keys.contains(Tag::of_key(keyspace, slot, key))
-    }
-
-    /// As [`Store::may_look_up`], for a page of a scan.
-    pub(super) fn may_scan(
-        &mut self,
-        keyspace: KeyspaceId,
-        (from, last): (&Cursor, Slot),
-        prefix: &[u8],
-        limit: ScanLimit,
-        want: Want,
-    ) -> bool {
-        let is_stored = self.index.table().is_some_and(|table| !table.is_blank());
-        if !is_stored || !self.defers_lookups(keyspace) {
-            return true;
-        }
-        self.cold.admit(Tag::of_key(keyspace, from.slot, &from.key).of_scan(prefix), || {
-            let prefix = Bytes::copy_from_slice(prefix);
-            // A page also looks at the key behind it.
-            let items = limit.items.min(MAX_MISSES) + 1;
-            let range = KeyRange { keyspace, from: from.clone(), last, prefix, items };
-            Lookup { range, value_bytes: if want == Want::Value { limit.bytes } else { 0 } }
-        })
-    }
-
-    /// The node's own records are read by code that expects no miss.
-    const fn defers_lookups(&self, keyspace: KeyspaceId) -> bool {
-        self.cold.misses.is_deferring && !keyspace.is_local()
-    }
-
-    /// Has the leaves read that applying a staged batch will need. Nobody waits for that: the jobs run
-    /// while the batch is synced and committed.
-    pub(super) fn prefetch_leaves(&mut self, batch: &WriteBatch) {
-        let Some(table) = self.index.table() else { return };
-        let mut targets = Vec::new();
-        for op in batch.ops() {
-            let (BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. }) = op.kind else {
-                continue;
-            };
-            if self.cold.queued + targets.len() >= MAX_JOBS / 4 {
-                break;
-            }
-            // History and the node's own records are appended to leaves that are in use.
-            let is_data = !op.keyspace.is_local() && !op.keyspace.holds_history();
-            let tag = Tag::of_key(op.keyspace, op.slot, key);
-            if is_data
-                && table.needs_engine((op.keyspace, op.slot), key)
-                && !self.cold.warm_keys.admit(tag)
-            {
-                let prefetch = table.prefetch(KeyRange::of_key(op.keyspace, op.slot, key));
-                targets.push(Target::Leaves { tag, prefetch, value_bytes: 0 });
-            }
-        }
-        if !targets.is_empty() {
-            let read = self.cold.next_id();
-            self.cold.enqueue(read, targets);
-        }
-    }
-
     /// See [`kvorum_core::Store::read_misses`].
     pub(super) fn queue_misses(&mut self) -> Option<ColdRead> {
         let misses = &mut self.cold.misses;

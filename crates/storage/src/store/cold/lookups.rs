@@ -1,109 +1,116 @@
-//! Guesses which lookups of an on-disk index would wait for the disk.
-//!
-//! An engine cannot be asked without waiting. So a key counts as cold unless it was looked up lately.
-//! While jobs find the table cached anyway, only a sample of the cold keys is left to them.
+//! Decides which lookups and scans of an on-disk index are misses, and prefetches those of a staged batch.
 
-use std::collections::BTreeSet;
+use bytes::Bytes;
+use kvorum_core::{BatchOpKind, Cursor, KeyspaceId, ScanLimit, Slot, Want, WriteBatch};
 
-use kvorum_core::{KeyspaceId, Slot};
+use super::warm_keys::Tag;
+use super::{ColdReads, MAX_JOBS, MAX_MISSES, Target};
+use crate::index::KeyRange;
+use crate::store::Store;
 
-/// A key counts as warm until at least this many others have been looked up.
-const WARM_KEYS: usize = 1 << 15;
-/// After this many jobs in a row have found their leaves cached, only one in this many cold keys gets a job.
-const SAMPLE: u32 = 64;
+/// A lookup or scan of an on-disk index.
+#[derive(Debug)]
+pub(super) struct Lookup {
+    pub(super) range: KeyRange,
+    /// How many bytes of its values the request will read.
+    pub(super) value_bytes: usize,
+}
 
-/// The hash of a key, or of the start of a scan. A collision costs one lookup on the shard thread.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Tag(u32);
-
-impl Tag {
-    pub(super) fn of_key(keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Tag {
-        let unit = u64::from(keyspace.0) << 16 | u64::from(slot.get());
-        Tag(crc32c::crc32c_append(crc32c::crc32c(&unit.to_le_bytes()), key))
-    }
-
-    /// The tag of a scan from this key.
-    pub(super) fn of_scan(self, prefix: &[u8]) -> Tag {
-        Tag(crc32c::crc32c_append(!self.0, prefix))
+impl ColdReads {
+    /// Whether a lookup may read the index now. If not, it is a miss.
+    fn admit(&mut self, tag: Tag, lookup: impl FnOnce() -> Lookup) -> bool {
+        let lookups = &mut self.misses.lookups;
+        if lookups.contains_key(&tag) {
+            return false;
+        }
+        if self.warm_keys.admit(tag) {
+            return true;
+        }
+        if lookups.len() < MAX_MISSES {
+            lookups.insert(tag, lookup());
+        }
+        false
     }
 }
 
-/// The keys whose leaves are probably cached.
-#[derive(Debug, Default)]
-pub(super) struct WarmKeys {
-    /// The current generation, and the one before.
-    tags: [BTreeSet<Tag>; 2],
-    /// How many of the last jobs have not waited for a disk.
-    cached_jobs: u32,
-    /// The cold keys since the last sample.
-    unsampled: u32,
-}
-
-impl WarmKeys {
-    pub(super) fn contains(&self, tag: Tag) -> bool {
-        self.tags.iter().any(|tags| tags.contains(&tag))
+impl Store {
+    /// See [`kvorum_core::Store::locate`].
+    pub(in crate::store) fn may_look_up(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+        want: Want,
+    ) -> bool {
+        let Some(table) = self.index.table() else { return true };
+        if !self.defers_lookups(keyspace) || !table.needs_engine((keyspace, slot), key) {
+            return true;
+        }
+        self.cold.admit(Tag::of_key(keyspace, slot, key), || Lookup {
+            range: KeyRange::of_key(keyspace, slot, key),
+            value_bytes: usize::from(want == Want::Value),
+        })
     }
 
-    /// Whether a lookup is made at once, which keeps its key warm. Otherwise it needs a job.
-    pub(super) fn admit(&mut self, tag: Tag) -> bool {
-        if !self.contains(tag) {
-            self.unsampled += 1;
-            if self.cached_jobs < SAMPLE || self.unsampled >= SAMPLE {
-                self.unsampled = 0;
-                return false;
+    /// Whether a lookup might wait for the disk.
+    pub(in crate::store) fn is_cold(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> bool {
+        self.index.table().is_some_and(|table| table.needs_engine((keyspace, slot), key))
+            && !self.cold.warm_keys.contains(Tag::of_key(keyspace, slot, key))
+    }
+
+    /// As [`Store::may_look_up`], for a page of a scan.
+    pub(in crate::store) fn may_scan(
+        &mut self,
+        keyspace: KeyspaceId,
+        (from, last): (&Cursor, Slot),
+        prefix: &[u8],
+        limit: ScanLimit,
+        want: Want,
+    ) -> bool {
+        let is_stored = self.index.table().is_some_and(|table| !table.is_blank());
+        if !is_stored || !self.defers_lookups(keyspace) {
+            return true;
+        }
+        self.cold.admit(Tag::of_key(keyspace, from.slot, &from.key).of_scan(prefix), || {
+            let prefix = Bytes::copy_from_slice(prefix);
+            // A page also looks at the key behind it.
+            let items = limit.items.min(MAX_MISSES) + 1;
+            let range = KeyRange { keyspace, from: from.clone(), last, prefix, items };
+            Lookup { range, value_bytes: if want == Want::Value { limit.bytes } else { 0 } }
+        })
+    }
+
+    /// The node's own records are read by code that expects no miss.
+    const fn defers_lookups(&self, keyspace: KeyspaceId) -> bool {
+        self.cold.misses.is_deferring && !keyspace.is_local()
+    }
+
+    /// Has the leaves read that applying a staged batch will need. Nobody waits for that: the jobs run
+    /// while the batch is synced and committed.
+    pub(in crate::store) fn prefetch_leaves(&mut self, batch: &WriteBatch) {
+        let Some(table) = self.index.table() else { return };
+        let mut targets = Vec::new();
+        for op in batch.ops() {
+            let (BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. }) = op.kind else {
+                continue;
+            };
+            if self.cold.queued + targets.len() >= MAX_JOBS / 4 {
+                break;
+            }
+            // History and the node's own records are appended to leaves that are in use.
+            let is_data = !op.keyspace.is_local() && !op.keyspace.holds_history();
+            let tag = Tag::of_key(op.keyspace, op.slot, key);
+            if is_data
+                && table.needs_engine((op.keyspace, op.slot), key)
+                && !self.cold.warm_keys.admit(tag)
+            {
+                let prefetch = table.prefetch(KeyRange::of_key(op.keyspace, op.slot, key));
+                targets.push(Target::Leaves { tag, prefetch, value_bytes: 0 });
             }
         }
-        self.insert(tag);
-        true
-    }
-
-    /// Takes the end of a job.
-    pub(super) fn prefetched(&mut self, tag: Tag, was_cached: bool) {
-        self.cached_jobs = if was_cached { self.cached_jobs.saturating_add(1) } else { 0 };
-        self.insert(tag);
-    }
-
-    fn insert(&mut self, tag: Tag) {
-        let [current, previous] = &mut self.tags;
-        if current.len() >= WARM_KEYS {
-            *previous = std::mem::take(current);
+        if !targets.is_empty() {
+            let read = self.cold.next_id();
+            self.cold.enqueue(read, targets);
         }
-        current.insert(tag);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn jobs_for(keys: &mut WarmKeys, tags: std::ops::Range<u32>, was_cached: bool) -> usize {
-        let needs_job = |tag: &Tag| {
-            let is_cold = !keys.admit(*tag);
-            if is_cold {
-                keys.prefetched(*tag, was_cached);
-            }
-            is_cold
-        };
-        tags.map(Tag).filter(needs_job).count()
-    }
-
-    #[test]
-    fn cached_table_is_only_sampled() {
-        let mut keys = WarmKeys::default();
-        assert_eq!(jobs_for(&mut keys, 0..64, true), 64);
-        assert_eq!(jobs_for(&mut keys, 1000..1640, true), 10);
-        // The first sample that waits for the disk ends the sampling.
-        assert_eq!(jobs_for(&mut keys, 2000..2640, false), 640 - 63);
-    }
-
-    #[test]
-    fn keys_in_use_stay_warm() {
-        let mut keys = WarmKeys::default();
-        assert_eq!(jobs_for(&mut keys, 0..2, false), 2);
-        for round in 1..=8 {
-            jobs_for(&mut keys, round * 10_000..(round + 1) * 10_000, false);
-            assert!(keys.admit(Tag(0)));
-        }
-        assert!(!keys.admit(Tag(1)));
     }
 }
