@@ -1,10 +1,11 @@
 //! Incremental verification of digests by rehashing the index.
 
+use bytes::Bytes;
 use kvorum_core::digest::{BUCKET_ITEMS, MAX_BITS};
-use kvorum_core::{KeyspaceId, Slot};
+use kvorum_core::{Cursor, KeyspaceId, Slot};
 
 use super::sums::{Hashing, Sums};
-use super::{Entry, IndexKey, MemoryIndex, SlotId};
+use super::{Entry, IndexKey, KeyRange, MemoryIndex, SlotId, Table};
 
 /// A slot is hashed in pieces of at most so many keys. One piece takes a millisecond or two, and
 /// few slots have more than one.
@@ -38,6 +39,28 @@ impl Check {
     /// Whether the pass is through.
     pub(crate) const fn is_complete(&self) -> bool {
         self.next.is_none()
+    }
+
+    /// The ranges of the next pieces in a table: at most `pieces`, and no more once they have `keys`.
+    pub(crate) fn upcoming(&self, table: &Table, pieces: usize, keys: usize) -> Vec<KeyRange> {
+        let mut ranges = Vec::new();
+        let mut next = self.next;
+        let mut covered = 0;
+        while ranges.len() < pieces
+            && covered < keys
+            && let Some(unit) = next.and_then(|from| table.next_hashed(from))
+        {
+            let (keyspace, slot) = unit;
+            let begun = self.begun.as_ref().filter(|_| self.next == Some(unit));
+            let key = begun.and_then(|begun| begun.last.as_ref()).map(IndexKey::as_slice);
+            let from = Cursor { slot, key: Bytes::copy_from_slice(key.unwrap_or_default()) };
+            let prefix = Bytes::new();
+            // A piece also reads the last key of the one before, and the first of the next.
+            ranges.push(KeyRange { keyspace, from, last: slot, prefix, items: PIECE + 2 });
+            covered += table.keys_in(unit);
+            next = behind(unit);
+        }
+        ranges
     }
 }
 

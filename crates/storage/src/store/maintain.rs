@@ -233,7 +233,7 @@ impl Store {
                 self.maintenance.look_at = now;
                 self.transaction_done(written)
             }
-            Outcome::Forgotten => false,
+            Outcome::Forgotten | Outcome::Prefetched => false,
             Outcome::Reclaimed(tally, lsn) => {
                 self.reclaimed(&tally, lsn);
                 false

@@ -24,6 +24,8 @@ pub(super) struct Scrub {
     not_before: Mono,
     /// What of the index has been hashed in this round.
     sums: Check,
+    /// The number of its next pieces whose leaves have been read, with an on-disk index.
+    prefetched: usize,
     /// No more is hashed before this time.
     sums_not_before: Mono,
     /// When the last round was over.
@@ -33,7 +35,10 @@ pub(super) struct Scrub {
 /// About how many keys are hashed again in one step.
 const STEP_KEYS: usize = 1024;
 
-/// How much time passes for each of them: a thousandth of a core hashes, and ten million keys are
+/// With an on-disk index, in at most this many pieces. Each costs a search in the engine.
+const STEP_PIECES: usize = 16;
+
+/// How much time passes for each key: a thousandth of a core hashes, and ten million keys are
 /// through in ten minutes.
 const PER_KEY: Duration = Duration::from_micros(60);
 
@@ -58,6 +63,9 @@ impl Store {
             return None;
         }
         self.check_sums(now);
+        if let Some(task) = self.prefetch_sums() {
+            return Some(task);
+        }
         let Scrub { segment: at, offset, .. } = self.maintenance.scrub;
         let end = *self.maintenance.scrub.end.get_or_insert(self.tail.durable_end);
         let mut written =
@@ -93,8 +101,13 @@ impl Store {
         if now < scrub.sums_not_before {
             return;
         }
+        let is_stored = self.index.table().is_some_and(|table| !table.is_blank());
+        let prefetched = std::mem::take(&mut scrub.prefetched);
         let mut hashed = 0;
-        while hashed < STEP_KEYS && !scrub.sums.is_complete() {
+        for _ in 0..if is_stored { prefetched } else { usize::MAX } {
+            if hashed >= STEP_KEYS || scrub.sums.is_complete() {
+                break;
+            }
             let (keys, wrong) = self.index.check(&mut scrub.sums);
             hashed += keys;
             self.maintenance.wrong_sums += u64::from(wrong.is_some());
@@ -102,6 +115,19 @@ impl Store {
         }
         let keys = u32::try_from(hashed).unwrap_or(u32::MAX);
         scrub.sums_not_before = now + PER_KEY.saturating_mul(keys);
+    }
+
+    /// Has the leaves read that the next step will hash, so that the shard thread does not wait for them.
+    fn prefetch_sums(&mut self) -> Option<Task> {
+        let scrub = &mut self.maintenance.scrub;
+        let table = self.index.table().filter(|table| !table.is_blank())?;
+        if scrub.prefetched > 0 || scrub.sums.is_complete() {
+            return None;
+        }
+        let ranges = scrub.sums.upcoming(table, STEP_PIECES, STEP_KEYS);
+        // Without a range, one more step finds the end of the pass.
+        scrub.prefetched = ranges.len().max(1);
+        Some(Task::Prefetch(ranges.into_iter().map(|range| table.prefetch(range)).collect()))
     }
 
     /// Takes what scrub has read. Records in a part that does not verify are looked at one by one.

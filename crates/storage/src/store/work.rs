@@ -8,7 +8,7 @@ use kvorum_core::Lsn;
 use crate::checkpoint;
 use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Blocks, Incarnation, Keyring};
-use crate::index::{Frozen, Journal, Search, SlotIndex, Tally};
+use crate::index::{Frozen, Journal, Prefetch, Search, SlotIndex, Tally};
 use crate::inventory::{UNFINISHED, checkpoint_name};
 use crate::log::frame::{self, Frame};
 use crate::log::record::{Kind, Layout};
@@ -53,6 +53,8 @@ pub(super) enum Task {
     Reclaim(Vec<SlotIndex>, Lsn),
     /// Look for the keys whose records lie in a segment.
     Search(Search),
+    /// Read leaves of the table, so that they are cached.
+    Prefetch(Vec<Prefetch>),
     /// Verify a checkpoint.
     CheckpointRead { number: u64 },
     /// Verify the journal of a table.
@@ -95,6 +97,7 @@ pub(super) enum Outcome {
     /// How many bytes the table takes.
     Transaction(io::Result<u64>),
     Forgotten,
+    Prefetched,
     Reclaimed(Tally, Lsn),
     Searched(io::Result<Search>),
     /// Whether it verified.
@@ -162,6 +165,10 @@ impl Task {
             }
             Task::Reclaim(slots, lsn) => Outcome::Reclaimed(Tally::of(slots), lsn),
             Task::Search(mut search) => Outcome::Searched(search.run().map(|()| search)),
+            Task::Prefetch(ranges) => {
+                ranges.iter().for_each(|range| drop(range.run()));
+                Outcome::Prefetched
+            }
             Task::CheckpointRead { number } => Outcome::CheckpointRead(
                 disk.open(&checkpoint_name(number))
                     .and_then(|file| checkpoint::verify(file, number, keyring)),

@@ -20,6 +20,11 @@ impl Table {
         stats.copied().unwrap_or_default()
     }
 
+    /// The number of keys in a slot, tombstones included.
+    pub(crate) fn keys_in(&self, unit: SlotId) -> usize {
+        self.stats(unit).keys as usize
+    }
+
     pub(super) fn change_stats(&mut self, unit: SlotId, change: impl FnOnce(&mut SlotStats)) {
         let (keyspace, slot) = unit;
         let place = usize::from(slot.get());

@@ -228,3 +228,26 @@ fn staged_batch_prefetches_its_leaves() {
     run_jobs(&mut store);
     assert_eq!(rows_read(), 2);
 }
+
+#[test]
+fn scrub_hashes_few_slots_after_their_prefetch() {
+    let (mut store, rows_read) = cold_table();
+    store.seed_digests(kvorum_core::digest::Seed(11));
+    rest(&mut store);
+    let last_round = store.maintenance.scrub.done_at();
+    let mut now = store.maintenance.now() + std::time::Duration::from_secs(3600);
+    let mut in_turns = 0;
+    let mut prefetched = 0;
+    while store.maintenance.scrub.done_at() == last_round {
+        now = now + std::time::Duration::from_millis(100);
+        let before = rows_read();
+        let work = store.maintain(now);
+        let in_turn = rows_read() - before;
+        assert!(in_turn <= 32 && in_turn <= 2 * prefetched, "{in_turn} rows after {prefetched}");
+        in_turns += in_turn;
+        let before = rows_read();
+        work.into_iter().for_each(|work| store.work_done(work.run()));
+        prefetched = rows_read() - before;
+    }
+    assert!(in_turns >= 400, "{in_turns} rows");
+}

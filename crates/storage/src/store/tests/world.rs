@@ -379,6 +379,7 @@ impl World {
                 Task::Transaction(_) => "transaction",
                 Task::CheckpointRead { .. }
                 | Task::JournalRead
+                | Task::Prefetch(_)
                 | Task::Read(..)
                 | Task::Search(_) => "read",
                 Task::Forget(_) | Task::Reclaim(..) => "forget",
