@@ -293,6 +293,10 @@ impl Store for MemoryStore {
         self.index_on_disk
     }
 
+    fn locate(&mut self, keyspace: KeyspaceId, slot: Slot, key: &[u8], _: Want) -> bool {
+        !self.index_on_disk || self.cached_value(keyspace, slot, key) != Err(LookupError::Cold)
+    }
+
     fn has_missed(&self) -> bool {
         self.misses.as_ref().is_some_and(|misses| !misses.is_empty())
     }
@@ -322,7 +326,7 @@ impl Store for MemoryStore {
                 continue;
             }
             let stored = self.stored(lsn);
-            let is_cold = want == Want::Value && self.cold.contains(&lsn);
+            let is_cold = (want == Want::Value || self.index_on_disk) && self.cold.contains(&lsn);
             let misses = self.misses.as_mut().filter(|_| is_cold);
             let is_missed = misses.map(|misses| misses.insert(lsn)).is_some();
             if want == Want::Header || stored.corrupt || is_missed {

@@ -1,4 +1,4 @@
-//! Requests and replica reads that wait for values from the disk.
+//! Requests and replicas' messages that wait for values or index leaves from the disk.
 //!
 //! A parked input has had no effect. To its group, and to its sender, it is as if the input had been
 //! delayed on its way.
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_core::{ColdRead, Mono, PartitionId};
 use kvorum_replication::{Input, Message};
 
-/// What a parked input occupies besides its keys.
+/// What a parked input occupies besides its keys and values.
 const OVERHEAD: usize = size_of::<Parked>() + size_of::<Input>();
 
 /// The parked inputs, by the reads that they wait for.
@@ -36,7 +36,10 @@ impl Parked {
         match &*self.input {
             Input::Request { request, .. } => request.deadline,
             Input::Message {
-                message: Message::Read { timeout, .. } | Message::Scan { timeout, .. },
+                message:
+                    Message::Read { timeout, .. }
+                    | Message::Scan { timeout, .. }
+                    | Message::Write { timeout, .. },
                 ..
             } => self.since + *timeout,
             _ => self.since,
@@ -48,6 +51,9 @@ impl Parked {
             Input::Message { message: Message::Read { key, .. }, .. } => OVERHEAD + key.len(),
             Input::Message { message: Message::Scan { from, prefix, .. }, .. } => {
                 OVERHEAD + from.key.len() + prefix.len()
+            }
+            Input::Message { message: Message::Write { record, .. }, .. } => {
+                OVERHEAD + record.weight()
             }
             _ => 0,
         }

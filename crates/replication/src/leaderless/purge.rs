@@ -69,7 +69,14 @@ impl Purge {
         let Some(&(keyspace, ..)) = options.keyspaces.get(number) else {
             return self.end(options, ctx);
         };
+        ctx.store.defer_misses();
         let page = candidates(options, ctx.store, keyspace, &from, PAGE_ITEMS);
+        if ctx.store.read_misses().is_some() {
+            // The leaves of an on-disk index are read meanwhile.
+            self.next = ctx.now.mono + PAUSE;
+            self.at = Some((number, from));
+            return;
+        }
         let over = page.items.iter().filter(|(_, stored)| {
             let early = mutated!(options, Mutation::PurgeAboveHorizon) && stored.header.tombstone;
             stored.header.may_be_purged(horizon) || early

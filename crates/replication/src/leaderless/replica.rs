@@ -187,7 +187,11 @@ impl Replica {
             {
                 ctx.out.count(Event::Expired);
             }
-            Message::Write { op, record, kind, .. } => {
+            Message::Write { op, epoch, record, kind, timeout } => {
+                if let Some(read) = server.read_leaf(&record) {
+                    let message = Message::Write { op, epoch, record, kind, timeout };
+                    return ctx.out.park(read, Input::Message { from, message });
+                }
                 let purgeable = record.value.is_none() || record.expire_ms != 0;
                 server.write(from, op, record, kind);
                 if purgeable {

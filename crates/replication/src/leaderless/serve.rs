@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
-    Change, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Record, Refused, ScanLimit,
-    Slot, Stored, Want, limits, mutated,
+    Change, ColdRead, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Record, Refused,
+    ScanLimit, Slot, Stored, Want, limits, mutated,
 };
 
 use super::Options;
@@ -213,6 +213,16 @@ impl Server<'_, '_> {
     fn is_from_the_future(&self, record: &Record) -> bool {
         let own = self.ctx.now.wall_ms.max(self.ctx.clock.latest().wall_ms());
         record.version.hlc.wall_ms() > own.saturating_add(limits::MAX_SKEW_MS)
+    }
+
+    /// Starts the read of the leaf that storing a record needs, if an on-disk index has to wait for it.
+    pub(super) fn read_leaf(&mut self, record: &Record) -> Option<ColdRead> {
+        if !self.ctx.may_park || !self.ctx.store.has_index_on_disk() {
+            return None;
+        }
+        self.ctx.store.defer_misses();
+        self.ctx.store.locate(record.keyspace, record.slot, &record.key, Want::Header);
+        self.ctx.store.read_misses()
     }
 
     /// Answers a read or a scan, or parks it if it needs values that are only on disk.

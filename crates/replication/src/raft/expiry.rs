@@ -27,6 +27,9 @@ const SHORT_PAUSE: Duration = Duration::from_millis(1);
 const DENSE: usize = 16;
 /// The pause after any other step while the store is under pressure; otherwise it is a tick.
 const PRESSURE_PAUSE: Duration = Duration::from_millis(20);
+/// A step has leaves of an on-disk index read for at most this many slots, and pauses for them.
+const MAX_COLD_SLOTS: usize = 64;
+const COLD_PAUSE: Duration = Duration::from_millis(20);
 /// With this many uncommitted entries, steps follow at the pace of ticks.
 const MAX_UNCOMMITTED: u64 = 16;
 /// When a slot is scanned again, in case its deletes were not proposed.
@@ -56,6 +59,14 @@ struct Scan {
     from: Cursor,
     /// In a companion keyspace: that of the markers, or of the pages that one stands for.
     prefix: Bytes,
+}
+
+/// What one step has found.
+struct Scanned {
+    expired: Vec<FullKey>,
+    examined: usize,
+    /// Some slots wait for their leaves.
+    has_missed: bool,
 }
 
 impl Scan {
@@ -128,10 +139,13 @@ impl Sweep {
         if self.due.is_empty() || ctx.store.room_for(Intent::Delete, 2, 4 * bytes).is_err() {
             return None;
         }
-        let (expired, examined) = self.scan(limit, time_ms, options, ctx.store);
+        let Scanned { expired, examined, has_missed } =
+            self.scan(limit, time_ms, options, ctx.store);
         let (last, committed) = consensus.last_and_committed();
         if !self.due.is_empty() && last - committed < MAX_UNCOMMITTED {
-            if expired.len() * DENSE >= examined {
+            if has_missed {
+                self.next = now + COLD_PAUSE;
+            } else if expired.len() * DENSE >= examined {
                 self.next = now + SHORT_PAUSE;
             } else if ctx.store.is_under_pressure() {
                 self.next = now + PRESSURE_PAUSE;
@@ -181,25 +195,32 @@ impl Sweep {
         }
     }
 
-    /// Scans due slots and reschedules them. Returns the expired keys and the number examined.
+    /// Scans due slots and reschedules them.
     fn scan(
         &mut self,
         mut left: ScanLimit,
         time_ms: u64,
         options: &Options,
         store: &mut dyn Store,
-    ) -> (Vec<FullKey>, usize) {
+    ) -> Scanned {
         let mut expired = Vec::new();
         let mut examined = 0;
+        let mut cold = Vec::new();
         while left.items > 0
             && left.bytes > 0
+            && cold.len() < MAX_COLD_SLOTS
             && let Some(Scan { keyspace, from, prefix }) = self.due.pop_front()
         {
             let slot = from.slot;
             if store.next_purgeable(keyspace, slot, slot).is_none() {
                 continue;
             }
+            store.defer_misses();
             let page = store.page(keyspace, &from, slot, &prefix, left, Want::Header);
+            if store.read_misses().is_some() {
+                cold.push(Scan { keyspace, from, prefix });
+                continue;
+            }
             let is_garbage = keyspace.holds_pages() && prefix != GARBAGE;
             examined += page.items.len();
             left.items = left.items.saturating_sub(page.items.len().max(1));
@@ -233,7 +254,9 @@ impl Sweep {
                 self.due.push_front(Scan { keyspace, from: next, prefix });
             }
         }
-        (expired, examined)
+        let has_missed = !cold.is_empty();
+        cold.into_iter().rev().for_each(|scan| self.due.push_front(scan));
+        Scanned { expired, examined, has_missed }
     }
 
     fn schedule(&mut self, keyspace: KeyspaceId, slot: Slot, at_ms: u64) {

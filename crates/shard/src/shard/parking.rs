@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_core::{ColdRead, Error, Executed, NodeId};
-use kvorum_replication::{Event, Input};
+use kvorum_replication::{Event, Input, Message};
 
 use super::Shard;
 use crate::Out;
@@ -27,8 +27,13 @@ impl Shard {
                 self.may_park = turn.now.mono.since(first) < PARKING_TIME;
                 self.deliver(group, *input, 0, turn);
             }
-            // The reply would only add to a link that has choked meanwhile.
-            Input::Message { from, .. } if self.links.is_choked(from) => {
+            Input::Message { from, message } if self.deferred.must_wait(&message, turn.store) => {
+                self.deferred.push(from, partition, message, since);
+            }
+            // The reply to a read would only add to a link that has choked meanwhile.
+            Input::Message { from, message: Message::Read { .. } | Message::Scan { .. } }
+                if self.links.is_choked(from) =>
+            {
                 turn.out.push(Out::Count(Event::Shed));
             }
             // One read covers all values of a message, unless it was for the leaves of the index.

@@ -60,6 +60,21 @@ fn other_requests_overtake_a_parked_read() {
 }
 
 #[test]
+fn eventual_write_is_parked_for_its_leaf() {
+    let (mut world, key) = with_cold_key(World::new(3, |_| {}));
+    world.nodes.iter_mut().for_each(|node| node.store.index_on_disk = true);
+    let cold = ask(&mut world, 1, put(&key, "2"));
+    let other = ask(&mut world, 1, put(&format!("{{{key}}}other"), "new"));
+    assert!(matches!(world.answer(other), Some(Ok(_))));
+    assert_eq!(world.answer(cold), None);
+    (1..=3).for_each(|node| finish_reads(&mut world, id(node)));
+    assert!(matches!(world.answer(cold), Some(Ok(Reply::Written { was_live: true, .. }))));
+    let read = ask(&mut world, 3, get(&key));
+    assert_eq!(value(&world, read), "2");
+    assert!(world.nodes.iter().all(|node| node.shard.parked.bytes() == 0));
+}
+
+#[test]
 fn parked_read_keeps_its_read_index() {
     let (mut world, key) = with_cold_key(World::strong(3, |_| {}));
     let safe =

@@ -85,3 +85,16 @@ fn mostly_dead_keyspace_is_purged_without_pressure() {
         assert_eq!(records_soon(&mut world), [left; 3]);
     }
 }
+
+#[test]
+fn purge_waits_for_cold_leaves() {
+    let mut world = World::new(1, None);
+    write(&mut world, delete("deleted"));
+    let store = &mut world.node(id(1)).store;
+    store.index_on_disk = true;
+    store.evict();
+    store.rejects = Some(Intent::NewKey);
+    assert_eq!(records_soon(&mut world), [1]);
+    world.node(id(1)).store.finish_reads();
+    assert_eq!(records_soon(&mut world), [0]);
+}

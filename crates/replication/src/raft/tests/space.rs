@@ -254,3 +254,15 @@ fn sweep_idles_until_expiry_then_removes_promptly() {
         assert_eq!(keys_after(&mut world, 2)[1..], [1, 1]);
     }
 }
+
+#[test]
+fn sweep_waits_for_cold_leaves() {
+    let mut world = world(4);
+    world.insist(put("brief", 1, Expiry::After(SECOND * 2))).unwrap();
+    let store = &mut world.nodes.get_mut(&node(1)).unwrap().store;
+    store.index_on_disk = true;
+    store.evict();
+    assert_eq!(keys_after(&mut world, 5), [2; 3]);
+    world.nodes.get_mut(&node(1)).unwrap().store.finish_reads();
+    assert_eq!(keys_after(&mut world, 1), [1; 3]);
+}
