@@ -42,7 +42,9 @@ pub async fn until_connected(http: &Http, nodes: usize) {
 
 async fn is_ready(http: &Http) -> bool {
     // A rebuilding node fails the readiness probe but serves requests.
-    ready(http).await.err().is_none_or(|body| body.contains("\"rebuilding_partitions\""))
+    let Err(body) = ready(http).await else { return true };
+    let report = serde_json::from_str::<serde_json::Value>(&body);
+    report.is_ok_and(|report| report.get("rebuilding_partitions").is_some())
 }
 
 /// Whether the node at `http` takes requests; if not, why.
