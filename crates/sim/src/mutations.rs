@@ -70,7 +70,7 @@ impl Mutation {
             (Group::PurgeAboveHorizon, &[E3, E4]),
             (Group::CountRemoteReplicas, &[E3]),
         ];
-        let raft: [(Raft, &[Property]); 14] = [
+        let raft: [(Raft, &[Property]); 12] = [
             (Raft::PromiseBeforeDurable, &[S1]),
             (Raft::ReadWithoutRound, &[S1]),
             (Raft::RefuseProposed, &[S2]),
@@ -83,8 +83,6 @@ impl Mutation {
             (Raft::IgnoresHistoryFloor, &[W1]),
             (Raft::FeedIgnoresSplit, &[W3]),
             (Raft::ApplyPartsAtOnce, &[S1]),
-            (Raft::KeepAbandonedParts, &[S1]),
-            (Raft::ContinueInterruptedParts, &[S8]),
         ];
         let storage = storage.into_iter().map(|(rule, seen)| (Mutation::Storage(rule), seen));
         let groups = groups.into_iter().map(|(rule, seen)| (Mutation::Leaderless(rule), seen));

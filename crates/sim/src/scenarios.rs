@@ -16,6 +16,7 @@ mod power_cuts;
 mod regions;
 mod scaling;
 mod seals;
+mod spanning;
 mod tombstones;
 mod writes;
 
@@ -94,6 +95,8 @@ pub enum Scenario {
     ExpiryBeforeCrash,
     /// A leader is cut off after it has sent an entry, and its successor commits that entry.
     OrphanedProposal,
+    /// Failovers and membership changes fall between the parts of writes that span entries.
+    InterruptedParts,
     /// Two coordinators write a key one after the other, within a millisecond.
     SameMillisecond,
     /// The power fails as a strong write is acknowledged.
@@ -210,6 +213,10 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::AbandonedWrite, Mutation::Shard(Shard::AcknowledgeIncomplete), &[S7]),
     (Scenario::WatchAbsent, Mutation::Raft(Raft::ForgetDeletions), &[S1]),
     (Scenario::OrphanedProposal, Mutation::Raft(Raft::RefuseProposed), &[S3]),
+    (Scenario::InterruptedParts, Mutation::Raft(Raft::ApplyPartsAtOnce), &[S1]),
+    (Scenario::InterruptedParts, Mutation::Raft(Raft::KeepAbandonedParts), &[S1]),
+    (Scenario::InterruptedParts, Mutation::Raft(Raft::ContinueInterruptedParts), &[S1]),
+    (Scenario::InterruptedParts, Mutation::Raft(Raft::ReadAmidParts), &[S1]),
     (
         Scenario::SameMillisecond,
         Mutation::Leaderless(Eventual::CountSupersededInFirstAttempt),
@@ -277,6 +284,7 @@ impl Scenario {
             Scenario::AbandonedWrite => settings.shard.bulk_bytes = writes::LARGE as usize,
             Scenario::RetryAfterSnapshot => writes::compact_eagerly(settings),
             Scenario::DeposedLeader => settings.nodes = 5,
+            Scenario::InterruptedParts => spanning::configure(settings),
             Scenario::LateAttempt => settings.shard.raft.reply_cache_bytes = 2 << 10,
             Scenario::PowerCutAtStrongAck
             | Scenario::PowerCutAtEventualAck
@@ -347,6 +355,7 @@ impl Scenario {
             Scenario::FailedTransfer => writes::failed_transfer,
             Scenario::ExpiryBeforeCrash => writes::expiry_before_crash,
             Scenario::OrphanedProposal => writes::orphaned_proposal,
+            Scenario::InterruptedParts => spanning::interrupted_parts,
             Scenario::SameMillisecond => clocks::same_millisecond,
             Scenario::PowerCutAtStrongAck => power_cuts::at_strong_ack,
             Scenario::PowerCutAtEventualAck => power_cuts::at_eventual_ack,

@@ -48,6 +48,11 @@ impl Calls {
         matches!(self.outcomes.get(&ticket), Some(Some(Ok(_))))
     }
 
+    /// Whether a request has been answered.
+    pub(crate) fn is_answered(&self, ticket: Ticket) -> bool {
+        matches!(self.outcomes.get(&ticket), Some(Some(_)))
+    }
+
     /// Fails the requests that wait for an outcome.
     pub(crate) fn abandon(&mut self) {
         for outcome in self.outcomes.values_mut() {
