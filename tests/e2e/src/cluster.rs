@@ -279,10 +279,14 @@ impl Cluster {
     ///
     /// # Panics
     /// It takes too long.
-    pub fn await_feature_level(&self) {
+    pub fn await_feature_level(&self, token: Option<&str>) {
+        let bearer = token.map(|token| format!("Bearer {token}"));
+        let headers = Vec::from_iter(bearer.as_deref().map(|bearer| ("Authorization", bearer)));
         for node in &self.nodes {
             until(&format!("node {} has the initial feature level", node.id()), || {
-                (node.metric("kvorum_feature_level") > 1.0).then_some(())
+                let status =
+                    http::request(node.ports().http, "GET", "/v1/cluster/rebalance", &headers, b"");
+                (status.ok()?.json()["feature_level"].as_u64()? > 1).then_some(())
             });
         }
     }

@@ -21,8 +21,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_commands::CorruptValue;
 use kvorum_core::format::HISTORY;
 use kvorum_core::{
-    Change, Cursor, Hlc, Intent, KeyspaceId, ReadError, Record, Slot, Store, ValueType, Version,
-    Want, WriteBatch, Writer,
+    Change, Cursor, Hlc, Intent, KeyspaceId, ReadError, Record, Refused, Slot, Store, ValueType,
+    Version, Want, WriteBatch, Writer,
 };
 
 use crate::raft::log::PAGE;
@@ -107,8 +107,11 @@ impl History {
         }
         // The space that was promised to entries comes first.
         let bytes = value.len().saturating_add(store.max_commit_bytes());
-        if store.room_for(Intent::Value, 3, bytes).is_err() {
-            return self.raise_floor(stamp, out);
+        match store.room_for(Intent::Value, 3, bytes) {
+            // That memory is only a write buffer, which a large write fills until the next flush.
+            Err(Refused::IndexFull) if store.has_index_on_disk() => {}
+            Err(_) => return self.raise_floor(stamp, out),
+            Ok(()) => {}
         }
         self.records.push_back((stamp, charge(value.len())));
         self.bytes += charge(value.len());

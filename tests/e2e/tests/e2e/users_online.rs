@@ -38,13 +38,14 @@ fn start(nodes: u32) -> Cluster {
     let directory = cluster.scratch().to_owned();
     let local = |line| succeed(run(&directory, line, &[("KVORUM_JWT_SECRET", SECRET)], ""));
     local("user add root --role admin --no-password --users-file node.toml");
-    fs::write(directory.join("root.token"), local("token issue root")).unwrap();
+    let token = local("token issue root");
+    fs::write(directory.join("root.token"), &token).unwrap();
     for (name, file) in [("users_file", "node.toml"), ("audit_log", "audit.log")] {
         cluster.node_mut(1).set(name, directory.join(file).to_str().unwrap());
     }
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
-    cluster.await_feature_level();
+    cluster.await_feature_level(Some(&token));
     for node in 1..=nodes {
         until("the node knows root", || {
             (as_root(&cluster, node, "user list", "") == (0, "root\tadmin".to_owned()))

@@ -169,6 +169,33 @@ fn changes_arrive_in_commit_order_with_transactions_whole() {
 }
 
 #[test]
+fn large_writes_reach_watchers_through_full_write_buffer() {
+    let cluster = Plan::nodes(1).with("engine", "sqlite").with("index_limit", "4MiB").start();
+    cluster.await_feature_level(None);
+    let node = cluster.node(1);
+    let mut watching = Watching::at(node, Watch::prefix("k").header_only());
+    let fill = |keys: &str, len: &str| {
+        let source = "for i = 1, ARGV[1] do redis.call('set', 'k' .. i, ('v'):rep(ARGV[2])) end";
+        let mut client = node.resp();
+        client.set_answer_limit(PATIENCE).unwrap();
+        assert_eq!(client.say(&["EVAL", source, "0", keys, len]).error(), None);
+    };
+    fill("40000", "1");
+    assert_eq!(watching.events().len(), 40_000);
+
+    // More than one entry holds.
+    fill("140", "100000");
+    let mut events = watching.events();
+    while events.len() < 140 {
+        events.extend(watching.events());
+    }
+    assert_eq!(events.len(), 140);
+    let resumed = Watching::try_at(node, Watch::prefix("k").after_version(events[0].version));
+    let code = resumed.map_or_else(|error| error.code().to_owned(), |mut resumed| resumed.end());
+    assert_eq!(code, "COMPACTED");
+}
+
+#[test]
 fn requires_strong_keyspace_and_matching_cursor() {
     let cluster = Plan::nodes(1).start();
     let within = |name: &str| Options { keyspace: name.into(), ..options(cluster.nodes()) };
