@@ -291,20 +291,27 @@ impl<'a> Restore<'a> {
         let mut changes = pin!(self.reader.changes(self.options.at_ms));
         let mut merged = BTreeMap::<u32, BytesMut>::new();
         let mut bytes = 0;
-        loop {
-            let block = changes.try_next().await?;
-            if block.as_ref().is_none_or(|block| bytes + block.batch.bytes().len() > LOAD_BYTES) {
-                for (keyspace, records) in std::mem::take(&mut merged) {
-                    send(keyspace, records.freeze()).await?;
-                }
-                bytes = 0;
+        let flush = async |merged: BTreeMap<u32, BytesMut>| {
+            for (keyspace, records) in merged {
+                send(keyspace, records.freeze()).await?;
             }
-            let Some(block) = block else { return Ok(()) };
-            if staged.contains_key(&block.keyspace) {
-                merged.entry(block.keyspace).or_default().extend_from_slice(block.batch.bytes());
-                bytes += block.batch.bytes().len();
+            Ok::<(), Error>(())
+        };
+        while let Some(block) = changes.try_next().await? {
+            if !staged.contains_key(&block.keyspace) {
+                continue;
+            }
+            // A node applies a load in one turn, so a large write is cut. Nobody reads a staging keyspace.
+            for piece in block.batch.split(LOAD_BYTES) {
+                if bytes + piece.bytes().len() > LOAD_BYTES {
+                    flush(std::mem::take(&mut merged)).await?;
+                    bytes = 0;
+                }
+                merged.entry(block.keyspace).or_default().extend_from_slice(piece.bytes());
+                bytes += piece.bytes().len();
             }
         }
+        flush(merged).await
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Plan, until};
+use kvorum_e2e::{Cluster, PATIENCE, Plan, until};
 use rustix::process::Signal;
 
 use super::{Location, bulk, fill, say};
@@ -52,6 +52,31 @@ fn point_in_time_restore_undoes_flush_after_split() {
     fs::remove_file(location.newest().join("changes-00000002")).unwrap();
     location.fails("restore --replace --yes", 1, "/changes-00000002 is missing");
     location.fails(&undo, 1, "/changes-00000002 is missing");
+}
+
+#[test]
+fn writes_that_span_entries_are_archived_and_restored() {
+    let cluster = Plan::nodes(1).with("engine", "redb").start();
+    cluster.await_feature_level(None);
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    let source = "for i = 1, ARGV[1] do redis.call('set', 'k' .. i, ('v'):rep(ARGV[2])) \
+                  redis.call('rpush', 'list', i) end";
+    let mut client = cluster.node(1).resp();
+    client.set_answer_limit(PATIENCE).unwrap();
+    // Too many keys for one entry, and then too many bytes.
+    for (keys, len) in [("20000", "1"), ("140", "100000")] {
+        assert_eq!(client.say(&["EVAL", source, "0", keys, len]).error(), None);
+    }
+    follower.process.signal(Signal::TERM);
+    follower.finish(0);
+    assert_eq!(location.states(), ["complete"]);
+    say(&cluster, "FLUSHDB");
+    location.run("restore --replace --yes", 0);
+    assert_eq!(say(&cluster, "DBSIZE"), Answer::Integer(20_001));
+    assert_eq!(say(&cluster, "LLEN list"), Answer::Integer(20_140));
+    assert_eq!(say(&cluster, "STRLEN k140"), Answer::Integer(100_000));
 }
 
 #[test]
