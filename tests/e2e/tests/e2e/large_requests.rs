@@ -1,5 +1,7 @@
 //! Requests and replies beyond one log entry or peer frame, and the budget that limits them.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
@@ -47,6 +49,20 @@ fn commands_take_many_arguments() {
     assert!(client.call(&mset).unwrap().is_ok());
     let del: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(names()).collect();
     assert_eq!(client.call(&del).unwrap(), Answer::Integer(5_000));
+}
+
+#[test]
+fn unread_reply_holds_no_write() {
+    let cluster = Cluster::start();
+    let mut writer = follower(&cluster);
+    let push = repeated(&[b"RPUSH", b"key"], &ELEMENT, ELEMENTS);
+    assert_eq!(writer.call(&push).unwrap(), Answer::Integer(10_000));
+    let mut reader = TcpStream::connect(("127.0.0.1", cluster.node(1).ports().resp)).unwrap();
+    reader.write_all(b"LRANGE key 0 -1\r\n").unwrap();
+    let mut header = [0; 8];
+    reader.read_exact(&mut header).unwrap();
+    assert_eq!(&header, b"*10000\r\n");
+    assert_eq!(writer.say(&["RPUSH", "key", "last"]), Answer::Integer(10_001));
 }
 
 #[test]

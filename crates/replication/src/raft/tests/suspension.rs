@@ -239,6 +239,21 @@ fn suspended_read_sees_no_write_beside_expired_key() {
 }
 
 #[test]
+fn suspended_write_holds_expiry() {
+    let mut cluster = timed(&[1, 2, 3], None);
+    let expiring = "redis.call('rpush', 'a', 1) return redis.call('pexpire', 'a', 300)";
+    let ticket = send(&mut cluster, script("EVAL", expiring));
+    assert_eq!(text(&cluster.answer(ticket)), "1");
+    let source = format!(
+        "local before = redis.call('llen', 'a') {} return {{before, redis.call('rpush', 'a', 2)}}",
+        spin(1000)
+    );
+    let slow = send(&mut cluster, script("EVAL", &source));
+    assert_eq!(text(&cluster.answer(slow)), "[1 2]");
+    assert_eq!(call(&mut cluster, "LLEN a"), "0");
+}
+
+#[test]
 fn follower_suspends_reads_and_redirects_scripts() {
     let mut cluster = timed(&[1, 2, 3], None);
     let long = "x".repeat(20_000);
