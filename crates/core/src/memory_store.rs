@@ -297,6 +297,10 @@ impl Store for MemoryStore {
         !self.index_on_disk || self.cached_value(keyspace, slot, key) != Err(LookupError::Cold)
     }
 
+    fn is_reading(&self, read: ColdRead) -> bool {
+        self.cold_reads.get(read.0 as usize).is_some_and(|misses| !misses.is_empty())
+    }
+
     fn has_missed(&self) -> bool {
         self.misses.as_ref().is_some_and(|misses| !misses.is_empty())
     }

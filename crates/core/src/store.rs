@@ -300,6 +300,11 @@ pub trait Store {
         None
     }
 
+    /// Whether some jobs of a cold read have not ended.
+    fn is_reading(&self, _read: ColdRead) -> bool {
+        false
+    }
+
     /// Nobody waits for a cold read any more, so its jobs need not start.
     fn cancel_read(&mut self, _read: ColdRead) {}
 

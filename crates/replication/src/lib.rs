@@ -14,6 +14,7 @@
 //! **Invariant:** the local replica is a peer like the others. A coordinator sends itself the
 //! same messages and counts the same answers, so there is one path to reason about.
 
+mod background_scan;
 mod group;
 pub mod leaderless;
 #[cfg(any(test, feature = "mutations", feature = "testing"))]

@@ -15,6 +15,7 @@ use kvorum_core::{
 use super::Options;
 use super::purge::{PAGE_ITEMS, candidates, has_room_for, is_full};
 use crate::Context;
+use crate::background_scan::BackgroundScan;
 use crate::leaderless::Mutation;
 
 /// The pause between samples, between passes, and between requests for an early round.
@@ -36,6 +37,7 @@ const MIN_VALUE_BYTES: u32 = 64;
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     cursors: BTreeMap<KeyspaceId, Cursor>,
+    steps: BTreeMap<KeyspaceId, BackgroundScan>,
     /// The replica has no tombstone and no expiring value.
     idle: bool,
     next: Mono,
@@ -141,7 +143,10 @@ impl Probe {
     ) -> Page {
         let from =
             self.cursors.remove(&keyspace).unwrap_or(Cursor::start_of(*options.slots.start()));
-        let mut page = candidates(options, ctx.store, keyspace, &from, items);
+        let steps = self.steps.entry(keyspace).or_default();
+        let page = candidates(options, ctx.store, steps, keyspace, &from, items);
+        // A cold page is read by the next step.
+        let mut page = page.unwrap_or(Page { next: Some(from), ..Page::default() });
         self.cursors.extend(page.next.take().map(|next| (keyspace, next)));
         page
     }

@@ -14,6 +14,7 @@ use kvorum_core::{
 };
 
 use super::Options;
+use crate::background_scan::BackgroundScan;
 use crate::leaderless::Mutation;
 use crate::{Context, Report};
 
@@ -33,6 +34,7 @@ const SHORT_PAUSE: Duration = Duration::from_millis(4);
 pub(super) struct Purge {
     /// Which of the partition's keyspaces, and where in it; nothing when the walk is over.
     at: Option<(usize, Cursor)>,
+    steps: BackgroundScan,
     /// When to go on.
     next: Mono,
     /// What this walk has removed.
@@ -69,14 +71,12 @@ impl Purge {
         let Some(&(keyspace, ..)) = options.keyspaces.get(number) else {
             return self.end(options, ctx);
         };
-        ctx.store.defer_misses();
-        let page = candidates(options, ctx.store, keyspace, &from, PAGE_ITEMS);
-        if ctx.store.read_misses().is_some() {
-            // The leaves of an on-disk index are read meanwhile.
+        let page = candidates(options, ctx.store, &mut self.steps, keyspace, &from, PAGE_ITEMS);
+        let Some(page) = page else {
             self.next = ctx.now.mono + PAUSE;
             self.at = Some((number, from));
             return;
-        }
+        };
         let over = page.items.iter().filter(|(_, stored)| {
             let early = mutated!(options, Mutation::PurgeAboveHorizon) && stored.header.tombstone;
             stored.header.may_be_purged(horizon) || early
@@ -109,16 +109,18 @@ impl Purge {
 }
 
 /// Up to `items` headers, from the first slot at or after `from` that has a tombstone or an expiry.
+/// `None` while their leaves are being read.
 pub(super) fn candidates(
     options: &Options,
     store: &mut dyn Store,
+    steps: &mut BackgroundScan,
     keyspace: KeyspaceId,
     from: &Cursor,
     items: usize,
-) -> Page {
+) -> Option<Page> {
     let last = *options.slots.end();
     let Some(slot) = store.next_purgeable(keyspace, from.slot, last) else {
-        return Page::default();
+        return Some(Page::default());
     };
     let from = from.clone().max(Cursor::start_of(slot));
     let items = items.min(KEYSPACE_ITEMS.div_ceil(options.partitions().into()));
@@ -126,7 +128,11 @@ pub(super) fn candidates(
     let budget = store.max_commit_bytes() / 8;
     let limit =
         ScanLimit { items: items.min(budget / Change::OVERHEAD), bytes: PAGE_BYTES.min(budget) };
-    store.page(keyspace, &from, last, b"", limit, Want::Header)
+    if !steps.begin_step(store) {
+        return None;
+    }
+    let page = store.page(keyspace, &from, last, b"", limit, Want::Header);
+    (!steps.end_step(store)).then_some(page)
 }
 
 /// Whether the reserve for deletes can take these changes.

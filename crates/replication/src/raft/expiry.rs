@@ -15,6 +15,7 @@ use kvorum_core::{
 };
 
 use crate::Context;
+use crate::background_scan::BackgroundScan;
 use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
@@ -29,7 +30,7 @@ const DENSE: usize = 16;
 const PRESSURE_PAUSE: Duration = Duration::from_millis(20);
 /// A step has leaves of an on-disk index read for at most this many slots, and pauses for them.
 const MAX_COLD_SLOTS: usize = 64;
-const COLD_PAUSE: Duration = Duration::from_millis(20);
+const COLD_PAUSE: Duration = Duration::from_millis(5);
 /// With this many uncommitted entries, steps follow at the pace of ticks.
 const MAX_UNCOMMITTED: u64 = 16;
 /// When a slot is scanned again, in case its deletes were not proposed.
@@ -47,6 +48,7 @@ pub(crate) struct Sweep {
     /// A lower bound on all of them.
     earliest_ms: u64,
     due: VecDeque<Scan>,
+    steps: BackgroundScan,
     /// One at a time; other audit markers are met again by later scans.
     audit: Option<Audit>,
     next: Mono,
@@ -59,14 +61,6 @@ struct Scan {
     from: Cursor,
     /// In a companion keyspace: that of the markers, or of the pages that one stands for.
     prefix: Bytes,
-}
-
-/// What one step has found.
-struct Scanned {
-    expired: Vec<FullKey>,
-    examined: usize,
-    /// Some slots wait for their leaves.
-    has_missed: bool,
 }
 
 impl Scan {
@@ -139,8 +133,12 @@ impl Sweep {
         if self.due.is_empty() || ctx.store.room_for(Intent::Delete, 2, 4 * bytes).is_err() {
             return None;
         }
-        let Scanned { expired, examined, has_missed } =
-            self.scan(limit, time_ms, options, ctx.store);
+        if !self.steps.begin_step(ctx.store) {
+            self.next = now + COLD_PAUSE;
+            return None;
+        }
+        let (expired, examined) = self.scan(limit, time_ms, options, ctx.store);
+        let has_missed = self.steps.end_step(ctx.store);
         let (last, committed) = consensus.last_and_committed();
         if !self.due.is_empty() && last - committed < MAX_UNCOMMITTED {
             if has_missed {
@@ -195,14 +193,14 @@ impl Sweep {
         }
     }
 
-    /// Scans due slots and reschedules them.
+    /// Scans due slots and reschedules them. Returns the expired keys and the number examined.
     fn scan(
         &mut self,
         mut left: ScanLimit,
         time_ms: u64,
         options: &Options,
         store: &mut dyn Store,
-    ) -> Scanned {
+    ) -> (Vec<FullKey>, usize) {
         let mut expired = Vec::new();
         let mut examined = 0;
         let mut cold = Vec::new();
@@ -215,15 +213,15 @@ impl Sweep {
             if store.next_purgeable(keyspace, slot, slot).is_none() {
                 continue;
             }
-            store.defer_misses();
             let page = store.page(keyspace, &from, slot, &prefix, left, Want::Header);
-            if store.read_misses().is_some() {
+            left.items = left.items.saturating_sub(page.items.len().max(1));
+            // After a miss, the step only collects more of them.
+            if store.has_missed() {
                 cold.push(Scan { keyspace, from, prefix });
                 continue;
             }
             let is_garbage = keyspace.holds_pages() && prefix != GARBAGE;
             examined += page.items.len();
-            left.items = left.items.saturating_sub(page.items.len().max(1));
             let mut earliest_ms = u64::MAX;
             for (record, _) in page.items {
                 left.bytes = left.bytes.saturating_sub(record.key.len());
@@ -254,9 +252,8 @@ impl Sweep {
                 self.due.push_front(Scan { keyspace, from: next, prefix });
             }
         }
-        let has_missed = !cold.is_empty();
         cold.into_iter().rev().for_each(|scan| self.due.push_front(scan));
-        Scanned { expired, examined, has_missed }
+        (expired, examined)
     }
 
     fn schedule(&mut self, keyspace: KeyspaceId, slot: Slot, at_ms: u64) {

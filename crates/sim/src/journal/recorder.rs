@@ -148,6 +148,10 @@ impl Store for Recorder {
         self.store.read_misses()
     }
 
+    fn is_reading(&self, read: ColdRead) -> bool {
+        self.store.is_reading(read)
+    }
+
     fn cancel_read(&mut self, read: ColdRead) {
         self.store.cancel_read(read);
     }

@@ -204,6 +204,10 @@ impl ColdReads {
         self.misses.is_deferring = self.queued < MAX_JOBS;
     }
 
+    pub(super) fn is_unfinished(&self, read: ColdRead) -> bool {
+        self.unfinished.contains_key(&read)
+    }
+
     pub(super) fn cancel(&mut self, read: ColdRead) {
         self.queued -= self.unfinished.remove(&read).map_or(0, |jobs| jobs.queued.len());
         // Cancelled reads leave the turns lazily, but a hung disk takes no turn.

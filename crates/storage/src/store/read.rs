@@ -87,6 +87,10 @@ impl kvorum_core::Store for Store {
         self.queue_misses()
     }
 
+    fn is_reading(&self, read: ColdRead) -> bool {
+        self.cold.is_unfinished(read)
+    }
+
     fn cancel_read(&mut self, read: ColdRead) {
         self.cold.cancel(read);
     }

@@ -95,6 +95,7 @@ fn purge_waits_for_cold_leaves() {
     store.evict();
     store.rejects = Some(Intent::NewKey);
     assert_eq!(records_soon(&mut world), [1]);
-    world.node(id(1)).store.finish_reads();
+    // One of the probe, and one of the purge.
+    assert_eq!(world.node(id(1)).store.finish_reads().len(), 2);
     assert_eq!(records_soon(&mut world), [0]);
 }

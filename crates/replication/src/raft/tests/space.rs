@@ -263,6 +263,6 @@ fn sweep_waits_for_cold_leaves() {
     store.index_on_disk = true;
     store.evict();
     assert_eq!(keys_after(&mut world, 5), [2; 3]);
-    world.nodes.get_mut(&node(1)).unwrap().store.finish_reads();
+    assert_eq!(world.nodes.get_mut(&node(1)).unwrap().store.finish_reads().len(), 1);
     assert_eq!(keys_after(&mut world, 1), [1; 3]);
 }

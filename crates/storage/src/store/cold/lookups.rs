@@ -8,6 +8,9 @@ use super::{ColdReads, MAX_JOBS, MAX_MISSES, Target};
 use crate::index::KeyRange;
 use crate::store::Store;
 
+/// The most keys that are prefetched for a scan of headers.
+const MAX_HEADERS: usize = 4096;
+
 /// A lookup or scan of an on-disk index.
 #[derive(Debug)]
 pub(super) struct Lookup {
@@ -73,8 +76,9 @@ impl Store {
         }
         self.cold.admit(Tag::of_key(keyspace, from.slot, &from.key).of_scan(prefix), || {
             let prefix = Bytes::copy_from_slice(prefix);
+            let most = if want == Want::Value { MAX_MISSES } else { MAX_HEADERS };
             // A page also looks at the key behind it.
-            let items = limit.items.min(MAX_MISSES) + 1;
+            let items = limit.items.min(most) + 1;
             let range = KeyRange { keyspace, from: from.clone(), last, prefix, items };
             Lookup { range, value_bytes: if want == Want::Value { limit.bytes } else { 0 } }
         })

@@ -178,7 +178,9 @@ fn cold_lookup_waits_once_for_leaf_and_value() {
     assert_eq!(rows_read(), 0);
     assert_eq!(run_jobs(&mut store), []);
     assert_eq!(rows_read(), 1);
+    assert!(store.is_reading(read));
     assert_eq!(run_jobs(&mut store), [read]);
+    assert!(!store.is_reading(read));
     store.defer_misses();
     assert_eq!(get(&mut store, &key(7)).unwrap().1, VALUE[..500]);
     assert_eq!(store.read_misses(), None);
