@@ -7,6 +7,7 @@ mod corpora;
 mod gateways;
 mod leaders;
 mod local_lease;
+mod long_requests;
 mod mesh;
 mod overload;
 mod parking;

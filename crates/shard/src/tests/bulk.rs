@@ -26,7 +26,7 @@ fn proposed(sizes: &[usize], adjust: impl Fn(&mut Options)) -> (World, Vec<Ticke
 }
 
 /// Runs the cluster while only one class is delivered. Returns the bytes from node 1 to node 2.
-fn deliver_only(world: &mut World, class: Class, millis: u64) -> usize {
+pub(super) fn deliver_only(world: &mut World, class: Class, millis: u64) -> usize {
     let mut bytes = 0;
     for _ in 0..millis / 10 {
         let streams = world.streams.keys().filter(|stream| stream.2 == class);

@@ -19,7 +19,7 @@ fn cluster(broken: Option<Mutation>) -> World {
     with_control(World::strong(4, |options| options.mutation = broken))
 }
 
-fn with_control(mut world: World) -> World {
+pub(super) fn with_control(mut world: World) -> World {
     for node in &mut world.nodes {
         let options = node.shard.options.clone();
         let bootstrap = Arc::clone(node.shard.layout());

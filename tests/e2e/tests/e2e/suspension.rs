@@ -52,6 +52,52 @@ fn busy_until_killed(layout: Layout) {
 }
 
 #[test]
+fn clean_stop_hands_script_to_next_leader() {
+    let mut cluster = Plan::nodes(3).with("script_time_limit", "600").start();
+    cluster.await_feature_level(None);
+    let mut other = connect(cluster.node(1));
+    until("the key is stored", || other.say(&["SET", "key", "old"]).is_ok().then_some(()));
+    let await_script = |client: &mut Resp| {
+        until("the script holds writes", || {
+            has_error(&client.say(&["SET", "{key}:other", "1"]), "BUSY ").then_some(())
+        });
+    };
+    assert!(other.say(&["CONFIG", "SET", "lua-time-limit", "500"]).is_ok());
+    let [leader, follower, _] = cluster.roles("key");
+    let mut other = connect(cluster.node(follower));
+    let mut runner = connect(cluster.node(follower));
+    runner.push(&[b"EVAL", ENDLESS.as_bytes(), b"1", b"key"]);
+    runner.flush().unwrap();
+    await_script(&mut other);
+
+    cluster.node_mut(leader).stop();
+    await_script(&mut other);
+    until("the script is killed", || other.say(&["SCRIPT", "KILL"]).is_ok().then_some(()));
+    let killed = runner.receive().unwrap();
+    assert!(has_error(&killed, "SCRIPT KILL"), "{killed:?}");
+    assert_eq!(other.say(&["GETSET", "key", "newer"]).value(), Some(&b"old"[..]));
+}
+
+#[test]
+fn clean_stop_of_only_node_ends_script() {
+    let mut cluster = Plan::nodes(1).with("script_time_limit", "600").start();
+    cluster.await_feature_level(None);
+    let mut other = connect(cluster.node(1));
+    assert!(other.say(&["SET", "key", "old"]).is_ok());
+    assert!(other.say(&["CONFIG", "SET", "lua-time-limit", "500"]).is_ok());
+    let mut runner = connect(cluster.node(1));
+    runner.push(&[b"EVAL", ENDLESS.as_bytes(), b"1", b"key"]);
+    runner.flush().unwrap();
+    until("the script holds writes", || {
+        has_error(&other.say(&["SET", "{key}:other", "1"]), "BUSY ").then_some(())
+    });
+    cluster.stop_all();
+    assert!(runner.receive().ok().is_none_or(|answer| answer.error().is_some()));
+    cluster.start_all();
+    assert_eq!(connect(cluster.node(1)).say(&["GET", "key"]).value(), Some(&b"old"[..]));
+}
+
+#[test]
 fn killed_script_in_pipeline_does_not_restart() {
     let cluster = Plan::nodes(1).with("script_time_limit", "600").start();
     let mut other = connect(cluster.node(1));

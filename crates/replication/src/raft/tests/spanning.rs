@@ -6,18 +6,19 @@ use bytes::Bytes;
 use kvorum_core::limits::MAX_TXN_ANSWER;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    BatchOpKind, Consistency, Error, Executed, FeedPage, FeedRead, Hlc, Op, Outcome, Reply,
+    BatchOpKind, Consistency, Error, Executed, FeedPage, FeedRead, Hlc, NodeId, Op, Outcome, Reply,
     Request, RequestId, RequestMemory, Slot, Step, Store, Txn,
 };
 use raft::eraftpb::Entry;
 
-use super::cluster::{Cluster, catches, request};
+use super::cluster::{Cluster, Host, catches, request};
 use super::collections::{command, text};
 use super::suspension::{fill_and_time, script, spin};
 use super::world::{KEYSPACE, PARTITION};
 use crate::raft::log::{Payload, State};
+use crate::raft::message::RaftMessage;
 use crate::raft::{Limits, Mutation};
-use crate::{Group as _, Ticket};
+use crate::{Group as _, Input, Message, Ticket};
 
 const KEYS: u64 = 40;
 /// The write has ended after so many steps of the cluster.
@@ -119,6 +120,25 @@ fn reads_go_on_while_parts_are_staged() {
     let read = cluster.submit(leader, PARTITION, probe(), None);
     assert_eq!(text(&cluster.answer(read)), "20");
     assert!(!cluster.is_answered(write));
+}
+
+#[test]
+fn wide_window_is_filled_in_many_turns() {
+    let mut cluster = with_small_parts(&[1, 2, 3], None);
+    cluster.limits.part_window_bytes = 1 << 20;
+    for node in 1..=3 {
+        cluster.crash(node);
+        cluster.start(node);
+    }
+    cluster.fill("new");
+    let (leader, write) = begin_write(&mut cluster);
+    let first = last_index(&cluster, leader);
+    while !cluster.is_answered(write) {
+        let before = last_index(&cluster, leader);
+        cluster.step();
+        assert!(last_index(&cluster, leader) <= before + 1);
+    }
+    assert!(last_index(&cluster, leader) > first + 10);
 }
 
 #[test]
@@ -338,6 +358,37 @@ fn snapshot_amid_parts_completes_the_quorum() {
         assert_eq!(store.live(KEYSPACE, *Slot::ALL.start(), *Slot::ALL.end()), 21 + KEYS);
         assert!(cluster.snapshots > 0);
     }
+}
+
+/// Raft hands a restarted leader its committed parts a few at a time, so that it has applied all
+/// that it was given while the write is incomplete.
+#[test]
+fn restarted_leader_sends_no_snapshot_of_half_a_write() {
+    let keys = |host: &mut Host| host.store.live(KEYSPACE, *Slot::ALL.start(), *Slot::ALL.end());
+    let is_chunk = |(_, input): &(_, Input)| {
+        let Input::Message { message: Message::Raft(bytes), from } = input else { return false };
+        let message = RaftMessage::decode(bytes.clone(), *from, NodeId::new(2).unwrap());
+        matches!(message, Ok(RaftMessage::Chunk(_)))
+    };
+    let mut cluster = with_limits(&[1], None, |limits| limits.max_write_bytes = 300);
+    cluster.crash(2);
+    cluster.begin_move(PARTITION, &[1, 2]);
+    cluster.run(500);
+    begin_write(&mut cluster);
+    while keys(cluster.host(1)) == 20 {
+        cluster.step();
+    }
+    cluster.host(1).store.sync();
+    cluster.crash(1);
+    cluster.start(1);
+    cluster.start(2);
+    while keys(cluster.host(1)) < 21 + KEYS {
+        assert!(!cluster.host(2).inputs.iter().any(is_chunk));
+        cluster.step();
+    }
+    cluster.finish_move(PARTITION);
+    cluster.run(500);
+    assert_eq!(keys(cluster.host(2)), 21 + KEYS);
 }
 
 #[test]
