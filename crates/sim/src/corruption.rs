@@ -5,7 +5,6 @@
 //! correctly and to be writable, before and after a restart.
 
 mod damage;
-mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,9 +19,9 @@ use crate::mutations::Mutation;
 use crate::rng::Rng;
 use crate::script::{EVENTUAL, STRONG};
 use crate::settings::{Feed, Settings};
+use crate::table::Table;
 use crate::trace::Trace;
 use crate::world::World;
-use table::Table;
 
 /// This many consecutive seeds cover every combination of one to three damaged nodes, running or
 /// stopped, plain or encrypted, unsharded or sharded.

@@ -16,6 +16,7 @@ use crate::journal::{Journal, Recorder};
 use crate::node::{Maintenance, Node};
 use crate::rng::Rng;
 use crate::settings::{Cache, Settings};
+use crate::table::Table;
 
 /// Wall-clock time at the beginning of every run: 2026-01-01 UTC.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -100,7 +101,7 @@ impl Host {
             id,
             region,
             disk: SimDisk::new(),
-            engine: None,
+            engine: settings.index_on_disk.then(|| Arc::new(Table::default()) as _),
             index_failures: 0,
             node: None,
             incarnation: 0,

@@ -31,6 +31,7 @@ mod seed;
 pub mod settings;
 mod stopwatch;
 mod strong;
+mod table;
 pub mod trace;
 mod values;
 mod world;

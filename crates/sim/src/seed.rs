@@ -46,6 +46,12 @@ pub fn run_seed(
     if !settings.resp_client && Rng::new(seed ^ 0x6c69_6d69).permille(400) {
         settings.shard.raft.script_time_limit = Duration::from_millis(150);
     }
+    if settings.shard.stopwatch.is_some() && !settings.resp_client {
+        settings.strong.kill_permille = 100;
+    }
+    // The table is no file of the simulated disk, so it would outlive a wipe.
+    let keeps_disks = !settings.faults.disks && opening.is_none();
+    settings.index_on_disk = keeps_disks && Rng::new(seed ^ 0x7461_626c).permille(250);
     // With tiny parts, ordinary transactions and commands span entries.
     let mut large = Rng::new(seed ^ 0x7370_616e);
     if large.permille(600) {

@@ -73,6 +73,8 @@ pub struct Settings {
     pub script_partitions: Option<usize>,
     /// The blocks in the page cache of a node, if it is so small that reads miss it.
     pub page_cache_blocks: Option<usize>,
+    /// Whether the nodes keep their index in an engine's table.
+    pub index_on_disk: bool,
 }
 
 /// Settings of the strong keyspace and its clients.
@@ -88,6 +90,8 @@ pub struct Strong {
     pub pipelines: usize,
     /// The maximum number of flushes. Most runs have none, because a flush hides lost writes.
     pub flushes: usize,
+    /// How many of a thousand requests for a collection are `SCRIPT KILL`.
+    pub kill_permille: u64,
     /// How many objects are in use at a time.
     pub objects: usize,
     /// How long a client thinks between two operations at most, in microseconds.
@@ -241,6 +245,7 @@ impl Settings {
             resp_client: false,
             resp_mutation: None,
             page_cache_blocks: None,
+            index_on_disk: false,
             faults,
             waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
             origin_level: FEATURE_LEVELS.1,
@@ -470,6 +475,7 @@ impl Strong {
             clients: usize::try_from(rng.between(3, 7)).unwrap_or(3),
             pipelines: rng.index(3),
             flushes: if rng.permille(250) { 4 } else { 0 },
+            kill_permille: 0,
             objects: usize::try_from(rng.between(1, if crowded { 3 } else { 12 })).unwrap_or(1),
             think_micros: if crowded { 60_000 } else { 200_000 },
             expiring_permille: *rng.pick(&[0, 100, 400]).unwrap_or(&0),

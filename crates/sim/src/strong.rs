@@ -166,6 +166,10 @@ pub struct Strong {
     renewals: BTreeMap<usize, Waiter>,
     /// The waiters that the next clients unblock.
     abandoned: Vec<Waiter>,
+    /// The deadline of the last `SCRIPT KILL`.
+    kills_until: Option<Mono>,
+    /// How many scripts were killed.
+    killed: usize,
     tickets: u64,
     pending: BTreeMap<Ticket, Pending>,
 }
@@ -187,6 +191,8 @@ impl Strong {
             connections: BTreeMap::new(),
             renewals: BTreeMap::new(),
             abandoned: Vec::new(),
+            kills_until: None,
+            killed: 0,
             tickets: NUMBERS,
             pending: BTreeMap::new(),
         };
@@ -202,6 +208,11 @@ impl Strong {
     /// The number of operations that succeeded, and of all.
     pub fn counts(&self) -> (usize, usize) {
         (self.history.iter().filter(|operation| !operation.failed()).count(), self.history.len())
+    }
+
+    /// How many scripts `SCRIPT KILL` has aborted.
+    pub const fn killed(&self) -> usize {
+        self.killed
     }
 
     /// All operations. A flush appears once for each object of its partition.
@@ -290,6 +301,15 @@ impl Strong {
             self.flushes
                 .insert(ticket, (slots, Operation::new(object, Invocation::always(&[]), now)));
             return (host, ticket, request(Op::Flush { partition }, None, now));
+        }
+        let may_kill = self.settings.kill_permille > 0 && self.kind(object) == Kind::Collections;
+        if let Some(partition) = self.partition(object).filter(|_| may_kill)
+            && self.rng.permille(self.settings.kill_permille)
+        {
+            let ticket = self.enter(Pending { client: Some(client), host, numbers: Vec::new() });
+            let kill = request(Op::Kill { partition }, None, now);
+            self.kills_until = Some(kill.deadline);
+            return (host, ticket, kill);
         }
         if self.kind(object) == Kind::Collections && self.rng.permille(200) {
             // Hosts have consecutive ids.
@@ -393,7 +413,10 @@ impl Strong {
             };
             flush.completed = Some((now, ending));
         }
-        if matches!(outcome, Err(Error::SessionLost)) {
+        if matches!(outcome, Err(Error::ScriptAborted(why)) if why.contains("SCRIPT KILL")) {
+            self.killed += 1;
+        }
+        if matches!(outcome, Err(Error::SessionLost)) && !self.may_be_killed(&numbers) {
             let details = format!("the reply to request {} was not kept", ticket.0);
             self.violations.push(Violation { property: Property::RetriesGetTheirReply, details });
         }
@@ -424,6 +447,15 @@ impl Strong {
         let lost: Vec<Ticket> = lost.map(|(ticket, _)| *ticket).collect();
         let unknown = Err(Error::CoordinatorLost { executed: Executed::Unknown });
         lost.into_iter().filter_map(|ticket| self.answer(ticket, now, &unknown)).collect()
+    }
+
+    /// Whether a request begins with a script that ran beside a kill. The log then has its request id
+    /// but no reply.
+    fn may_be_killed(&self, numbers: &[usize]) -> bool {
+        numbers.first().and_then(|number| self.history.get(*number)).is_some_and(|operation| {
+            matches!(operation.asked.command(), Some(Command::Script(_)))
+                && self.kills_until.is_some_and(|until| operation.invoked <= until)
+        })
     }
 
     /// Sends a round of a blocking pop. Some are unblocked while they are on their way or waiting.

@@ -302,6 +302,7 @@ impl World {
         coverage.add(&self.resp.coverage());
         coverage.add(&[("cold reads", self.cold_reads), ("suspensions", self.suspensions)].into());
         coverage.add(&[("spanning writes", self.spanning_writes)].into());
+        coverage.add(&[("killed scripts", self.strong.killed())].into());
         coverage.add(&self.versions.coverage());
         let recoveries = self.operator.recoveries();
         recoveries.iter().for_each(|recovery| self.clients.roll_back(recovery));

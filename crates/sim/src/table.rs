@@ -16,11 +16,11 @@ type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The table of one host: its rows after each transaction, which is durable at once.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Table(Arc<Mutex<Vec<Arc<Rows>>>>);
+pub(crate) struct Table(Arc<Mutex<Vec<Arc<Rows>>>>);
 
 impl Table {
     /// Replaces a page of consecutive rows with what an earlier state had in their key range.
-    pub(super) fn spoil_page(&self, rng: &mut Rng) -> anyhow::Result<String> {
+    pub(crate) fn spoil_page(&self, rng: &mut Rng) -> anyhow::Result<String> {
         let mut states = self.states();
         let (current, earlier) = states.split_last_mut().context("there was no transaction")?;
         let age = rng.index(earlier.len().min(4));
