@@ -91,16 +91,19 @@ fn measure_stalls(plan: Plan) -> Result<Vec<Row<5>>> {
     call(&mut creator, &[b"SET", b"probe", b"1"])?;
     await_settled(&nodes);
     let mut client = connect(&nodes, cluster::settled_leader(&nodes))?;
-    let trial = 100_000_000;
-    let started = Instant::now();
-    spin(&mut client, trial)?;
-    let iterations = (trial as f64 * SCRIPT_TIME.div_duration_f64(started.elapsed())) as usize;
+    // A short trial overestimates the time of an iteration, so a second one corrects it.
+    let mut iterations = 100_000_000;
+    for _ in 0..2 {
+        let started = Instant::now();
+        spin(&mut client, iterations)?;
+        iterations = (iterations as f64 * SCRIPT_TIME.div_duration_f64(started.elapsed())) as usize;
+    }
     let requests: [(&str, Request, usize); 5] = [
         ("none", idle, 0),
         ("a script that computes", spin, iterations),
         ("a script that writes 200 MB", fill_hash, ELEMENTS),
         ("HGETALL of 200 MB", read_hash, ELEMENTS),
-        ("a transaction of 100 MB", set_in_transaction, ELEMENTS / 2),
+        ("a transaction that writes 200 MB", set_and_copy, ELEMENTS / 2),
     ];
     let mut rows = Vec::new();
     for (name, request, elements) in requests {
@@ -219,12 +222,27 @@ fn push(client: &mut Resp, elements: usize) -> Result<()> {
 }
 
 fn set_in_transaction(client: &mut Resp, elements: usize) -> Result<()> {
+    transaction(client, elements, false)
+}
+
+/// Writes twice what it sends, since the arguments of a request are limited to 128 MiB.
+fn set_and_copy(client: &mut Resp, elements: usize) -> Result<()> {
+    transaction(client, elements, true)
+}
+
+fn transaction(client: &mut Resp, elements: usize, copies: bool) -> Result<()> {
     call(client, &[b"MULTI"])?;
-    let keys: Vec<String> = (0..elements).map(|number| format!("key:{number}")).collect();
+    let names = |number| [format!("key:{number}"), format!("copy:{number}")];
+    let keys: Vec<[String; 2]> = (0..elements).map(names).collect();
     for keys in keys.chunks(500) {
-        let sets: Vec<Vec<&[u8]>> =
-            keys.iter().map(|key| vec![b"SET", key.as_bytes(), &ELEMENT]).collect();
-        client.pipeline(&sets);
+        let mut commands: Vec<Vec<&[u8]>> = Vec::new();
+        for [key, copy] in keys {
+            commands.push(vec![b"SET", key.as_bytes(), &ELEMENT]);
+            if copies {
+                commands.push(vec![b"COPY", key.as_bytes(), copy.as_bytes()]);
+            }
+        }
+        client.pipeline(&commands);
     }
     call(client, &[b"EXEC"]).map(drop)
 }
