@@ -71,9 +71,7 @@ impl Client {
         let show = |one: Notification| format!("{} {}", one.event.name(), one.key.escape_ascii());
         let notifications = Notification::of(KeyspaceId::DEFAULT, &batch).unwrap();
         self.notified = notifications.into_iter().map(show).collect();
-        self.store
-            .commit(&[Change::Apply { slot: Slot::default(), key: Bytes::new(), batch }])
-            .unwrap();
+        self.store.commit(&[Change::apply(batch)]).unwrap();
         self.store.sync();
         self.overlay.release(self.stamp);
         self.ordinal = 0;

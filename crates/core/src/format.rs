@@ -52,8 +52,9 @@ pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };
 /// The slots in which a peer may have missed writes.
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
-/// The records of a keyspace's history. Replicated by snapshots.
-pub const HISTORY: Format = Format { name: "history record", oldest: 1, current: 1 };
+/// The records of a keyspace's history. Version 2 is written from [`PAGING_LEVEL`] on. Replicated by
+/// snapshots.
+pub const HISTORY: Format = Format { name: "history record", oldest: 1, current: 2 };
 /// The keyspace notifications of a Raft entry.
 pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 1, current: 1 };
 /// The cluster's metadata. Version 2 is written only if it names regions, version 3 only if it has
@@ -100,6 +101,9 @@ pub const SUSPENSION_LEVEL: u16 = 5;
 
 /// The feature level of writes that span entries, and of messages that span frames.
 pub const LARGE_REQUESTS_LEVEL: u16 = 5;
+
+/// The feature level of paged strings, of deltas of pages, and of history that refers to log entries.
+pub const PAGING_LEVEL: u16 = 5;
 
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].
 pub const BASE_SEGMENT_VERSION: u8 = 8;
@@ -185,7 +189,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[6, 3, 2, 3, 1, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 3, 2, 3, 1, 1, 2, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -22,6 +22,7 @@ mod feed;
 pub mod format;
 mod frame;
 pub mod glob;
+pub mod history;
 mod identity;
 mod keyspace;
 pub mod layout;

@@ -231,7 +231,9 @@ fn index(index: &mut BTreeMap<Place, Lsn>, lsn: Lsn, change: &Change) {
         Change::Put(record) => {
             index.insert((record.keyspace, record.slot, record.key.clone()), lsn);
         }
-        Change::Stage { .. } | Change::Apply { .. } => panic!("changes are flattened first"),
+        Change::Stage { .. } | Change::Share { .. } | Change::Apply { .. } => {
+            panic!("changes are flattened first")
+        }
         Change::Clear { keyspace, first, last } => {
             index.retain(|(ks, slot, _), _| ks != keyspace || slot < first || slot > last);
         }

@@ -125,6 +125,18 @@ pub enum Change {
         record: Record,
         /// The staged operations.
         batch: WriteBatch,
+        /// The record that a later [`Change::Share`] of this batch will have. It has no effect yet.
+        alias: Option<Box<Record>>,
+    },
+    /// A put of `record` whose value continues with the bytes of the batch. They are not written again
+    /// if the batch is staged under this key, with this record as its alias.
+    Share {
+        /// A record in the slot of the staged one.
+        record: Record,
+        /// The key of the staged record in [`KeyspaceId::RAFT`].
+        key: Bytes,
+        /// The operations, which are not applied.
+        batch: WriteBatch,
     },
     /// Applies a batch. If it is staged under this key, its values are not written again, and
     /// their [`Stored::pending`] is that of the staged record.
@@ -135,6 +147,8 @@ pub enum Change {
         key: Bytes,
         /// The operations.
         batch: WriteBatch,
+        /// This replica leads, and will soon read the pages among them. They go into the value cache.
+        is_hot: bool,
     },
 }
 
@@ -149,6 +163,12 @@ impl Change {
         Change::Remove { keyspace, slot, from: key, to }
     }
 
+    /// The application of a batch that is not staged.
+    #[must_use]
+    pub fn apply(batch: WriteBatch) -> Change {
+        Change::Apply { slot: Slot::default(), key: Bytes::new(), batch, is_hot: false }
+    }
+
     /// Bytes that the change takes in the log at most: the measure of
     /// [`Store::max_commit_bytes`] and [`Store::room_for`].
     #[must_use]
@@ -158,7 +178,11 @@ impl Change {
                 Change::Put(record) => record.weight(),
                 Change::Remove { from, to, .. } => from.len() + to.len(),
                 Change::Clear { .. } => 0,
-                Change::Stage { record, batch } => record.weight() + batch.weight(),
+                Change::Stage { record, batch, alias } => {
+                    let alias = alias.as_ref().map_or(0, |alias| Self::OVERHEAD + alias.weight());
+                    alias + record.weight() + batch.weight()
+                }
+                Change::Share { record, batch, .. } => record.weight() + batch.weight(),
                 Change::Apply { key, batch, .. } => key.len() + batch.weight(),
             }
     }
@@ -167,7 +191,7 @@ impl Change {
     #[must_use]
     pub fn flatten(&self) -> Vec<Change> {
         match self {
-            Change::Stage { record, batch } => {
+            Change::Stage { record, batch, .. } | Change::Share { record, batch, .. } => {
                 let value = [record.value.as_deref().unwrap_or_default(), batch.bytes()].concat();
                 vec![Change::Put(Record { value: Some(value.into()), ..record.clone() })]
             }

@@ -210,6 +210,7 @@ fn describe_store() {
     describe_gauge!("kvorum_value_cache_bytes", "Memory used by the value cache");
     describe_gauge!("kvorum_log_segments", "Segments of the log");
     describe_counter!("kvorum_cold_reads_total", "Disk reads for which a request was parked");
+    describe_counter!("kvorum_log_record_bytes_total", "Bytes of records that writes have logged");
     describe_gauge!("kvorum_log_live_bytes", "Bytes of live records in the log");
     describe_gauge!("kvorum_log_dead_bytes", "Bytes of the log that compaction can reclaim");
     describe_gauge!("kvorum_upkeep_failures", "Alias of kvorum_maintenance_failures");

@@ -158,7 +158,7 @@ impl Index {
         let new = || Entry::new(header, address).with_layout(record.layout);
         match record.kind {
             // Recovery resolves these.
-            Kind::Rebuilt | Kind::Cleared | Kind::Applied => {}
+            Kind::Rebuilt | Kind::Cleared | Kind::Applied | Kind::Alias => {}
             Kind::Removed | Kind::Deleted => self.remove(record, |_, _| {}),
             Kind::Value | Kind::Tombstone if !record.moved => {
                 self.insert(keyspace, slot, key, new());

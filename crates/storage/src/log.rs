@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod durable_lsn;
 pub(crate) mod frame;
+mod outline;
 pub(crate) mod record;
 pub(crate) mod repair;
 pub(crate) mod segment;

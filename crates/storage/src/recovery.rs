@@ -374,7 +374,7 @@ impl<'a> Replay<'a> {
                 && !mutated!(self.options, Mutation::KeepStagedAddress)
             {
                 let members = self.relocate(batch::members_of(&item.record));
-                item.record = batch::applied(item.record.slot, members, item.record.value);
+                item.record = batch::with_members(&item.record, members);
             }
             let encode = if item.damaged { RecordRef::encode_damaged } else { RecordRef::encode };
             encode(&item.record, new.incarnation.seed, &mut self.out.carried);

@@ -22,13 +22,14 @@ mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use kvorum_core::{Hlc, Lsn, Mono, format};
+use bytes::{Bytes, BytesMut};
+use kvorum_core::{Hlc, KeyspaceId, Lsn, Mono, Slot, format};
 
 use crate::cache::ValueCache;
 use crate::corruption::Corruption;
 use crate::disk::{DirectoryLock, Disk};
 use crate::index::Index;
+use crate::log::Address;
 use crate::log::durable_lsn::DurableLsnFile;
 use crate::log::segment::Segment;
 use crate::options::Options;
@@ -92,6 +93,11 @@ pub struct Store {
     syncs: u64,
     /// A buffer for the values of applied records.
     outline: BytesMut,
+    /// The addresses of the aliases that are not in the index yet. After a restart their batches are
+    /// copied instead.
+    aliases: BTreeMap<(KeyspaceId, Slot, Bytes), Address>,
+    /// Bytes of the records that commits and puts have appended.
+    logged_bytes: u64,
     /// The directory is ours as long as the store or one of its jobs lives. It is let go last: an
     /// engine writes when it is closed.
     lock: Arc<DirectoryLock>,
@@ -128,6 +134,8 @@ pub struct Stats {
     pub checkpoint: Lsn,
     /// Bytes of log that a start would replay.
     pub replay_bytes: u64,
+    /// Bytes of the records that were appended since the start, without those of compaction.
+    pub logged_bytes: u64,
     /// Frames synced since the start.
     pub syncs: u64,
     /// Background work that failed since the start.
@@ -177,6 +185,7 @@ impl Store {
             index_limit_bytes: self.options.index_limit_bytes,
             checkpoint: self.maintenance.checkpoints.covered(),
             replay_bytes: self.replay_bytes(),
+            logged_bytes: self.logged_bytes,
             syncs: self.syncs,
             failures: self.maintenance.failures,
             corrupt: self.maintenance.corrupt,

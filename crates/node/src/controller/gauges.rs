@@ -99,6 +99,7 @@ impl Gauges {
                 "[STORE] corrected bit errors in {corrected} files or index rows; check the disk"
             );
         }
+        counter!("kvorum_log_record_bytes_total").absolute(store.logged_bytes);
         self.keys.set(keys as f64);
         self.disk_slow.set(u8::from(disk_slow));
         self.disk_bytes.set(store.disk_bytes as f64);

@@ -251,6 +251,7 @@ impl Applier {
                         slot: keys.slot,
                         key: keys.key(b'e', Some(index)),
                         batch,
+                        is_hot: consensus.leads(),
                     });
                     stamp
                 }
@@ -274,7 +275,9 @@ impl Applier {
             // The history is committed before the effects, so no applied entry lacks its record.
             if let Some(history) = &mut self.history {
                 let clocks = (before, consensus.log().state().clock);
-                history.record(clocks, effects.as_ref(), options, store, &mut self.history_changes);
+                let staged = consensus.log().shares_history().then(|| keys.key(b'e', Some(index)));
+                let out = &mut self.history_changes;
+                history.record(clocks, effects.as_ref(), staged, options, store, out);
             }
             self.pending.push(Position { term, index });
             self.entries.pop_front();
@@ -303,7 +306,7 @@ impl Applier {
         if let Some(history) = &mut self.history {
             history.raise_floor(consensus.log().state().clock, &mut self.history_changes);
         }
-        self.changes.extend(Change::Apply { slot: keys.slot, key: Bytes::new(), batch }.flatten());
+        self.changes.extend(Change::apply(batch).flatten());
         self.entries.pop_front_if(|entry| entry.index == consensus.log().state().applied);
         Ok(())
     }

@@ -8,7 +8,7 @@
 //! | `0 0` | the floor | none |
 //! | `0 1` | | the event names of the last entry that had any, written by that entry |
 //! | `0 2`, `0 3` | | never stored: the parts of a large write delete one of them |
-//! | `1`, inverted timestamp, big endian | the entry's timestamp | `format u8`, write batch |
+//! | `1`, inverted timestamp, big endian | the entry's timestamp | a [record](kvorum_core::history) |
 //!
 //! Newer records sort first, so a snapshot never chases them: they arrive as its effects.
 //!
@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_commands::CorruptValue;
 use kvorum_core::format::HISTORY;
+use kvorum_core::history::{FILTERED_FORMAT, RECORD, decode_record, record_key};
 use kvorum_core::{
     Change, Cursor, Hlc, Intent, KeyspaceId, ReadError, Record, Refused, Slot, Store, ValueType,
     Version, Want, WriteBatch, Writer,
@@ -29,7 +30,6 @@ use crate::raft::log::PAGE;
 use crate::raft::options::Options;
 
 const FLOOR: Bytes = Bytes::from_static(&[0, 0]);
-const RECORD: u8 = 1;
 
 /// A record counts as at least this many bytes, which bounds their number and so the index.
 const MIN_RECORD_BYTES: usize = 1024;
@@ -58,7 +58,7 @@ pub(crate) struct History {
 impl History {
     /// Reads the index of a complete replica; `None` for the metadata group.
     pub(crate) fn load(options: &Options, store: &mut dyn Store) -> Option<History> {
-        let keyspace = options.keyspaces.iter().copied().find(|one| one.holds_history())?;
+        let keyspace = options.history()?;
         let slot = *options.slots.start();
         let floor = store.header(keyspace, slot, &FLOOR).map(|stored| stored.header.version.hlc);
         let mut records = VecDeque::new();
@@ -82,15 +82,25 @@ impl History {
     }
 
     /// Notes an entry that takes the clock from `before` to `stamp`. The changes must be committed
-    /// no later than its effects.
+    /// no later than its effects. The record shares the batch of the entry if its key is `staged`.
     pub(crate) fn record(
         &mut self,
         (before, stamp): (Hlc, Hlc),
         effects: Option<&WriteBatch>,
+        staged: Option<Bytes>,
         options: &Options,
         store: &dyn Store,
         out: &mut Vec<Change>,
     ) {
+        if options.limits.history_bytes == 0 {
+            // Without records and a floor, the floor is the applied clock.
+            if self.floor.take().is_some() {
+                self.records.clear();
+                self.bytes = 0;
+                out.extend(history_removal(options));
+            }
+            return;
+        }
         if self.floor.is_none() {
             if options.is_staging {
                 return;
@@ -99,31 +109,37 @@ impl History {
         }
         // A crash may have undone the entry's effects and left its record.
         let Some(effects) = effects.filter(|_| self.newest() < Some(stamp)) else { return };
-        let mut value = BytesMut::with_capacity(1 + effects.bytes().len());
-        value.put_u8(HISTORY.current);
-        effects.select(|op| op.keyspace.owner() == self.keyspace.owner(), &mut value);
-        if value.len() == 1 {
-            return;
-        }
-        // The space that was promised to entries comes first.
-        let bytes = value.len().saturating_add(store.max_commit_bytes());
+        let Some(shared) = shared_record(self.keyspace, self.slot, stamp, effects) else { return };
+        let (len, change) = if let Some(key) = staged {
+            (
+                1 + effects.bytes().len(),
+                Change::Share { record: shared, key, batch: effects.clone() },
+            )
+        } else {
+            let mut value = BytesMut::with_capacity(1 + effects.bytes().len());
+            value.put_u8(FILTERED_FORMAT);
+            effects.select(|op| op.keyspace.owner() == self.keyspace.owner(), &mut value);
+            (value.len(), Change::Put(Record { value: Some(value.freeze()), ..shared }))
+        };
+        // The space that was promised to entries comes first. Compaction copies shared bytes.
+        let bytes = len.saturating_add(store.max_commit_bytes());
         match store.room_for(Intent::Value, 3, bytes) {
             // That memory is only a write buffer, which a large write fills until the next flush.
             Err(Refused::IndexFull) if store.has_index_on_disk() => {}
             Err(_) => return self.raise_floor(stamp, out),
             Ok(()) => {}
         }
-        self.records.push_back((stamp, charge(value.len())));
-        self.bytes += charge(value.len());
-        self.new_bytes += value.len();
-        out.push(self.put(key(stamp), stamp, value.freeze()));
+        self.records.push_back((stamp, charge(len)));
+        self.bytes += charge(len);
+        self.new_bytes += len;
+        out.push(change);
     }
 
     /// Notes that the changes up to `stamp` have no records.
     pub(crate) fn raise_floor(&mut self, stamp: Hlc, out: &mut Vec<Change>) {
         let floor = self.floor.map_or(stamp, |floor| floor.max(stamp));
         self.floor = Some(floor);
-        out.push(self.put(FLOOR, floor, Bytes::new()));
+        out.push(Change::Put(record(self.keyspace, self.slot, FLOOR, floor, Bytes::new())));
     }
 
     /// Takes back a floor that lies after `now`, where no entry has been applied yet. A forced
@@ -174,7 +190,7 @@ impl History {
         {
             self.bytes -= bytes;
             newest = newest.max(stamp);
-            removals.push(Change::remove(self.keyspace, self.slot, key(stamp)));
+            removals.push(Change::remove(self.keyspace, self.slot, record_key(stamp)));
         }
         // Replicas have different floors, so no peer can repair this record.
         let is_corrupt =
@@ -193,14 +209,17 @@ impl History {
         self.records.range(first..).copied()
     }
 
-    /// The effects in a record.
+    /// The effects in a record on the keyspace and its companions.
     pub(crate) fn read(&self, stamp: Hlc, store: &mut dyn Store) -> Result<WriteBatch, Unreadable> {
-        let key = key(stamp);
+        let key = record_key(stamp);
         match store.value(self.keyspace, self.slot, &key) {
-            Ok(Some((_, value))) if value.first() == Some(&HISTORY.current) => {
-                WriteBatch::decode(value.slice(1..)).map_err(|_| Unreadable::Lost)
+            Ok(Some((_, value))) => {
+                let batch = decode_record(&value).ok_or(Unreadable::Lost)?;
+                let mut own = BytesMut::with_capacity(batch.bytes().len());
+                batch.select(|op| op.keyspace.owner() == self.keyspace.owner(), &mut own);
+                WriteBatch::decode(own.freeze()).map_err(|_| Unreadable::Lost)
             }
-            Ok(_) => Err(Unreadable::Lost),
+            Ok(None) => Err(Unreadable::Lost),
             Err(ReadError::Corrupt(header)) => {
                 let key = (self.keyspace, self.slot, key);
                 Err(Unreadable::Corrupt(CorruptValue { key, version: header.version }))
@@ -211,18 +230,31 @@ impl History {
     fn newest(&self) -> Option<Hlc> {
         self.records.back().map(|(stamp, _)| *stamp)
     }
+}
 
-    fn put(&self, key: Bytes, stamp: Hlc, value: Bytes) -> Change {
-        Change::Put(Record {
-            keyspace: self.keyspace,
-            slot: self.slot,
-            key,
-            version: Version { hlc: stamp, writer: Writer(0) },
-            value_type: ValueType::STRING,
-            tag: 0,
-            expire_ms: 0,
-            value: Some(value),
-        })
+/// The record of an entry, up to the batch with which its value continues. `None` if that leaves the
+/// keyspace unchanged.
+pub(crate) fn shared_record(
+    keyspace: KeyspaceId,
+    slot: Slot,
+    stamp: Hlc,
+    batch: &WriteBatch,
+) -> Option<Record> {
+    let format = Bytes::from_static(&[HISTORY.current]);
+    let is_change = batch.ops().any(|op| op.keyspace.owner() == keyspace.owner());
+    is_change.then(|| record(keyspace, slot, record_key(stamp), stamp, format))
+}
+
+fn record(keyspace: KeyspaceId, slot: Slot, key: Bytes, stamp: Hlc, value: Bytes) -> Record {
+    Record {
+        keyspace,
+        slot,
+        key,
+        version: Version { hlc: stamp, writer: Writer(0) },
+        value_type: ValueType::STRING,
+        tag: 0,
+        expire_ms: 0,
+        value: Some(value),
     }
 }
 
@@ -275,10 +307,6 @@ pub(crate) enum Unreadable {
     Corrupt(CorruptValue),
     /// It is missing or has an unknown format.
     Lost,
-}
-
-fn key(stamp: Hlc) -> Bytes {
-    [&[RECORD][..], &(!stamp.0).to_be_bytes()].concat().into()
 }
 
 fn charge(len: usize) -> usize {

@@ -94,6 +94,11 @@ impl Options {
         })
     }
 
+    /// The keyspace of its history; `None` for the metadata group.
+    pub(super) fn history(&self) -> Option<KeyspaceId> {
+        self.keyspaces.iter().copied().find(|keyspace| keyspace.holds_history())
+    }
+
     /// The metadata group is exempt from space checks and rate limits: a full cluster is fixed through it.
     pub(super) fn is_metadata(&self) -> bool {
         self.partition == PartitionId::METADATA

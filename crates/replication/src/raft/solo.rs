@@ -117,9 +117,7 @@ impl Solo {
         overlay.take_effects(&mut effects);
         let batch = WriteBatch::decode(effects.into()).map_err(|error| Error::invalid(error.0))?;
         deletions.record(&batch);
-        store
-            .commit(&[Change::Apply { slot: *slots.start(), key: bytes::Bytes::new(), batch }])
-            .map_err(Error::no_room)?;
+        store.commit(&[Change::apply(batch)]).map_err(Error::no_room)?;
         store.sync();
         Ok(reply)
     }

@@ -96,7 +96,7 @@ pub(crate) enum Cause {
 
 /// The operation by which readers of the feed tell a part, and the last one by its timestamp.
 pub(crate) fn feed_marker(stamp: Hlc, cause: Cause, options: &Options) -> Option<BatchOp<'static>> {
-    let keyspace = options.keyspaces.iter().copied().find(|one| one.holds_history())?;
+    let keyspace = options.history()?;
     let version = Version { hlc: stamp, writer: Writer(0) };
     let key = match cause {
         Cause::Bytes => FeedEntry::PART_MARKER,

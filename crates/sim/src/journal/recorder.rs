@@ -44,12 +44,15 @@ impl Recorder {
                     let stamps = stamps(record.value.as_deref().unwrap_or_default());
                     self.journal().logged.insert((record.key.clone(), record.version.hlc), stamps);
                 }
-                Change::Apply { slot, key, batch } => {
+                Change::Apply { slot, key, batch, .. } => {
                     if let Some(logged) = self.store.header(KeyspaceId::RAFT, *slot, key) {
                         self.journal().apply(key, logged.header.version.hlc, batch);
                     }
                 }
-                Change::Put(_) | Change::Remove { .. } | Change::Clear { .. } => {}
+                Change::Put(_)
+                | Change::Remove { .. }
+                | Change::Clear { .. }
+                | Change::Share { .. } => {}
             }
         }
     }

@@ -3,13 +3,36 @@
 //! A staged record is followed by its *members*: one ordinary record per operation, which has no
 //! LSN and no effect on replay. An applied record repeats the operations without their values and
 //! holds the address of the first member, so replay never reads the staged record.
+//!
+//! An *alias* directly before a staged record gives its batch a second key. An applied record of its
+//! own puts it into the index, so the batch is in the log once however long either key lives.
 
 use bytes::{Bytes, BytesMut};
-use kvorum_core::{BatchOp, BatchOpKind, Header, KeyspaceId, PREFETCHED, Record, Slot, WriteBatch};
+use kvorum_core::{
+    BatchOp, BatchOpKind, Header, KeyspaceId, PREFETCHED, Record, Slot, ValueType, WriteBatch,
+};
 
-use super::Address;
 use super::record::{Kind, Layout, RecordRef};
+use super::{Address, outline};
 use crate::encryption::Incarnation;
+
+/// What an applied record holds. It is stored in the place of a value type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Applies {
+    /// The plain [outline] of a batch, for segments before version 9.
+    PlainBatch = 0,
+    /// Its compact outline.
+    Batch = 1,
+    /// The compact outline of the put of an alias.
+    Alias = 2,
+}
+
+impl Applies {
+    fn of(applied: &RecordRef<'_>) -> Option<Applies> {
+        let all = [Applies::PlainBatch, Applies::Batch, Applies::Alias];
+        all.into_iter().find(|one| *one as u8 == applied.value_type.0)
+    }
+}
 
 /// The record of an operation.
 #[inline]
@@ -54,7 +77,13 @@ pub(crate) fn staged<'a>(record: &'a Record, batch: &WriteBatch) -> RecordRef<'a
     }
 }
 
-/// The value of a staged record, followed by its batch. `None` if a member is damaged, unless
+/// The record of an alias for a batch.
+pub(crate) fn alias<'a>(record: &'a Record, batch: &WriteBatch) -> RecordRef<'a> {
+    let batch_len = batch.bytes().len() as u32;
+    RecordRef { kind: Kind::Alias, layout: Layout::Staged, batch_len, ..RecordRef::of(record) }
+}
+
+/// The value of a staged record or an alias, followed by its batch. `None` if a member is damaged, unless
 /// `salvage` allows a placeholder for its value.
 pub(crate) fn assemble(
     staged: &RecordRef<'_>,
@@ -82,29 +111,29 @@ pub(crate) fn assemble(
     (out.len() == staged.header().value_len as usize).then(|| out.freeze())
 }
 
-/// Appends the value of an applied record: the batch, with each value replaced by its length.
-pub(crate) fn encode_outline(batch: &WriteBatch, out: &mut BytesMut) {
-    for op in batch.ops() {
-        match op.kind {
-            BatchOpKind::Put { key, header, .. } => {
-                let value = &header.value_len.to_le_bytes();
-                BatchOp { kind: BatchOpKind::Put { key, header, value }, ..op }.encode(out);
-            }
-            _ => op.encode(out),
-        }
+/// The record that applies operations whose first member is at `members`. Its value is in `buffer`.
+pub(crate) fn applied<'a, 'b>(
+    applies: Applies,
+    (slot, members): (Slot, Address),
+    ops: impl Iterator<Item = BatchOp<'b>>,
+    buffer: &'a mut BytesMut,
+) -> RecordRef<'a> {
+    buffer.clear();
+    match applies {
+        Applies::PlainBatch => ops.for_each(|op| outline::encode_plain(op, buffer)),
+        Applies::Batch | Applies::Alias => outline::encode_compact(ops, buffer),
     }
+    let record = RecordRef {
+        value_type: ValueType(applies as u8),
+        value: buffer,
+        ..RecordRef::new(Kind::Applied, KeyspaceId::RAFT, slot)
+    };
+    with_members(&record, members)
 }
 
-/// The record that applies the batch whose first member is at `members`.
-pub(crate) fn applied(slot: Slot, members: Address, outline: &[u8]) -> RecordRef<'_> {
-    let tag = members.segment;
-    let expire_ms = members.offset.into();
-    RecordRef {
-        tag,
-        expire_ms,
-        value: outline,
-        ..RecordRef::new(Kind::Applied, KeyspaceId::RAFT, slot)
-    }
+/// An applied record whose first member is at another address.
+pub(crate) const fn with_members<'a>(applied: &RecordRef<'a>, members: Address) -> RecordRef<'a> {
+    RecordRef { tag: members.segment, expire_ms: members.offset as u64, ..*applied }
 }
 
 /// The address of the first member of an applied batch.
@@ -121,8 +150,12 @@ pub(crate) fn replay(
     mut visit: impl FnMut(&RecordRef<'_>, &Header, Address, &[RecordRef<'_>]),
 ) -> Option<()> {
     let mut address = members_of(applied);
-    let outline = WriteBatch::decode(Bytes::copy_from_slice(applied.value)).ok()?;
-    let records: Vec<_> = outline.ops().map(member).collect();
+    let applies = Applies::of(applied)?;
+    let value = Bytes::copy_from_slice(applied.value);
+    let plain = if applies == Applies::PlainBatch { value } else { outline::expand(value)? };
+    let outline = WriteBatch::decode(plain).ok()?;
+    let layout = if applies == Applies::Alias { Layout::Staged } else { Layout::Plain };
+    let records: Vec<_> = outline.ops().map(|op| RecordRef { layout, ..member(op) }).collect();
     for (position, record) in records.iter().enumerate() {
         let mut header = record.header();
         if record.kind == Kind::Value {

@@ -56,6 +56,9 @@ pub(crate) enum Kind {
     Cleared,
     /// A staged batch takes effect; see [`batch`](super::batch).
     Applied,
+    /// The head of a value that continues with the batch of the next record, which is staged. It has no
+    /// effect until an applied record names it.
+    Alias,
 }
 
 impl Kind {
@@ -69,6 +72,7 @@ impl Kind {
             Kind::Deleted => 6,
             Kind::Cleared => 7,
             Kind::Applied => 8,
+            Kind::Alias => 9,
         }
     }
 
@@ -82,6 +86,7 @@ impl Kind {
             6 => Some(Kind::Deleted),
             7 => Some(Kind::Cleared),
             8 => Some(Kind::Applied),
+            9 => Some(Kind::Alias),
             _ => None,
         }
     }

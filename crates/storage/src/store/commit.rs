@@ -3,19 +3,25 @@
 //! All records of a commit lie in one frame, which recovery takes as a whole or not at all; and a
 //! block of a checkpoint lies between two commits, never inside one.
 
+use kvorum_core::format::BASE_SEGMENT_VERSION;
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, PREFETCHED, Record, Refused, Slot, WriteBatch,
-    mutated,
+    BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, PREFETCHED, Record, Refused, Slot, ValueType,
+    WriteBatch, mutated,
 };
 
 use super::Store;
 use crate::index::Entry;
+use crate::log::batch::Applies;
 use crate::log::record::{Kind, Layout, RecordRef};
 use crate::log::{Address, RECORD_HEADER, batch};
 use crate::options::Mutation;
 
 /// How many keys of a table one turn removes at most.
 const MOST_REMOVED: usize = 4096;
+/// A copy of a shorter batch takes less room than an alias and its applied record.
+const MIN_SHARED_BYTES: usize = 128;
+/// The aliases of entries that are never applied are forgotten once there are so many.
+const MAX_ALIASES: usize = 1 << 16;
 
 const _: () =
     assert!(Layout::Staged.header_len() <= Change::OVERHEAD, "the weight of a change is too low");
@@ -44,8 +50,13 @@ impl Store {
                 Change::Clear { keyspace, first, last } => {
                     self.write(&RecordRef::clear(*keyspace, *first, *last))
                 }
-                Change::Stage { record, batch } => self.stage(record, batch),
-                Change::Apply { slot, key, batch } => self.apply(*slot, key, batch),
+                Change::Stage { record, batch, alias } => {
+                    self.stage(record, batch, alias.as_deref())
+                }
+                Change::Share { record, key, batch } => self.share(record, key, batch),
+                Change::Apply { slot, key, batch, is_hot } => {
+                    self.apply(*slot, key, batch, *is_hot)
+                }
             }?;
         }
         Ok(self.tail.last())
@@ -101,9 +112,25 @@ impl Store {
         Ok(())
     }
 
-    fn stage(&mut self, record: &Record, batch: &WriteBatch) -> Result<(), Refused> {
+    fn stage(
+        &mut self,
+        record: &Record,
+        batch: &WriteBatch,
+        alias: Option<&Record>,
+    ) -> Result<(), Refused> {
         let staged = batch::staged(record, batch);
-        self.open_frame(staged.len() + staged.members_len as usize)?;
+        // The first read of an alias has the length of its value, and must include the staged record.
+        let is_worthwhile = batch.bytes().len() >= MIN_SHARED_BYTES.max(staged.len());
+        let alias = alias.filter(|_| is_worthwhile && self.writes_aliases());
+        let alias_len = alias.map_or(0, |alias| batch::alias(alias, batch).len());
+        self.open_frame(alias_len + staged.len() + staged.members_len as usize)?;
+        if let Some(alias) = alias {
+            let (_, address) = self.append(&batch::alias(alias, batch))?;
+            if self.aliases.len() >= MAX_ALIASES {
+                self.aliases.clear();
+            }
+            self.aliases.insert((alias.keyspace, alias.slot, alias.key.clone()), address);
+        }
         self.write(&staged)?;
         let open = self.open_frame(0)?;
         batch.ops().for_each(|op| batch::member(op).encode(open.seed, &mut open.buffer));
@@ -111,15 +138,35 @@ impl Store {
         Ok(())
     }
 
-    fn apply(&mut self, slot: Slot, key: &[u8], batch: &WriteBatch) -> Result<(), Refused> {
+    fn share(&mut self, record: &Record, key: &[u8], batch: &WriteBatch) -> Result<(), Refused> {
+        let alias = batch::alias(record, batch);
+        let Record { keyspace, slot, .. } = *record;
+        let staged = self.staged_entry(slot, key).map(|entry| entry.address());
+        let address = self.aliases.remove(&(keyspace, slot, record.key.clone()));
+        let Some(address) = address.filter(|address| Some(address.after(alias.len())) == staged)
+        else {
+            let value = [alias.value, batch.bytes()].concat();
+            return self.write(&RecordRef { value: &value, ..RecordRef::of(record) });
+        };
+        let kind = BatchOpKind::Put { key: &record.key, header: alias.header(), value: &[] };
+        let put = std::iter::once(BatchOp { keyspace, slot, kind });
+        self.append_applied(Applies::Alias, (slot, address), put)?;
+        self.index_record(&RecordRef { kind: Kind::Value, ..alias }, address);
+        Ok(())
+    }
+
+    fn apply(
+        &mut self,
+        slot: Slot,
+        key: &[u8],
+        batch: &WriteBatch,
+        is_hot: bool,
+    ) -> Result<(), Refused> {
         let Some(mut address) = self.staged_members(slot, key, batch) else {
             return batch.ops().try_for_each(|op| self.write(&batch::member(op)));
         };
-        let mut outline = std::mem::take(&mut self.outline);
-        outline.clear();
-        batch::encode_outline(batch, &mut outline);
-        self.append(&batch::applied(slot, address, &outline))?;
-        self.outline = outline;
+        let applies = if self.writes_aliases() { Applies::Batch } else { Applies::PlainBatch };
+        self.append_applied(applies, (slot, address), batch.ops())?;
         let mut ops = batch.ops().peekable();
         let mut ahead = batch.ops();
         let mut count = 0;
@@ -137,17 +184,44 @@ impl Store {
             let member = batch::member(op);
             if !ops.peek().is_some_and(|next| supersedes(next, &op)) {
                 self.index_record(&member, address);
+                let is_page = op.keyspace.holds_pages() || member.value_type != ValueType::STRING;
+                if is_hot && is_page && !member.value_type.is_lost() {
+                    self.cache_value(op.keyspace, address, member.value);
+                }
             }
             address = address.after(member.len());
         }
         Ok(())
     }
 
-    /// The address of the first member of a batch, if it is staged and not known to be corrupt.
+    fn append_applied<'a>(
+        &mut self,
+        applies: Applies,
+        members: (Slot, Address),
+        ops: impl Iterator<Item = BatchOp<'a>>,
+    ) -> Result<(), Refused> {
+        let mut buffer = std::mem::take(&mut self.outline);
+        let appended = self.append(&batch::applied(applies, members, ops, &mut buffer));
+        self.outline = buffer;
+        appended.map(drop)
+    }
+
+    /// Whether the segment that is being written may hold aliases and compact outlines.
+    fn writes_aliases(&self) -> bool {
+        let tail = self.segments.get(&self.tail.segment);
+        tail.is_some_and(|segment| segment.header.version > BASE_SEGMENT_VERSION)
+    }
+
+    /// The entry of a staged record that is not known to be corrupt.
+    fn staged_entry(&self, slot: Slot, key: &[u8]) -> Option<Entry> {
+        let entry = self.index.get(KeyspaceId::RAFT, slot, key);
+        entry.filter(|entry| entry.layout() == Layout::Staged && !entry.corrupt())
+    }
+
+    /// The address of the first member of such a record.
     fn staged_members(&self, slot: Slot, key: &[u8], batch: &WriteBatch) -> Option<Address> {
-        let entry = self.index.get(KeyspaceId::RAFT, slot, key)?;
-        let len = entry.stored_len(key.len()).checked_sub(batch.bytes().len())?;
-        (entry.layout() == Layout::Staged && !entry.corrupt()).then(|| entry.address().after(len))
+        let entry = self.staged_entry(slot, key)?;
+        Some(entry.address().after(entry.stored_len(key.len()).checked_sub(batch.bytes().len())?))
     }
 
     /// Applies a record, or a member, to the index as of the newest LSN.
@@ -184,7 +258,7 @@ impl Store {
             Kind::Cleared => {
                 record.cleared_slots().for_each(|slot| self.index.clear((keyspace, slot)));
             }
-            Kind::Lost | Kind::Rebuilt | Kind::Applied => {}
+            Kind::Lost | Kind::Rebuilt | Kind::Applied | Kind::Alias => {}
         }
     }
 }
@@ -206,7 +280,9 @@ fn max_len(change: &Change) -> Option<usize> {
     let single = change.weight() - Change::OVERHEAD + RECORD_HEADER;
     let (key_len, len) = match change {
         Change::Put(Record { key, .. }) | Change::Remove { from: key, .. } => (key.len(), single),
-        Change::Stage { record, .. } => (record.key.len(), change.weight()),
+        Change::Stage { record, .. } | Change::Share { record, .. } => {
+            (record.key.len(), change.weight())
+        }
         Change::Clear { .. } | Change::Apply { .. } => (0, single),
     };
     u16::try_from(key_len).is_ok().then_some(len)

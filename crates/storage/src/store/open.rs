@@ -97,6 +97,8 @@ impl Store {
             space,
             maintenance: Maintenance::default(),
             syncs: 0,
+            aliases: BTreeMap::new(),
+            logged_bytes: 0,
             ambiguous_tail: recovered.ambiguous_tail,
             outline: BytesMut::new(),
         };

@@ -14,9 +14,11 @@ use super::values::Cold;
 use crate::error::Fatal;
 use crate::index::Entry;
 use crate::inventory::UNTRUSTED;
-use crate::log::BLOCK;
 use crate::log::record::RecordRef;
+use crate::log::{Address, BLOCK};
 use crate::options::Mutation;
+
+const MAX_CACHED_PAGE: usize = 8 << 10;
 
 impl kvorum_core::Store for Store {
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
@@ -53,7 +55,7 @@ impl kvorum_core::Store for Store {
                 let read =
                     values.try_read(&entry, key, misses).map_err(|Cold| LookupError::Cold)?;
                 let value = self.value_or_mark(read, &entry, (keyspace, slot, key))?;
-                self.cache.insert(address, &value);
+                self.cache_value(keyspace, address, &value);
                 value
             }
         };
@@ -249,6 +251,14 @@ impl Store {
         }
         let source = io::Error::new(failure.kind(), failure.to_string());
         Err(Fatal { doing: "read the index of", source })
+    }
+
+    /// Adds a value to the cache, unless it is a page of a long string, of which one read could evict
+    /// everything else.
+    pub(super) fn cache_value(&mut self, keyspace: KeyspaceId, address: Address, value: &[u8]) {
+        if !keyspace.holds_pages() || value.len() <= MAX_CACHED_PAGE {
+            self.cache.insert(address, value);
+        }
     }
 
     pub(super) fn count_live(&mut self, entry: &Entry, key_len: usize) {

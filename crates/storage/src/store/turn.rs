@@ -126,6 +126,9 @@ impl Store {
         record.encode(open.seed, &mut open.buffer);
         open.count += 1;
         open.awaited = true;
+        if !record.moved {
+            self.logged_bytes += record.len() as u64 + u64::from(record.members_len);
+        }
         let lsn = self.tail.next;
         self.tail.next = Lsn(lsn.0 + 1);
         Ok((lsn, address))

@@ -11,7 +11,7 @@ use super::cold::Misses;
 use super::turn::Tail;
 use crate::encryption::Blocks;
 use crate::index::{Entry, Index};
-use crate::log::record::{Layout, RecordRef};
+use crate::log::record::{Kind, Layout, RecordRef};
 use crate::log::repair::repaired_frame;
 use crate::log::segment::{DATA, Segment};
 use crate::log::{self, Address, batch};
@@ -173,7 +173,15 @@ impl ValueReader<'_> {
         if record.layout != Layout::Staged {
             return Some(bytes.slice_ref(record.value));
         }
-        let mut members = fetch(address.after(record.len()), record.members_len as usize)?;
+        let mut end = record.len();
+        let mut members_len = record.members_len;
+        if record.kind == Kind::Alias {
+            // Only the lengths of the staged record matter. If they are wrong, no member verifies.
+            let staged = RecordRef::parse(bytes.get(end..)?)?;
+            end += staged.len();
+            members_len = staged.members_len;
+        }
+        let mut members = fetch(address.after(end), members_len as usize)?;
         batch::assemble(&record, &mut members, &segment.incarnation, salvage)
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_varint, put_varint};
+use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror, mutated};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, HardState, Snapshot};
@@ -19,6 +20,7 @@ use super::state::State;
 use crate::Context;
 use crate::raft::Mutation;
 use crate::raft::error::Corrupted;
+use crate::raft::history::shared_record;
 use crate::raft::options::Options;
 
 /// The log of one group.
@@ -38,6 +40,8 @@ pub(crate) struct Log {
     damaged: BTreeSet<u64>,
     /// The last of the [retained](super::retained) entries.
     last_retained: Option<Position>,
+    /// The keyspace of the history, once its records may refer to the entries.
+    history: Option<KeyspaceId>,
 }
 
 impl Log {
@@ -67,6 +71,17 @@ impl Log {
     /// See [`LogClock::update`].
     pub(crate) fn update_clock(&mut self, is_source: bool, options: &Options, ctx: &Context<'_>) {
         self.clock.update(self.state.time_ms(), is_source, options, ctx);
+    }
+
+    /// Lets the history refer to the entries that are logged from now on, if the cluster allows it.
+    pub(crate) fn follow_feature_level(&mut self, options: &Options, ctx: &Context<'_>) {
+        let is_kept = options.limits.history_bytes > 0 && !options.is_staging;
+        self.history =
+            options.history().filter(|_| is_kept && ctx.peers.feature_level() >= PAGING_LEVEL);
+    }
+
+    pub(crate) const fn shares_history(&self) -> bool {
+        self.history.is_some()
     }
 
     /// Advances log time for the next entry, unless that entry is partly applied already.
@@ -234,6 +249,7 @@ impl Log {
             bytes: 0,
             damaged: BTreeSet::new(),
             last_retained: None,
+            history: None,
         }
     }
 
@@ -302,9 +318,13 @@ impl Log {
         let version = Version { hlc: Hlc(entry.term), writer: Writer(0) };
         let mut value = BytesMut::with_capacity(48);
         put_entry_header(&mut value, entry);
-        if let Ok(Payload::Effects { batch, .. }) = Payload::decode(entry) {
+        if let Ok(Payload::Effects { stamp, batch }) = Payload::decode(entry) {
             value.extend_from_slice(&entry.data.slice(..entry.data.len() - batch.bytes().len()));
-            return Change::Stage { record: self.keys.record(key, version, value.freeze()), batch };
+            let record = self.keys.record(key, version, value.freeze());
+            let alias = self
+                .history
+                .and_then(|keyspace| shared_record(keyspace, self.keys.slot, stamp, &batch));
+            return Change::Stage { record, batch, alias: alias.map(Box::new) };
         }
         value.extend_from_slice(&entry.data);
         Change::Put(self.keys.record(key, version, value.freeze()))

@@ -504,6 +504,7 @@ impl Running {
 
     fn update_clock(&mut self, options: &Options, ctx: &Context<'_>) {
         self.consensus.log_mut().update_clock(self.proposals.is_evaluating(), options, ctx);
+        self.consensus.log_mut().follow_feature_level(options, ctx);
     }
 
     fn handle_ready(&mut self, ready: Ready, options: &Options, ctx: &mut Context<'_>) {

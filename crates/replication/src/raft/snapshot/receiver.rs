@@ -263,9 +263,7 @@ fn fill_placeholders(records: &mut [Record], log: &Log) {
 
 /// The changes that apply effects to the dedup records and to the keys before `end`.
 fn catch_up(effects: Vec<WriteBatch>, end: &FullKey) -> Vec<Change> {
-    let all = effects
-        .into_iter()
-        .flat_map(|batch| Change::Apply { slot: end.1, key: Bytes::new(), batch }.flatten());
+    let all = effects.into_iter().flat_map(|batch| Change::apply(batch).flatten());
     all.filter(|change| match change {
         Change::Put(Record { keyspace, slot, key, .. })
         | Change::Remove { keyspace, slot, from: key, .. } => {

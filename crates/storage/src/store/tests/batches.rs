@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{Change, KeyspaceId, Mono, Record, SLOTS, Slot, Store as _, WriteBatch};
 
 use super::rig::{KEYSPACE, all, get, header, open, put, put_op, record, rest, small, sync};
@@ -16,8 +17,9 @@ pub(super) const ENTRY: &[u8] = b"entry";
 pub(super) fn stage_and_apply(records: &[Record]) -> [Change; 2] {
     let batch: WriteBatch = records.iter().map(put_op).collect();
     let record = Record { keyspace: KeyspaceId::RAFT, ..record(ENTRY, 1, Some(b"term")) };
-    let apply = Change::Apply { slot: record.slot, key: ENTRY.into(), batch: batch.clone() };
-    [Change::Stage { record, batch }, apply]
+    let key = ENTRY.into();
+    let apply = Change::Apply { slot: record.slot, key, batch: batch.clone(), is_hot: false };
+    [Change::Stage { record, batch, alias: None }, apply]
 }
 
 fn clear_all() -> Change {
@@ -51,6 +53,42 @@ fn applied_value_is_stored_once_and_outlives_entry() {
     assert_eq!(bytes.windows(value.len()).filter(|it| it == value).count(), 1);
     drop(store);
     assert_eq!(get(&mut open(&disk, &small(), 2).0, b"a").unwrap().1, value[..]);
+}
+
+#[test]
+fn shared_batch_is_stored_once_and_outlives_entry() {
+    let disk = SimDisk::new();
+    let value = b"a value to look for".repeat(10);
+    let (mut store, _) = open(&disk, &small(), 1);
+    store.follow_feature_level(PAGING_LEVEL);
+    let [Change::Stage { record: staged, batch, .. }, apply] =
+        stage_and_apply(&[record(b"a", 1, Some(&value))])
+    else {
+        panic!()
+    };
+    let alias = Record { slot: staged.slot, ..record(b"{entry}history", 1, Some(b"head")) };
+    let share = Change::Share { record: alias.clone(), key: ENTRY.into(), batch: batch.clone() };
+    let stage = Change::Stage { record: staged, batch: batch.clone(), alias: Some(alias.into()) };
+    store.commit(&[stage]).unwrap();
+    assert!(header(&store, b"{entry}history").is_none(), "the entry may never commit");
+    store.commit(&[share, apply]).unwrap();
+    store.commit(&[Change::remove(KeyspaceId::RAFT, Slot::of(ENTRY), ENTRY.into())]).unwrap();
+    sync(&mut store);
+    let bytes: Vec<u8> =
+        disk.list().unwrap().iter().flat_map(|name| disk.contents(name).unwrap()).collect();
+    assert_eq!(bytes.windows(value.len()).filter(|it| *it == value).count(), 1);
+
+    let expected = [b"head", &batch.bytes()[..]].concat();
+    drop(store);
+    let (mut store, _) = open(&disk, &small(), 2);
+    assert_eq!(get(&mut store, b"{entry}history").unwrap().1, expected);
+    let first_segments = disk.list().unwrap();
+    for _ in 0..20 {
+        fill(&mut store, 100, &[1; 100]);
+        rest(&mut store);
+    }
+    assert_ne!(disk.list().unwrap(), first_segments);
+    assert_eq!(get(&mut store, b"{entry}history").unwrap().1, expected);
 }
 
 #[test]

@@ -210,7 +210,10 @@ impl World {
                 check!(first > before, "LSN {first:?} follows {before:?}");
                 self.history
                     .extend(changes.iter().flat_map(Change::flatten).map(|change| (last, change)));
-                if changes.iter().any(|change| matches!(change, Change::Apply { .. })) {
+                if changes
+                    .iter()
+                    .any(|change| matches!(change, Change::Apply { .. } | Change::Share { .. }))
+                {
                     self.applied = last;
                 }
                 self.commits.push((first, last));
@@ -241,17 +244,21 @@ impl World {
             };
             BatchOp { kind, ..put_op(it) }
         }));
-        let stage = Change::Stage { record, batch: batch.clone() };
+        let alias = Record { slot, value: Some("alias".into()), ..self.record() };
+        let share = Change::Share { record: alias.clone(), key: key.clone(), batch: batch.clone() };
+        let stage = Change::Stage { record, batch: batch.clone(), alias: Some(Box::new(alias)) };
+        let is_hot = self.rng.below(2) == 0;
         match self.rng.below(20) {
             0 => vec![Change::Clear { keyspace: KEYSPACE, first: slot, last: slot }],
             1..8 => vec![stage],
-            8..12 => vec![stage, Change::Apply { slot, key, batch }],
+            8..10 => vec![stage, Change::Apply { slot, key, batch, is_hot }],
+            10..12 => vec![stage, share, Change::Apply { slot, key, batch, is_hot }],
             _ => {
                 let staged = self.store().value(KeyspaceId::RAFT, slot, &key).ok().flatten();
                 let staged = staged.and_then(|(_, value)| {
                     WriteBatch::decode(value.slice(3.min(value.len())..)).ok()
                 });
-                vec![Change::Apply { slot, key, batch: staged.unwrap_or(batch) }]
+                vec![Change::Apply { slot, key, batch: staged.unwrap_or(batch), is_hot }]
             }
         }
     }
@@ -421,7 +428,13 @@ impl World {
     fn read(&mut self) -> Checked {
         let (keyspace, slot, key) = match self.history.last() {
             None
-            | Some((_, Change::Clear { .. } | Change::Stage { .. } | Change::Apply { .. })) => {
+            | Some((
+                _,
+                Change::Clear { .. }
+                | Change::Stage { .. }
+                | Change::Share { .. }
+                | Change::Apply { .. },
+            )) => {
                 return Ok(());
             }
             Some((_, Change::Put(record))) => (record.keyspace, record.slot, record.key.clone()),
@@ -562,7 +575,7 @@ impl World {
                 Change::Clear { keyspace, first, last } => expected.retain(|place, _| {
                     place.0 != *keyspace || !(*first..=*last).contains(&place.1)
                 }),
-                Change::Stage { .. } | Change::Apply { .. } => {
+                Change::Stage { .. } | Change::Share { .. } | Change::Apply { .. } => {
                     panic!("the history is flattened")
                 }
                 Change::Remove { keyspace, slot, from, to } => expected.retain(|place, _| {

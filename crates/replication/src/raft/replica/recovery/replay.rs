@@ -166,8 +166,7 @@ impl Replay {
             BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => None,
         });
         self.horizon = stamps.fold(stamp, Hlc::max);
-        let apply =
-            Change::Apply { slot: Slot::default(), key: Bytes::new(), batch: batch.clone() };
+        let apply = Change::apply(batch.clone());
         for (op, change) in batch.ops().zip(apply.flatten()) {
             let keyspace = op.keyspace;
             let step = match op.kind {
