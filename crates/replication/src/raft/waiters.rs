@@ -6,17 +6,21 @@
 //!
 //! **Invariant:** a command is not executed after its round has ended or it was unblocked.
 
+mod queues;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Command, Mono, NodeId, Now, Op, Request, RequestId, Wait, WaiterId};
 
+use self::queues::{QueueId, Queues};
 use crate::Ticket;
 
 /// How long a waiter keeps its place between two rounds.
 const RENEWAL: Duration = Duration::from_millis(500);
+/// Rounds of at least ten times this end at its multiples, so that their replies share entries.
+const GRANULE: Duration = Duration::from_millis(50);
 /// A waiter younger than this is ordered by its arrival here, which no clock error affects.
 const FRESH_MS: u64 = 100;
 /// Bytes that a waiter, and each of its places, takes besides its request.
@@ -56,7 +60,7 @@ type Place = (u64, u64);
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     waiters: BTreeMap<WaiterId, Waiter>,
-    queues: BTreeMap<Bytes, BTreeMap<Place, WaiterId>>,
+    queues: Queues,
     timers: BTreeSet<(Mono, WaiterId)>,
     /// Written keys whose waiters are due a retry, each with the last place tried.
     ready: VecDeque<(Bytes, Option<Place>)>,
@@ -72,7 +76,7 @@ pub(crate) struct Waiters {
 struct Waiter {
     place: Place,
     /// None once it is unblocked; it then only stops a round that is still on its way.
-    keys: Vec<Bytes>,
+    queues: Vec<QueueId>,
     /// Absent between two rounds.
     write: Option<QueuedWrite>,
     until: Mono,
@@ -98,7 +102,7 @@ impl Waiters {
     }
 
     pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.queues.bytes()
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -112,9 +116,9 @@ impl Waiters {
     /// Notes written keys; `None` stands for all.
     pub(crate) fn signal<'k>(&mut self, keys: Option<impl Iterator<Item = &'k Bytes>>) {
         let Some(keys) = keys else {
-            return self.ready = self.queues.keys().map(|key| (key.clone(), None)).collect();
+            return self.ready = self.queues.all_keys().map(|key| (key.clone(), None)).collect();
         };
-        for key in keys.filter(|key| self.queues.contains_key(*key)) {
+        for key in keys.filter(|key| self.queues.has_key(key)) {
             if self.ready.back().is_none_or(|(last, tried)| last != key || tried.is_some()) {
                 self.ready.push_back((key.clone(), None));
             }
@@ -130,11 +134,11 @@ impl Waiters {
     ) -> (Arrival, Option<QueuedWrite>) {
         let Some(waiter) = self.waiters.get(&id) else { return (Arrival::New, None) };
         let is_old = round.zip(waiter.round).is_some_and(|(round, latest)| round.seq < latest.seq);
-        if is_old || waiter.keys.is_empty() {
+        if is_old || waiter.queues.is_empty() {
             return (Arrival::Over, None);
         }
         let goes_first = |other: &Waiter| {
-            other.place < waiter.place && other.keys.iter().any(|key| waiter.keys.contains(key))
+            other.place < waiter.place && self.queues.overlap(&other.queues, &waiter.queues)
         };
         let held_up = self.awaited.iter().filter_map(|id| self.waiters.get(id)).any(goes_first);
         (if held_up { Arrival::HeldUp } else { Arrival::Returning }, self.take_round(id, now))
@@ -144,7 +148,15 @@ impl Waiters {
     pub(crate) fn park(&mut self, write: QueuedWrite, now: Now) {
         let Some((command, wait)) = write.blocking() else { return };
         let left = write.request.deadline.since(now.mono).saturating_sub(Wait::GRACE);
-        let until = now.mono + left.min(wait.duration).min(Wait::ROUND);
+        let length = wait.duration.min(Wait::ROUND);
+        let end = now.mono + length;
+        let end = match wait.renews {
+            _ if length < 10 * GRANULE => end,
+            // Its deadline has no room for a later end, and the next round makes up for it.
+            true => (now.mono + length.saturating_sub(GRANULE)).next_multiple(GRANULE),
+            false => end.next_multiple(GRANULE),
+        };
+        let until = end.min(now.mono + left);
         let keys: Vec<Bytes> = command.keys.iter().map(|(key, _)| key.clone()).collect();
         let is_fresh = now.wall_ms.saturating_sub(wait.since_ms) < FRESH_MS;
         self.arrivals += 1;
@@ -152,9 +164,10 @@ impl Waiters {
             Some(earlier) => earlier.place,
             None => (if is_fresh { now.wall_ms } else { wait.since_ms }, self.arrivals),
         };
-        let bytes = write.bytes + OVERHEAD * (1 + keys.len());
+        let queues = self.queues.join(keys, place, wait.waiter);
+        let bytes = write.bytes + OVERHEAD * (1 + queues.len());
         let round = write.id;
-        self.insert(wait.waiter, Waiter { place, keys, write: Some(write), until, round, bytes });
+        self.insert(wait.waiter, Waiter { place, queues, write: Some(write), until, round, bytes });
     }
 
     /// Ends the rounds whose time is up.
@@ -203,16 +216,14 @@ impl Waiters {
     pub(crate) fn next_retry(&mut self) -> Option<(WaiterId, Bytes, QueuedWrite)> {
         loop {
             let (key, tried) = self.ready.front_mut()?;
-            let after = (tried.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-            if let Some((place, id)) =
-                self.queues.get(key).and_then(|queue| queue.range(after).next())
-                && let Some(waiter) = self.waiters.get_mut(id)
+            if let Some((place, id)) = self.queues.next(key, *tried)
+                && let Some(waiter) = self.waiters.get_mut(&id)
             {
                 if let Some(write) = waiter.write.take() {
-                    *tried = Some(*place);
-                    return Some((*id, key.clone(), write));
+                    *tried = Some(place);
+                    return Some((id, key.clone(), write));
                 }
-                self.awaited.insert(*id);
+                self.awaited.insert(id);
             }
             self.ready.pop_front();
         }
@@ -241,7 +252,7 @@ impl Waiters {
     /// Forgets the waiters of a node, whose clients may be gone with it.
     pub(crate) fn take_of(&mut self, node: NodeId) -> Vec<Ticket> {
         let all = WaiterId { node, number: 0 }..=WaiterId { node, number: u64::MAX };
-        let waiting = self.waiters.range(all).filter(|(_, waiter)| !waiter.keys.is_empty());
+        let waiting = self.waiters.range(all).filter(|(_, waiter)| !waiter.queues.is_empty());
         let ids: Vec<WaiterId> = waiting.map(|(id, _)| *id).collect();
         ids.into_iter().filter_map(|id| Some(self.remove(id)?.write?.ticket)).collect()
     }
@@ -266,9 +277,6 @@ impl Waiters {
     }
 
     fn insert(&mut self, id: WaiterId, waiter: Waiter) {
-        for key in &waiter.keys {
-            self.queues.entry(key.clone()).or_default().insert(waiter.place, id);
-        }
         self.timers.insert((waiter.until, id));
         self.bytes += waiter.bytes;
         self.waiters.insert(id, waiter);
@@ -278,17 +286,11 @@ impl Waiters {
         let waiter = self.waiters.remove(&id)?;
         self.timers.remove(&(waiter.until, id));
         self.bytes -= waiter.bytes;
-        for key in &waiter.keys {
-            if let Some(queue) = self.queues.get_mut(key)
-                && queue.remove(&waiter.place).is_some()
-                && queue.is_empty()
-            {
-                self.queues.remove(key);
-            }
-        }
-        if self.awaited.remove(&id) {
-            self.signal(Some(waiter.keys.iter()));
-        }
+        let is_awaited = self.awaited.remove(&id);
+        let keys: Option<Vec<_>> =
+            is_awaited.then(|| self.queues.keys_of(&waiter.queues).cloned().collect());
+        self.queues.leave(&waiter.queues, waiter.place);
+        self.signal(Some(keys.iter().flatten()));
         Some(waiter)
     }
 }
