@@ -369,6 +369,11 @@ pub trait Store {
     /// How many records of the slots `first..=last` are tombstones.
     fn tombstones(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64;
 
+    /// An upper bound on the values of a slot that have an expiry.
+    fn expiring_in(&self, keyspace: KeyspaceId, slot: Slot) -> u64 {
+        self.next_purgeable(keyspace, slot, slot).map_or(0, |_| self.live(keyspace, slot, slot))
+    }
+
     /// The first of the slots `from..=last` that holds a tombstone or a record that expires, so
     /// something that may be purged some day. The slots in between take one look each.
     fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot>;

@@ -27,6 +27,7 @@ pub(crate) mod anti_entropy;
 mod catch_up;
 mod change;
 mod coordinator;
+mod count;
 mod hint;
 mod horizon;
 mod ingest;

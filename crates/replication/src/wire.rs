@@ -52,6 +52,7 @@ mod kind {
     pub(super) const SYNC: u8 = 8;
     pub(super) const HORIZON: u8 = 9;
     pub(super) const CATCH_UP: u8 = 10;
+    pub(super) const SKIPPING_SCAN: u8 = 11;
 }
 
 /// What became of a write.

@@ -319,6 +319,13 @@ impl Scan {
                     );
                     self.last = items.last().map(|item| item.key.clone()).or(self.last.take());
                     self.examined += items.len();
+                    // Expired keys leave a page empty, and there may be many more of them.
+                    if items.is_empty()
+                        && next.is_some()
+                        && matches!(self.purpose, Purpose::One { .. })
+                    {
+                        self.options.count = (4 * self.options.count).min(MAX_COUNT);
+                    }
                     let finished = next.is_none();
                     let behind = || behind(&self.layout, self.aim.keyspace, from.slot);
                     self.place = next.or_else(behind).and_then(|next| self.slots.seek(next));

@@ -223,9 +223,9 @@ impl Index {
         ask!(self, index => index.tombstones(keyspace, first, last))
     }
 
-    /// How many values of a keyspace have an expiry.
-    pub(crate) fn expiring(&self, keyspace: KeyspaceId) -> u64 {
-        ask!(self, index => index.expiring(keyspace))
+    /// How many values of the slots have an expiry.
+    pub(crate) fn expiring(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
+        ask!(self, index => index.expiring(keyspace, first, last))
     }
 
     /// The first of the slots that holds a tombstone or a record that expires.

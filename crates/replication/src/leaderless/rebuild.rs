@@ -387,6 +387,7 @@ impl Source {
             prefix: Bytes::new(),
             limit: ctx.pace.step(self.node, PAGE),
             want: Want::Value,
+            skip_dead_at_ms: None,
             timeout: PAGE_TIMEOUT,
         };
         ctx.out.send_after(last, self.node, message);

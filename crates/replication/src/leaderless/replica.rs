@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use kvorum_core::layout::ReplicaProgress;
 use kvorum_core::{
-    Error, Executed, Expiry, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, Reply,
-    Request, Store, mutated,
+    Error, Executed, Expiry, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, Request,
+    Store, mutated,
 };
 
 use super::anti_entropy::{self, AntiEntropy, SyncContext, SyncMessage};
 use super::catch_up::{self, CatchUp};
 use super::change::Change;
 use super::coordinator::{Client, Coordinator, Progress};
+use super::count::Counts;
 use super::hint::{Hints, Replay};
 use super::horizon::{Horizon, request_early_round};
 use super::mutation::DeadIds;
@@ -49,6 +50,7 @@ pub struct Replica {
     hints: Hints,
     sync: AntiEntropy,
     purge: Purge,
+    counts: Counts,
     probe: Probe,
     dead: DeadIds,
     /// This node is in neither replica set.
@@ -74,6 +76,7 @@ impl Replica {
             catch_up: None,
             horizon: Horizon::default(),
             purge: Purge::default(),
+            counts: Counts::default(),
             probe: Probe::default(),
             dead: DeadIds::default(),
             leaving: false,
@@ -133,7 +136,7 @@ impl Replica {
                 let range = Range { keyspace, from, prefix, limit, want, consistency };
                 Operation::Scan(Scan::start(&mut at, client, range)?)
             }
-            Op::Count { .. } => return self.count(ctx, ticket, keyspace),
+            Op::Count { .. } => return self.count(ctx, client, keyspace),
             Op::Kill { .. } => return Err(Error::NotStrong("a script")),
             Op::Txn(_) => return Err(Error::NotStrong("a transaction")),
             Op::Flush { .. } => return Err(Error::NotStrong("a range delete")),
@@ -159,14 +162,17 @@ impl Replica {
         &mut self.hints
     }
 
-    fn count(&self, ctx: &mut Context<'_>, ticket: Ticket, keyspace: KeyspaceId) -> Outcome<()> {
+    fn count(
+        &mut self,
+        ctx: &mut Context<'_>,
+        client: Client,
+        keyspace: KeyspaceId,
+    ) -> Outcome<()> {
         if self.is_rebuilding() {
             return Err(Error::NotServing("this replica is being rebuilt".into()));
         }
-        let first = *self.options.slots.start();
-        let last = *self.options.slots.end();
-        let live = ctx.store.live(keyspace, first, last);
-        ctx.out.reply(ticket, Ok(Reply::Count(live)));
+        self.counts.push(&self.options, ctx, (client.ticket, keyspace), client.deadline);
+        self.upkeep = self.upkeep.into_iter().chain(self.counts.wake()).min();
         Ok(())
     }
 
@@ -402,6 +408,7 @@ impl Replica {
         self.advance_catch_up(ctx);
         self.horizon.advance(&self.options, ctx, &mut self.ids);
         self.purge.advance(&self.options, ctx, self.horizon.horizon());
+        self.counts.advance(&self.options, ctx);
         let paused = self.is_rebuilding() || self.purge.wake().is_some();
         if self.probe.advance(&self.options, ctx, paused) {
             request_early_round(&self.options, ctx);
@@ -439,6 +446,7 @@ impl Replica {
             self.hints.wake(),
             self.sync.wake(),
             self.purge.wake(),
+            self.counts.wake(),
             self.repair.wake(),
             self.probe.wake(),
             rebuild,

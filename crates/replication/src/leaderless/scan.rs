@@ -3,12 +3,16 @@
 //! The members' pages end at different keys. All are complete up to the earliest end, the boundary,
 //! and there the newest version of each key wins. Keys after the boundary belong to the next page.
 //!
+//! A member may skip the dead records with which its page would begin. If another has a live record in
+//! that gap, the first may hold its tombstone, and is asked again from there.
+//!
 //! A scan repairs nothing: two scans may see a write that is in flight in either order.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
+use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Header, Item, KeyspaceId, Mono, NodeId, Outcome, Reply,
     ScanLimit, Slot, Want,
@@ -42,8 +46,10 @@ pub(super) struct Scan {
 #[derive(Debug)]
 enum MemberState {
     Free,
-    Asked,
-    Told(ScannedPage),
+    /// With the start of its page, unless it may skip.
+    Asked(Option<Cursor>),
+    /// With the place from which its page is complete; `None` if it has skipped everything.
+    Told(ScannedPage, Option<Cursor>),
     Out,
 }
 
@@ -93,9 +99,13 @@ impl Scan {
         page: Option<ScannedPage>,
     ) -> Progress {
         if let Some(seat) = self.seat(from)
-            && matches!(seat, MemberState::Asked)
+            && let MemberState::Asked(from) = seat
         {
-            *seat = page.map_or(MemberState::Out, MemberState::Told);
+            *seat = page.map_or(MemberState::Out, |page| {
+                let first = || page.items.first().map(place).or_else(|| page.next.clone());
+                let start = from.take().or_else(first);
+                MemberState::Told(page, start)
+            });
         }
         self.advance(at)
     }
@@ -103,7 +113,7 @@ impl Scan {
     /// No answer of a member is to be expected any more.
     pub(super) fn on_lost(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId) -> Progress {
         if let Some(seat) = self.seat(node)
-            && matches!(seat, MemberState::Asked)
+            && matches!(seat, MemberState::Asked(_))
         {
             *seat = MemberState::Out;
         }
@@ -123,6 +133,7 @@ impl Scan {
                 return at.reply(self.client, Err(Error::Unavailable { need, live }));
             }
         }
+        self.fill_gaps(at);
         let told = self.answered(at);
         if !self.rule.is_met(told) {
             return Progress::Wait;
@@ -137,6 +148,18 @@ impl Scan {
             Ok((items, next)) => at.reply(self.client, Ok(Reply::Page(items, next))),
             Err(Corrupted) if self.engaged(at) != told || self.ask_next(at) => Progress::Wait,
             Err(Corrupted) => at.reply(self.client, Err(Error::Corrupt { executed: Executed::No })),
+        }
+    }
+
+    /// Asks the members again that have skipped the first value of any page.
+    fn fill_gaps(&mut self, at: &mut Coordinator<'_, '_>) {
+        let values =
+            |page: &ScannedPage| page.items.iter().find(|item| !item.header.tombstone).map(place);
+        let Some(first) = self.pages().filter_map(values).min() else { return };
+        let has_gap = |seat: &MemberState| matches!(seat, MemberState::Told(_, start) if start.as_ref().is_none_or(|start| *start > first));
+        let nodes = self.seats.iter().filter(|(_, seat)| has_gap(seat)).map(|(node, _)| *node);
+        for node in nodes.collect::<Vec<_>>() {
+            self.ask(at, node, Some(first.clone()));
         }
     }
 
@@ -192,7 +215,7 @@ impl Scan {
 
     fn pages(&self) -> impl Iterator<Item = &ScannedPage> {
         self.seats.iter().filter_map(|(_, seat)| match seat {
-            MemberState::Told(page) => Some(page),
+            MemberState::Told(page, _) => Some(page),
             _ => None,
         })
     }
@@ -202,11 +225,12 @@ impl Scan {
     }
 
     fn answered(&self, at: &Coordinator<'_, '_>) -> MemberSet {
-        at.options.set(self.nodes(|seat| matches!(seat, MemberState::Told(_))))
+        at.options.set(self.nodes(|seat| matches!(seat, MemberState::Told(..))))
     }
 
     fn engaged(&self, at: &Coordinator<'_, '_>) -> MemberSet {
-        at.options.set(self.nodes(|seat| matches!(seat, MemberState::Asked | MemberState::Told(_))))
+        at.options
+            .set(self.nodes(|seat| matches!(seat, MemberState::Asked(_) | MemberState::Told(..))))
     }
 
     fn seat(&mut self, node: NodeId) -> Option<&mut MemberState> {
@@ -217,20 +241,34 @@ impl Scan {
     fn ask_next(&mut self, at: &mut Coordinator<'_, '_>) -> bool {
         let free = self.nodes(|seat| matches!(seat, MemberState::Free));
         let Some(node) = at.choose(self.rule, self.engaged(at), free) else { return false };
-        let Some(seat) = self.seat(node) else { return false };
-        *seat = MemberState::Asked;
+        let may_skip = at.ctx.peers.feature_level() >= PAGING_LEVEL;
+        self.ask(at, node, (!may_skip).then(|| self.range.from.clone()));
+        true
+    }
+
+    /// Asks for a page from exactly this place, or else for one that may skip.
+    fn ask(&mut self, at: &mut Coordinator<'_, '_>, node: NodeId, exactly: Option<Cursor>) {
+        let Some(seat) = self.seat(node) else { return };
+        *seat = MemberState::Asked(exactly.clone());
         let Range { keyspace, ref from, ref prefix, limit, want, .. } = self.range;
+        // A clock that is not confirmed must not decide what has expired.
+        let time_ms = if at.ctx.clock_synchronized { at.ctx.now.wall_ms } else { 0 };
+        let skip_dead_at_ms = exactly.is_none().then_some(time_ms);
         let message = Message::Scan {
             op: at.op,
             epoch: at.options.epoch(),
             keyspace,
-            from: from.clone(),
+            from: exactly.unwrap_or_else(|| from.clone()),
             prefix: prefix.clone(),
             limit,
             want,
+            skip_dead_at_ms,
             timeout: self.client.deadline.since(at.ctx.now.mono),
         };
         at.send(node, message);
-        true
     }
+}
+
+fn place(item: &PageItem) -> Cursor {
+    Cursor { slot: item.slot, key: item.key.clone() }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
-    Change, ColdRead, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Record, Refused,
-    ScanLimit, Slot, Stored, Want, limits, mutated,
+    Change, ColdRead, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Page, Record,
+    Refused, ScanLimit, Slot, Store, Stored, Want, limits, mutated,
 };
 
 use super::Options;
@@ -18,6 +18,8 @@ use crate::{
 
 /// The most a page may hold, whatever a nearby peer asks for; the first item always fits.
 pub const PAGE: ScanLimit = ScanLimit { items: 1024, bytes: 256 << 10 };
+/// How many pages of dead records one scan request passes over.
+const SKIPPED_PAGES: usize = 8;
 
 /// A request for a page, as it came from a peer.
 struct PageRequest<'a> {
@@ -234,8 +236,18 @@ impl Server<'_, '_> {
             Message::Read { op, keyspace, slot, ref key, want, .. } => {
                 self.read(from, op, keyspace, slot, key, want);
             }
-            Message::Scan { op, keyspace, from: ref start, ref prefix, limit, want, .. } => {
-                self.page(from, op, &PageRequest { keyspace, from: start, prefix, limit, want });
+            Message::Scan {
+                op,
+                keyspace,
+                from: ref start,
+                ref prefix,
+                limit,
+                want,
+                skip_dead_at_ms,
+                ..
+            } => {
+                let request = PageRequest { keyspace, from: start, prefix, limit, want };
+                self.page(from, op, &request, skip_dead_at_ms);
             }
             _ => {}
         }
@@ -304,7 +316,13 @@ impl Server<'_, '_> {
     }
 
     /// Sends a coordinator one page of what is stored, unless that has a miss.
-    fn page(&mut self, from: NodeId, op: OpId, request: &PageRequest<'_>) {
+    fn page(
+        &mut self,
+        from: NodeId,
+        op: OpId,
+        request: &PageRequest<'_>,
+        skip_dead_at_ms: Option<u64>,
+    ) {
         let held = self.options.holds(request.keyspace, request.from.slot);
         if !held || self.rebuilding {
             self.answer(from, Message::Scanned { op, page: None }, None);
@@ -317,11 +335,20 @@ impl Server<'_, '_> {
         };
         let last = *self.options.slots.end();
         let PageRequest { keyspace, from: start, prefix, want, .. } = request;
-        let page = self.ctx.store.page(*keyspace, start, last, prefix, limit, *want);
-        if self.ctx.store.has_missed() {
+        let store = &mut *self.ctx.store;
+        let skipped = skip_dead_at_ms.and_then(|time_ms| skip_dead(store, request, last, time_ms));
+        let page = match &skipped {
+            None => store.page(*keyspace, start, last, prefix, limit, *want),
+            Some((Skipped::ToLive(first), _)) => {
+                store.page(*keyspace, first, last, prefix, limit, *want)
+            }
+            Some((Skipped::Until(next), _)) => Page { items: Vec::new(), next: next.clone() },
+        };
+        if store.has_missed() {
             return;
         }
-        let after = page.items.iter().filter_map(|(_, stored)| stored.pending).max();
+        let pending = page.items.iter().filter_map(|(_, stored)| stored.pending);
+        let after = pending.chain(skipped.map(|(_, newest)| newest)).max();
         let corrupted = page.items.iter().filter(|(_, stored)| stored.corrupt).count();
         for _ in 0..corrupted {
             self.ctx.out.count(Event::Corrupt);
@@ -337,6 +364,45 @@ impl Server<'_, '_> {
         let after = after.filter(|_| !mutated!(self.options, Mutation::RevealBeforeDurable));
         self.ctx.out.send_after(after, to, message);
     }
+}
+
+/// How far the dead records at the start of a page reach.
+enum Skipped {
+    /// To this live one.
+    ToLive(Cursor),
+    /// At least up to here; `None` for the end of the partition.
+    Until(Option<Cursor>),
+}
+
+/// Passes over the leading records that are not live, and whole slots without a value unread. Also returns
+/// an LSN that covers them. `None` if the page must begin as asked.
+fn skip_dead(
+    store: &mut dyn Store,
+    request: &PageRequest<'_>,
+    last: Slot,
+    time_ms: u64,
+) -> Option<(Skipped, Lsn)> {
+    let PageRequest { keyspace, from, prefix, .. } = *request;
+    let first =
+        store.page(keyspace, from, last, prefix, ScanLimit { items: 1, ..PAGE }, Want::Header);
+    if first.items.first().is_none_or(|(_, stored)| stored.header.live_at(time_ms)) {
+        return None;
+    }
+    let newest = store.commit_unawaited(&[]).ok()?;
+    let mut next = Some(from.clone());
+    for _ in 0..SKIPPED_PAGES {
+        let Some(from) = next.take() else { break };
+        let mut slots = (from.slot.get()..=last.get()).filter_map(Slot::new);
+        let Some(slot) = slots.find(|slot| store.live(keyspace, *slot, *slot) > 0) else { break };
+        let from = from.max(Cursor::start_of(slot));
+        let page = store.page(keyspace, &from, last, prefix, PAGE, Want::Header);
+        let mut items = page.items.into_iter();
+        if let Some((live, _)) = items.find(|(_, stored)| stored.header.live_at(time_ms)) {
+            return Some((Skipped::ToLive(Cursor { slot: live.slot, key: live.key }), newest));
+        }
+        next = page.next;
+    }
+    Some((Skipped::Until(next), newest))
 }
 
 fn page_item(record: Record, stored: Stored, want: Want) -> PageItem {

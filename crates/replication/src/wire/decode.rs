@@ -34,7 +34,7 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
             Ok(Message::Read { op, epoch, keyspace, slot, key, want, timeout })
         }
         kind::HELD => Ok(Message::Held { op, found: found(input)? }),
-        kind::SCAN => {
+        scan @ (kind::SCAN | kind::SKIPPING_SCAN) => {
             let epoch = get_varint(input)?;
             let want = get_want(input)?;
             let timeout = get_duration(input)?;
@@ -42,7 +42,19 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
             let from = Cursor { slot, key: get_bytes(input)? };
             let prefix = get_bytes(input)?;
             let limit = ScanLimit { items: get_size(input)?, bytes: get_size(input)? };
-            Ok(Message::Scan { op, epoch, keyspace, from, prefix, limit, want, timeout })
+            let skip_dead_at_ms =
+                (scan == kind::SKIPPING_SCAN).then(|| get_varint(input)).transpose()?;
+            Ok(Message::Scan {
+                op,
+                epoch,
+                keyspace,
+                from,
+                prefix,
+                limit,
+                want,
+                skip_dead_at_ms,
+                timeout,
+            })
         }
         kind::SYNC => {
             let step = u32::try_from(get_varint(input)?);

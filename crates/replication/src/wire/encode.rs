@@ -49,8 +49,22 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             begin(out, kind::HELD, *op);
             put_found(out, found);
         }
-        Message::Scan { op, epoch, keyspace, from, prefix, limit, want, timeout } => {
-            begin(out, kind::SCAN, *op);
+        Message::Scan {
+            op,
+            epoch,
+            keyspace,
+            from,
+            prefix,
+            limit,
+            want,
+            skip_dead_at_ms,
+            timeout,
+        } => {
+            begin(
+                out,
+                if skip_dead_at_ms.is_some() { kind::SKIPPING_SCAN } else { kind::SCAN },
+                *op,
+            );
             put_varint(out, *epoch);
             put_want(out, *want);
             put_duration(out, *timeout);
@@ -59,6 +73,9 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             put_bytes(out, prefix);
             put_size(out, limit.items);
             put_size(out, limit.bytes);
+            if let Some(time_ms) = skip_dead_at_ms {
+                put_varint(out, *time_ms);
+            }
         }
         Message::Sync { session, step, body } => {
             begin(out, kind::SYNC, *session);

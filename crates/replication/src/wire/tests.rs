@@ -277,6 +277,7 @@ fn message() -> impl Strategy<Value = Message> {
                 prefix,
                 limit,
                 want,
+                skip_dead_at_ms: Some(op.0).filter(|time_ms| time_ms % 2 == 0),
                 timeout
             }
         ),
@@ -322,7 +323,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_never_cause_a_panic(
-        kind in 0..9u8, rest in prop::collection::vec(any::<u8>(), 0..200)
+        kind in 0..12u8, rest in prop::collection::vec(any::<u8>(), 0..200)
     ) {
         let mut bytes = vec![kind];
         bytes.extend(rest);

@@ -187,6 +187,10 @@ impl Store for Recorder {
         self.store.tombstones(keyspace, first, last)
     }
 
+    fn expiring_in(&self, keyspace: KeyspaceId, slot: Slot) -> u64 {
+        self.store.expiring_in(keyspace, slot)
+    }
+
     fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
         self.store.next_purgeable(keyspace, from, last)
     }

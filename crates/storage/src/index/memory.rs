@@ -230,9 +230,9 @@ impl MemoryIndex {
         self.range(keyspace, first, last).iter().map(SlotIndex::live).sum()
     }
 
-    /// How many values of a keyspace have an expiry.
-    pub(crate) fn expiring(&self, keyspace: KeyspaceId) -> u64 {
-        self.keyspaces.get(&keyspace).into_iter().flatten().map(SlotIndex::expiring).sum()
+    /// How many values of the slots have an expiry.
+    pub(crate) fn expiring(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
+        self.range(keyspace, first, last).iter().map(SlotIndex::expiring).sum()
     }
 
     /// The slots `first..=last`, without those at the end that never held anything.

@@ -153,6 +153,10 @@ impl kvorum_core::Store for Store {
         self.index.tombstones(keyspace, first, last)
     }
 
+    fn expiring_in(&self, keyspace: KeyspaceId, slot: Slot) -> u64 {
+        self.index.expiring(keyspace, slot, slot)
+    }
+
     fn next_purgeable(&self, keyspace: KeyspaceId, from: Slot, last: Slot) -> Option<Slot> {
         self.index.next_purgeable(keyspace, from, last)
     }
@@ -230,7 +234,7 @@ impl Store {
     /// How many values of a keyspace have an expiry, counting expired ones not yet purged.
     #[must_use]
     pub fn expiring(&self, keyspace: KeyspaceId) -> u64 {
-        self.index.expiring(keyspace)
+        self.index.expiring(keyspace, *Slot::ALL.start(), *Slot::ALL.end())
     }
 
     /// Whether all that was read of the index could be read. With an engine a lookup may fail, and

@@ -56,8 +56,8 @@ impl Table {
         self.range(keyspace, first, last).iter().map(|it| u64::from(it.tombstones)).sum()
     }
 
-    pub(crate) fn expiring(&self, keyspace: KeyspaceId) -> u64 {
-        let slots = self.keyspaces.get(&keyspace).into_iter().flatten();
+    pub(crate) fn expiring(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
+        let slots = self.range(keyspace, first, last).iter();
         slots.map(|it| u64::from(it.purgeable.saturating_sub(it.tombstones))).sum()
     }
 
