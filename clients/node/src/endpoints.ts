@@ -19,7 +19,7 @@ export const CHANNEL_OPTIONS: ChannelOptions = {
   "grpc.max_reconnect_backoff_ms": 1000,
   "grpc.service_config_disable_resolution": 1,
   // A batch may hold many values.
-  "grpc.max_receive_message_length": 256 << 20,
+  "grpc.max_receive_message_length": 1 << 30,
 };
 
 /** One node, by its address. Its connection is made when it is first needed, and made again when it is lost. */

@@ -35,8 +35,8 @@ use crate::{Error, Locality, Options, Scan};
 const PATIENCE: Duration = Duration::from_millis(250);
 /// How an eventual keyspace refuses what only strong ones have, such as request ids.
 pub(crate) const NOT_STRONG: &str = "NOTSTRONG";
-/// Answers up to this size are taken: a batch may hold many values.
-const MAX_ANSWER_BYTES: usize = 256 << 20;
+/// Answers up to this size are taken: a value may have 512 MiB, and a batch many.
+const MAX_ANSWER_BYTES: usize = 1 << 30;
 
 /// A client. Clones share its connections.
 #[derive(Clone, Debug)]

@@ -54,7 +54,7 @@ pub use credentials::Credentials;
 pub use error::Error;
 pub use health::PartitionHealth;
 pub use keys::{KeyChange, KeyStatus};
-pub use kvorum_core::limits::HARD_MAX_VALUE;
+pub use kvorum_core::limits::{HARD_MAX_STRONG_VALUE, HARD_MAX_VALUE};
 pub use kvorum_core::{Executed, Mode, ValueType, Version};
 pub use kvorum_tls::{ClientFiles, ClientTls, TlsError};
 pub use options::Options;

@@ -69,6 +69,8 @@ impl ActionContext {
             | Action::Copy { .. }
             | Action::Txn(_)
             | Action::Command(_)
+            | Action::ReadRange { .. }
+            | Action::Recall { .. }
             | Action::Unblock(_) => (Write::Nothing, Output::Done),
             Action::Delete => (Write::Remove, Output::Done),
             Action::Put { value, expiry, tag } => {
@@ -228,11 +230,13 @@ pub(crate) const fn builds_on_value(action: &Action) -> bool {
         | Action::Copy { .. }
         | Action::Txn(_)
         | Action::Command(_)
+        | Action::ReadRange { .. }
+        | Action::Recall { .. }
         | Action::Unblock(_) => false,
     }
 }
 
-fn length(len: usize) -> Output {
+pub(crate) fn length(len: usize) -> Output {
     Output::Integer(i64::try_from(len).unwrap_or(i64::MAX))
 }
 

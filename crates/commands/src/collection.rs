@@ -1,4 +1,4 @@
-//! The storage of hashes, lists, sets, sorted sets and streams.
+//! The storage of hashes, lists, sets, sorted sets and streams, and of long [strings](string).
 //!
 //! A collection is a metadata record under its key, plus [pages](pages) in the same slot of the
 //! [companion keyspace](kvorum_core::KeyspaceId::pages). It has a hash table ([`Map`]) and two
@@ -6,38 +6,46 @@
 //! metadata, so a small collection is one record.
 //!
 //! ```text
-//! metadata: format u8 | id 12 bytes | next page | stored bytes | map | tree | tree | extra
+//! metadata: as for all pages | map | tree | tree | extra
 //! ```
 //!
 //! **Invariant:** every change rewrites the metadata, so its version is that of the whole
 //! collection, and pages are reachable from exactly one metadata record or garbage marker.
 
+mod delta;
 mod entry;
 mod garbage;
 mod map;
+mod pager;
 mod pages;
+mod sizes;
+mod string;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unlinked;
 mod verify;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::codec::{DecodeError, Reader};
-use kvorum_core::format::COLLECTION;
+use kvorum_core::codec::DecodeError;
 use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Slot, ValueType};
 
 pub(crate) use self::entry::Element;
 pub use self::garbage::{
-    GARBAGE, audited_pages, expire, page_prefix, pages_of_collection, pages_of_garbage,
+    GARBAGE, audited_pages, expire, is_retained, page_prefix, pages_of_collection, pages_of_garbage,
 };
 pub(crate) use self::garbage::{delete, replace};
 pub(crate) use self::map::Map;
 use self::map::MapRoot;
+use self::pager::Pager;
 pub use self::pages::PAGE;
-pub(crate) use self::pages::read_page;
-use self::pages::{CollectionId, Pager, Pages};
+pub(crate) use self::pages::is_delta;
+use self::pages::{CollectionId, ID_BYTES, Pages};
+pub use self::sizes::PageSizes;
+pub(crate) use self::string::PagedString;
 pub(crate) use self::tree::Tree;
 use self::tree::TreeRoot;
+pub use self::unlinked::{is_unlink_marker, unlinked_keys};
 pub use self::verify::{Defect, verify_collection};
 use crate::action::Value;
 use crate::db::Db;
@@ -85,11 +93,9 @@ impl Collection {
 
     pub(crate) fn decode(
         key: FullKey,
-        Value { header, bytes }: Value,
+        Value { header, mut bytes }: Value,
     ) -> Result<Collection, DecodeError> {
-        let mut input = Reader(bytes);
-        COLLECTION.check(input.u8()?.into()).map_err(|_| DecodeError("unknown format version"))?;
-        let input = &mut input.0;
+        let input = &mut bytes;
         let collection = Collection {
             stored_len: 0,
             pages: Pages::decode(&key, input)?,
@@ -102,6 +108,12 @@ impl Collection {
             wakes: header.value_type != ValueType::STREAM,
         };
         Ok(Collection { stored_len: collection.len(), ..collection })
+    }
+
+    /// Removes all elements in constant time, and keeps the expiry.
+    pub(crate) fn clear(&mut self, evaluation: &mut Evaluation<'_>) {
+        let new = Collection::new(self.key.clone(), self.value_type, evaluation);
+        *self = Collection { header: self.header, stored_len: self.stored_len, ..new };
     }
 
     pub(crate) fn key(&self) -> &Bytes {
@@ -137,7 +149,12 @@ impl Collection {
         Tree::new(&mut self.trees[1], Pager::new(&mut self.pages, db))
     }
 
-    pub(crate) fn save(self, evaluation: &mut Evaluation<'_>, event: Option<NotifyEvent>) {
+    pub(crate) fn save<'a>(
+        mut self,
+        evaluation: &mut Evaluation<'a>,
+        budget: &mut Budget<'a>,
+        event: Option<NotifyEvent>,
+    ) -> Result<(), CommandError> {
         let Evaluation { overlay, store, version, .. } = evaluation;
         let old = self.header.or_else(|| overlay.header(*store, &self.key));
         let added = self.len().cast_signed() - self.stored_len.cast_signed();
@@ -152,25 +169,44 @@ impl Collection {
             if let Some(old) = old {
                 delete(overlay, *store, self.key, &old, *version);
             }
-            return;
+            return Ok(());
         }
-        if let Some(old) = old.filter(|_| self.header.is_none()) {
+        if let Some(old) = old.filter(|_| !self.pages.is_stored()) {
             replace(overlay, *store, &self.key, &old, *version);
         }
         let is_new = old.is_none_or(|old| !old.live_at(version.hlc.wall_ms()));
         for event in is_new.then_some(NotifyEvent::New).into_iter().chain(event) {
             overlay.notify(&self.key, event);
         }
-        let mut value = Value::new(*version, self.value_type, self.encode());
-        if let Some(header) = self.header {
-            (value.header.tag, value.header.expire_ms) = (header.tag, header.expire_ms);
-        }
         if self.is_consumed() {
             overlay.note_removal();
         }
-        self.pages.save(overlay, *version);
+        self.pages.save(evaluation, budget)?;
+        self.save_unlinked(evaluation);
+        let mut value = Value::new(evaluation.version, self.value_type, self.encode());
+        if let Some(header) = self.header {
+            (value.header.tag, value.header.expire_ms) = (header.tag, header.expire_ms);
+        }
         let intent = if old.is_some() { Intent::Value } else { Intent::NewKey };
-        overlay.put_deferred(self.key, value, intent, self.wakes);
+        evaluation.overlay.put_deferred(self.key, value, intent, self.wakes);
+        Ok(())
+    }
+
+    /// Leaves the unlinked subtrees to the sweep. Their size is taken to be their share of the elements.
+    fn save_unlinked(&mut self, evaluation: &mut Evaluation<'_>) {
+        let all: Vec<_> = self.trees.iter_mut().flat_map(|tree| tree.unlinked.drain(..)).collect();
+        if all.is_empty() {
+            return;
+        }
+        let removed: u64 = all.iter().map(|unlinked| unlinked.elements).sum();
+        let kept = self.map.len() + self.trees.iter().map(TreeRoot::len).sum::<u64>();
+        let share = u128::from(self.pages.stored_bytes()) * u128::from(removed);
+        let bytes = u64::try_from(share / u128::from(removed + kept)).unwrap_or(u64::MAX);
+        self.pages.subtract_estimate(bytes);
+        evaluation.overlay.note_garbage(bytes);
+        for unlinked in all {
+            unlinked.save(&mut self.pages, evaluation);
+        }
     }
 
     /// Whether elements were taken out. A worker may also rotate a list, or take entries of a stream
@@ -185,7 +221,6 @@ impl Collection {
         let roots =
             self.trees.iter().map(TreeRoot::root_bytes).sum::<usize>() + self.map.root_bytes();
         let mut out = BytesMut::with_capacity(64 + roots + self.extra.len());
-        out.put_u8(COLLECTION.current);
         self.pages.encode(&mut out);
         self.map.encode(&mut out);
         self.trees.iter().for_each(|tree| tree.encode(&mut out));
@@ -194,40 +229,44 @@ impl Collection {
     }
 }
 
-/// Copies the pages of a collection to a slot, and returns the metadata of the copy.
+/// Copies the pages of a collection or string to a slot, and returns the metadata of the copy.
 pub(crate) fn copy<'a>(
     evaluation: &mut Evaluation<'a>,
     from: &FullKey,
-    metadata: Bytes,
+    metadata: &Bytes,
     slot: Slot,
     budget: &mut Budget<'a>,
 ) -> Result<Bytes, CommandError> {
-    let version = evaluation.version;
-    let mut copy =
-        Collection::decode(from.clone(), Value::new(version, ValueType::STRING, metadata))?;
-    let source = copy.pages.id().page_prefix();
+    let source = Pages::decode(from, &mut metadata.clone())?;
     let id = CollectionId::next(evaluation);
-    let weight = evaluation.overlay.weight().saturating_add(copy.pages.stored_bytes() as usize);
+    let weight = evaluation.overlay.weight().saturating_add(source.stored_bytes() as usize);
     budget.meter(evaluation).check_effects(weight)?;
-    copy.pages.rename(id);
-    let mut next = copy.pages.any().then(|| Cursor { slot: from.1, key: source.clone() });
-    while let Some(cursor) = next {
-        let keys;
-        (keys, next) =
-            evaluation.overlay.list(evaluation.store, from.0.pages(), (&cursor, from.1), &source);
-        for key in keys.into_keys() {
-            let page = read_page(evaluation, &key)?.unwrap_or_default();
-            budget.meter(evaluation).work(page.len() + 1000)?;
-            let name = [&id.page_prefix(), key.2.get(source.len()..).unwrap_or_default()].concat();
-            let value = Value::new(version, ValueType::STRING, page);
-            evaluation.overlay.put_deferred(
-                (key.0, slot, name.into()),
-                value,
-                Intent::NewKey,
-                false,
+    // Unlinked subtrees cannot be told from live pages, so the copy gets their markers too.
+    let kinds = [source.any().then_some(PAGE), source.is_estimate().then_some(GARBAGE)];
+    for kind in kinds.into_iter().flatten() {
+        let prefix = source.id().key(kind, &[]);
+        let mut next = Some(Cursor { slot: from.1, key: prefix.clone() });
+        while let Some(cursor) = next {
+            let keys;
+            (keys, next) = evaluation.overlay.list(
+                evaluation.store,
+                source.keyspace,
+                (&cursor, from.1),
+                &prefix,
             );
-            budget.meter(evaluation).check_effects(evaluation.overlay.weight())?;
+            for key in keys.into_keys() {
+                let Some(Value { header, bytes }) = evaluation.stored(&key, true)? else {
+                    continue;
+                };
+                budget.meter(evaluation).work(bytes.len() + 1000)?;
+                let name = id.key(kind, key.2.get(prefix.len()..).unwrap_or_default());
+                let value =
+                    Value { header: Header { version: evaluation.version, ..header }, bytes };
+                evaluation.overlay.put_deferred((key.0, slot, name), value, Intent::NewKey, false);
+                budget.meter(evaluation).check_effects(evaluation.overlay.weight())?;
+            }
         }
     }
-    Ok(copy.encode())
+    let (format, rest) = metadata.split_at(1);
+    Ok(id.key(format, rest.get(ID_BYTES..).unwrap_or_default()))
 }

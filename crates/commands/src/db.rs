@@ -8,12 +8,13 @@ use kvorum_core::{
 
 use crate::action::Value;
 use crate::args::Args;
-use crate::collection::{self, Collection};
+use crate::collection::{Collection, PagedString};
 use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
 use crate::evaluate::{Budget, Evaluation};
 use crate::meter::{Meter, exceeded};
 use crate::overlay::FullKey;
 use crate::spec::Run;
+use crate::strings::{selected, visible_len};
 use crate::{notify, redis};
 
 /// Keys, and the cursor that continues after them.
@@ -175,8 +176,25 @@ impl<'a> Db<'_, 'a> {
 
     /// The value of a key if it is a string.
     pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>> {
-        let found = self.live(key, true)?.map(|(_, value)| value);
-        Ok(found.filter(|value| !value.header.value_type.is_collection()).map(|value| value.bytes))
+        Ok(self.substring(key, 0, -1)?.map(|value| value.bytes))
+    }
+
+    /// If a key holds a string, its bytes between two inclusive indexes, and a header with its length.
+    pub(crate) fn substring(&mut self, key: &Bytes, start: i64, end: i64) -> Result<Option<Value>> {
+        let found = self.live(key, true)?;
+        let Some((key, value)) = found.filter(|(_, it)| !it.header.value_type.is_collection())
+        else {
+            return Ok(None);
+        };
+        let range = selected(start, end, visible_len(&key, &value)?);
+        Ok(Some(self.evaluation.window(&key, &value, range, self.budget)?))
+    }
+
+    /// Bytes of the records of a paged string on one replica.
+    pub(crate) fn paged_bytes(&mut self, key: &Bytes) -> Result<u64> {
+        let Some((key, value)) = self.live(key, true)? else { return Ok(0) };
+        Ok(PagedString::decode(&key, value.bytes)?.stored_bytes()
+            + u64::from(value.header.value_len))
     }
 
     /// Opens a collection; WRONGTYPE if the key holds something else.
@@ -227,7 +245,7 @@ impl<'a> Db<'_, 'a> {
     pub(crate) fn save(&mut self, collection: Collection) -> Result<()> {
         self.check_write(collection.key())?;
         let event = self.event();
-        collection.save(self.evaluation, event);
+        collection.save(self.evaluation, self.budget, event)?;
         Ok(self.check_effects()?)
     }
 
@@ -289,14 +307,6 @@ impl<'a> Db<'_, 'a> {
             }
         }
         Ok((live, next))
-    }
-
-    /// Reads a page of a collection.
-    pub(crate) fn page(&mut self, key: &FullKey) -> Result<Option<Bytes>> {
-        let page = collection::read_page(self.evaluation, key);
-        // A miss counts too, because a bulk read goes on after it.
-        self.meter().read(page.iter().flatten().map(Bytes::len).sum::<usize>() + 64)?;
-        Ok(page?)
     }
 
     /// See [`kvorum_core::Store::has_missed`].

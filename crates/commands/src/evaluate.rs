@@ -4,17 +4,20 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, KeyspaceId, NotifyEvent,
-    Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType, Version, Want, Writer, limits,
+    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, Item, KeyspaceId,
+    NotifyEvent, Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType, Version, Want,
+    Writer, limits,
 };
 
 use crate::action::{ActionContext, Effect, Value, Write, builds_on_value};
+use crate::collection::PagedString;
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::meter::Meter;
 use crate::overlay::{FullKey, Overlay, Savepoint};
 use crate::runtime::Environment;
-use crate::{bulk, collection, db, notify};
+use crate::strings::{selected, visible_len};
+use crate::{bulk, collection, db, notify, reader};
 
 /// A transaction that has written this many bytes of values is metered from then on.
 const UNMETERED_BYTES: usize = 1 << 20;
@@ -31,7 +34,7 @@ pub struct Evaluation<'a> {
     pub slots: &'a RangeInclusive<Slot>,
     /// The version of everything written; see [`command_version`]. Its timestamp is log time.
     pub version: Version,
-    /// Limit on each value that is written. Without a budget for large requests, also on their sum.
+    /// Limit on the values that are written together, without a budget for large requests.
     pub max_bytes: usize,
     /// The number of acknowledgements reported in the reply.
     pub majority: usize,
@@ -79,15 +82,28 @@ impl<'a> Evaluation<'a> {
         let was_live = match op {
             Op::Txn(txn) => return Ok(Reply::Txn(self.txn(keyspace, txn)?)),
             Op::Get { key, want } => {
-                let found = self.stored(&full(key), *want == Want::Value)?;
-                let found = found.filter(|value| value.header.live_at(self.time_ms()));
-                let item = found.map(|value| value.into_item(key.clone()));
+                let key = full(key);
+                let found = self.stored(&key, *want == Want::Value)?;
+                let item = match found.filter(|value| value.header.live_at(self.time_ms())) {
+                    Some(value) if value.header.value_type == ValueType::PAGED_STRING => self
+                        .metered(|it, budget| it.paged_item(&key, *want == Want::Value, budget))?,
+                    found => found.map(|value| value.into_item(key.2)),
+                };
                 return Ok(item.map_or(Reply::Missing(None), Reply::Found));
             }
             Op::Put { key, value, expiry, tag } => {
                 let action = Action::Put { value: value.clone(), expiry: Some(*expiry), tag: *tag };
                 let step = Step::new(key.clone(), action);
-                self.key_step(full(key), &step, Position::default(), &mut self.budget())?.existed
+                let done = self.metered(|it, budget| {
+                    it.key_step(full(key), &step, Position::default(), budget)
+                })?;
+                if let Some(refusal) = done.refusal() {
+                    return Err(Error::invalid(refusal.to_string()).into());
+                }
+                done.existed
+            }
+            Op::Scan { from, prefix, want, .. } if self.environment.suspender.is_some() => {
+                return reader::first_of_scan(self, keyspace, from, prefix, *want);
             }
             Op::Delete { key } => {
                 let step = Step::new(key.clone(), Action::Delete);
@@ -114,19 +130,30 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(crate) fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Answer, CommandError> {
+        self.metered(|evaluation, budget| {
+            budget.large_reply = txn.large_reply;
+            if txn.operations() > limits::MAX_TXN_OPS {
+                budget.meter(evaluation);
+            }
+            evaluation.within(keyspace, txn, budget)
+        })
+    }
+
+    /// Evaluates one operation with a budget of its own, and rolls it back if it fails.
+    pub(crate) fn metered<T>(
+        &mut self,
+        evaluate: impl FnOnce(&mut Self, &mut Budget<'a>) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
         let savepoint = self.overlay.savepoint();
-        let mut budget = Budget { large_reply: txn.large_reply, ..self.budget() };
-        if txn.operations() > limits::MAX_TXN_OPS {
-            budget.meter(self);
-        }
-        let mut answer = self.within(keyspace, txn, &mut budget);
-        if self.environment.suspender.is_some() && answer.is_ok() {
-            answer = self.write_back(savepoint, &mut budget).and(answer);
+        let mut budget = self.budget();
+        let mut result = evaluate(self, &mut budget);
+        if self.environment.suspender.is_some() && result.is_ok() {
+            result = self.write_back(savepoint, &mut budget).and(result);
         }
         if let Some(meter) = budget.meter {
             self.environment.runtime.time_share.charge(meter.elapsed());
         }
-        answer.inspect_err(|_| self.overlay.roll_back(savepoint))
+        result.inspect_err(|_| self.overlay.roll_back(savepoint))
     }
 
     /// Logs the deferred writes of a task, which ends its entry, while it can still be suspended.
@@ -179,7 +206,7 @@ impl<'a> Evaluation<'a> {
     ) -> Result<Answer, CommandError> {
         let mut held = true;
         for compare in &txn.compare {
-            held = held && self.holds(keyspace, compare)?;
+            held = held && self.holds(keyspace, compare, budget)?;
         }
         let steps = if held { &txn.then } else { &txn.otherwise };
         let savepoint = self.overlay.savepoint();
@@ -206,7 +233,12 @@ impl<'a> Evaluation<'a> {
         Ok(answer)
     }
 
-    fn holds(&mut self, keyspace: KeyspaceId, compare: &Compare) -> Result<bool, CommandError> {
+    fn holds(
+        &mut self,
+        keyspace: KeyspaceId,
+        compare: &Compare,
+        budget: &mut Budget<'a>,
+    ) -> Result<bool, CommandError> {
         let value = matches!(compare.condition, Condition::Value(_));
         let found = self.get(keyspace, &compare.key, value)?;
         let header = found.as_ref().map(|value| value.header);
@@ -220,7 +252,14 @@ impl<'a> Evaluation<'a> {
             Condition::Present => found.is_some(),
             Condition::Version(version) => header.is_some_and(|h| h.version == *version),
             Condition::Value(value) => {
-                found.is_some_and(|f| !f.header.value_type.is_collection() && f.bytes == *value)
+                match found.filter(|it| !it.header.value_type.is_collection()) {
+                    Some(found) => {
+                        let key = full_key(keyspace, &compare.key);
+                        visible_len(&key, &found)? == value.len()
+                            && self.window(&key, &found, 0..value.len(), budget)?.bytes == *value
+                    }
+                    None => false,
+                }
             }
             Condition::TagBelow(tag) => header.is_none_or(|h| h.tag < *tag),
         })
@@ -240,6 +279,10 @@ impl<'a> Evaluation<'a> {
             Action::Command(command) => {
                 let reply = db::interpret(self, keyspace, &step.key, command, budget)?;
                 (command.writes.then_some(self.version), Output::Command(Box::new(reply)))
+            }
+            Action::Recall { metadata, stamp } => {
+                let string = PagedString::decode(&full_key(keyspace, &step.key), metadata.clone())?;
+                (None, Output::Value(string.recall(*stamp, self, budget)?))
             }
             _ => return self.key_step(full_key(keyspace, &step.key), step, position, budget),
         };
@@ -270,19 +313,12 @@ impl<'a> Evaluation<'a> {
         if matches!(step.action, Action::Watch) {
             version.get_or_insert(self.version);
         }
-        let previous = before.as_ref().filter(|_| step.previous);
-        let is_collection =
-            before.as_ref().is_some_and(|value| value.header.value_type.is_collection());
-        let admitted = match previous {
-            _ if is_collection && needs_string(step, atomic) => Err(Refusal::WrongType),
-            Some(value) if !is_collection => budget.charge(value.bytes.len(), self)?,
-            _ => Ok(()),
-        };
+        let (previous, admitted) = self.previous(&key, step, before.as_ref(), atomic, budget)?;
         let after = match (admitted, &step.action) {
             (Ok(()), Action::Copy { from }) => {
                 self.copy(full_key(key.0, from), &key, next, budget)?
             }
-            (Ok(()), action) => self.context(budget).outcome(action, before.as_ref()),
+            (Ok(()), action) => self.act(&key, action, before.as_ref(), budget)?,
             (Err(refusal), _) => Err(refusal),
         };
         let output = match after {
@@ -299,7 +335,9 @@ impl<'a> Evaluation<'a> {
             Ok(Effect { write: Write::Put(value), output }) => {
                 budget.written += value.bytes.len();
                 version = Some(self.version);
-                if let Some(old) = old.filter(|_| !matches!(step.action, Action::Expire { .. })) {
+                let keeps_pages = existed && step.action.is_partial()
+                    || matches!(step.action, Action::Expire { .. });
+                if let Some(old) = old.filter(|_| !keeps_pages) {
                     collection::replace(self.overlay, self.store, &key, &old, self.version);
                 }
                 if self.overlay.notifies() {
@@ -313,11 +351,38 @@ impl<'a> Evaluation<'a> {
                 output
             }
         };
-        let item = |value: Value| value.into_item(step.key.clone());
-        let refused = output == Output::Refused(Refusal::AnswerTooLong);
-        let tells_type = is_collection && step.action == Action::Read;
-        let previous = before.filter(|_| step.previous && !refused || tells_type).map(item);
         Ok(Done { existed, previous, version, output })
+    }
+
+    /// The item that a step returns of the live value, and whether the step may go on.
+    fn previous(
+        &mut self,
+        key: &FullKey,
+        step: &Step,
+        value: Option<&Value>,
+        atomic: bool,
+        budget: &mut Budget<'a>,
+    ) -> Result<(Option<Item>, Result<(), Refusal>), CommandError> {
+        let Some(value) = value else { return Ok((None, Ok(()))) };
+        if value.header.value_type.is_collection() {
+            let is_told = step.previous || step.action == Action::Read;
+            let item = is_told.then(|| value.clone().into_item(key.2.clone()));
+            let admitted =
+                if needs_string(step, atomic) { Err(Refusal::WrongType) } else { Ok(()) };
+            return Ok((item, admitted));
+        }
+        if !step.previous {
+            return Ok((None, Ok(())));
+        }
+        let len = visible_len(key, value)?;
+        let range = match step.action {
+            Action::ReadRange { start, end } => selected(start, end, len),
+            _ => 0..len,
+        };
+        if let Err(refusal) = budget.charge(range.len(), self)? {
+            return Ok((None, Err(refusal)));
+        }
+        Ok((Some(self.window(key, value, range, budget)?.into_item(key.2.clone())), Ok(())))
     }
 
     /// Records the notifications of a step that stores a value.
@@ -344,17 +409,17 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    const fn context(&self, budget: &Budget<'_>) -> ActionContext {
-        ActionContext { version: self.version, time_ms: self.time_ms(), budget: self.room(budget) }
-    }
-
-    /// The length that the next value may have. The meter limits the sum of a large request.
-    const fn room(&self, budget: &Budget<'_>) -> usize {
-        if self.environment.runtime.memory.is_enabled() {
+    pub(crate) fn context(&self, keyspace: KeyspaceId, budget: &Budget<'_>) -> ActionContext {
+        let memory = &self.environment.runtime.memory;
+        // The meter limits the sum of the values of a large request.
+        let room = if self.is_paging(keyspace) {
+            memory.limits().value
+        } else if memory.is_enabled() {
             self.max_bytes
         } else {
             self.max_bytes.saturating_sub(budget.written)
-        }
+        };
+        ActionContext { version: self.version, time_ms: self.time_ms(), budget: room }
     }
 
     /// The value that a copy gives to `to`. The `next` step tells whether it is a move.
@@ -371,19 +436,20 @@ impl<'a> Evaluation<'a> {
         if let Some(meter) = &mut budget.meter {
             meter.work(bytes.len())?;
         }
-        if bytes.len() > self.room(budget) {
+        let context = self.context(to.0, budget);
+        if bytes.len() > context.budget && !self.is_paging(to.0) {
             return Ok(Err(Refusal::TooLong));
         }
-        if header.value_type.is_collection() {
+        if header.value_type.has_pages() {
             if deletes(next, &from.2) && from.1 == to.1 && from != *to {
                 // The pages change hands, so the deletion must not find a collection.
                 let empty = Value::new(self.version, ValueType::STRING, Bytes::new());
                 self.overlay.put_deferred(from, empty, Intent::Value, false);
             } else {
-                bytes = collection::copy(self, &from, bytes, to.1, budget)?;
+                bytes = collection::copy(self, &from, &bytes, to.1, budget)?;
             }
         }
-        let write = self.context(budget).put_like(&header, bytes, header.expire_ms);
+        let write = context.put_like(&header, bytes, header.expire_ms);
         Ok(Ok(Effect { write, output: Output::Done }))
     }
 
@@ -438,7 +504,7 @@ struct Position<'t> {
 /// Whether a step makes no sense on a collection.
 const fn needs_string(step: &Step, atomic: bool) -> bool {
     match step.action {
-        Action::Read | Action::Watch => step.previous && atomic,
+        Action::Read | Action::ReadRange { .. } | Action::Watch => step.previous && atomic,
         Action::Expire { .. } => step.previous,
         _ => step.previous || builds_on_value(&step.action),
     }

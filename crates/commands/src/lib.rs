@@ -34,6 +34,7 @@ mod reader;
 mod redis;
 mod runtime;
 mod spec;
+mod strings;
 mod task;
 #[cfg(test)]
 mod testing;
@@ -43,8 +44,8 @@ mod view;
 
 pub use args::parse_integer;
 pub use collection::{
-    Defect, GARBAGE, PAGE, audited_pages, expire, page_prefix, pages_of_collection,
-    pages_of_garbage, verify_collection,
+    Defect, GARBAGE, PAGE, PageSizes, audited_pages, expire, is_retained, is_unlink_marker,
+    page_prefix, pages_of_collection, pages_of_garbage, unlinked_keys, verify_collection,
 };
 pub use deletions::Deletions;
 pub use empty::{evaluate_empty, read_empty};
@@ -60,6 +61,7 @@ pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding,
 pub use redis::{SetOptions, TimeUnit, time_to_live};
 pub use runtime::{Environment, Runtime};
 pub use spec::{Run, Spec};
+pub use strings::paged_len;
 pub use task::{Finished, Task, TaskPermit};
 pub use time_offset::TimeOffset;
 pub use time_share::{Place, TimeShare};

@@ -115,6 +115,8 @@ pub(crate) fn of_step(
         | Action::Delete
         | Action::Txn(_)
         | Action::Command(_)
+        | Action::ReadRange { .. }
+        | Action::Recall { .. }
         | Action::Unblock(_) => None,
     };
     let expires =

@@ -172,6 +172,11 @@ impl Overlay {
         self.notifications.relabel(event);
     }
 
+    /// Takes back the newest notification.
+    pub(crate) fn retract_notification(&mut self) {
+        self.notifications.truncate(self.notifications.len().saturating_sub(1));
+    }
+
     /// Moves the effects to `out`, encoded as a write batch. They stay visible until released.
     pub fn take_effects(&mut self, out: &mut Vec<u8>) {
         self.close_effects(usize::MAX);

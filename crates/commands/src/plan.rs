@@ -16,6 +16,8 @@ pub struct Invocation {
     pub now_ms: u64,
     /// The longest value, in bytes.
     pub max_value: usize,
+    /// Whether every node knows [`Action::ReadRange`].
+    pub reads_ranges: bool,
 }
 
 /// Renders a reply from the answer to a transaction and the cluster time in milliseconds.

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Answer, Cursor, Error, Header, Hlc, KeyspaceId, LookupError, Op, Outcome, Refusal, Reply,
-    ScanLimit, Slot, Store, Txn, Want, limits,
+    Answer, Cursor, Error, Header, Hlc, Item, KeyspaceId, LookupError, Op, Outcome, Refusal, Reply,
+    ScanLimit, Slot, Store, Stored, Txn, ValueType, Want, limits,
 };
 
 use crate::action::Value;
@@ -13,7 +13,7 @@ use crate::bulk;
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::evaluate::{Evaluation, command_version};
-use crate::overlay::{CorruptValue, Overlay};
+use crate::overlay::{CorruptValue, FullKey, Overlay};
 use crate::prefetch::Prefetcher;
 use crate::runtime::Environment;
 
@@ -107,12 +107,13 @@ impl Reader<'_> {
     fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Outcome<Reply>, ReadError> {
         match self.evaluation(&mut Overlay::default()).txn(keyspace, txn) {
             Ok(answer) => Ok(Ok(Reply::Txn(answer))),
-            Err(CommandError::Refused(error)) => Ok(Err(error)),
-            Err(CommandError::Cold) => Err(ReadError::Cold),
-            Err(CommandError::Slow) => Err(ReadError::Slow),
-            Err(CommandError::LogTimeBehind) => Err(ReadError::LogTimeBehind),
-            Err(CommandError::Corrupt(value)) => Err(ReadError::Corrupted(value)),
+            Err(error) => failure(error),
         }
+    }
+
+    fn paged_item(&mut self, key: &FullKey, want: Want) -> Result<Option<Item>, CommandError> {
+        self.evaluation(&mut Overlay::default())
+            .metered(|evaluation, budget| evaluation.paged_item(key, want == Want::Value, budget))
     }
 
     /// Answers reads up to the reply limit, or to the first that cannot be answered now.
@@ -170,9 +171,15 @@ impl Reader<'_> {
             Want::Value => self.store.cached_value(keyspace, slot, key),
         };
         match found {
-            Ok(Some((stored, value))) if self.visible(&stored.header)? => Ok(Ok(Reply::Found(
-                Value { header: stored.header, bytes: value }.into_item(key.clone()),
-            ))),
+            Ok(Some((Stored { header, .. }, bytes))) if self.visible(&header)? => {
+                if header.value_type != ValueType::PAGED_STRING {
+                    return Ok(Ok(Reply::Found(Value { header, bytes }.into_item(key.clone()))));
+                }
+                match self.paged_item(&(keyspace, slot, key.clone()), want) {
+                    Ok(item) => Ok(Ok(item.map_or(Reply::Missing(None), Reply::Found))),
+                    Err(error) => failure(error),
+                }
+            }
             Err(LookupError::Cold) => Err(ReadError::Cold),
             Err(LookupError::Corrupt(header)) if self.visible(&header)? => {
                 let key = (keyspace, slot, key.clone());
@@ -194,6 +201,7 @@ impl Reader<'_> {
         let limit = ScanLimit { items, bytes: limit.bytes.min(PAGE.bytes) };
         let page = self.store.page(keyspace, from, *self.slots.end(), prefix, limit, want);
         let mut items = Vec::with_capacity(page.items.len());
+        let mut paged_bytes = 0;
         for (record, stored) in page.items {
             if !self.visible(&stored.header)? {
                 continue;
@@ -203,10 +211,60 @@ impl Reader<'_> {
                 let version = record.version;
                 return Err(ReadError::Corrupted(CorruptValue { key, version }));
             }
-            let bytes = record.value.unwrap_or_default();
-            items.push(Value { header: stored.header, bytes }.into_item(record.key));
+            if stored.header.value_type != ValueType::PAGED_STRING {
+                let bytes = record.value.unwrap_or_default();
+                items.push(Value { header: stored.header, bytes }.into_item(record.key));
+                continue;
+            }
+            let here = Cursor { slot: record.slot, key: record.key.clone() };
+            if paged_bytes > 0 && paged_bytes >= limit.bytes {
+                return Ok(Ok(Reply::Page(items, Some(here))));
+            }
+            match self.paged_item(&(keyspace, record.slot, record.key), want) {
+                Ok(item) => {
+                    paged_bytes += item.as_ref().map_or(0, |item| item.value.len());
+                    items.extend(item);
+                }
+                // The misses of the whole page are read together.
+                Err(CommandError::Cold) if want == Want::Header => {}
+                Err(CommandError::Corrupt(_)) if want == Want::Header => {
+                    let header = Header { value_type: ValueType::STRING, ..stored.header };
+                    items.push(Item { key: here.key, header, value: Bytes::new() });
+                }
+                Err(CommandError::Slow) if here != *from => {
+                    return Ok(Ok(Reply::Page(items, Some(here))));
+                }
+                Err(error) => return failure(error),
+            }
         }
         Ok(Ok(Reply::Page(items, page.next)))
+    }
+}
+
+/// A scan as a task: it has begun at a string that is too long for one turn, and returns only that.
+pub(crate) fn first_of_scan(
+    evaluation: &mut Evaluation<'_>,
+    keyspace: KeyspaceId,
+    from: &Cursor,
+    prefix: &[u8],
+    want: Want,
+) -> Result<Reply, CommandError> {
+    let get = Op::Get { key: from.key.clone(), want };
+    let item = match evaluation.run_in(keyspace, Some(from.slot), &get)? {
+        Reply::Found(item) if item.key.starts_with(prefix) => Some(item),
+        _ => None,
+    };
+    let next = Cursor { slot: from.slot, key: [&from.key[..], &[0]].concat().into() };
+    Ok(Reply::Page(item.into_iter().collect(), Some(next)))
+}
+
+fn failure(error: CommandError) -> Result<Outcome<Reply>, ReadError> {
+    match error {
+        CommandError::Refused(error) => Ok(Err(error)),
+        CommandError::Cold => Err(ReadError::Cold),
+        CommandError::Slow => Err(ReadError::Slow),
+        CommandError::LogTimeBehind => Err(ReadError::LogTimeBehind),
+        CommandError::Corrupt(value) => Err(ReadError::Corrupted(value)),
     }
 }
 

@@ -72,7 +72,14 @@ pub fn transaction(args: Vec<Bytes>) -> Result<Txn, ErrorReply> {
     if !spec.takes(args.len()) {
         return Err(ErrorReply::arity(spec.name));
     }
-    Ok(spec.plan(Invocation { args, now_ms: 0, max_value: limits::HARD_MAX_VALUE })?.txn)
+    Ok(spec
+        .plan(Invocation {
+            args,
+            now_ms: 0,
+            max_value: limits::HARD_MAX_STRONG_VALUE,
+            reads_ranges: false,
+        })?
+        .txn)
 }
 
 /// The first 16 bytes of a name in lower case, and its length: cheaper to compare than text.

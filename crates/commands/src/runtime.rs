@@ -6,6 +6,7 @@ use std::time::Duration;
 use kvorum_core::{Mono, RequestMemory, limits};
 use kvorum_script::Interpreter;
 
+use crate::collection::PageSizes;
 use crate::meter::Suspender;
 use crate::time_offset::TimeOffset;
 use crate::time_share::{SLICE, TimeShare};
@@ -20,10 +21,14 @@ pub struct Runtime {
     pub check_interval: usize,
     /// Decides whose commands run in this turn.
     pub time_share: TimeShare,
-    /// The longest value that a script may pass to a command, in bytes.
+    /// The longest published message in bytes, and the longest value until `memory` is enabled.
     pub max_value: usize,
     /// The budget for large requests, once the cluster allows them.
     pub memory: RequestMemory,
+    /// The layout of the values that are written.
+    pub page_sizes: PageSizes,
+    /// A replica of the partition that is being evaluated is short of space.
+    pub is_under_pressure: bool,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that the last task has used, for the next.
@@ -78,6 +83,8 @@ impl Default for Runtime {
             stopwatch: None,
             max_value,
             memory: RequestMemory::NONE,
+            page_sizes: PageSizes::DEFAULT,
+            is_under_pressure: false,
             interpreter: None,
             spare_interpreter: None,
             check_interval: Runtime::CHECK_INTERVAL,
@@ -106,6 +113,8 @@ impl Runtime {
             draws,
             interpreter,
             memory: self.memory.clone(),
+            page_sizes: self.page_sizes,
+            is_under_pressure: self.is_under_pressure,
             ..Runtime::default()
         }
     }

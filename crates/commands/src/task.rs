@@ -13,6 +13,7 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use kvorum_core::{Error, KeyspaceId, Op, Reply, Store};
 
+use crate::collection::is_delta;
 use crate::error::CommandError;
 use crate::evaluate::Evaluation;
 use crate::meter::{Slice, Suspender};
@@ -263,8 +264,8 @@ impl Host<'_> {
 
     fn look_up(&self, lookup: Lookup, suspender: Suspender<'_>) -> Found {
         // A value may wait for the disk. The other lookups are not interrupted, because a count
-        // combines several of them.
-        if matches!(lookup, Lookup::Value(_)) {
+        // combines several of them, and a delta must fit the base that was read before it.
+        if matches!(&lookup, Lookup::Value(key) if !is_delta(key)) {
             suspender.suspend_if_due();
         }
         match self.ask(Question::Lookup(lookup)) {

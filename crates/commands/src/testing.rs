@@ -1,15 +1,18 @@
 //! A client for tests, on an in-memory store.
 
 use bytes::Bytes;
+use kvorum_core::format::HISTORY;
+use kvorum_core::history::record_key;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    Access, Action, Change, Error, Frame, Hlc, KeyspaceId, Notification, Op, Reply, SLOTS, Slot,
-    Store, WriteBatch, limits,
+    Access, Action, Answer, Change, Error, FeedEntry, Frame, Hlc, KeyEvent, KeyspaceId,
+    Notification, Op, Record, Reply, RequestMemory, SLOTS, Slot, Store, Txn, ValueType, WriteBatch,
+    limits,
 };
 
 use crate::{
-    CommandError, Deletions, Environment, ErrorReply, Evaluation, Invocation, Overlay, Runtime,
-    collect_misses, command_version, find,
+    CommandError, Deletions, Environment, ErrorReply, Evaluation, Invocation, Overlay, PageSizes,
+    Runtime, collect_misses, command_version, find,
 };
 
 /// Runs commands as a leader does, each in an entry of its own unless `gathers`.
@@ -28,11 +31,21 @@ pub(crate) struct Client {
     pub(crate) notified: Vec<String>,
     /// How often the last command started again after a miss.
     pub(crate) restarts: usize,
+    /// The changes of keys so far, if there is a history.
+    pub(crate) events: Option<Vec<KeyEvent>>,
     stamp: Hlc,
     ordinal: u32,
 }
 
 impl Client {
+    /// A client of a cluster at the paging level.
+    pub(crate) fn paging(sizes: PageSizes) -> Client {
+        let mut client = Client::default();
+        client.runtime.memory = RequestMemory::new(RequestMemory::DEFAULT_BYTES);
+        client.runtime.page_sizes = sizes;
+        client
+    }
+
     /// Runs a line of words and returns the [`text`] of the reply.
     pub(crate) fn run(&mut self, line: &str) -> String {
         text(&self.call(line.split_whitespace()))
@@ -71,6 +84,21 @@ impl Client {
         let show = |one: Notification| format!("{} {}", one.event.name(), one.key.escape_ascii());
         let notifications = Notification::of(KeyspaceId::DEFAULT, &batch).unwrap();
         self.notified = notifications.into_iter().map(show).collect();
+        if let Some(events) = self.events.as_mut().filter(|_| self.ordinal > 0) {
+            events
+                .extend(FeedEntry { stamp: self.stamp, time_ms: 0, batch: batch.clone() }.events());
+            let record = Record {
+                keyspace: KeyspaceId::DEFAULT.history(),
+                slot: Slot::default(),
+                key: record_key(self.stamp),
+                version: command_version(self.stamp, 0),
+                value_type: ValueType::STRING,
+                tag: 0,
+                expire_ms: 0,
+                value: Some([&[HISTORY.current], &batch.bytes()[..]].concat().into()),
+            };
+            self.store.commit(&[Change::Put(record)]).unwrap();
+        }
         self.store.commit(&[Change::apply(batch)]).unwrap();
         self.store.sync();
         self.overlay.release(self.stamp);
@@ -84,20 +112,26 @@ impl Client {
             return Err(ErrorReply::arity(spec.name));
         }
         let now_ms = self.now_ms;
-        let max_value = limits::DEFAULT_MAX_VALUE;
-        let mut plan = spec.plan(Invocation { args, now_ms, max_value })?;
+        let max_value = self.runtime.memory.max_value().unwrap_or(limits::DEFAULT_MAX_VALUE);
+        let reads_ranges = self.runtime.memory.is_enabled();
+        let mut plan = spec.plan(Invocation { args, now_ms, max_value, reads_ranges })?;
         for step in &mut plan.txn.then {
             if let Action::Command(command) = &mut step.action {
                 std::sync::Arc::make_mut(command).access = self.access.clone().map(Into::into);
             }
         }
+        (plan.render)(self.transact(plan.txn).map_err(|error| ErrorReply::invalid(&error))?, now_ms)
+    }
+
+    /// Adds a transaction to the entry.
+    pub(crate) fn transact(&mut self, txn: Txn) -> Result<Answer, Error> {
         if self.ordinal == 0 {
-            self.stamp = self.stamp.next().max(Hlc::from_wall_ms(now_ms));
+            self.stamp = self.stamp.next().max(Hlc::from_wall_ms(self.now_ms));
         }
         self.ordinal += 1;
-        let op = Op::Txn(plan.txn);
+        let op = Op::Txn(txn);
         self.restarts = 0;
-        let answer = loop {
+        loop {
             self.runtime.begin_request(self.stamp.0 ^ u64::from(self.ordinal) << 48);
             self.store.defer_misses();
             let reply = Evaluation {
@@ -120,11 +154,10 @@ impl Client {
                     self.restarts += self.store.finish_reads().len();
                 }
                 (None, Ok(Reply::Txn(answer))) => break Ok(answer),
-                (None, Err(error)) => break Err(error),
+                (None, Err(error)) => break Err(error.into()),
                 other => panic!("{other:?}"),
             }
-        };
-        (plan.render)(answer.map_err(|error| ErrorReply::invalid(&Error::from(error)))?, now_ms)
+        }
     }
 }
 

@@ -8,12 +8,13 @@ use crate::{Source, quoted, settings};
 
 /// The settings that only change how well a node runs: their defaults do no harm. Others say which node
 /// it is, who may reach it, or how much it may use and must keep, and only a person knows what was meant.
-const HARMLESS: [&str; 9] = [
+const HARMLESS: [&str; 10] = [
     "anti_entropy_interval",
     "gc_interval",
     "gossip_interval",
     "hinted_handoff",
     "log_format",
+    "max_strong_value",
     "max_value",
     "scrub_rate",
     "segment_size",

@@ -112,6 +112,10 @@ pub struct Config {
     showcase: bool,
     compat_keyspace: String,
     max_value: u64,
+    /// Absent unless it is set.
+    max_strong_value: Option<u64>,
+    /// See [`load::TINY_PAGES`].
+    tiny_pages: bool,
     wal_sync: WalSync,
     sync_durable_lsn: bool,
     segment_size: u64,
@@ -145,6 +149,14 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whoever has lowered `max_value` has meant it for every keyspace.
+    fn max_strong_value(&self) -> u64 {
+        let is_lowered = self.max_value < limits::DEFAULT_MAX_VALUE as u64;
+        let default =
+            if is_lowered { self.max_value } else { limits::DEFAULT_MAX_STRONG_VALUE as u64 };
+        self.max_strong_value.unwrap_or(default)
+    }
+
     fn defaults() -> Config {
         Config {
             node_num: parse::FIRST_NODE,
@@ -183,6 +195,8 @@ impl Config {
             showcase: false,
             compat_keyspace: DEFAULT_KEYSPACE.to_owned(),
             max_value: limits::DEFAULT_MAX_VALUE as u64,
+            max_strong_value: None,
+            tiny_pages: false,
             wal_sync: WalSync::Auto,
             sync_durable_lsn: true,
             segment_size: 64 << 20,
@@ -393,8 +407,9 @@ impl Config {
             max_connections: self.max_connections,
             connection_budget: kvorum_node::ConnectionBudget::new(usize::MAX),
             max_connections_per_address: self.users.per_address(self.max_connections),
-            request_memory: RequestMemory::new(
+            request_memory: RequestMemory::with_max_value(
                 usize::try_from(self.request_memory).unwrap_or(usize::MAX),
+                usize::try_from(self.max_strong_value()).unwrap_or(usize::MAX),
             ),
             client_buffer_bytes: usize::try_from(self.client_buffer_limit).unwrap_or(usize::MAX),
             advertised: Advertised {
@@ -415,6 +430,7 @@ impl Config {
             wal_sync: self.wal_sync,
             sync_durable_lsn: self.sync_durable_lsn,
             max_value: usize::try_from(self.max_value).unwrap_or(limits::DEFAULT_MAX_VALUE),
+            tiny_pages: self.tiny_pages,
             segment_bytes: self.segment_size,
             engine: self.engine,
             index_limit_bytes: self.index_limit,

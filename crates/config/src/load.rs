@@ -13,6 +13,8 @@ use crate::{Config, ConfigError, Setting, settings};
 const PREFIX: &str = "KVORUM_";
 /// The name in the environment that names the file.
 const FILE: &str = "KVORUM_CONFIG";
+/// If this is set, small values are laid out like large ones. It is for tests, and no setting.
+pub(crate) const TINY_PAGES: &str = "KVORUM_TEST_TINY_PAGES";
 /// What other commands of the program read from the environment: no settings of a node, but no
 /// mistakes either.
 const OF_COMMANDS: [&str; 6] = [
@@ -136,7 +138,7 @@ impl Inputs {
     /// Names with our prefix that are no settings. They get a warning.
     fn unknown_variables(&self) -> Vec<String> {
         let known = |name: &str| {
-            name == FILE
+            [FILE, TINY_PAGES].contains(&name)
                 || OF_COMMANDS.contains(&name)
                 || settings().iter().any(|one| one.environment().any(|own| own == name))
         };
@@ -171,6 +173,7 @@ impl Config {
             config.fit_request_memory(bytes);
         }
         config.host_name = given.variable("HOSTNAME").map(str::to_owned);
+        config.tiny_pages = given.variable(TINY_PAGES).is_some();
         config.unknown = given.unknown_variables();
         let mut sources = Vec::with_capacity(settings().len());
         for setting in settings() {

@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 49] = [
+pub(crate) static SETTINGS: [Setting; 50] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -350,8 +350,8 @@ pub(crate) static SETTINGS: [Setting; 49] = [
     Setting {
         name: "max_value",
         compat: &[],
-        help: "The maximum value size, up to 16MiB; strong keyspaces take at most 8MiB. Must be \
-               the same on every node.",
+        help: "The longest value of an eventual keyspace, script or published message, up to 16MiB. \
+               Must be the same on every node.",
         default: "1MiB",
         switch: false,
         apply: |config, text| {
@@ -359,6 +359,20 @@ pub(crate) static SETTINGS: [Setting; 49] = [
             parse::bytes(text, 1, most).map(|size| config.max_value = size)
         },
         show: |config| parse::in_units(config.max_value),
+    },
+    Setting {
+        name: "max_strong_value",
+        compat: &[],
+        help: "The longest string or element of a strong keyspace, up to 512MiB. Writing one takes \
+               eight times its length of `request_memory`. Unless it is set, it follows a \
+               `max_value` below 1MiB. Must be the same on every node.",
+        default: "64MiB",
+        switch: false,
+        apply: |config, text| {
+            let most = limits::HARD_MAX_STRONG_VALUE as u64;
+            parse::bytes(text, 1, most).map(|size| config.max_strong_value = Some(size))
+        },
+        show: |config| parse::in_units(config.max_strong_value()),
     },
     Setting {
         name: "wal_sync",
@@ -431,8 +445,8 @@ pub(crate) static SETTINGS: [Setting; 49] = [
     Setting {
         name: "watch_history",
         compat: &[],
-        help: "The disk space for recent changes of each strong keyspace. Watches and backups \
-               resume from them.",
+        help: "The disk space for recent changes of each strong keyspace. Watches, keyspace \
+               notifications and backups read them. With 0 none are written, and those fail.",
         default: "64MiB",
         switch: false,
         apply: |config, text| {

@@ -41,12 +41,14 @@ pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 
 /// applied.
 pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 3 };
 /// Node sessions and their cached replies; version 1 is the legacy dedup ring. Version 3 is written
-/// only for replies that need [`COLLECTIONS_LEVEL`]. Replicated.
-pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 3 };
+/// only for replies that need [`COLLECTIONS_LEVEL`], and version 4 only for those that share bytes, from
+/// [`PAGING_LEVEL`] on. Replicated.
+pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 4 };
 /// Cached replies by idempotency key; version 2 as version 3 of the sessions. Replicated.
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
-/// The metadata of a collection, which also stands for its pages. Replicated.
-pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 1 };
+/// The metadata of a collection or paged string, which also stands for its pages. Version 2 is written
+/// from [`PAGING_LEVEL`] on, where it is needed. Replicated.
+pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 2 };
 /// The GC horizon and write fence of an eventual partition. Version 2 is written only for a stale
 /// replica, from [`SEALING_LEVEL`] on.
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };
@@ -102,7 +104,8 @@ pub const SUSPENSION_LEVEL: u16 = 5;
 /// The feature level of writes that span entries, and of messages that span frames.
 pub const LARGE_REQUESTS_LEVEL: u16 = 5;
 
-/// The feature level of paged strings, of deltas of pages, and of history that refers to log entries.
+/// The feature level of paged strings, of deltas of pages, of history that refers to log entries, of short
+/// replies to waiters, and of scans that skip dead records.
 pub const PAGING_LEVEL: u16 = 5;
 
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].
@@ -189,7 +192,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[6, 3, 2, 3, 1, 1, 2, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 4, 2, 3, 1, 2, 2, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -6,10 +6,14 @@ use crate::Error;
 
 /// The longest key, in bytes. The shortest is one byte.
 pub const MAX_KEY: usize = 4096;
-/// The longest value unless configured otherwise, in bytes.
+/// The longest value that is one record unless configured otherwise, in bytes.
 pub const DEFAULT_MAX_VALUE: usize = 1 << 20;
-/// The longest value that can be configured, in bytes.
+/// The longest such value that can be configured, in bytes.
 pub const HARD_MAX_VALUE: usize = 16 << 20;
+/// The longest string or element of a strong keyspace unless configured otherwise, in bytes.
+pub const DEFAULT_MAX_STRONG_VALUE: usize = 64 << 20;
+/// The longest such value that can be configured, in bytes.
+pub const HARD_MAX_STRONG_VALUE: usize = 512 << 20;
 /// The most comparisons and steps a transaction has together.
 pub const MAX_TXN_OPS: usize = 1024;
 /// How long one request may be evaluated, unless configured otherwise.
@@ -21,8 +25,8 @@ pub const BUSY_REPLY_THRESHOLD: &str = "busy-reply-threshold";
 /// The most bytes of values that the answer to a transaction tells; one value is told whatever its
 /// length.
 pub const MAX_TXN_ANSWER: usize = 8 << 20;
-/// The longest value that a command of a strong keyspace can build. Without a
-/// [`RequestMemory`](crate::RequestMemory), also the most bytes of values that one request writes.
+/// The most bytes of values that one request to a strong keyspace writes without a
+/// [`RequestMemory`](crate::RequestMemory).
 pub const MAX_STRONG_WRITE: usize = 8 << 20;
 /// The most operations in a batch.
 pub const MAX_BATCH_OPS: usize = 4096;

@@ -403,7 +403,9 @@ const BUILDS: Verbs = Verbs::READ.and(Verbs::WRITE);
 /// What a step needs on its own key.
 fn needed(step: &Step) -> Verbs {
     let verbs = match &step.action {
-        Action::Read | Action::Watch => Verbs::READ,
+        Action::Read | Action::ReadRange { .. } | Action::Recall { .. } | Action::Watch => {
+            Verbs::READ
+        }
         Action::Put { expiry: Some(_), .. } => Verbs::WRITE,
         Action::Delete => Verbs::DELETE,
         // The transaction says itself what it needs.

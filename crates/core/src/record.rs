@@ -21,6 +21,8 @@ impl ValueType {
     pub const ZSET: ValueType = ValueType(4);
     /// A Redis stream.
     pub const STREAM: ValueType = ValueType(5);
+    /// A string whose value is the metadata of its pages. Clients see it as a plain one.
+    pub const PAGED_STRING: ValueType = ValueType(6);
 
     const NAMES: [&'static str; 6] = ["string", "hash", "list", "set", "zset", "stream"];
     const LOST: u8 = 0x80;
@@ -28,7 +30,7 @@ impl ValueType {
     /// Its name, as TYPE returns it.
     #[must_use]
     pub fn name(self) -> &'static str {
-        Self::NAMES.get(usize::from(self.intact().0)).unwrap_or(&"unknown")
+        Self::NAMES.get(usize::from(self.visible().0)).unwrap_or(&"unknown")
     }
 
     /// The type with a name, in any case.
@@ -41,7 +43,19 @@ impl ValueType {
     /// Whether it is anything but a string.
     #[must_use]
     pub const fn is_collection(self) -> bool {
+        self.visible().0 != Self::STRING.0
+    }
+
+    /// Whether its value is metadata, which may own pages.
+    #[must_use]
+    pub const fn has_pages(self) -> bool {
         self.intact().0 != Self::STRING.0
+    }
+
+    /// The type that a client sees.
+    #[must_use]
+    pub const fn visible(self) -> ValueType {
+        if self.intact().0 == Self::PAGED_STRING.0 { Self::STRING } else { self.intact() }
     }
 
     /// Marks a placeholder for a value that could not be read: zeros of the same length. A store

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::format::LARGE_REQUESTS_LEVEL;
-use crate::{Error, Executed, Queue};
+use crate::{Error, Executed, Queue, limits};
 
 /// The limits of one request to a strong keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub struct RequestLimits {
     pub reply: usize,
     /// The bytes that its script allocates.
     pub script: usize,
+    /// The length of a string or element.
+    pub value: usize,
 }
 
 impl RequestLimits {
@@ -35,12 +37,14 @@ impl RequestLimits {
         read: 64 << 20,
         reply: 16 << 20,
         script: 64 << 20,
+        value: limits::MAX_STRONG_WRITE,
     };
 
     /// The limits of a node that has enough memory.
-    pub const LARGEST: RequestLimits = RequestLimits::of(RequestMemory::DEFAULT_BYTES);
+    pub const LARGEST: RequestLimits =
+        RequestLimits::of(4 * RequestMemory::DEFAULT_BYTES, limits::HARD_MAX_STRONG_VALUE);
 
-    const fn of(bytes: usize) -> RequestLimits {
+    const fn of(bytes: usize, value: usize) -> RequestLimits {
         const fn between(value: usize, least: usize, most: usize) -> usize {
             if value < least {
                 least
@@ -51,13 +55,20 @@ impl RequestLimits {
             }
         }
         let small = RequestLimits::SMALL;
+        // A limit on values above the default raises the others, so that one value fits with its pages.
+        let one_value =
+            if value > limits::DEFAULT_MAX_STRONG_VALUE { value + value / 16 } else { 0 };
+        let argument_bytes = between(bytes / 16, small.argument_bytes, 128 << 20);
+        let written = between(bytes / 8, small.written, 256 << 20);
+        let reply = between(bytes / 4, small.reply, 512 << 20);
         RequestLimits {
             arguments: 2_000_000,
-            argument_bytes: between(bytes / 16, small.argument_bytes, 128 << 20),
-            written: between(bytes / 8, small.written, 256 << 20),
+            argument_bytes: between(argument_bytes, one_value, usize::MAX),
+            written: between(written, one_value, usize::MAX),
             read: between(bytes / 2, small.read, usize::MAX),
-            reply: between(bytes / 4, small.reply, 512 << 20),
+            reply: between(reply, one_value, usize::MAX),
             script: between(bytes / 4, small.script, usize::MAX),
+            value,
         }
     }
 }
@@ -94,7 +105,13 @@ impl RequestMemory {
     /// A budget of so many bytes.
     #[must_use]
     pub fn new(bytes: usize) -> RequestMemory {
-        let limits = RequestLimits::of(bytes);
+        RequestMemory::with_max_value(bytes, limits::DEFAULT_MAX_STRONG_VALUE)
+    }
+
+    /// The same for strings and elements of up to `value` bytes.
+    #[must_use]
+    pub fn with_max_value(bytes: usize, value: usize) -> RequestMemory {
+        let limits = RequestLimits::of(bytes, value);
         RequestMemory(Some(Arc::new(Pool { bytes, limits, used: AtomicUsize::new(0) })))
     }
 
@@ -114,6 +131,12 @@ impl RequestMemory {
     #[must_use]
     pub fn limits(&self) -> &RequestLimits {
         self.0.as_ref().map_or(&RequestLimits::SMALL, |pool| &pool.limits)
+    }
+
+    /// The longest string or element of a strong keyspace, once that differs from other keyspaces.
+    #[must_use]
+    pub fn max_value(&self) -> Option<usize> {
+        self.0.as_ref().map(|pool| pool.limits.value)
     }
 
     /// What sets these limits, for the message of a refusal.

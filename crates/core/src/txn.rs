@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::limits::{MAX_STRONG_WRITE, MAX_TXN_ANSWER, MAX_TXN_OPS};
-use crate::{Command, CommandReply, Expiry, Item, Version, WaiterId};
+use crate::limits::{MAX_TXN_ANSWER, MAX_TXN_OPS};
+use crate::{Command, CommandReply, Expiry, Hlc, Item, Version, WaiterId};
 
 /// A transaction. In a sharded keyspace its keys must share a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,7 +60,9 @@ impl Txn {
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.steps().any(|step| match &step.action {
-            Action::Read | Action::Watch => false,
+            Action::Read | Action::ReadRange { .. } | Action::Recall { .. } | Action::Watch => {
+                false
+            }
             Action::Txn(inner) => inner.is_write(),
             Action::Command(command) => command.writes,
             _ => true,
@@ -210,6 +212,22 @@ pub enum Action {
     Read,
     /// As `Read`, but for an absent key [`Done::version`] is the current position of the log.
     Watch,
+    /// As `Read`, but the previous item has only the bytes between two inclusive indexes. Its header
+    /// tells the whole length. Needs feature level 5.
+    ReadRange {
+        /// The first index; negative from the end.
+        start: i64,
+        /// The last index; negative from the end.
+        end: i64,
+    },
+    /// Returns the value of a paged string in an event of the feed, or fails with
+    /// [`Error::Compacted`](crate::Error::Compacted). Needs feature level 5.
+    Recall {
+        /// The value of the event's record.
+        metadata: Bytes,
+        /// The timestamp of its version.
+        stamp: Hlc,
+    },
     /// Stores a value.
     Put {
         /// The value.
@@ -280,6 +298,12 @@ pub enum ExpiryIs {
 }
 
 impl Action {
+    /// Whether it changes a part of a string.
+    #[must_use]
+    pub const fn is_partial(&self) -> bool {
+        matches!(self, Action::Append(_) | Action::SetRange { .. } | Action::SetBit { .. })
+    }
+
     /// Bytes of values.
     #[must_use]
     pub fn weight(&self) -> usize {
@@ -287,11 +311,13 @@ impl Action {
             Action::Put { value, .. }
             | Action::Append(value)
             | Action::AddDecimal(value)
+            | Action::Recall { metadata: value, .. }
             | Action::SetRange { bytes: value, .. } => value.len(),
             Action::Copy { from } => from.len(),
             Action::Txn(inner) => inner.weight(),
             Action::Command(command) => command.weight(),
             Action::Read
+            | Action::ReadRange { .. }
             | Action::Watch
             | Action::Unblock(_)
             | Action::Delete
@@ -368,7 +394,7 @@ pub enum Output {
     /// [`Action::SetRange`]; of [`Action::SetBit`] what the bit was; of [`Action::Expire`] 1 if it
     /// changed something, else 0.
     Integer(i64),
-    /// The value after [`Action::AddDecimal`].
+    /// The value after [`Action::AddDecimal`], or that of [`Action::Recall`].
     Value(Bytes),
     /// The answer of [`Action::Txn`].
     Txn(Box<Answer>),
@@ -388,7 +414,7 @@ pub enum Refusal {
     #[error("increment or decrement would overflow")]
     Overflow,
     /// The value would be longer than values may be.
-    #[error("value would exceed the maximum allowed size ({MAX_STRONG_WRITE} bytes per request)")]
+    #[error("value would exceed the maximum allowed size (see max_strong_value)")]
     TooLong,
     /// The value is not a number.
     #[error("value is not a valid float")]

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use kvorum_client::{HARD_MAX_VALUE, ValueType};
+use kvorum_client::{HARD_MAX_STRONG_VALUE, ValueType};
 
 use crate::duration;
 use crate::exit::{Exit, Failure};
@@ -131,14 +131,14 @@ pub fn put(options: PutOptions) -> anyhow::Result<Exit> {
 /// Reads a value from standard input, stopping at the largest size that any node can accept.
 fn standard_input() -> anyhow::Result<Bytes> {
     let mut bytes = Vec::new();
-    let mut input = std::io::stdin().lock().take(HARD_MAX_VALUE as u64 + 1);
+    let mut input = std::io::stdin().lock().take(HARD_MAX_STRONG_VALUE as u64 + 1);
     input.read_to_end(&mut bytes).context("cannot read standard input")?;
     let message = format!(
-        "standard input exceeds the limit of {HARD_MAX_VALUE} bytes for a value; \
-         the cluster's max_value may be lower"
+        "standard input exceeds the limit of {HARD_MAX_STRONG_VALUE} bytes for a value; \
+         the cluster's limit may be lower"
     );
     let too_large = kvorum_client::Error::Invalid { code: "INVALID".into(), message };
-    ensure!(bytes.len() <= HARD_MAX_VALUE, Failure::from(too_large));
+    ensure!(bytes.len() <= HARD_MAX_STRONG_VALUE, Failure::from(too_large));
     Ok(bytes.into())
 }
 

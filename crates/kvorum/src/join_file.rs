@@ -22,7 +22,7 @@ const END: &str = "-----END KVORUM JOIN FILE-----";
 const LINE_BYTES: usize = 64;
 
 /// The settings that a new node takes over from a member. None names a file or a command.
-pub const SHARED_SETTINGS: [&str; 24] = [
+pub const SHARED_SETTINGS: [&str; 25] = [
     "cluster",
     "evict_after",
     "replication_factor",
@@ -31,6 +31,7 @@ pub const SHARED_SETTINGS: [&str; 24] = [
     "showcase",
     "compat_keyspace",
     "max_value",
+    "max_strong_value",
     "segment_size",
     "watch_history",
     "script_time_limit",

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 use kvorum_core::ValueType;
-use kvorum_core::limits::HARD_MAX_VALUE;
+use kvorum_core::limits::HARD_MAX_STRONG_VALUE;
 use redis::Cmd;
 
 use crate::cluster::Clock;
@@ -134,8 +134,8 @@ impl<S: Server> Fetcher<S> {
             }
             None => return Err(Error::unknown_type(&String::from_utf8_lossy(&name))),
             // Redis may allocate twice the length of a string.
-            Some(ValueType::STRING) if size.parse().unwrap_or(0) > 2 * HARD_MAX_VALUE => {
-                return Err(Error::Key(format!("its value exceeds {HARD_MAX_VALUE} bytes")));
+            Some(ValueType::STRING) if size.parse().unwrap_or(0) > 2 * HARD_MAX_STRONG_VALUE => {
+                return Err(Error::Key(format!("its value exceeds {HARD_MAX_STRONG_VALUE} bytes")));
             }
             Some(ValueType::STREAM) => {
                 stream::copy(&mut self.server, self.clock, key, sink).await?

@@ -9,7 +9,7 @@ use std::io::BufRead;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use kvorum_core::limits::{self, HARD_MAX_VALUE, MAX_TTL_MS};
+use kvorum_core::limits::{self, HARD_MAX_STRONG_VALUE, MAX_TTL_MS};
 
 use crate::cluster::{Cluster, Keyspace};
 use crate::error::{Error, Result};
@@ -177,7 +177,8 @@ impl<'a> Importer<'a> {
     /// Refuses what is known not to fit before anything of it is written.
     fn check(&self, record: &Record) -> Result<()> {
         let len = if let Value::String(value) = &record.value { value.0.len() } else { 0 };
-        let sizes = limits::check_key(&record.key).and(limits::check_value(len, HARD_MAX_VALUE));
+        let sizes =
+            limits::check_key(&record.key).and(limits::check_value(len, HARD_MAX_STRONG_VALUE));
         sizes.map_err(|error| Error::Key(error.to_string()))?;
         let value_type = record.value.value_type();
         if value_type.is_collection() && self.keyspace.info.mode != "strong" {

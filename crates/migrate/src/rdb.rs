@@ -14,7 +14,7 @@ use crate::import::{Existing, Importer};
 use crate::sink::{Event, Sink};
 
 /// The most bytes of a string, a listpack or a group's pending entries that are held in memory.
-const MAX_STRING_BYTES: usize = 64 << 20;
+const MAX_STRING_BYTES: usize = kvorum_core::limits::HARD_MAX_STRONG_VALUE;
 
 /// An RDB file that has been checked.
 pub struct Rdb {

@@ -336,6 +336,10 @@ impl NodeView for Node {
         Node::max_value(self)
     }
 
+    fn longest_value(&self) -> usize {
+        self.shared.request_memory.max_value().unwrap_or(0).max(self.shared.max_value)
+    }
+
     fn request_memory(&self) -> RequestMemory {
         self.shared.request_memory.at_level(self.feature_level())
     }

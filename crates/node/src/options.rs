@@ -136,8 +136,10 @@ pub struct Options {
     pub wal_sync: WalSync,
     /// See [`kvorum_storage::Options::sync_durable_lsn`].
     pub sync_durable_lsn: bool,
-    /// The longest value, in bytes.
+    /// The longest value that is stored as one record, in bytes.
     pub max_value: usize,
+    /// For tests: small values are laid out like large ones.
+    pub tiny_pages: bool,
     /// The budget for large requests. Each node needs one of its own.
     pub request_memory: RequestMemory,
     /// The size of the log's segments, in bytes.

@@ -187,8 +187,13 @@ pub trait NodeView {
     /// A snapshot of the node's state, at most a second old.
     fn status(&self) -> Arc<Status>;
 
-    /// The longest value the node takes, in bytes.
+    /// The longest value that the node stores as one record, in bytes.
     fn max_value(&self) -> usize;
+
+    /// The longest value that any keyspace takes, now or after `cluster upgrade`.
+    fn longest_value(&self) -> usize {
+        self.max_value()
+    }
 
     /// The budget for large requests, if the cluster allows them.
     fn request_memory(&self) -> RequestMemory {

@@ -224,6 +224,10 @@ fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
         (hinted_handoff, gc_lag, gc_interval);
     options.stopwatch = Some(crate::clock::stopwatch);
     options.max_value = node.max_value;
+    options.page_sizes = match node.tiny_pages {
+        true => kvorum_shard::PageSizes::TINY,
+        false => kvorum_shard::PageSizes::within(node.max_value),
+    };
     options.request_memory = node.request_memory.clone();
     options.raft.script_time_limit = node.script_time_limit;
     options.raft.history_bytes = usize::try_from(node.history_bytes).unwrap_or(usize::MAX);

@@ -32,6 +32,7 @@ pub use group::{
     Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Outbox, Peers, Root,
     SentWrite, Ticket,
 };
+pub use kvorum_commands::PageSizes;
 pub use message::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};
 pub use prior_state::PriorState;
 pub use report::Report;

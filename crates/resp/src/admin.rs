@@ -29,6 +29,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 13] {
         .flat_map(|layout| layout.keyspaces())
         .filter_map(|keyspace| keyspace.database);
     let databases = u32::from(numbers.fold(DATABASES - 1, u16::max)) + 1;
+    let strong_limit = call.calls.node().request_memory().max_value().filter(|_| call.is_strong());
     [
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
@@ -39,7 +40,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 13] {
         ("maxmemory-policy", "noeviction".to_owned()),
         (NotifyFlags::SETTING, notifications::flags(call.calls.node()).to_string()),
         ("port", call.server.port.to_string()),
-        ("proto-max-bulk-len", call.max_value.to_string()),
+        ("proto-max-bulk-len", strong_limit.unwrap_or(call.max_value).to_string()),
         ("requirepass", String::new()),
         ("save", String::new()),
         ("timeout", "0".to_owned()),

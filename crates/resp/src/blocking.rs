@@ -193,7 +193,11 @@ impl Blocking {
                 let Some(args) = reply.blocked else {
                     return Ok(Progress::Done(Some(reply.frame)));
                 };
-                (self.command.args, self.failing_since) = (args, None);
+                // No arguments stand for the same as before.
+                if !args.is_empty() {
+                    self.command.args = args;
+                }
+                self.failing_since = None;
                 let was_held = !calls.blocked.waits || now.since(self.round_began) >= RETRY_PAUSE;
                 if was_held { Duration::ZERO } else { RETRY_PAUSE }
             }

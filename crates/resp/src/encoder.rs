@@ -340,8 +340,12 @@ mod tests {
     #[test]
     fn streamed_reply_keeps_its_bytes_and_its_place() {
         let pair = (Frame::Bulk(vec![b'k'; 1000].into()), Frame::Set(vec![Frame::Null]));
-        let large =
-            Frame::Array(vec![Frame::Pairs(vec![pair.clone(); 2000]), Frame::Keyed(vec![pair])]);
+        let long = Frame::Bulk(vec![b'v'; STREAMED_BYTES].into());
+        let large = Frame::Array(vec![
+            Frame::Pairs(vec![pair.clone(); 2000]),
+            long,
+            Frame::Keyed(vec![pair]),
+        ]);
         for version in [Version::Resp2, Version::Resp3] {
             let mut whole = Encoder { version, ..Encoder::default() };
             let mut streamed = Encoder { version, ..Encoder::default() };

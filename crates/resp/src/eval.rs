@@ -15,6 +15,7 @@ const SHA_LEN: usize = 40;
 pub(crate) fn plan(
     spec: &Spec,
     mut args: Vec<Bytes>,
+    max_value: usize,
     node: &dyn NodeView,
 ) -> Result<Plan, ErrorReply> {
     let [name, script, count, rest @ ..] = &mut *args else {
@@ -35,6 +36,7 @@ pub(crate) fn plan(
         *script = script.to_ascii_lowercase().into();
         node.script(script).ok_or_else(no_script)?
     } else {
+        kvorum_core::limits::check_value(script.len(), node.max_value())?;
         let sha = Bytes::from(kvorum_script::sha1(script));
         let source = std::mem::replace(script, sha.clone());
         if node.script(&sha).is_none() {
@@ -44,7 +46,7 @@ pub(crate) fn plan(
         source
     };
     *name = if spec.name.ends_with("_ro") { "evalsha_ro" } else { "evalsha" }.into();
-    Ok(Plan::command(Command { script: Some(source), ..spec.command(args, node.max_value())? }))
+    Ok(Plan::command(Command { script: Some(source), ..spec.command(args, max_value)? }))
 }
 
 fn no_script() -> ErrorReply {

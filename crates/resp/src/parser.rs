@@ -14,7 +14,7 @@ use super::arg::Arg;
 use super::inline;
 
 /// The longest line of an inline command, in bytes.
-const MAX_INLINE: usize = 64 << 10;
+pub(crate) const MAX_INLINE: usize = 64 << 10;
 /// The most arguments that are at least skipped; more end the connection (as in redis-server).
 const MAX_SKIPPED_ARGS: i64 = i32::MAX as i64;
 /// The longest bulk string that is at least skipped, in bytes; a longer one ends the connection
@@ -117,6 +117,7 @@ pub(crate) struct Parser {
     scanned: usize,
     /// The memory of a large command that is not complete.
     memory: Reservation,
+    allows_long_values: bool,
 }
 
 /// The result of one parsing step.
@@ -139,6 +140,7 @@ impl Parser {
             held: 0,
             scanned: 0,
             memory: Reservation::default(),
+            allows_long_values: false,
         }
     }
 
@@ -174,6 +176,11 @@ impl Parser {
                 Progress::Complete(command) => return Ok(Some(command)),
             }
         }
+    }
+
+    /// Lets the next arguments be as long as the values of a strong keyspace, or not.
+    pub(crate) const fn allow_long_values(&mut self, allows: bool) {
+        self.allows_long_values = allows;
     }
 
     /// Takes back the arguments of an executed command, so that their place is used again.
@@ -271,10 +278,10 @@ impl Parser {
 
     /// Why the next argument, of this many bytes, and all behind it are skipped, if they are.
     fn rejection(&mut self, len: usize, max_value: usize) -> Option<Rejection> {
-        if len > max_value {
+        let memory = self.memory.memory();
+        if len > max_value && Some(len) > memory.max_value().filter(|_| self.allows_long_values) {
             return Some(Rejection::Argument(self.args.len(), len));
         }
-        let memory = self.memory.memory();
         let RequestLimits { arguments, argument_bytes, .. } = *memory.limits();
         // Judged behind the name, which is kept: it decides who answers.
         if self.args.len() == 1 && self.missing >= arguments as i64 {
@@ -309,7 +316,8 @@ impl Parser {
             return self.keep(arg);
         }
         if len >= LARGE {
-            self.state = State::Pieces(BytesMut::new(), len);
+            let capacity = if self.is_large() { len } else { 0 };
+            self.state = State::Pieces(BytesMut::with_capacity(capacity), len);
             return Progress::Consumed;
         }
         self.state = State::Body(len);
@@ -317,7 +325,7 @@ impl Parser {
     }
 
     /// Gathers a large argument in a buffer that grows with what arrives, never by what was only
-    /// announced.
+    /// announced unless that is reserved.
     fn pieces(&mut self, input: &mut BytesMut, mut pieces: BytesMut, len: usize) -> Progress {
         let piece = input.len().min(len - pieces.len());
         pieces.extend_from_slice(input.get(..piece).unwrap_or_default());

@@ -44,12 +44,22 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
     let rest = call.args.iter_mut().skip(1).map(Arg::take);
     let mut args: Vec<Bytes> = std::iter::once(name.into()).chain(rest).collect();
     if call.command.is_script() {
-        return eval::plan(spec, args, call.calls.node());
+        return eval::plan(spec, args, call.max_value, call.calls.node());
     }
     if name == "copy" {
         remove_own_database(&mut args, call.client.entry.profile().database);
     }
-    spec.plan(Invocation { args, now_ms: call.calls.now().wall_ms, max_value: call.max_value })
+    // A lone `Read` becomes a plain get, which an eventual keyspace can answer.
+    let reads_ranges = !spec.writes()
+        && !call.command.is_interpreted()
+        && call.is_strong()
+        && call.calls.node().request_memory().is_enabled();
+    spec.plan(Invocation {
+        args,
+        now_ms: call.calls.now().wall_ms,
+        max_value: call.max_value,
+        reads_ranges,
+    })
 }
 
 /// Removes COPY's `DB number` options that name the selected database.

@@ -246,6 +246,7 @@ impl Session {
             } else {
                 max_value
             };
+            self.parser.allow_long_values(!self.principal.is_unauthenticated());
             match self.parser.next(input, longest) {
                 Ok(Some(command)) => {
                     let followed = !input.is_empty();
@@ -375,6 +376,21 @@ impl Session {
             return self.queue.control.confirm(parsed, port.node());
         }
         let weight = parsed.args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
+        let strong_limit = self.memory.memory().max_value().unwrap_or(max_value);
+        let mut max_value = max_value;
+        // The parser knows neither the command nor the keyspace, and most commands are below any limit.
+        if weight > max_value.min(strong_limit) || parsed.rejected.is_some() {
+            let is_data = found.command.as_ref().is_ok_and(|command| command.takes_values());
+            if is_data && self.client.is_strong(port.node()) {
+                max_value = strong_limit;
+            }
+            // What fits into an inline command is left to its handler.
+            let longest = max_value.max(parser::MAX_INLINE);
+            let too_long = parsed.args.iter().enumerate().find(|(_, arg)| arg.len() > longest);
+            let too_long =
+                too_long.map(|(index, arg)| parser::Rejection::Argument(index, arg.len()));
+            parsed.rejected = too_long.or(parsed.rejected);
+        }
         let skipped = self.client.replies == Replies::SkipNext;
         // A reply that is known at once is written at once if no other is waited for.
         let direct = self.queue.is_empty() && self.client.replies == Replies::On;

@@ -1,7 +1,7 @@
 //! GET, SET and their variants as plain operations, which every keyspace supports.
 
 use kvorum_commands::{SetOptions, TimeUnit, time_to_live};
-use kvorum_core::{Expiry, Header, Item, Op, Reply, Want};
+use kvorum_core::{Expiry, Frame, Header, Item, Op, Reply, Want};
 
 use crate::call::{Call, Handled};
 use crate::error::{ErrorReply, unexpected};
@@ -13,6 +13,7 @@ pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
     let key = call.key(1)?;
     call.one(Op::Get { key, want: Want::Value }, |reply, finish| {
         match string(reply)? {
+            Some(item) if finish.is_large => finish.frame(Frame::Bulk(item.value.clone())),
             Some(item) => finish.out.bulk(&item.value),
             None => finish.out.null(),
         }

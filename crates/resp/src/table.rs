@@ -83,6 +83,11 @@ impl Command {
         self.name.starts_with("eval")
     }
 
+    /// Whether its arguments may be stored, so that the keyspace decides how long they may be.
+    pub(crate) fn takes_values(&self) -> bool {
+        self.spec.is_some() || self.is_script()
+    }
+
     /// Whether its plan is a step that the leader interprets.
     pub(crate) fn is_interpreted(&self) -> bool {
         self.spec.is_some_and(|spec| matches!(spec.run, kvorum_commands::Run::Interpret(_)))

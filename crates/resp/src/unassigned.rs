@@ -29,6 +29,7 @@ pub(crate) fn answer(
     let mut runtime = Runtime::default();
     runtime.stopwatch = node.script_stopwatch();
     runtime.max_value = node.max_value();
+    runtime.memory = node.request_memory();
     let broker = node.broker();
     let receivers =
         |channel: &[u8], sharded| broker.map_or(0, |broker| broker.receivers(channel, sharded));

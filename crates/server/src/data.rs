@@ -31,7 +31,7 @@ use kvorum_auth::Authenticator;
 use kvorum_config::DEFAULT_KEYSPACE;
 use kvorum_core::{
     Consistency, Error, Identity, Keyspace, KeyspaceId, Layout, Mono, NodeId, Op, Outcome,
-    PartitionId, Reply, Request, Slot, Version, limits,
+    PartitionId, Reply, Request, RequestMemory, Slot, Version, limits,
 };
 use kvorum_node::{KeyChange, NodeStatus, Status};
 
@@ -158,10 +158,29 @@ impl Data {
         self.backend.now().mono
     }
 
-    /// The longest value, in bytes.
+    /// The longest value that is stored as one record, in bytes.
     #[must_use]
     pub fn max_value(&self) -> usize {
         self.backend.max_value()
+    }
+
+    /// The longest value that a keyspace takes now, in bytes.
+    #[must_use]
+    pub fn max_value_of(&self, keyspace: &str) -> usize {
+        let strong = self.request_memory().max_value();
+        strong.filter(|_| self.require_strong(keyspace, "").is_ok()).unwrap_or(self.max_value())
+    }
+
+    /// The longest value that any keyspace takes, now or after `cluster upgrade`.
+    #[must_use]
+    pub fn longest_value(&self) -> usize {
+        self.backend.longest_value()
+    }
+
+    /// The node's budget for large requests.
+    #[must_use]
+    pub fn request_memory(&self) -> RequestMemory {
+        self.backend.request_memory()
     }
 
     /// Runs one operation.
@@ -275,8 +294,10 @@ impl Data {
         // Before there is a layout there is nothing to ask about, and the node is starting.
         let Ok((layout, keyspace)) = self.keyspace(DEFAULT_KEYSPACE) else { return true };
         let Some(partition) = layout.partitions(keyspace).next() else { return true };
-        let request =
-            self.internal_request(keyspace, Op::Count { partition }, limits::DEFAULT_DEADLINE);
+        // An eventual keyspace looks for expired keys for as long as it may.
+        let is_strong = self.require_strong(DEFAULT_KEYSPACE, "").is_ok();
+        let timeout = if is_strong { limits::DEFAULT_DEADLINE } else { Duration::from_millis(20) };
+        let request = self.internal_request(keyspace, Op::Count { partition }, timeout);
         tokio::time::timeout(STUCK, self.backend.run(request)).await.is_ok()
     }
 
@@ -306,9 +327,9 @@ impl Data {
             Op::Get { key, .. } | Op::Delete { key } => limits::check_key(key)?,
             Op::Put { key, value, .. } => {
                 limits::check_key(key)?;
-                limits::check_value(value.len(), self.max_value())?;
+                limits::check_value(value.len(), self.max_value_of(&call.keyspace))?;
             }
-            Op::Txn(txn) => self.check_txn(txn)?,
+            Op::Txn(txn) => txn::check(txn, self.max_value_of(&call.keyspace))?,
             Op::Scan { .. }
             | Op::Count { .. }
             | Op::Kill { .. }

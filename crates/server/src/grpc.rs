@@ -12,6 +12,7 @@ mod compat;
 mod dispatcher;
 mod health;
 mod kv;
+mod large_message;
 mod login_timeout;
 mod measure;
 mod refusal;
@@ -128,7 +129,7 @@ impl Grpc {
         watches: Watches,
     ) -> Result<Grpc, GrpcError> {
         let gate = caller::Gate::new(data.clone(), authenticator.clone());
-        let longest = (data.max_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
+        let longest = (data.longest_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
         let (health, health_service) = health::Reporter::new();
         let kv = KvServer::new(kv::KvService::new(gate.clone(), watches));
         let cluster = ClusterServer::new(cluster::ClusterService::new(gate.clone()));
@@ -158,7 +159,7 @@ impl Grpc {
             .add_service(health_service.accept_compressed(Gzip));
         let others = routes.prepare().into_axum_router();
         let methods = measure::Methods::new()?;
-        let router = Dispatcher::new(kv, others, authenticator.clone(), methods);
+        let router = Dispatcher::new(kv, others, data.clone(), authenticator.clone(), methods);
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }
 

@@ -122,7 +122,7 @@ const REQUEST_COPIES: usize = 3;
 /// Bytes assumed for each step of a transaction beside its key and value, with its result.
 const STEP_OVERHEAD: usize = 128;
 
-/// Reserves the memory of a large transaction, whose `weight` then no longer counts among the pending
+/// Reserves the memory of a large transaction or put, whose `weight` then no longer counts among the pending
 /// requests in full. `None` for any other request.
 ///
 /// # Errors
@@ -132,12 +132,16 @@ pub(crate) fn reserve(
     weight: &mut usize,
     memory: &RequestMemory,
 ) -> Result<Option<Arc<Reservation>>, Error> {
-    let Some(Op::Txn(txn)) = request.op.parts().first() else { return Ok(None) };
     let small = RequestLimits::SMALL;
-    if *weight <= small.argument_bytes && txn.then.len() <= limits::MAX_TXN_OPS {
-        return Ok(None);
-    }
-    let operations = txn.operations();
+    let (operations, bytes) = match request.op.parts().first() {
+        Some(Op::Txn(txn))
+            if *weight > small.argument_bytes || txn.then.len() > limits::MAX_TXN_OPS =>
+        {
+            (txn.operations(), txn.weight())
+        }
+        Some(Op::Put { value, .. }) if value.len() > small.argument_bytes => (1, value.len()),
+        _ => return Ok(None),
+    };
     let most = memory.limits().arguments;
     if operations > most {
         let setting = memory.setting();
@@ -145,7 +149,6 @@ pub(crate) fn reserve(
             "a transaction has at most {most} operations ({setting})"
         )));
     }
-    let bytes = txn.weight();
     if !memory.is_enabled() || bytes <= small.argument_bytes && operations <= small.arguments {
         return Ok(None);
     }
@@ -191,7 +194,7 @@ fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, E
     match op {
         Op::Get { key, .. } | Op::Delete { key } => of_key(layout, keyspace, key),
         Op::Put { key, value, .. } => {
-            limits::check_value(value.len(), limits::HARD_MAX_VALUE)?;
+            limits::check_value(value.len(), longest_value(keyspace))?;
             of_key(layout, keyspace, key)
         }
         Op::Scan { partition, from, prefix, limit, .. } => {
@@ -215,6 +218,15 @@ fn of_op(layout: &Layout, keyspace: &Keyspace, op: &Op) -> Result<PartitionId, E
     }
 }
 
+/// The longest value that any configuration allows.
+fn longest_value(keyspace: &Keyspace) -> usize {
+    if keyspace.mode == Mode::Strong {
+        limits::HARD_MAX_STRONG_VALUE
+    } else {
+        limits::HARD_MAX_VALUE
+    }
+}
+
 /// A batch from before a split may span partitions. That of its first key executes a prefix.
 fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<PartitionId, Error> {
     let invalid =
@@ -225,7 +237,7 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
         match op {
             Op::Get { key, .. } | Op::Delete { key } if common.is_some() => limits::check_key(key)?,
             Op::Put { key, value, .. } if common.is_some() => {
-                limits::check_value(value.len(), limits::HARD_MAX_VALUE)?;
+                limits::check_value(value.len(), longest_value(keyspace))?;
                 limits::check_key(key)?;
             }
             _ => common = common.or(Some(of_op(layout, keyspace, op)?)),

@@ -10,6 +10,7 @@ use kvorum_core::{
     ColdRead, Hlc, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request,
     RequestMemory, Slot, limits,
 };
+use kvorum_replication::PageSizes;
 use kvorum_replication::pace::{BackgroundLimits, PendingHints};
 use kvorum_replication::{Event, Report, Ticket, leaderless, raft};
 
@@ -59,8 +60,10 @@ pub struct Options {
     pub stopwatch: Option<fn() -> Duration>,
     /// The units of work between two readings of it, if not those of a server.
     pub stopwatch_interval: Option<usize>,
-    /// The longest value that a command may store, in bytes.
+    /// The longest value that is stored as one record, in bytes.
     pub max_value: usize,
+    /// The layout of collections and long strings.
+    pub page_sizes: PageSizes,
     /// The budget for large requests, which the node's sessions share.
     pub request_memory: RequestMemory,
 }
@@ -90,6 +93,7 @@ impl Options {
             stopwatch: None,
             stopwatch_interval: None,
             max_value: limits::DEFAULT_MAX_VALUE,
+            page_sizes: PageSizes::DEFAULT,
             request_memory: RequestMemory::NONE,
         }
     }

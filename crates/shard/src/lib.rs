@@ -43,6 +43,7 @@ pub use broker::{
     Preparation, Subscriber, Topic, TopicKind,
 };
 pub use frame::messages;
+pub use kvorum_replication::PageSizes;
 pub use mutation::Mutation;
 pub use shard::Shard;
 pub use time::TimeBase;

@@ -138,6 +138,7 @@ impl Shard {
             pace.runtime.check_interval = interval;
         }
         pace.runtime.max_value = options.max_value;
+        pace.runtime.page_sizes = options.page_sizes;
         Shard {
             options,
             layout,

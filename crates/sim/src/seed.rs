@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kvorum_control::Command;
 use kvorum_core::RequestMemory;
+use kvorum_shard::PageSizes;
 
 use crate::mutations::Mutation;
 use crate::rng::Rng;
@@ -59,6 +60,13 @@ pub fn run_seed(
         let raft = &mut settings.shard.raft;
         raft.part_bytes = large.pick(&[16, 64, 512]).copied().unwrap_or(1);
         raft.spanning_bytes = 8 * raft.part_bytes;
+    }
+    // With tiny pages, ordinary values have pages, deltas and unlinked subtrees.
+    let mut pages = Rng::new(seed ^ 0x7061_6765);
+    if pages.permille(600) {
+        // Each page costs a record, and the longest value must still fit into an entry.
+        let string_page = (settings.shard.raft.max_write_bytes / 64).next_power_of_two().max(64);
+        settings.shard.page_sizes = PageSizes { string_page, ..PageSizes::TINY };
     }
     let mut cache = Rng::new(seed ^ 0x636f_6c64);
     settings.page_cache_blocks = cache.pick(&[4, 16, 64]).copied().filter(|_| cache.permille(500));

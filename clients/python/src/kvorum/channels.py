@@ -14,7 +14,7 @@ from kvorum.failures import Failed
 from kvorum.options import Options, Tls, Token
 from kvorum.steps import Send
 
-_MAX_ANSWER_BYTES = 256 << 20
+_MAX_ANSWER_BYTES = 1 << 30
 """Answers up to this size are taken: a batch may hold many values."""
 
 SETTINGS = [

@@ -4,17 +4,20 @@
 //! inline cell:   2 * length varint | bytes
 //! overflow cell: 2 * length + 1 varint | page number varint
 //! ```
+//!
+//! A long overflow cell has consecutive pages. The top byte of its number is then the binary logarithm of
+//! their size.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use kvorum_core::codec::DecodeError;
 
-use super::pages::Pager;
+use super::pager::Pager;
 use crate::error::Result;
 
-/// A longer key or value gets a page of its own, so that its neighbours' changes do not rewrite it.
-const MAX_INLINE: usize = 128;
+/// The position of the chunk size in the page field of an overflow cell.
+const CHUNK_SHIFT: u32 = 56;
 
 pub(super) const MALFORMED: DecodeError = DecodeError("a page is missing or truncated");
 
@@ -58,6 +61,24 @@ pub(super) fn spliced(page: &[u8], span: Range<usize>, with: &[u8]) -> Bytes {
     [before.unwrap_or_default(), with, after.unwrap_or_default()].concat().into()
 }
 
+/// The page field of an overflow cell whose pages have a size that is a power of two.
+pub(super) const fn chunked(first: u64, chunk_bytes: usize) -> u64 {
+    first | (chunk_bytes.ilog2() as u64) << CHUNK_SHIFT
+}
+
+/// The numbers and lengths of the pages of an overflow cell.
+pub(super) fn overflow_pages(
+    page: u64,
+    len: usize,
+) -> impl ExactSizeIterator<Item = (u64, usize)> + DoubleEndedIterator {
+    let first = page & ((1 << CHUNK_SHIFT) - 1);
+    let chunk = match page >> CHUNK_SHIFT {
+        0 => len.max(1),
+        log => 1 << log.min(30),
+    };
+    (0..len.div_ceil(chunk)).map(move |at| (first + at as u64, chunk.min(len - at * chunk)))
+}
+
 impl<'p> Cell<'p> {
     #[inline]
     fn take(input: &mut &'p [u8]) -> Option<Cell<'p>> {
@@ -71,10 +92,10 @@ impl<'p> Cell<'p> {
 
     /// The cell for new bytes.
     pub(super) fn store(bytes: &'p Bytes, pager: &mut Pager<'_, '_, '_>) -> Cell<'p> {
-        match bytes.len() {
-            0..=MAX_INLINE => Cell::Inline(bytes),
-            len => Cell::Overflow { page: pager.allocate(bytes.clone()), len },
+        if bytes.len() <= pager.sizes().inline_cell {
+            return Cell::Inline(bytes);
         }
+        Cell::Overflow { page: pager.write_overflow(bytes), len: bytes.len() }
     }
 
     pub(super) fn put(self, out: &mut Vec<u8>) {
@@ -101,9 +122,7 @@ impl<'p> Cell<'p> {
     pub(super) fn load(self, within: &Bytes, pager: &mut Pager<'_, '_, '_>) -> Result<Bytes> {
         match self {
             Cell::Inline(bytes) => Ok(within.slice_ref(bytes)),
-            Cell::Overflow { page, len } => {
-                Ok(Some(pager.read(page)?).filter(|bytes| bytes.len() == len).ok_or(MALFORMED)?)
-            }
+            Cell::Overflow { page, len } => pager.read_overflow(page, len),
         }
     }
 
@@ -121,7 +140,7 @@ impl<'p> Cell<'p> {
 
     pub(super) fn free(self, pager: &mut Pager<'_, '_, '_>) {
         if let Cell::Overflow { page, len } = self {
-            pager.free(page, len);
+            overflow_pages(page, len).for_each(|(number, len)| pager.pages.free(number, len));
         }
     }
 }

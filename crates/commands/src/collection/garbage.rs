@@ -1,26 +1,45 @@
 //! Deletion in constant time: a marker hands a collection's pages to the leader's expiry sweep.
 //!
 //! A marker is an empty, already expired record with the key `0 | id` in the companion keyspace.
+//! That of a paged string is [retained](is_retained) while watchers may still ask for its pages.
 //!
 //! If the collection's metadata is unreadable, its id is unknown. An *audit marker* with the key
 //! `0 | timestamp | ordinal | 255` then asks the sweep to find the pages of the slot that have no owner.
 
 use bytes::Bytes;
 use kvorum_core::format::COLLECTION;
-use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Store, ValueType, Version};
+use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Record, Store, ValueType, Version};
 
-use super::Collection;
-use super::pages::{ID_BYTES, PAGE};
+use super::PagedString;
+use super::pages::{ID_BYTES, KEY_BYTES, PAGE, Pages};
+use super::unlinked::is_unlink_marker;
 use crate::action::Value;
 use crate::overlay::{FullKey, Overlay};
 
 /// The key prefix of the markers.
 pub const GARBAGE: &[u8] = &[0];
 
-/// The key prefix of the pages that a marker stands for.
+/// The tag of a marker whose expiry time is just after the last event that needs its pages.
+const RETAINED: u32 = 1;
+
+/// The key prefix of the pages that a marker stands for; `None` for an unlink marker.
 #[must_use]
 pub fn pages_of_garbage(marker: &[u8]) -> Option<Bytes> {
-    Some([PAGE, marker.strip_prefix(GARBAGE)?].concat().into())
+    let id = marker.strip_prefix(GARBAGE).filter(|_| !is_unlink_marker(marker))?;
+    Some([PAGE, id].concat().into())
+}
+
+/// Whether a history that reaches back to this log time has an event that needs a marker's pages.
+#[must_use]
+pub const fn is_retained(marker: &Record, floor_ms: u64) -> bool {
+    marker.keyspace.holds_pages() && marker.tag == RETAINED && floor_ms < marker.expire_ms
+}
+
+/// The record of a marker.
+pub(super) fn marker(version: Version, bytes: Bytes) -> Value {
+    let mut marker = Value::new(version, ValueType::STRING, bytes);
+    marker.header.expire_ms = 1;
+    marker
 }
 
 /// For an audit marker, the end of the keys of the pages that were created before it.
@@ -58,9 +77,16 @@ pub fn expire(overlay: &mut Overlay, store: &mut dyn Store, key: FullKey, versio
         }
         None => true,
     };
-    if is_due {
-        delete(overlay, store, key, &old, version);
+    if !is_due {
+        return;
     }
+    if key.0.holds_pages() && key.2.len() == KEY_BYTES && key.2.starts_with(PAGE) {
+        let delta = (key.0, key.1, [&key.2[..], &[0]].concat().into());
+        if let Some(old) = overlay.header(store, &delta) {
+            overlay.delete(delta, &old, version);
+        }
+    }
+    delete(overlay, store, key, &old, version);
 }
 
 /// Deletes a key of any type.
@@ -104,13 +130,20 @@ fn discard(
     old: &Header,
     version: Version,
 ) {
-    if !old.value_type.is_collection() {
+    if !old.value_type.has_pages() {
         return;
     }
     // A miss looks like corruption here, but then the whole operation is discarded.
-    let metadata = overlay.value(store, key, 0).ok().flatten();
-    let name = match metadata.and_then(|value| Collection::decode(key.clone(), value).ok()) {
-        Some(Collection { pages, .. }) if pages.any() => {
+    let metadata = overlay.value(store, key, 0).ok().flatten().map(|value| value.bytes);
+    let mut marker = marker(version, Bytes::new());
+    let string = metadata.clone().filter(|_| old.value_type == ValueType::PAGED_STRING);
+    let string = string.and_then(|metadata| PagedString::decode(key, metadata).ok());
+    if string.is_some_and(|string| !string.is_as_created(old.version.hlc)) {
+        marker.header.tag = RETAINED;
+        marker.header.expire_ms = old.version.hlc.wall_ms() + 1;
+    }
+    let name = match metadata.and_then(|mut metadata| Pages::decode(key, &mut metadata).ok()) {
+        Some(pages) if pages.any() => {
             overlay.note_garbage(pages.stored_bytes());
             pages.id().key(GARBAGE, &[])
         }
@@ -120,7 +153,5 @@ fn discard(
             [GARBAGE, &stamp, &version.writer.0.to_be_bytes(), &[0xff]].concat().into()
         }
     };
-    let mut marker = Value::new(version, ValueType::STRING, Bytes::new());
-    marker.header.expire_ms = 1;
     overlay.put((key.0.pages(), key.1, name), marker, Intent::Delete);
 }

@@ -1,5 +1,6 @@
 //! A hash table in pages, by linear hashing (Litwin, 1980): it grows and shrinks one bucket at a
 //! time, and a lookup reads one page. A small one is packed into the metadata, in insertion order.
+//! Once it changes, one that is not tiny *spills* into the page of the first bucket, and stays packed.
 //!
 //! ```text
 //! root: length varint | buckets varint | packed entries, or: seed varint | entry bytes varint
@@ -12,15 +13,13 @@ use kvorum_core::codec::{DecodeError, get_bytes, get_varint, put_bytes, put_vari
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Cell, Element, Entry, entries, spliced};
-use super::pages::Pager;
+use super::pager::Pager;
 use super::verify::{Defect, Digest, Walk, ensure};
 use crate::error::Result;
 
 /// The limits of a packed map. The first is Redis's for a listpack.
 const PACKED_ENTRIES: u64 = 128;
 const PACKED_BYTES: u64 = 4096;
-/// The average size of a bucket at which one is split; at a quarter of it, two are merged.
-const BUCKET_BYTES: u64 = 384;
 /// A page of a scan ends at this size, even inside a bucket of large elements.
 const SCAN_BYTES: usize = 4 << 20;
 /// Marks a cursor into a packed map, whose order changes when it is unpacked.
@@ -34,7 +33,9 @@ pub(super) struct MapRoot {
     len: u64,
     /// Zero while it is packed.
     buckets: u64,
+    /// Empty if it has spilled.
     packed: Bytes,
+    is_spilled: bool,
     seed: u64,
     bytes: u64,
 }
@@ -45,7 +46,7 @@ impl MapRoot {
             MapRoot { len: get_varint(input)?, buckets: get_varint(input)?, ..MapRoot::default() };
         if root.is_packed() {
             root.packed = get_bytes(input)?;
-            root.bytes = root.packed.len() as u64;
+            root.is_spilled = root.packed.is_empty() && root.len > 0;
         } else {
             (root.seed, root.bytes) = (get_varint(input)?, get_varint(input)?);
         }
@@ -71,6 +72,10 @@ impl MapRoot {
         self.buckets == 0
     }
 
+    const fn is_in_metadata(&self) -> bool {
+        self.is_packed() && !self.is_spilled
+    }
+
     pub(super) const fn root_bytes(&self) -> usize {
         self.packed.len()
     }
@@ -80,7 +85,7 @@ impl MapRoot {
         let mut digest = Digest::default();
         let mut count = 0;
         for bucket in 0..self.buckets.max(1) {
-            let page = if self.is_packed() {
+            let page = if self.is_in_metadata() {
                 self.packed.clone()
             } else {
                 walk.read(FIRST_BUCKET + bucket)?
@@ -270,7 +275,7 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     }
 
     fn read(&mut self, bucket: u64) -> Result<Bytes> {
-        if self.root.is_packed() {
+        if self.root.is_in_metadata() {
             self.pager.db.work(self.root.packed.len())?;
             return Ok(self.root.packed.clone());
         }
@@ -294,24 +299,46 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
         span: std::ops::Range<usize>,
         with: &[u8],
     ) -> Result<()> {
-        self.root.bytes = (self.root.bytes + with.len() as u64).saturating_sub(span.len() as u64);
+        let old_bytes = if self.root.is_packed() { page.len() as u64 } else { self.root.bytes };
+        self.root.bytes = (old_bytes + with.len() as u64).saturating_sub(span.len() as u64);
         let page = spliced(page, span, with);
         if self.root.is_packed() {
             if self.root.len <= PACKED_ENTRIES && self.root.bytes <= PACKED_BYTES {
-                self.root.packed = page;
+                self.write_packed(page);
                 return Ok(());
             }
-            (self.root.buckets, self.root.packed) = (1, Bytes::new());
-            self.root.seed = self.pager.db.random(1 << 28);
+            let seed = self.pager.db.random(1 << 28);
+            let MapRoot { len, bytes, .. } = *self.root;
+            *self.root = MapRoot { len, buckets: 1, seed, bytes, ..MapRoot::default() };
         }
         self.pager.write(FIRST_BUCKET + bucket, page);
-        while self.root.bytes > self.root.buckets * BUCKET_BYTES {
+        let bucket_bytes = self.pager.sizes().bucket;
+        while self.root.bytes > self.root.buckets * bucket_bytes {
             self.split()?;
         }
-        while self.root.buckets > 1 && self.root.bytes < self.root.buckets * BUCKET_BYTES / 4 {
+        while self.root.buckets > 1 && self.root.bytes < self.root.buckets * bucket_bytes / 4 {
             self.merge()?;
         }
         Ok(())
+    }
+
+    fn write_packed(&mut self, page: Bytes) {
+        let limit = self.pager.sizes().root(0);
+        let was_spilled = self.root.is_spilled;
+        self.root.is_spilled = match was_spilled {
+            true => page.len() > limit / 2,
+            false => page.len() > limit && self.pager.spills(),
+        };
+        if self.root.is_spilled {
+            self.pager.pages.extend_format();
+            self.pager.write(FIRST_BUCKET, page);
+            self.root.packed = Bytes::new();
+        } else {
+            if was_spilled {
+                self.pager.write(FIRST_BUCKET, Bytes::new());
+            }
+            self.root.packed = page;
+        }
     }
 
     fn split(&mut self) -> Result<()> {

@@ -1,27 +1,46 @@
-//! The pages of one collection: records with the key `1 | id | number u64`, big endian.
+//! The pages of one collection or string: records with the key `1 | id | number u64`, big endian.
+//!
+//! A page may have a [delta](super::delta), under its key followed by a zero. Its metadata begins with:
+//!
+//! ```text
+//! format u8 | id 12 bytes | last page number varint | stored bytes varint | in format 2: flags u8
+//! ```
+//!
+//! **Invariant:** a page is never left without its delta, because it may then name pages that others own.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{DecodeError, get_varint, put_varint};
-use kvorum_core::{Change, Intent, KeyspaceId, Slot, ValueType, Version};
+use kvorum_core::format::COLLECTION;
+use kvorum_core::{Change, Hlc, Intent, KeyspaceId, Slot, ValueType};
 
+use super::delta;
+use super::entry::MALFORMED;
 use crate::action::Value;
-use crate::db::Db;
-use crate::error::{CommandError, Fault, Result};
-use crate::evaluate::Evaluation;
-use crate::overlay::{FullKey, Overlay};
+use crate::error::CommandError;
+use crate::evaluate::{Budget, Evaluation};
+use crate::overlay::FullKey;
 
 /// The key prefix of all pages.
 pub const PAGE: &[u8] = &[1];
-/// The cold pages that a bulk read passes over before it gives up and restarts.
-const MAX_SKIPPED: usize = 8192;
 /// The length of a [`CollectionId`].
 pub(super) const ID_BYTES: usize = 12;
+/// The length of a page's key.
+pub(super) const KEY_BYTES: usize = 1 + ID_BYTES + 8;
+/// The format without flags, which releases below the paging level read.
+const PLAIN_FORMAT: u8 = 1;
+
+/// Some pages may have deltas.
+const DELTAS: u8 = 1;
+/// Subtrees were unlinked unread, so the stored bytes are an estimate.
+const ESTIMATE: u8 = 2;
+/// Something else needs format 2: a string, a packed map in a page, or an element in several.
+const EXTENDED: u8 = 4;
 
 /// The timestamp of the entry that created a collection, and a counter. Never reused in a slot.
 #[derive(Clone, Copy)]
-pub(super) struct CollectionId([u8; ID_BYTES]);
+pub(super) struct CollectionId(pub(super) [u8; ID_BYTES]);
 
 impl CollectionId {
     pub(super) fn next(evaluation: &mut Evaluation<'_>) -> CollectionId {
@@ -32,31 +51,52 @@ impl CollectionId {
         CollectionId(id)
     }
 
+    pub(super) fn created(self) -> Hlc {
+        Hlc(self.0.as_slice().get_u64())
+    }
+
     pub(super) fn key(self, prefix: &[u8], suffix: &[u8]) -> Bytes {
         [prefix, &self.0, suffix].concat().into()
     }
 
-    pub(super) fn page_prefix(self) -> Bytes {
-        self.key(PAGE, &[])
+    /// The keys of a page and of its delta.
+    pub(super) fn page_keys(self, number: u64) -> (Bytes, Bytes) {
+        let delta = Bytes::from([PAGE, &self.0, &number.to_be_bytes(), &[0]].concat());
+        (delta.slice(..KEY_BYTES), delta)
     }
 }
 
-/// The allocator and write buffer of an open collection.
+/// The allocator and write buffer of an open collection or string.
 pub(super) struct Pages {
-    keyspace: KeyspaceId,
-    slot: Slot,
+    pub(super) keyspace: KeyspaceId,
+    pub(super) slot: Slot,
     id: CollectionId,
-    next: u64,
+    last: u64,
     stored_bytes: u64,
+    flags: u8,
+    /// It was decoded, and is not being created.
+    is_stored: bool,
     cache: BTreeMap<u64, Cached>,
 }
 
+#[derive(Default)]
 struct Cached {
     /// Empty for a page that does not exist.
     bytes: Bytes,
-    /// It exists outside this buffer.
-    stored: bool,
-    dirty: bool,
+    stored: StoredPage,
+    is_dirty: bool,
+}
+
+/// A page as it exists outside the write buffer; the default if it does not.
+#[derive(Default)]
+pub(super) struct StoredPage {
+    pub(super) bytes: Bytes,
+    /// The timestamp of its last change.
+    pub(super) changed: Hlc,
+    base_len: usize,
+    /// The base was written by the open entry, which logs it anyway.
+    is_fresh: bool,
+    delta: Bytes,
 }
 
 impl Pages {
@@ -65,140 +105,211 @@ impl Pages {
             keyspace: key.0.pages(),
             slot: key.1,
             id,
-            next: 0,
+            last: 0,
             stored_bytes: 0,
+            flags: 0,
+            is_stored: false,
             cache: BTreeMap::new(),
         }
     }
 
     pub(super) fn decode(key: &FullKey, input: &mut Bytes) -> Result<Pages, DecodeError> {
+        let format = input.try_get_u8()?;
+        COLLECTION.check(format.into()).map_err(|_| DecodeError("unknown format version"))?;
         let mut id = [0; ID_BYTES];
         input.try_copy_to_slice(&mut id)?;
-        let next = get_varint(input)?;
-        let stored_bytes = get_varint(input)?;
-        Ok(Pages { next, stored_bytes, ..Pages::new(key, CollectionId(id)) })
+        Ok(Pages {
+            last: get_varint(input)?,
+            stored_bytes: get_varint(input)?,
+            flags: if format == PLAIN_FORMAT { 0 } else { input.try_get_u8()? },
+            is_stored: true,
+            ..Pages::new(key, CollectionId(id))
+        })
     }
 
+    /// Appends its part of the metadata. The pages must have been saved.
     pub(super) fn encode(&self, out: &mut BytesMut) {
+        out.put_u8(if self.flags == 0 { PLAIN_FORMAT } else { COLLECTION.current });
         out.put_slice(&self.id.0);
-        put_varint(out, self.next);
+        put_varint(out, self.last);
         put_varint(out, self.stored_bytes);
+        if self.flags != 0 {
+            out.put_u8(self.flags);
+        }
+    }
+
+    /// The same pages as they are now, which this metadata may not describe any more.
+    pub(super) const fn reopened(&self) -> Pages {
+        Pages { flags: self.flags | DELTAS, cache: BTreeMap::new(), ..*self }
     }
 
     pub(super) const fn id(&self) -> CollectionId {
         self.id
     }
 
-    pub(super) const fn rename(&mut self, id: CollectionId) {
-        self.id = id;
+    pub(super) const fn is_stored(&self) -> bool {
+        self.is_stored
     }
 
     pub(super) const fn stored_bytes(&self) -> u64 {
         self.stored_bytes
     }
 
-    /// Whether there are any.
-    pub(super) const fn any(&self) -> bool {
-        self.stored_bytes > 0
+    pub(super) const fn is_estimate(&self) -> bool {
+        self.flags & ESTIMATE != 0
     }
 
-    pub(super) fn save(mut self, overlay: &mut Overlay, version: Version) {
-        for (number, Cached { bytes, stored, dirty }) in std::mem::take(&mut self.cache) {
-            if !dirty || bytes.is_empty() && !stored {
+    /// Whether there may be any.
+    pub(super) const fn any(&self) -> bool {
+        self.stored_bytes > 0 || self.is_estimate()
+    }
+
+    /// Notes a layout that format 1 does not have.
+    pub(super) const fn extend_format(&mut self) {
+        self.flags |= EXTENDED;
+    }
+
+    /// Notes that pages of about this size were left to the sweep.
+    pub(super) const fn subtract_estimate(&mut self, bytes: u64) {
+        self.stored_bytes = self.stored_bytes.saturating_sub(bytes);
+        self.flags |= ESTIMATE;
+    }
+
+    /// A page number that has never been used.
+    pub(super) const fn next_number(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
+    /// A page that is in the buffer.
+    pub(super) fn cached(&self, number: u64) -> Option<Bytes> {
+        self.cache.get(&number).map(|cached| cached.bytes.clone())
+    }
+
+    /// Adds a page to the buffer, so that it can be replaced. Returns its bytes.
+    pub(super) fn remember(&mut self, number: u64, stored: StoredPage) -> Bytes {
+        let bytes = stored.bytes.clone();
+        self.cache.insert(number, Cached { bytes: bytes.clone(), stored, is_dirty: false });
+        bytes
+    }
+
+    /// Reads a page past the buffer. One that is never modified has no delta.
+    pub(super) fn fetch(
+        &self,
+        number: u64,
+        is_mutable: bool,
+        evaluation: &mut Evaluation<'_>,
+    ) -> Result<StoredPage, CommandError> {
+        if !self.is_stored {
+            return Ok(StoredPage::default());
+        }
+        let (base_key, delta_key) = self.id.page_keys(number);
+        let base = evaluation.stored(&(self.keyspace, self.slot, base_key), true);
+        // After a miss the delta is looked up too, so that both are read at once.
+        let delta = if is_mutable && self.flags & DELTAS != 0 && !matches!(base, Ok(None)) {
+            evaluation.stored(&(self.keyspace, self.slot, delta_key), true)?
+        } else {
+            None
+        };
+        let Some(Value { header, bytes }) = base? else { return Ok(StoredPage::default()) };
+        let mut page = StoredPage {
+            changed: header.version.hlc,
+            base_len: bytes.len(),
+            is_fresh: header.version.hlc == evaluation.version.hlc,
+            bytes,
+            delta: Bytes::new(),
+        };
+        if let Some(Value { header, bytes }) = delta {
+            page.bytes = delta::apply(&page.bytes, &bytes).ok_or(MALFORMED)?;
+            page.changed = page.changed.max(header.version.hlc);
+            page.delta = bytes;
+        }
+        Ok(page)
+    }
+
+    /// Replaces a page that is in the buffer or is new. An empty one is deleted.
+    pub(super) fn write(&mut self, number: u64, bytes: Bytes) {
+        let cached = self.cache.entry(number).or_default();
+        cached.bytes = bytes;
+        cached.is_dirty = true;
+    }
+
+    /// Deletes a page that was never modified, without reading it.
+    pub(super) fn free(&mut self, number: u64, len: usize) {
+        let stored = StoredPage { base_len: len, ..StoredPage::default() };
+        self.cache.entry(number).or_insert(Cached { stored, ..Cached::default() });
+        self.write(number, Bytes::new());
+    }
+
+    /// Moves the changed pages to the overlay.
+    pub(super) fn save<'a>(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        budget: &mut Budget<'a>,
+    ) -> Result<(), CommandError> {
+        for (number, Cached { bytes, stored, is_dirty }) in std::mem::take(&mut self.cache) {
+            let is_same = bytes == stored.bytes && bytes.is_empty() == (stored.base_len == 0);
+            if !is_dirty || is_same {
                 continue;
             }
-            let key = self.key(number);
-            let value = Value::new(version, ValueType::STRING, bytes);
-            if value.bytes.is_empty() {
-                overlay.delete(key, &value.header, version);
-            } else {
-                overlay.put_deferred(
-                    key,
-                    value,
-                    if stored { Intent::Value } else { Intent::NewKey },
-                    false,
-                );
-            }
+            let work = 500 + bytes.len() / 8;
+            self.save_page(number, bytes, &stored, evaluation);
+            let weight = evaluation.overlay.weight();
+            let meter = budget.meter(evaluation);
+            meter.check_effects(weight)?;
+            meter.work(work)?;
+        }
+        Ok(())
+    }
+
+    fn save_page(
+        &mut self,
+        number: u64,
+        bytes: Bytes,
+        old: &StoredPage,
+        evaluation: &mut Evaluation<'_>,
+    ) {
+        let (base_key, delta_key) = self.id.page_keys(number);
+        let may_have_delta = !old.bytes.is_empty()
+            && !old.is_fresh
+            && !bytes.is_empty()
+            && evaluation.may_add_records(self.keyspace.owner());
+        let delta = may_have_delta
+            .then(|| delta::compose(&old.delta, &old.bytes, &bytes))
+            .filter(|delta| delta::is_worthwhile(delta.len(), old.delta.len(), bytes.len()));
+        if let Some(delta) = delta {
+            self.flags |= DELTAS;
+            self.save_record(delta_key, delta.into(), old.delta.len(), evaluation);
+        } else {
+            self.save_record(base_key, bytes, old.base_len, evaluation);
+            self.save_record(delta_key, Bytes::new(), old.delta.len(), evaluation);
         }
     }
 
-    pub(super) fn key(&self, number: u64) -> FullKey {
-        (self.keyspace, self.slot, self.id.key(PAGE, &number.to_be_bytes()))
-    }
-}
-
-/// Reads and writes the pages of a collection.
-pub(super) struct Pager<'c, 'e, 'a> {
-    pages: &'c mut Pages,
-    pub(super) db: &'c mut Db<'e, 'a>,
-    skipped: usize,
-}
-
-impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
-    pub(super) const fn new(pages: &'c mut Pages, db: &'c mut Db<'e, 'a>) -> Self {
-        Pager { pages, db, skipped: 0 }
-    }
-
-    /// A page; empty if it does not exist.
-    pub(super) fn read(&mut self, number: u64) -> Result<Bytes> {
-        if let Some(cached) = self.pages.cache.get(&number) {
-            self.db.work(cached.bytes.len().min(1024) + 64)?;
-            return Ok(cached.bytes.clone());
-        }
-        let bytes = self.db.page(&self.pages.key(number))?.unwrap_or_default();
-        self.pages.cache.insert(
-            number,
-            Cached { bytes: bytes.clone(), stored: !bytes.is_empty(), dirty: false },
-        );
-        Ok(bytes)
-    }
-
-    /// `None` for a miss, so that a bulk read can go on and all its misses are read together. It must
-    /// end with [`Pager::check_misses`].
-    pub(super) fn skip_cold<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
-        match result {
-            Err(Fault::Abort(CommandError::Cold)) if self.skipped < MAX_SKIPPED => {
-                self.skipped += 1;
-                Ok(None)
-            }
-            result => result.map(Some),
+    /// Puts a record, or deletes it if `bytes` is empty.
+    fn save_record(
+        &mut self,
+        key: Bytes,
+        bytes: Bytes,
+        old_len: usize,
+        evaluation: &mut Evaluation<'_>,
+    ) {
+        self.stored_bytes =
+            (self.stored_bytes + weight(bytes.len())).saturating_sub(weight(old_len));
+        let key = (self.keyspace, self.slot, key);
+        let value = Value::new(evaluation.version, ValueType::STRING, bytes);
+        if !value.bytes.is_empty() {
+            let intent = if old_len > 0 { Intent::Value } else { Intent::NewKey };
+            evaluation.overlay.put_deferred(key, value, intent, false);
+        } else if old_len > 0 {
+            evaluation.overlay.delete(key, &value.header, evaluation.version);
         }
     }
-
-    /// Fails if a page was skipped because it is cold.
-    pub(super) fn check_misses(&self) -> Result<()> {
-        if self.db.has_missed() { Err(CommandError::Cold.into()) } else { Ok(()) }
-    }
-
-    /// Replaces a page that has been read or is new. An empty one is deleted.
-    pub(super) fn write(&mut self, number: u64, bytes: Bytes) {
-        let absent = Cached { bytes: Bytes::new(), stored: false, dirty: false };
-        let cached = self.pages.cache.entry(number).or_insert(absent);
-        self.pages.stored_bytes = (self.pages.stored_bytes + weight(bytes.len()))
-            .saturating_sub(weight(cached.bytes.len()));
-        (cached.bytes, cached.dirty) = (bytes, true);
-    }
-
-    /// Writes a new page and returns its number.
-    pub(super) fn allocate(&mut self, bytes: Bytes) -> u64 {
-        self.pages.next += 1;
-        self.write(self.pages.next, bytes);
-        self.pages.next
-    }
-
-    /// Deletes a page of a known length without reading it.
-    pub(super) fn free(&mut self, number: u64, len: usize) {
-        let stored = self.pages.cache.get(&number).is_none_or(|cached| cached.stored);
-        self.pages.stored_bytes = self.pages.stored_bytes.saturating_sub(weight(len));
-        self.pages.cache.insert(number, Cached { bytes: Bytes::new(), stored, dirty: true });
-    }
 }
 
-pub(crate) fn read_page(
-    evaluation: &mut Evaluation<'_>,
-    key: &FullKey,
-) -> Result<Option<Bytes>, CommandError> {
-    Ok(evaluation.stored(key, true)?.map(|value| value.bytes))
+/// Whether a record is the delta of a page.
+pub(crate) fn is_delta((keyspace, _, key): &FullKey) -> bool {
+    keyspace.holds_pages() && key.len() == KEY_BYTES + 1
 }
 
 pub(super) const fn weight(len: usize) -> u64 {

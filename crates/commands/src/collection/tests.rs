@@ -1,5 +1,7 @@
 //! Model-based tests of the map and the tree, and of the life cycle of pages.
 
+mod paging;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -7,7 +9,11 @@ use kvorum_core::{Change, Frame, Hlc, KeyspaceId, Slot, Store};
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config;
 
-use super::{Defect, GARBAGE, expire, pages_of_garbage, verify_collection};
+use super::pages::Pages;
+use super::{
+    Defect, GARBAGE, PageSizes, expire, is_unlink_marker, pages_of_garbage, unlinked_keys,
+    verify_collection,
+};
 use crate::command_version;
 use crate::testing::{Client, text};
 
@@ -24,12 +30,27 @@ fn pages(client: &Client) -> Vec<Bytes> {
 
 /// Does what the sweep does.
 fn collect_garbage(client: &mut Client) {
+    let find_marker = |client: &Client| {
+        let mut records = client.store.records();
+        let marker = records.find(|it| it.keyspace.holds_pages() && is_unlink_marker(&it.key))?;
+        Some((marker.keyspace, marker.slot, marker.key.clone()))
+    };
+    while let Some(marker) = find_marker(client) {
+        let keys = unlinked_keys(&mut client.store, &marker, 200);
+        assert!(!keys.is_empty());
+        // A change of leader may interrupt it anywhere.
+        for key in keys.into_iter().take(150) {
+            expire(&mut client.overlay, &mut client.store, key, command_version(Hlc(1), 0));
+        }
+        client.apply();
+    }
     let markers: Vec<Bytes> =
         pages(client).iter().filter_map(|key| pages_of_garbage(key)).collect();
     let is_garbage = |key: &Bytes| {
         key.starts_with(GARBAGE) || markers.iter().any(|prefix| key.starts_with(prefix))
     };
-    let garbage = client.store.records().filter(|record| is_garbage(&record.key));
+    let garbage =
+        client.store.records().filter(|it| it.keyspace.holds_pages() && is_garbage(&it.key));
     let keys: Vec<_> =
         garbage.map(|record| (record.keyspace, record.slot, record.key.clone())).collect();
     // A marker stays while it has pages, so it takes a second pass.
@@ -41,18 +62,32 @@ fn collect_garbage(client: &mut Client) {
     }
 }
 
-/// MEMORY USAGE adds up exactly the stored records, so no page has leaked.
+/// The metadata reaches every page, and MEMORY USAGE adds them up exactly unless some were unlinked.
 fn assert_no_leak(client: &mut Client, key: &str) {
     client.apply();
     collect_garbage(client);
-    let records = client.store.records();
+    let records = client.store.records().filter(|record| !record.keyspace.holds_history());
     let stored: usize = records.map(|record| 64 + record.value.as_ref().unwrap().len()).sum();
     let expected = if stored == 0 { "nil".to_owned() } else { (stored + key.len()).to_string() };
-    assert_eq!(client.run(&format!("MEMORY USAGE {key}")), expected);
-    if stored > 0 {
-        let full_key = (KeyspaceId::DEFAULT, Slot::of(key.as_bytes()), key.to_owned().into());
+    let full_key = (KeyspaceId::DEFAULT, Slot::of(key.as_bytes()), Bytes::from(key.to_owned()));
+    let mut is_estimate = false;
+    if let Some((stored, mut metadata)) =
+        client.store.value(full_key.0, full_key.1, &full_key.2).unwrap()
+        && stored.header.value_type.has_pages()
+    {
+        is_estimate = Pages::decode(&full_key, &mut metadata).unwrap().is_estimate();
         let reached = verify_collection(&mut client.store, &full_key);
         assert_eq!(reached, Ok(pages(client).into_iter().collect()));
+    }
+    assert!(is_estimate || client.run(&format!("MEMORY USAGE {key}")) == expected);
+}
+
+/// The layout below the paging level, that of a server, or the tiny one.
+fn client_with(layout: u8) -> Client {
+    match layout {
+        0 => Client::default(),
+        1 => Client::paging(PageSizes::DEFAULT),
+        _ => Client::paging(PageSizes { string_page: 256, whole_string: 100, ..PageSizes::TINY }),
     }
 }
 
@@ -64,8 +99,8 @@ proptest! {
     #![proptest_config(Config { cases: 32, failure_persistence: None, ..Config::default() })]
 
     #[test]
-    fn a_list_behaves_like_a_vector(steps in steps()) {
-        let mut client = Client::default();
+    fn a_list_behaves_like_a_vector(steps in steps(), layout in 0..3_u8) {
+        let mut client = client_with(layout);
         let mut model = Vec::<String>::new();
         for (kind, at, count, gathers) in steps {
             client.gathers = gathers;
@@ -115,8 +150,8 @@ proptest! {
     }
 
     #[test]
-    fn hash_matches_model_and_scan_is_complete(steps in steps()) {
-        let mut client = Client::default();
+    fn hash_matches_model_and_scan_is_complete(steps in steps(), layout in 0..3_u8) {
+        let mut client = client_with(layout);
         let mut model = BTreeMap::new();
         let mut cursor = "0".to_owned();
         let mut unseen = BTreeSet::new();

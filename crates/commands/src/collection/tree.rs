@@ -8,18 +8,19 @@
 //!
 //! **Invariant:** an inner key is that of a present element, which owns its overflow page.
 
+mod path;
+
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 
 use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
-use super::pages::Pager;
+use super::pager::Pager;
+use super::unlinked::Unlinked;
 use super::verify::{Defect, Digest, Walk, ensure};
 use crate::error::Result;
 
-/// A larger page is split; one below a quarter of this is merged with a neighbour.
-const PAGE_BYTES: usize = 1024;
 /// The elements that [`Tree::visit`] reads at a time.
 const VISIT_STEP: u64 = 64;
 
@@ -30,6 +31,8 @@ pub(super) struct TreeRoot {
     /// Zero if the root holds the elements.
     height: u64,
     page: Bytes,
+    /// What was cut off since the collection was opened.
+    pub(super) unlinked: Vec<Unlinked>,
 }
 
 impl TreeRoot {
@@ -38,6 +41,7 @@ impl TreeRoot {
             len: get_varint(input)?,
             height: get_varint(input)?,
             page: get_bytes(input)?,
+            unlinked: Vec::new(),
         })
     }
 
@@ -149,72 +153,108 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
 
     /// The number of leading elements whose key `is_before`, which must hold for a prefix of them.
     pub(crate) fn partition_point(&mut self, is_before: impl Fn(&[u8]) -> bool) -> Result<u64> {
-        let mut page = self.root.page.clone();
-        let mut position = 0;
-        for _ in 0..self.root.height {
-            let children: Vec<_> = children(&page).collect();
-            let before = self.search(&children, |child| child.entry.key, &is_before)?;
-            let Some(child) = before.checked_sub(1).and_then(|last| children.get(last)) else {
-                return Ok(position);
-            };
-            position += child.positions.start;
-            page = self.read(child.page)?;
-        }
-        let keys: Vec<_> = entries(&page).map(|entry| entry.key).collect();
-        Ok(position + self.search(&keys, |key| *key, &is_before)? as u64)
+        Ok(self.seek_key(&is_before)?.0)
     }
 
     /// In a sorted tree, the position that a key has or would have, and its value.
     pub(crate) fn find(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
-        let position = self.partition_point(|stored| stored < key)?;
-        Ok((position, self.at(position)?.filter(|found| found.key == key).map(|found| found.value)))
+        let (position, path) = self.seek_key(&|stored| stored <= key)?;
+        if let Some(path) = path
+            && let Some(entry) = path.entry()
+            && entry.key.with(&mut self.pager, |stored| stored == key)?
+        {
+            return Ok((position - 1, Some(entry.value.load(path.leaf(), &mut self.pager)?)));
+        }
+        Ok((position, None))
+    }
+
+    /// Inserts an element into a sorted tree that lacks its key.
+    pub(crate) fn insert_sorted(&mut self, element: &Element) -> Result<()> {
+        let (position, path) = self.seek_key(&|stored| *stored < *element.key)?;
+        let inserted = self.encode(std::slice::from_ref(element))?;
+        if path.is_some_and(|path| self.edit_leaf(&path.behind(), &inserted, 1)) {
+            return Ok(());
+        }
+        self.rebalancing_splice(position..position, &inserted, 1)
+    }
+
+    /// Removes an element from a sorted tree that has its key.
+    pub(crate) fn remove_sorted(&mut self, key: &[u8]) -> Result<()> {
+        let (end, path) = self.seek_key(&|stored| stored <= key)?;
+        let start = end.checked_sub(1).ok_or(MALFORMED)?;
+        if path.is_some_and(|path| self.edit_leaf(&path, &[], -1)) {
+            return Ok(());
+        }
+        self.rebalancing_splice(start..end, &[], 0)
     }
 
     /// Replaces the elements at these positions; an empty range inserts before its start.
     pub(crate) fn splice(&mut self, positions: Range<u64>, elements: &[Element]) -> Result<()> {
         let end = positions.end.min(self.len());
         let positions = positions.start.min(end)..end;
-        let mut inserted = Vec::new();
-        for Element { key, value } in elements {
-            Cell::store(key, &mut self.pager).put(&mut inserted);
-            Cell::store(value, &mut self.pager).put(&mut inserted);
+        let inserted = self.encode(elements)?;
+        let removed = end - positions.start;
+        if removed <= 1 && elements.len() <= 1 {
+            let path = self.seek_position(positions.start)?;
+            let path = if removed == 0 { path.before() } else { path };
+            if self.edit_leaf(&path, &inserted, elements.len() as i64 - removed.cast_signed()) {
+                return Ok(());
+            }
         }
-        self.pager.db.work(inserted.len() + self.root.page.len())?;
-        self.root.len = self.len() - (end - positions.start) + elements.len() as u64;
-        let mut page =
-            self.edit(&self.root.page.clone(), self.root.height, positions, &inserted)?;
-        while page.len() > PAGE_BYTES {
+        self.rebalancing_splice(positions, &inserted, elements.len() as u64)
+    }
+
+    /// The entries of new elements.
+    fn encode(&mut self, elements: &[Element]) -> Result<Vec<u8>> {
+        let mut encoded = Vec::with_capacity(64);
+        for Element { key, value } in elements {
+            Cell::store(key, &mut self.pager).put(&mut encoded);
+            Cell::store(value, &mut self.pager).put(&mut encoded);
+        }
+        self.pager.db.work(encoded.len() + self.root.page.len())?;
+        Ok(encoded)
+    }
+
+    /// Replaces elements by `count` entries, and splits or merges pages as needed.
+    fn rebalancing_splice(
+        &mut self,
+        positions: Range<u64>,
+        inserted: &[u8],
+        count: u64,
+    ) -> Result<()> {
+        let removed = positions.end - positions.start;
+        let unlinks = removed > self.pager.sizes().unlinked_elements
+            && self.pager.db.evaluation.is_paging(self.pager.db.keyspace);
+        let mut unlinked = unlinks.then(Unlinked::default);
+        self.root.len = self.len() - removed + count;
+        let root = self.root.page.clone();
+        let mut page = self.edit(&root, self.root.height, positions, inserted, &mut unlinked)?;
+        self.root.unlinked.extend(unlinked.filter(|unlinked| unlinked.elements > 0));
+        while page.len() > self.root_limit(self.root.height) && entries(&page).nth(1).is_some() {
             page = self.distribute(&page, self.root.height, &[]).into();
             self.root.height += 1;
         }
         while self.root.height > 0 && children(&page).nth(1).is_none() {
             let only = children(&page).next().map(|child| child.page);
-            page = only.map_or(Ok(Bytes::new()), |number| self.read(number))?;
+            let child = only.map_or(Ok(Bytes::new()), |number| self.read(number))?;
+            if self.pager.spills() && child.len() > self.root_limit(self.root.height - 1) / 2 {
+                break;
+            }
             only.inspect(|number| self.pager.write(*number, Bytes::new()));
+            page = child;
             self.root.height -= 1;
         }
         self.root.page = page;
         Ok(())
     }
 
-    fn read(&mut self, number: u64) -> Result<Bytes> {
-        Ok(Some(self.pager.read(number)?).filter(|page| !page.is_empty()).ok_or(MALFORMED)?)
+    fn root_limit(&self, height: u64) -> usize {
+        let sizes = self.pager.sizes();
+        if self.pager.spills() { sizes.root(height) } else { sizes.tree_page }
     }
 
-    fn search<'p, T>(
-        &mut self,
-        items: &[T],
-        key: impl Fn(&T) -> Cell<'p>,
-        is_before: &impl Fn(&[u8]) -> bool,
-    ) -> Result<usize> {
-        let mut failure = None;
-        let point = items.partition_point(|item| {
-            key(item).with(&mut self.pager, is_before).unwrap_or_else(|fault| {
-                failure = Some(fault);
-                false
-            })
-        });
-        failure.map_or(Ok(point), Err)
+    fn read(&mut self, number: u64) -> Result<Bytes> {
+        Ok(Some(self.pager.read(number)?).filter(|page| !page.is_empty()).ok_or(MALFORMED)?)
     }
 
     fn collect(
@@ -244,13 +284,15 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         Ok(())
     }
 
-    /// The entries of a page after a splice, which may be too many or none.
+    /// The entries of a page after a splice, which may be too many or none. If there is `unlinked`, the
+    /// subtrees that are removed whole go there unread.
     fn edit(
         &mut self,
         page: &[u8],
         height: u64,
         removed: Range<u64>,
         mut inserted: &[u8],
+        unlinked: &mut Option<Unlinked>,
     ) -> Result<Bytes> {
         if height == 0 {
             let mut span = 0..0;
@@ -270,48 +312,55 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         let mut end =
             all.partition_point(|child| child.positions.start < removed.end).max(first + 1);
         let mut content = Vec::new();
+        let mut reused = Vec::new();
         for child in all.get(first..end).unwrap_or_default() {
+            let within = child.within(&removed);
+            let len = child.positions.end - child.positions.start;
+            if let Some(unlinked) = unlinked.as_mut().filter(|_| inserted.is_empty())
+                && within == (0..len)
+            {
+                unlinked.push(child.page, height - 1, len);
+                continue;
+            }
             let page = self.read(child.page)?;
             let inserted = std::mem::take(&mut inserted);
-            content.extend_from_slice(&self.edit(
-                &page,
-                height - 1,
-                child.within(&removed),
-                inserted,
-            )?);
+            content.extend_from_slice(&self.edit(&page, height - 1, within, inserted, unlinked)?);
+            reused.push(child.page);
         }
-        if (1..PAGE_BYTES / 4).contains(&content.len()) {
+        if (1..self.pager.sizes().tree_page / 4).contains(&content.len()) {
             if let Some(right) = all.get(end) {
                 content.extend_from_slice(&self.read(right.page)?);
+                reused.push(right.page);
                 end += 1;
             } else if let Some(left) = first.checked_sub(1).and_then(|left| all.get(left)) {
                 content.splice(..0, self.read(left.page)?);
+                reused.insert(0, left.page);
                 first -= 1;
             }
         }
         let old = all.get(first..end).unwrap_or_default();
         let (from, to) = old.first().zip(old.last()).ok_or(MALFORMED)?;
-        let new = self.distribute(&content.into(), height - 1, old);
+        let new = self.distribute(&content.into(), height - 1, &reused);
         Ok(spliced(page, from.entry.span.start..to.entry.span.end, &new))
     }
 
     /// Writes entries of a height to pages, reusing or deleting the `old` ones. Returns the inner
     /// entries for them.
-    fn distribute(&mut self, content: &Bytes, height: u64, old: &[Child<'_>]) -> Vec<u8> {
-        let pages = if content.len() <= PAGE_BYTES {
-            1
-        } else {
-            content.len().div_ceil(PAGE_BYTES * 3 / 4)
-        };
+    fn distribute(&mut self, content: &Bytes, height: u64, old: &[u64]) -> Vec<u8> {
+        let limit = self.pager.sizes().tree_page;
+        let pages = if content.len() <= limit { 1 } else { content.len().div_ceil(limit * 3 / 4) };
         let target = content.len() / pages;
-        let mut old = old.iter().map(|child| child.page);
+        let mut old = old.iter().copied();
         let mut inner = Vec::new();
         let mut first = None;
         let mut count = 0;
         for entry in entries(content) {
             let (key, start) = *first.get_or_insert((entry.key, entry.span.start));
             count += if height == 0 { 1 } else { link(&entry).0 };
-            if entry.span.end - start < target && entry.span.end < content.len() {
+            // An inner page has two children, however long their keys are, or the tree grows forever.
+            let is_short =
+                entry.span.end - start < target || height > 0 && start == entry.span.start;
+            if is_short && entry.span.end < content.len() {
                 continue;
             }
             let page = content.slice(start..entry.span.end);
@@ -322,11 +371,8 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
                 }
                 None => self.pager.allocate(page),
             };
-            let mut link = Vec::with_capacity(16);
-            put_varint(&mut link, std::mem::take(&mut count));
-            put_varint(&mut link, number);
             key.put(&mut inner);
-            Cell::Inline(&link).put(&mut inner);
+            put_link(&mut inner, std::mem::take(&mut count), number);
             first = None;
         }
         old.for_each(|number| self.pager.write(number, Bytes::new()));
@@ -352,7 +398,15 @@ fn children(page: &[u8]) -> impl Iterator<Item = Child<'_>> {
 }
 
 /// The count and page number in an inner entry. Page 0 does not exist.
-fn link(entry: &Entry<'_>) -> (u64, u64) {
+pub(super) fn link(entry: &Entry<'_>) -> (u64, u64) {
     let Cell::Inline(mut bytes) = entry.value else { return (0, 0) };
     take_varint(&mut bytes).zip(take_varint(&mut bytes)).unwrap_or_default()
+}
+
+/// Appends the value cell of an inner entry.
+fn put_link(out: &mut Vec<u8>, count: u64, page: u64) {
+    let start = out.len();
+    put_varint(out, count);
+    put_varint(out, page);
+    out.insert(start, 2 * (out.len() - start) as u8);
 }

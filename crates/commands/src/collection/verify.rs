@@ -1,4 +1,4 @@
-//! Checks that a collection's pages fit its metadata.
+//! Checks that the pages of a collection or string fit its metadata.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kvorum_core::{Store, Stored, ValueType};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Collection;
-use super::entry::{Cell, Element, Entry};
+use super::entry::{Cell, Element, Entry, overflow_pages};
 use super::pages::{Pages, weight};
+use super::{Collection, PagedString, delta};
 use crate::action::Value;
 use crate::overlay::FullKey;
 
@@ -21,13 +21,19 @@ pub enum Defect {
     Torn,
 }
 
-/// Reads a whole collection, and returns the keys of the pages that its metadata reaches.
+/// Reads a whole collection or paged string, and returns the keys of the pages that its metadata reaches.
 ///
 /// # Errors
 /// [`Defect`], if a page is unreadable or missing, or a count disagrees.
 pub fn verify_collection(store: &mut dyn Store, key: &FullKey) -> Result<BTreeSet<Bytes>, Defect> {
     let stored = store.value(key.0, key.1, &key.2).ok().flatten();
     let (Stored { header, .. }, bytes) = stored.ok_or(Defect::Unreadable)?;
+    if header.value_type == ValueType::PAGED_STRING {
+        let string = PagedString::decode(key, bytes).map_err(|_| Defect::Unreadable)?;
+        let mut walk = Walk { store, pages: &string.pages, reached: BTreeSet::new(), bytes: 0 };
+        string.verify(&mut walk)?;
+        return walk.finish();
+    }
     let collection =
         Collection::decode(key.clone(), Value { header, bytes }).map_err(|_| Defect::Unreadable)?;
     let mut walk = Walk { store, pages: &collection.pages, reached: BTreeSet::new(), bytes: 0 };
@@ -37,8 +43,7 @@ pub fn verify_collection(store: &mut dyn Store, key: &FullKey) -> Result<BTreeSe
     groups.verify(&mut walk)?;
     // A new score changes no count and no size, but both copies of the member.
     ensure(header.value_type != ValueType::ZSET || in_map == in_tree)?;
-    ensure(walk.bytes == collection.pages.stored_bytes())?;
-    Ok(walk.reached)
+    walk.finish()
 }
 
 /// The pages that a traversal has read.
@@ -52,13 +57,28 @@ pub(super) struct Walk<'w> {
 impl Walk<'_> {
     /// A page; empty if it does not exist.
     pub(super) fn read(&mut self, number: u64) -> Result<Bytes, Defect> {
-        let (keyspace, slot, key) = self.pages.key(number);
-        let stored = self.store.value(keyspace, slot, &key).map_err(|_| Defect::Unreadable)?;
-        let Some((_, page)) = stored else { return Ok(Bytes::new()) };
+        let (base_key, delta_key) = self.pages.id().page_keys(number);
+        let base = self.record(base_key)?;
+        match self.record(delta_key)? {
+            delta if delta.is_empty() => Ok(base),
+            delta => delta::apply(&base, &delta).ok_or(Defect::Torn),
+        }
+    }
+
+    fn record(&mut self, key: Bytes) -> Result<Bytes, Defect> {
+        let stored = self.store.value(self.pages.keyspace, self.pages.slot, &key);
+        let Some((_, bytes)) = stored.map_err(|_| Defect::Unreadable)? else {
+            return Ok(Bytes::new());
+        };
         // Each page has one owner, which also rules out cycles.
         ensure(self.reached.insert(key))?;
-        self.bytes += weight(page.len());
-        Ok(page)
+        self.bytes += weight(bytes.len());
+        Ok(bytes)
+    }
+
+    fn finish(self) -> Result<BTreeSet<Bytes>, Defect> {
+        ensure(self.pages.is_estimate() || self.bytes == self.pages.stored_bytes())?;
+        Ok(self.reached)
     }
 
     /// Reads an element, with its overflow pages.
@@ -70,7 +90,13 @@ impl Walk<'_> {
         match cell {
             Cell::Inline(bytes) => Ok(within.slice_ref(bytes)),
             Cell::Overflow { page, len } => {
-                Some(self.read(page)?).filter(|bytes| bytes.len() == len).ok_or(Defect::Torn)
+                let mut bytes = Vec::new();
+                for (number, len) in overflow_pages(page, len) {
+                    let chunk = self.read(number)?;
+                    ensure(chunk.len() == len)?;
+                    bytes.extend_from_slice(&chunk);
+                }
+                Ok(bytes.into())
             }
         }
     }

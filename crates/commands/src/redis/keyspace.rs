@@ -58,7 +58,7 @@ fn walk(db: &mut Db<'_, '_>, first: Slot, options: &Options<'_>) -> Result<(Vec<
             (examined, last) = (examined + 1, slot);
             let has_type = options
                 .type_name
-                .is_none_or(|name| ValueType::named(name) == Some(header.value_type));
+                .is_none_or(|name| ValueType::named(name) == Some(header.value_type.visible()));
             if has_type && options.matches(db, &key)? {
                 found.push(key);
             }

@@ -39,8 +39,9 @@ pub fn string_encoding(value: &[u8]) -> &'static str {
 
 fn encoding(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(header) = db.header(args.at(2))? else { return Ok(Frame::Null) };
-    if let Some(value) = db.string(args.at(2))? {
-        return Ok(Frame::text(string_encoding(&value)));
+    // So many bytes decide it.
+    if let Some(value) = db.substring(args.at(2), 0, 44)? {
+        return Ok(Frame::text(string_encoding(&value.bytes)));
     }
     let mut collection = db.open_or_create(args.at(2), header.value_type)?;
     Ok(Frame::text(match (header.value_type, collection.is_packed()) {
@@ -93,6 +94,7 @@ fn usage(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(header) = db.header(key)? else { return Ok(Frame::Null) };
     let value = match header.value_type {
         ValueType::STRING => header.value_len.into(),
+        ValueType::PAGED_STRING => db.paged_bytes(key)?,
         value_type => db.open_or_create(key, value_type)?.stored_bytes(),
     };
     Ok(Frame::count(value + (key.len() + Change::OVERHEAD) as u64))

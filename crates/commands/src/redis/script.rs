@@ -148,8 +148,10 @@ impl Caller<'_, '_, '_> {
             return Err(invalid("Write commands are not allowed from read-only scripts."));
         }
         let now_ms = self.db.now_ms();
-        let max_value = self.db.evaluation.environment.runtime.max_value;
-        let plan = spec.plan(Invocation { args, now_ms, max_value }).map_err(Rejection::Invalid)?;
+        let runtime = &self.db.evaluation.environment.runtime;
+        let max_value = runtime.memory.max_value().unwrap_or(runtime.max_value);
+        let invocation = Invocation { args, now_ms, max_value, reads_ranges: true };
+        let plan = spec.plan(invocation).map_err(Rejection::Invalid)?;
         if let Some(Access { keyspace, permissions, .. }) = self.db.command.access.as_deref() {
             permissions.check_command(keyspace, &plan.txn).map_err(Rejection::Access)?;
             // Whatever a script writes may depend on what it has read.

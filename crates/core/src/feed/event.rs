@@ -25,7 +25,7 @@ pub enum EventKind {
     Put {
         /// Its type, tag and expiry.
         header: Header,
-        /// Its value; empty for a collection.
+        /// Its value; empty for a collection, and the metadata for a paged string.
         value: Bytes,
     },
     /// The key was deleted.

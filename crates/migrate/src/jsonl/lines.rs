@@ -6,8 +6,8 @@ use kvorum_core::text;
 
 use crate::error::{Error, Result};
 
-/// Room for the largest value with every byte escaped.
-pub(super) const MAX_LINE_BYTES: usize = 128 << 20;
+/// Room for the largest value in base64, and for one of the default limit with every byte escaped.
+pub(super) const MAX_LINE_BYTES: usize = 768 << 20;
 
 pub(super) struct Lines<R> {
     input: R,

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use kvorum_core::limits::HARD_MAX_VALUE;
+use kvorum_core::limits::HARD_MAX_STRONG_VALUE;
 use kvorum_rdb::{Element, Key, Kind, Reader};
 
 use super::MAX_STRING_BYTES;
@@ -15,7 +15,7 @@ use crate::sink::Sink;
 /// A record ends once its elements have this size.
 pub(super) const PART_BYTES: usize = 256 << 10;
 /// No node takes a larger element, so it is not copied into a request.
-const MAX_ELEMENT_BYTES: usize = HARD_MAX_VALUE + (4 << 20);
+const MAX_ELEMENT_BYTES: usize = HARD_MAX_STRONG_VALUE + (4 << 20);
 
 /// Pushes the key that the reader has just returned, or reports it as expired.
 ///
@@ -99,7 +99,7 @@ fn next(reader: &mut Reader<impl Read>) -> Result<Option<Element>> {
             "it has a string, or pending entries, of {bytes} bytes; the limit is {MAX_STRING_BYTES}"
         ))),
         Some(element) if size_of_element(&element) > MAX_ELEMENT_BYTES => Err(Error::Key(format!(
-            "a value or element exceeds the limit of {HARD_MAX_VALUE} bytes"
+            "a value or element exceeds the limit of {HARD_MAX_STRONG_VALUE} bytes"
         ))),
         element => Ok(element),
     }

@@ -123,6 +123,7 @@ impl World {
             wal_sync: self.wal_sync,
             sync_durable_lsn: false,
             max_value: 128 << 10,
+            tiny_pages: false,
             segment_bytes: 1 << 20,
             engine: EngineKind::Log,
             index_limit_bytes: 64 << 20,

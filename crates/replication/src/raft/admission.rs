@@ -76,12 +76,17 @@ pub(crate) fn marker(intent: Option<Intent>, keys: LogKeys) -> WriteBatch {
 }
 
 /// Checks the size of an operation's keys and values.
-pub(crate) fn check_size(op: &Op, limits: &Limits, memory: &RequestMemory) -> Result<(), Error> {
+pub(crate) fn check_size(op: &Op, options: &Options, memory: &RequestMemory) -> Result<(), Error> {
     let weight = op.weight();
-    // The router has reserved the memory of a large transaction. A load holds a stored record whole,
+    // The router has reserved the memory of a large write. A load holds a stored record whole,
     // header included.
-    let is_exempt = matches!(op, Op::Load(_)) || matches!(op, Op::Txn(_)) && memory.is_enabled();
-    let limit = limits.max_write_bytes;
+    let is_exempt = match op {
+        Op::Load(_) => true,
+        Op::Txn(_) => memory.is_enabled(),
+        Op::Put { .. } => memory.is_enabled() && !options.is_metadata(),
+        _ => false,
+    };
+    let limit = options.limits.max_write_bytes;
     if weight > limit && !is_exempt {
         let text = format!("the operation holds {weight} bytes; the limit is {limit}");
         return Err(Error::invalid(text));

@@ -8,12 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::{
     CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, Savepoint,
-    Task, TaskPermit, TimeOffset, command_version, ends_batch, expire,
+    Task, TaskPermit, TimeOffset, command_version, ends_batch, expire, find,
 };
+use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
-    Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits, Slot, Store,
-    mutated,
+    Answer, BatchOpKind, Change, Command, CommandReply, Done, Error, Executed, Frame, Hlc,
+    IdempotencyKey, Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits,
+    Slot, Store, mutated,
 };
 
 use crate::raft::Mutation;
@@ -368,7 +369,7 @@ impl Evaluator {
         if let Some((key, print)) = key {
             self.clients.remember(at, key, print, &reply, client_reply_bytes(&options.limits));
         }
-        self.remember(write, &reply, ctx.store);
+        self.remember(write, &reply, ctx);
         Ok(Some(Ok(reply)))
     }
 
@@ -378,9 +379,12 @@ impl Evaluator {
         &mut self,
         write: &QueuedWrite,
         options: &Options,
-        store: &dyn Store,
+        ctx: &Context<'_>,
     ) -> Reply {
-        let blocked = write.blocking().map(|(command, _)| command.args.clone());
+        // Older nodes need their arguments back.
+        let is_upgraded = ctx.peers.feature_level() >= PAGING_LEVEL;
+        let args = |command: &Command| if is_upgraded { Vec::new() } else { command.args.clone() };
+        let blocked = write.blocking().map(|(command, _)| args(command));
         let reply = CommandReply {
             frame: Frame::NullArray,
             blocked,
@@ -392,7 +396,7 @@ impl Evaluator {
         let done = Done { existed: false, previous: None, version: None, output };
         let reply = Reply::Txn(Answer { held: true, steps: vec![done] });
         if !mutated!(options, Mutation::ForgetTimeouts) {
-            self.remember(write, &reply, store);
+            self.remember(write, &reply, ctx);
         }
         reply
     }
@@ -421,8 +425,14 @@ impl Evaluator {
         })
     }
 
-    fn remember(&mut self, write: &QueuedWrite, reply: &Reply, store: &dyn Store) {
+    fn remember(&mut self, write: &QueuedWrite, reply: &Reply, ctx: &Context<'_>) {
         let Some(id) = &write.id else { return };
+        let blocking = write.blocking().map(|(command, _)| command);
+        // XREAD only waits among the writes, and may run again like any read.
+        if blocking.and_then(|command| find(&command.args)).is_some_and(|spec| !spec.writes()) {
+            return;
+        }
+        let store = &*ctx.store;
         let room = match self.extent {
             Extent::Spans(_) => max_write(store).saturating_sub(self.sessions.pending_bytes()),
             Extent::One | Extent::MaySpan => reply_room(self.weight(), store),
@@ -437,6 +447,10 @@ impl Evaluator {
                 _ => put_reply(out, reply),
             }
         });
+        // The groups of a stream all get the entry that has woken them.
+        if blocking.is_some() && ctx.peers.feature_level() >= PAGING_LEVEL {
+            self.sessions.share_last();
+        }
         if needs_collections(reply) {
             self.sessions.raise_format();
         }
@@ -535,12 +549,13 @@ impl Evaluator {
             };
             return Err(error.into());
         }
-        let runtime = &ctx.pace.runtime;
-        check_size(op, &entry.options.limits, &runtime.memory)?;
-        // Only a task has an entry to itself, and only a transaction writes more than one value.
+        let runtime = &mut ctx.pace.runtime;
+        runtime.is_under_pressure = entry.in_flight.is_under_pressure;
+        check_size(op, entry.options, &runtime.memory)?;
+        // Only a task has an entry to itself.
         let may_span = runtime.memory.is_enabled()
             && runtime.stopwatch.is_some()
-            && matches!(op, Op::Txn(_))
+            && matches!(op, Op::Txn(_) | Op::Put { .. })
             && !entry.options.is_metadata();
         if may_span && matches!(entry.task, TaskStage::Permitted(_)) {
             self.next.stamp = reserve_stamps(self.next.stamp);

@@ -3,12 +3,15 @@
 //! The leader tracks the earliest expiry of each slot, scans the slots that are due and proposes
 //! deletes. Evaluation checks each key again, since an unapplied write may have replaced the value.
 //! The pages of a deleted collection go the same way, found by their garbage marker or by an [`Audit`].
+//! So do those of the subtrees that a trim has unlinked.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_commands::{FullKey, GARBAGE, pages_of_garbage};
+use kvorum_commands::{
+    FullKey, GARBAGE, is_retained, is_unlink_marker, pages_of_garbage, unlinked_keys,
+};
 use kvorum_core::{
     BatchOpKind, Cursor, Intent, KeyspaceId, Mono, ScanLimit, Slot, Store, Want, WriteBatch,
     mutated,
@@ -23,6 +26,8 @@ use crate::raft::orphans::{Audit, Progress};
 
 /// The records and key bytes that one step examines.
 const STEP: ScanLimit = ScanLimit { items: 2048, bytes: 128 << 10 };
+/// The unlinked pages that one step lists. It reads them.
+const UNLINKED_STEP: usize = 512;
 /// The pause after a step in which at least one record in [`DENSE`] had expired.
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
 const DENSE: usize = 16;
@@ -51,6 +56,12 @@ pub(crate) struct Sweep {
     steps: BackgroundScan,
     /// One at a time; other audit markers are met again by later scans.
     audit: Option<Audit>,
+    /// The unlink markers that scans have found.
+    unlinked: VecDeque<FullKey>,
+    /// The last step has listed unlinked pages.
+    has_unlinked: bool,
+    /// The log index that must be applied before more are listed, or they would be the same.
+    barrier: u64,
     next: Mono,
 }
 
@@ -73,7 +84,8 @@ impl Scan {
 impl Sweep {
     /// When the next step is due, if slots are waiting.
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        (!self.due.is_empty() || self.audit.is_some()).then_some(self.next)
+        (!self.due.is_empty() || !self.unlinked.is_empty() || self.audit.is_some())
+            .then_some(self.next)
     }
 
     /// Notes the expiries of a batch that is being applied.
@@ -94,11 +106,13 @@ impl Sweep {
     }
 
     /// Takes a step if one is due, and returns the keys to delete. It is `ready` when the store has
-    /// all recorded batches and the keys of the last step are proposed.
+    /// all recorded batches and the keys of the last step are proposed. Watchers may ask for the events
+    /// after the log time `floor_ms`.
     pub(crate) fn run(
         &mut self,
         consensus: &Consensus,
         ready: bool,
+        floor_ms: u64,
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Option<Vec<FullKey>> {
@@ -130,17 +144,29 @@ impl Sweep {
         // The deletes of a step must fit into the reserve, however small the segments are.
         let bytes = STEP.bytes.min(ctx.store.max_commit_bytes() / 8);
         let limit = ScanLimit { items: STEP.items.min(bytes / 64).max(1), bytes };
-        if self.due.is_empty() || ctx.store.room_for(Intent::Delete, 2, 4 * bytes).is_err() {
+        let is_idle = self.due.is_empty() && self.unlinked.is_empty();
+        if is_idle || ctx.store.room_for(Intent::Delete, 2, 4 * bytes).is_err() {
             return None;
         }
         if !self.steps.begin_step(ctx.store) {
             self.next = now + COLD_PAUSE;
             return None;
         }
-        let (expired, examined) = self.scan(limit, time_ms, options, ctx.store);
-        let has_missed = self.steps.end_step(ctx.store);
         let (last, committed) = consensus.last_and_committed();
-        if !self.due.is_empty() && last - committed < MAX_UNCOMMITTED {
+        if std::mem::take(&mut self.has_unlinked) {
+            self.barrier = last;
+        }
+        let mut expired = Vec::new();
+        if consensus.log().state().applied >= self.barrier {
+            expired = self.list_unlinked(limit.items / 2, ctx.store);
+        }
+        let mut examined = 0;
+        if expired.is_empty() {
+            (expired, examined) = self.scan(limit, (floor_ms, time_ms), options, ctx.store);
+        }
+        let has_missed = self.steps.end_step(ctx.store);
+        let has_more = !self.due.is_empty() || !self.unlinked.is_empty();
+        if has_more && last - committed < MAX_UNCOMMITTED {
             if has_missed {
                 self.next = now + COLD_PAUSE;
             } else if expired.len() * DENSE >= examined {
@@ -150,6 +176,28 @@ impl Sweep {
             }
         }
         Some(expired)
+    }
+
+    /// Lists up to about `most` keys under the first unlink markers, the first to delete last.
+    fn list_unlinked(&mut self, most: usize, store: &mut dyn Store) -> Vec<FullKey> {
+        let most = most.clamp(1, UNLINKED_STEP);
+        let mut keys = Vec::new();
+        for _ in 0..most {
+            let Some(marker) = self.unlinked.pop_front() else { break };
+            let listed = unlinked_keys(store, &marker, most - keys.len());
+            let is_stuck = listed.is_empty() && !store.has_missed();
+            let has_more = !is_stuck && listed.last() != Some(&marker);
+            keys.extend(listed);
+            if has_more {
+                self.unlinked.push_front(marker);
+            }
+            if has_more || keys.len() >= most {
+                break;
+            }
+        }
+        self.has_unlinked = !keys.is_empty();
+        keys.reverse();
+        keys
     }
 
     /// Takes a step of the audit. Returns its marker once it finds no page left to delete.
@@ -197,7 +245,7 @@ impl Sweep {
     fn scan(
         &mut self,
         mut left: ScanLimit,
-        time_ms: u64,
+        (floor_ms, time_ms): (u64, u64),
         options: &Options,
         store: &mut dyn Store,
     ) -> (Vec<FullKey>, usize) {
@@ -230,6 +278,19 @@ impl Sweep {
                         earliest_ms = earliest_ms.min(time_ms + RECHECK_MS);
                     }
                     self.audit.get_or_insert(audit);
+                    continue;
+                }
+                if keyspace.holds_pages() && is_unlink_marker(&record.key) {
+                    let marker = (keyspace, slot, record.key);
+                    // The next scan finds a marker that is left out, or whose deletion was not proposed.
+                    if self.unlinked.len() < UNLINKED_STEP && !self.unlinked.contains(&marker) {
+                        self.unlinked.push_back(marker);
+                    }
+                    earliest_ms = earliest_ms.min(time_ms + RECHECK_MS);
+                    continue;
+                }
+                if is_retained(&record, floor_ms) {
+                    earliest_ms = earliest_ms.min(time_ms + RECHECK_MS);
                     continue;
                 }
                 if let Some(prefix) =

@@ -54,7 +54,7 @@ impl Audit {
     /// Notes an effect that is being applied.
     pub(crate) fn record(&mut self, op: &BatchOp<'_>) {
         if let BatchOpKind::Put { header, value, .. } = op.kind
-            && header.value_type.is_collection()
+            && header.value_type.has_pages()
             && op.slot == self.marker.1
             && let Some(prefix) = pages_of_collection(value)
         {
@@ -76,7 +76,7 @@ impl Audit {
             Phase::Keys(from) => {
                 let page = store.page(pages.owner(), from, slot, b"", STEP, Want::Header);
                 for (record, _) in
-                    page.items.iter().filter(|(record, _)| record.value_type.is_collection())
+                    page.items.iter().filter(|(record, _)| record.value_type.has_pages())
                 {
                     let metadata = store.value(pages.owner(), slot, &record.key).ok().flatten();
                     match metadata.and_then(|(_, metadata)| pages_of_collection(&metadata)) {

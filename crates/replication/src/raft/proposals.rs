@@ -45,7 +45,7 @@ pub(crate) struct Proposals {
     /// Until when the queue waits for evaluation time.
     resumes_at: Option<Mono>,
     place: Place,
-    /// One page of keys to delete if they are still expired.
+    /// One page of keys to delete if they are still expired, the last one first.
     expired: Vec<FullKey>,
     /// Reads that need log time to advance.
     late: Vec<PendingRead>,
@@ -151,10 +151,10 @@ impl Proposals {
             return Err(Error::Overloaded { what: Queue::RaftLog, executed: Executed::No });
         }
         let bytes = request.op.weight() + Change::OVERHEAD;
-        // A large transaction begins as a task, and so never waits among the parked requests.
+        // A large write begins as a task, and so never waits among the parked requests.
         let runtime = &ctx.pace.runtime;
         let is_slow = bytes > options.limits.max_write_bytes
-            && matches!(request.op.parts().first(), Some(Op::Txn(_)))
+            && matches!(request.op.parts().first(), Some(Op::Txn(_) | Op::Put { .. }))
             && runtime.memory.is_enabled()
             && runtime.stopwatch.is_some();
         // The router has reserved its memory, and it must not shut out the short writes.
@@ -299,6 +299,8 @@ impl Proposals {
                 self.group_commit.proposed(ctx.now.mono, queued, window);
             } else {
                 entry.fail(ctx.out);
+                // Unlinked pages must be deleted in order, and the entry may have had the first.
+                self.expired.clear();
                 if !drops {
                     // The evaluator is dropped with the entry, whose effects it holds.
                     return Ok(());
@@ -450,7 +452,7 @@ impl Proposals {
     ) -> Option<Evaluated> {
         loop {
             if let Some(write) = entry.waiters.next_ended() {
-                let reply = evaluator.time_out(&write, entry.options, ctx.store);
+                let reply = evaluator.time_out(&write, entry.options, ctx);
                 return Some((write, Ok(Ok(reply))));
             }
             // Commands share the time of a turn, so that they cannot delay heartbeats. The queue stops
@@ -549,6 +551,7 @@ impl Proposals {
         if !mutated!(options, Mutation::KeepOverlay) {
             self.evaluator = None;
         }
+        self.expired.clear();
         self.abandon_spanning(out);
         self.spanning = None;
         let suspended = self.drop_suspended().map(|write| write.ticket);

@@ -72,7 +72,9 @@ impl Suspended {
         let spent = self.task.spent();
         let limit = options.limits.script_time_limit;
         let is_upgraded = ctx.peers.feature_level() >= SUSPENSION_LEVEL;
-        if spent > limit {
+        // The work of any other operation is bounded by the length of one value, and cannot be split.
+        let is_limited = matches!(request.op.parts().first(), Some(kvorum_core::Op::Txn(_)));
+        if spent > limit && is_limited {
             let text = too_long(limit, "script_time_limit").into();
             let is_script = is_upgraded && runs_script(request);
             return Err(if is_script { Error::ScriptAborted(text) } else { Error::Invalid(text) });

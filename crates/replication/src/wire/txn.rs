@@ -11,7 +11,8 @@ use kvorum_core::codec::{
     put_duration, put_flag, put_header, put_optional, put_size, put_version,
 };
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Expiry, ExpiryIs, Item, Output, Refusal, Step, Txn,
+    Action, Answer, Compare, Condition, Done, Expiry, ExpiryIs, Hlc, Item, Output, Refusal, Step,
+    Txn,
 };
 
 use super::WireError;
@@ -185,6 +186,16 @@ fn put_action(out: &mut BytesMut, action: &Action) {
             out.put_u8(15);
             put_waiter(out, *waiter);
         }
+        Action::ReadRange { start, end } => {
+            out.put_u8(16);
+            out.put_i64_le(*start);
+            out.put_i64_le(*end);
+        }
+        Action::Recall { metadata, stamp } => {
+            out.put_u8(17);
+            put_bytes(out, metadata);
+            out.put_u64_le(stamp.0);
+        }
     }
 }
 
@@ -216,6 +227,12 @@ fn get_action(input: &mut Bytes, depth: usize) -> Result<Action, WireError> {
         13 => Ok(Action::Watch),
         14 => Ok(Action::Command(get_command(input)?.into())),
         15 => Ok(Action::Unblock(get_waiter(input)?)),
+        16 => {
+            Ok(Action::ReadRange { start: input.try_get_i64_le()?, end: input.try_get_i64_le()? })
+        }
+        17 => {
+            Ok(Action::Recall { metadata: get_bytes(input)?, stamp: Hlc(input.try_get_u64_le()?) })
+        }
         _ => Err(WireError("unknown step")),
     }
 }

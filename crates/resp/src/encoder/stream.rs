@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_core::{Frame, Tokens};
+use kvorum_core::{Frame, Token, Tokens};
 
 use super::{Encoder, Version};
 
@@ -53,13 +53,21 @@ impl Stream {
                     continue;
                 }
                 Piece::Encoded(_) => {}
-                Piece::Frame(tokens, version) => {
-                    if let Some(token) = tokens.next() {
+                Piece::Frame(tokens, version) => match tokens.next() {
+                    // Its weight stays with the frame.
+                    Some(Token::Leaf(Frame::Bulk(bytes))) if bytes.len() > CHUNK_BYTES => {
+                        self.head.length(b'$', bytes.len());
+                        self.pieces.push_front((Piece::Encoded(Bytes::from_static(b"\r\n")), 0));
+                        self.pieces.push_front((Piece::Encoded(bytes), 0));
+                        continue;
+                    }
+                    Some(token) => {
                         self.head.version = *version;
                         self.head.token(&token);
                         continue;
                     }
-                }
+                    None => {}
+                },
             }
             self.bytes -= *weight;
             self.pieces.pop_front();

@@ -14,7 +14,7 @@ pub const MAX_BATCH: usize = 4096;
 /// How many operations of a batch run at once.
 const ROUND: usize = 128;
 
-/// The most bytes of values in the response to a batch.
+/// The most bytes of values in the response to a batch, unless it has only one.
 const MAX_BATCH_ANSWER: usize = 32 << 20;
 
 /// A batch that cannot read more than this is run without reading the lengths first.
@@ -64,7 +64,7 @@ impl Data {
             for reply in self.run_round(round).await {
                 let length = if let Ok(Reply::Found(item)) = &reply { item.value.len() } else { 0 };
                 bytes += length;
-                let fits = length == 0 || bytes <= MAX_BATCH_ANSWER;
+                let fits = length == 0 || length == bytes || bytes <= MAX_BATCH_ANSWER;
                 replies.push(if fits { reply } else { Err(ANSWER_FULL) });
             }
         }
@@ -86,7 +86,7 @@ impl Data {
             {
                 match header {
                     Ok(Reply::Found(item)) => match bytes + item.header.value_len as usize {
-                        total @ ..=MAX_BATCH_ANSWER => bytes = total,
+                        total if total <= MAX_BATCH_ANSWER || bytes == 0 => bytes = total,
                         _ => **entry = Err(ANSWER_FULL),
                     },
                     Ok(_) => {}

@@ -39,7 +39,8 @@ impl Budget {
         if bytes <= EXEMPT_BYTES {
             return Ok(Reservation::default());
         }
-        let bytes = u32::try_from(bytes).map_err(|_| EXHAUSTED)?;
+        // One value may be longer than the whole budget.
+        let bytes = u32::try_from(bytes.min(BUDGET_BYTES)).map_err(|_| EXHAUSTED)?;
         match timeout(wait, Arc::clone(&self.0).acquire_many_owned(bytes)).await {
             Ok(Ok(permit)) => Ok(Reservation { _permit: Some(Arc::new(permit)) }),
             _ => Err(EXHAUSTED),

@@ -1,8 +1,12 @@
 //! Reads of the change feed, for watch and backup. The callers check permissions.
 
+use bytes::Bytes;
 use kvorum_control::Command;
 use kvorum_core::format::FEED_LEVEL;
-use kvorum_core::{FeedPage, FeedRead, KeyspaceId, Op, Outcome, Reply, limits};
+use kvorum_core::{
+    Action, Consistency, FeedPage, FeedRead, Hlc, KeyspaceId, Op, Outcome, Output, Reply, Request,
+    Step, Txn, limits,
+};
 
 use super::{Data, answer};
 
@@ -17,6 +21,29 @@ impl Data {
             self.backend.administer(Command::EnableFeed, false).await?;
         }
         Ok(())
+    }
+
+    /// The value of a paged string in an event of the feed, which has only its metadata.
+    ///
+    /// # Errors
+    /// Those of [`Action::Recall`].
+    pub async fn recall(
+        &self,
+        keyspace: KeyspaceId,
+        key: Bytes,
+        metadata: Bytes,
+        stamp: Hlc,
+    ) -> Outcome<Bytes> {
+        let op = Op::Txn(Txn::always(Step::new(key, Action::Recall { metadata, stamp })));
+        let request = self.internal_request(keyspace, op, limits::DEFAULT_DEADLINE);
+        let request = Request { consistency: Some(Consistency::Safe), ..request };
+        let Reply::Txn(mut recalled) = self.backend.run(request).await? else {
+            return Err(answer::lost(false));
+        };
+        match recalled.steps.pop().map(|done| done.output) {
+            Some(Output::Value(value)) => Ok(value),
+            _ => Err(answer::lost(false)),
+        }
     }
 
     /// One page of a partition's feed, never a redirect. It needs [`Data::enable_feed`].

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
+use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
     BatchOp, BatchOpKind, Consistency, Error, Expiry, Hlc, Identity, KeyspaceId, Layout, Load,
     Mode, Op, Outcome, Request, SLOTS, Slot, ValueType, WriteBatch, limits,
@@ -43,6 +44,11 @@ impl Data {
             .map_err(|error| Error::invalid(format!("the records are malformed: {error}")))?;
         let max_value = self.max_value();
         batch.ops().try_for_each(|op| check(&op, keyspace.mode, max_value))?;
+        if self.backend.feature_level() < PAGING_LEVEL && batch.ops().any(|op| needs_paging(&op)) {
+            return Err(Error::invalid(
+                "the backup has values that this cluster cannot read yet; run `kvorum cluster upgrade`",
+            ));
+        }
         match keyspace.mode {
             Mode::Strong => {
                 let pieces = divide(&layout, keyspace.id, &batch);
@@ -116,6 +122,11 @@ impl Piece {
     }
 }
 
+/// Whether a record is metadata in a later format than the first.
+fn needs_paging(op: &BatchOp<'_>) -> bool {
+    matches!(op.kind, BatchOpKind::Put { header, value: [2..=u8::MAX, ..], .. } if header.value_type.has_pages())
+}
+
 fn check(op: &BatchOp<'_>, mode: Mode, max_value: usize) -> Outcome<()> {
     let is_key = op.keyspace == op.keyspace.owner();
     let check_key = |key| {
@@ -136,7 +147,7 @@ fn check(op: &BatchOp<'_>, mode: Mode, max_value: usize) -> Outcome<()> {
             Err(Error::invalid("only strings can be restored to an eventual keyspace"))
         }
         _ if op.keyspace.holds_history() => Ok(()),
-        BatchOpKind::Put { header, .. } if header.value_type.0 > ValueType::STREAM.0 => {
+        BatchOpKind::Put { header, .. } if header.value_type.0 > ValueType::PAGED_STRING.0 => {
             Err(Error::invalid(format!("a record has the unknown type {}", header.value_type.0)))
         }
         BatchOpKind::Put { key, .. } | BatchOpKind::Delete { key, .. } if is_key => check_key(key),
@@ -283,7 +294,7 @@ mod tests {
         for (op, mode, reason) in [
             (put(b"", b"v", 0, 0), Mode::Strong, "empty"),
             (put(b"k", b"long", 0, 0), Mode::Strong, "raise max_value"),
-            (put(b"k", b"v", 6, 0), Mode::Strong, "unknown type 6"),
+            (put(b"k", b"v", 7, 0), Mode::Strong, "unknown type 7"),
             (put(b"k", b"v", 0x80, 0), Mode::Strong, "unknown type 128"),
             (BatchOp { keyspace: ID, ..page }, Mode::Strong, "wrong slot"),
             (clear(4, 3), Mode::Strong, "ends before"),

@@ -98,22 +98,22 @@ impl Data {
         let results = kinds.into_iter().zip(steps).map(|(kind, done)| result(kind, done, acked));
         Ok(TxnOutcome { held, steps: results.collect() })
     }
+}
 
-    /// Whether a transaction and its keys and values are within the limits.
-    pub(super) fn check_txn(&self, txn: &Txn) -> Outcome<()> {
-        if txn.operations() > limits::MAX_TXN_OPS {
-            let text = format!("a transaction has at most {} operations", limits::MAX_TXN_OPS);
-            return Err(Error::invalid(text));
-        }
-        txn.keys().try_for_each(|key| limits::check_key(key))?;
-        let compared = txn.compare.iter().map(|compare| match &compare.condition {
-            Condition::Value(value) => value.len(),
-            _ => 0,
-        });
-        let written = txn.then.iter().chain(&txn.otherwise).map(|step| step.action.weight());
-        let mut lengths = compared.chain(written);
-        lengths.try_for_each(|len| limits::check_value(len, self.max_value()))
+/// Whether a transaction and its keys and values are within the limits.
+pub(super) fn check(txn: &Txn, max_value: usize) -> Outcome<()> {
+    if txn.operations() > limits::MAX_TXN_OPS {
+        let text = format!("a transaction has at most {} operations", limits::MAX_TXN_OPS);
+        return Err(Error::invalid(text));
     }
+    txn.keys().try_for_each(|key| limits::check_key(key))?;
+    let compared = txn.compare.iter().map(|compare| match &compare.condition {
+        Condition::Value(value) => value.len(),
+        _ => 0,
+    });
+    let written = txn.then.iter().chain(&txn.otherwise).map(|step| step.action.weight());
+    let mut lengths = compared.chain(written);
+    lengths.try_for_each(|len| limits::check_value(len, max_value))
 }
 
 /// The slot of the first key, which all keys must share in a sharded keyspace.

@@ -18,13 +18,17 @@ use kvorum_proto::kvorum::v1::kv_server::KvServer;
 use tower::{BoxError, Service, ServiceExt};
 
 use super::kv::KvService;
+use super::large_message::Counted;
 use super::measure::Methods;
 use super::{admission, login_timeout, refusal};
+use crate::data::Data;
 use crate::listen::hold_reservation;
 use crate::traces::Follower;
 
 /// The start of the paths of [`KvServer`].
 const KV: &str = "/kvorum.v1.Kv/";
+/// That of the other services that take values.
+const COMPAT: &str = "/kv.";
 
 /// All gRPC services as one. Clones share them.
 #[derive(Clone, Debug)]
@@ -37,6 +41,7 @@ pub struct Dispatcher {
 struct Services {
     kv: KvServer<KvService>,
     others: Router,
+    data: Arc<Data>,
     authenticator: Authenticator,
     methods: Methods,
 }
@@ -45,10 +50,12 @@ impl Dispatcher {
     pub(super) fn new(
         kv: KvServer<KvService>,
         others: Router,
+        data: Data,
         authenticator: Authenticator,
         methods: Methods,
     ) -> Dispatcher {
-        let services = Arc::new(Services { kv, others, authenticator, methods });
+        let services =
+            Arc::new(Services { kv, others, data: Arc::new(data), authenticator, methods });
         Dispatcher { services, follower: None }
     }
 
@@ -60,7 +67,7 @@ impl Dispatcher {
 
 impl<B> Service<Request<B>> for Dispatcher
 where
-    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
 {
     type Response = Response;
     type Error = Infallible;
@@ -72,7 +79,12 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let services = Arc::clone(&self.services);
-        let request = request.map(Body::new);
+        let path = request.uri().path();
+        let request = if path.starts_with(KV) || path.starts_with(COMPAT) {
+            request.map(|body| Body::new(Counted::new(body, Arc::clone(&services.data))))
+        } else {
+            request.map(Body::new)
+        };
         match self.follower.clone() {
             None => Box::pin(async move { Ok(services.answer(request).await) }),
             Some(follower) => Box::pin(async move {

@@ -106,7 +106,7 @@ async fn run(
 ) -> Result<(Extension<Reservation>, StreamedJson), Problem> {
     let keyspace = path.keyspace()?;
     let options = RequestOptions::of(&headers)?;
-    let batch: Batch = payload.json_batch().await?;
+    let batch: Batch = payload.for_keyspace(app.data(), &keyspace).json_batch().await?;
     let calls = batch.operations.into_iter().map(|operation| {
         let op = operation.into_op()?;
         Ok(options.call(keyspace.clone(), op))
@@ -238,7 +238,7 @@ async fn transact(
     let keyspace = path.keyspace()?;
     app.data().require_strong(&keyspace, "a transaction")?;
     let options = RequestOptions::of(&headers)?;
-    let asked: Transaction = payload.json_batch().await?;
+    let asked: Transaction = payload.for_keyspace(app.data(), &keyspace).json_batch().await?;
     let steps = |operations: Vec<Operation>| {
         operations.into_iter().map(Operation::into_step).collect::<Outcome<Vec<Step>>>()
     };

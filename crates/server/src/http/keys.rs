@@ -199,7 +199,7 @@ async fn store(
     let preconditions = preconditions(&app, &keyspace, &headers)?;
     let options = RequestOptions::of(&headers)?;
     let expiry = expiry(query.number("ttl_ms")?)?;
-    let value = value_of(payload).await?;
+    let value = value_of(payload.for_keyspace(app.data(), &keyspace)).await?;
     if let Some(preconditions) = preconditions {
         let step = put(key, value, expiry, 0);
         return write_if(&app, &identity, options, keyspace, &preconditions, step).await;

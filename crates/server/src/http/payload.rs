@@ -9,18 +9,19 @@ use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
 use http::header::{CONTENT_TYPE, EXPECT};
-use kvorum_core::{Error, Executed, Queue};
+use kvorum_core::{Error, Executed, Queue, Reservation};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_stream::StreamExt;
 
 use super::app::App;
 use super::problem::Problem;
+use crate::data::Data;
 
 /// Memory for bodies that are being received, in kibibytes.
 const BUDGET_KIB: usize = 64 << 10;
 /// A body that is too long but not longer than this is read to its end.
-const LONGEST_DISCARDED: u64 = 64 << 20;
+const LONGEST_DISCARDED: u64 = 256 << 20;
 /// The most elements and fields of a JSON body: parsed, each takes far more memory than its text.
 const MAX_JSON_ELEMENTS: usize = 1 << 16;
 /// How long a body may take to arrive.
@@ -46,6 +47,9 @@ pub struct Payload {
     http2: bool,
     max_value: usize,
     budget: Arc<Semaphore>,
+    /// What a body has beyond this length counts against `memory` as it arrives, and not against `budget`.
+    budgeted: usize,
+    memory: Reservation,
 }
 
 impl FromRequest<App> for Payload {
@@ -61,6 +65,8 @@ impl FromRequest<App> for Payload {
             body: request.into_body(),
             max_value: app.data().max_value(),
             budget: app.body_budget(),
+            budgeted: usize::MAX,
+            memory: Reservation::default(),
         })
     }
 }
@@ -69,6 +75,13 @@ impl Payload {
     /// The media type without its parameters, in lower case.
     pub fn media_type(&self) -> Option<&str> {
         self.content_type.as_deref()
+    }
+
+    /// The same body, which may hold the longest value of a keyspace.
+    pub fn for_keyspace(self, data: &Data, keyspace: &str) -> Payload {
+        let max_value = data.max_value_of(keyspace);
+        let budgeted = if max_value > self.max_value { self.max_value } else { usize::MAX };
+        Payload { max_value, budgeted, memory: data.request_memory().reservation(), ..self }
     }
 
     /// The body as one value.
@@ -116,12 +129,13 @@ impl Payload {
             return Err(too_long(&format!("is {length} bytes long"), limit));
         }
         let length = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(limit);
-        let _held = reserve(&self.budget, length)?;
+        let budget = Arc::clone(&self.budget);
+        let _held = reserve(&budget, length.min(self.budgeted))?;
         let slow = || {
             let detail = format!("the body is too slow; the limit is {} s", TIMEOUT.as_secs());
             Problem::new(StatusCode::REQUEST_TIMEOUT, "SLOWBODY", detail)
         };
-        match tokio::time::timeout(TIMEOUT, collect(self.body, limit, self.http2)).await {
+        match tokio::time::timeout(TIMEOUT, collect(self, limit)).await {
             Ok(read) => read,
             Err(_) => Err(slow()),
         }
@@ -136,7 +150,8 @@ fn reserve(budget: &Semaphore, length: usize) -> Result<SemaphorePermit<'_>, Pro
     })
 }
 
-async fn collect(body: Body, limit: usize, http2: bool) -> Result<Bytes, Problem> {
+async fn collect(payload: Payload, limit: usize) -> Result<Bytes, Problem> {
+    let Payload { body, http2, budgeted, mut memory, .. } = payload;
     let mut chunks = body.into_data_stream();
     let mut bytes = BytesMut::new();
     while let Some(chunk) = chunks.next().await {
@@ -147,6 +162,7 @@ async fn collect(body: Body, limit: usize, http2: bool) -> Result<Bytes, Problem
         if bytes.len() + chunk.len() > limit {
             return Err(too_long("is longer", limit));
         }
+        memory.resize((bytes.len() + chunk.len()).saturating_sub(budgeted))?;
         bytes.extend_from_slice(&chunk);
     }
     // hyper reports RST_STREAM with NO_ERROR as the end of the body, although the upload was aborted.

@@ -7,12 +7,17 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
-    DecodeError, get_optional, get_varint, get_version, put_optional, put_varint, put_version,
+    DecodeError, get_optional, get_size, get_varint, get_version, put_optional, put_size,
+    put_varint, put_version,
 };
-use kvorum_core::{Error, FeedCursor, KeyspaceId, Outcome, Version};
+use kvorum_core::{Error, FeedCursor, Hlc, KeyspaceId, Outcome, Slot, Version};
+
+use super::slots::{Slots, overlap};
 
 /// The first byte. Scan cursors have 1.
 const FORMAT: u8 = 2;
+/// A cursor gets more than one only by resuming or by a split.
+const MAX_PARTIAL: usize = 256;
 
 /// A position in the feed of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +26,41 @@ pub struct WatchCursor {
     pub feed: FeedCursor,
     /// The entry with this version's timestamp is still to be read, and counts only after it.
     pub after: Option<Version>,
+    /// The entries in which a response has ended, because their paged strings were too long for one.
+    pub partial: Vec<PartialEntry>,
+}
+
+/// An entry whose first events have been returned for some slots.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartialEntry {
+    pub slots: Slots,
+    pub stamp: Hlc,
+    /// Their number, among all events of the entry.
+    pub seen: usize,
+}
+
+impl WatchCursor {
+    pub const fn new(origin: Origin, feed: FeedCursor) -> WatchCursor {
+        WatchCursor { origin, feed, after: None, partial: Vec::new() }
+    }
+
+    /// Whether the event with this index in its entry has been returned as a part of that.
+    pub fn has_seen(&self, stamp: Hlc, index: usize, slot: Slot) -> bool {
+        self.partial
+            .iter()
+            .any(|it| it.stamp == stamp && index < it.seen && it.slots.contains(&slot))
+    }
+
+    /// Moves on in some slots, up to a position and perhaps into the next entry.
+    pub fn advance(&mut self, slots: &Slots, position: Hlc, next: Option<PartialEntry>) {
+        self.feed.advance(slots, position);
+        self.partial.retain(|old| {
+            let is_replaced = next.as_ref().is_some_and(|next| next.slots == old.slots);
+            let mut behind = self.feed.ranges().filter(|(_, position)| *position < old.stamp);
+            !is_replaced && behind.any(|(slots, _)| overlap(&slots, &old.slots).is_some())
+        });
+        self.partial.extend(next);
+    }
 }
 
 /// The keyspace that a cursor belongs to.
@@ -57,6 +97,12 @@ impl fmt::Display for WatchCursor {
         // Last and optional, because older releases write none and ignore trailing bytes.
         if let Some(recovery_id) = self.origin.recovery_id {
             put_varint(&mut out, recovery_id);
+            for PartialEntry { slots, stamp, seen } in &self.partial {
+                out.put_u16(slots.start().get());
+                out.put_u16(slots.end().get());
+                out.put_u64(stamp.0);
+                put_size(&mut out, *seen);
+            }
         }
         out.put_u32(crc32c::crc32c(&out));
         f.write_str(&URL_SAFE_NO_PAD.encode(out))
@@ -85,12 +131,28 @@ fn decode(mut input: Bytes) -> Result<WatchCursor, DecodeError> {
     let after = get_optional(&mut input, get_version)?;
     let feed = FeedCursor::decode(&mut input)?;
     let recovery_id = (!input.is_empty()).then(|| get_varint(&mut input)).transpose()?;
-    Ok(WatchCursor { origin: Origin { name, id, recovery_id }, after, feed })
+    let mut partial = Vec::new();
+    while !input.is_empty() {
+        let slots = get_slot(&mut input)?..=get_slot(&mut input)?;
+        partial.push(PartialEntry {
+            slots,
+            stamp: Hlc(input.try_get_u64()?),
+            seen: get_size(&mut input)?,
+        });
+    }
+    if partial.len() > MAX_PARTIAL {
+        return Err(DecodeError("too many partial entries"));
+    }
+    Ok(WatchCursor { origin: Origin { name, id, recovery_id }, after, feed, partial })
+}
+
+fn get_slot(input: &mut Bytes) -> Result<Slot, DecodeError> {
+    Slot::new(input.try_get_u16()?).ok_or(DecodeError("no such slot"))
 }
 
 #[cfg(test)]
 mod tests {
-    use kvorum_core::{Hlc, Slot, Writer};
+    use kvorum_core::Writer;
 
     use super::*;
 
@@ -103,7 +165,14 @@ mod tests {
         {
             let origin =
                 Origin { recovery_id, ..Origin::new(7, "default", KeyspaceId::DEFAULT, 0) };
-            let cursor = WatchCursor { origin, feed: feed.clone(), after };
+            let partial =
+                recovery_id.map(|_| PartialEntry { slots: Slot::ALL, stamp: Hlc(5), seen: 300 });
+            let cursor = WatchCursor {
+                origin,
+                feed: feed.clone(),
+                after,
+                partial: partial.into_iter().collect(),
+            };
             let text = cursor.to_string();
             assert_eq!(text.parse(), Ok(cursor));
             for at in 0..text.len() {

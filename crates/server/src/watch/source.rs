@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
-    Consistency, Cursor, Error, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Op,
-    Outcome, Reply, Version, Want,
+    Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyEvent,
+    KeyspaceId, Op, Outcome, Reply, ValueType, Version, Want,
 };
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -156,6 +156,22 @@ impl Source {
     pub async fn read_after(&self, slots: &Slots, position: Hlc) -> Outcome<FeedPage> {
         let read = FeedRead::after(*slots.start(), position, Duration::ZERO);
         self.retry(|| self.readers.run(self.data.read_feed(self.id(), read))).await
+    }
+
+    /// Replaces the metadata of paged strings by their values.
+    pub async fn recall(&self, events: &mut [KeyEvent]) -> Outcome<()> {
+        for KeyEvent { key, version, kind, .. } in events {
+            if let EventKind::Put { header, value } = kind
+                && header.value_type == ValueType::PAGED_STRING
+            {
+                let metadata = &*value;
+                let recall =
+                    || self.data.recall(self.id(), key.clone(), metadata.clone(), version.hlc);
+                *value = self.retry(|| self.readers.run(recall())).await?;
+                header.value_type = ValueType::STRING;
+            }
+        }
+        Ok(())
     }
 
     /// The current positions of these slots.

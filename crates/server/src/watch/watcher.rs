@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use futures::Stream;
 use kvorum_core::{
-    Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, Version, Want,
+    Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, ValueType, Version,
+    Want,
 };
 use metrics::Counter;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::access::Access;
-use super::cursor::WatchCursor;
+use super::cursor::{PartialEntry, WatchCursor};
 use super::hub::Subscription;
 use super::index::Target;
 use super::slots::{Slots, clip, divide};
@@ -24,6 +25,10 @@ const KEEPALIVE: Duration = Duration::from_secs(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Many watches get one less often, so that these responses cost writers little.
 const PROGRESS_INTERVAL_PER_WATCH: Duration = Duration::from_millis(2);
+/// A response ends before its paged strings exceed this, like a queue of the hub.
+const RESPONSE_BYTES: usize = 2 << 20;
+/// Within a transaction it ends only before they exceed this.
+const TRANSACTION_BYTES: usize = 16 << 20;
 
 static EVENTS: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("kvorum_watch_events_total"));
 
@@ -36,7 +41,7 @@ pub enum Start {
     Cursor(WatchCursor),
 }
 
-/// One response. It never has only a part of a transaction.
+/// One response. It has only a part of a transaction if that is very large.
 #[derive(Debug)]
 pub struct Changes {
     pub events: Vec<KeyEvent>,
@@ -99,11 +104,11 @@ impl Watcher {
         let is_in_the_past = matches!(start, Start::After(_) | Start::Cursor(_));
         let mut cursor = match start {
             Start::Now | Start::InitialState => {
-                WatchCursor { origin, feed: source.heads(&slots).await?, after: None }
+                WatchCursor::new(origin, source.heads(&slots).await?)
             }
             Start::After(version) => {
                 let feed = FeedCursor::new(&slots, Hlc(version.hlc.0.saturating_sub(1)));
-                WatchCursor { origin, feed, after: Some(version) }
+                WatchCursor { after: Some(version), ..WatchCursor::new(origin, feed) }
             }
             Start::Cursor(cursor) => cursor,
         };
@@ -118,7 +123,7 @@ impl Watcher {
             let (Target::Key(_), Some(version)) = (&target, version) else {
                 return Err(Error::Compacted);
             };
-            cursor = WatchCursor { origin, feed: source.heads(&slots).await?, after: None };
+            cursor = WatchCursor::new(origin, source.heads(&slots).await?);
             let current = source.current(access.identity(), &target, Want::Header, None).await?;
             if current.items.first().is_none_or(|item| item.header.version != version) {
                 return Err(Error::Compacted);
@@ -127,6 +132,7 @@ impl Watcher {
         let phase = match cursor.after {
             _ if !is_resumable => Phase::Scan(None),
             Some(_) => Phase::Heads,
+            None if !cursor.partial.is_empty() => Phase::Heads,
             None => Phase::Take,
         };
         Ok(Watcher {
@@ -171,6 +177,11 @@ impl Watcher {
             self.source.check()?;
             self.access.renew(self.source.name(), &self.target).await?;
             self.access.filter(self.source.name(), &self.target, &mut events);
+            if self.access.want() == Want::Value
+                && events.iter().any(|one| paged_len(one).is_some())
+            {
+                Box::pin(self.source.recall(&mut events)).await?;
+            }
             if !events.is_empty() || self.has_sent_last || self.is_progress_due() {
                 return Ok(self.respond(events));
             }
@@ -206,6 +217,12 @@ impl Watcher {
             }
             Delivery::Changes(changes, position) => {
                 let events = unseen(&self.cursor.feed, &changes);
+                let mut size = ResponseSize::new(self.access.want());
+                if !events.iter().all(|event| size.add(event)) {
+                    // Only the feed tells where in an entry a response ends.
+                    self.phase = Phase::CatchUp(position);
+                    return Ok(Vec::new());
+                }
                 self.cursor.feed.merge(&position);
                 self.phase = Phase::Wait;
                 Ok(events)
@@ -255,6 +272,7 @@ impl Watcher {
             sleep(RETRY_INTERVAL).await;
         }
         let mut matching = Vec::new();
+        let mut size = ResponseSize::new(self.access.want());
         for entry in &page.entries {
             let events = entry.events();
             let after = self.cursor.after.filter(|version| version.hlc == entry.stamp);
@@ -263,12 +281,53 @@ impl Watcher {
                 return Err(Error::Compacted);
             }
             let seen = after.map_or(0, |version| KeyEvent::count_through(&events, version));
-            let events = events.into_iter().skip(seen).filter(|event| self.target.matches(event));
-            matching.extend(events.filter_map(|event| clip(event, &slots)));
+            for (index, event) in events.into_iter().enumerate().skip(seen) {
+                let is_new = !self.cursor.has_seen(entry.stamp, index, event.slot);
+                let event = Some(event).filter(|event| is_new && self.target.matches(event));
+                let Some(event) = event.and_then(|event| clip(event, &slots)) else { continue };
+                if !size.add(&event) {
+                    let partial =
+                        PartialEntry { slots: slots.clone(), stamp: entry.stamp, seen: index };
+                    self.cursor.advance(&slots, Hlc(entry.stamp.0 - 1), Some(partial));
+                    return Ok(matching);
+                }
+                matching.push(event);
+            }
         }
-        self.cursor.feed.advance(&slots, page.through);
+        self.cursor.advance(&slots, page.through, None);
         Ok(matching)
     }
+}
+
+/// The bytes of the paged strings in a response. The feed does not count them, since it has only their
+/// metadata.
+struct ResponseSize {
+    want: Want,
+    bytes: usize,
+    last: Option<Version>,
+}
+
+impl ResponseSize {
+    const fn new(want: Want) -> ResponseSize {
+        ResponseSize { want, bytes: 0, last: None }
+    }
+
+    /// Counts an event, and returns whether it still belongs into the response.
+    fn add(&mut self, event: &KeyEvent) -> bool {
+        let len = paged_len(event).filter(|_| self.want == Want::Value).unwrap_or(0);
+        let continues = self.last.replace(event.version) == Some(event.version);
+        let limit = if continues { TRANSACTION_BYTES } else { RESPONSE_BYTES };
+        let fits = self.bytes == 0 || self.bytes + len <= limit || continues && len == 0;
+        self.bytes += len;
+        fits
+    }
+}
+
+/// The length of the paged string that an event puts.
+fn paged_len(event: &KeyEvent) -> Option<usize> {
+    let EventKind::Put { header, value } = &event.kind else { return None };
+    (header.value_type == ValueType::PAGED_STRING)
+        .then(|| kvorum_commands::paged_len(value).unwrap_or(0) as usize)
 }
 
 /// The first range of a cursor that has a slot before its goal.

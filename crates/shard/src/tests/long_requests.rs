@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{Op, Reply, RequestMemory};
 use kvorum_replication::{Event, Ticket};
 
 use super::bulk::deliver_only;
-use super::control::with_control;
+use super::control::with_control_at;
 use super::world::{TIMEOUT, World, id, key_in};
 use crate::{Class, In, Out};
 
@@ -23,11 +24,12 @@ fn stopwatch() -> Duration {
 }
 
 fn cluster() -> World {
-    let mut world = with_control(World::strong(4, |options| {
+    let world = World::strong(4, |options| {
         options.stopwatch = Some(stopwatch);
         options.request_memory = RequestMemory::new(1 << 30);
         options.raft.spanning_bytes = 1 << 20;
-    }));
+    });
+    let mut world = with_control_at(world, FEATURE_LEVELS.1);
     world.others.clear();
     world
 }

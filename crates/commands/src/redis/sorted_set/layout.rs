@@ -18,6 +18,8 @@ use crate::error::Result;
 
 const SCORE_BYTES: usize = 8;
 const SIGN: u64 = 1 << 63;
+/// The members that a bulk change handles at a time.
+const STEP: u64 = 4096;
 
 /// An open sorted set.
 pub(in crate::redis) struct SortedSet(Collection);
@@ -43,16 +45,25 @@ impl SortedSet {
 
     /// Replaces a key with distinct members in ascending order. Replies with their number.
     pub(super) fn store(db: &mut Db<'_, '_>, key: &Bytes, members: &[Member]) -> Result<Frame> {
-        let mut collection = db.create(key, ValueType::ZSET)?;
-        let mut elements = Vec::with_capacity(members.len());
-        for Member { name, score } in members {
-            let element = tree_element(name, *score);
-            collection.map(db).insert(name, &element.key.slice(..SCORE_BYTES))?;
-            elements.push(element);
-        }
-        collection.tree(db).splice(0..0, &elements)?;
-        db.save(collection)?;
+        let mut set = SortedSet(db.create(key, ValueType::ZSET)?);
+        set.fill(db, members)?;
+        set.save(db)?;
         Ok(Frame::count(members.len()))
+    }
+
+    /// Appends distinct members in ascending order.
+    fn fill(&mut self, db: &mut Db<'_, '_>, members: &[Member]) -> Result<()> {
+        for members in members.chunks(STEP as usize) {
+            let len = self.len();
+            let mut elements = Vec::with_capacity(members.len());
+            for Member { name, score } in members {
+                let element = tree_element(name, *score);
+                self.0.map(db).insert(name, &element.key.slice(..SCORE_BYTES))?;
+                elements.push(element);
+            }
+            self.0.tree(db).splice(len..len, &elements)?;
+        }
+        Ok(())
     }
 
     pub(super) fn save(self, db: &mut Db<'_, '_>) -> Result<()> {
@@ -116,25 +127,16 @@ impl SortedSet {
     ) -> Result<()> {
         let element = tree_element(name, score);
         self.0.map(db).insert(name, &element.key.slice(..SCORE_BYTES))?;
-        let to = self.position(db, &element)?;
-        let from = old.map(|old| self.position(db, &tree_element(name, old))).transpose()?;
-        let mut tree = self.0.tree(db);
-        let replaced = match from {
-            None => to..to,
-            Some(from) if to == from || to == from + 1 => from..from + 1,
-            Some(from) => {
-                tree.splice(from..from + 1, &[])?;
-                let to = to - u64::from(from < to);
-                to..to
-            }
-        };
-        tree.splice(replaced, &[element])
+        if let Some(old) = old {
+            self.0.tree(db).remove_sorted(&tree_element(name, old).key)?;
+        }
+        self.0.tree(db).insert_sorted(&element)
     }
 
     /// Returns whether the member was there.
     pub(super) fn remove(&mut self, db: &mut Db<'_, '_>, name: &[u8]) -> Result<bool> {
-        let Some(rank) = self.rank(db, name)? else { return Ok(false) };
-        self.0.tree(db).splice(rank..rank + 1, &[])?;
+        let Some(score) = self.score(db, name)? else { return Ok(false) };
+        self.0.tree(db).remove_sorted(&tree_element(name, score).key)?;
         self.0.map(db).remove(name)
     }
 
@@ -146,8 +148,19 @@ impl SortedSet {
         if ranks == (0..self.len()) {
             return SortedSet::store(db, self.0.key(), &[]).map(drop);
         }
-        for member in self.range(db, ranks.clone())? {
-            self.0.map(db).remove(&member.name)?;
+        // Each removed member costs a change of the map, so a few survivors are cheaper to store anew.
+        let removed = ranks.end - ranks.start;
+        if removed > STEP && removed > self.len() / 3 * 2 {
+            let mut survivors = self.range(db, 0..ranks.start)?;
+            survivors.append(&mut self.range(db, ranks.end..self.len())?);
+            self.0.clear(db.evaluation);
+            self.fill(db, &survivors)?;
+            return self.save(db);
+        }
+        for start in ranks.clone().step_by(STEP as usize) {
+            for member in self.range(db, start..ranks.end.min(start + STEP))? {
+                self.0.map(db).remove(&member.name)?;
+            }
         }
         self.0.tree(db).splice(ranks, &[])?;
         self.save(db)

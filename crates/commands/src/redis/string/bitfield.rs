@@ -1,12 +1,14 @@
 //! BITFIELD and BITFIELD_RO: integers of any width within a string.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use kvorum_core::{Action, Frame, NotifyEvent, limits};
+use kvorum_core::{Action, Frame, NotifyEvent};
 
 use super::bits::{bit, offset};
 use super::parse::{args, key};
-use super::steps::{Planned, read, too_long};
-use super::stored::{load, store};
+use super::steps::{NO_BYTES, Planned, read_range, too_long};
+use super::stored::{load_range, store};
 use crate::args::{Args, integer, is, parse_integer};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result};
@@ -16,21 +18,55 @@ use crate::plan::Invocation;
 /// OVERFLOW WRAP|SAT|FAIL] …`
 pub(super) fn bitfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let operations = parse(args.rest(2))?;
-    let old = load(db, args.at(1))?;
+    let key = args.at(1);
+    let (old_len, _) = load_range(db, key, NO_BYTES.0, NO_BYTES.1)?;
     let written = operations.iter().filter(|one| one.change.is_some());
-    let len = written.map(|one| one.field.end().div_ceil(8) as usize).max().unwrap_or(0);
-    if len > limits::MAX_STRONG_WRITE {
+    let len = written.map(|one| one.field.bytes().end).fold(old_len, usize::max);
+    if len > old_len.max(db.evaluation.context(db.keyspace, db.budget).budget) {
         return Err(too_long().into());
     }
-    db.reserve(len.max(old.len()))?;
-    let mut bytes = old.to_vec();
-    bytes.resize(len.max(old.len()), 0);
-    let replies = operations.iter().map(|one| one.apply(&mut bytes)).collect();
-    if bytes != old {
-        store(db, args.at(1), Action::SetRange { offset: 0, bytes: bytes.into() })?;
-        db.evaluation.overlay.relabel_notification(NotifyEvent::SetBit);
+    let page_bytes = db.evaluation.environment.runtime.page_sizes.string_page;
+    let gap = if db.evaluation.is_paging(db.keyspace) { page_bytes } else { usize::MAX };
+    let mut windows = Vec::new();
+    for Range { start, end } in clusters(&operations, gap) {
+        let (_, old) = load_range(db, key, start as i64, end as i64 - 1)?;
+        let mut new = old.to_vec();
+        let new_len = end.min(len).saturating_sub(start);
+        db.reserve(new_len)?;
+        new.resize(new_len, 0);
+        windows.push((start, old, new));
+    }
+    let mut replies = Vec::with_capacity(operations.len());
+    for operation in &operations {
+        let behind = windows.partition_point(|(start, ..)| *start <= operation.field.bytes().start);
+        let Some((start, _, bytes)) = windows.get_mut(behind.saturating_sub(1)) else { continue };
+        replies.push(
+            Operation { field: operation.field.relative_to(*start), ..*operation }.apply(bytes),
+        );
+    }
+    let changed = windows.into_iter().filter(|(_, old, new)| old != new);
+    for (number, (start, _, new)) in changed.enumerate() {
+        store(db, key, Action::SetRange { offset: start as u64, bytes: new.into() })?;
+        match number {
+            0 => db.evaluation.overlay.relabel_notification(NotifyEvent::SetBit),
+            _ => db.evaluation.overlay.retract_notification(),
+        }
     }
     Ok(Frame::Array(replies))
+}
+
+/// Disjoint ranges of bytes in ascending order that cover all fields, and are more than `gap` apart.
+fn clusters(operations: &[Operation], gap: usize) -> Vec<Range<usize>> {
+    let mut ranges: Vec<_> = operations.iter().map(|one| one.field.bytes()).collect();
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|next, cluster| {
+        let joins = next.start <= cluster.end.saturating_add(gap);
+        if joins {
+            cluster.end = cluster.end.max(next.end);
+        }
+        joins
+    });
+    ranges
 }
 
 /// `BITFIELD_RO key [GET type offset] …`
@@ -39,9 +75,12 @@ pub(super) fn bitfield_ro(call: &Invocation) -> Planned {
     if operations.iter().any(|one| one.change.is_some()) {
         return Err(ErrorReply::err("BITFIELD_RO only supports the GET subcommand"));
     }
-    read(key(call, 1)?, move |value| {
-        let bytes = value.unwrap_or_default();
-        Ok(Frame::Array(operations.iter().map(|one| Frame::count(one.field.get(&bytes))).collect()))
+    let covered = clusters(&operations, usize::MAX).pop();
+    let indexes = covered.map_or(NO_BYTES, |range| (range.start as i64, range.end as i64 - 1));
+    read_range(call, key(call, 1)?, indexes, move |window| {
+        let window = window.unwrap_or_default();
+        let get = |one: &Operation| one.field.relative_to(window.offset).get(&window.bytes);
+        Ok(Frame::Array(operations.iter().map(get).map(Frame::count).collect()))
     })
 }
 
@@ -111,6 +150,16 @@ impl Field {
 
     const fn end(self) -> u64 {
         self.offset + self.width
+    }
+
+    /// The bytes that it touches.
+    const fn bytes(self) -> Range<usize> {
+        (self.offset / 8) as usize..self.end().div_ceil(8) as usize
+    }
+
+    /// The same field in the bytes from an index on, which is not behind its first.
+    const fn relative_to(self, index: usize) -> Field {
+        Field { offset: self.offset - 8 * index as u64, ..self }
     }
 
     const fn min(self) -> i128 {

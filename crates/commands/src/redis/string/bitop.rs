@@ -16,7 +16,12 @@ pub(super) fn bitop(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         name if is(name, "XOR") => combine(db, args, |a, b| a ^ b)?,
         name if !is(name, "NOT") => return syntax(),
         _ if args.len() > 4 => return fail("BITOP NOT must be called with a single source key."),
-        _ => load(db, args.at(3))?.iter().map(|byte| !byte).collect(),
+        _ => {
+            let mut result = Vec::new();
+            let source = load(db, args.at(3))?;
+            merge(db, &mut result, &source, |_, byte| !byte)?;
+            result
+        }
     };
     result.shrink_to_fit();
     let len = result.len();
@@ -26,14 +31,36 @@ pub(super) fn bitop(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn combine(db: &mut Db<'_, '_>, args: Args<'_>, op: impl Fn(u8, u8) -> u8) -> Result<Vec<u8>> {
-    let mut result = load(db, args.at(3))?.to_vec();
+    let mut result = Vec::new();
+    let first = load(db, args.at(3))?;
+    merge(db, &mut result, &first, |_, byte| byte)?;
     for key in args.rest(4) {
         let source = load(db, key)?;
-        result.resize(result.len().max(source.len()), 0);
-        db.work(result.len())?;
-        let (both, rest) = result.split_at_mut(source.len());
-        both.iter_mut().zip(&source).for_each(|(byte, other)| *byte = op(*byte, *other));
-        rest.iter_mut().for_each(|byte| *byte = op(*byte, 0));
+        merge(db, &mut result, &source, &op)?;
     }
     Ok(result)
+}
+
+/// Combines a source into the result, a step at a time so that the command can be suspended.
+fn merge(
+    db: &mut Db<'_, '_>,
+    result: &mut Vec<u8>,
+    source: &[u8],
+    op: impl Fn(u8, u8) -> u8,
+) -> Result<()> {
+    const STEP: usize = 64 << 10;
+    let len = result.len().max(source.len());
+    db.reserve(len - result.len())?;
+    result.reserve_exact(len - result.len());
+    for start in (0..len).step_by(STEP) {
+        let end = len.min(start + STEP);
+        result.resize(result.len().max(end), 0);
+        let source = source.get(start..end.min(source.len())).unwrap_or_default();
+        let (both, rest) =
+            result.get_mut(start..end).unwrap_or_default().split_at_mut(source.len());
+        both.iter_mut().zip(source).for_each(|(byte, other)| *byte = op(*byte, *other));
+        rest.iter_mut().for_each(|byte| *byte = op(*byte, 0));
+        db.work(end - start)?;
+    }
+    Ok(())
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_core::{Action, Frame, Step};
 
 use super::parse::{args, clamped, key, range};
-use super::steps::{Planned, output, read, step};
+use super::steps::{NO_BYTES, Planned, Window, output, read_range, step};
 use crate::args::{integer, is, parse_integer};
 use crate::error::ErrorReply;
 use crate::plan::Invocation;
@@ -28,8 +28,10 @@ pub(super) fn setbit(call: &Invocation) -> Planned {
 /// `GETBIT key offset`
 pub(super) fn getbit(call: &Invocation) -> Planned {
     let offset = offset(args(call).at(2), 1)?;
-    read(key(call, 1)?, move |value| {
-        Ok(Frame::Integer(bit(&value.unwrap_or_default(), offset).into()))
+    let index = (offset / 8) as usize;
+    read_range(call, key(call, 1)?, (index as i64, index as i64), move |window| {
+        let byte = window.unwrap_or_default().slice(index..index + 1);
+        Ok(Frame::Integer(bit(&byte, offset % 8).into()))
     })
 }
 
@@ -52,10 +54,11 @@ pub(super) fn bitcount(call: &Invocation) -> Planned {
         [_] => Err(ErrorReply::syntax()),
         words => Span::parse(words),
     };
-    read(key(call, 1)?, |value| {
+    read_range(call, key(call, 1)?, span.as_ref().map_or(NO_BYTES, Span::bytes), |window| {
         // redis-server looks at the options only if there is a value.
-        let Some(value) = value else { return Ok(Frame::Integer(0)) };
-        Ok(Frame::count(span?.bits(value.len(), range).map_or(0, |bits| count(&value, bits))))
+        let Some(window) = window else { return Ok(Frame::Integer(0)) };
+        let bits = span?.bits(window.len, range);
+        Ok(Frame::count(bits.map_or(0, |bits| count(&window.bytes, within(&window, &bits)))))
     })
 }
 
@@ -68,11 +71,12 @@ pub(super) fn bitpos(call: &Invocation) -> Planned {
     };
     let span = Span::parse(args(call).rest(3));
     let has_end = call.args.len() > 4;
-    read(key(call, 1)?, move |value| {
-        let Some(value) = value else { return Ok(Frame::Integer(-i64::from(on))) };
+    read_range(call, key(call, 1)?, span.as_ref().map_or(NO_BYTES, Span::bytes), move |window| {
+        let Some(window) = window else { return Ok(Frame::Integer(-i64::from(on))) };
         // Without an end, the value counts as padded with zeros.
-        let found = span?.bits(value.len(), clamped).and_then(|bits| {
-            find(&value, bits.clone(), on).or((!on && !has_end).then_some(bits.end))
+        let found = span?.bits(window.len, clamped).and_then(|bits| {
+            let found = find(&window.bytes, within(&window, &bits), on);
+            found.map(|at| at + 8 * window.offset).or((!on && !has_end).then_some(bits.end))
         });
         Ok(found.map_or(Frame::Integer(-1), Frame::count))
     })
@@ -101,6 +105,11 @@ impl Span {
         Ok(Span { start, end, unit })
     }
 
+    /// The indexes of the first and last byte that it touches.
+    const fn bytes(&self) -> (i64, i64) {
+        if self.unit == 8 { (self.start, self.end) } else { (self.start >> 3, self.end >> 3) }
+    }
+
     /// The bits that it selects of `len` bytes.
     fn bits(
         &self,
@@ -112,10 +121,17 @@ impl Span {
     }
 }
 
+/// The positions in a window of some bits of the whole string.
+const fn within(window: &Window, bits: &Range<usize>) -> Range<usize> {
+    bits.start - 8 * window.offset..bits.end - 8 * window.offset
+}
+
 /// The first of these bits that is `on`.
 fn find(bytes: &[u8], bits: Range<usize>, on: bool) -> Option<usize> {
     let skipped = if on { 0 } else { 0xff };
-    let inside = bytes.iter().enumerate().take(bits.end.div_ceil(8)).skip(bits.start / 8);
+    let (words, _) = bytes.get(bits.start / 8..).unwrap_or_default().as_chunks::<8>();
+    let first = bits.start / 8 + 8 * words.iter().take_while(|word| **word == [skipped; 8]).count();
+    let inside = bytes.iter().enumerate().take(bits.end.div_ceil(8)).skip(first);
     let mut offsets =
         inside.filter(|(_, byte)| **byte != skipped).flat_map(|(at, _)| at * 8..at * 8 + 8);
     offsets.find(|at| bits.contains(at) && bit(bytes, *at as u64) == on)
@@ -126,7 +142,9 @@ fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
     let first = bits.start / 8;
     let behind = bits.end.div_ceil(8);
     let inside = bytes.get(first..behind).unwrap_or_default();
-    let whole: u64 = inside.iter().map(|byte| u64::from(byte.count_ones())).sum();
+    let (words, rest) = inside.as_chunks::<8>();
+    let ones = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+    let whole: u64 = ones.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
     let before = inside.first().map_or(0, |byte| byte & !(0xff >> (bits.start % 8)));
     let after =
         inside.last().map_or(0, |byte| byte & ((1_u16 << (behind * 8 - bits.end)) - 1) as u8);

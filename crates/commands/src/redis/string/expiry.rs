@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kvorum_core::{Action, Expiry, ExpiryIs, Frame, Header, Step, Txn};
 
 use super::parse::{TimeUnit, args, key};
-use super::steps::{Planned, check, first, output, step};
+use super::steps::{NO_BYTES, Planned, check, first, output, range_step, step};
 use crate::args::is;
 use crate::error::ErrorReply;
 use crate::plan::{Invocation, Plan};
@@ -63,7 +63,10 @@ pub(super) fn ttl(call: &Invocation, unit: TimeUnit) -> Planned {
         let header = done.previous.map(|item| item.header);
         Ok(Frame::Integer(time_to_live(header.as_ref(), unit, now_ms)))
     };
-    Ok(Plan { txn: Txn::always(Step::read(key(call, 1)?)), render: Box::new(render) })
+    Ok(Plan {
+        txn: Txn::always(range_step(call, key(call, 1)?, NO_BYTES)),
+        render: Box::new(render),
+    })
 }
 
 /// The reply of the TTL family: -2 without a key, -1 without an expiry, else the rounded time.

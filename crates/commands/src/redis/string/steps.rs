@@ -6,7 +6,8 @@ use kvorum_core::{
 };
 
 use crate::error::ErrorReply;
-use crate::plan::Plan;
+use crate::plan::{Invocation, Plan};
+use crate::strings::selected;
 
 pub(super) type Planned = Result<Plan, ErrorReply>;
 pub(super) type Rendered = Result<Frame, ErrorReply>;
@@ -27,6 +28,48 @@ pub(super) fn read(
     render: impl FnOnce(Option<Bytes>) -> Rendered + 'static,
 ) -> Planned {
     step(Step::read(key), |done| render(string(done)?))
+}
+
+/// A part of a string.
+#[derive(Default)]
+pub(super) struct Window {
+    /// The length of the whole string.
+    pub(super) len: usize,
+    /// The index of the first of `bytes`.
+    pub(super) offset: usize,
+    pub(super) bytes: Bytes,
+}
+
+impl Window {
+    /// The bytes with these indexes in the whole string, as far as it has them.
+    pub(super) fn slice(&self, range: std::ops::Range<usize>) -> Bytes {
+        let within = |index: usize| index.saturating_sub(self.offset).min(self.bytes.len());
+        self.bytes.slice(within(range.start)..within(range.end))
+    }
+}
+
+/// Indexes that select no byte.
+pub(super) const NO_BYTES: (i64, i64) = (1, 0);
+
+/// The step that reads the header of a key, and at least the bytes between two inclusive indexes.
+pub(super) fn range_step(call: &Invocation, key: Bytes, (start, end): (i64, i64)) -> Step {
+    let action = if call.reads_ranges { Action::ReadRange { start, end } } else { Action::Read };
+    Step { key, action, previous: true }
+}
+
+/// A command that needs the length of a string, and its bytes between two inclusive indexes.
+pub(super) fn read_range(
+    call: &Invocation,
+    key: Bytes,
+    (start, end): (i64, i64),
+    render: impl FnOnce(Option<Window>) -> Rendered + 'static,
+) -> Planned {
+    let is_range = call.reads_ranges;
+    step(range_step(call, key, (start, end)), move |done| {
+        let len = done.previous.as_ref().map_or(0, |item| item.header.value_len as usize);
+        let offset = if is_range { selected(start, end, len).start } else { 0 };
+        render(string(done)?.map(|bytes| Window { len, offset, bytes }))
+    })
 }
 
 /// A command that replies whether its comparisons held.

@@ -9,9 +9,20 @@ use crate::error::{ErrorReply, Result};
 
 /// The string of a key, empty if there is none; WRONGTYPE for a collection.
 pub(super) fn load(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Bytes> {
-    match db.string(key)? {
+    Ok(load_range(db, key, 0, -1)?.1)
+}
+
+/// Its length, and its bytes between two inclusive indexes.
+pub(super) fn load_range(
+    db: &mut Db<'_, '_>,
+    key: &Bytes,
+    start: i64,
+    end: i64,
+) -> Result<(usize, Bytes)> {
+    match db.substring(key, start, end)? {
+        Some(value) => Ok((value.header.value_len as usize, value.bytes)),
         None if db.header(key)?.is_some() => Err(ErrorReply::wrong_type().into()),
-        string => Ok(string.unwrap_or_default()),
+        None => Ok((0, Bytes::new())),
     }
 }
 

@@ -5,7 +5,8 @@ use kvorum_core::{Action, Done, Expiry, Frame, Step, Txn};
 use super::expiry::persistent;
 use super::parse::{SetOptions, TimeUnit, args, key, range, value};
 use super::steps::{
-    Planned, absent, check, conditional, first, output, plan, present, previous, put, read, step,
+    NO_BYTES, Planned, absent, check, conditional, first, output, plan, present, previous, put,
+    read, read_range, step,
 };
 use crate::args::is;
 use crate::error::ErrorReply;
@@ -101,15 +102,17 @@ pub(super) fn setrange(call: &Invocation) -> Planned {
 pub(super) fn getrange(call: &Invocation) -> Planned {
     let start = args(call).integer(2)?;
     let end = args(call).integer(3)?;
-    read(key(call, 1)?, move |value| {
-        let value = value.unwrap_or_default();
-        Ok(Frame::Bulk(value.slice(range(start, end, value.len()).unwrap_or(0..0))))
+    read_range(call, key(call, 1)?, (start, end), move |window| {
+        let window = window.unwrap_or_default();
+        Ok(Frame::Bulk(window.slice(range(start, end, window.len).unwrap_or(0..0))))
     })
 }
 
 /// `STRLEN key`
 pub(super) fn strlen(call: &Invocation) -> Planned {
-    read(key(call, 1)?, |value| Ok(Frame::count(value.map_or(0, |value| value.len()))))
+    read_range(call, key(call, 1)?, NO_BYTES, |window| {
+        Ok(Frame::count(window.map_or(0, |it| it.len)))
+    })
 }
 
 /// `MGET key [key …]`: a collection counts as absent.

@@ -7,11 +7,15 @@
 //! eviction point:      format u8 | timestamp varint
 //! ```
 //!
+//! In format 4 the top bit of a length may be set. The reply then ends with a u32, which stands for so many
+//! final bytes of the last reply without that bit.
+//!
 //! **Invariant:** an executed write has a cached reply, or its number is below its session's first
 //! incomplete one, or its entry is not after the eviction point. An entry that deletes a record also
 //! persists the bound that replaces it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_commands::{Overlay, command_version};
@@ -29,6 +33,11 @@ use crate::wire::reply::get_reply;
 
 /// The format that the previous release reads. Only a reply that needs more raises it.
 const BASE_FORMAT: u8 = 2;
+/// The format of replies that need collections.
+const COLLECTIONS_FORMAT: u8 = 3;
+/// Marks the length of a reply that shares its end with an earlier one.
+const SHARES: u32 = 1 << 31;
+const MIN_SHARED: usize = 32;
 /// Beyond this many sessions, idle ones are evicted.
 const MAX_SESSIONS: usize = 1024;
 /// Upper bound on the bytes of a record or a range delete, besides replies.
@@ -68,6 +77,8 @@ struct EntryReplies {
     stamp: Hlc,
     record: BytesMut,
     spans: Vec<Span>,
+    /// While it is open, the bytes of the last two replies that are whole.
+    whole: [Range<usize>; 2],
 }
 
 /// The lowest and highest number of a session in an entry.
@@ -143,12 +154,34 @@ impl Sessions {
             Ok(len) if len as usize <= room => set_u32(out, start - 4, len),
             _ => out.truncate(start),
         }
+        self.open.whole = [self.open.whole[1].clone(), start..out.len()];
+    }
+
+    /// Leaves out the end of the newest reply, if the last whole one has the same.
+    pub(crate) fn share_last(&mut self) {
+        let [earlier, last] = self.open.whole.clone();
+        let out = &mut self.open.record;
+        let backwards =
+            |range: &Range<usize>| out.get(range.clone()).unwrap_or_default().iter().rev();
+        let shared = backwards(&earlier).zip(backwards(&last)).take_while(|(a, b)| a == b).count();
+        if shared < MIN_SHARED {
+            return;
+        }
+        out.truncate(last.end - shared);
+        out.put_u32_le(shared as u32);
+        set_u32(out, last.start - 4, SHARES | (last.len() - shared + 4) as u32);
+        self.open.whole = [0..0, earlier];
+        self.require_format(RAFT_SESSIONS.current);
     }
 
     /// Marks the open entry's record as unreadable for releases without collections.
     pub(crate) fn raise_format(&mut self) {
+        self.require_format(COLLECTIONS_FORMAT);
+    }
+
+    fn require_format(&mut self, least: u8) {
         if let Some(format) = self.open.record.first_mut() {
-            *format = RAFT_SESSIONS.current;
+            *format = least.max(*format);
         }
     }
 
@@ -270,10 +303,14 @@ impl Sessions {
         let input = &mut value.slice(value.len().min(1)..);
         match (kind, number) {
             (kind::REPLIES, Some(index)) => {
-                let mut entry =
-                    EntryReplies { index, stamp, record: value[..].into(), spans: Vec::new() };
+                let mut entry = EntryReplies {
+                    index,
+                    stamp,
+                    record: value[..].into(),
+                    ..EntryReplies::default()
+                };
                 while !input.is_empty() {
-                    let (id, seq, _) = get_item(input)?;
+                    let Item { session: id, seq, .. } = get_item(input)?;
                     entry.cover(id, seq);
                     let session = self.sessions.entry(id).or_default();
                     (session.highest, session.used) = (session.highest.max(seq), stamp);
@@ -317,10 +354,29 @@ impl EntryReplies {
             return None;
         }
         let mut input = Bytes::copy_from_slice(self.record.get(1..)?);
-        std::iter::from_fn(|| get_item(&mut input).ok()).find_map(|(session, seq, reply)| {
-            ((session, seq) == (span.session, id.seq)).then_some(reply)
-        })
+        let mut whole = Bytes::new();
+        loop {
+            let Item { session, seq, shares, reply } = get_item(&mut input).ok()?;
+            if (session, seq) == (id.session, id.seq) {
+                // A reply that cannot be completed counts as left out.
+                return Some(if shares {
+                    completed(&reply, &whole).unwrap_or_default()
+                } else {
+                    reply
+                });
+            }
+            if !shares {
+                whole = reply;
+            }
+        }
     }
+}
+
+/// A reply with the end that it shares with another.
+fn completed(reply: &[u8], whole: &[u8]) -> Option<Bytes> {
+    let (own, shared) = reply.split_last_chunk()?;
+    let start = whole.len().checked_sub(u32::from_le_bytes(*shared) as usize)?;
+    Some([own, whole.get(start..)?].concat().into())
 }
 
 /// Whether the deadlines of all requests sent before `stamp` have passed.
@@ -342,9 +398,49 @@ fn encode(numbers: &[u64]) -> BytesMut {
     out
 }
 
-fn get_item(input: &mut Bytes) -> Result<(u64, u64, Bytes), WireError> {
+struct Item {
+    session: u64,
+    seq: u64,
+    shares: bool,
+    reply: Bytes,
+}
+
+fn get_item(input: &mut Bytes) -> Result<Item, WireError> {
     let session = input.try_get_u64_le()?;
     let seq = get_varint(input)?;
     let len = input.try_get_u32_le()?;
-    Ok((session, seq, get_slice(input, len.into())?))
+    let reply = get_slice(input, (len & !SHARES).into())?;
+    Ok(Item { session, seq, shares: len & SHARES != 0, reply })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_share_their_end_as_in_the_fixture() {
+        let id = |seq| RequestId { session: 7, seq, first_incomplete: 0, epoch: 0, since: None };
+        let end = [b'e'; 40];
+        let replies = [b"a", b"b", b"c"].map(|start| [&start[..], &end].concat());
+        let mut sessions = Sessions::default();
+        for (seq, reply) in (1..).zip(&replies) {
+            sessions.remember(&id(seq), usize::MAX, |out| out.put_slice(reply));
+            sessions.share_last();
+        }
+        let fixture = [
+            &b"\x04\x07\0\0\0\0\0\0\0\x01\x29\0\0\0a"[..],
+            &end,
+            b"\x07\0\0\0\0\0\0\0\x02\x05\0\0\x80b\x28\0\0\0",
+            b"\x07\0\0\0\0\0\0\0\x03\x05\0\0\x80c\x28\0\0\0",
+        ]
+        .concat();
+        assert_eq!(sessions.open.record, fixture);
+
+        let mut restored = Sessions::default();
+        let key = b"\0\0\0\0r\0\0\0\0\0\0\0\x01";
+        restored.restore(kind::REPLIES, key, Hlc(1), Some(fixture.into())).unwrap();
+        for (seq, reply) in (1..).zip(&replies) {
+            assert_eq!(restored.entries[0].find(&id(seq)).unwrap(), reply);
+        }
+    }
 }

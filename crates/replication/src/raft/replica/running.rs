@@ -445,7 +445,11 @@ impl Running {
             && !self.proposals.is_expiring()
             && options.children.is_none()
             && !options.is_staging;
-        if let Some(keys) = self.sweep.run(&self.consensus, ready, options, ctx) {
+        // Space comes before the watchers of replaced strings.
+        let is_short = self.follower_space.has_reports() || ctx.store.is_under_pressure();
+        let history = self.applier.history().filter(|_| !is_short);
+        let floor_ms = history.map_or(u64::MAX, |history| history.floor(Hlc(u64::MAX)).wall_ms());
+        if let Some(keys) = self.sweep.run(&self.consensus, ready, floor_ms, options, ctx) {
             self.proposals.expire(keys);
         }
         self.trim_history(options, ctx);

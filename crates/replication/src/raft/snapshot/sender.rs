@@ -96,6 +96,7 @@ impl SnapshotSender {
         {
             return;
         }
+        let changes: Vec<Change> = changes.iter().flat_map(Change::flatten).collect();
         let puts = changes.iter().filter_map(|change| {
             let Change::Put(record) = change else { return None };
             let header = record.header();

@@ -69,6 +69,19 @@ fn put_for(key: &'static str, ms: u64) -> Op {
 }
 
 #[test]
+fn history_of_no_bytes_is_never_written() {
+    let mut cluster = Cluster::new(&[1, 2, 3], None);
+    cluster.limits.history_bytes = 0;
+    cluster.fill("v");
+    let mut cursor = head(&mut cluster);
+    cluster.write("a", "1").unwrap();
+    for host in cluster.hosts.values() {
+        assert!(!host.store.records().any(|record| record.keyspace.holds_history()));
+    }
+    assert_eq!(follow(&mut cluster, &mut cursor), Err(Error::Compacted));
+}
+
+#[test]
 fn events_follow_commit_order_with_write_versions() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     let mut cursor = head(&mut cluster);

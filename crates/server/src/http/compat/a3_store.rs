@@ -48,6 +48,7 @@ async fn store(
     path: Path,
     payload: Payload,
 ) -> Result<Json<Value>, Failed> {
+    let payload = payload.for_keyspace(app.data(), app.data().compat_keyspace());
     let mut body: Value = payload.json().await?;
     let Some(Value::String(value)) = body.get_mut("value").map(Value::take) else {
         return Err(invalid("value must be string").into());

@@ -35,6 +35,7 @@ async fn store(
     Caller(identity): Caller,
     payload: Payload,
 ) -> Result<Json<Value>, Failed> {
+    let payload = payload.for_keyspace(app.data(), app.data().compat_keyspace());
     let Pair { key, value } = payload.json().await?;
     app.data().put_text(&identity, key.into(), value, 0, None).await?;
     Ok(Json(json!({ "ok": true })))

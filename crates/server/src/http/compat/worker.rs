@@ -39,6 +39,7 @@ async fn store(
     path: Path,
     payload: Payload,
 ) -> Result<Response, Detailed> {
+    let payload = payload.for_keyspace(app.data(), app.data().compat_keyspace());
     let mut body: Value = payload.json().await.map_err(Detailed::of_body)?;
     let version = match body.get("version") {
         None => Some(FIRST_VERSION),

@@ -58,9 +58,11 @@ fn applied_value_is_stored_once_and_outlives_entry() {
 #[test]
 fn shared_batch_is_stored_once_and_outlives_entry() {
     let disk = SimDisk::new();
-    let value = b"a value to look for".repeat(10);
+    let value = b"a value to look for".repeat(50);
     let (mut store, _) = open(&disk, &small(), 1);
     store.follow_feature_level(PAGING_LEVEL);
+    fill(&mut store, 1, b"begins a segment");
+    let before = store.stats().logged_bytes;
     let [Change::Stage { record: staged, batch, .. }, apply] =
         stage_and_apply(&[record(b"a", 1, Some(&value))])
     else {
@@ -74,9 +76,7 @@ fn shared_batch_is_stored_once_and_outlives_entry() {
     store.commit(&[share, apply]).unwrap();
     store.commit(&[Change::remove(KeyspaceId::RAFT, Slot::of(ENTRY), ENTRY.into())]).unwrap();
     sync(&mut store);
-    let bytes: Vec<u8> =
-        disk.list().unwrap().iter().flat_map(|name| disk.contents(name).unwrap()).collect();
-    assert_eq!(bytes.windows(value.len()).filter(|it| *it == value).count(), 1);
+    assert!(store.stats().logged_bytes - before < 2 * value.len() as u64);
 
     let expected = [b"head", &batch.bytes()[..]].concat();
     drop(store);

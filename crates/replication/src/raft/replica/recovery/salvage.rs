@@ -1,7 +1,7 @@
 //! Makes the data of an incomplete survivor consistent before it leads.
 //!
-//! An interrupted snapshot leaves records from two points in time, and so does a lost entry. A string
-//! is one record, but a collection's metadata may then not fit its pages. The salvage first
+//! An interrupted snapshot leaves records from two points in time, and so does a lost entry. A short
+//! string is one record, but a collection's metadata may then not fit its pages. The salvage first
 //! [replays](super::replay) the rest of the log, which would otherwise undo its work. Then it deletes
 //! the torn collections and the pages that nothing reaches. The replica stays incomplete meanwhile, so a
 //! crash repeats it.
@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use kvorum_commands::{
-    Defect, FullKey, page_prefix, pages_of_collection, pages_of_garbage, verify_collection,
+    Defect, FullKey, is_unlink_marker, page_prefix, pages_of_collection, pages_of_garbage,
+    verify_collection,
 };
 use kvorum_core::{Change, Cursor, KeyspaceId, Record, ScanLimit, Slot, Store, Want};
 
@@ -83,7 +84,7 @@ impl Salvage {
     fn check_slot(&mut self, keyspace: KeyspaceId, slot: Slot, store: &mut dyn Store) -> usize {
         let mut collections = Vec::new();
         let keys = for_each_record(store, keyspace, slot, |record| {
-            if record.value_type.is_collection() {
+            if record.value_type.has_pages() {
                 collections.push((record.version, record.key));
             }
         });
@@ -117,6 +118,8 @@ impl Salvage {
             let is_kept = match page_prefix(&key).map(|prefix| owned.get(&prefix)) {
                 Some(Some(reached)) => reached.as_ref().is_none_or(|pages| pages.contains(&key)),
                 Some(None) => has_unknown_owner,
+                // Its subtrees may be part of the surviving version. If not, nothing reaches them.
+                None if is_unlink_marker(&key) => false,
                 // A garbage marker must not hand the pages of a live collection to the sweep.
                 None => !pages_of_garbage(&key).is_some_and(|prefix| owned.contains_key(&prefix)),
             };

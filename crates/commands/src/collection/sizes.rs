@@ -1,0 +1,54 @@
+//! The sizes by which a leader lays values out in pages. Readers do not depend on them.
+
+/// The thresholds of the layout, in bytes unless stated otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageSizes {
+    /// A larger page of a tree is split; one below a quarter of this is merged with a neighbour.
+    pub tree_page: usize,
+    /// A longer key or value gets a page of its own, so that its neighbours' changes do not rewrite it.
+    pub inline_cell: usize,
+    /// The average size of a bucket at which one is split; at a quarter of it, two are merged.
+    pub bucket: u64,
+    /// A removal of more elements than this unlinks the subtrees that it covers.
+    pub unlinked_elements: u64,
+    /// A page of a string or of a long element. It is a power of two above one.
+    pub string_page: usize,
+    /// A longer string or element has pages even if it is only written whole.
+    pub whole_string: usize,
+}
+
+impl PageSizes {
+    /// Those of a server.
+    pub const DEFAULT: PageSizes = PageSizes {
+        tree_page: 1024,
+        inline_cell: 128,
+        bucket: 384,
+        unlinked_elements: 1024,
+        string_page: 16 << 10,
+        whole_string: 256 << 10,
+    };
+
+    /// For tests, in which small values shall take the paths of large ones.
+    pub const TINY: PageSizes = PageSizes {
+        tree_page: 64,
+        inline_cell: 12,
+        bucket: 32,
+        unlinked_elements: 4,
+        string_page: 8,
+        whole_string: 16,
+    };
+
+    /// The default sizes for a log that is only known to have room for records of `max_value` bytes.
+    #[must_use]
+    pub fn within(max_value: usize) -> PageSizes {
+        let whole_string = max_value.clamp(256, PageSizes::DEFAULT.whole_string);
+        let string_page = PageSizes::DEFAULT.string_page.min(1 << whole_string.ilog2());
+        PageSizes { string_page, whole_string, ..PageSizes::DEFAULT }
+    }
+
+    /// The most that the metadata of a changing collection holds of a packed map or of a tree's root of
+    /// this height. Every change logs it.
+    pub(super) const fn root(&self, height: u64) -> usize {
+        if height == 0 { self.tree_page / 2 } else { self.tree_page / 4 }
+    }
+}

@@ -1,0 +1,259 @@
+//! The layouts of the paging level answer like the plain ones, and log little.
+
+use bytes::Bytes;
+use kvorum_core::{
+    Action, Error, EventKind, KeyEvent, KeyspaceId, Output, RequestMemory, Step, Txn, ValueType,
+};
+use proptest::prelude::{Strategy, any, prop, proptest};
+use proptest::test_runner::Config;
+
+use super::{assert_no_leak, collect_garbage, fill, pages};
+use crate::testing::Client;
+use crate::{PageSizes, is_retained};
+
+const STRINGS: &[&str] = &[
+    "SET k $w",
+    "SET k $n",
+    "APPEND k $w",
+    "APPEND k $n",
+    "SETRANGE k $n $w",
+    "SETBIT k $n0 1",
+    "SETBIT k $n0 0",
+    "BITFIELD k SET u13 $n $n INCRBY i7 $n1 3 GET u9 $n9",
+    "PEXPIRE k 9$n",
+    "PERSIST k",
+    "INCR k",
+    "GETDEL k",
+    "GETSET k $w",
+    "BITOP NOT k k",
+    "RENAME k {k}2",
+    "RENAME {k}2 k",
+    "COPY k other REPLACE",
+    "COPY other k REPLACE",
+];
+const STRING_READS: &[&str] = &[
+    "GET k",
+    "STRLEN k",
+    "GETRANGE k $n -$n",
+    "GETRANGE k -$n $n",
+    "GETBIT k $n1",
+    "BITCOUNT k",
+    "BITCOUNT k -$n0 -$n BIT",
+    "BITPOS k 0 $n",
+    "BITPOS k 1 $n -$n BIT",
+    "TYPE k",
+    "PTTL k",
+    "BITFIELD_RO k GET u8 $n GET i5 $n3",
+    "OBJECT ENCODING k",
+    "SCAN 0 TYPE string",
+];
+const SORTED_SETS: &[&str] = &[
+    "ZADD k $n $w $n $w $n $n $n $n $n $n $n $n",
+    "ZADD k $n $n $n $n $n $n",
+    "ZINCRBY k $n $n",
+    "ZREM k $n $n",
+    "ZPOPMIN k",
+    "ZPOPMAX k 7",
+    "ZREMRANGEBYSCORE k $n $n",
+    "ZRANK k $n",
+    "ZRANGE k 0 -1 WITHSCORES",
+    "COPY k other REPLACE",
+    "RENAME other k",
+];
+const STREAMS: &[&str] = &[
+    "XADD k * f $w",
+    "XADD k * f $n",
+    "XADD k * f $n",
+    "XADD k * f $n",
+    "XADD k MAXLEN $n * f v",
+    "XTRIM k MAXLEN $n",
+    "XGROUP CREATE k g 0",
+    "XREADGROUP GROUP g c$n STREAMS k >",
+    "XACK k g 0-$n",
+    "XDEL k 0-$n",
+    "XGROUP DESTROY k g",
+    "XPENDING k g",
+    "XRANGE k - +",
+];
+
+/// Command lines from patterns, each with whether it begins a new entry.
+fn lines(patterns: Vec<&'static str>) -> impl Strategy<Value = Vec<(String, bool)>> {
+    let line =
+        (prop::sample::select(patterns), prop::collection::vec(0..70_usize, 12), any::<bool>());
+    let line = line.prop_map(|(pattern, numbers, ends)| {
+        let mut line = pattern.to_owned();
+        for number in numbers {
+            line = line.replacen("$n", &number.to_string(), 1);
+            line = line.replacen("$w", &"abcdefg".repeat(10)[number / 10..=number], 1);
+        }
+        (line, ends)
+    });
+    prop::collection::vec(line, 1..300)
+}
+
+fn compare(lines: &[(String, bool)]) {
+    let mut plain = Client::default();
+    let mut tiny = Client::paging(PageSizes::TINY);
+    for (number, (line, ends)) in lines.iter().enumerate() {
+        plain.gathers = !ends;
+        tiny.gathers = !ends;
+        tiny.runtime.is_under_pressure = number % 13 == 0;
+        if number % 7 == 0 {
+            tiny.store.evict();
+        }
+        assert_eq!(tiny.run(line), plain.run(line), "{line}");
+    }
+    tiny.run("DEL other");
+    tiny.run("DEL {k}2");
+    assert_no_leak(&mut tiny, "k");
+}
+
+/// The value of a put, as a watcher gets it.
+fn recall(client: &mut Client, event: &KeyEvent) -> Option<Result<Bytes, Error>> {
+    let EventKind::Put { header, value } = event.kind.clone() else { return None };
+    if header.value_type != ValueType::PAGED_STRING {
+        return Some(Ok(value));
+    }
+    let action = Action::Recall { metadata: value, stamp: event.version.hlc };
+    Some(client.transact(Txn::always(Step::new(event.key.clone(), action))).map(|mut answer| {
+        let Output::Value(value) = answer.steps.remove(0).output else { panic!() };
+        value
+    }))
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 48, failure_persistence: None, ..Config::default() })]
+
+    #[test]
+    fn paged_string_answers_like_plain_one(lines in lines([STRINGS, STRING_READS].concat())) {
+        compare(&lines);
+    }
+
+    #[test]
+    fn sorted_set_answers_alike_in_tiny_pages(lines in lines(SORTED_SETS.to_vec())) {
+        compare(&lines);
+    }
+
+    #[test]
+    fn stream_answers_alike_in_tiny_pages(lines in lines(STREAMS.to_vec())) {
+        compare(&lines);
+    }
+
+    #[test]
+    fn every_past_value_is_recalled(lines in lines(STRINGS.to_vec())) {
+        let mut clients = [Client::default(), Client::paging(PageSizes::TINY)];
+        let [plain, tiny] = clients.each_mut().map(|client| {
+            client.events = Some(Vec::new());
+            // A BITFIELD of distant fields has an event for each.
+            for (line, ends) in lines.iter().filter(|(line, _)| !line.starts_with("BITFIELD")) {
+                client.gathers = !ends;
+                client.run(line);
+            }
+            client.apply();
+            let events = client.events.take().unwrap();
+            events.iter().filter_map(|event| recall(client, event)).collect::<Vec<_>>()
+        });
+        assert_eq!(tiny, plain);
+    }
+}
+
+#[test]
+fn replaced_string_is_recalled_from_history_or_keeps_its_pages() {
+    let mut client = Client::paging(PageSizes::TINY);
+    client.events = Some(Vec::new());
+    let value = "0123456789".repeat(5);
+    let is_kept = |client: &Client| client.store.records().any(|record| is_retained(record, 0));
+    client.check(&[(&format!("SET k {value}"), "OK"), (&format!("SET k {value}{value}"), "OK")]);
+    assert!(!is_kept(&client));
+    client.check(&[("APPEND k x", "101"), ("DEL k", "1")]);
+    assert!(is_kept(&client));
+
+    let events = client.events.take().unwrap();
+    collect_garbage(&mut client);
+    assert_eq!(pages(&client), Vec::<Bytes>::new());
+    assert_eq!(recall(&mut client, &events[0]), Some(Ok(value.into())));
+    assert_eq!(recall(&mut client, &events[2]), Some(Err(Error::Compacted)));
+}
+
+#[test]
+fn no_command_grows_string_past_limit() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.runtime.memory = RequestMemory::with_max_value(1 << 30, 100_000);
+    client.check(&[("SETRANGE k 99999 x", "100000")]);
+    for line in
+        ["APPEND k x", "SETRANGE k 99999 xy", "SETBIT k 800000 1", "BITFIELD k SET u8 799993 1"]
+    {
+        assert!(client.run(line).starts_with("-ERR string exceeds maximum"), "{line}");
+    }
+    assert_eq!(pages(&client).len(), 1, "unwritten ranges take no space");
+    client.runtime.memory = RequestMemory::with_max_value(1 << 30, 1000);
+    client.check(&[("SETBIT k 7 1", "0"), ("EXPIRE k 100", "1"), ("RENAME k other", "OK")]);
+}
+
+#[test]
+fn part_of_string_reads_and_logs_little() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.call([&b"SET"[..], b"k", &vec![b'v'; 1_000_000]]);
+    client.gathers = true;
+    for line in [
+        "SETBIT k 4000000 1",
+        "APPEND k tail",
+        "EXPIRE k 100",
+        "GETRANGE k 500000 500010",
+        "STRLEN k",
+        "BITFIELD k SET u8 0 1 SET u8 7000000 1",
+    ] {
+        client.store.reads = 0;
+        assert!(!client.run(line).starts_with('-'), "{line}");
+        let reads = client.store.reads;
+        let written = client.apply();
+        assert!(reads <= 12 && written <= 700, "{line}: {reads} reads, {written} bytes");
+    }
+}
+
+#[test]
+fn trim_reads_and_logs_only_its_borders() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    fill(&mut client, "RPUSH l", 100_000, |n| format!("{n:0200}"));
+    client.gathers = true;
+    client.store.reads = 0;
+    client.check(&[("LTRIM l 50000 50009", "OK")]);
+    let reads = client.store.reads;
+    let written = client.apply();
+    assert!(reads <= 30 && written <= 30 << 10, "{reads} reads, {written} bytes");
+    assert_no_leak(&mut client, "l");
+    client.check(&[("LLEN l", "10"), ("LINDEX l 0", &format!("{:0200}", 50_000))]);
+}
+
+#[test]
+fn removing_most_of_sorted_set_keeps_rest_and_expiry() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.now_ms = 1_800_000_000_000;
+    fill(&mut client, "ZADD z", 20_000, |n| format!("{n} member:{n}"));
+    client.check(&[("EXPIRE z 100", "1")]);
+    client.gathers = true;
+    client.check(&[("ZREMRANGEBYRANK z 1 -2", "19998")]);
+    assert!(client.apply() < 1000);
+    client.check(&[("ZRANGE z 0 -1", "[member:0 member:19999]"), ("TTL z", "100")]);
+    assert_no_leak(&mut client, "z");
+}
+
+#[test]
+fn records_of_format_2_match_fixture() {
+    let mut client = Client::paging(PageSizes { string_page: 32, ..PageSizes::TINY });
+    client.events = Some(Vec::new());
+    client.run("SET {k}s 0123456789abcdefghijklmnopqrstuvwxyz");
+    client.run("SETRANGE {k}s 10 X");
+    client.run("HSET {k}h first 0123456789 second 0123456789");
+    client.run("HSET {k}h third 012345678901234567890123456789012345");
+    client.run(&format!("RPUSH {{k}}l {}", "element ".repeat(30)));
+    client.run("LTRIM {k}l -2 -1");
+    let is_history = |keyspace: KeyspaceId, key: &[u8]| keyspace.holds_history() && key != [0, 4];
+    let records = client.store.records().filter(|it| !is_history(it.keyspace, &it.key));
+    let lines = records.map(|it| {
+        let value = it.value.as_deref().unwrap_or_default().escape_ascii();
+        format!("{} {} {value}\n", it.value_type.0, it.key.escape_ascii())
+    });
+    let text: String = lines.collect();
+    assert_eq!(text, include_str!("format-2.txt"), "\n{text}");
+}
