@@ -1,6 +1,7 @@
-//! Measures what adding an element costs, beside a SET and by the size of the collection.
+//! Measures what adding an element costs, beside a SET, beside Redis and by the size of the collection.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -31,19 +32,20 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
             "`cargo xtask bench collections`, `dist` build, three nodes, unsharded, through node 1. {CLIENTS} clients add new \
              elements to one collection: values of {VALUE_BYTES} bytes, members of 16, random scores. A small collection \
              grows by {PER_SMALL} elements before the next is taken. CPU is relative to SETs on {KEYS} keys in the same \
-             round; medians of {} rounds.\n\n\
-             | command | pipelining | SET, CPU | 1,000 elements, times SET | 1,000,000, times SET | 1,000,000, times 1,000 |\n\
-             |---|--:|--:|--:|--:|--:|\n",
+             round, or to one redis-server with `appendfsync always`; medians of {} rounds.\n\n\
+             | command | pipelining | SET, CPU | 1,000 elements, times SET | 1,000,000, times SET | 1,000,000, times 1,000 | 1,000, times Redis | 1,000,000, times Redis |\n\
+             |---|--:|--:|--:|--:|--:|--:|--:|\n",
             options.rounds
         );
         for command in ["HSET", "LPUSH", "SADD", "ZADD"] {
             let server = Server::cluster(root, &scratch.join(command), &[])?;
-            for (depth, [set, small, large, growth]) in
-                DEPTHS.iter().zip(measure(&server, command, options)?)
+            let redis = Server::redis(&scratch.join(format!("{command}-redis")))?;
+            for (depth, [set, small, large, growth, small_redis, large_redis]) in
+                DEPTHS.iter().zip(measure([&server, &redis], command, options)?)
             {
                 writeln!(
                     text,
-                    "| {command} | {depth} | {set:.1} | {small:.2} | {large:.2} | {growth:.2} |"
+                    "| {command} | {depth} | {set:.1} | {small:.2} | {large:.2} | {growth:.2} | {small_redis:.1} | {large_redis:.1} |"
                 )?;
             }
         }
@@ -52,11 +54,13 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
 }
 
 /// The figures of a row, for each depth.
-fn measure(server: &Server, command: &str, options: &Options) -> Result<Vec<[f64; 4]>> {
-    let mut clients = Clients::connect(server.port)?;
+fn measure(servers: [&Server; 2], command: &str, options: &Options) -> Result<Vec<[f64; 6]>> {
     let large = (LARGE as f64 * options.scale) as u64;
-    for first in (0..large).step_by(SMALL as usize) {
-        clients.send(1, [add(command, "large", first..first + SMALL)])?;
+    for server in servers {
+        let mut clients = Clients::connect(server.port)?;
+        for first in (0..large).step_by(SMALL as usize) {
+            clients.send(1, [add(command, "large", first..first + SMALL)])?;
+        }
     }
     let mut next = large;
     let mut rows = Vec::new();
@@ -65,34 +69,49 @@ fn measure(server: &Server, command: &str, options: &Options) -> Result<Vec<[f64
         for _ in 0..options.rounds {
             let numbers = next..next + REQUESTS;
             next = numbers.end;
-            let small_key = |number: u64| format!("small:{}", number / PER_SMALL);
-            for number in numbers.clone().step_by(PER_SMALL as usize) {
-                clients.send(1, [add(command, &small_key(number), 0..SMALL)])?;
-            }
-            let mut cpu = |request: &dyn Fn(u64) -> Vec<u8>| -> Result<f64> {
-                let requests: Vec<_> = numbers.clone().map(request).collect();
-                // Lets the log compaction after the previous step finish.
-                thread::sleep(Duration::from_millis(500));
-                let before = server.cpu_seconds()?;
-                clients.send(depth, requests)?;
-                Ok((server.cpu_seconds()? - before) * 1e6 / REQUESTS as f64)
-            };
-            let set = cpu(&|n| {
-                encode(&["SET".to_owned(), member(scramble(n) % u64::from(KEYS)), value()])
-            })?;
-            let small = cpu(&|n| add(command, &small_key(n), n..n + 1))?;
-            let large = cpu(&|n| add(command, "large", n..n + 1))?;
-            rounds.push([set, small / set, large / set, large / small]);
+            let [own, redis] = servers.map(|server| round(server, command, depth, numbers.clone()));
+            let [set, small, large] = own?;
+            let [_, redis_small, redis_large] = redis?;
+            rounds.push([
+                set,
+                small / set,
+                large / set,
+                large / small,
+                small / redis_small,
+                large / redis_large,
+            ]);
         }
         let column =
             |at: usize| median(rounds.iter().filter_map(|round| round.get(at)).copied().collect());
-        rows.push([0, 1, 2, 3].map(|at| column(at).unwrap_or(f64::NAN)));
+        rows.push(std::array::from_fn(|at| column(at).unwrap_or(f64::NAN)));
     }
     Ok(rows)
 }
 
+/// The CPU microseconds of a SET, of an addition to a small collection and of one to the large one.
+fn round(server: &Server, command: &str, depth: usize, numbers: Range<u64>) -> Result<[f64; 3]> {
+    let mut clients = Clients::connect(server.port)?;
+    let small_key = |number: u64| format!("small:{}", number / PER_SMALL);
+    for number in numbers.clone().step_by(PER_SMALL as usize) {
+        clients.send(1, [add(command, &small_key(number), 0..SMALL)])?;
+    }
+    let mut cpu = |request: &dyn Fn(u64) -> Vec<u8>| -> Result<f64> {
+        let requests: Vec<_> = numbers.clone().map(request).collect();
+        // Lets the log compaction after the previous step finish.
+        thread::sleep(Duration::from_millis(500));
+        let before = server.cpu_seconds()?;
+        clients.send(depth, requests)?;
+        Ok((server.cpu_seconds()? - before) * 1e6 / REQUESTS as f64)
+    };
+    Ok([
+        cpu(&|n| encode(&["SET".to_owned(), member(scramble(n) % u64::from(KEYS)), value()]))?,
+        cpu(&|n| add(command, &small_key(n), n..n + 1))?,
+        cpu(&|n| add(command, "large", n..n + 1))?,
+    ])
+}
+
 /// The request that adds the elements with these numbers.
-fn add(command: &str, key: &str, numbers: std::ops::Range<u64>) -> Vec<u8> {
+fn add(command: &str, key: &str, numbers: Range<u64>) -> Vec<u8> {
     let mut words = vec![command.to_owned(), key.to_owned()];
     for number in numbers {
         match command {

@@ -41,7 +41,7 @@ impl Watching {
         self.next().unwrap().cursor.unwrap()
     }
 
-    fn next(&mut self) -> Result<Changes, Error> {
+    pub fn next(&mut self) -> Result<Changes, Error> {
         let next = async { tokio::time::timeout(PATIENCE, self.watcher.next()).await };
         self.runtime.block_on(next).expect("a response")
     }

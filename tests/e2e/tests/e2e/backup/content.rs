@@ -14,9 +14,11 @@ use rustix::process::Signal;
 use super::{Location, bulk, fill, say};
 
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
-const READS: [&str; 9] = [
+const READS: [&str; 11] = [
     "DBSIZE",
     "GET string",
+    "STRLEN paged",
+    "GETRANGE paged 2999990 -1",
     "PEXPIRETIME string",
     "HGETALL hash",
     "PEXPIRETIME hash",
@@ -51,6 +53,7 @@ fn tag(cluster: &Cluster, keyspace: &str, new: Option<u32>) -> u32 {
 }
 
 fn populate(cluster: &Cluster) {
+    cluster.await_feature_level(None);
     say(cluster, "SET string secret-value EX 5000");
     for part in 0..10 {
         let each = |item: &dyn Fn(u32) -> String| {
@@ -63,6 +66,13 @@ fn populate(cluster: &Cluster) {
         say(cluster, &format!("XADD stream * {}", each(&|n| format!("field{n} {n}"))));
     }
     say(cluster, "EXPIRE hash 6000");
+    for change in [
+        "SETRANGE paged 3000000 a-string-in-pages",
+        "APPEND paged -with-a-delta",
+        "LTRIM list 10 4000",
+    ] {
+        say(cluster, change);
+    }
     cluster.cli(1, &["keyspace", "create", "carts", "--mode=eventual", "--rf=1", "--database=5"]);
     tag(cluster, "default", Some(7));
     tag(cluster, "carts", Some(8));
@@ -99,7 +109,7 @@ fn encrypted_backup_restores_all_types_into_other_engine() {
     assert_eq!(carts(&target), carts(&source));
     let version = |cluster: &Cluster| cluster.node(1).rpc().get("string").unwrap().unwrap().version;
     assert!(version(&target) > version(&source));
-    assert_eq!(say(&target, "RPUSH list more"), Answer::Integer(10_001));
+    assert_eq!(say(&target, "RPUSH list more"), Answer::Integer(3992));
 }
 
 #[test]

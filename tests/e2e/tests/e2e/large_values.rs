@@ -1,0 +1,167 @@
+//! Strings and elements beyond one log record, over every protocol.
+
+use std::time::Duration;
+
+use kvorum_client::{EventKind, Options, Watch};
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Layout, Node, Plan, Rpc, http, on_both_layouts, until};
+
+use crate::watch::Watching;
+
+/// Bytes that differ from page to page.
+fn value(len: usize) -> Vec<u8> {
+    (0..len).map(|at| (at % 251) as u8).collect()
+}
+
+fn connect(node: &Node) -> Resp {
+    let mut client = node.resp();
+    client.set_answer_limit(Duration::from_secs(120)).unwrap();
+    until("the node takes long values", || {
+        let limit = format!("{:?}", client.say(&["CONFIG", "GET", "proto-max-bulk-len"]));
+        (!limit.contains("1048576")).then_some(())
+    });
+    client
+}
+
+fn holds(answer: &Answer, expected: &[u8]) -> bool {
+    answer.value() == Some(expected)
+}
+
+#[test]
+fn long_values_pass_every_protocol_and_a_failover() {
+    on_both_layouts(long_values);
+}
+
+fn long_values(layout: Layout) {
+    let mut cluster = Plan::nodes(3).layout(layout).with("max_strong_value", "20MiB").start();
+    cluster.await_feature_level(None);
+    let long = value(20 << 20);
+    let [leader, follower, _] = cluster.roles("key");
+    let node = cluster.node(follower);
+    let mut client = connect(node);
+    assert!(client.call(&[b"SET", b"key", &long]).unwrap().is_ok());
+    assert_eq!(client.call(&[b"RPUSH", b"{key}:list", &long]).unwrap(), Answer::Integer(1));
+    assert_eq!(client.say(&["STRLEN", "key"]), Answer::Integer(20 << 20));
+    assert!(holds(&client.say(&["GETRANGE", "key", "-20000", "-1"]), &long[long.len() - 20_000..]));
+    assert!(client.say(&["APPEND", "key", "x"]).error().unwrap().contains("exceeds maximum"));
+    let refused = client.call(&[b"SET", b"key", &value(long.len() + 1)]).unwrap();
+    assert!(
+        refused.is_not_executed() && refused.error().unwrap().contains("20971520"),
+        "{refused:?}"
+    );
+
+    let rpc =
+        Rpc::of(Options { timeout: Duration::from_secs(30), ..Options::new([node.endpoint()]) });
+    rpc.put("{key}:grpc", &long[1..]).unwrap();
+    let port = node.ports().http;
+    let path = "/v1/keyspaces/default/keys/%7Bkey%7D:rest";
+    assert!(http::request(port, "PUT", path, &[], &long[2..]).unwrap().status < 300);
+    assert!(rpc.get("{key}:rest").unwrap().unwrap().value == long[2..]);
+    let path = "/v1/keyspaces/default/keys/%7Bkey%7D:grpc";
+    let raw = [("Accept", "application/octet-stream")];
+    assert!(http::request(port, "GET", path, &raw, &[]).unwrap().body == long[1..]);
+
+    cluster.node_mut(leader).kill();
+    until("a new leader serves", || client.say(&["SET", "{key}:short", "1"]).is_ok().then_some(()));
+    assert!(holds(&client.say(&["GET", "key"]), &long));
+    assert!(holds(&client.say(&["LPOP", "{key}:list"]), &long));
+}
+
+#[test]
+fn long_values_are_exported_and_imported() {
+    let cluster = Plan::nodes(1).start();
+    cluster.await_feature_level(None);
+    let mut client = connect(cluster.node(1));
+    let long = value(40 << 20);
+    assert!(
+        client
+            .call(&[b"MSET", b"a", b"short", b"b", &long, b"c", &long[..300_000]])
+            .unwrap()
+            .is_ok()
+    );
+    assert_eq!(
+        client.call(&[b"HSET", b"d", b"field", &long[..18 << 20]]).unwrap(),
+        Answer::Integer(1)
+    );
+    let file = cluster.scratch().join("export.jsonl");
+    cluster.cli(1, &["export", file.to_str().unwrap()]);
+    assert!(client.say(&["FLUSHDB"]).is_ok());
+    cluster.cli(1, &["import", file.to_str().unwrap()]);
+    assert!(holds(&client.say(&["GET", "b"]), &long));
+    assert!(holds(&client.say(&["GET", "c"]), &long[..300_000]));
+    assert!(holds(&client.say(&["HGET", "d", "field"]), &long[..18 << 20]));
+}
+
+#[test]
+fn eventual_keyspace_and_messages_keep_their_limit() {
+    let cluster = Plan::nodes(1).start();
+    cluster.await_feature_level(None);
+    cluster.cli(1, &["keyspace", "create", "carts", "--mode=eventual", "--rf=1", "--database=5"]);
+    let mut client = connect(cluster.node(1));
+    let long = value(2 << 20);
+    let script = b"return redis.call('PUBLISH', 'channel', ARGV[1])";
+    let mut refusals =
+        client.pipeline(&[vec![b"PUBLISH", b"channel", &long], vec![b"EVAL", script, b"0", &long]]);
+    client.select(5).unwrap();
+    refusals.push(client.call(&[b"SET", b"key", &long]).unwrap());
+    for refusal in refusals {
+        assert!(refusal.error().unwrap().contains("the limit is 1048576"), "{refusal:?}");
+    }
+    let path = "/v1/keyspaces/carts/keys/key";
+    assert_eq!(
+        http::request(cluster.node(1).ports().http, "PUT", path, &[], &long).unwrap().status,
+        413
+    );
+}
+
+#[test]
+fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
+    let cluster = Cluster::start();
+    cluster.await_feature_level(None);
+    let mut client = connect(cluster.node(1));
+    let mut live = Watching::at(cluster.node(2), Watch::key("key"));
+    let start = live.cursor();
+
+    let mut expected = vec![value(900_000)];
+    assert!(client.call(&[b"SET", b"key", &expected[0]]).unwrap().is_ok());
+    // A pipeline shares one entry, and is too long for one response.
+    for number in 0..6 {
+        client.push(&[b"SETRANGE", b"key", (number * 100_000).to_string().as_bytes(), b"changed"]);
+        let mut next = expected[number].clone();
+        next[number * 100_000..][..7].copy_from_slice(b"changed");
+        expected.push(next);
+    }
+    client.flush().unwrap();
+    (0..6).for_each(|_| assert_eq!(client.receive().unwrap(), Answer::Integer(900_000)));
+    expected.extend([value(13 << 20), b"short".to_vec()]);
+    for value in &expected[7..] {
+        assert!(client.call(&[b"SET", b"key", value]).unwrap().is_ok());
+    }
+
+    // Takes the values of the next response that has any, and returns its cursor.
+    let take = |watching: &mut Watching, values: &mut Vec<Vec<u8>>| loop {
+        let changes = watching.next().unwrap();
+        assert!(changes.events.len() <= 3);
+        for event in &changes.events {
+            let EventKind::Put { value: Some(value), .. } = &event.kind else {
+                panic!("{event:?}")
+            };
+            values.push(value.to_vec());
+        }
+        if !changes.events.is_empty() {
+            break changes.cursor.unwrap();
+        }
+    };
+    let mut values = Vec::new();
+    while values.len() < expected.len() {
+        take(&mut live, &mut values);
+    }
+    assert!(values == expected);
+    values.clear();
+    let mut cursor = start;
+    while values.len() < expected.len() {
+        cursor =
+            take(&mut Watching::at(cluster.node(3), Watch::key("key").cursor(cursor)), &mut values);
+    }
+    assert!(values == expected);
+}
