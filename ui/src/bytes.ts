@@ -10,7 +10,11 @@ export function ofText(text: string): Uint8Array<ArrayBuffer> {
 /** The bytes that a pair of JSON fields stands for. */
 export function ofJson(text: string | undefined, base64: string | undefined): Uint8Array<ArrayBuffer> {
   if (text !== undefined) return ofText(text);
-  return Uint8Array.from(atob(base64 ?? ""), (letter) => letter.charCodeAt(0));
+  // `Uint8Array.from` would first make an array of the letters, which is too slow for a long value.
+  const letters = atob(base64 ?? "");
+  const bytes = new Uint8Array(letters.length);
+  for (let at = 0; at < letters.length; at++) bytes[at] = letters.charCodeAt(at);
+  return bytes;
 }
 
 /** The text that bytes are in UTF-8, if they are. */

@@ -22,9 +22,15 @@ impl ReadSet {
     }
 
     pub(crate) fn record(&mut self, lookup: Lookup, found: &Found) {
-        let (Lookup::Header(key) | Lookup::Value(key)) = lookup else {
-            self.is_unbounded = true;
-            return;
+        let key = match lookup {
+            // Records of the history never change, and whoever reads them copes with their removal.
+            Lookup::Value((keyspace, ..)) | Lookup::Page { keyspace, .. }
+                if keyspace.holds_history() =>
+            {
+                return;
+            }
+            Lookup::Header(key) | Lookup::Value(key) => key,
+            Lookup::Page { .. } | Lookup::Live(..) => return self.is_unbounded = true,
         };
         // No page changes without the metadata of its collection, which was read before it.
         if self.is_unbounded || key.0.holds_pages() {
@@ -54,6 +60,19 @@ mod tests {
 
     use super::*;
     use crate::testing::Client;
+
+    #[test]
+    fn reads_of_history_never_conflict() {
+        let mut client = Client::default();
+        let mut reads = ReadSet::default();
+        for number in 0..2 * MAX_KEYS {
+            let key = (KeyspaceId::DEFAULT.history(), Slot::default(), number.to_string().into());
+            let lookup = Lookup::Value(key);
+            let found = lookup.ask(&mut client.store);
+            reads.record(lookup, &found);
+        }
+        assert!(reads.is_unchanged(&client.store, 0, 0));
+    }
 
     #[test]
     fn expiry_or_write_of_read_key_conflicts() {

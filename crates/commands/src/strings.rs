@@ -13,6 +13,8 @@ use crate::overlay::FullKey;
 
 /// An evaluation that touches more pages of one value begins again as a task at once.
 const MAX_INLINE_PAGES: usize = 256;
+/// The same once the turn has used up its time.
+const MAX_OVERDRAWN_PAGES: usize = 16;
 /// No longer string is a number.
 const MAX_NUMBER: usize = 16 << 10;
 
@@ -56,10 +58,12 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Fails if so many pages are too many for one turn, and a task could take them.
-    pub(crate) const fn check_inline_pages(&self, pages: usize) -> Result<(), CommandError> {
-        let is_inline =
-            self.environment.runtime.stopwatch.is_some() && self.environment.suspender.is_none();
-        if is_inline && pages > MAX_INLINE_PAGES { Err(CommandError::Slow) } else { Ok(()) }
+    pub(crate) fn check_inline_pages(&self, pages: usize) -> Result<(), CommandError> {
+        let runtime = &self.environment.runtime;
+        let is_inline = runtime.stopwatch.is_some() && self.environment.suspender.is_none();
+        let most =
+            if runtime.time_share.is_overdrawn() { MAX_OVERDRAWN_PAGES } else { MAX_INLINE_PAGES };
+        if is_inline && pages > most { Err(CommandError::Slow) } else { Ok(()) }
     }
 
     /// A value with only a range of its visible bytes. The header tells the whole length.
@@ -168,8 +172,14 @@ impl<'a> Evaluation<'a> {
                 };
                 let mask = 0x80_u8 >> (offset % 8);
                 let new = byte.unwrap_or(0) & !mask | if *on { mask } else { 0 };
-                let bytes = if byte == Some(new) { Bytes::new() } else { vec![new].into() };
-                (index, bytes, Some(byte.unwrap_or(0) & mask != 0))
+                let was = byte.unwrap_or(0) & mask != 0;
+                if byte == Some(new) {
+                    return Ok(Some(Ok(Effect {
+                        write: Write::Nothing,
+                        output: Output::Integer(was.into()),
+                    })));
+                }
+                (index, vec![new].into(), Some(was))
             }
             _ => return Ok(None),
         };

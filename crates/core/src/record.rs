@@ -159,6 +159,13 @@ pub struct Header {
 }
 
 impl Header {
+    /// About how many bytes a read of the value returns. Only its metadata has the length of a paged
+    /// string; one that is much longer than this draws on the request memory.
+    #[must_use]
+    pub const fn read_len_hint(&self) -> u32 {
+        if self.value_type.0 == ValueType::PAGED_STRING.0 { 256 << 10 } else { self.value_len }
+    }
+
     /// Whether a reader at wall-clock time `wall_ms` sees a value: neither deleted nor expired.
     #[must_use]
     pub const fn live_at(&self, wall_ms: u64) -> bool {

@@ -55,9 +55,9 @@ impl RequestLimits {
             }
         }
         let small = RequestLimits::SMALL;
-        // A limit on values above the default raises the others, so that one value fits with its pages.
-        let one_value =
-            if value > limits::DEFAULT_MAX_STRONG_VALUE { value + value / 16 } else { 0 };
+        // One value must fit with its pages, if the budget has room for it or the limit was raised.
+        let fits = bytes / 8 >= value || value > limits::DEFAULT_MAX_STRONG_VALUE;
+        let one_value = if fits { value + value / 16 } else { 0 };
         let argument_bytes = between(bytes / 16, small.argument_bytes, 128 << 20);
         let written = between(bytes / 8, small.written, 256 << 20);
         let reply = between(bytes / 4, small.reply, 512 << 20);
@@ -233,6 +233,7 @@ mod tests {
         let RequestLimits { argument_bytes, written, reply, .. } = *memory.limits();
         assert_eq!([argument_bytes, written, reply], [128 << 20, 256 << 20, 512 << 20]);
         assert_eq!(*memory.at_level(LARGE_REQUESTS_LEVEL - 1).limits(), RequestLimits::SMALL);
+        assert!(RequestMemory::new(512 << 20).limits().argument_bytes > 64 << 20);
         assert_eq!(RequestMemory::new(1 << 20).limits().reply, RequestLimits::SMALL.reply);
     }
 }

@@ -309,7 +309,7 @@ pub trait Store {
 
     /// The length of a key's value, or a guess if looking it up might wait for the disk.
     fn value_len_hint(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> usize {
-        self.header(keyspace, slot, key).map_or(0, |stored| stored.header.value_len as usize)
+        self.header(keyspace, slot, key).map_or(0, |stored| stored.header.read_len_hint() as usize)
     }
 
     /// Whether there was a miss since [`Store::defer_misses`]. Whatever was computed from the store

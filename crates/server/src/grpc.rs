@@ -129,7 +129,7 @@ impl Grpc {
         watches: Watches,
     ) -> Result<Grpc, GrpcError> {
         let gate = caller::Gate::new(data.clone(), authenticator.clone());
-        let longest = (data.longest_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
+        let longest = (data.max_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
         let (health, health_service) = health::Reporter::new();
         let kv = KvServer::new(kv::KvService::new(gate.clone(), watches));
         let cluster = ClusterServer::new(cluster::ClusterService::new(gate.clone()));
@@ -145,6 +145,9 @@ impl Grpc {
         let replicator = ReplicatorServer::new(replicator);
         // The size limits apply after decompression too. Responses are not compressed: most clients
         // offer gzip unasked, and every read would pay for it.
+        let large_kv = kv
+            .clone()
+            .max_decoding_message_size(longest.max(data.longest_value() + MESSAGE_OVERHEAD));
         let kv = kv.max_decoding_message_size(longest).accept_compressed(Gzip);
         let routes = introduction
             .add_service(AdminServer::new(admin::AdminService::new(gate)).accept_compressed(Gzip))
@@ -159,7 +162,8 @@ impl Grpc {
             .add_service(health_service.accept_compressed(Gzip));
         let others = routes.prepare().into_axum_router();
         let methods = measure::Methods::new()?;
-        let router = Dispatcher::new(kv, others, data.clone(), authenticator.clone(), methods);
+        let router =
+            Dispatcher::new([kv, large_kv], others, data.clone(), authenticator.clone(), methods);
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }
 

@@ -29,15 +29,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const COUNT: Duration = Duration::from_secs(1);
 /// Room in a request beside its value, in bytes.
 const OVERHEAD: usize = 64 << 10;
-/// The memory for requests that are being received, of all connections together, unless one
-/// may be longer.
+/// The memory for requests that are being received, of all connections together.
 const MEMORY: usize = 64 << 20;
 /// In pieces of so many bytes.
 const PAGE: usize = 4 << 10;
-
-fn memory_bytes(data: &Data) -> usize {
-    MEMORY.max(2 * (data.longest_value() + OVERHEAD))
-}
 
 /// The interface, ready to be served. Clones share it.
 #[derive(Clone, Debug)]
@@ -60,8 +55,7 @@ struct Request<'a> {
 
 impl Json {
     pub fn new(data: Data, authenticator: Authenticator, secret: TokenSecret) -> Json {
-        let memory = Arc::new(Semaphore::new(memory_bytes(&data) / PAGE));
-        Json { data, authenticator, secret, memory }
+        Json { data, authenticator, secret, memory: Arc::new(Semaphore::new(MEMORY / PAGE)) }
     }
 
     /// Serves until `stop` resolves.
@@ -94,7 +88,7 @@ impl Json {
         let mut input = BytesMut::new();
         let mut scanner = Scanner::default();
         let mut held = None;
-        let longest = 2 * self.data.max_value_of(self.data.compat_keyspace()) + OVERHEAD;
+        let longest = 2 * self.data.max_value() + OVERHEAD;
         loop {
             while let Some(end) = scanner.end_of_object(&input) {
                 let request = input.split_to(end).freeze();
@@ -110,8 +104,7 @@ impl Json {
             held = self.hold(held, input.len());
             if held.is_none() {
                 let error = format!(
-                    "Too many requests are being received (limit: {} bytes); try again",
-                    memory_bytes(&self.data)
+                    "Too many requests are being received (limit: {MEMORY} bytes); try again"
                 );
                 let answer = json!({ "error": error });
                 return stream.write_all(answer.to_string().as_bytes()).await;

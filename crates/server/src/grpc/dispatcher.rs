@@ -27,8 +27,6 @@ use crate::traces::Follower;
 
 /// The start of the paths of [`KvServer`].
 const KV: &str = "/kvorum.v1.Kv/";
-/// That of the other services that take values.
-const COMPAT: &str = "/kv.";
 
 /// All gRPC services as one. Clones share them.
 #[derive(Clone, Debug)]
@@ -40,6 +38,8 @@ pub struct Dispatcher {
 #[derive(Debug)]
 struct Services {
     kv: KvServer<KvService>,
+    /// The same with room for the longest value. Only a message that is not compressed can be [`Counted`].
+    large_kv: KvServer<KvService>,
     others: Router,
     data: Arc<Data>,
     authenticator: Authenticator,
@@ -48,14 +48,20 @@ struct Services {
 
 impl Dispatcher {
     pub(super) fn new(
-        kv: KvServer<KvService>,
+        [kv, large_kv]: [KvServer<KvService>; 2],
         others: Router,
         data: Data,
         authenticator: Authenticator,
         methods: Methods,
     ) -> Dispatcher {
-        let services =
-            Arc::new(Services { kv, others, data: Arc::new(data), authenticator, methods });
+        let services = Arc::new(Services {
+            kv,
+            large_kv,
+            others,
+            data: Arc::new(data),
+            authenticator,
+            methods,
+        });
         Dispatcher { services, follower: None }
     }
 
@@ -79,8 +85,7 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let services = Arc::clone(&self.services);
-        let path = request.uri().path();
-        let request = if path.starts_with(KV) || path.starts_with(COMPAT) {
+        let request = if may_be_large(&request) {
             request.map(|body| Body::new(Counted::new(body, Arc::clone(&services.data))))
         } else {
             request.map(Body::new)
@@ -107,11 +112,17 @@ impl Services {
 
     async fn route(&self, request: Request) -> Response {
         if request.uri().path().starts_with(KV) {
-            let called = self.kv.clone().call(request);
+            let kv = if may_be_large(&request) { &self.large_kv } else { &self.kv };
+            let called = kv.clone().call(request);
             let Ok(response) = called.await;
             return response.map(Body::new);
         }
         let Ok(response) = Box::pin(self.others.clone().oneshot(request)).await;
         response
     }
+}
+
+fn may_be_large<B>(request: &Request<B>) -> bool {
+    request.uri().path().starts_with(KV)
+        && request.headers().get("grpc-encoding").is_none_or(|encoding| encoding == "identity")
 }

@@ -1,4 +1,7 @@
 //! Counts a large request against the node's request memory while it arrives.
+//!
+//! Decoded, an empty operation takes fifty times its two bytes. So a large message must also consist of
+//! few fields, which is checked before it is complete.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,27 +17,93 @@ use super::status::refuse;
 use super::{MESSAGE_OVERHEAD, MIN_MESSAGE};
 use crate::data::Data;
 
-/// The body of a call that may carry values.
+/// A batch has at most a quarter as many operations. No message within another has a repeated field.
+const MAX_FIELDS: usize = 16 << 10;
+/// The flag and the length before a message.
+const PREFIX_BYTES: u64 = 5;
+
+/// The body of a call that carries one message.
 pub(super) struct Counted<B> {
     inner: B,
     data: Arc<Data>,
     received: usize,
+    fields: Fields,
     memory: Option<Reservation>,
 }
 
 impl<B> Counted<B> {
     pub(super) const fn new(inner: B, data: Arc<Data>) -> Counted<B> {
-        Counted { inner, data, received: 0, memory: None }
+        Counted { inner, data, received: 0, fields: Fields::START, memory: None }
     }
 
-    fn count(&mut self, bytes: usize) -> Result<(), Error> {
-        self.received = self.received.saturating_add(bytes);
-        if self.received <= MIN_MESSAGE {
+    fn count(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.received = self.received.saturating_add(bytes.len());
+        self.fields.scan(bytes);
+        let small = MIN_MESSAGE.max(self.data.max_value() + MESSAGE_OVERHEAD);
+        if self.received <= small + PREFIX_BYTES as usize {
             return Ok(());
         }
-        // A stream holds one message at a time.
-        let held = self.received.min(self.data.longest_value() + MESSAGE_OVERHEAD);
-        self.memory.get_or_insert_with(|| self.data.request_memory().reservation()).resize(held)
+        let memory = self.memory.get_or_insert_with(|| self.data.request_memory().reservation());
+        if !memory.memory().is_enabled() {
+            return Err(Error::invalid(format!(
+                "a message has at most {small} bytes below feature level 5"
+            )));
+        }
+        if self.fields.count > MAX_FIELDS {
+            return Err(Error::invalid(format!(
+                "a message of more than {small} bytes has at most {MAX_FIELDS} fields"
+            )));
+        }
+        memory.resize(self.received)
+    }
+}
+
+/// Counts the top-level fields of a protobuf message that arrives in pieces.
+struct Fields {
+    count: usize,
+    /// The bytes to pass over before the next varint.
+    skip: u64,
+    next: Varint,
+    number: u64,
+    shift: u32,
+}
+
+#[derive(Clone, Copy)]
+enum Varint {
+    Tag,
+    Value,
+    Length,
+}
+
+impl Fields {
+    const START: Fields =
+        Fields { count: 0, skip: PREFIX_BYTES, next: Varint::Tag, number: 0, shift: 0 };
+
+    fn scan(&mut self, mut bytes: &[u8]) {
+        while self.count <= MAX_FIELDS {
+            let skipped = self.skip.min(bytes.len() as u64);
+            self.skip -= skipped;
+            let Some((byte, rest)) = bytes.split_at(skipped as usize).1.split_first() else {
+                return;
+            };
+            bytes = rest;
+            self.number |= u64::from(byte & 0x7f).unbounded_shl(self.shift);
+            self.shift = self.shift.saturating_add(7);
+            if byte & 0x80 != 0 {
+                continue;
+            }
+            let number = std::mem::take(&mut self.number);
+            self.shift = 0;
+            self.count += usize::from(matches!(self.next, Varint::Tag));
+            (self.next, self.skip) = match (self.next, number % 8) {
+                (Varint::Tag, 0) => (Varint::Value, 0),
+                (Varint::Tag, 1) => (Varint::Tag, 8),
+                (Varint::Tag, 2) => (Varint::Length, 0),
+                (Varint::Tag, 5) => (Varint::Tag, 4),
+                (Varint::Tag | Varint::Value, _) => (Varint::Tag, 0),
+                (Varint::Length, _) => (Varint::Tag, number),
+            };
+        }
     }
 }
 
@@ -48,7 +117,7 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin> HttpBody for Coun
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = ready!(Pin::new(&mut self.inner).poll_frame(context)).map(|frame| {
             let frame = frame.map_err(Into::into)?;
-            self.count(frame.data_ref().map_or(0, Bytes::len)).map_err(refuse)?;
+            self.count(frame.data_ref().map_or(&[], |bytes| bytes)).map_err(refuse)?;
             Ok(frame)
         });
         Poll::Ready(frame)
@@ -60,5 +129,22 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin> HttpBody for Coun
 
     fn size_hint(&self) -> SizeHint {
         self.inner.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_counted_in_pieces_of_any_size() {
+        let long = [&b"\x1a\xac\x02"[..], &[0x0a; 300]].concat();
+        let message =
+            [&b"\0\0\0\0\0\x0a\0\x10\x80\x01"[..], &long, b"\x0d\x0a\0\x0a\0\x0a\0"].concat();
+        for size in 1..=message.len() {
+            let mut fields = Fields::START;
+            message.chunks(size).for_each(|piece| fields.scan(piece));
+            assert_eq!(fields.count, 5, "{size}");
+        }
     }
 }

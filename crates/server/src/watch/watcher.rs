@@ -282,9 +282,11 @@ impl Watcher {
             }
             let seen = after.map_or(0, |version| KeyEvent::count_through(&events, version));
             for (index, event) in events.into_iter().enumerate().skip(seen) {
-                let is_new = !self.cursor.has_seen(entry.stamp, index, event.slot);
-                let event = Some(event).filter(|event| is_new && self.target.matches(event));
-                let Some(event) = event.and_then(|event| clip(event, &slots)) else { continue };
+                let event = Some(event).filter(|event| self.target.matches(event));
+                let event = event.and_then(|event| clip(event, &slots));
+                let is_new =
+                    |event: &KeyEvent| !self.cursor.has_seen(entry.stamp, index, event.slot);
+                let Some(event) = event.filter(is_new) else { continue };
                 if !size.add(&event) {
                     let partial =
                         PartialEntry { slots: slots.clone(), stamp: entry.stamp, seen: index };

@@ -64,10 +64,10 @@ fn progress_crosses_relay() {
     let mut world = cluster();
     world.disconnect(id(4), id(1));
     let start = world.now;
-    let script = eval(&mut world, 4, "redis.call('incr', KEYS[1]) for i = 1, 8e6 do end");
-    await_reply(&mut world, script);
+    let script = eval(&mut world, 4, "for i = 1, 8e6 do end return redis.call('incr', KEYS[1])");
+    let reply = await_reply(&mut world, script);
     assert!(world.now.since(start) > 2 * TIMEOUT, "{:?}", world.now.since(start));
-    assert_eq!(count(&world, Event::Suspended), 1);
+    assert!(format!("{reply:?}").contains("frame: Integer(1)"), "{reply:?}");
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl LoadedSlot {
         let mut heap_bytes = 0;
         let mut longest_value = 0;
         for (key, entry) in runs.iter().flatten().filter_map(Row::occupied) {
-            longest_value = entry.header().value_len.max(longest_value);
+            longest_value = entry.header().read_len_hint().max(longest_value);
             key_bytes += key.as_slice().len() as u64;
             heap_bytes += IndexKey::heap_bytes(key.as_slice().len()) as u64;
         }
@@ -125,7 +125,7 @@ impl MemoryIndex {
         key: &[u8],
         entry: Entry,
     ) -> Option<Entry> {
-        self.note_value(keyspace, entry.header().value_len);
+        self.note_value(keyspace, entry.header().read_len_hint());
         let hashing = self.hashing(keyspace);
         let slot = self.slot_mut(keyspace, slot)?;
         let sums_before = slot.sums().heap_bytes();

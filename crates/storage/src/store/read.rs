@@ -78,7 +78,9 @@ impl kvorum_core::Store for Store {
         if self.is_cold(keyspace, slot, key) {
             return BLOCK;
         }
-        self.index.get(keyspace, slot, key).map_or(0, |entry| entry.header().value_len as usize)
+        self.index
+            .get(keyspace, slot, key)
+            .map_or(0, |entry| entry.header().read_len_hint() as usize)
     }
 
     fn has_missed(&self) -> bool {

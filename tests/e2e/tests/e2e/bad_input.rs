@@ -17,7 +17,7 @@ struct Target {
 
 impl Target {
     fn start() -> Target {
-        Target { cluster: Plan::nodes(1).start() }
+        Target { cluster: Plan::nodes(1).with("max_strong_value", "1MiB").start() }
     }
 
     fn resp(&self) -> Resp {

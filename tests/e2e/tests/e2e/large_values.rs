@@ -165,3 +165,23 @@ fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
     }
     assert!(values == expected);
 }
+
+#[test]
+fn flush_before_the_end_of_a_response_is_not_repeated() {
+    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    cluster.await_feature_level(None);
+    let mut client = connect(cluster.node(1));
+    let mut watching = Watching::at(cluster.node(1), Watch::key("key"));
+    watching.cursor();
+    for command in ["MULTI", "FLUSHDB", "SETRANGE key 9999999 x", "APPEND key y", "EXEC"] {
+        assert_eq!(client.say(&Vec::from_iter(command.split(' '))).error(), None);
+    }
+    let mut lengths = Vec::new();
+    while lengths.last() != Some(&10_000_001) {
+        lengths.extend(watching.next().unwrap().events.iter().map(|event| match &event.kind {
+            EventKind::Put { value: Some(value), .. } => value.len(),
+            _ => 0,
+        }));
+    }
+    assert_eq!(lengths, [0, 10_000_000, 10_000_001]);
+}

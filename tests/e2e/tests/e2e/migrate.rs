@@ -191,7 +191,7 @@ fn skips_are_reported_and_overwrite_requires_replace() {
     if !is_installed("redis-server") {
         return;
     }
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).with("max_strong_value", "1MiB").start();
     let ports = PortBlock::take();
     // As before 7.0.
     let mut redis = Redis::start(ports.of(1).resp, &["--rename-command", "PEXPIRETIME", ""]);

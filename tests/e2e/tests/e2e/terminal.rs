@@ -128,7 +128,7 @@ fn set_stores_stdin_up_to_reported_limit() {
     let set = |len| run_with(&["set", "k", "-", &at, "--timeout=30s"], &[], &"x".repeat(len));
     assert_eq!(set(4096).0, 0);
     // The node's limit for a value, its limit for a gRPC message, and the CLI's own.
-    for (len, limit) in [(4097, "4096"), (16 << 20, "4194304"), ((16 << 20) + 1, "16777216")] {
+    for (len, limit) in [(4097, "4096"), (16 << 20, "4194304"), ((512 << 20) + 1, "536870912")] {
         let (code, error) = set(len);
         assert!(code == 1 && error.contains(limit) && error.contains("executed: no"), "{error}");
     }

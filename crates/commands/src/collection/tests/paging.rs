@@ -141,7 +141,7 @@ proptest! {
 
     #[test]
     fn every_past_value_is_recalled(lines in lines(STRINGS.to_vec())) {
-        let mut clients = [Client::default(), Client::paging(PageSizes::TINY)];
+        let mut clients = [PageSizes::DEFAULT, PageSizes::TINY].map(Client::paging);
         let [plain, tiny] = clients.each_mut().map(|client| {
             client.events = Some(Vec::new());
             // A BITFIELD of distant fields has an event for each.
@@ -209,6 +209,15 @@ fn part_of_string_reads_and_logs_little() {
         let written = client.apply();
         assert!(reads <= 12 && written <= 700, "{line}: {reads} reads, {written} bytes");
     }
+}
+
+#[test]
+fn bit_that_is_set_already_logs_nothing() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.call([&b"SET"[..], b"k", &vec![0xff; 100_000]]);
+    client.gathers = true;
+    client.check(&[("SETBIT k 9 1", "1")]);
+    assert_eq!(client.apply(), 0);
 }
 
 #[test]

@@ -209,7 +209,7 @@ fn skipped_functions_field_ttls_large_elements_are_reported() {
     if !is_installed("valkey-server") {
         return;
     }
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).with("max_strong_value", "1MiB").start();
     let ports = PortBlock::take();
     let mut redis = Redis::start_program("valkey-server", ports.of(1).resp, &[]);
     let library = "#!lua name=mine\nredis.register_function('f', function() end)";
@@ -222,7 +222,7 @@ fn skipped_functions_field_ttls_large_elements_are_reported() {
     let (code, text) = import(&cluster, &redis.save(), &[]);
     assert!(code == 1 && text.starts_with("imported 1 key, skipped 4\n"), "{text}");
     for (name, reason) in
-        [("mine", "functions"), ("ttls", "TTL"), ("half", "1048576"), ("huge", "70000001")]
+        [("mine", "functions"), ("ttls", "TTL"), ("half", "1048576"), ("huge", "4194304")]
     {
         assert!(text.lines().any(|line| line.contains(name) && line.contains(reason)), "{text}");
     }

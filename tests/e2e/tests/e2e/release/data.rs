@@ -380,6 +380,11 @@ fn log_format_9_opens() {
 }
 
 #[test]
+fn paged_values_and_aliases_open() {
+    opens_whole("log-9/paging/log");
+}
+
+#[test]
 fn encrypted_log_format_9_opens() {
     opens_whole("log-9/data/encrypted");
 }
