@@ -65,7 +65,10 @@ pub fn run_seed(
     let mut pages = Rng::new(seed ^ 0x7061_6765);
     if pages.permille(600) {
         // Each page costs a record, and the longest value must still fit into an entry.
-        let string_page = (settings.shard.raft.max_write_bytes / 64).next_power_of_two().max(64);
+        let string_page = (settings.shard.raft.max_write_bytes / 64).next_power_of_two();
+        // The quota must fill before its values expire, which hundreds of pages each would prevent.
+        let string_page =
+            string_page.max(if opening == Some(Scenario::Refill) { 8 << 10 } else { 64 });
         settings.shard.page_sizes = PageSizes { string_page, ..PageSizes::TINY };
     }
     let mut cache = Rng::new(seed ^ 0x636f_6c64);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use kvorum_core::{Error, KeyspaceId, Op, Slot, Store as _};
+use kvorum_commands::verify_collection;
+use kvorum_core::{Error, KeyspaceId, Op, Slot, Store as _, ValueType};
 
 use crate::script::{EVENTUAL, STRONG, require};
 use crate::settings::Settings;
@@ -33,8 +34,11 @@ pub(super) fn bit_rot(world: &mut World) -> anyhow::Result<()> {
         for (spared, &(probe, keyspace)) in probes.iter().enumerate() {
             let mut replicas = replicas(world, keyspace, probe)?;
             replicas.remove(spared % replicas.len());
+            // The bytes of a paged value are contiguous only within a page.
+            let mut bytes = probe.value();
+            bytes.truncate(world.settings.shard.page_sizes.string_page);
             for host in replicas {
-                ensure!(world.damage(host, &[&probe.value()]) > 0, "host {host} lacks {probe:?}");
+                ensure!(world.damage(host, &[&bytes]) > 0, "host {host} lacks {probe:?}");
             }
         }
         if stopped {
@@ -76,8 +80,17 @@ fn damaged_copies(
         for host in replicas(world, keyspace, probe)? {
             let node =
                 world.host(host).and_then(|host| host.node.as_mut()).context("a node is down")?;
-            let stored = node.store_mut().value(keyspace, Slot::of(&probe.key()), &probe.key());
-            if !matches!(stored, Ok(Some((_, value))) if value == probe.value()) {
+            let store = node.store_mut();
+            let key = (keyspace, Slot::of(&probe.key()), probe.key());
+            let is_intact = match store.value(key.0, key.1, &key.2) {
+                // The metadata has a digest of the pages.
+                Ok(Some((stored, _))) if stored.header.value_type == ValueType::PAGED_STRING => {
+                    verify_collection(store, &key).is_ok()
+                }
+                Ok(Some((_, value))) => value == probe.value(),
+                _ => false,
+            };
+            if !is_intact {
                 damaged.push((host, keyspace, probe));
             }
         }
