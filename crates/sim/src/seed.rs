@@ -63,7 +63,8 @@ pub fn run_seed(
     }
     // With tiny pages, ordinary values have pages, deltas and unlinked subtrees.
     let mut pages = Rng::new(seed ^ 0x7061_6765);
-    if pages.permille(600) {
+    // A read of a paged string counts as 256 KiB, which is all that a short queue holds.
+    if pages.permille(600) && settings.shard.max_pending_bytes > 256 << 10 {
         // Each page costs a record, and the longest value must still fit into an entry.
         let string_page = (settings.shard.raft.max_write_bytes / 64).next_power_of_two();
         // The quota must fill before its values expire, which hundreds of pages each would prevent.
