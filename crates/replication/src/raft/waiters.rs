@@ -148,15 +148,15 @@ impl Waiters {
     pub(crate) fn park(&mut self, write: QueuedWrite, now: Now) {
         let Some((command, wait)) = write.blocking() else { return };
         let left = write.request.deadline.since(now.mono).saturating_sub(Wait::GRACE);
-        let length = wait.duration.min(Wait::ROUND);
+        let length = wait.duration.min(Wait::ROUND).min(left);
         let end = now.mono + length;
-        let end = match wait.renews {
+        let until = match wait.renews {
             _ if length < 10 * GRANULE => end,
-            // Its deadline has no room for a later end, and the next round makes up for it.
+            // The next round makes up for an early end.
             true => (now.mono + length.saturating_sub(GRANULE)).next_multiple(GRANULE),
+            // A timeout is never early, so the last round takes a little of its deadline's grace.
             false => end.next_multiple(GRANULE),
         };
-        let until = end.min(now.mono + left);
         let keys: Vec<Bytes> = command.keys.iter().map(|(key, _)| key.clone()).collect();
         let is_fresh = now.wall_ms.saturating_sub(wait.since_ms) < FRESH_MS;
         self.arrivals += 1;

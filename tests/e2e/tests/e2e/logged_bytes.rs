@@ -18,6 +18,7 @@ fn start(plan: Plan) -> (Cluster, Resp) {
 
 /// The counter, once it covers everything so far. It is published once a second.
 fn logged(cluster: &Cluster) -> f64 {
+    // Sleep, because nothing tells when the counter has been published.
     std::thread::sleep(Duration::from_millis(1500));
     cluster.node(1).metric(LOGGED)
 }

@@ -99,6 +99,26 @@ fn push_entry_serves_waiters_in_order() {
 }
 
 #[test]
+fn timeouts_share_entries() {
+    for renews in [true, false] {
+        let mut world = group(None);
+        let before = world.counted(Event::Proposed);
+        let mut tickets = Vec::new();
+        // They arrive within 80 ms.
+        for number in 0..20 {
+            let mut client = Client::new(number, "BLPOP l 1", world.now);
+            client.wait.renews = renews;
+            tickets.push(world.ask_as(LEADER, client.op(), client.id, SECOND + Wait::GRACE));
+            world.run(Duration::from_millis(4));
+        }
+        world.run(SECOND + 2 * COMMIT);
+        assert!(tickets.iter().all(|ticket| told(&world, *ticket) != "waits"));
+        let entries = world.counted(Event::Proposed) - before;
+        assert!(entries <= 3, "{entries} entries with renews = {renews}");
+    }
+}
+
+#[test]
 fn a_waiter_on_several_keys_overtakes_nobody() {
     for (first, second, add) in [
         ("BLPOP a 0", "BLPOP a b 0", "'rpush',k"),
