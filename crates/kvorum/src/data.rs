@@ -8,7 +8,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
@@ -132,14 +132,17 @@ pub fn put(options: PutOptions) -> anyhow::Result<Exit> {
 fn standard_input() -> anyhow::Result<Bytes> {
     let mut bytes = Vec::new();
     let mut input = std::io::stdin().lock().take(HARD_MAX_STRONG_VALUE as u64 + 1);
-    input.read_to_end(&mut bytes).context("cannot read standard input")?;
-    let message = format!(
-        "standard input exceeds the limit of {HARD_MAX_STRONG_VALUE} bytes for a value; \
-         the cluster's limit may be lower"
-    );
-    let too_large = kvorum_client::Error::Invalid { code: "INVALID".into(), message };
-    ensure!(bytes.len() <= HARD_MAX_STRONG_VALUE, Failure::from(too_large));
-    Ok(bytes.into())
+    let limit = match input.read_to_end(&mut bytes) {
+        Ok(len) if len <= HARD_MAX_STRONG_VALUE => return Ok(bytes.into()),
+        Ok(_) => format!("{HARD_MAX_STRONG_VALUE} bytes for a value"),
+        Err(error) if error.kind() == std::io::ErrorKind::OutOfMemory => {
+            format!("{} bytes that fit into this process's memory", bytes.len())
+        }
+        Err(error) => return Err(error).context("cannot read standard input"),
+    };
+    let message =
+        format!("standard input exceeds the limit of {limit}; the cluster's limit may be lower");
+    Err(Failure::from(kvorum_client::Error::Invalid { code: "INVALID".into(), message }).into())
 }
 
 /// Runs `kvorum get`.
