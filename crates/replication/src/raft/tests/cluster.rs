@@ -339,9 +339,14 @@ impl Cluster {
     }
 
     pub(super) fn step(&mut self) {
+        self.step_nodes(1..=6);
+    }
+
+    /// A step in which the other nodes are busy.
+    pub(super) fn step_nodes(&mut self, ids: std::ops::RangeInclusive<u32>) {
         self.now = self.now + Duration::from_millis(STEP_MS);
         let mut effects = Vec::new();
-        for id in 1..=6 {
+        for id in ids {
             if self.hosts[&id].up {
                 effects.extend(
                     self.turn(id).into_iter().map(|(partition, effect)| (id, partition, effect)),

@@ -46,9 +46,13 @@ fn with_limits(members: &[u32], mutation: Option<Mutation>, edit: fn(&mut Limits
 
 /// Creates the keys, and returns how often it has been executed.
 fn write() -> Request {
+    write_keys(KEYS)
+}
+
+fn write_keys(keys: u64) -> Request {
     let value = "v".repeat(50);
     let source = format!(
-        "for i = 1, {KEYS} do redis.call('set', 'n' .. i, '{value}') end return redis.call('incr', 'a')"
+        "for i = 1, {keys} do redis.call('set', 'n' .. i, '{value}') end return redis.call('incr', 'a')"
     );
     request(script("EVAL", &source))
 }
@@ -364,27 +368,39 @@ fn snapshot_amid_parts_completes_the_quorum() {
 /// that it was given while the write is incomplete.
 #[test]
 fn restarted_leader_sends_no_snapshot_of_half_a_write() {
+    // Nearly the most parts that a write can have, so that the follower asks before the last.
+    const KEYS: u64 = 780;
     let keys = |host: &mut Host| host.store.live(KEYSPACE, *Slot::ALL.start(), *Slot::ALL.end());
     let is_chunk = |(_, input): &(_, Input)| {
         let Input::Message { message: Message::Raft(bytes), from } = input else { return false };
         let message = RaftMessage::decode(bytes.clone(), *from, NodeId::new(2).unwrap());
         matches!(message, Ok(RaftMessage::Chunk(_)))
     };
-    let mut cluster = with_limits(&[1], None, |limits| limits.max_write_bytes = 300);
-    cluster.crash(2);
+    let mut cluster = with_limits(&[1], None, |limits| {
+        limits.max_write_bytes = 300;
+        limits.kept_log_bytes = 0;
+    });
+    // Node 2 becomes a learner, and stops before it has got its snapshot.
+    let before = last_index(&cluster, 1);
     cluster.begin_move(PARTITION, &[1, 2]);
+    while last_index(&cluster, 1) == before {
+        cluster.step();
+    }
+    cluster.crash(2);
     cluster.run(500);
-    begin_write(&mut cluster);
+    cluster.submit(1, PARTITION, write_keys(KEYS), Some(ID));
     while keys(cluster.host(1)) == 20 {
         cluster.step();
     }
     cluster.host(1).store.sync();
     cluster.crash(1);
-    cluster.start(1);
     cluster.start(2);
+    cluster.run(500);
+    cluster.start(1);
     while keys(cluster.host(1)) < 21 + KEYS {
         assert!(!cluster.host(2).inputs.iter().any(is_chunk));
-        cluster.step();
+        (0..40).for_each(|_| cluster.step_nodes(2..=2));
+        cluster.step_nodes(1..=1);
     }
     cluster.finish_move(PARTITION);
     cluster.run(500);
