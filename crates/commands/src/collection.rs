@@ -19,6 +19,7 @@ mod map;
 mod pager;
 mod pages;
 mod sizes;
+mod stale;
 mod string;
 #[cfg(test)]
 mod tests;
@@ -120,9 +121,14 @@ impl Collection {
         &self.key.2
     }
 
-    /// The number of elements: those of the map, or else of the first tree.
+    /// The number of elements: those of the first tree, or else of the map.
     pub(crate) const fn len(&self) -> u64 {
-        if self.map.len() > 0 { self.map.len() } else { self.trees[0].len() }
+        let in_tree = self.trees[0].len();
+        if in_tree > 0 || matches!(self.value_type, ValueType::ZSET) {
+            in_tree
+        } else {
+            self.map.len()
+        }
     }
 
     /// Whether its map is packed into the metadata, in insertion order.

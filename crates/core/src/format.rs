@@ -46,9 +46,9 @@ pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, cu
 pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 4 };
 /// Cached replies by idempotency key; version 2 as version 3 of the sessions. Replicated.
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
-/// The metadata of a collection or paged string, which also stands for its pages. Version 2 is written
-/// from [`PAGING_LEVEL`] on, where it is needed. Replicated.
-pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 2 };
+/// The metadata of a collection or paged string, which also stands for its pages. Versions 2 and 3 are
+/// written from [`PAGING_LEVEL`] on, where they are needed. Replicated.
+pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 3 };
 /// The GC horizon and write fence of an eventual partition. Version 2 is written only for a stale
 /// replica, from [`SEALING_LEVEL`] on.
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };
@@ -192,7 +192,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[6, 4, 2, 3, 1, 2, 2, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 4, 2, 3, 1, 3, 2, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::entry::{Cell, Element, Entry, entries, spliced};
 use super::pager::Pager;
-use super::verify::{Defect, Digest, Walk, ensure};
+use super::verify::{Defect, Walk, ensure};
 use crate::error::Result;
 
 /// The limits of a packed map. The first is Redis's for a listpack.
@@ -81,8 +81,11 @@ impl MapRoot {
     }
 
     /// Checks that the buckets hold as many elements as the root counts, each in its place.
-    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<Digest, Defect> {
-        let mut digest = Digest::default();
+    pub(super) fn verify(
+        &self,
+        walk: &mut Walk<'_>,
+        mut visit: impl FnMut(&Element),
+    ) -> Result<(), Defect> {
         let mut count = 0;
         for bucket in 0..self.buckets.max(1) {
             let page = if self.is_in_metadata() {
@@ -93,12 +96,11 @@ impl MapRoot {
             for entry in entries(&page) {
                 let element = walk.element(&entry, &page)?;
                 ensure(self.bucket(self.hash(&element.key)).0 == bucket)?;
-                digest.add(&element);
+                visit(&element);
                 count += 1;
             }
         }
-        ensure(count == self.len)?;
-        Ok(digest)
+        ensure(count == self.len)
     }
 
     fn hash(&self, key: &[u8]) -> u32 {

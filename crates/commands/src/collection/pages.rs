@@ -3,7 +3,7 @@
 //! A page may have a [delta](super::delta), under its key followed by a zero. Its metadata begins with:
 //!
 //! ```text
-//! format u8 | id 12 bytes | last page number varint | stored bytes varint | in format 2: flags u8
+//! format u8 | id 12 bytes | last page number varint | stored bytes varint | from format 2 on: flags u8
 //! ```
 //!
 //! **Invariant:** a page is never left without its delta, because it may then name pages that others own.
@@ -30,6 +30,10 @@ pub(super) const ID_BYTES: usize = 12;
 pub(super) const KEY_BYTES: usize = 1 + ID_BYTES + 8;
 /// The format without flags, which releases below the paging level read.
 const PLAIN_FORMAT: u8 = 1;
+/// The format with flags, and that of unlink markers and undo records.
+pub(super) const PAGING_FORMAT: u8 = 2;
+/// The format of a sorted set with stale entries, which a reader of format 2 would take for members.
+const STALE_FORMAT: u8 = 3;
 
 /// Some pages may have deltas.
 const DELTAS: u8 = 1;
@@ -37,6 +41,8 @@ const DELTAS: u8 = 1;
 const ESTIMATE: u8 = 2;
 /// Something else needs format 2: a string, a packed map in a page, or an element in several.
 const EXTENDED: u8 = 4;
+/// The map has [stale entries](super::stale).
+const STALE: u8 = 8;
 
 /// The timestamp of the entry that created a collection, and a counter. Never reused in a slot.
 #[derive(Clone, Copy)]
@@ -129,7 +135,11 @@ impl Pages {
 
     /// Appends its part of the metadata. The pages must have been saved.
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(if self.flags == 0 { PLAIN_FORMAT } else { COLLECTION.current });
+        out.put_u8(match self.flags {
+            0 => PLAIN_FORMAT,
+            flags if flags & STALE == 0 => PAGING_FORMAT,
+            _ => STALE_FORMAT,
+        });
         out.put_slice(&self.id.0);
         put_varint(out, self.last);
         put_varint(out, self.stored_bytes);
@@ -167,6 +177,11 @@ impl Pages {
     /// Notes a layout that format 1 does not have.
     pub(super) const fn extend_format(&mut self) {
         self.flags |= EXTENDED;
+    }
+
+    /// Notes whether the map has stale entries.
+    pub(super) const fn mark_stale(&mut self, has_stale: bool) {
+        self.flags = if has_stale { self.flags | STALE } else { self.flags & !STALE };
     }
 
     /// Notes that pages of about this size were left to the sweep.

@@ -11,6 +11,8 @@ pub struct PageSizes {
     pub bucket: u64,
     /// A removal of more elements than this unlinks the subtrees that it covers.
     pub unlinked_elements: u64,
+    /// A removal from a sorted set that would write more than this leaves stale entries in its map.
+    pub eager_removal: u64,
     /// A page of a string or of a long element. It is a power of two above one.
     pub string_page: usize,
     /// A longer string or element has pages even if it is only written whole.
@@ -24,6 +26,7 @@ impl PageSizes {
         inline_cell: 128,
         bucket: 384,
         unlinked_elements: 1024,
+        eager_removal: 64 << 20,
         string_page: 16 << 10,
         whole_string: 256 << 10,
     };
@@ -34,6 +37,7 @@ impl PageSizes {
         inline_cell: 12,
         bucket: 32,
         unlinked_elements: 4,
+        eager_removal: 1024,
         string_page: 8,
         whole_string: 16,
     };

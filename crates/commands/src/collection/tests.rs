@@ -1,6 +1,7 @@
 //! Model-based tests of the map and the tree, and of the life cycle of pages.
 
 mod paging;
+mod stale;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -18,7 +18,7 @@ use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
 use super::pager::Pager;
 use super::unlinked::Unlinked;
-use super::verify::{Defect, Digest, Walk, ensure};
+use super::verify::{Defect, Walk, ensure};
 use crate::error::Result;
 
 /// The elements that [`Tree::visit`] reads at a time.
@@ -60,14 +60,17 @@ impl TreeRoot {
     }
 
     /// Checks that every subtree holds as many elements as its parent counts.
-    pub(super) fn verify(&self, walk: &mut Walk<'_>) -> Result<Digest, Defect> {
-        let mut digest = Digest::default();
+    pub(super) fn verify(
+        &self,
+        walk: &mut Walk<'_>,
+        mut visit: impl FnMut(&Element),
+    ) -> Result<(), Defect> {
         let mut subtrees = vec![(self.page.clone(), self.height, self.len)];
         while let Some((page, height, len)) = subtrees.pop() {
             let mut count = 0;
             for entry in entries(&page) {
                 if height == 0 {
-                    digest.add(&walk.element(&entry, &page)?);
+                    visit(&walk.element(&entry, &page)?);
                     count += 1;
                 } else {
                     let (elements, child) = link(&entry);
@@ -77,7 +80,7 @@ impl TreeRoot {
             }
             ensure(count == len)?;
         }
-        Ok(digest)
+        Ok(())
     }
 }
 

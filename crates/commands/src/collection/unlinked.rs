@@ -10,13 +10,12 @@
 //! interruption.
 
 use bytes::Bytes;
-use kvorum_core::format::COLLECTION;
 use kvorum_core::{Intent, LookupError, Store, Want};
 
 use super::delta;
 use super::entry::{Cell, entries, overflow_pages, put_varint, take_varint};
 use super::garbage::{GARBAGE, marker};
-use super::pages::{CollectionId, KEY_BYTES, Pages};
+use super::pages::{CollectionId, KEY_BYTES, PAGING_FORMAT, Pages};
 use super::tree::link;
 use crate::evaluate::Evaluation;
 use crate::overlay::FullKey;
@@ -41,8 +40,7 @@ impl Unlinked {
     /// Writes their marker. The collection's pages must have been saved.
     pub(super) fn save(self, pages: &mut Pages, evaluation: &mut Evaluation<'_>) {
         let name = pages.id().key(GARBAGE, &pages.next_number().to_be_bytes());
-        let value =
-            marker(evaluation.version, [&[COLLECTION.current][..], &self.roots].concat().into());
+        let value = marker(evaluation.version, [&[PAGING_FORMAT][..], &self.roots].concat().into());
         let key = (pages.keyspace, pages.slot, name);
         evaluation.overlay.put_deferred(key, value, Intent::Delete, false);
     }

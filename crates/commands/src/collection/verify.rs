@@ -37,12 +37,19 @@ pub fn verify_collection(store: &mut dyn Store, key: &FullKey) -> Result<BTreeSe
     let collection =
         Collection::decode(key.clone(), Value { header, bytes }).map_err(|_| Defect::Unreadable)?;
     let mut walk = Walk { store, pages: &collection.pages, reached: BTreeSet::new(), bytes: 0 };
-    let in_map = collection.map.verify(&mut walk)?;
     let [elements, groups] = &collection.trees;
-    let in_tree = elements.verify(&mut walk)?;
-    groups.verify(&mut walk)?;
     // A new score changes no count and no size, but both copies of the member.
-    ensure(header.value_type != ValueType::ZSET || in_map == in_tree)?;
+    let is_sorted_set = header.value_type == ValueType::ZSET;
+    let mut unmatched = BTreeSet::new();
+    elements.verify(&mut walk, |element| unmatched.extend(is_sorted_set.then(|| hash(element))))?;
+    let mut has_surplus = false;
+    collection.map.verify(&mut walk, |element| {
+        has_surplus |= is_sorted_set
+            && !unmatched.remove(&hash(element))
+            && !collection.may_be_stale(&element.value).unwrap_or(false);
+    })?;
+    groups.verify(&mut walk, |_| {})?;
+    ensure(unmatched.is_empty() && !has_surplus)?;
     walk.finish()
 }
 
@@ -102,15 +109,10 @@ impl Walk<'_> {
     }
 }
 
-/// A hash of a set of elements. A sorted set's map and tree have the same one, because the tree's
-/// keys are a value of the map followed by its key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Digest(u64);
-
-impl Digest {
-    pub(super) fn add(&mut self, Element { key, value }: &Element) {
-        self.0 = self.0.wrapping_add(xxh3_64(&[&value[..], key].concat()));
-    }
+/// A member of a sorted set has the same hash in the map and in the tree, because the tree's keys are
+/// a value of the map followed by its key.
+fn hash(Element { key, value }: &Element) -> u64 {
+    xxh3_64(&[&value[..], key].concat())
 }
 
 pub(super) fn ensure(holds: bool) -> Result<(), Defect> {

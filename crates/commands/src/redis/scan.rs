@@ -59,7 +59,7 @@ pub(super) fn scan_map(
     let mut items = Vec::new();
     let Some(mut collection) = db.open(args.at(1), value_type)? else { return Ok(reply(0, items)) };
     let options = Options::parse(args.rest(3), false)?;
-    let (elements, next) = collection.map(db).scan(cursor, options.count.min(MAX_COUNT))?;
+    let (elements, next) = collection.scan(db, cursor, options.count.min(MAX_COUNT))?;
     for element in elements {
         if options.matches(db, &element.key)? {
             render(element, &mut items);

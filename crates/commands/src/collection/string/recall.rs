@@ -14,7 +14,6 @@ use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_size, get_varint, put_size, put_varint};
-use kvorum_core::format::COLLECTION;
 use kvorum_core::history::{RECORD, decode_record, record_key};
 use kvorum_core::{
     BatchOp, BatchOpKind, Cursor, Error, FeedEntry, Hlc, ScanLimit, ValueType, Want, WriteBatch,
@@ -22,7 +21,7 @@ use kvorum_core::{
 
 use super::{PagedString, hash, overwrite, trimmed};
 use crate::action::Value;
-use crate::collection::pages::{ID_BYTES, KEY_BYTES, PAGE};
+use crate::collection::pages::{ID_BYTES, KEY_BYTES, PAGE, PAGING_FORMAT};
 use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
 
@@ -47,7 +46,7 @@ impl PagedString {
     ) {
         let old = trimmed(old.get(..range.len()).unwrap_or(old));
         let mut undo = BytesMut::with_capacity(48 + old.len());
-        undo.put_u8(COLLECTION.current);
+        undo.put_u8(PAGING_FORMAT);
         undo.put_slice(&self.pages.id().0);
         put_varint(&mut undo, self.changes);
         undo.put_u64_le(self.changed.0);

@@ -1,11 +1,11 @@
-//! Union, intersection and difference of sets and sorted sets, computed from their maps.
+//! Union, intersection and difference of sets and sorted sets.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_core::ValueType;
 
-use super::layout::{Member, decode_score};
+use super::layout::{Member, decode_score, members_of};
 use crate::collection::Collection;
 use crate::db::Db;
 use crate::error::Result;
@@ -94,7 +94,7 @@ fn union(
 ) -> Result<BTreeMap<Bytes, f64>> {
     let mut scores = BTreeMap::new();
     for (mut set, weight) in smallest_first(operands) {
-        for Member { name, score } in set.map(db).all()?.into_iter().map(Member::from) {
+        for Member { name, score } in all_members(db, &mut set)? {
             db.work(ACCESS_WORK + name.len())?;
             let score = zero_if_nan(score * weight);
             let add = |total: &mut f64| *total = aggregate.apply(*total, score);
@@ -118,12 +118,12 @@ fn intersection(
     let mut sets = smallest_first(operands);
     let Some(((smallest, weight), others)) = sets.split_first_mut() else { return Ok(members) };
     loop {
-        let elements;
-        (elements, cursor) = smallest.map(db).scan(cursor, STEP)?;
-        'members: for Member { name, score } in elements.into_iter().map(Member::from) {
+        let candidates;
+        (candidates, cursor) = members_of(db, smallest, cursor, STEP)?;
+        'members: for Member { name, score } in candidates {
             let mut score = zero_if_nan(score * *weight);
             for (other, weight) in &mut *others {
-                let Some(value) = other.map(db).get(&name)? else { continue 'members };
+                let Some(value) = other.get(db, &name)? else { continue 'members };
                 score = aggregate.apply(score, decode_score(&value) * *weight);
             }
             members.push(Member { name, score });
@@ -142,10 +142,10 @@ fn difference(db: &mut Db<'_, '_>, mut operands: Vec<Operand>) -> Result<BTreeMa
         // Going through the smaller side keeps the total linear in the size of the operands.
         let mut common = Vec::new();
         if other.len() < scores.len() as u64 {
-            common.extend(other.map(db).all()?.into_iter().map(|element| element.key));
+            common.extend(all_members(db, &mut other)?.into_iter().map(|member| member.name));
         } else {
             for name in scores.keys() {
-                common.extend(other.map(db).contains(name)?.then(|| name.clone()));
+                common.extend(other.get(db, name)?.map(|_| name.clone()));
             }
         }
         for name in common {
@@ -154,6 +154,16 @@ fn difference(db: &mut Db<'_, '_>, mut operands: Vec<Operand>) -> Result<BTreeMa
         }
     }
     Ok(scores)
+}
+
+fn all_members(db: &mut Db<'_, '_>, set: &mut Collection) -> Result<Vec<Member>> {
+    let (mut all, mut cursor) = members_of(db, set, 0, u64::MAX)?;
+    while cursor != 0 {
+        let members;
+        (members, cursor) = members_of(db, set, cursor, u64::MAX)?;
+        all.extend(members);
+    }
+    Ok(all)
 }
 
 /// The existing operands with their weights. Redis adds scores in this order, which decides how

@@ -5,8 +5,10 @@
 //! tree: score | member -> nothing
 //! ```
 //!
-//! **Invariant:** the map and the tree hold the same members with the same scores.
+//! **Invariant:** the map has every member of the tree with the same score. Its other entries are stale:
+//! see [`Collection::remove_lazily`].
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -20,6 +22,10 @@ const SCORE_BYTES: usize = 8;
 const SIGN: u64 = 1 << 63;
 /// The members that a bulk change handles at a time.
 const STEP: u64 = 4096;
+/// The members that a removal reads before it checks their size.
+const READ_STEP: u64 = 512;
+/// About what the change of a member logs, besides the member's own bytes.
+const MEMBER_OVERHEAD: u64 = 200;
 
 /// An open sorted set.
 pub(in crate::redis) struct SortedSet(Collection);
@@ -66,7 +72,8 @@ impl SortedSet {
         Ok(())
     }
 
-    pub(super) fn save(self, db: &mut Db<'_, '_>) -> Result<()> {
+    pub(super) fn save(mut self, db: &mut Db<'_, '_>) -> Result<()> {
+        self.0.prune(db)?;
         db.save(self.0)
     }
 
@@ -80,7 +87,7 @@ impl SortedSet {
     }
 
     pub(super) fn score(&mut self, db: &mut Db<'_, '_>, name: &[u8]) -> Result<Option<f64>> {
-        Ok(self.0.map(db).get(name)?.map(|value| decode_score(&value)))
+        Ok(self.0.get(db, name)?.map(|value| decode_score(&value)))
     }
 
     pub(super) fn rank(&mut self, db: &mut Db<'_, '_>, name: &[u8]) -> Result<Option<u64>> {
@@ -105,16 +112,38 @@ impl SortedSet {
         db: &mut Db<'_, '_>,
         ranks: Range<u64>,
     ) -> Result<Vec<Member>> {
-        let member = |Element { mut key, .. }| {
-            let score = decode_score(&key.split_to(SCORE_BYTES.min(key.len())));
-            Member { name: key, score }
-        };
-        Ok(self.0.tree(db).range(ranks)?.into_iter().map(member).collect())
+        Ok(self.0.tree(db).range(ranks)?.into_iter().map(tree_member).collect())
     }
 
     /// See [`Map::sample`](crate::collection::Map::sample).
     pub(super) fn sample(&mut self, db: &mut Db<'_, '_>, count: i64) -> Result<Vec<Member>> {
-        Ok(self.0.map(db).sample(count)?.into_iter().map(Member::from).collect())
+        if !self.0.has_stale() {
+            return Ok(self.0.map(db).sample(count)?.into_iter().map(Member::from).collect());
+        }
+        // Most of the map may be stale, so the members are picked by rank.
+        let len = self.len();
+        let wanted = count.unsigned_abs();
+        if count >= 0 && wanted >= len {
+            return self.range(db, 0..len);
+        }
+        let mut members = Vec::new();
+        let mut taken = BTreeSet::new();
+        while (members.len() as u64) < wanted {
+            let rank = if count < 0 {
+                db.random(len)
+            } else {
+                // Floyd's algorithm picks distinct ranks without retries.
+                let highest = len - wanted + members.len() as u64;
+                let rank = Some(db.random(highest + 1)).filter(|rank| !taken.contains(rank));
+                let rank = rank.unwrap_or(highest);
+                taken.insert(rank);
+                rank
+            };
+            let Some(member) = self.range(db, rank..rank + 1)?.pop() else { break };
+            db.reserve(member.name.len())?;
+            members.push(member);
+        }
+        Ok(members)
     }
 
     /// Gives a member a score. `old` is the one that it has.
@@ -148,22 +177,48 @@ impl SortedSet {
         if ranks == (0..self.len()) {
             return SortedSet::store(db, self.0.key(), &[]).map(drop);
         }
-        // Each removed member costs a change of the map, so a few survivors are cheaper to store anew.
         let removed = ranks.end - ranks.start;
-        if removed > STEP && removed > self.len() / 3 * 2 {
-            let mut survivors = self.range(db, 0..ranks.start)?;
-            survivors.append(&mut self.range(db, ranks.end..self.len())?);
+        let budget = eager_budget(db);
+        // Each removed member costs a change of the map, so a few survivors are cheaper to store anew.
+        if removed > STEP.min(budget / MEMBER_OVERHEAD)
+            && removed > self.len() / 3 * 2
+            && let Some(survivors) =
+                self.read_within(db, &[0..ranks.start, ranks.end..self.len()], budget)?
+        {
             self.0.clear(db.evaluation);
             self.fill(db, &survivors)?;
-            return self.save(db);
-        }
-        for start in ranks.clone().step_by(STEP as usize) {
-            for member in self.range(db, start..ranks.end.min(start + STEP))? {
+        } else if let Some(members) = self.read_within(db, std::slice::from_ref(&ranks), budget)? {
+            for member in members {
                 self.0.map(db).remove(&member.name)?;
             }
+            self.0.tree(db).splice(ranks, &[])?;
+        } else {
+            self.0.remove_lazily(db, ranks)?;
         }
-        self.0.tree(db).splice(ranks, &[])?;
         self.save(db)
+    }
+
+    /// The members with these ranks, unless a change of each would log more than `budget` bytes.
+    fn read_within(
+        &mut self,
+        db: &mut Db<'_, '_>,
+        ranges: &[Range<u64>],
+        budget: u64,
+    ) -> Result<Option<Vec<Member>>> {
+        let count: u64 = ranges.iter().map(|ranks| ranks.end - ranks.start).sum();
+        let mut cost = count * MEMBER_OVERHEAD;
+        let mut members = Vec::new();
+        for ranks in ranges {
+            let mut start = ranks.start;
+            while start < ranks.end && cost <= budget {
+                let end = ranks.end.min(start + READ_STEP);
+                let mut step = self.range(db, start..end)?;
+                cost += step.iter().map(|member| 2 * member.name.len() as u64).sum::<u64>();
+                members.append(&mut step);
+                start = end;
+            }
+        }
+        Ok((cost <= budget).then_some(members))
     }
 
     fn position(&mut self, db: &mut Db<'_, '_>, element: &Element) -> Result<u64> {
@@ -200,6 +255,32 @@ impl From<Element> for Member {
     }
 }
 
+/// The most that a removal logs for members that it handles one by one, well within a request's limit.
+fn eager_budget(db: &Db<'_, '_>) -> u64 {
+    if !db.evaluation.is_paging(db.keyspace) {
+        return u64::MAX;
+    }
+    let runtime = &db.evaluation.environment.runtime;
+    runtime.page_sizes.eager_removal.min(runtime.memory.limits().written as u64 / 4)
+}
+
+/// About `count` members of a set or sorted set that does not change meanwhile, and the next cursor. Zero
+/// is the start and the end.
+pub(super) fn members_of(
+    db: &mut Db<'_, '_>,
+    set: &mut Collection,
+    cursor: u64,
+    count: u64,
+) -> Result<(Vec<Member>, u64)> {
+    if !set.has_stale() {
+        let (elements, next) = set.map(db).scan(cursor, count)?;
+        return Ok((elements.into_iter().map(Member::from).collect(), next));
+    }
+    let end = cursor.saturating_add(count);
+    let members = set.tree(db).range(cursor..end)?.into_iter().map(tree_member).collect();
+    Ok((members, if end < set.len() { end } else { 0 }))
+}
+
 /// The score at the start of these bytes. The empty value of a plain set's member counts as 1.
 pub(super) fn decode_score(bytes: &[u8]) -> f64 {
     bytes.first_chunk().map_or(1.0, |bytes| {
@@ -216,4 +297,9 @@ fn encode_score(score: f64) -> [u8; SCORE_BYTES] {
 
 fn tree_element(name: &[u8], score: f64) -> Element {
     Element { key: [&encode_score(score), name].concat().into(), value: Bytes::new() }
+}
+
+fn tree_member(Element { mut key, .. }: Element) -> Member {
+    let score = decode_score(&key.split_to(SCORE_BYTES.min(key.len())));
+    Member { name: key, score }
 }
