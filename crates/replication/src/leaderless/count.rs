@@ -2,10 +2,10 @@
 //!
 //! The index knows how many values a slot has, and how many of them have an expiry. Only a walk finds
 //! those that have expired. It goes on in steps, and its result holds until the slot changes or the next
-//! value expires. A slot for which there is no time counts as many expired values as at its last walk.
+//! value expires. If there is no time for all slots, those that were walked recently are a sample for the rest.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use kvorum_core::{Cursor, KeyspaceId, Mono, Reply, ScanLimit, Slot, Store, Want};
@@ -21,6 +21,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// that polls a large keyspace takes a small share of the node's time.
 const BURST_RECORDS: u64 = 8_000_000;
 const RECORDS_PER_SECOND: u64 = 500_000;
+/// The age up to which a slot's own tally says more about it than the sample of the other slots.
+const RECENT_MS: u64 = 30_000;
 
 /// The counts that a replica has been asked for. The router limits their number.
 #[derive(Debug, Default)]
@@ -53,7 +55,29 @@ struct Tally {
     sum: u64,
     time_ms: u64,
     expired: u64,
+    /// The values with an expiry that it has seen.
+    expiring: u64,
     next_expiry_ms: u64,
+}
+
+/// How many of the values with an expiry have expired, in some slots.
+#[derive(Default)]
+struct Share {
+    expired: u64,
+    expiring: u64,
+}
+
+impl Share {
+    fn add(&mut self, tally: &Tally, expiring: u64) {
+        self.expired += tally.expired.min(expiring);
+        self.expiring += expiring;
+    }
+
+    /// The same share of other values. Keys are hashed to slots, so these are a random sample.
+    fn expired_of(&self, expiring: u64) -> u64 {
+        let product = u128::from(self.expired) * u128::from(expiring);
+        product.checked_div(self.expiring.into()).map_or(0, |expired| expired as u64)
+    }
 }
 
 impl Counts {
@@ -101,11 +125,13 @@ impl Counts {
         while left > 0
             && let Some(mut count) = self.requests.pop_front()
         {
-            let may_walk = count.answer_by > now && self.debt < BURST_RECORDS / partitions;
+            // Every count gets a first step, so that it has a sample.
+            let may_walk = count.stale.is_none()
+                || count.answer_by > now && self.debt < BURST_RECORDS / partitions;
             if may_walk && !self.walk(&mut count, &mut left, options, ctx.store) {
                 return self.requests.push_front(count);
             }
-            let live = self.live(count.keyspace, options, ctx.store);
+            let live = self.live(&mut count, options, ctx.store);
             ctx.out.reply(count.ticket, Ok(Reply::Count(live)));
             left = left.saturating_sub(1 + self.tallies.len() / 4);
         }
@@ -130,7 +156,7 @@ impl Counts {
                 let sum = store.sum(keyspace, slot, slot);
                 (
                     Cursor::start_of(slot),
-                    Tally { sum, time_ms, expired: 0, next_expiry_ms: u64::MAX },
+                    Tally { sum, time_ms, expired: 0, expiring: 0, next_expiry_ms: u64::MAX },
                 )
             });
             let limit = ScanLimit { items: *left, bytes: 256 << 10 };
@@ -142,6 +168,7 @@ impl Counts {
             self.debt += page.items.len() as u64;
             let headers = page.items.iter().map(|(_, stored)| stored.header);
             for header in headers.filter(|header| !header.tombstone && header.expire_ms != 0) {
+                tally.expiring += 1;
                 if header.live_at(time_ms) {
                     tally.next_expiry_ms = tally.next_expiry_ms.min(header.expire_ms);
                 } else {
@@ -188,12 +215,31 @@ impl Counts {
         stale.into_iter().map(|(_, slot)| slot).collect()
     }
 
-    fn live(&self, keyspace: KeyspaceId, options: &Options, store: &dyn Store) -> u64 {
+    fn live(&mut self, count: &mut Count, options: &Options, store: &dyn Store) -> u64 {
+        let Count { keyspace, time_ms, .. } = *count;
         let first = *options.slots.start();
         let last = *options.slots.end();
+        let unwalked = count.stale.take().unwrap_or_default();
+        // An unfinished walk is a sample of its slot, which must not take the time of every later count.
+        if let Some((&slot, (_, tally))) = unwalked.last().zip(count.partial.take())
+            && tally.expiring > 0
+        {
+            let sample = Share { expired: tally.expired, expiring: tally.expiring };
+            let expired = sample.expired_of(store.expiring_in(keyspace, slot));
+            self.tallies.insert((keyspace, slot), Tally { sum: 0, expired, ..tally });
+        }
+        let mut unwalked: BTreeSet<Slot> = unwalked.into_iter().collect();
         let tallies = self.tallies.range((keyspace, first)..=(keyspace, last));
-        let expired =
-            tallies.map(|((_, slot), tally)| tally.expired.min(store.expiring_in(keyspace, *slot)));
-        store.live(keyspace, first, last).saturating_sub(expired.sum())
+        let is_recent = |tally: &Tally| time_ms.abs_diff(tally.time_ms) <= RECENT_MS;
+        let has_sample = tallies.clone().any(|(_, tally)| is_recent(tally));
+        let mut known = Share::default();
+        for (&(_, slot), tally) in tallies {
+            if !has_sample || is_recent(tally) || !unwalked.contains(&slot) {
+                unwalked.remove(&slot);
+                known.add(tally, store.expiring_in(keyspace, slot));
+            }
+        }
+        let unknown = unwalked.iter().map(|slot| store.expiring_in(keyspace, *slot)).sum();
+        store.live(keyspace, first, last).saturating_sub(known.expired + known.expired_of(unknown))
     }
 }

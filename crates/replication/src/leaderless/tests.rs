@@ -1,5 +1,6 @@
 //! Several replicas with stores in memory, under scripts and under random schedules.
 
+mod count;
 mod histories;
 mod moves;
 mod pressure;
