@@ -414,7 +414,9 @@ pub enum Refusal {
     #[error("increment or decrement would overflow")]
     Overflow,
     /// The value would be longer than values may be.
-    #[error("value would exceed the maximum allowed size (see max_strong_value)")]
+    #[error(
+        "value would exceed the maximum allowed size (see max_strong_value, or max_value below feature level 5)"
+    )]
     TooLong,
     /// The value is not a number.
     #[error("value is not a valid float")]
