@@ -71,6 +71,21 @@ test("JSON is indented with its numbers, escapes and repeated keys as stored, an
   await page.getByText("Only the beginning is shown.").waitFor();
 });
 
+test("a long value is downloaded once, and again when it changes", async () => {
+  assert.ok((await store("long", "v".repeat(20 << 20))).ok);
+  const statuses = [];
+  const note = (response) => response.url().endsWith("/keys/long") && statuses.push(response.status());
+  page.on("response", note);
+  await page.goto(address("long"));
+  await page.getByText("Only the beginning is shown.").waitFor();
+  await until("the next poll", PATIENCE_MS, async () => statuses.length >= 2);
+  page.off("response", note);
+  assert.deepEqual(statuses.slice(0, 2), [200, 304]);
+  redis("setrange", "long", "0", "changed");
+  await until("the change", PATIENCE_MS, async () => (await page.locator("pre.value").textContent()).startsWith("changed"));
+  redis("del", "long");
+});
+
 test("each type has a badge, its size and its elements, which are no markup", async () => {
   const markup = "<img src=x>";
   for (const [type, command, words, count, cells] of [

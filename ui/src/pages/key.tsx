@@ -1,6 +1,6 @@
 // One key: its value, who holds which version, and changing it without overwriting somebody else's change.
 
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 
 import { type Collection, Failure, type Item, type Keyspace, type Replica, ask, get } from "../api";
 import { asText, hexDump, inPath, ofJson, ofText, shown } from "../bytes";
@@ -33,10 +33,12 @@ interface Props {
 const pathOf = (keyspace: Keyspace, key: Uint8Array, route: "keys" | "collections" = "keys") =>
   `/v1/keyspaces/${encodeURIComponent(keyspace.name)}/${route}/${inPath(key)}`;
 
-/** What is stored now; nothing if there is no value. */
-async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal): Promise<Stored | Collection | null> {
+/** What is stored now; nothing if there is no value. A long value that is `known` is not downloaded again. */
+async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal, known?: Stored): Promise<Stored | Collection | null> {
+  const headers: Record<string, string> = known && known.bytes.length > MOST_SHOWN ? { "If-None-Match": `"${known.version}"` } : {};
   try {
-    const item = await get<Item>(pathOf(keyspace, key), signal).catch((error: unknown) => {
+    const answer = ask<Item>(pathOf(keyspace, key), signal ? { headers, signal } : { headers });
+    const item = await answer.then(({ body }) => body, (error: unknown) => {
       if (!(error instanceof Failure && error.code === "WRONGTYPE")) throw error;
       return get<Collection>(`${pathOf(keyspace, key, "collections")}?limit=1`, signal);
     });
@@ -45,6 +47,7 @@ async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal): 
     return { type: "string", bytes, version: item.version, expiresAtMs: item.expires_at_ms ?? null };
   } catch (error) {
     if (error instanceof Failure && error.code === "NOTFOUND") return null;
+    if (known && error instanceof Failure && error.status === 304) return known;
     throw error;
   }
 }
@@ -52,7 +55,13 @@ async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal): 
 export function Key({ keyspace, name, back, address }: Props) {
   const [editing, setEditing] = useState(name === null);
   const path = name ? pathOf(keyspace, name) : "";
-  const { data: stored, failure, refresh } = usePoll(path, 3000, async (signal) => (name ? read(keyspace, name, signal) : null));
+  const last = useRef<{ path: string; stored: Stored } | null>(null);
+  const { data: stored, failure, refresh } = usePoll(path, 3000, async (signal) => {
+    if (!name) return null;
+    const now = await read(keyspace, name, signal, last.current?.path === path ? last.current.stored : undefined);
+    last.current = now?.type === "string" ? { path, stored: now } : null;
+    return now;
+  });
   const done = (key: Uint8Array) => {
     setEditing(false);
     refresh();
@@ -94,7 +103,7 @@ export function Key({ keyspace, name, back, address }: Props) {
 type View = "text" | "json" | "hex";
 
 function Value({ stored }: { stored: Stored }) {
-  const text = asText(stored.bytes);
+  const text = useMemo(() => asText(stored.bytes), [stored]);
   const json = useMemo(() => (text === null ? null : indented(text, MOST_SHOWN)), [text]);
   const [chosen, setChosen] = useState<View>();
   const usual: View = text === null ? "hex" : json === null ? "text" : "json";

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE, ETAG, VARY};
+use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY};
 use kvorum_core::{
     Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, Item, Op, Outcome,
     Step, Txn, Version, Want, limits,
@@ -145,8 +145,20 @@ async fn read(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     query.only(&[])?;
-    let op = Op::Get { key: path.bytes("key"), want: Want::Value };
-    let call = RequestOptions::of(&headers)?.call(path.keyspace()?, op);
+    let options = RequestOptions::of(&headers)?;
+    let keyspace = path.keyspace()?;
+    let key = path.bytes("key");
+    // A client that polls a long value does not make the leader assemble it while it is unchanged.
+    if headers.contains_key(IF_NONE_MATCH) {
+        let call = options.call(keyspace.clone(), Op::Get { key: key.clone(), want: Want::Header });
+        if let Lookup::Found(item) = app.data().run(&identity, call).await?.try_into()?
+            && !item.header.value_type.is_collection()
+            && !Preconditions::of_read(&headers).if_none_match(Some(item.header.version))
+        {
+            return Ok(([(VARY, "Accept")], found(item, &headers)).into_response());
+        }
+    }
+    let call = options.call(keyspace, Op::Get { key, want: Want::Value });
     match app.data().run(&identity, call).await?.try_into()? {
         Lookup::Missing(version) => Err(Problem::no_value(version)),
         Lookup::Found(item) => Ok(([(VARY, "Accept")], found(item, &headers)).into_response()),
