@@ -56,6 +56,14 @@ test("a collection reports its type, and is not read as a string", async (t) => 
   assert.equal((await db.get("typed:1")).type, "string");
 });
 
+test("a long value round-trips", async (t) => {
+  const db = connect(t);
+  const value = Buffer.alloc(20 << 20, "0123456");
+  await db.put("long", value);
+  assert.ok((await db.get("long")).value.equals(value));
+  await db.delete("long");
+});
+
 test("the examples run, and end by themselves", async () => {
   const env = { KVORUM_ENDPOINT: addresses().join(",") };
   assert.match(await example("first.mjs", env), /^stored on [23] disks as version \S+\nhello\n$/);

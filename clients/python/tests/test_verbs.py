@@ -92,6 +92,15 @@ def test_a_scan_finds_each_item_once_however_many_pages_it_takes(client: Client)
     assert not list(client.scan("scan:none"))
 
 
+def test_long_value_round_trips(client: Client) -> None:
+    value = bytes(range(256)) * (80 << 10)
+    client.put("long", value)
+    item = client.get("long")
+    assert item is not None
+    assert item.value == value
+    client.delete("long")
+
+
 def test_a_scan_of_large_values_takes_many_pages(client: Client) -> None:
     value = b"v" * 700_000
     for number in range(5):
