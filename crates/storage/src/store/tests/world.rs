@@ -388,7 +388,6 @@ impl World {
                 | Task::JournalRead
                 | Task::Prefetch(_)
                 | Task::Read(..)
-                | Task::ReadLive(_)
                 | Task::Search(_) => "read",
                 Task::Forget(_) | Task::Reclaim(..) => "forget",
             };
