@@ -95,9 +95,7 @@ def test_a_scan_finds_each_item_once_however_many_pages_it_takes(client: Client)
 def test_long_value_round_trips(client: Client) -> None:
     value = bytes(range(256)) * (80 << 10)
     client.put("long", value)
-    item = client.get("long")
-    assert item is not None
-    assert item.value == value
+    assert client.get("long") == value
     client.delete("long")
 
 
