@@ -43,6 +43,7 @@ pub use self::pages::PAGE;
 pub(crate) use self::pages::is_delta;
 use self::pages::{CollectionId, ID_BYTES, Pages};
 pub use self::sizes::PageSizes;
+pub(crate) use self::stale::SCORE_BYTES;
 pub(crate) use self::string::PagedString;
 pub(crate) use self::tree::Tree;
 use self::tree::TreeRoot;

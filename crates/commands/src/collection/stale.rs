@@ -21,7 +21,7 @@ use crate::db::Db;
 use crate::error::Result;
 
 /// The length of the score with which a key of the tree begins.
-const SCORE_BYTES: usize = 8;
+pub(crate) const SCORE_BYTES: usize = 8;
 /// The map entries that pruning reads at a time.
 const PRUNE_STEP: u64 = 4096;
 

@@ -114,9 +114,26 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
     /// The elements at these positions, as far as they exist.
     pub(crate) fn range(&mut self, positions: Range<u64>) -> Result<Vec<Element>> {
         let mut elements = Vec::new();
-        self.collect(&self.root.page.clone(), self.root.height, positions, &mut elements)?;
+        let root = self.root.page.clone();
+        self.each_entry(&root, self.root.height, positions, &mut |pager, leaf, entry| {
+            let element = entry.load(leaf, pager);
+            elements.extend(pager.skip_cold(element)?);
+            Ok(())
+        })?;
         self.pager.check_misses()?;
         Ok(elements)
+    }
+
+    /// The total length of the keys at these positions. Overflow pages are not read.
+    pub(crate) fn key_bytes(&mut self, positions: Range<u64>) -> Result<u64> {
+        let mut bytes = 0;
+        let root = self.root.page.clone();
+        self.each_entry(&root, self.root.height, positions, &mut |_, _, entry| {
+            bytes += entry.key.len() as u64;
+            Ok(())
+        })?;
+        self.pager.check_misses()?;
+        Ok(bytes)
     }
 
     /// Passes elements with their positions to `visit`, until it returns false.
@@ -260,19 +277,19 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         Ok(Some(self.pager.read(number)?).filter(|page| !page.is_empty()).ok_or(MALFORMED)?)
     }
 
-    fn collect(
+    /// Passes the entries at these positions of a subtree to `visit`, with their leaf. Skips cold pages.
+    fn each_entry(
         &mut self,
         page: &Bytes,
         height: u64,
         wanted: Range<u64>,
-        out: &mut Vec<Element>,
+        visit: &mut impl FnMut(&mut Pager<'c, 'e, 'a>, &Bytes, Entry<'_>) -> Result<()>,
     ) -> Result<()> {
         if height == 0 {
             for (_, entry) in
                 (0..wanted.end).zip(entries(page)).filter(|(at, _)| *at >= wanted.start)
             {
-                let element = entry.load(page, &mut self.pager);
-                out.extend(self.pager.skip_cold(element)?);
+                visit(&mut self.pager, page, entry)?;
             }
             return Ok(());
         }
@@ -281,7 +298,7 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
                 && let page = self.read(child.page)
                 && let Some(page) = self.pager.skip_cold(page)?
             {
-                self.collect(&page, height - 1, child.within(&wanted), out)?;
+                self.each_entry(&page, height - 1, child.within(&wanted), visit)?;
             }
         }
         Ok(())

@@ -57,6 +57,18 @@ fn long_survivors_are_not_rewritten() {
 }
 
 #[test]
+fn long_members_beyond_read_limit_are_removed() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.runtime.memory = RequestMemory::new(16 << 20);
+    fill(&mut client, "ZADD z", 50_000, |n| format!("0 m{n}"));
+    // Together they exceed the read limit of 64 MiB.
+    for n in 1..=300 {
+        client.run(&format!("ZADD z {n} {n}{}", "m".repeat(250_000)));
+    }
+    client.check(&[("ZREMRANGEBYRANK z 50000 -1", "300"), ("ZCARD z", "50000")]);
+}
+
+#[test]
 fn stale_member_is_absent_until_added_again() {
     let mut client = trimmed();
     client.check(&[

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_core::ValueType;
 
-use super::layout::{Member, decode_score, members_of};
+use super::layout::{Member, all_members, decode_score, members_of};
 use crate::collection::Collection;
 use crate::db::Db;
 use crate::error::Result;
@@ -154,16 +154,6 @@ fn difference(db: &mut Db<'_, '_>, mut operands: Vec<Operand>) -> Result<BTreeMa
         }
     }
     Ok(scores)
-}
-
-fn all_members(db: &mut Db<'_, '_>, set: &mut Collection) -> Result<Vec<Member>> {
-    let (mut all, mut cursor) = members_of(db, set, 0, u64::MAX)?;
-    while cursor != 0 {
-        let members;
-        (members, cursor) = members_of(db, set, cursor, u64::MAX)?;
-        all.extend(members);
-    }
-    Ok(all)
 }
 
 /// The existing operands with their weights. Redis adds scores in this order, which decides how

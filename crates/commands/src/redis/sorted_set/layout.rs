@@ -14,16 +14,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use kvorum_core::{Frame, ValueType};
 
-use crate::collection::{Collection, Element};
+use crate::collection::{Collection, Element, SCORE_BYTES};
 use crate::db::Db;
 use crate::error::Result;
 
-const SCORE_BYTES: usize = 8;
 const SIGN: u64 = 1 << 63;
 /// The members that a bulk change handles at a time.
 const STEP: u64 = 4096;
-/// The members that a removal reads before it checks their size.
-const READ_STEP: u64 = 512;
 /// About what the change of a member logs, besides the member's own bytes.
 const MEMBER_OVERHEAD: u64 = 200;
 
@@ -207,18 +204,19 @@ impl SortedSet {
     ) -> Result<Option<Vec<Member>>> {
         let count: u64 = ranges.iter().map(|ranks| ranks.end - ranks.start).sum();
         let mut cost = count * MEMBER_OVERHEAD;
-        let mut members = Vec::new();
         for ranks in ranges {
-            let mut start = ranks.start;
-            while start < ranks.end && cost <= budget {
-                let end = ranks.end.min(start + READ_STEP);
-                let mut step = self.range(db, start..end)?;
-                cost += step.iter().map(|member| 2 * member.name.len() as u64).sum::<u64>();
-                members.append(&mut step);
-                start = end;
+            if cost <= budget {
+                cost += 2 * self.0.tree(db).key_bytes(ranks.clone())?;
             }
         }
-        Ok((cost <= budget).then_some(members))
+        if cost > budget {
+            return Ok(None);
+        }
+        let mut members = Vec::new();
+        for ranks in ranges {
+            members.append(&mut self.range(db, ranks.clone())?);
+        }
+        Ok(Some(members))
     }
 
     fn position(&mut self, db: &mut Db<'_, '_>, element: &Element) -> Result<u64> {
@@ -279,6 +277,15 @@ pub(super) fn members_of(
     let end = cursor.saturating_add(count);
     let members = set.tree(db).range(cursor..end)?.into_iter().map(tree_member).collect();
     Ok((members, if end < set.len() { end } else { 0 }))
+}
+
+/// All members of a set or sorted set.
+pub(super) fn all_members(db: &mut Db<'_, '_>, set: &mut Collection) -> Result<Vec<Member>> {
+    if set.has_stale() {
+        let ranks = 0..set.len();
+        return Ok(set.tree(db).range(ranks)?.into_iter().map(tree_member).collect());
+    }
+    Ok(set.map(db).all()?.into_iter().map(Member::from).collect())
 }
 
 /// The score at the start of these bytes. The empty value of a plain set's member counts as 1.
