@@ -7,11 +7,11 @@ use kvorum_core::{Consistency, Op, Reply};
 use super::world::{PARTITION, TIMEOUT, World, expiring, id};
 
 /// Counts 12,000 keys of which two thirds have expired. The replica gets a turn after each `pause`.
-fn count(pause: Duration) -> u64 {
+fn count(prefix: &str, pause: Duration) -> u64 {
     let mut world = World::new(1, None);
     for n in 0..12_000 {
         let ttl = Duration::from_secs(if n % 3 == 0 { 3600 } else { 1 });
-        world.request(id(1), expiring(&format!("key:{n}"), "v", ttl), Consistency::One, None);
+        world.request(id(1), expiring(&format!("{prefix}:{n}"), "v", ttl), Consistency::One, None);
         if n % 100 == 99 {
             world.settle();
         }
@@ -29,11 +29,14 @@ fn count(pause: Duration) -> u64 {
 
 #[test]
 fn count_with_enough_time_is_exact() {
-    assert_eq!(count(Duration::from_millis(1)), 4000);
+    assert_eq!(count("key", Duration::from_millis(1)), 4000);
 }
 
 #[test]
 fn count_at_its_deadline_samples_expired_keys() {
-    let count = count(TIMEOUT * 4 / 5);
-    assert!((3800..4200).contains(&count), "{count}");
+    // A hash tag puts all keys into one slot, whose walk does not finish.
+    for prefix in ["key", "{tag}"] {
+        let count = count(prefix, TIMEOUT * 4 / 5);
+        assert!((3800..4200).contains(&count), "{prefix}: {count}");
+    }
 }
