@@ -102,6 +102,7 @@ impl Controller {
         ourselves: Announcement,
         socket: UdpSocket,
     ) -> Controller {
+        let readiness = Readiness::new(options.gateway, bootstrap.origin_level());
         let bootstrap = Rc::new(RefCell::new(bootstrap));
         let connectors = Connectors::start(options, &ourselves, &bootstrap, links, inbox);
         let members = GossipTask::start(socket, options, &ourselves, &bootstrap, links);
@@ -116,7 +117,7 @@ impl Controller {
             connectors,
             commands: Tickets::new(),
             followers: 0,
-            readiness: Readiness::new(options.gateway),
+            readiness,
             shutdown: Shutdown::default(),
             reports: Reports::new(),
             quarantine: QuarantineAdmin::default(),

@@ -274,23 +274,6 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node knows that the new cluster has left its first feature level, which happens a
-    /// moment after they serve.
-    ///
-    /// # Panics
-    /// It takes too long.
-    pub fn await_feature_level(&self, token: Option<&str>) {
-        let bearer = token.map(|token| format!("Bearer {token}"));
-        let headers = Vec::from_iter(bearer.as_deref().map(|bearer| ("Authorization", bearer)));
-        for node in &self.nodes {
-            until(&format!("node {} has the initial feature level", node.id()), || {
-                let status =
-                    http::request(node.ports().http, "GET", "/v1/cluster/rebalance", &headers, b"");
-                (status.ok()?.json()["feature_level"].as_u64()? > 1).then_some(())
-            });
-        }
-    }
-
     /// Waits until every partition of the keyspace `default`, which is a strong one, is led by the
     /// node that the layout names first.
     ///

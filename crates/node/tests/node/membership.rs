@@ -115,6 +115,24 @@ async fn cluster_bootstrapped_by_old_release_keeps_level() {
 }
 
 #[tokio::test]
+async fn new_cluster_is_ready_only_at_its_feature_level() {
+    for size in [1_u32, 3] {
+        let world = World::new(size as usize);
+        let mut nodes = Vec::new();
+        for id in 1..=size {
+            nodes.push(world.start(id).await);
+        }
+        for node in &nodes {
+            eventually("it is ready", async || node.node.status().serving == Serving::Yes).await;
+            assert_eq!(node.node.cluster().unwrap().metadata.feature_level, FEATURE_LEVELS.1);
+        }
+        for node in nodes {
+            node.stop().await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn aborted_bootstraps_do_not_lower_feature_level() {
     let world = World::new(2);
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

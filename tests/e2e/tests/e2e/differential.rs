@@ -41,7 +41,6 @@ fn every_data_command_answers_as_redis_server_does() {
 #[test]
 fn a_single_node_with_tiny_pages_answers_as_redis_server_does() {
     let cluster = Plan::nodes(1).with("test_tiny_pages", "1").start();
-    cluster.await_feature_level(None);
     compare(&cluster, 1);
 }
 

@@ -34,7 +34,6 @@ fn long_values_pass_every_protocol_and_a_failover() {
 
 fn long_values(layout: Layout) {
     let mut cluster = Plan::nodes(3).layout(layout).with("max_strong_value", "20MiB").start();
-    cluster.await_feature_level(None);
     let long = value(20 << 20);
     let [leader, follower, _] = cluster.roles("key");
     let node = cluster.node(follower);
@@ -70,7 +69,6 @@ fn long_values(layout: Layout) {
 #[test]
 fn long_values_are_exported_and_imported() {
     let cluster = Plan::nodes(1).start();
-    cluster.await_feature_level(None);
     let mut client = connect(cluster.node(1));
     let long = value(40 << 20);
     assert!(
@@ -95,7 +93,6 @@ fn long_values_are_exported_and_imported() {
 #[test]
 fn eventual_keyspace_and_messages_keep_their_limit() {
     let cluster = Plan::nodes(1).start();
-    cluster.await_feature_level(None);
     cluster.cli(1, &["keyspace", "create", "carts", "--mode=eventual", "--rf=1", "--database=5"]);
     let mut client = connect(cluster.node(1));
     let long = value(2 << 20);
@@ -117,7 +114,6 @@ fn eventual_keyspace_and_messages_keep_their_limit() {
 #[test]
 fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
     let cluster = Cluster::start();
-    cluster.await_feature_level(None);
     let mut client = connect(cluster.node(1));
     let mut live = Watching::at(cluster.node(2), Watch::key("key"));
     let start = live.cursor();
@@ -169,7 +165,6 @@ fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
 #[test]
 fn flush_before_the_end_of_a_response_is_not_repeated() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
-    cluster.await_feature_level(None);
     let mut client = connect(cluster.node(1));
     let mut watching = Watching::at(cluster.node(1), Watch::key("key"));
     watching.cursor();

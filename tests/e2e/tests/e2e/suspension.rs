@@ -54,7 +54,6 @@ fn busy_until_killed(layout: Layout) {
 #[test]
 fn clean_stop_hands_script_to_next_leader() {
     let mut cluster = Plan::nodes(3).with("script_time_limit", "600").start();
-    cluster.await_feature_level(None);
     let mut other = connect(cluster.node(1));
     until("the key is stored", || other.say(&["SET", "key", "old"]).is_ok().then_some(()));
     let await_script = |client: &mut Resp| {
@@ -81,7 +80,6 @@ fn clean_stop_hands_script_to_next_leader() {
 #[test]
 fn clean_stop_of_only_node_ends_script() {
     let mut cluster = Plan::nodes(1).with("script_time_limit", "600").start();
-    cluster.await_feature_level(None);
     let mut other = connect(cluster.node(1));
     assert!(other.say(&["SET", "key", "old"]).is_ok());
     assert!(other.say(&["CONFIG", "SET", "lua-time-limit", "500"]).is_ok());

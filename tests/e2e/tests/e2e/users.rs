@@ -30,8 +30,6 @@ fn start() -> Cluster {
     let mut cluster = prepare();
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
-    // Before that, a change through the cluster is not copied to the answering node's file.
-    cluster.await_feature_level(Some(&edit(cluster.node(1), "token issue ann", "")));
     cluster
 }
 

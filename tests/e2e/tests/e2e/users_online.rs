@@ -45,7 +45,6 @@ fn start(nodes: u32) -> Cluster {
     }
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
-    cluster.await_feature_level(Some(&token));
     for node in 1..=nodes {
         until("the node knows root", || {
             (as_root(&cluster, node, "user list", "") == (0, "root\tadmin".to_owned()))

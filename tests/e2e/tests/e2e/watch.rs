@@ -171,7 +171,6 @@ fn changes_arrive_in_commit_order_with_transactions_whole() {
 #[test]
 fn large_writes_reach_watchers_through_full_write_buffer() {
     let cluster = Plan::nodes(1).with("engine", "sqlite").with("index_limit", "4MiB").start();
-    cluster.await_feature_level(None);
     let node = cluster.node(1);
     let mut watching = Watching::at(node, Watch::prefix("k").header_only());
     let fill = |keys: &str, len: &str| {

@@ -28,7 +28,7 @@ fn post(port: u16, path: &str, headers: &[(&str, &str)], body: &Value) -> http::
 
 #[test]
 fn rest_over_http2_succeeds_only_on_http_port() {
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).with("max_strong_value", "1MiB").start();
     let ports = cluster.node(1).ports();
     let url = |port| format!("http://127.0.0.1:{port}{KEYSPACE}/keys/a/b");
     let long = format!("X-Long: {}", "x".repeat(33 << 10));

@@ -53,7 +53,6 @@ fn tag(cluster: &Cluster, keyspace: &str, new: Option<u32>) -> u32 {
 }
 
 fn populate(cluster: &Cluster) {
-    cluster.await_feature_level(None);
     say(cluster, "SET string secret-value EX 5000");
     for part in 0..10 {
         let each = |item: &dyn Fn(u32) -> String| {

@@ -57,7 +57,6 @@ fn point_in_time_restore_undoes_flush_after_split() {
 #[test]
 fn writes_that_span_entries_are_archived_and_restored() {
     let cluster = Plan::nodes(1).with("engine", "redb").start();
-    cluster.await_feature_level(None);
     let location = Location::directory(&cluster).at(&cluster);
     let follower = location.start("create --follow");
     location.await_states(&["following"]);
