@@ -8,6 +8,7 @@
 mod budget;
 mod connection;
 mod input;
+mod transfer;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -28,6 +29,7 @@ use tokio::time::{Instant, timeout};
 use self::budget::{Budget, DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
 use self::connection::{Connection, Signal, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
+use self::transfer::Transfer;
 use crate::client_tls::{ClientTls, Decrypted};
 use crate::handle::Node;
 use crate::inbox::{Arrival, Inbox};
@@ -158,6 +160,7 @@ impl Connections {
             ended: false,
             disconnected: false,
             closing: false,
+            transfer: Transfer::default(),
             broken: false,
         };
         let id = self.open.borrow_mut().insert_with_key(|id| {
@@ -194,7 +197,7 @@ impl Connections {
             let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
             let arrived = input.room(connection.is_sealed(), chunk);
             let time_limit = connection.state.borrow().session.timeout();
-            let idle_limit = connection.state.borrow().session.idle_timeout();
+            let transfer_deadline = connection.state.borrow_mut().transfer_deadline();
             offloaded_task =
                 offloaded_task.or_else(|| connection.state.borrow_mut().offloaded_task.take());
             tokio::select! {
@@ -213,6 +216,7 @@ impl Connections {
                 read = reader.read_buf(arrived), if wait.read => match read {
                     Ok(0) => connection.state.borrow_mut().ended = true,
                     Ok(bytes) => {
+                        connection.state.borrow_mut().transfer.add(bytes);
                         chunk = next_chunk(chunk, bytes);
                         self.take(connection, &mut input);
                     }
@@ -229,11 +233,15 @@ impl Connections {
                 }
                 () = hangup(&connection.writer), if may_miss_eof => self.disconnect(connection),
                 () = recheck(), if wait.throttled => self.resume_writing(connection),
-                () = idle(idle_limit), if idle_limit.is_some() => {
-                    tracing::warn!("disconnecting an idle client that holds a large request or reply");
-                    connection.state.borrow_mut().broken = true;
+                () = expire(transfer_deadline), if transfer_deadline.is_some() => {
+                    let mut state = connection.state.borrow_mut();
+                    // The shard loop may have written to it meanwhile.
+                    if state.transfer_deadline() == transfer_deadline {
+                        tracing::warn!("disconnecting a slow client that holds a large request or reply");
+                        state.broken = true;
+                    }
                 }
-                () = lose(time_limit, begun), if time_limit.is_some() => {
+                () = expire(time_limit.map(|limit| begun + limit)), if time_limit.is_some() => {
                     connection.state.borrow_mut().broken = true;
                 }
             }
@@ -446,14 +454,9 @@ async fn recheck() {
     tokio::time::sleep(RECHECK).await;
 }
 
-/// Waits for so long from its first poll.
-async fn idle(limit: Option<Duration>) {
-    lose(limit, Instant::now()).await;
-}
-
-/// Waits until a client has had its time since the connection began.
-async fn lose(time_limit: Option<Duration>, begun: Instant) {
-    if let Some(time_limit) = time_limit {
-        tokio::time::sleep_until(begun + time_limit).await;
+/// Waits until a deadline. The timer is created only when this is awaited.
+async fn expire(deadline: Option<Instant>) {
+    if let Some(deadline) = deadline {
+        tokio::time::sleep_until(deadline).await;
     }
 }

@@ -134,7 +134,7 @@ pub trait Session {
         0
     }
 
-    /// How long the connection may now be without any event before it is closed.
+    /// How long the connection may now be idle, or nearly so, before it is closed.
     fn idle_timeout(&self) -> Option<Duration> {
         None
     }

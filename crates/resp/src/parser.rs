@@ -196,7 +196,7 @@ impl Parser {
             State::Start => self.start(input),
             State::Header => self.header(input, max_value),
             State::Body(len) => Ok(self.body(input, len)),
-            State::Pieces(pieces, len) => Ok(self.pieces(input, pieces, len)),
+            State::Pieces(pieces, len) => Ok(self.pieces(input, pieces, len, max_value)),
             State::Skip(left) => Ok(self.skip(input, left)),
         }
     }
@@ -263,43 +263,56 @@ impl Parser {
         }
         let len = usize::try_from(len).map_err(|_| ProtocolError::BulkLength)?;
         input.advance(consumed);
-        if self.rejected.is_none() {
-            self.rejected = self.rejection(len, max_value);
-            if matches!(self.rejected, Some(Rejection::Command(_) | Rejection::Exhausted)) {
-                // The name and the subcommand decide who answers. The rest is freed for others.
-                self.args.truncate(2);
-                self.args.shrink_to_fit();
-                self.memory.force(0);
-            }
+        if self.rejected.is_none()
+            && let Err(rejection) = self.admit(len, max_value)
+        {
+            self.reject(rejection);
         }
         self.state = if self.rejected.is_some() { State::Skip(len + 2) } else { State::Body(len) };
         Ok(Progress::Consumed)
     }
 
-    /// Why the next argument, of this many bytes, and all behind it are skipped, if they are.
-    fn rejection(&mut self, len: usize, max_value: usize) -> Option<Rejection> {
+    /// Checks whether the next argument, of this many bytes, is kept.
+    fn admit(&mut self, len: usize, max_value: usize) -> Result<(), Rejection> {
         let memory = self.memory.memory();
         if len > max_value && Some(len) > memory.max_value().filter(|_| self.allows_long_values) {
-            return Some(Rejection::Argument(self.args.len(), len));
+            return Err(Rejection::Argument(self.args.len(), len));
         }
         let RequestLimits { arguments, argument_bytes, .. } = *memory.limits();
         // Judged behind the name, which is kept: it decides who answers.
         if self.args.len() == 1 && self.missing >= arguments as i64 {
-            return Some(Rejection::Count(self.missing + 1));
+            return Err(Rejection::Count(self.missing + 1));
         }
-        let bytes = self.held + len + ARG_OVERHEAD;
         let small = max_value + COMMAND_SLACK;
-        if bytes <= small {
-            return None;
-        }
         let limit = if memory.is_enabled() { argument_bytes.max(small) } else { small };
-        if bytes > limit {
-            return Some(Rejection::Command(limit));
+        if self.held + len + ARG_OVERHEAD > limit {
+            return Err(Rejection::Command(limit));
         }
-        match self.memory.resize(COPIES * bytes) {
-            Ok(()) => None,
-            Err(error) if error == RequestMemory::EXHAUSTED => Some(Rejection::Exhausted),
-            Err(_) => Some(Rejection::Command(self.held.max(small))),
+        self.reserve(max_value)
+    }
+
+    /// Reserves memory for what has arrived of a large command. An announced length reserves nothing, or
+    /// a few headers could take the whole budget.
+    fn reserve(&mut self, max_value: usize) -> Result<(), Rejection> {
+        let small = max_value + COMMAND_SLACK;
+        if self.held <= small {
+            return Ok(());
+        }
+        match self.memory.resize(COPIES * self.held) {
+            Ok(()) => Ok(()),
+            Err(error) if error == RequestMemory::EXHAUSTED => Err(Rejection::Exhausted),
+            Err(_) => Err(Rejection::Command(small.max(self.memory.bytes() / COPIES))),
+        }
+    }
+
+    /// Has the rest of the command skipped.
+    fn reject(&mut self, rejection: Rejection) {
+        self.rejected = Some(rejection);
+        if matches!(rejection, Rejection::Command(_) | Rejection::Exhausted) {
+            // The name and the subcommand decide who answers. The rest is freed for others.
+            self.args.truncate(2);
+            self.args.shrink_to_fit();
+            self.memory.force(0);
         }
     }
 
@@ -316,21 +329,34 @@ impl Parser {
             return self.keep(arg);
         }
         if len >= LARGE {
-            let capacity = if self.is_large() { len } else { 0 };
-            self.state = State::Pieces(BytesMut::with_capacity(capacity), len);
+            self.state = State::Pieces(BytesMut::new(), len);
             return Progress::Consumed;
         }
         self.state = State::Body(len);
         Progress::Incomplete
     }
 
-    /// Gathers a large argument in a buffer that grows with what arrives, never by what was only
-    /// announced unless that is reserved.
-    fn pieces(&mut self, input: &mut BytesMut, mut pieces: BytesMut, len: usize) -> Progress {
-        let piece = input.len().min(len - pieces.len());
+    /// Gathers a large argument in a buffer that grows with what arrives.
+    fn pieces(
+        &mut self,
+        input: &mut BytesMut,
+        mut pieces: BytesMut,
+        len: usize,
+        max_value: usize,
+    ) -> Progress {
+        let missing = len - pieces.len();
+        let piece = input.len().min(missing);
+        self.held += piece;
+        if let Err(rejection) = self.reserve(max_value) {
+            self.reject(rejection);
+            return self.skip(input, missing + 2);
+        }
+        if self.is_large() {
+            // This saves the copies of growing. Pages that are not yet written take no memory.
+            pieces.reserve(missing);
+        }
         pieces.extend_from_slice(input.get(..piece).unwrap_or_default());
         input.advance(piece);
-        self.held += piece;
         if pieces.len() == len && input.len() >= 2 {
             input.advance(2);
             self.held -= len;

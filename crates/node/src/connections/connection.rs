@@ -9,9 +9,11 @@ use std::task::Wake;
 use bytes::Buf;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::budget::{Budget, Share};
 use super::input::Input;
+use super::transfer::Transfer;
 use crate::client_tls::{ClientTls, Decrypted};
 use crate::protocol::{ConnectionId, OffloadedTask, Session};
 use crate::socket::write_now;
@@ -52,6 +54,7 @@ pub(super) struct State {
     /// There is one if the connection is encrypted.
     pub(super) seal: Option<ClientTls>,
     pub(super) share: Share,
+    pub(super) transfer: Transfer,
     pub(super) next_call: u64,
     /// Calls submitted and not answered, and errands.
     pub(super) unanswered: usize,
@@ -87,6 +90,11 @@ impl State {
         let output = if output.is_empty() { 0 } else { output.capacity() };
         let bytes = self.session.buffered_bytes() + output;
         budget.update(&mut self.share, bytes);
+    }
+
+    /// See [`Transfer::deadline`].
+    pub(super) fn transfer_deadline(&mut self) -> Option<Instant> {
+        self.transfer.deadline(self.session.idle_timeout())
     }
 
     /// Whether anything waits for the socket.
@@ -143,8 +151,9 @@ impl Connection {
         if !state.has_output() {
             return false;
         }
-        let State { session, seal, .. } = &mut *state;
+        let State { session, seal, transfer, .. } = &mut *state;
         let output = session.output();
+        let unwritten = output.len();
         let taken = match seal {
             Some(seal) => seal.write(output, &self.writer),
             None => write_now(self.writer.as_ref(), &[io::IoSlice::new(output)]).map(|written| {
@@ -152,6 +161,7 @@ impl Connection {
                 true
             }),
         };
+        transfer.add(unwritten - output.len());
         match taken {
             Ok(taken) => taken,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,

@@ -1,6 +1,7 @@
 //! The parser against hostile bytes and every way to split them.
 
 use bytes::{BufMut, BytesMut};
+use kvorum_core::RequestMemory;
 use proptest::prelude::{Just, Strategy, any, prop, prop_oneof, proptest};
 
 use super::{Command, Parser, ProtocolError, Rejection};
@@ -184,4 +185,38 @@ proptest! {
         assert_eq!(whole, parts);
         assert_eq!(end.is_err(), end_of_parts.is_err());
     }
+}
+
+/// A parser that has seen the announcement of a value of 32 MiB.
+fn amid_long_value(memory: &RequestMemory) -> Parser {
+    let mut parser = Parser::new();
+    parser.set_memory(memory);
+    parser.allow_long_values(true);
+    let mut head = BytesMut::from("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$33554432\r\n");
+    assert_eq!(parser.next(&mut head, 1 << 20), Ok(None));
+    parser
+}
+
+#[test]
+fn only_bytes_that_arrived_reserve_memory() {
+    let memory = RequestMemory::new(1 << 30);
+    let mut parser = amid_long_value(&memory);
+    assert_eq!(memory.used(), 0);
+    assert_eq!(parser.next(&mut BytesMut::zeroed(8 << 20), 1 << 20), Ok(None));
+    assert_eq!(memory.used() >> 20, 16);
+}
+
+#[test]
+fn exhausted_budget_skips_rest_of_argument() {
+    let memory = RequestMemory::new(1 << 30);
+    let mut parser = amid_long_value(&memory);
+    assert_eq!(parser.next(&mut BytesMut::zeroed(8 << 20), 1 << 20), Ok(None));
+    let mut other = memory.reservation();
+    other.force(1 << 30);
+    let mut rest = BytesMut::zeroed(24 << 20);
+    rest.extend_from_slice(b"\r\nPING\r\n");
+    let command = parser.next(&mut rest, 1 << 20).unwrap().unwrap();
+    assert_eq!(command.rejected, Some(Rejection::Exhausted));
+    assert_eq!(rest, "PING\r\n");
+    assert_eq!(memory.used(), other.bytes());
 }
