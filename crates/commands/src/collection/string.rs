@@ -152,6 +152,9 @@ impl PagedString {
             let is_blanked = page.is_empty() && !old.is_empty();
             self.pages.write(number, if is_blanked { Bytes::from_static(&[0]) } else { page });
         }
+        if self.pages.is_stored() {
+            self.end_undo(evaluation);
+        }
         self.len = self.len.max(end);
         self.changed = evaluation.version.hlc;
         if evaluation.store.has_missed() { Err(CommandError::Cold) } else { Ok(()) }

@@ -8,6 +8,7 @@
 //! | `0 0` | the floor | none |
 //! | `0 1` | | the event names of the last entry that had any, written by that entry |
 //! | `0 2`, `0 3` | | never stored: the parts of a large write delete one of them |
+//! | `0 4` | | never stored: a change of a paged string puts the bytes that it replaces, and deletes them |
 //! | `1`, inverted timestamp, big endian | the entry's timestamp | a [record](kvorum_core::history) |
 //!
 //! Newer records sort first, so a snapshot never chases them: they arrive as its effects.

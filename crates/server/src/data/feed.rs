@@ -1,11 +1,13 @@
 //! Reads of the change feed, for watch and backup. The callers check permissions.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use kvorum_control::Command;
 use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
-    Action, Consistency, FeedPage, FeedRead, Hlc, KeyspaceId, Op, Outcome, Output, Reply, Request,
-    Step, Txn, limits,
+    Action, Consistency, Error, FeedPage, FeedRead, Hlc, KeyspaceId, Op, Outcome, Output, Reply,
+    Request, Slot, Step, Txn, limits,
 };
 
 use super::{Data, answer};
@@ -34,7 +36,22 @@ impl Data {
         metadata: Bytes,
         stamp: Hlc,
     ) -> Outcome<Bytes> {
-        let op = Op::Txn(Txn::always(Step::new(key, Action::Recall { metadata, stamp })));
+        let slot = Slot::of(&key);
+        let action = Action::Recall { metadata, stamp };
+        match self.recall_at(keyspace, key, action.clone()).await {
+            Err(Error::Compacted) => {}
+            recalled => return recalled,
+        }
+        // If the partition has split since, only its first child has the write that created the string.
+        let before = FeedRead::after(slot, Hlc(stamp.0.saturating_sub(1)), Duration::ZERO);
+        let first = *self.read_feed(keyspace, before).await?.slots.start();
+        let key = (0..u32::MAX).map(u32::to_be_bytes).find(|key| Slot::of(key) == first);
+        self.recall_at(keyspace, Bytes::copy_from_slice(&key.unwrap_or_default()), action).await
+    }
+
+    /// Runs an [`Action::Recall`] in the partition of a key.
+    async fn recall_at(&self, keyspace: KeyspaceId, key: Bytes, action: Action) -> Outcome<Bytes> {
+        let op = Op::Txn(Txn::always(Step::new(key, action)));
         let request = self.internal_request(keyspace, op, limits::DEFAULT_DEADLINE);
         let request = Request { consistency: Some(Consistency::Safe), ..request };
         let Reply::Txn(mut recalled) = self.backend.run(request).await? else {

@@ -162,6 +162,55 @@ fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
     assert!(values == expected);
 }
 
+/// Runs commands that each change the key `a`, splits its partition, and returns the values that a watcher
+/// then gets from the start. The slot of `a` is in the second child.
+fn values_across_split(cluster: &Cluster, commands: &[&[&[u8]]]) -> Vec<Vec<u8>> {
+    let mut client = connect(cluster.node(1));
+    let start = Watching::at(cluster.node(1), Watch::key("a")).cursor();
+    for command in commands {
+        assert!(client.call(command).unwrap().error().is_none());
+    }
+    cluster.cli(1, &["keyspace", "split", "default", "--partitions=2", "--yes", "--timeout=3m"]);
+    if cluster.nodes().len() > 1 {
+        until("the children are on different nodes", || {
+            let layout = http::get(cluster.node(1).ports().http, "/v1/layout").ok()?.json();
+            let leader = |child: usize| layout["partitions"][child]["leader"].as_u64();
+            (leader(0)? != leader(1)?).then_some(())
+        });
+    }
+    let mut watching = Watching::at(cluster.node(1), Watch::key("a").cursor(start));
+    let mut values = Vec::new();
+    while values.len() < commands.len() {
+        for event in watching.next().unwrap().events {
+            let EventKind::Put { value: Some(value), .. } = event.kind else { panic!("no put") };
+            values.push(value.to_vec());
+        }
+    }
+    values
+}
+
+#[test]
+fn watcher_gets_partial_changes_from_before_a_split() {
+    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let first = value(300_000);
+    let second = [b"x", &first[1..]].concat();
+    let third = [b"xy", &first[2..]].concat();
+    let commands: [&[&[u8]]; 3] = [
+        &[b"SET", b"a", &first],
+        &[b"SETRANGE", b"a", b"0", b"x"],
+        &[b"SETRANGE", b"a", b"1", b"y"],
+    ];
+    assert!(values_across_split(&cluster, &commands) == [first, second, third]);
+}
+
+#[test]
+fn watcher_gets_replaced_value_after_split_and_move() {
+    let cluster = Plan::nodes(2).with("replication_factor", "1").layout(Layout::Unsharded).start();
+    let first = value(300_000);
+    let commands: [&[&[u8]]; 2] = [&[b"SET", b"a", &first], &[b"SET", b"a", b"short"]];
+    assert!(values_across_split(&cluster, &commands) == [first, b"short".to_vec()]);
+}
+
 #[test]
 fn flush_before_the_end_of_a_response_is_not_repeated() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();

@@ -1,6 +1,6 @@
 //! Past values of a paged string, for watchers: its event in the feed holds only the metadata.
 //!
-//! Each partial change logs the bytes that it replaces, as puts of one key of the history:
+//! Each partial change logs the bytes that it replaces, as puts of one key of the history, which it then deletes:
 //!
 //! ```text
 //! undo: format u8 | id 12 bytes | change varint | timestamp of the change before it, u64 |
@@ -16,7 +16,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{get_size, get_varint, put_size, put_varint};
 use kvorum_core::history::{RECORD, decode_record, record_key};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Cursor, Error, FeedEntry, Hlc, ScanLimit, ValueType, Want, WriteBatch,
+    BatchOp, BatchOpKind, Cursor, Error, FeedEntry, Hlc, KeyspaceId, SLOTS, ScanLimit, Slot,
+    ValueType, Want, WriteBatch,
 };
 
 use super::{PagedString, hash, overwrite, trimmed};
@@ -59,6 +60,19 @@ impl PagedString {
             keyspace: self.pages.keyspace.owner().history(),
             slot: *evaluation.slots.start(),
             kind: BatchOpKind::Put { key: UNDO_KEY, header, value: &bytes },
+        });
+    }
+
+    /// Ends the undo records of a change. Otherwise the last one would stay stored after the string is deleted.
+    pub(super) fn end_undo(&self, evaluation: &mut Evaluation<'_>) {
+        evaluation.overlay.emit(BatchOp {
+            keyspace: self.pages.keyspace.owner().history(),
+            slot: *evaluation.slots.start(),
+            kind: BatchOpKind::Delete {
+                key: UNDO_KEY,
+                version: evaluation.version,
+                expired: false,
+            },
         });
     }
 
@@ -137,7 +151,6 @@ impl PagedString {
         self.visit_write(self.pages.id().created(), evaluation, budget, |batch| {
             for op in batch.ops().filter(|op| op.keyspace == self.pages.keyspace) {
                 if let BatchOpKind::Put { key, value: page, .. } = op.kind
-                    && op.slot == self.pages.slot
                     && key.len() == KEY_BYTES
                     && let Some(mut number) = key.strip_prefix(&*prefix)
                 {
@@ -157,8 +170,8 @@ impl PagedString {
         mut visit: impl FnMut(&WriteBatch),
     ) -> Result<(), CommandError> {
         let history = self.pages.keyspace.owner().history();
-        let slot = *evaluation.slots.start();
         let last = record_key(stamp);
+        let slot = history_slot(history, &last, evaluation, budget)?;
         let mut key = last.clone();
         loop {
             let record = evaluation.stored(&(history, slot, key.clone()), true)?;
@@ -195,6 +208,29 @@ impl PagedString {
         let range = start..start.checked_add(get_size(head).ok()?)?;
         Some(Undo { change, previous, range, bytes: fields.get(head_len - head.len()..)? })
     }
+}
+
+/// The slot of the history that has a record. One from before a split is in the history of the first child,
+/// which stays on this node until one of the two is moved.
+fn history_slot<'a>(
+    history: KeyspaceId,
+    record: &Bytes,
+    evaluation: &mut Evaluation<'a>,
+    budget: &mut Budget<'a>,
+) -> Result<Slot, CommandError> {
+    let own = *evaluation.slots.start();
+    if evaluation.stored(&(history, own, record.clone()), true)?.is_some() {
+        return Ok(own);
+    }
+    let first = Cursor::start_of(*Slot::ALL.start());
+    let all = ScanLimit { items: SLOTS.into(), bytes: 1 << 20 };
+    let page = evaluation.store.page(history, &first, own, record, all, Want::Header);
+    if evaluation.store.has_missed() {
+        return Err(CommandError::Cold);
+    }
+    budget.meter(evaluation).work(own.get().into())?;
+    // Unrelated partitions may have a record with the same timestamp, but they begin before the ancestor.
+    Ok(page.items.last().map_or(own, |(found, _)| found.slot))
 }
 
 /// Whether an operation marks a part of the write with this timestamp.

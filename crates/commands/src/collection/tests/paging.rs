@@ -183,6 +183,13 @@ fn replaced_string_is_recalled_from_history_or_keeps_its_pages() {
 }
 
 #[test]
+fn replaced_bytes_are_not_stored_without_history() {
+    let mut client = Client::paging(PageSizes::TINY);
+    client.check(&[("SET k a-secret-that-needs-pages", "OK"), ("SETRANGE k 2 XXXXXX", "25")]);
+    assert!(!client.store.records().any(|record| record.keyspace.holds_history()));
+}
+
+#[test]
 fn no_command_grows_string_past_limit() {
     let mut client = Client::paging(PageSizes::DEFAULT);
     client.runtime.memory = RequestMemory::with_max_value(1 << 30, 100_000);
