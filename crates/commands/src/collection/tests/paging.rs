@@ -1,8 +1,9 @@
 //! The layouts of the paging level answer like the plain ones, and log little.
 
 use bytes::Bytes;
+use kvorum_core::history::decode_record;
 use kvorum_core::{
-    Action, Error, EventKind, KeyEvent, KeyspaceId, Output, RequestMemory, Step, Txn, ValueType,
+    Action, BatchOpKind, Error, EventKind, KeyEvent, Output, RequestMemory, Step, Txn, ValueType,
 };
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config;
@@ -271,12 +272,22 @@ fn records_of_format_2_match_fixture() {
     client.run("HSET {k}h third 012345678901234567890123456789012345");
     client.run(&format!("RPUSH {{k}}l {}", "element ".repeat(30)));
     client.run("LTRIM {k}l -2 -1");
-    let is_history = |keyspace: KeyspaceId, key: &[u8]| keyspace.holds_history() && key != [0, 4];
-    let records = client.store.records().filter(|it| !is_history(it.keyspace, &it.key));
-    let lines = records.map(|it| {
+    let (history, records): (Vec<_>, Vec<_>) =
+        client.store.records().partition(|it| it.keyspace.holds_history());
+    let lines = records.iter().map(|it| {
         let value = it.value.as_deref().unwrap_or_default().escape_ascii();
         format!("{} {} {value}\n", it.value_type.0, it.key.escape_ascii())
     });
-    let text: String = lines.collect();
+    let mut lines: Vec<_> = lines.collect();
+    // An undo record exists only within the record of its entry.
+    for batch in history.iter().filter_map(|it| decode_record(it.value.as_ref()?)) {
+        for op in batch.ops().filter(|op| op.keyspace.holds_history()) {
+            if let BatchOpKind::Put { key, header, value } = op.kind {
+                let key = key.escape_ascii();
+                lines.push(format!("{} {key} {}\n", header.value_type.0, value.escape_ascii()));
+            }
+        }
+    }
+    let text = lines.concat();
     assert_eq!(text, include_str!("format-2.txt"), "\n{text}");
 }
