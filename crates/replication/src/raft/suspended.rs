@@ -23,7 +23,7 @@ pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const LIMIT_WITHOUT_PROGRESS: Duration = Duration::from_secs(1);
 /// A request that waits behind a task is refused this long before its deadline, so that its node
 /// learns in time that it was not executed.
-const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
+pub(crate) const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
 /// A hold of up to this length refuses nothing, not even a request with a short deadline.
 pub(crate) const BRIEF_HOLD: Duration = Duration::from_millis(100);
 /// How often a request asks for a permit while the node runs as many tasks as it may.

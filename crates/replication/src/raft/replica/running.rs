@@ -77,6 +77,8 @@ pub(crate) struct Running {
     expired_ancestors: usize,
     /// Old history is removed at the end of this turn.
     trims_history: bool,
+    /// The first tick at which the store held a part of a write that spans entries.
+    partly_applied_since: Option<Mono>,
     stuck: bool,
     /// The last turn spent half of [`MAX_PASSES`] on something other than committed entries.
     was_turn_cut_short: bool,
@@ -144,6 +146,7 @@ impl Running {
             kept_log: ctx.pace.kept_logs.group(),
             expired_ancestors: 0,
             trims_history: false,
+            partly_applied_since: None,
             stuck: false,
             was_turn_cut_short: false,
         })
@@ -622,6 +625,7 @@ impl Running {
         self.proposals.tick(self.consensus.log().clock_ms(ctx));
         self.balancer.tick(&mut self.consensus, ticks, options, ctx);
         self.proposals.refuse_held(ctx);
+        self.refuse_reads_behind_parts(ctx);
         // Reads that time out have changed nothing. A write may be in the log already, so each has
         // its own outcome.
         let need = self.consensus.majority();

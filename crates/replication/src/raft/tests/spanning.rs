@@ -17,6 +17,7 @@ use super::suspension::{fill_and_time, script, spin};
 use super::world::{KEYSPACE, PARTITION};
 use crate::raft::log::{Payload, State};
 use crate::raft::message::RaftMessage;
+use crate::raft::suspended::HELD_TOO_LONG;
 use crate::raft::{Limits, Mutation};
 use crate::{Group as _, Input, Message, Ticket};
 
@@ -124,6 +125,23 @@ fn reads_go_on_while_parts_are_staged() {
     let read = cluster.submit(leader, PARTITION, probe(), None);
     assert_eq!(text(&cluster.answer(read)), "20");
     assert!(!cluster.is_answered(write));
+}
+
+#[test]
+fn read_behind_slow_apply_is_refused_before_it_times_out() {
+    let keys = |host: &mut Host| host.store.live(KEYSPACE, *Slot::ALL.start(), *Slot::ALL.end());
+    let mut cluster = with_small_parts(&[1], None);
+    cluster.submit(1, PARTITION, write_keys(700), Some(ID));
+    while keys(cluster.host(1)) == 20 {
+        cluster.step();
+    }
+    let read = cluster.submit(1, PARTITION, probe(), None);
+    while !cluster.is_answered(read) {
+        cluster.step();
+        // The node is slow to take its next turn.
+        (0..20).for_each(|_| cluster.step_nodes(2..=2));
+    }
+    assert_eq!(cluster.answer(read), Err(HELD_TOO_LONG));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::raft::Mutation;
 use crate::raft::options::Options;
 use crate::raft::read::{PendingRead, serve_reads};
 use crate::raft::split::own_prefix;
-use crate::raft::suspended::Unanswered;
+use crate::raft::suspended::{BRIEF_HOLD, HELD_TOO_LONG, REFUSAL_MARGIN, Unanswered};
 use crate::{Context, Event, Ticket};
 
 impl Running {
@@ -149,6 +149,21 @@ impl Running {
             self.fetcher.hold(read, options, ctx);
         }
         self.resume_reads(options, ctx);
+    }
+
+    /// Refuses the reads that can wait no longer for the parts of a write to be applied. Unlike after a
+    /// timeout, a Redis session then sends them again.
+    pub(super) fn refuse_reads_behind_parts(&mut self, ctx: &mut Context<'_>) {
+        if !self.consensus.log().state().is_partly_applied() {
+            self.partly_applied_since = None;
+            return;
+        }
+        let now = ctx.now.mono;
+        if now.since(*self.partly_applied_since.get_or_insert(now)) >= BRIEF_HOLD {
+            for read in self.reads.take_overdue(now + REFUSAL_MARGIN) {
+                ctx.out.reply(read.ticket, Err(HELD_TOO_LONG));
+            }
+        }
     }
 
     /// Runs the suspended reads, and hands on those that cannot be answered.
