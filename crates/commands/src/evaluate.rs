@@ -280,9 +280,9 @@ impl<'a> Evaluation<'a> {
                 let reply = db::interpret(self, keyspace, &step.key, command, budget)?;
                 (command.writes.then_some(self.version), Output::Command(Box::new(reply)))
             }
-            Action::Recall { metadata, stamp } => {
+            Action::Recall { metadata, source } => {
                 let string = PagedString::decode(&full_key(keyspace, &step.key), metadata.clone())?;
-                (None, Output::Value(string.recall(*stamp, self, budget)?))
+                (None, Output::Value(string.recall(*source, self, budget)?))
             }
             _ => return self.key_step(full_key(keyspace, &step.key), step, position, budget),
         };

@@ -74,5 +74,7 @@ pub use store::{
     Refused, ScanLimit, Store, Stored,
 };
 pub use time::{MAX_TIME_MS, Mono, Now};
-pub use txn::{Action, Answer, Compare, Condition, Done, ExpiryIs, Output, Refusal, Step, Txn};
+pub use txn::{
+    Action, Answer, Compare, Condition, Done, ExpiryIs, Output, RecallSource, Refusal, Step, Txn,
+};
 pub use version::{Hlc, Version, Writer};

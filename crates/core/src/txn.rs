@@ -220,13 +220,13 @@ pub enum Action {
         /// The last index; negative from the end.
         end: i64,
     },
-    /// Returns the value of a paged string in an event of the feed, or fails with
-    /// [`Error::Compacted`](crate::Error::Compacted). Needs feature level 5.
+    /// Reads what a watcher's node needs to find the value of a paged string in an event of the feed.
+    /// Needs feature level 5.
     Recall {
         /// The value of the event's record.
         metadata: Bytes,
-        /// The timestamp of its version.
-        stamp: Hlc,
+        /// What to read.
+        source: RecallSource,
     },
     /// Stores a value.
     Put {
@@ -295,6 +295,19 @@ pub enum ExpiryIs {
     Earlier,
     /// It is later than the new one. None is later than any.
     Later,
+}
+
+/// What an [`Action::Recall`] reads. One that needs a write which the partition's history lacks fails
+/// with [`Error::Compacted`](crate::Error::Compacted).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecallSource {
+    /// The present pages up to the event's length, followed by the timestamp of their last change as a `u64`.
+    Pages,
+    /// Undo records of changes after the event, from the write with this timestamp backwards, each after
+    /// its length as a `u32`. The reply may end after any write.
+    Undo(Hlc),
+    /// The pages as the write that created the string has logged them.
+    Creation,
 }
 
 impl Action {
@@ -394,7 +407,7 @@ pub enum Output {
     /// [`Action::SetRange`]; of [`Action::SetBit`] what the bit was; of [`Action::Expire`] 1 if it
     /// changed something, else 0.
     Integer(i64),
-    /// The value after [`Action::AddDecimal`], or that of [`Action::Recall`].
+    /// The value after [`Action::AddDecimal`], or what an [`Action::Recall`] has read.
     Value(Bytes),
     /// The answer of [`Action::Txn`].
     Txn(Box<Answer>),

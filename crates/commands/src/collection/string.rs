@@ -9,6 +9,7 @@
 //! sum of the hashes of the pages.
 
 mod recall;
+mod rewind;
 
 use std::ops::Range;
 
@@ -17,6 +18,7 @@ use kvorum_core::codec::{DecodeError, get_size, get_varint, put_size, put_varint
 use kvorum_core::{Hlc, Reservation, limits};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub use self::rewind::Rewind;
 use super::pages::{CollectionId, Pages};
 use super::verify::{Defect, Walk, ensure};
 use crate::error::CommandError;
@@ -37,7 +39,7 @@ pub(crate) struct PagedString {
 /// Bytes that were assembled from pages. Many of them count against the request memory while they live.
 struct Buffer {
     bytes: Vec<u8>,
-    _memory: Reservation,
+    memory: Reservation,
 }
 
 impl PagedString {
@@ -197,11 +199,24 @@ impl PagedString {
 
 impl Buffer {
     fn zeroed(len: usize, evaluation: &Evaluation<'_>) -> Result<Buffer, CommandError> {
-        let mut memory = evaluation.environment.runtime.memory.reservation();
+        let memory = evaluation.environment.runtime.memory.reservation();
+        let mut buffer = Buffer { bytes: Vec::new(), memory };
+        buffer.reserve(len)?;
+        buffer.bytes = vec![0; len];
+        Ok(buffer)
+    }
+
+    fn extend(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
+        self.reserve(self.bytes.len() + bytes.len())?;
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn reserve(&mut self, len: usize) -> Result<(), CommandError> {
         if len > limits::DEFAULT_MAX_VALUE {
-            memory.resize(len)?;
+            self.memory.resize(len)?;
         }
-        Ok(Buffer { bytes: vec![0; len], _memory: memory })
+        Ok(())
     }
 }
 

@@ -11,8 +11,8 @@ use kvorum_core::codec::{
     put_duration, put_flag, put_header, put_optional, put_size, put_version,
 };
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Expiry, ExpiryIs, Hlc, Item, Output, Refusal, Step,
-    Txn,
+    Action, Answer, Compare, Condition, Done, Expiry, ExpiryIs, Hlc, Item, Output, RecallSource,
+    Refusal, Step, Txn,
 };
 
 use super::WireError;
@@ -191,10 +191,17 @@ fn put_action(out: &mut BytesMut, action: &Action) {
             out.put_i64_le(*start);
             out.put_i64_le(*end);
         }
-        Action::Recall { metadata, stamp } => {
+        Action::Recall { metadata, source } => {
             out.put_u8(17);
             put_bytes(out, metadata);
-            out.put_u64_le(stamp.0);
+            match source {
+                RecallSource::Pages => out.put_u8(0),
+                RecallSource::Undo(from) => {
+                    out.put_u8(1);
+                    out.put_u64_le(from.0);
+                }
+                RecallSource::Creation => out.put_u8(2),
+            }
         }
     }
 }
@@ -231,7 +238,14 @@ fn get_action(input: &mut Bytes, depth: usize) -> Result<Action, WireError> {
             Ok(Action::ReadRange { start: input.try_get_i64_le()?, end: input.try_get_i64_le()? })
         }
         17 => {
-            Ok(Action::Recall { metadata: get_bytes(input)?, stamp: Hlc(input.try_get_u64_le()?) })
+            let metadata = get_bytes(input)?;
+            let source = match input.try_get_u8()? {
+                0 => RecallSource::Pages,
+                1 => RecallSource::Undo(Hlc(input.try_get_u64_le()?)),
+                2 => RecallSource::Creation,
+                _ => return Err(WireError("unknown source of a recall")),
+            };
+            Ok(Action::Recall { metadata, source })
         }
         _ => Err(WireError("unknown step")),
     }

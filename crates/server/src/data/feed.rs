@@ -25,27 +25,28 @@ impl Data {
         Ok(())
     }
 
-    /// The value of a paged string in an event of the feed, which has only its metadata.
+    /// Runs an [`Action::Recall`] for a key. `write` is the timestamp of the write whose history it needs.
     ///
     /// # Errors
-    /// Those of [`Action::Recall`].
+    /// Those of that action.
     pub async fn recall(
         &self,
         keyspace: KeyspaceId,
         key: Bytes,
-        metadata: Bytes,
-        stamp: Hlc,
+        action: Action,
+        write: Option<Hlc>,
     ) -> Outcome<Bytes> {
         let slot = Slot::of(&key);
-        let action = Action::Recall { metadata, stamp };
-        match self.recall_at(keyspace, key, action.clone()).await {
-            Err(Error::Compacted) => {}
-            recalled => return recalled,
+        let recalled = self.recall_at(keyspace, key, action.clone()).await;
+        let (Err(Error::Compacted), Some(write)) = (&recalled, write) else { return recalled };
+        // If the partition has split since that write, its first child has kept the history.
+        let before = FeedRead::after(slot, Hlc(write.0.saturating_sub(1)), Duration::ZERO);
+        let page = self.read_feed_or_redirect(keyspace, before).await?;
+        if !page.redirect {
+            return recalled;
         }
-        // If the partition has split since, only its first child has the write that created the string.
-        let before = FeedRead::after(slot, Hlc(stamp.0.saturating_sub(1)), Duration::ZERO);
-        let first = *self.read_feed(keyspace, before).await?.slots.start();
-        let key = (0..u32::MAX).map(u32::to_be_bytes).find(|key| Slot::of(key) == first);
+        let key =
+            (0..u32::MAX).map(u32::to_be_bytes).find(|key| Slot::of(key) == *page.slots.start());
         self.recall_at(keyspace, Bytes::copy_from_slice(&key.unwrap_or_default()), action).await
     }
 
@@ -70,17 +71,29 @@ impl Data {
     pub async fn read_feed(&self, keyspace: KeyspaceId, mut read: FeedRead) -> Outcome<FeedPage> {
         read.wait = read.wait.min(FeedRead::MAX_WAIT);
         loop {
-            let version = self.local_state()?.metadata.version();
-            read = read.fenced(version, self.backend.feature_level());
-            let timeout = read.wait + limits::DEFAULT_DEADLINE;
-            let request = self.internal_request(keyspace, Op::Feed(read), timeout);
-            match self.backend.run(request).await? {
-                Reply::Feed(page) if !page.redirect => return Ok(*page),
-                Reply::Feed(page) if *page.slots.start() < read.slot => {
-                    read.slot = *page.slots.start();
-                }
-                _ => return Err(answer::lost(false)),
+            let page = self.read_feed_or_redirect(keyspace, read).await?;
+            if !page.redirect {
+                return Ok(page);
             }
+            if *page.slots.start() >= read.slot {
+                return Err(answer::lost(false));
+            }
+            read.slot = *page.slots.start();
+        }
+    }
+
+    async fn read_feed_or_redirect(
+        &self,
+        keyspace: KeyspaceId,
+        read: FeedRead,
+    ) -> Outcome<FeedPage> {
+        let version = self.local_state()?.metadata.version();
+        let read = read.fenced(version, self.backend.feature_level());
+        let timeout = read.wait + limits::DEFAULT_DEADLINE;
+        let request = self.internal_request(keyspace, Op::Feed(read), timeout);
+        match self.backend.run(request).await? {
+            Reply::Feed(page) => Ok(*page),
+            _ => Err(answer::lost(false)),
         }
     }
 }

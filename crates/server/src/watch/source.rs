@@ -1,10 +1,12 @@
 //! Reads of one keyspace on behalf of its watches, retried across leader changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use kvorum_commands::{Rewind, pages_of_collection};
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyEvent,
@@ -160,15 +162,26 @@ impl Source {
 
     /// Replaces the metadata of paged strings by their values.
     pub async fn recall(&self, events: &mut [KeyEvent]) -> Outcome<()> {
-        for KeyEvent { key, version, kind, .. } in events {
+        // The events of one string share one pass over its later changes.
+        let mut strings: BTreeMap<_, Vec<&mut Bytes>> = BTreeMap::new();
+        for KeyEvent { key, kind, .. } in events {
             if let EventKind::Put { header, value } = kind
                 && header.value_type == ValueType::PAGED_STRING
             {
-                let metadata = &*value;
-                let recall =
-                    || self.data.recall(self.id(), key.clone(), metadata.clone(), version.hlc);
-                *value = self.retry(|| self.readers.run(recall())).await?;
                 header.value_type = ValueType::STRING;
+                strings.entry((key.clone(), pages_of_collection(value))).or_default().push(value);
+            }
+        }
+        for ((key, _), targets) in strings {
+            let metadata = targets.iter().map(|target| Bytes::clone(target)).collect();
+            let mut rewind = Rewind::new(self.id(), &key, metadata)?;
+            while let Some((action, write)) = rewind.next_read() {
+                let recall = || self.data.recall(self.id(), key.clone(), action.clone(), write);
+                let output = self.retry(|| self.readers.run(recall())).await;
+                rewind.advance(output)?;
+            }
+            for (target, value) in targets.into_iter().zip(rewind.into_values()) {
+                *target = value;
             }
         }
         Ok(())

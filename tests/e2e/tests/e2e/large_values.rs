@@ -14,12 +14,8 @@ fn value(len: usize) -> Vec<u8> {
 }
 
 fn connect(node: &Node) -> Resp {
-    let mut client = node.resp();
+    let client = node.resp();
     client.set_answer_limit(Duration::from_secs(120)).unwrap();
-    until("the node takes long values", || {
-        let limit = format!("{:?}", client.say(&["CONFIG", "GET", "proto-max-bulk-len"]));
-        (!limit.contains("1048576")).then_some(())
-    });
     client
 }
 
@@ -162,14 +158,17 @@ fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
     assert!(values == expected);
 }
 
-/// Runs commands that each change the key `a`, splits its partition, and returns the values that a watcher
-/// then gets from the start. The slot of `a` is in the second child.
-fn values_across_split(cluster: &Cluster, commands: &[&[&[u8]]]) -> Vec<Vec<u8>> {
+/// Runs commands that each change the key `a` before and after a split of its partition, and returns the
+/// values that a watcher then gets from the start. The slot of `a` is in the second child.
+fn values_across_split(cluster: &Cluster, before: &[&[&[u8]]], after: &[&[&[u8]]]) -> Vec<Vec<u8>> {
     let mut client = connect(cluster.node(1));
+    let mut run = |commands: &[&[&[u8]]]| {
+        for command in commands {
+            assert!(client.call(command).unwrap().error().is_none());
+        }
+    };
     let start = Watching::at(cluster.node(1), Watch::key("a")).cursor();
-    for command in commands {
-        assert!(client.call(command).unwrap().error().is_none());
-    }
+    run(before);
     cluster.cli(1, &["keyspace", "split", "default", "--partitions=2", "--yes", "--timeout=3m"]);
     if cluster.nodes().len() > 1 {
         until("the children are on different nodes", || {
@@ -178,9 +177,17 @@ fn values_across_split(cluster: &Cluster, commands: &[&[&[u8]]]) -> Vec<Vec<u8>>
             (leader(0)? != leader(1)?).then_some(())
         });
     }
+    run(after);
+    // Once the sweep has removed a key that expires now, it has also seen the pages of a replaced string.
+    let mut expiring = Watching::at(cluster.node(1), Watch::key("{a}expiring"));
+    expiring.cursor();
+    run(&[&[b"SET", b"{a}expiring", b"", b"PX", b"500"]]);
+    while !expiring.next().unwrap().events.iter().any(|one| matches!(one.kind, EventKind::Expire)) {
+    }
+
     let mut watching = Watching::at(cluster.node(1), Watch::key("a").cursor(start));
     let mut values = Vec::new();
-    while values.len() < commands.len() {
+    while values.len() < before.len() + after.len() {
         for event in watching.next().unwrap().events {
             let EventKind::Put { value: Some(value), .. } = event.kind else { panic!("no put") };
             values.push(value.to_vec());
@@ -190,25 +197,53 @@ fn values_across_split(cluster: &Cluster, commands: &[&[&[u8]]]) -> Vec<Vec<u8>>
 }
 
 #[test]
-fn watcher_gets_partial_changes_from_before_a_split() {
-    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
-    let first = value(300_000);
-    let second = [b"x", &first[1..]].concat();
-    let third = [b"xy", &first[2..]].concat();
-    let commands: [&[&[u8]]; 3] = [
-        &[b"SET", b"a", &first],
+fn watcher_gets_past_values_after_split_and_move() {
+    let cluster = Plan::nodes(2).with("replication_factor", "1").layout(Layout::Unsharded).start();
+    let replaced = vec![b'r'; 300_000];
+    let whole = value(300_000);
+    let changed = |prefix: &[u8]| [prefix, &whole[prefix.len()..]].concat();
+    let before: [&[&[u8]]; 4] = [
+        &[b"SET", b"a", &replaced],
+        &[b"SET", b"a", &whole],
         &[b"SETRANGE", b"a", b"0", b"x"],
         &[b"SETRANGE", b"a", b"1", b"y"],
     ];
-    assert!(values_across_split(&cluster, &commands) == [first, second, third]);
+    let after: [&[&[u8]]; 2] = [&[b"SETRANGE", b"a", b"2", b"z"], &[b"SET", b"a", b"short"]];
+    let values = values_across_split(&cluster, &before, &after);
+    let expected =
+        [&replaced[..], &whole, &changed(b"x"), &changed(b"xy"), &changed(b"xyz"), b"short"];
+    assert!(values == expected);
 }
 
 #[test]
-fn watcher_gets_replaced_value_after_split_and_move() {
-    let cluster = Plan::nodes(2).with("replication_factor", "1").layout(Layout::Unsharded).start();
-    let first = value(300_000);
-    let commands: [&[&[u8]]; 2] = [&[b"SET", b"a", &first], &[b"SET", b"a", b"short"]];
-    assert!(values_across_split(&cluster, &commands) == [first, b"short".to_vec()]);
+fn watcher_gets_changed_string_that_was_replaced_after_a_split() {
+    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let whole = value(300_000);
+    let before: [&[&[u8]]; 2] = [&[b"SET", b"a", &whole], &[b"APPEND", b"a", b"x"]];
+    let values = values_across_split(&cluster, &before, &[&[b"SET", b"a", b"short"]]);
+    assert!(values == [&whole[..], &[&whole[..], b"x"].concat(), b"short"]);
+}
+
+#[test]
+fn watcher_catches_up_with_thousands_of_partial_changes() {
+    const CHANGES: usize = 4500;
+    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let mut client = connect(cluster.node(1));
+    let whole = value(20_000);
+    client.call(&[b"SET", b"key", &whole]).unwrap();
+    let start = Watching::at(cluster.node(1), Watch::key("key")).cursor();
+    for number in 0..CHANGES {
+        assert_eq!(client.say(&["SETRANGE", "key", "0", &format!("{number:04}")]).error(), None);
+    }
+    let mut watching = Watching::at(cluster.node(1), Watch::key("key").cursor(start));
+    let mut seen = 0;
+    while seen < CHANGES {
+        for event in watching.next().unwrap().events {
+            let EventKind::Put { value: Some(value), .. } = event.kind else { panic!("no put") };
+            assert!(value == [format!("{seen:04}").as_bytes(), &whole[4..]].concat());
+            seen += 1;
+        }
+    }
 }
 
 #[test]

@@ -1,16 +1,19 @@
 //! The layouts of the paging level answer like the plain ones, and log little.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use kvorum_core::history::decode_record;
 use kvorum_core::{
-    Action, BatchOpKind, Error, EventKind, KeyEvent, Output, RequestMemory, Step, Txn, ValueType,
+    BatchOpKind, Error, EventKind, KeyEvent, KeyspaceId, Output, RequestMemory, Step, Txn,
+    ValueType,
 };
 use proptest::prelude::{Strategy, any, prop, proptest};
 use proptest::test_runner::Config;
 
 use super::{assert_no_leak, collect_garbage, fill, pages};
 use crate::testing::Client;
-use crate::{PageSizes, is_retained};
+use crate::{PageSizes, Rewind, is_retained, pages_of_collection};
 
 const STRINGS: &[&str] = &[
     "SET k $w",
@@ -116,17 +119,32 @@ fn compare(lines: &[(String, bool)]) {
     assert_no_leak(&mut tiny, "k");
 }
 
-/// The value of a put, as a watcher gets it.
-fn recall(client: &mut Client, event: &KeyEvent) -> Option<Result<Bytes, Error>> {
-    let EventKind::Put { header, value } = event.kind.clone() else { return None };
-    if header.value_type != ValueType::PAGED_STRING {
-        return Some(Ok(value));
+/// The values of the puts, as a watcher gets them in one response.
+fn recall(client: &mut Client, events: &[KeyEvent]) -> Result<Vec<Bytes>, Error> {
+    let mut values = Vec::new();
+    let mut strings: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for event in events {
+        let EventKind::Put { header, value } = &event.kind else { continue };
+        if header.value_type == ValueType::PAGED_STRING {
+            strings.entry((&event.key, pages_of_collection(value))).or_default().push(values.len());
+        }
+        values.push(value.clone());
     }
-    let action = Action::Recall { metadata: value, stamp: event.version.hlc };
-    Some(client.transact(Txn::always(Step::new(event.key.clone(), action))).map(|mut answer| {
-        let Output::Value(value) = answer.steps.remove(0).output else { panic!() };
-        value
-    }))
+    for ((key, _), places) in strings {
+        let metadata = places.iter().map(|&at| values[at].clone()).collect();
+        let mut rewind = Rewind::new(KeyspaceId::DEFAULT, key, metadata)?;
+        while let Some((action, _)) = rewind.next_read() {
+            let answer = client.transact(Txn::always(Step::new(key.clone(), action)));
+            rewind.advance(answer.map(|mut answer| {
+                let Output::Value(output) = answer.steps.remove(0).output else { panic!() };
+                output
+            }))?;
+        }
+        for (at, value) in places.into_iter().zip(rewind.into_values()) {
+            values[at] = value;
+        }
+    }
+    Ok(values)
 }
 
 proptest! {
@@ -148,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn every_past_value_is_recalled(lines in lines(STRINGS.to_vec())) {
+    fn every_past_value_is_recalled(lines in lines(STRINGS.to_vec()), response in 1..40_usize) {
         let mut clients = [PageSizes::DEFAULT, PageSizes::TINY].map(Client::paging);
         let [plain, tiny] = clients.each_mut().map(|client| {
             client.events = Some(Vec::new());
@@ -159,7 +177,7 @@ proptest! {
             }
             client.apply();
             let events = client.events.take().unwrap();
-            events.iter().filter_map(|event| recall(client, event)).collect::<Vec<_>>()
+            events.chunks(response).flat_map(|events| recall(client, events).unwrap()).collect::<Vec<_>>()
         });
         assert_eq!(tiny, plain);
     }
@@ -179,8 +197,21 @@ fn replaced_string_is_recalled_from_history_or_keeps_its_pages() {
     let events = client.events.take().unwrap();
     collect_garbage(&mut client);
     assert_eq!(pages(&client), Vec::<Bytes>::new());
-    assert_eq!(recall(&mut client, &events[0]), Some(Ok(value.into())));
-    assert_eq!(recall(&mut client, &events[2]), Some(Err(Error::Compacted)));
+    assert_eq!(recall(&mut client, &events[..1]), Ok(vec![value.into()]));
+    assert_eq!(recall(&mut client, &events[2..3]), Err(Error::Compacted));
+}
+
+#[test]
+fn value_is_recalled_after_thousands_of_changes() {
+    let mut client = Client::paging(PageSizes::TINY);
+    client.events = Some(Vec::new());
+    client.check(&[("SETRANGE k 21 0", "22")]);
+    for number in 0..5000 {
+        client.check(&[(&format!("SETRANGE k 18 {number:04}"), "22")]);
+    }
+    let events = client.events.take().unwrap();
+    let recalled = recall(&mut client, &events[1..4]).unwrap();
+    assert!(recalled.iter().map(|one| &one[18..]).eq([b"0000", b"0001", b"0002"]));
 }
 
 #[test]

@@ -448,10 +448,7 @@ impl Running {
             && !self.proposals.is_expiring()
             && options.children.is_none()
             && !options.is_staging;
-        // Space comes before the watchers of replaced strings.
-        let is_short = self.follower_space.has_reports() || ctx.store.is_under_pressure();
-        let history = self.applier.history().filter(|_| !is_short);
-        let floor_ms = history.map_or(u64::MAX, |history| history.floor(Hlc(u64::MAX)).wall_ms());
+        let floor_ms = self.watched_since_ms(ctx);
         if let Some(keys) = self.sweep.run(&self.consensus, ready, floor_ms, options, ctx) {
             self.proposals.expire(keys);
         }
@@ -651,6 +648,18 @@ impl Running {
     }
 
     /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.
+    /// The log time from which a watcher may still ask for the pages of replaced strings.
+    fn watched_since_ms(&self, ctx: &Context<'_>) -> u64 {
+        // Space comes before those watchers.
+        let is_short = self.follower_space.has_reports() || ctx.store.is_under_pressure();
+        let Some(history) = self.applier.history().filter(|_| !is_short) else { return u64::MAX };
+        let floor = history.floor(Hlc(u64::MAX));
+        // While the history reaches back to a split, a watcher may come from that of the parent, whose
+        // floor only the first child knows.
+        let parent = self.consensus.log().state().lineage.ancestors.first();
+        if parent.is_some_and(|parent| parent.sealed == floor) { 0 } else { floor.wall_ms() }
+    }
+
     fn trim_history(&mut self, options: &Options, ctx: &Context<'_>) {
         // The children of a sealed group have taken over its history.
         let is_sealed = self.consensus.log().state().is_sealed();
