@@ -708,8 +708,9 @@ impl kvorum_node::Session for Session {
     fn idle_timeout(&self) -> Option<Duration> {
         let transaction = self.client.transaction.as_ref();
         let is_sending = self.parser.is_large() || transaction.is_some_and(|open| open.is_large());
+        let holds_memory = is_sending || self.memory.bytes() > 0;
         let awaits_client =
-            is_sending && self.queue.is_empty() || self.memory.bytes() > 0 && self.out.len() > 0;
+            is_sending && self.queue.is_empty() || holds_memory && self.out.len() > 0;
         awaits_client.then_some(LARGE_REQUEST_TIMEOUT)
     }
 }

@@ -27,7 +27,7 @@ use std::path::Path;
 
 use bytes::{BufMut, BytesMut};
 use kvorum_auth::Authenticator;
-use kvorum_core::{Consistency, Op, Request, glob};
+use kvorum_core::{Consistency, Op, Request, RequestMemory, glob};
 use kvorum_node::{CallId, Flow, Port, Protocol, Session};
 
 use crate::protocol;
@@ -242,6 +242,25 @@ fn dialogues_pass_with_any_chunk_size() {
         count += 1;
     }
     assert!(count > 5, "the dialogues are missing");
+}
+
+#[test]
+fn large_command_times_out_behind_unread_replies() {
+    let mut world = World::new();
+    world.request_memory = RequestMemory::new(1 << 30);
+    let mut connection = connect();
+    let set = |key: &str, len: usize, sent: usize| {
+        format!("*3\r\n$3\r\nSET\r\n$1\r\n{key}\r\n${len}\r\n{}", "v".repeat(sent))
+    };
+    assert_eq!(connection.say(&set("a", 900_000, 900_000), &world), "+OK");
+    let pipeline = "GET a\r\n".repeat(14) + &set("b", 16_000_000, 14_000_000);
+    connection.receive(pipeline.as_bytes(), &world);
+    assert_eq!(connection.session.idle_timeout(), None, "it waits for the node");
+    while !connection.calls.is_empty() {
+        connection.answer(&world);
+    }
+    assert!(world.request_memory.used() > 0);
+    assert!(connection.session.idle_timeout().is_some());
 }
 
 #[test]
