@@ -363,8 +363,8 @@ pub(crate) static SETTINGS: [Setting; 50] = [
     Setting {
         name: "max_strong_value",
         compat: &[],
-        help: "The longest string or element of a strong keyspace, up to 512MiB. Writing one takes \
-               eight times its length of `request_memory`. Unless it is set, it follows a \
+        help: "The longest string or element of a strong keyspace, up to 512MiB. `request_memory` should \
+               be eight times as large, or less fits into one request. Unless it is set, it follows a \
                `max_value` below 1MiB. Must be the same on every node.",
         default: "64MiB",
         switch: false,

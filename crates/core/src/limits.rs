@@ -73,6 +73,8 @@ pub fn check_value(len: usize, limit: usize) -> Result<(), Error> {
     if len <= limit {
         Ok(())
     } else {
-        Err(Error::invalid(format!("value is {len} bytes long; the limit is {limit}")))
+        Err(Error::invalid(format!(
+            "value is {len} bytes long; the limit is {limit} (see max_value and max_strong_value)"
+        )))
     }
 }

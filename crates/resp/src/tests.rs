@@ -467,7 +467,7 @@ fn value_size_limit_is_exact() {
             "+OK\r\n+PONG\r\n".to_owned()
         } else {
             format!(
-                "-ERR value is {len} bytes long; the limit is 200000; nothing was executed\r\n\
+                "-ERR value is {len} bytes long; the limit is 200000 (see max_value and max_strong_value); nothing was executed\r\n\
                  +PONG\r\n"
             )
         };

@@ -67,7 +67,10 @@ async fn limits_are_enforced_before_dispatch() {
     let long = Call::new("", Op::Delete { key: vec![1; 4097].into() });
     let slow = Call { timeout: Some(Duration::from_secs(31)), ..put("k") };
     for (call, text) in [
-        (large, "value is 1048577 bytes long; the limit is 1048576"),
+        (
+            large,
+            "value is 1048577 bytes long; the limit is 1048576 (see max_value and max_strong_value)",
+        ),
         (long, "key is 4097 bytes long; the limit is 4096"),
         (slow, "the timeout is 31000 ms; the limit is 30000 ms"),
     ] {

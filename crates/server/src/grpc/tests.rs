@@ -185,7 +185,10 @@ async fn oversized_message_is_rejected_and_connection_survives() {
     let value = vec![0; (1 << 20) + 1].into();
     let put = v1::PutRequest { key: "k".into(), value, ..Default::default() };
     let status = kv.put(put).await.unwrap_err();
-    assert_eq!(status.message(), "value is 1048577 bytes long; the limit is 1048576");
+    assert_eq!(
+        status.message(),
+        "value is 1048577 bytes long; the limit is 1048576 (see max_value and max_strong_value)"
+    );
     assert!(served.memory.seen().is_empty());
     let get = v1::GetRequest { key: "k".into(), ..Default::default() };
     assert!(!kv.get(get).await.unwrap().into_inner().found);
