@@ -23,6 +23,7 @@ pub mod report;
 mod restore;
 mod scan;
 mod txn;
+pub mod unsent;
 
 use std::sync::Arc;
 use std::time::Duration;

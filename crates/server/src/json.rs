@@ -19,8 +19,9 @@ use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
+use crate::data::unsent::Unsent;
 use crate::data::{Call, Data, JsonChunks, Lookup};
 
 /// How long a client may take to send a request.
@@ -93,9 +94,8 @@ impl Json {
             while let Some(end) = scanner.end_of_object(&input) {
                 let request = input.split_to(end).freeze();
                 scanner = Scanner::default();
-                for chunk in self.answer(&request, client).await {
-                    stream.write_all(chunk.as_bytes()).await?;
-                }
+                let answer = self.answer(&request, client).await;
+                self.send(answer, &mut stream).await?;
             }
             if scanner.is_lost || input.len() > longest {
                 let answer = json!({ "error": format!("a request is one JSON object of at most {longest} bytes") });
@@ -114,6 +114,25 @@ impl Json {
                 Ok(read) => read?,
             };
         }
+    }
+
+    async fn send(
+        &self,
+        answer: JsonChunks,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> std::io::Result<()> {
+        let mut unsent = Unsent::new(&self.data.request_memory());
+        unsent.hold(answer.weight());
+        for chunk in answer {
+            for piece in chunk.as_bytes().chunks(JsonChunks::SMALL_BYTES) {
+                match unsent.deadline() {
+                    Some(deadline) => timeout_at(deadline, stream.write_all(piece)).await??,
+                    None => stream.write_all(piece).await?,
+                }
+                unsent.advance(piece.len());
+            }
+        }
+        Ok(())
     }
 
     /// Holds memory for so many bytes that have been received, which all connections share: who sends

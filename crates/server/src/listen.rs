@@ -4,6 +4,7 @@ mod body;
 mod http_port;
 mod idle;
 mod linger;
+mod long_response;
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as Probe};
@@ -14,6 +15,7 @@ use tokio::net::{TcpListener, UdpSocket};
 
 pub use body::hold_reservation;
 pub use http_port::serve_http;
+pub use long_response::{Retained, count_if_long};
 
 /// A listener could not be bound. Starting again will not help before the setting or the machine
 /// changes.

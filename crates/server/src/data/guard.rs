@@ -9,6 +9,7 @@ use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, Want};
 
 use super::answer::without_metadata;
+use super::unsent::check_room;
 use crate::backend::Backend;
 
 /// A backend with authorization and rate limits. Clones share state.
@@ -57,10 +58,15 @@ impl Guard {
         &self.authenticator
     }
 
-    /// Runs one request.
+    /// Runs one request. Long values are refused while unsent responses fill the memory.
     pub async fn run(&self, mut request: Request) -> Outcome<Reply> {
         let sight = self.admit(&mut request)?;
-        Ok(visible(self.backend.run(request).await?, sight.as_ref()))
+        let is_read = !request.op.is_write();
+        let reply = self.backend.run(request).await?;
+        if is_read && matches!(reply, Reply::Found(_) | Reply::Page(..) | Reply::Txn(_)) {
+            check_room(&self.backend.request_memory(), reply.weight())?;
+        }
+        Ok(visible(reply, sight.as_ref()))
     }
 
     /// Runs a read that one replica answers alone.

@@ -10,7 +10,10 @@ const CHUNK_BYTES: usize = 16 << 10;
 type Pieces = Box<dyn Iterator<Item = String> + Send>;
 
 /// The text of a document in chunks of bounded size. What has been encoded is freed.
-pub struct JsonChunks(Pieces);
+pub struct JsonChunks {
+    pieces: Pieces,
+    weight: usize,
+}
 
 impl JsonChunks {
     /// The bytes of strings up to which a document is encoded at once.
@@ -18,12 +21,17 @@ impl JsonChunks {
 
     /// Encodes a document.
     pub fn new(document: Value) -> JsonChunks {
-        JsonChunks(pieces(document))
+        JsonChunks { weight: weight(&document), pieces: pieces(document) }
     }
 
     /// Text that is JSON already, as one chunk.
     pub fn verbatim(text: String) -> JsonChunks {
-        JsonChunks(Box::new(once(text)))
+        JsonChunks { weight: text.len(), pieces: Box::new(once(text)) }
+    }
+
+    /// Roughly the memory that it took at the start.
+    pub const fn weight(&self) -> usize {
+        self.weight
     }
 
     /// Whether a document is small enough to be encoded at once.
@@ -36,9 +44,9 @@ impl Iterator for JsonChunks {
     type Item = String;
 
     fn next(&mut self) -> Option<String> {
-        let mut chunk = self.0.next()?;
+        let mut chunk = self.pieces.next()?;
         while chunk.len() < CHUNK_BYTES
-            && let Some(piece) = self.0.next()
+            && let Some(piece) = self.pieces.next()
         {
             chunk.push_str(&piece);
         }

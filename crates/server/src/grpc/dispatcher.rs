@@ -17,12 +17,12 @@ use kvorum_auth::Authenticator;
 use kvorum_proto::kvorum::v1::kv_server::KvServer;
 use tower::{BoxError, Service, ServiceExt};
 
-use super::kv::KvService;
+use super::kv::{KvService, watch};
 use super::large_message::Counted;
 use super::measure::Methods;
 use super::{admission, login_timeout, refusal};
 use crate::data::Data;
-use crate::listen::hold_reservation;
+use crate::listen::{count_if_long, hold_reservation};
 use crate::traces::Follower;
 
 /// The start of the paths of [`KvServer`].
@@ -107,7 +107,7 @@ impl Services {
             admission::admit(&self.authenticator, request, |request| self.route(request)).await;
         refusal::name(response.headers_mut());
         measurement.end(&response);
-        hold_reservation(response)
+        count_if_long(hold_reservation(response), &self.data.request_memory())
     }
 
     async fn route(&self, request: Request) -> Response {
@@ -115,7 +115,7 @@ impl Services {
             let kv = if may_be_large(&request) { &self.large_kv } else { &self.kv };
             let called = kv.clone().call(request);
             let Ok(response) = called.await;
-            return response.map(Body::new);
+            return watch::with_own_body(response.map(Body::new));
         }
         let Ok(response) = Box::pin(self.others.clone().oneshot(request)).await;
         response

@@ -2,7 +2,7 @@
 
 mod calls;
 mod txn;
-mod watch;
+pub(super) mod watch;
 
 use kvorum_core::{Error, Reply};
 use kvorum_node::SpanContext;
@@ -98,10 +98,7 @@ impl Kv for KvService {
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
         let caller = self.gate.caller(&request).map_err(refuse)?;
-        watch::open(&self.watches, caller.identity, request)
-            .await
-            .map(Response::new)
-            .map_err(refuse)
+        watch::open(&self.watches, caller.identity, request).await.map_err(refuse)
     }
 }
 

@@ -9,7 +9,7 @@ use axum::response::Response;
 use super::app::App;
 use super::payload::discard_body;
 use super::{admission, event_source, origin, unsupported};
-use crate::listen::hold_reservation;
+use crate::listen::{count_if_long, hold_reservation};
 
 /// Measures a request, checks its origin, credentials and headers, and runs it.
 pub async fn run(State(app): State<App>, request: Request, next: Next) -> Response {
@@ -20,6 +20,7 @@ pub async fn run(State(app): State<App>, request: Request, next: Next) -> Respon
         None => admission::admit(&app, request, |request| admitted(request, next)).await,
     };
     measurement.end();
+    let response = count_if_long(response, &app.data().request_memory());
     if is_event_source { event_source::with_retry(response).await } else { response }
 }
 

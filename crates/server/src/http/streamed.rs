@@ -2,13 +2,14 @@
 
 use std::convert::Infallible;
 
-use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use http::header::CONTENT_TYPE;
 use serde_json::Value;
 
 use crate::data::JsonChunks;
+use crate::listen::Retained;
 
 /// Like [`Json`], but a large document is encoded only as fast as the client reads it.
 #[derive(Debug)]
@@ -19,7 +20,9 @@ impl IntoResponse for StreamedJson {
         if JsonChunks::is_small(&self.0) {
             return Json(self.0).into_response();
         }
-        let chunks = tokio_stream::iter(JsonChunks::new(self.0).map(Ok::<_, Infallible>));
-        ([(CONTENT_TYPE, "application/json")], Body::from_stream(chunks)).into_response()
+        let chunks = JsonChunks::new(self.0);
+        let retained = Extension(Retained(chunks.weight()));
+        let body = Body::from_stream(tokio_stream::iter(chunks.map(Ok::<_, Infallible>)));
+        ([(CONTENT_TYPE, "application/json")], retained, body).into_response()
     }
 }

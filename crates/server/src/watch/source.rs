@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use kvorum_commands::{Rewind, pages_of_collection};
+use kvorum_commands::{Rewind, paged_len, pages_of_collection};
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyEvent,
@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cursor::Origin;
 use super::index::Target;
 use super::slots::{Slots, divide, overlap};
+use crate::data::unsent::check_room;
 use crate::data::{Call, Data, Scan, ScanPage};
 
 /// How long a failing read is retried. Then the watch ends, since another node may do better.
@@ -173,10 +174,15 @@ impl Source {
             }
         }
         for ((key, _), targets) in strings {
+            let longest = targets.last().and_then(|target| paged_len(target)).unwrap_or(0) as usize;
             let metadata = targets.iter().map(|target| Bytes::clone(target)).collect();
             let mut rewind = Rewind::new(self.id(), &key, metadata)?;
             while let Some((action, write)) = rewind.next_read() {
-                let recall = || self.data.recall(self.id(), key.clone(), action.clone(), write);
+                let recall = || async {
+                    // Otherwise each retry would fetch the string, only to be refused.
+                    check_room(&self.data.request_memory(), longest)?;
+                    self.data.recall(self.id(), key.clone(), action.clone(), write).await
+                };
                 let output = self.retry(|| self.readers.run(recall())).await;
                 rewind.advance(output)?;
             }

@@ -1,0 +1,62 @@
+//! The share of `request_memory` that a long response holds until its client has read it.
+
+use std::time::Duration;
+
+use kvorum_core::{Outcome, RequestMemory, Reservation};
+use tokio::time::Instant;
+
+/// A response of up to this size draws nothing, so that long ones cannot shut it out.
+pub const SHORT_BYTES: usize = 2 << 20;
+/// A client must read so many bytes within each timeout, or it could hold its share forever.
+const MIN_BYTES: usize = 256 << 10;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Checks that the budget has room for a response of this size, which is yet to be encoded.
+///
+/// # Errors
+/// Those of [`Reservation::resize`].
+pub fn check_room(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
+    if bytes > SHORT_BYTES { memory.reservation().resize(bytes) } else { Ok(()) }
+}
+
+/// The memory of one response, and how fast its client reads.
+#[derive(Debug)]
+pub struct Unsent {
+    memory: Reservation,
+    deadline: Option<Instant>,
+    /// The bytes that were sent since the deadline was set.
+    sent: usize,
+}
+
+impl Unsent {
+    pub fn new(memory: &RequestMemory) -> Unsent {
+        Unsent { memory: memory.reservation(), deadline: None, sent: 0 }
+    }
+
+    /// Records that the response now takes so many bytes. They are allocated, and cannot be refused.
+    pub fn hold(&mut self, bytes: usize) {
+        if bytes > SHORT_BYTES {
+            self.memory.force(bytes);
+            self.deadline.get_or_insert_with(|| Instant::now() + TIMEOUT);
+        } else {
+            self.memory.force(0);
+            self.deadline = None;
+            self.sent = 0;
+        }
+    }
+
+    /// Records that the client has taken so many bytes.
+    pub fn advance(&mut self, bytes: usize) {
+        let Some(deadline) = &mut self.deadline else { return };
+        self.sent += bytes;
+        if self.sent >= MIN_BYTES {
+            *deadline = Instant::now() + TIMEOUT;
+            self.sent = 0;
+        }
+    }
+
+    /// When the response is abandoned unless the client reads more. `None` while it holds no share.
+    pub const fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+}

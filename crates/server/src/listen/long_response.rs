@@ -1,0 +1,189 @@
+//! Counts the long responses of gRPC and REST against `request_memory`, and ends those that stall.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Body, HttpBody};
+use axum::response::Response;
+use bytes::{Buf, Bytes};
+use hyper::body::{Frame, SizeHint};
+use kvorum_core::RequestMemory;
+use tokio::time::{Instant, sleep_until};
+
+use super::body::CHUNK_BYTES;
+use crate::data::unsent::{SHORT_BYTES, Unsent};
+
+/// A response extension: the bytes that its body keeps beside its frames.
+#[derive(Clone, Copy, Debug)]
+pub struct Retained(pub usize);
+
+/// The same response, which holds a share of `memory` while it has long frames or [`Retained`] bytes.
+pub fn count_if_long(response: Response, memory: &RequestMemory) -> Response {
+    let retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
+    if response.body().size_hint().upper().is_some_and(|length| length <= SHORT_BYTES as u64) {
+        return response;
+    }
+    response.map(|inner| {
+        let mut unsent = Unsent::new(memory);
+        unsent.hold(retained);
+        let sending = Sending { inner, rest: Bytes::new(), retained, unsent, is_watched: false };
+        let body = Counted(Arc::new(Mutex::new(Some(sending))));
+        body.watch();
+        Body::new(body)
+    })
+}
+
+/// `None` once the response is abandoned. A stalled body is not polled, so a timer task must reach it too.
+type Shared = Mutex<Option<Sending>>;
+
+struct Counted(Arc<Shared>);
+
+struct Sending {
+    inner: Body,
+    /// What is left of a long frame of `inner`.
+    rest: Bytes,
+    /// The bytes that `inner` keeps until it ends.
+    retained: usize,
+    unsent: Unsent,
+    is_watched: bool,
+}
+
+impl Counted {
+    /// Starts the timer task if the response holds a share and has none.
+    fn watch(&self) {
+        if let Some(sending) = lock(&self.0).as_mut().filter(|sending| !sending.is_watched)
+            && let Some(deadline) = sending.unsent.deadline()
+        {
+            sending.is_watched = true;
+            tokio::spawn(abandon_if_stalled(Arc::downgrade(&self.0), deadline));
+        }
+    }
+}
+
+impl Sending {
+    fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.rest.is_empty() {
+            let frame = ready!(Pin::new(&mut self.inner).poll_frame(context)?);
+            let data = match frame.map(Frame::into_data) {
+                Some(Ok(data)) => data,
+                Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
+                None => return Poll::Ready(None),
+            };
+            if data.len() <= SHORT_BYTES {
+                self.unsent.advance(data.len());
+                return Poll::Ready(Some(Ok(Frame::data(data))));
+            }
+            // tonic splits each frame off a buffer, which keeps its size for the rest of the stream.
+            if !data.is_unique() {
+                self.retained = self.retained.max(data.len());
+            }
+            self.unsent.hold(self.retained.max(data.len()));
+            self.rest = data;
+        }
+        // A slice in the connection's queue would keep the whole frame allocated.
+        let chunk = Bytes::copy_from_slice(self.rest.get(..CHUNK_BYTES).unwrap_or(&self.rest));
+        self.rest.advance(chunk.len());
+        self.unsent.advance(chunk.len());
+        if self.rest.is_empty() {
+            self.rest = Bytes::new();
+            self.unsent.hold(self.retained);
+        }
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
+    }
+}
+
+impl HttpBody for Counted {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let polled = match &mut *lock(&self.0) {
+            Some(sending) => sending.poll_frame(context),
+            None => Poll::Ready(Some(Err(axum::Error::new("the client has read too slowly")))),
+        };
+        self.watch();
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        lock(&self.0).as_ref().is_some_and(|it| it.rest.is_empty() && it.inner.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let exact = |it: &Sending| Some(it.inner.size_hint().exact()? + it.rest.len() as u64);
+        lock(&self.0).as_ref().and_then(exact).map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
+
+async fn abandon_if_stalled(body: Weak<Shared>, mut deadline: Instant) {
+    loop {
+        sleep_until(deadline).await;
+        let Some(body) = body.upgrade() else { return };
+        let mut body = lock(&body);
+        let Some(sending) = body.as_mut() else { return };
+        match sending.unsent.deadline() {
+            Some(later) if later > deadline => deadline = later,
+            Some(_) => return *body = None,
+            None => return sending.is_watched = false,
+        }
+    }
+}
+
+fn lock(body: &Shared) -> MutexGuard<'_, Option<Sending>> {
+    body.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::time::Duration;
+
+    use futures::{StreamExt, stream};
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const LONG: usize = 3 << 20;
+
+    #[tokio::test(start_paused = true)]
+    async fn frame_holds_memory_until_it_is_read() {
+        let memory = RequestMemory::new(1 << 30);
+        let frames = stream::iter([Ok::<_, Infallible>(vec![7; LONG])]).chain(stream::pending());
+        let response = count_if_long(Response::new(Body::from_stream(frames)), &memory);
+        let mut chunks = response.into_body().into_data_stream();
+        let mut read = chunks.next().await.unwrap().unwrap().to_vec();
+        while read.len() < LONG {
+            assert_eq!(memory.used(), LONG);
+            sleep(Duration::from_secs(7)).await;
+            read.extend(chunks.next().await.unwrap().unwrap());
+        }
+        assert!(read == vec![7; LONG]);
+        assert_eq!(memory.used(), 0);
+        // An idle watch stays open.
+        assert!(tokio::time::timeout(Duration::from_secs(99), chunks.next()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_response_is_abandoned() {
+        for retained in [0, 2 * LONG] {
+            let memory = RequestMemory::new(1 << 30);
+            let mut response = Response::new(Body::from(vec![7; LONG]));
+            response.extensions_mut().insert(Retained(retained));
+            let mut chunks = count_if_long(response, &memory).into_body().into_data_stream();
+            for _ in 0..2 {
+                chunks.next().await.unwrap().unwrap();
+                assert_eq!(memory.used(), LONG.max(retained));
+                sleep(Duration::from_secs(16)).await;
+            }
+            assert_eq!(memory.used(), 0);
+            assert!(chunks.next().await.unwrap().is_err());
+        }
+    }
+}
