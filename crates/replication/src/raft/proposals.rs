@@ -175,6 +175,11 @@ impl Proposals {
         self.late.push(read);
     }
 
+    /// Takes the deferred reads whose deadline is not after `now`.
+    pub(crate) fn take_overdue_deferred_reads(&mut self, now: Mono) -> Vec<PendingRead> {
+        self.late.extract_if(.., |read| read.request.deadline <= now).collect()
+    }
+
     /// Whether the keys of the last [`Self::expire`] are still queued.
     pub(crate) const fn is_expiring(&self) -> bool {
         !self.expired.is_empty()

@@ -1,5 +1,7 @@
 //! Strings and elements beyond one log record, over every protocol.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use kvorum_client::{EventKind, Options, Watch};
@@ -158,18 +160,26 @@ fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
     assert!(values == expected);
 }
 
-/// Runs commands that each change the key `a` before and after a split of its partition, and returns the
-/// values that a watcher then gets from the start. The slot of `a` is in the second child.
-fn values_across_split(cluster: &Cluster, before: &[&[&[u8]]], after: &[&[&[u8]]]) -> Vec<Vec<u8>> {
+/// Runs commands that each change the key `d` before and after splits of its partition, and returns the
+/// values that a watcher then gets from the start. The slot of `d` is in the third quarter.
+fn values_across_split(
+    cluster: &Cluster,
+    partitions: &[u32],
+    before: &[&[&[u8]]],
+    after: &[&[&[u8]]],
+) -> Vec<Vec<u8>> {
     let mut client = connect(cluster.node(1));
     let mut run = |commands: &[&[&[u8]]]| {
         for command in commands {
             assert!(client.call(command).unwrap().error().is_none());
         }
     };
-    let start = Watching::at(cluster.node(1), Watch::key("a")).cursor();
+    let start = Watching::at(cluster.node(1), Watch::key("d")).cursor();
     run(before);
-    cluster.cli(1, &["keyspace", "split", "default", "--partitions=2", "--yes", "--timeout=3m"]);
+    for count in partitions {
+        let count = format!("--partitions={count}");
+        cluster.cli(1, &["keyspace", "split", "default", &count, "--yes", "--timeout=3m"]);
+    }
     if cluster.nodes().len() > 1 {
         until("the children are on different nodes", || {
             let layout = http::get(cluster.node(1).ports().http, "/v1/layout").ok()?.json();
@@ -179,13 +189,15 @@ fn values_across_split(cluster: &Cluster, before: &[&[&[u8]]], after: &[&[&[u8]]
     }
     run(after);
     // Once the sweep has removed a key that expires now, it has also seen the pages of a replaced string.
-    let mut expiring = Watching::at(cluster.node(1), Watch::key("{a}expiring"));
+    let mut expiring = Watching::at(cluster.node(1), Watch::key("{d}expiring"));
     expiring.cursor();
-    run(&[&[b"SET", b"{a}expiring", b"", b"PX", b"500"]]);
-    while !expiring.next().unwrap().events.iter().any(|one| matches!(one.kind, EventKind::Expire)) {
-    }
+    run(&[&[b"SET", b"{d}expiring", b"", b"PX", b"500"]]);
+    until("the key expires", || {
+        let events = expiring.next().unwrap().events;
+        events.iter().any(|event| matches!(event.kind, EventKind::Expire)).then_some(())
+    });
 
-    let mut watching = Watching::at(cluster.node(1), Watch::key("a").cursor(start));
+    let mut watching = Watching::at(cluster.node(1), Watch::key("d").cursor(start));
     let mut values = Vec::new();
     while values.len() < before.len() + after.len() {
         for event in watching.next().unwrap().events {
@@ -203,25 +215,46 @@ fn watcher_gets_past_values_after_split_and_move() {
     let whole = value(300_000);
     let changed = |prefix: &[u8]| [prefix, &whole[prefix.len()..]].concat();
     let before: [&[&[u8]]; 4] = [
-        &[b"SET", b"a", &replaced],
-        &[b"SET", b"a", &whole],
-        &[b"SETRANGE", b"a", b"0", b"x"],
-        &[b"SETRANGE", b"a", b"1", b"y"],
+        &[b"SET", b"d", &replaced],
+        &[b"SET", b"d", &whole],
+        &[b"SETRANGE", b"d", b"0", b"x"],
+        &[b"SETRANGE", b"d", b"1", b"y"],
     ];
-    let after: [&[&[u8]]; 2] = [&[b"SETRANGE", b"a", b"2", b"z"], &[b"SET", b"a", b"short"]];
-    let values = values_across_split(&cluster, &before, &after);
+    let after: [&[&[u8]]; 2] = [&[b"SETRANGE", b"d", b"2", b"z"], &[b"SET", b"d", b"short"]];
+    let values = values_across_split(&cluster, &[2], &before, &after);
     let expected =
         [&replaced[..], &whole, &changed(b"x"), &changed(b"xy"), &changed(b"xyz"), b"short"];
     assert!(values == expected);
 }
 
 #[test]
-fn watcher_gets_changed_string_that_was_replaced_after_a_split() {
+fn watcher_gets_changed_string_that_was_replaced_after_two_splits() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
     let whole = value(300_000);
-    let before: [&[&[u8]]; 2] = [&[b"SET", b"a", &whole], &[b"APPEND", b"a", b"x"]];
-    let values = values_across_split(&cluster, &before, &[&[b"SET", b"a", b"short"]]);
+    let before: [&[&[u8]]; 2] = [&[b"SET", b"d", &whole], &[b"APPEND", b"d", b"x"]];
+    let values = values_across_split(&cluster, &[2, 4], &before, &[&[b"SET", b"d", b"short"]]);
     assert!(values == [&whole[..], &[&whole[..], b"x"].concat(), b"short"]);
+}
+
+#[test]
+fn unread_events_count_against_request_memory() {
+    let cluster = Plan::nodes(1).with("request_memory", "64MiB").start();
+    let port = cluster.node(1).ports().http;
+    let watch = |_| {
+        let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let request = "GET /v1/keyspaces/default/watch?key=key HTTP/1.1\r\nhost: localhost\r\n\r\n";
+        socket.write_all(request.as_bytes()).unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        socket
+    };
+    let watchers: Vec<_> = (0..12).map(watch).collect();
+    let mut client = connect(cluster.node(1));
+    assert!(client.call(&[b"SET", b"key", &vec![b'v'; 7 << 20]]).unwrap().is_ok());
+    let get = || http::get(port, "/v1/keyspaces/default/keys/key").unwrap();
+    until("a long value is refused", || get().text().contains("request_memory").then_some(()));
+    assert!(client.say(&["SET", "short", "1"]).is_ok());
+    drop(watchers);
+    until("it is served again", || (get().status == 200).then_some(()));
 }
 
 #[test]

@@ -647,7 +647,6 @@ impl Running {
             || lacks_mark && self.applier.history().is_some()
     }
 
-    /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.
     /// The log time from which a watcher may still ask for the pages of replaced strings.
     fn watched_since_ms(&self, ctx: &Context<'_>) -> u64 {
         // Space comes before those watchers.
@@ -656,10 +655,11 @@ impl Running {
         let floor = history.floor(Hlc(u64::MAX));
         // While the history reaches back to a split, a watcher may come from that of the parent, whose
         // floor only the first child knows.
-        let parent = self.consensus.log().state().lineage.ancestors.first();
-        if parent.is_some_and(|parent| parent.sealed == floor) { 0 } else { floor.wall_ms() }
+        let ancestors = &self.consensus.log().state().lineage.ancestors;
+        if ancestors.iter().any(|ancestor| ancestor.sealed == floor) { 0 } else { floor.wall_ms() }
     }
 
+    /// Takes one step of trimming after each tick, and more in the next turns if that is not enough.
     fn trim_history(&mut self, options: &Options, ctx: &Context<'_>) {
         // The children of a sealed group have taken over its history.
         let is_sealed = self.consensus.log().state().is_sealed();

@@ -260,6 +260,26 @@ fn crash_at_any_step_leaves_all_or_none() {
 }
 
 #[test]
+fn log_compaction_keeps_staged_parts() {
+    let mut cluster = with_limits(&[1, 2, 3], None, |limits| limits.kept_log_bytes = 0);
+    let leader = cluster.leader(PARTITION).unwrap();
+    let follower = leader % 3 + 1;
+    let before = last_index(&cluster, follower);
+    let (_, write) = begin_write(&mut cluster);
+    assert!(cluster.until(|cluster| last_index(cluster, follower) > before + 10));
+    // The follower has some ticks in which to compact its log, and then needs it to restart.
+    (0..40).for_each(|_| cluster.step_nodes(follower..=follower));
+    cluster.host(follower).store.sync();
+    cluster.crash(follower);
+    cluster.start(follower);
+    assert_eq!(text(&cluster.answer(write)), "1");
+    let read = Request { consistency: Some(Consistency::Follower), ..probe() };
+    cluster.run(1000);
+    let read = cluster.submit(follower, PARTITION, read, None);
+    assert_eq!(text(&cluster.answer(read)), "61");
+}
+
+#[test]
 fn membership_change_amid_parts_restarts_write() {
     catches(Mutation::ContinueInterruptedParts, |mutation| {
         (0..STEPS).step_by(3).all(|steps| {

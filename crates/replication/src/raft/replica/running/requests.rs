@@ -160,7 +160,9 @@ impl Running {
         }
         let now = ctx.now.mono;
         if now.since(*self.partly_applied_since.get_or_insert(now)) >= BRIEF_HOLD {
-            for read in self.reads.take_overdue(now + REFUSAL_MARGIN) {
+            let soon = now + REFUSAL_MARGIN;
+            let deferred = self.proposals.take_overdue_deferred_reads(soon);
+            for read in self.reads.take_overdue(soon).into_iter().chain(deferred) {
                 ctx.out.reply(read.ticket, Err(HELD_TOO_LONG));
             }
         }
