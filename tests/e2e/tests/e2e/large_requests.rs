@@ -6,20 +6,15 @@ use std::thread;
 use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Layout, MemoryGroup, Node, Plan, on_both_layouts, until};
+use kvorum_e2e::{Cluster, Layout, MemoryGroup, Node, Plan, on_both_layouts};
 
 const ELEMENT: [u8; 2000] = [b'j'; 2000];
 /// So many are more than 16 MiB.
 const ELEMENTS: usize = 10_000;
 
-/// Connects once the node takes large commands: a new cluster first raises its feature level.
 fn connect(node: &Node) -> Resp {
-    let mut client = node.resp();
+    let client = node.resp();
     client.set_answer_limit(Duration::from_secs(120)).unwrap();
-    until("large commands are taken", || {
-        let answer = client.call(&repeated(&[b"SMISMEMBER", b"{key}:none"], b"m", 70_000)).unwrap();
-        answer.error().is_none().then_some(())
-    });
     client
 }
 

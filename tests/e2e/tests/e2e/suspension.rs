@@ -111,6 +111,18 @@ fn killed_script_in_pipeline_does_not_restart() {
 }
 
 #[test]
+fn read_waits_for_suspended_write_of_its_connection() {
+    let cluster = Plan::nodes(1).start();
+    let script = b"for i = 1, 2e7 do end return redis.call('set', KEYS[1], 'new')";
+    let replies = connect(cluster.node(1)).pipeline(&[
+        vec![b"SET", b"key", b"old"],
+        vec![b"EVAL", script, b"1", b"key"],
+        vec![b"GET", b"key"],
+    ]);
+    assert_eq!(replies[2].value(), Some(&b"new"[..]), "{replies:?}");
+}
+
+#[test]
 fn transaction_refuses_to_change_busy_threshold() {
     let cluster = Plan::nodes(1).start();
     let mut client = connect(cluster.node(1));

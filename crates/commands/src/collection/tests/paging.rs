@@ -281,6 +281,23 @@ fn trim_reads_and_logs_only_its_borders() {
 }
 
 #[test]
+fn trim_of_stream_reads_and_logs_only_its_border() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.gathers = true;
+    for id in 1..=20_000 {
+        client.run(&format!("XADD s {id} f {id:0200}"));
+        if id % 1000 == 0 {
+            client.apply();
+        }
+    }
+    client.store.reads = 0;
+    client.check(&[("XTRIM s MAXLEN 10", "19990")]);
+    let reads = client.store.reads;
+    let written = client.apply();
+    assert!(reads <= 30 && written <= 30 << 10, "{reads} reads, {written} bytes");
+}
+
+#[test]
 fn removing_most_of_sorted_set_keeps_rest_and_expiry() {
     let mut client = Client::paging(PageSizes::DEFAULT);
     client.now_ms = 1_800_000_000_000;
