@@ -29,6 +29,8 @@ const ACK_FRAMES: usize = 64;
 const ACK_SHARE: usize = 8;
 /// The broker and fragments stop at this part of `max_peer_bytes`, which is enough to be acknowledged.
 const BROKER_SHARE: usize = ACK_SHARE / 2;
+/// Appends leave the data class while it has this part of `max_peer_bytes` in flight.
+const APPEND_SHARE: usize = 8;
 /// Where answers stop too, in units of `max_peer_bytes`.
 const CHOKED: usize = 2;
 
@@ -175,14 +177,14 @@ impl Links {
     pub(crate) fn takes_small_messages(&self, node: NodeId) -> bool {
         let limit = self.max_peer_bytes.saturating_mul(CHOKED);
         let lane = self.link(node).map(|link| link.lane(Class::Data));
-        lane.is_some_and(|lane| lane.unacknowledged_bytes + lane.open.len() < limit)
+        lane.is_some_and(|lane| lane.in_flight() < limit)
     }
 
     /// Whether the bulk class takes so little of a node's window that the broker may add to it.
     pub(crate) fn has_bulk_room(&self, node: NodeId) -> bool {
         let limit = self.max_peer_bytes / BROKER_SHARE;
         let lane = self.link(node).map(|link| link.lane(Class::Bulk));
-        lane.is_some_and(|lane| lane.unacknowledged_bytes + lane.open.len() < limit)
+        lane.is_some_and(|lane| lane.in_flight() < limit)
     }
 
     /// The nodes that have a link.
@@ -211,6 +213,10 @@ impl Links {
             return self.push_on(class, to, envelope, weight, out);
         }
         let link = self.link(to)?;
+        // On a slow link, many small appends would delay the heartbeats of other groups like a large one.
+        if link.lane(Class::Data).in_flight() > self.max_peer_bytes / APPEND_SHARE {
+            class = Class::Bulk;
+        }
         match link.ordered.filter(|last| link.lane(last.class).is_in_flight(last.seq)) {
             _ if self.appends_on_data_lane => class = Class::Data,
             _ if link.lane(Class::Data).is_in_flight(link.barrier) => class = Class::Bulk,
@@ -457,7 +463,7 @@ impl Link {
     }
 
     fn in_flight(&self) -> usize {
-        self.lanes.iter().map(|lane| lane.unacknowledged_bytes + lane.open.len()).sum()
+        self.lanes.iter().map(Lane::in_flight).sum()
     }
 
     /// What this node has received, as every frame to the peer tells; nothing is owed any more.
@@ -540,6 +546,10 @@ impl Lane {
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
         }
+    }
+
+    fn in_flight(&self) -> usize {
+        self.unacknowledged_bytes + self.open.len()
     }
 
     fn is_in_flight(&self, seq: u64) -> bool {

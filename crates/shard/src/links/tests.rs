@@ -1,7 +1,7 @@
 //! Tests of batching, acknowledgement and flow control on both ends of a link.
 
-use kvorum_core::{Error, Outcome, Reply, ValueType};
-use kvorum_replication::Ticket;
+use kvorum_core::{Error, Outcome, PartitionId, Reply, ValueType};
+use kvorum_replication::{Message, Ticket, raft};
 
 use super::*;
 
@@ -80,6 +80,21 @@ fn small_envelopes_share_frame_and_large_use_bulk() {
     assert_eq!(deliver(1, &mut out, &mut b), [1, 3, 2]);
     a.flush(&mut out);
     assert_eq!(out, [], "nothing more to send");
+}
+
+#[test]
+fn backlog_of_small_appends_moves_to_bulk_class() {
+    let (mut a, _) = pair();
+    let kind = (0..u8::MAX).find(|kind| raft::is_ordered(&[*kind])).unwrap();
+    let append = Envelope::Group {
+        partition: PartitionId { placement: 1, number: 0 },
+        message: Message::Raft(vec![kind; 100].into()),
+    };
+    let mut class = |envelope| a.push(node(2), envelope, &mut Vec::new()).unwrap().class;
+    let classes: Vec<_> = (0..20).map(|_| class(&append)).collect();
+    assert_eq!(classes[..3], [Class::Data; 3]);
+    assert_eq!(classes[6..], [Class::Bulk; 14]);
+    assert_eq!(class(&envelope(1, 10)), Class::Data);
 }
 
 #[test]
