@@ -70,7 +70,8 @@ pub(crate) struct Cost {
 pub(crate) struct Backlog<C> {
     data: VecDeque<ReceivedFrame>,
     bulk: VecDeque<ReceivedFrame>,
-    requests: VecDeque<QueuedRequest<C>>,
+    /// Each with its [`request_cost`]. That walks a whole transaction, and is needed for every frame that passes it.
+    requests: VecDeque<(QueuedRequest<C>, usize)>,
     /// About how many bytes of the open frame of the log are filled.
     filled: usize,
     /// How many may be.
@@ -112,7 +113,8 @@ impl<C> Backlog<C> {
     }
 
     pub(crate) fn push_request(&mut self, request: QueuedRequest<C>) {
-        self.requests.push_back(request);
+        let cost = request_cost(&request.request);
+        self.requests.push_back((request, cost));
     }
 
     pub(crate) fn drop_frames_of(&mut self, peer: NodeId) {
@@ -147,7 +149,7 @@ impl<C> Backlog<C> {
         let reserved = |next| {
             class == Some(Class::Data) && self.data_filled + next <= self.capacity / RESERVE_SHARE
         };
-        let request = self.requests.front().map(|queued| request_cost(&queued.request));
+        let request = self.requests.front().map(|(_, cost)| *cost);
         match frame.or(request)? {
             0 => Some(Cost { total: 0, next: 0 }),
             next if self.filled == 0 || self.filled + next <= self.capacity || reserved(next) => {
@@ -163,7 +165,7 @@ impl<C> Backlog<C> {
         if let Some((_, frame)) = self.next_frame() {
             return Some(crowded_until.min(frame.arrived + FRAME_TIMEOUT));
         }
-        self.requests.front()?.request.op.is_write().then_some(crowded_until)
+        self.requests.front().filter(|(_, cost)| *cost > 0).map(|_| crowded_until)
     }
 
     /// Takes what is next, if it fits.
@@ -181,8 +183,8 @@ impl<C> Backlog<C> {
             self.released += frame.body.len();
             return Some(Next::Frame(frame));
         }
-        let queued = self.requests.pop_front()?;
-        self.filled += request_cost(&queued.request);
+        let (queued, cost) = self.requests.pop_front()?;
+        self.filled += cost;
         self.released += weight(&queued.request);
         Some(Next::Request(queued))
     }
