@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Plan, until};
+use kvorum_e2e::{Cluster, Plan};
 
 use super::cluster::{self, await_settled};
 use super::load::median;
@@ -52,7 +52,14 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
             )?;
         }
         text.push_str(
-            "\nEach request below goes to a new single node. *Memory* is the growth of its peak RSS.\n\n\
+            "\nThe request below goes to a new cluster with the same probes. *Memory* is the growth of a node's peak RSS.\n\n\
+             | request | time, s | elections | most memory of a node, times the value |\n|---|--:|--:|--:|\n",
+        );
+        for (name, [time, elections, memory]) in medians(options, || measure_long_value(plan()?))? {
+            writeln!(text, "| {name} | {time:.1} | {elections:.0} | {memory:.1} |")?;
+        }
+        text.push_str(
+            "\nEach request below goes to a new single node.\n\n\
              | request | time for 10 MB, s | for 100 MB, times that | memory for 10 MB, MiB | for 100 MB, times that |\n\
              |---|--:|--:|--:|--:|\n",
         );
@@ -84,13 +91,19 @@ fn medians<const N: usize>(
     Ok(rows)
 }
 
-fn measure_stalls(plan: Plan) -> Result<Vec<Row<5>>> {
+/// A cluster that is ready for probes, and a client of its leader.
+fn start_probed(plan: Plan) -> Result<(Cluster, Resp)> {
     let nodes = plan.start();
     let mut creator = nodes.node(1).resp();
     creator.select(PROBED)?;
     call(&mut creator, &[b"SET", b"probe", b"1"])?;
     await_settled(&nodes);
-    let mut client = connect(&nodes, cluster::settled_leader(&nodes))?;
+    let client = connect(&nodes, cluster::settled_leader(&nodes))?;
+    Ok((nodes, client))
+}
+
+fn measure_stalls(plan: Plan) -> Result<Vec<Row<5>>> {
+    let (nodes, mut client) = start_probed(plan)?;
     // A short trial overestimates the time of an iteration, so a second one corrects it.
     let mut iterations = 100_000_000;
     for _ in 0..2 {
@@ -112,6 +125,19 @@ fn measure_stalls(plan: Plan) -> Result<Vec<Row<5>>> {
         thread::sleep(Duration::from_secs(3));
     }
     Ok(rows)
+}
+
+fn measure_long_value(plan: Plan) -> Result<Vec<Row<3>>> {
+    let (nodes, mut client) = start_probed(plan)?;
+    let value = vec![b'v'; 64 << 20];
+    let before = [1, 2, 3].map(|id| (id, nodes.node(id).process().memory()));
+    let [time, .., elections] =
+        probe_during(&nodes, || call(&mut client, &[b"SET", b"long", &value]).map(drop))?;
+    // Lets the followers apply it.
+    thread::sleep(Duration::from_secs(3));
+    let growth = |(id, before)| nodes.node(id).process().peak_memory().saturating_sub(before);
+    let most = before.map(growth).into_iter().max().unwrap_or_default();
+    Ok(vec![("SET of 64 MiB", [time, elections, most as f64 / value.len() as f64])])
 }
 
 /// The duration of a request, the p99 of each probe meanwhile, and the elections.
@@ -177,13 +203,9 @@ fn measure_growth(plan: &dyn Fn() -> Result<Plan>) -> Result<Vec<Row<4>>> {
     Ok(rows)
 }
 
-/// Connects once the new cluster has raised its feature level, which large requests need.
 fn connect(nodes: &Cluster, id: u32) -> Result<Resp> {
-    let mut client = nodes.node(id).resp();
+    let client = nodes.node(id).resp();
     client.set_answer_limit(Duration::from_secs(120))?;
-    let mut words: Vec<&[u8]> = vec![b"m"; 66_000];
-    words.splice(..0, [&b"SMISMEMBER"[..], b"none"]);
-    until("large requests are taken", || call(&mut client, &words).ok());
     Ok(client)
 }
 
