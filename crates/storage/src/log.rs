@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod durable_lsn;
 pub(crate) mod frame;
+pub(crate) mod live_bitmap;
 mod outline;
 pub(crate) mod record;
 pub(crate) mod repair;

@@ -6,6 +6,7 @@ mod cold;
 mod commit;
 mod compaction;
 mod keys;
+mod live_read;
 mod load;
 mod maintain;
 mod open;

@@ -8,6 +8,8 @@ use crate::checksum;
 
 /// Length of a record without its key and value.
 pub(crate) const HEADER: usize = 52;
+/// Offset of the length of the key. The value type and the length of the value follow.
+const LENGTHS: usize = 36;
 /// Offset of the hash of the header and key; the hash of the value follows.
 pub(super) const HASHES: usize = 44;
 /// The flag of a copy made by compaction.
@@ -114,6 +116,9 @@ pub(crate) struct RecordRef<'a> {
 }
 
 impl<'a> RecordRef<'a> {
+    /// The length of the longest header.
+    pub(crate) const MAX_HEADER: usize = Layout::Staged.header_len();
+
     /// A record whose other fields are empty.
     #[inline]
     pub(crate) const fn new(kind: Kind, keyspace: KeyspaceId, slot: Slot) -> RecordRef<'a> {
@@ -248,7 +253,7 @@ impl<'a> RecordRef<'a> {
         out.extend_from_slice(self.value);
         let bytes = out.get_mut(start..).unwrap_or_default();
         if self.layout != Layout::Legacy {
-            set_u32(bytes, HASHES, self.header_hash(bytes, seed));
+            set_u32(bytes, HASHES, header_hash(bytes, self.value_offset(), seed));
         }
         set_u32(bytes, 0, checksum::syndrome(seed, bytes));
     }
@@ -269,8 +274,28 @@ impl<'a> RecordRef<'a> {
     /// Reads the record at the front of `bytes` if its header and key verify, whatever its value.
     pub(crate) fn decode_header(bytes: &'a [u8], seed: u32) -> Option<RecordRef<'a>> {
         let record = RecordRef::parse(bytes).filter(|record| record.layout != Layout::Legacy)?;
-        (Reader::new(bytes.get(HASHES..)?).u32().ok()? == record.header_hash(bytes, seed))
-            .then_some(record)
+        RecordRef::has_valid_header(bytes, record.value_offset(), seed).then_some(record)
+    }
+
+    /// The offset of the value and the length of a record with hashes, if `bytes` may begin with its header.
+    pub(crate) fn peek_lengths(bytes: &[u8]) -> Option<(usize, usize)> {
+        let mut reader = Reader::new(bytes.get(4..HASHES)?);
+        Kind::from_code(reader.u8().ok()?)?;
+        let layout = match reader.u8().ok()? & !MOVED {
+            HASHED => Layout::Plain,
+            both if both == HASHED | STAGED => Layout::Staged,
+            _ => return None,
+        };
+        let mut reader = Reader::new(bytes.get(LENGTHS..HASHES)?);
+        let value_offset = layout.header_len() + usize::from(reader.u16().ok()?);
+        let _value_type = reader.u16().ok()?;
+        Some((value_offset, value_offset + usize::try_from(reader.u32().ok()?).ok()?))
+    }
+
+    /// Whether `bytes` begin with a header and key that verify. The value need not follow.
+    pub(crate) fn has_valid_header(bytes: &[u8], value_offset: usize, seed: u32) -> bool {
+        let hash = header_hash(bytes, value_offset, seed).to_le_bytes();
+        bytes.get(HASHES..HASHES + 4) == Some(&hash)
     }
 
     /// Corrects a single-bit error in the record at the front of `bytes`.
@@ -334,12 +359,12 @@ impl<'a> RecordRef<'a> {
             members_len,
         })
     }
+}
 
-    /// The hash of everything before the value, except the CRC and both hashes.
-    fn header_hash(&self, bytes: &[u8], seed: u32) -> u32 {
-        let fields = checksum::hash(seed, bytes.get(4..HASHES).unwrap_or_default());
-        checksum::hash(fields, bytes.get(HEADER..self.value_offset()).unwrap_or_default())
-    }
+/// The hash of everything before the value, except the CRC and both hashes.
+fn header_hash(bytes: &[u8], value_offset: usize, seed: u32) -> u32 {
+    let fields = checksum::hash(seed, bytes.get(4..HASHES).unwrap_or_default());
+    checksum::hash(fields, bytes.get(HEADER..value_offset).unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::BLOCK;
+use super::live_bitmap::LiveBitmap;
 use crate::disk::DiskFile;
 use crate::encryption::{BlockFile, Incarnation, KeyId, Keyring};
 use crate::engine::EngineKind;
@@ -261,6 +262,8 @@ pub(crate) struct Segment {
     pub(crate) live_bytes: u64,
     /// How many records the index points to.
     pub(crate) live: u64,
+    /// Where those begin, for a recent segment that this process has written. It may include cleared ones.
+    pub(crate) live_bitmap: Option<LiveBitmap>,
     /// The newest record that took an entry of the index away from here.
     pub(crate) left_at: Lsn,
     /// It is to be compacted however full it is: it is damaged, or has records without hashes.
@@ -285,6 +288,7 @@ impl Segment {
             last: Lsn(0),
             live_bytes: 0,
             live: 0,
+            live_bitmap: None,
             left_at: Lsn(0),
             rewrite: false,
             corrected: false,
@@ -292,9 +296,20 @@ impl Segment {
         }
     }
 
-    /// The record at `at` has taken an entry of the index away from here, whose record is this
-    /// long.
-    pub(crate) fn leave(&mut self, bytes: usize, at: Lsn) {
+    /// The index now points to the record of this length at `offset`.
+    pub(crate) fn enter(&mut self, offset: u32, bytes: usize) {
+        self.live += 1;
+        self.live_bytes += bytes as u64;
+        if let Some(bitmap) = &mut self.live_bitmap {
+            bitmap.set(offset, true);
+        }
+    }
+
+    /// The record at `at` has taken the index entry away from the record of this length at `offset`.
+    pub(crate) fn leave(&mut self, offset: u32, bytes: usize, at: Lsn) {
+        if let Some(bitmap) = &mut self.live_bitmap {
+            bitmap.set(offset, false);
+        }
         self.left_at = at;
         self.live = self.live.saturating_sub(1);
         self.live_bytes = self.live_bytes.saturating_sub(bytes as u64);

@@ -41,7 +41,7 @@ const FOR_COMPACTION: u64 = 2;
 const FOR_DELETES: u64 = 2;
 /// ... or one for this many of the log, if that is more.
 pub(super) const LOG_PER_DELETES: u64 = 32;
-/// A freed segment is recycled unless there are this many spares more than are wanted.
+/// Freed segments are recycled until there are at least this many spares more than are wanted.
 const EXTRA_SPARES: usize = 4;
 /// The active segment, the next one, and one for the next start.
 const DORMANT_FILES: usize = 3;
@@ -191,7 +191,14 @@ impl Capacity<'_> {
         // Under pressure, something else might take the space that is given back.
         let shrinks = self.space.dormant && self.space.pressure == Pressure::None;
         let reserve = usize::try_from(self.reserved() + 1).unwrap_or(usize::MAX);
-        if shrinks { DORMANT_FILES - 1 } else { reserve + EXTRA_SPARES }
+        if shrinks {
+            return DORMANT_FILES - 1;
+        }
+        // A checkpoint frees a whole interval of the log at once, and the next interval needs as much.
+        // A segment that is deleted instead must be filled with zeros again.
+        let interval = self.options.checkpoint_min_bytes.div_ceil(self.segment_bytes());
+        let interval = if self.space.pressure == Pressure::None { interval } else { 0 };
+        reserve.saturating_add(EXTRA_SPARES.max(usize::try_from(interval).unwrap_or(usize::MAX)))
     }
 
     pub(super) fn has_short_segments(&self) -> bool {

@@ -230,10 +230,11 @@ impl Store {
         match record.kind {
             Kind::Value | Kind::Tombstone => {
                 let entry = Entry::new(&record.header(), address).with_layout(record.layout);
-                self.count_live(&entry, key.len());
                 if let Some(old) = self.index.insert(keyspace, slot, key, entry) {
                     self.count_dead(&old, key.len());
                 }
+                // Last, because a batch that is applied again has the same addresses.
+                self.count_live(&entry, key.len());
                 if entry.corrupt() {
                     self.maintenance.found_corrupt(keyspace, slot);
                 }
@@ -251,7 +252,7 @@ impl Store {
                 };
                 index.remove(record, |key_len, entry| {
                     if let Some(segment) = segments.get_mut(&entry.address().segment) {
-                        segment.leave(entry.stored_len(key_len), left_at);
+                        segment.leave(entry.address().offset, entry.stored_len(key_len), left_at);
                     }
                 });
             }

@@ -11,8 +11,10 @@ use kvorum_core::{KeyspaceId, PREFETCHED, Slot, Store as _, mutated};
 
 use super::Store;
 use super::capacity::{LOG_PER_DELETES, Tier};
-use super::work::{Chunk, Extent, Purpose, Task};
+use super::live_read::{BATCH_RECORDS, LiveRead, Records};
+use super::work::{Extent, Purpose, Task};
 use crate::index::{Address, Entry, Search, Table};
+use crate::log::live_bitmap::LiveBitmap;
 use crate::log::record::{Kind, Layout, RecordRef};
 use crate::log::segment::{self, Segment, SegmentHeader};
 use crate::options::Mutation;
@@ -31,13 +33,18 @@ const BYTES_PER_WALKED_KEY: u64 = 128;
 /// A walk of so many keys takes a few milliseconds.
 const MAX_WALKED_KEYS: u64 = 1 << 18;
 
+/// The memory of all live bitmaps, which is enough for the newest 4 GiB of the log.
+const BITMAP_BYTES: usize = 16 << 20;
+
 /// A segment that is being emptied.
 pub(super) struct Compaction {
     victim: u32,
     /// Where to read on.
     next: u32,
     /// Records read and not looked at yet.
-    chunk: Option<(Chunk, usize)>,
+    chunk: Option<(Records, usize)>,
+    /// Only the records in the victim's live bitmap are read.
+    by_bitmap: bool,
     /// Keys that still point to the victim after all of it was read: their frames do not verify.
     leftovers: Option<Vec<(KeyspaceId, Slot, Bytes)>>,
     /// The search for those in the table of an engine.
@@ -55,6 +62,7 @@ impl Compaction {
             victim,
             next,
             chunk: None,
+            by_bitmap: false,
             leftovers: None,
             search: None,
             unread: false,
@@ -107,14 +115,15 @@ impl Store {
 
     fn copy_next(&mut self, compaction: &mut Compaction) -> Option<Progress> {
         if let Some((chunk, at)) = &mut compaction.chunk {
-            let Some(offset) = chunk.records.get(*at).copied() else {
+            let Some((record, offset)) = chunk.get(*at) else {
                 compaction.chunk = None;
                 return None;
             };
             if *at % PREFETCHED == 0 {
                 self.prefetch_records(chunk, *at);
             }
-            let progress = self.copy_record(compaction.victim, chunk, offset);
+            let progress =
+                self.copy_record(&record, Address { segment: compaction.victim, offset });
             *at += usize::from(progress != Progress::NoRoom);
             return Some(progress);
         }
@@ -134,11 +143,10 @@ impl Store {
         Some(progress)
     }
 
-    fn prefetch_records(&self, chunk: &Chunk, first: usize) {
+    fn prefetch_records(&self, chunk: &Records, first: usize) {
         let records: [_; PREFETCHED] = std::array::from_fn(|step| {
-            let record =
-                RecordRef::parse(chunk.bytes.get(*chunk.records.get(first + step)? as usize..)?);
-            record.filter(|it| !it.keyspace.is_local() && !it.keyspace.holds_history())
+            let (record, _) = chunk.get(first + step)?;
+            Some(record).filter(|it| !it.keyspace.is_local() && !it.keyspace.holds_history())
         });
         if let Some(&RecordRef { keyspace, .. }) = records.iter().flatten().next() {
             self.index.prefetch(keyspace, &records.map(|it| it.map(|it| (it.slot, it.key))));
@@ -146,11 +154,8 @@ impl Store {
     }
 
     /// Copies a record if it is still what the index points to, in this very turn.
-    fn copy_record(&mut self, victim: u32, chunk: &Chunk, offset: u32) -> Progress {
-        let bytes = chunk.bytes.get(offset as usize..).unwrap_or_default();
-        let Some(record) = RecordRef::parse(bytes) else { return Progress::Skipped };
-        let RecordRef { keyspace, slot, key, .. } = record;
-        let address = Address { segment: victim, offset: chunk.offset + offset };
+    fn copy_record(&mut self, record: &RecordRef<'_>, address: Address) -> Progress {
+        let RecordRef { keyspace, slot, key, .. } = *record;
         let Some(entry) = self.index.get(keyspace, slot, key) else {
             return Progress::Skipped;
         };
@@ -159,9 +164,9 @@ impl Store {
         }
         if record.layout == Layout::Staged {
             // It becomes a plain record. Members that the index points to are copied by themselves.
-            return self.copy_leftover(victim, keyspace, slot, key);
+            return self.copy_leftover(address.segment, keyspace, slot, key);
         }
-        self.append_copy(&record, entry)
+        self.append_copy(record, entry)
     }
 
     /// Copies a record whose frame does not verify: the record itself may. If it does not, the log
@@ -226,6 +231,24 @@ impl Store {
             self.maintenance.compaction = Some(compaction);
             return None;
         }
+        let segment = self.segments.get_mut(&compaction.victim)?;
+        if compaction.by_bitmap {
+            let granules =
+                segment.live_bitmap.iter().flat_map(|it| it.granules_from(compaction.next));
+            let granules: Vec<_> = granules.take(BATCH_RECORDS).collect();
+            if segment.live == 0 {
+                return None;
+            }
+            if !granules.is_empty() {
+                let extent = extent(compaction.victim, segment, compaction.next)?;
+                self.maintenance.compaction = Some(compaction);
+                return Some(Task::ReadLive(LiveRead { extent, granules }));
+            }
+            // A record did not verify, and its frame may repair it.
+            segment.live_bitmap = None;
+            compaction =
+                Compaction { copied: compaction.copied, ..Compaction::of(compaction.victim) };
+        }
         let segment = self.segments.get(&compaction.victim)?;
         if compaction.next < segment.end {
             let extent = extent(compaction.victim, segment, compaction.next)?;
@@ -265,7 +288,7 @@ impl Store {
     }
 
     /// Takes what was read for compaction.
-    pub(super) fn compaction_read(&mut self, segment: u32, chunk: Chunk) {
+    pub(super) fn compaction_read(&mut self, segment: u32, chunk: Records) {
         let compaction = self.maintenance.compaction.as_mut();
         if let Some(compaction) = compaction.filter(|compaction| compaction.victim == segment) {
             compaction.next = chunk.next;
@@ -408,8 +431,27 @@ impl Store {
         young.last().map_or(u32::MAX, |segment| segment.header.number)
     }
 
-    /// Skips the reading of a segment whose few live records are cheaper to find in the index.
+    /// Gives a new segment a live bitmap, and takes away the oldest ones beyond the limit.
+    pub(super) fn add_live_bitmap(&mut self, number: u32) {
+        if let Some(segment) = self.segments.get_mut(&number) {
+            segment.live_bitmap = Some(LiveBitmap::new(segment.header.bytes));
+        }
+        let mut bytes = 0;
+        for segment in self.segments.values_mut().rev() {
+            segment.live_bitmap.take_if(|bitmap| {
+                bytes += bitmap.bytes();
+                bytes > BITMAP_BYTES
+            });
+        }
+    }
+
+    /// Finds the live records by the segment's bitmap; without one in the index if they are few, and
+    /// otherwise by reading all frames.
     fn begin_compaction(&self, victim: u32) -> Compaction {
+        let has_bitmap = self.segments.get(&victim).is_some_and(|it| it.live_bitmap.is_some());
+        if has_bitmap && !mutated!(self.options, Mutation::CopyDead) {
+            return Compaction { by_bitmap: true, ..Compaction::of(victim) };
+        }
         let is_walked = |segment: &&Segment| {
             segment.live <= FEW_RECORDS
                 && segment.live_bytes <= segment.used() / 64

@@ -10,6 +10,7 @@ use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 use super::Store;
 use super::checkpoint::Checkpoints;
 use super::compaction::Compaction;
+use super::live_read::Records;
 use super::scrub::Scrub;
 use super::work::{Outcome, Purpose, Task, Work, WorkDone};
 use crate::index::Frozen;
@@ -250,10 +251,16 @@ impl Store {
                 self.keys.written(written.is_ok(), now);
                 written.is_err()
             }
+            Outcome::ReadLive(segment, records) => {
+                // After an error compaction finds records left, and reads the frames.
+                let nothing = || Records::ending_at(u32::MAX);
+                self.compaction_read(segment, records.unwrap_or_else(|_| nothing()));
+                false
+            }
             Outcome::Read(purpose, segment, chunk) => {
                 let failed = chunk.is_err();
                 match (purpose, chunk) {
-                    (Purpose::Compaction, Ok(chunk)) => self.compaction_read(segment, chunk),
+                    (Purpose::Compaction, Ok(chunk)) => self.compaction_read(segment, chunk.into()),
                     (Purpose::Scrub, Ok(chunk)) => self.scrubbed(segment, &chunk, now),
                     // Begun again later, from the beginning.
                     (Purpose::Compaction, Err(_)) => self.maintenance.compaction = None,

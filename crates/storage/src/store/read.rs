@@ -269,14 +269,13 @@ impl Store {
 
     pub(super) fn count_live(&mut self, entry: &Entry, key_len: usize) {
         if let Some(segment) = self.segments.get_mut(&entry.address().segment) {
-            segment.live += 1;
-            segment.live_bytes += entry.stored_len(key_len) as u64;
+            segment.enter(entry.address().offset, entry.stored_len(key_len));
         }
     }
 
     pub(super) fn count_dead(&mut self, entry: &Entry, key_len: usize) {
         if let Some(segment) = self.segments.get_mut(&entry.address().segment) {
-            segment.leave(entry.stored_len(key_len), self.tail.last());
+            segment.leave(entry.address().offset, entry.stored_len(key_len), self.tail.last());
         }
     }
 

@@ -9,7 +9,7 @@ use super::capacity::{FOR_START, Tier};
 use super::compaction::Compaction;
 use super::work::Task;
 use crate::log::RECORD_HEADER;
-use crate::log::segment::{self, Segment};
+use crate::log::segment;
 use crate::options::Mutation;
 use crate::store::sync::SegmentInit;
 
@@ -197,7 +197,9 @@ impl Store {
     /// Plans the next segment: from a spare if there are more than the reserve, else from a new
     /// file as long as the disk has space.
     pub(super) fn init(&mut self, number: u32) -> Option<SegmentInit> {
-        let Segment { header, incarnation, .. } = self.segments.get(&number)?.clone();
+        let segment = self.segments.get(&number)?;
+        let header = segment.header;
+        let incarnation = segment.incarnation.clone();
         let reserved = if self.space.dormant { FOR_START } else { self.capacity().reserved() };
         let plenty = self.space.spares.len() as u64 > reserved;
         if !plenty && !self.capacity().may_allocate(self.capacity().segment_bytes()) {

@@ -211,6 +211,7 @@ impl Store {
                 let at = segment::DATA as u32;
                 let seed = segment.incarnation.seed;
                 self.segments.insert(header.number, segment);
+                self.add_live_bitmap(header.number);
                 let at = Address { segment: header.number, offset: at };
                 (at, seed, frame::HEADER + frame::OPENING + limit)
             }

@@ -14,6 +14,7 @@ use crate::log::frame::{self, Frame};
 use crate::log::record::{Kind, Layout};
 use crate::log::segment::{DATA, SegmentHeader};
 use crate::store::keys;
+use crate::store::live_read::{LiveRead, Records};
 use crate::store::transaction::Transaction;
 
 /// How much of a segment is read at once, unless a frame is longer.
@@ -61,6 +62,8 @@ pub(super) enum Task {
     JournalRead,
     /// Read frames.
     Read(Purpose, Extent),
+    /// Read live records for compaction.
+    ReadLive(LiveRead),
     /// Replace the keyring.
     Keyring { bytes: Vec<u8> },
 }
@@ -103,6 +106,7 @@ pub(super) enum Outcome {
     /// Whether it verified.
     CheckpointRead(io::Result<bool>),
     Read(Purpose, u32, io::Result<Chunk>),
+    ReadLive(u32, io::Result<Records>),
     Keyring(io::Result<()>),
 }
 
@@ -175,6 +179,7 @@ impl Task {
             ),
             Task::JournalRead => Outcome::CheckpointRead(Journal::scrub(disk)),
             Task::Read(purpose, extent) => Outcome::Read(purpose, extent.segment, extent.read()),
+            Task::ReadLive(read) => Outcome::ReadLive(read.extent.segment, read.run()),
             Task::Keyring { bytes } => Outcome::Keyring(keys::write(disk, &bytes)),
         }
     }

@@ -5,24 +5,41 @@ use std::io::ErrorKind;
 use kvorum_core::{Mono, Slot, Store as _};
 
 use super::rig::{KEYSPACE, get, open, put, small, sync};
+use crate::log::{BLOCK, segment};
 use crate::store::work::{Purpose, Task};
 use crate::{Options, SimDisk, Store};
 
-/// Overwrites `keys` keys in turn until `bytes` are logged. Returns how often compaction read.
-fn overwrite(store: &mut Store, keys: u64, bytes: u64) -> usize {
-    let mut reads = 0;
+/// What maintenance has done.
+#[derive(Debug, Default)]
+struct Counts {
+    /// Compaction's reads of whole frames.
+    frame_reads: usize,
+    /// The records that it has read by a live bitmap.
+    live_records: usize,
+    /// Segments that were filled with zeros.
+    spares: usize,
+}
+
+/// Overwrites 50 keys in turn until `bytes` are logged.
+fn overwrite(store: &mut Store, bytes: u64) -> Counts {
+    let mut counts = Counts::default();
     for version in 0..bytes / 160 {
-        put(store, &(version % keys).to_be_bytes(), version + 1, Some(&[1; 100])).unwrap();
+        put(store, &(version % 50).to_be_bytes(), version + 1, Some(&[1; 100])).unwrap();
         if version % 100 != 0 {
             continue;
         }
         while let Some(work) = store.maintain(Mono(store.maintenance.now().0 + 10_000)) {
-            reads += usize::from(matches!(work.task, Task::Read(Purpose::Compaction, _)));
+            match &work.task {
+                Task::Read(Purpose::Compaction, _) => counts.frame_reads += 1,
+                Task::ReadLive(read) => counts.live_records += read.granules.len(),
+                Task::Spare { .. } => counts.spares += 1,
+                _ => {}
+            }
             store.work_done(work.run());
         }
         sync(store);
     }
-    reads
+    counts
 }
 
 fn options() -> Options {
@@ -34,18 +51,99 @@ fn options() -> Options {
     }
 }
 
-#[test]
-fn hot_key_segments_are_freed_without_reads() {
-    let (mut store, _) = open(&SimDisk::new(), &options(), 1);
-    put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
-    assert_eq!(overwrite(&mut store, 50, 20 << 20), 0);
-    assert!(store.segments.len() <= 6, "{} segments", store.segments.len());
-    assert!(store.index.get(KEYSPACE, Slot::of(b"cold"), b"cold").unwrap().copied());
-    assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
+fn cold_value(key: u32) -> Vec<u8> {
+    vec![key as u8; if key.is_multiple_of(500) { 3000 } else { key as usize % 50 }]
+}
+
+/// Writes 2,000 keys that stay, between records that die.
+fn put_cold(store: &mut Store) {
+    for key in 0..2000_u32 {
+        put(store, &key.to_be_bytes(), 1, Some(&cold_value(key))).unwrap();
+        put(store, b"hot", u64::from(key) + 1, Some(&[1; 200])).unwrap();
+        if key % 100 == 99 {
+            sync(store);
+        }
+    }
+    put(store, b"hot", 9999, None).unwrap();
+    sync(store);
+}
+
+#[track_caller]
+fn assert_cold_relocated(store: &mut Store) {
+    let key = 0_u32.to_be_bytes();
+    assert!(store.index.get(KEYSPACE, Slot::of(&key), &key).unwrap().address().segment > 2);
+    assert!(!store.segments.contains_key(&1));
+    assert!((0..2000_u32).all(|key| get(store, &key.to_be_bytes()).unwrap().1 == cold_value(key)));
 }
 
 #[test]
-fn record_is_relocated_from_frame_after_read_error() {
+fn only_live_records_are_read() {
+    for options in super::rig::all() {
+        let Options { segment_bytes, checkpoint_min_bytes, .. } = self::options();
+        let options =
+            Options { segment_bytes, checkpoint_min_bytes, scrub_bytes_per_second: 0, ..options };
+        let (mut store, _) = open(&SimDisk::new(), &options, 1);
+        // The first segment of a process has no bitmap.
+        overwrite(&mut store, 1 << 20);
+        put_cold(&mut store);
+        let counts = overwrite(&mut store, 12 << 20);
+        assert_eq!(counts.frame_reads, 0);
+        // The cold keys and a tombstone are relocated once per checkpoint interval.
+        assert!(counts.live_records > 0 && counts.live_records.is_multiple_of(2001), "{counts:?}");
+        assert_cold_relocated(&mut store);
+    }
+}
+
+#[test]
+fn damaged_live_record_is_repaired_from_its_frame() {
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, &options(), 1);
+    store.follow_feature_level(kvorum_core::format::SEALING_LEVEL);
+    // The segment that is open has no parity.
+    overwrite(&mut store, 1 << 20);
+    put_cold(&mut store);
+    let key = 700_u32.to_be_bytes();
+    let address = store.index.get(KEYSPACE, Slot::of(&key), &key).unwrap().address();
+    let block = address.offset as usize / BLOCK * BLOCK;
+    disk.overwrite(&segment::name(address.segment), block, &[0; BLOCK]);
+    assert_ne!(overwrite(&mut store, 12 << 20).frame_reads, 0);
+    assert!(!store.segments.contains_key(&address.segment));
+    assert_cold_relocated(&mut store);
+}
+
+#[test]
+fn segment_of_earlier_process_is_read_whole_unless_nearly_dead() {
+    for is_nearly_dead in [false, true] {
+        let disk = SimDisk::new();
+        let (mut store, _) = open(&disk, &options(), 1);
+        put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
+        if is_nearly_dead {
+            overwrite(&mut store, 1 << 19);
+        } else {
+            put_cold(&mut store);
+        }
+        sync(&mut store);
+        drop(store);
+        let (mut store, _) = open(&disk, &options(), 2);
+        assert_eq!(overwrite(&mut store, 12 << 20).frame_reads == 0, is_nearly_dead);
+        assert!(store.index.get(KEYSPACE, Slot::of(b"cold"), b"cold").unwrap().copied());
+        assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
+    }
+}
+
+#[test]
+fn steady_overwrites_recycle_their_segments() {
+    let options = Options { checkpoint_min_bytes: 16 << 20, ..options() };
+    let (mut store, _) = open(&SimDisk::new(), &options, 1);
+    overwrite(&mut store, 36 << 20);
+    let counts = overwrite(&mut store, 32 << 20);
+    // More than 32 segments were written. An interval may end in one more than it has whole ones.
+    assert!(counts.spares <= 2 && counts.frame_reads == 0, "{counts:?}");
+    assert!(store.segments.len() <= 18, "{} segments", store.segments.len());
+}
+
+#[test]
+fn record_is_relocated_after_read_error() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options(), 1);
     put(&mut store, b"cold", 1, Some(b"kept")).unwrap();
@@ -53,21 +151,19 @@ fn record_is_relocated_from_frame_after_read_error() {
     disk.fail_reads(Some(ErrorKind::Other));
     assert!(store.value(KEYSPACE, Slot::of(b"cold"), b"cold").is_err());
     disk.fail_reads(None);
-    assert_ne!(overwrite(&mut store, 50, 12 << 20), 0);
+    overwrite(&mut store, 12 << 20);
     assert!(!store.segments.contains_key(&1));
     assert_eq!(get(&mut store, b"cold").unwrap().1, b"kept"[..]);
 }
 
 #[test]
-fn mostly_live_segment_is_read_only_when_old() {
+fn segment_with_many_live_records_is_read_only_when_old() {
     let (mut store, _) = open(&SimDisk::new(), &options(), 1);
-    for key in 0..2000_u32 {
-        put(&mut store, &key.to_be_bytes(), 1, Some(b"kept")).unwrap();
-    }
-    assert_eq!(overwrite(&mut store, 50, 2 << 20), 0);
+    put_cold(&mut store);
+    overwrite(&mut store, 2 << 20);
     store.maintenance.checkpoints.want();
-    assert_eq!(overwrite(&mut store, 50, 1 << 20), 0);
-    assert_ne!(overwrite(&mut store, 50, 9 << 20), 0);
-    assert!(!store.segments.contains_key(&1));
-    assert!((0..2000_u32).all(|key| get(&mut store, &key.to_be_bytes()).unwrap().1 == b"kept"[..]));
+    let counts = overwrite(&mut store, 1 << 19);
+    assert_eq!((counts.frame_reads, counts.live_records), (0, 0));
+    assert_ne!(overwrite(&mut store, 9 << 20).live_records, 0);
+    assert_cold_relocated(&mut store);
 }

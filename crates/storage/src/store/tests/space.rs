@@ -546,8 +546,12 @@ fn full_disk_compaction_overlaps_checkpoints_and_frees() {
         store.maintenance.checkpoints.want();
         let Some(work) = store.maintain(Mono(now)) else { continue };
         match (&work.task, &work.compaction) {
-            (Task::Free { .. }, Some(Task::Read(Purpose::Compaction, _))) => beside_free += 1,
-            (_, Some(Task::Read(Purpose::Compaction, _))) => beside_checkpoint += 1,
+            (Task::Free { .. }, Some(Task::Read(Purpose::Compaction, _) | Task::ReadLive(_))) => {
+                beside_free += 1;
+            }
+            (_, Some(Task::Read(Purpose::Compaction, _) | Task::ReadLive(_))) => {
+                beside_checkpoint += 1;
+            }
             _ => {}
         }
         store.work_done(work.run());
@@ -616,7 +620,8 @@ fn routine_checkpoints_yield_to_compaction_when_full() {
         now += 20_000;
         sync(&mut store);
         let Some(work) = store.maintain(Mono(now)) else { continue };
-        let is_read = |task: &Task| matches!(task, Task::Read(Purpose::Compaction, _));
+        let is_read =
+            |task: &Task| matches!(task, Task::Read(Purpose::Compaction, _) | Task::ReadLive(_));
         if store.stats().disk_full {
             reads += usize::from(is_read(&work.task) || work.compaction.iter().any(is_read));
             checkpoints += usize::from(matches!(work.task, Task::CheckpointEnd(_)));

@@ -388,6 +388,7 @@ impl World {
                 | Task::JournalRead
                 | Task::Prefetch(_)
                 | Task::Read(..)
+                | Task::ReadLive(_)
                 | Task::Search(_) => "read",
                 Task::Forget(_) | Task::Reclaim(..) => "forget",
             };
