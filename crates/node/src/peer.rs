@@ -3,7 +3,7 @@
 //! Between two nodes there is one *connection*: two bidirectional streams, one per class, each on
 //! a TCP connection of its own so that a large value never holds up small messages. The node with
 //! the lower id dials, and gateways dial the nodes. The connection counts (`PeerUp`) once both handshakes are complete on both
-//! sides, and ends as a whole: losing either stream is `PeerDown`.
+//! sides, and ends as a whole: losing either stream is `PeerDown`. The streams are [`framed`], or else [`grpc`].
 //!
 //! **Invariant:** a frame reaches the shard only between the `PeerUp` and the `PeerDown` of the
 //! connection it came on.
@@ -11,11 +11,14 @@
 mod accept;
 mod channel;
 mod dial;
+mod framed;
+mod grpc;
 mod handshake;
 mod introduction;
 mod link;
-mod outgoing;
 mod stream;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use accept::listen;
 pub(crate) use channel::CallError;

@@ -3,8 +3,8 @@
 //! 1. Gather input: the loop yields so that every readable connection and stream fills the inbox,
 //!    and yields again while the inbox keeps growing.
 //! 2. Run the turn of the [driver](kvorum_driver) with all of it; the shard closes one frame per peer.
-//! 3. Send the frames, and yield once more so that they leave before this node's own sync begins:
-//!    the syncs of all replicas overlap.
+//! 3. Write the frames to their sockets before this node's own sync begins, so that the syncs of all
+//!    replicas overlap.
 //! 4. Write each client connection once.
 //! 5. Write and fsync the WAL ([`wal`]). The new durable LSN is the first input of a later turn,
 //!    together with all that has arrived meanwhile: group commit without timers.
@@ -61,8 +61,8 @@ pub(crate) struct ShardLoop {
     wal: Wal,
     reads: ReadPool,
     maintenance: Maintenance,
-    /// A frame was sent in this turn.
-    sent: bool,
+    /// A frame of this turn waits for the task of its stream.
+    has_queued_frames: bool,
     metrics: TurnMetrics,
     events: EventMetrics,
     broker_metrics: BrokerMetrics,
@@ -97,7 +97,7 @@ impl ShardLoop {
             recorder: controller.recorder(),
             controller,
             callers: Callers::new(),
-            sent: false,
+            has_queued_frames: false,
             metrics: TurnMetrics::new(),
             events: EventMetrics::new(),
             broker_metrics: BrokerMetrics::new(),
@@ -146,7 +146,7 @@ impl ShardLoop {
         self.reads.fill(|| self.driver.next_read());
         self.controller.publish_readiness(&mut self.driver);
         // Let the peers' writer tasks run first, so that followers write while this node syncs.
-        if std::mem::take(&mut self.sent) {
+        if std::mem::take(&mut self.has_queued_frames) {
             yield_now().await;
         }
         self.connections.flush();
@@ -341,11 +341,10 @@ impl ShardLoop {
                         }
                     }
                     Out::Send { to, class, frame } => {
-                        self.sent = true;
                         let messages = kvorum_shard::messages(&frame);
                         self.metrics.frame_messages.record(f64::from(messages));
                         self.metrics.frame_bytes.record(frame.len() as f64);
-                        self.links.send(to, class, frame);
+                        self.has_queued_frames |= self.links.send(to, class, frame);
                     }
                     Out::Metadata(metadata) => {
                         self.controller.adopted(&mut self.driver, now, &metadata);

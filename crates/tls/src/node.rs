@@ -221,8 +221,9 @@ impl Current {
             .with_client_auth_cert(chain, secret()?)
             .map_err(|error| unusable(&error))?;
         dialling.resumption = Resumption::disabled();
-        dialling.alpn_protocols = vec![b"h2".to_vec()];
-        peers.alpn_protocols = vec![b"h2".to_vec()];
+        // The gRPC port, and the peer port of an older release, choose HTTP/2.
+        peers.alpn_protocols = vec![b"kvorum-peer".to_vec(), b"h2".to_vec()];
+        dialling.alpn_protocols.clone_from(&peers.alpn_protocols);
         let clients = Arc::new(clients);
         let peers = Arc::new(peers);
         let dialling = Arc::new(dialling);

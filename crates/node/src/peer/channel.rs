@@ -32,13 +32,18 @@ impl From<CallError> for String {
     }
 }
 
-/// The URI of a host and port; an IPv6 address gets its brackets.
-pub(super) fn uri(host: &str, port: u16) -> String {
+/// A host and port; an IPv6 address gets its brackets.
+pub(super) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') && !host.starts_with('[') {
-        format!("http://[{host}]:{port}")
+        format!("[{host}]:{port}")
     } else {
-        format!("http://{host}:{port}")
+        format!("{host}:{port}")
     }
+}
+
+/// The URI of a host and port.
+pub(super) fn uri(host: &str, port: u16) -> String {
+    format!("http://{}", authority(host, port))
 }
 
 /// Connects to a node, and tells what it has proved.

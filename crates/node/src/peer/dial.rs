@@ -3,20 +3,44 @@
 use std::rc::Rc;
 
 use kvorum_core::NodeId;
-use kvorum_proto::kvorum::peer::v1::Frame;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
-use kvorum_proto::kvorum::peer::v1::peer_client::PeerClient;
 use kvorum_shard::Class;
-use tonic::transport::Endpoint;
 
-use super::channel;
 use super::handshake::Handshake;
 use super::link::Links;
-use super::outgoing::queue;
-use super::stream::{
-    CONNECTION_WINDOW, HANDSHAKE_TIMEOUT, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES,
-    SECOND_KEEP_ALIVE, STREAM_WINDOW, Stream, Streams,
-};
+use super::stream::{HANDSHAKE_TIMEOUT, Stream, Streams};
+use super::{channel, framed, grpc};
+use crate::cuts::Dialled;
+
+#[derive(Clone, Copy)]
+enum Transport {
+    Framed,
+    Grpc,
+}
+
+enum DialError {
+    /// Something accepts connections there, but not those of the framed protocol.
+    Unsupported,
+    Failed(String),
+}
+
+impl From<String> for DialError {
+    fn from(reason: String) -> DialError {
+        DialError::Failed(reason)
+    }
+}
+
+/// An attempt to open both streams to a peer.
+#[derive(Clone, Copy)]
+struct Dial<'a> {
+    links: &'a Rc<Links>,
+    peer: NodeId,
+    host: &'a str,
+    port: u16,
+    transport: Transport,
+    /// Joins the two streams.
+    connection: u64,
+}
 
 /// Opens both streams to a peer and installs the connection.
 ///
@@ -28,61 +52,77 @@ pub(crate) async fn connect(
     host: &str,
     port: u16,
 ) -> Result<(), String> {
-    let connection = crate::random::random()?;
-    let both = async {
-        tokio::try_join!(
-            open(links, peer, channel::uri(host, port), Class::Data, connection),
-            open(links, peer, channel::uri(host, port), Class::Bulk, connection),
-        )
-    };
-    let both = tokio::time::timeout(HANDSHAKE_TIMEOUT, both).await;
-    let ((heard, data), (bulk_heard, bulk)) =
-        both.map_err(|_| format!("node {peer} did not answer in time"))??;
-    if heard.process != bulk_heard.process {
-        return Err(format!("two processes answer as node {peer}"));
+    // The peer's release does not tell whether a proxy in between passes anything but HTTP/2.
+    for transport in [Transport::Framed, Transport::Grpc] {
+        let connection = crate::random::random()?;
+        match (Dial { links, peer, host, port, transport, connection }).connect().await {
+            Ok(()) => return Ok(()),
+            Err(DialError::Failed(reason)) => return Err(reason),
+            Err(DialError::Unsupported) => {}
+        }
     }
-    for half in [&data, &bulk] {
-        links.admit(&heard, &half.proof)?;
-    }
-    links.install(&heard, Streams { data, bulk });
-    Ok(())
+    Err(format!("node {peer} speaks no known protocol"))
 }
 
-async fn open(
-    links: &Links,
-    peer: NodeId,
-    uri: String,
-    class: Class,
-    connection: u64,
-) -> Result<(Handshake, Stream), String> {
-    let asks = if class == Class::Data { KEEP_ALIVE } else { SECOND_KEEP_ALIVE };
-    let endpoint = Endpoint::from_shared(uri).map_err(|error| error.to_string())?;
-    let endpoint = endpoint
-        .tcp_nodelay(true)
-        .connect_timeout(HANDSHAKE_TIMEOUT)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .http2_keep_alive_interval(asks)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-        .keep_alive_while_idle(true);
-    let (channel, proof) = channel::open(&endpoint, links.guard(), links.gate(peer)).await?;
-    let mut client = PeerClient::new(channel.clone())
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES);
-    let (outgoing, frames) = queue();
-    let hello = links.node().speak(peer, class, connection);
-    outgoing.send(Content::Handshake(hello)).map_err(|error| error.to_string())?;
-    let answer = client.frames(frames).await.map_err(|status| status.message().to_owned())?;
-    let mut incoming = answer.into_inner();
-    let first = incoming.message().await.map_err(|status| status.message().to_owned())?;
-    let said = match first {
-        Some(Frame { content: Some(Content::Handshake(said)) }) => said,
-        Some(Frame { content: Some(Content::Refusal(reason)) }) => return Err(reason),
-        _ => return Err(format!("node {peer} did not answer with a handshake")),
-    };
-    let heard = links.node().check(&said)?;
-    if heard.from != peer || heard.class != class || heard.connection != connection {
-        return Err(format!("node {} answered instead of node {peer}", heard.from));
+impl Dial<'_> {
+    async fn connect(self) -> Result<(), DialError> {
+        let Dial { links, peer, .. } = self;
+        let both = async { tokio::try_join!(self.open(Class::Data), self.open(Class::Bulk)) };
+        let both = tokio::time::timeout(HANDSHAKE_TIMEOUT, both).await;
+        let ((heard, data), (bulk_heard, bulk)) =
+            both.map_err(|_| format!("node {peer} did not answer in time"))??;
+        if heard.process != bulk_heard.process {
+            return Err(format!("two processes answer as node {peer}").into());
+        }
+        for stream in [&data, &bulk] {
+            links.admit(&heard, &stream.proof)?;
+        }
+        links.install(&heard, Streams { data, bulk });
+        Ok(())
     }
-    Ok((heard, Stream { incoming, outgoing, proof, channel: Some(channel) }))
+
+    async fn open(self, class: Class) -> Result<(Handshake, Stream), DialError> {
+        let Dial { links, peer, connection, .. } = self;
+        let hello = Content::Handshake(links.node().speak(peer, class, connection));
+        let (stream, first) = match self.transport {
+            Transport::Framed => self.open_framed(hello).await?,
+            Transport::Grpc => self.open_grpc(class, hello).await?,
+        };
+        let said = match first {
+            Content::Handshake(said) => said,
+            Content::Refusal(reason) => return Err(reason.into()),
+            _ => return Err(format!("node {peer} did not answer with a handshake").into()),
+        };
+        let heard = links.node().check(&said)?;
+        if heard.from != peer || heard.class != class || heard.connection != connection {
+            return Err(format!("node {} answered instead of node {peer}", heard.from).into());
+        }
+        Ok((heard, stream))
+    }
+
+    async fn open_framed(self, hello: Content) -> Result<(Stream, Content), DialError> {
+        let gate = self.links.gate(self.peer);
+        if let Some(gate) = gate.clone() {
+            gate.pass().await;
+        }
+        let address = channel::authority(self.host, self.port);
+        let dialled = self.links.guard().dial(&address).await;
+        let (socket, proof) = dialled.map_err(|error| channel::describe(&error))?;
+        let (sender, mut receiver) = framed::open(Dialled::new(socket, gate), self.links.clock());
+        sender.send(hello).map_err(|error| error.to_string())?;
+        match receiver.message().await {
+            Ok(first) => Ok((Stream::framed(sender, receiver, proof), first)),
+            Err(framed::Error::Unsupported) => Err(DialError::Unsupported),
+            Err(error) => Err(error.to_string().into()),
+        }
+    }
+
+    async fn open_grpc(self, class: Class, hello: Content) -> Result<(Stream, Content), String> {
+        let uri = channel::uri(self.host, self.port);
+        let gate = self.links.gate(self.peer);
+        let (sender, mut receiver, proof) =
+            grpc::dial(uri, class, hello, self.links.guard(), gate).await?;
+        let first = receiver.message().await?;
+        Ok((Stream::grpc(sender, receiver, proof), first))
+    }
 }

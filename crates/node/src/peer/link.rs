@@ -9,17 +9,14 @@ use bytes::Bytes;
 use kvorum_cluster::gateway::{ClusterReport, Registration};
 use kvorum_cluster::membership::{HealthReport, MemberState, View};
 use kvorum_core::{Mono, NodeId, Now};
-use kvorum_proto::kvorum::peer::v1::Frame;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
 use kvorum_replication::pace::PendingHints;
 use kvorum_shard::Class;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
-use tonic::Streaming;
 
 use super::handshake::{Handshake, LocalNode};
-use super::outgoing::Outgoing;
-use super::stream::Streams;
+use super::stream::{Receiver, Sender, Streams};
 use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::cuts::{Cuts, Gate};
@@ -138,8 +135,8 @@ pub(crate) struct Liveness {
 /// An established connection.
 struct Link {
     epoch: u64,
-    data: Outgoing,
-    bulk: Outgoing,
+    data: Sender,
+    bulk: Sender,
     readers: [AbortHandle; 2],
 }
 
@@ -285,25 +282,22 @@ impl Links {
         let epoch = self.epochs.get() + 1;
         self.epochs.set(epoch);
         let Streams { data, bulk } = streams;
-        let streams = [
-            (Class::Data, data.incoming, data.channel),
-            (Class::Bulk, bulk.incoming, bulk.channel),
-        ];
-        let readers = streams.map(|(class, incoming, channel)| {
+        let transport = if matches!(data.sender, Sender::Grpc(_)) { " over gRPC" } else { "" };
+        let receivers = [(Class::Data, data.receiver), (Class::Bulk, bulk.receiver)];
+        let readers = receivers.map(|(class, receiver)| {
             let links = Rc::clone(self);
             let read = async move {
-                let reason = links.read(id, epoch, class, incoming).await;
+                let reason = links.read(id, epoch, class, receiver).await;
                 links.lose(id, Some(epoch), &reason);
-                drop(channel);
             };
             tokio::task::spawn_local(read).abort_handle()
         });
         let mut peers = self.peers.borrow_mut();
         let Some(peer) = peers.get_mut(&id) else { return };
-        peer.link = Some(Link { epoch, data: data.outgoing, bulk: bulk.outgoing, readers });
+        peer.link = Some(Link { epoch, data: data.sender, bulk: bulk.sender, readers });
         peer.heard = self.clock.mono();
         peer.metrics.up.set(1.0);
-        tracing::info!("node {id} is connected");
+        tracing::info!("node {id} is connected{transport}");
         self.inbox.push(Arrival::PeerUp { peer: id, epoch, process: heard.process });
         self.gossip_wakeup.notify_one();
     }
@@ -334,24 +328,24 @@ impl Links {
     }
 
     /// Sends a frame of the shard. A frame for a peer that is not connected is dropped: the
-    /// shard learns of the loss by `PeerDown`.
-    pub(crate) fn send(&self, to: NodeId, class: Class, frame: Bytes) {
-        let rejected = {
+    /// shard learns of the loss by `PeerDown`. Returns whether another task has yet to write it.
+    pub(crate) fn send(&self, to: NodeId, class: Class, frame: Bytes) -> bool {
+        let queued = {
             let peers = self.peers.borrow();
             let Some((peer, link)) = peers.get(&to).and_then(|p| Some((p, p.link.as_ref()?)))
             else {
-                return;
+                return false;
             };
             peer.metrics.sent.increment(frame.len() as u64);
-            let outgoing = match class {
+            let sender = match class {
                 Class::Data => &link.data,
                 Class::Bulk => &link.bulk,
             };
-            outgoing.body(frame)
+            sender.send(Content::Body(frame)).map(|()| sender.queued())
         };
-        if let Err(reason) = rejected {
-            self.lose(to, None, &reason.to_string());
-        }
+        queued
+            .inspect_err(|reason| self.lose(to, None, &reason.to_string()))
+            .is_ok_and(|bytes| bytes > 0)
     }
 
     /// Bytes of frames that streams have not taken yet.
@@ -400,20 +394,13 @@ impl Links {
     }
 
     /// Reads a stream until it ends; says why it did.
-    async fn read(
-        &self,
-        id: NodeId,
-        epoch: u64,
-        class: Class,
-        mut incoming: Streaming<Frame>,
-    ) -> String {
+    async fn read(&self, id: NodeId, epoch: u64, class: Class, mut receiver: Receiver) -> String {
+        receiver.establish(class);
         loop {
-            self.inbox.peer_capacity().await;
-            let content = match incoming.message().await {
-                Ok(Some(Frame { content: Some(content) })) => content,
-                Ok(Some(Frame { content: None })) => return "it sent an empty frame".to_owned(),
-                Ok(None) => return "it closed the stream".to_owned(),
-                Err(status) => return format!("the stream broke: {}", status.message()),
+            receiver.pause(self.inbox.peer_capacity()).await;
+            let content = match receiver.message().await {
+                Ok(content) => content,
+                Err(reason) => return reason,
             };
             let mut peers = self.peers.borrow_mut();
             let Some(peer) = peers.get_mut(&id) else { return "unknown peer".to_owned() };
