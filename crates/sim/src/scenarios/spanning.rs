@@ -20,6 +20,9 @@ const FAILOVERS: usize = 3;
 const DRAINS: usize = 4;
 /// The time between two reads.
 const READ_INTERVAL: Duration = Duration::from_millis(5);
+/// Parts are applied within moments, so the last writes get many more reads.
+const DENSE_READ_INTERVAL: Duration = Duration::from_micros(250);
+const DENSELY_READ_WRITES: usize = 12;
 /// The moves end within this many writes.
 const MAX_WRITES: u64 = 1000;
 
@@ -40,7 +43,7 @@ pub(super) fn configure(settings: &mut Settings) {
 pub(super) fn interrupted_parts(world: &mut World) -> anyhow::Result<()> {
     let partition = world.layout.partitions(STRONG).next().context("there is no partition")?;
     let origin = world.roles(Some(partition)).and_then(|roles| world.outsider(&roles))?;
-    let mut counters = Counters { origin, acknowledged: 0 };
+    let mut counters = Counters { origin, acknowledged: 0, read_interval: READ_INTERVAL };
     for _ in 0..FAILOVERS {
         let [leader, ..] = world.roles(Some(partition))?;
         let write = counters.increment(world);
@@ -62,6 +65,11 @@ pub(super) fn interrupted_parts(world: &mut World) -> anyhow::Result<()> {
         }
         world.administer(origin, Command::Undrain(drained))?;
     }
+    counters.read_interval = DENSE_READ_INTERVAL;
+    for _ in 0..DENSELY_READ_WRITES {
+        let write = counters.increment(world);
+        counters.read_until_answered(world, write)?;
+    }
     Ok(())
 }
 
@@ -70,6 +78,7 @@ struct Counters {
     /// The host that it talks to, which never fails.
     origin: usize,
     acknowledged: u64,
+    read_interval: Duration,
 }
 
 impl Counters {
@@ -83,7 +92,7 @@ impl Counters {
         let mut reads = Vec::new();
         while !world.calls.is_answered(write) {
             reads.push(self.read(world));
-            world.pass(READ_INTERVAL)?;
+            world.pass(self.read_interval)?;
         }
         world.outcome(write)??;
         let before = self.acknowledged;
