@@ -151,6 +151,13 @@ impl RequestMemory {
         self.0.as_ref().map_or(0, |pool| pool.used.load(Relaxed))
     }
 
+    /// Whether memory that could not be refused exceeds the budget by more than so many percent.
+    #[must_use]
+    pub fn is_overdrawn(&self, percent: usize) -> bool {
+        let limit = |pool: &Pool| pool.bytes + pool.bytes / 100 * percent;
+        self.0.as_ref().is_some_and(|pool| self.used() > limit(pool))
+    }
+
     /// An empty share.
     #[must_use]
     pub fn reservation(&self) -> Reservation {

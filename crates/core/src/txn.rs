@@ -130,6 +130,15 @@ impl Txn {
             || self.inner().any(Txn::has_commands)
     }
 
+    /// Whether its reply may hold stored values.
+    #[must_use]
+    pub fn may_return_values(&self) -> bool {
+        let returns = |step: &Step| {
+            step.previous || matches!(step.action, Action::ReadRange { .. } | Action::Command(_))
+        };
+        self.steps().any(returns) || self.inner().any(Txn::may_return_values)
+    }
+
     /// Whether its evaluation is timed, and may be suspended.
     #[must_use]
     pub fn may_be_slow(&self) -> bool {

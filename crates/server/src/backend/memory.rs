@@ -12,7 +12,7 @@ use kvorum_core::layout::Placement;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Frame, Header, HybridClock, Identity, Item,
     Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now, Op, Outcome, Output, Queue, Reply,
-    Request, ScanLimit, Slot, ValueType, Version, Want, Writer,
+    Request, RequestMemory, ScanLimit, Slot, ValueType, Version, Want, Writer,
 };
 use kvorum_node::{KeyChange, NodeView, QuarantinePage, Quarantined, Status};
 use kvorum_replication::raft::Solo;
@@ -40,6 +40,7 @@ pub struct Memory {
     quarantine: Mutex<BTreeMap<Version, Quarantined>>,
     status: Mutex<Status>,
     layout: Arc<Layout>,
+    request_memory: Mutex<RequestMemory>,
 }
 
 impl Memory {
@@ -57,7 +58,14 @@ impl Memory {
             quarantine: Mutex::default(),
             status: Mutex::new(status(&ids)),
             layout: Arc::new(layout(ids)),
+            request_memory: Mutex::default(),
         })
+    }
+
+    /// Gives the node a budget for large requests, and returns it.
+    pub fn set_request_memory(&self, bytes: usize) -> RequestMemory {
+        *lock(&self.request_memory) = RequestMemory::new(bytes);
+        self.request_memory()
     }
 
     /// Makes every request fail from now on.
@@ -197,6 +205,10 @@ impl Memory {
 }
 
 impl NodeView for Memory {
+    fn request_memory(&self) -> RequestMemory {
+        lock(&self.request_memory).clone()
+    }
+
     fn now(&self) -> Now {
         Now { mono: Mono(1_000_000), wall_ms: WALL_MS }
     }

@@ -6,11 +6,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use kvorum_auth::Authenticator;
-use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, Want};
+use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, RequestMemory, Want};
 
 use super::answer::without_metadata;
-use super::unsent::check_room;
+use super::unsent::check_reply;
 use crate::backend::Backend;
+
+/// Large requests alone overdraw `request_memory` by less, so they do not shut out small transactions.
+const WRITE_OVERDRAFT_PERCENT: usize = 25;
 
 /// A backend with authorization and rate limits. Clones share state.
 #[derive(Clone, Debug)]
@@ -63,16 +66,19 @@ impl Guard {
         let sight = self.admit(&mut request)?;
         let is_read = !request.op.is_write();
         let reply = self.backend.run(request).await?;
-        if is_read && matches!(reply, Reply::Found(_) | Reply::Page(..) | Reply::Txn(_)) {
-            check_room(&self.backend.request_memory(), reply.weight())?;
+        if is_read && matches!(reply, Reply::Txn(_)) {
+            check_reply(&self.backend.request_memory(), reply.weight())?;
         }
+        self.check_read(&reply, 0)?;
         Ok(visible(reply, sight.as_ref()))
     }
 
     /// Runs a read that one replica answers alone.
     pub async fn read_at(&self, node: NodeId, mut request: Request) -> Outcome<Reply> {
         self.admit(&mut request)?;
-        self.backend.read_at(node, request).await.map(without_metadata)
+        let reply = self.backend.read_at(node, request).await?;
+        self.check_read(&reply, 0)?;
+        Ok(without_metadata(reply))
     }
 
     /// Runs several requests at once; the answers are in the order of the requests.
@@ -89,6 +95,7 @@ impl Guard {
         let answer = |judged: Outcome<Option<ScanFilter>>| {
             let sight = judged?;
             let reply = replies.next().unwrap_or_else(|| Err(super::answer::lost(true)))?;
+            self.check_read(&reply, 0)?;
             Ok(visible(reply, sight.as_ref()))
         };
         judged.into_iter().map(answer).collect()
@@ -106,11 +113,35 @@ impl Guard {
     pub async fn run_authorized(&self, requests: Vec<Authorized>) -> Vec<Outcome<Reply>> {
         let requests = requests.into_iter().map(|request| request.0).collect();
         let replies = self.backend.run_all(requests).await;
-        replies.into_iter().map(|reply| reply.map(without_metadata)).collect()
+        let mut bytes = 0;
+        let answer = |reply: Outcome<Reply>| {
+            let reply = reply?;
+            bytes = self.check_read(&reply, bytes)?;
+            Ok(without_metadata(reply))
+        };
+        replies.into_iter().map(answer).collect()
+    }
+
+    /// Checks that there is memory to add the result of a get or scan to a response of so many bytes.
+    /// Returns their sum.
+    fn check_read(&self, reply: &Reply, bytes: usize) -> Outcome<usize> {
+        if !matches!(reply, Reply::Found(_) | Reply::Page(..)) {
+            return Ok(bytes);
+        }
+        let bytes = bytes + reply.weight();
+        check_reply(&self.backend.request_memory(), bytes)?;
+        Ok(bytes)
     }
 
     /// Lets a request pass; what it may see, if that is limited.
     fn admit(&self, request: &mut Request) -> Outcome<Option<ScanFilter>> {
+        // The reply to a write cannot be refused once it is known, so clients that do not read
+        // theirs would overdraw the budget without end.
+        if matches!(&request.op, Op::Txn(txn) if txn.is_write() && txn.may_return_values())
+            && self.backend.request_memory().is_overdrawn(WRITE_OVERDRAFT_PERCENT)
+        {
+            return Err(RequestMemory::EXHAUSTED);
+        }
         let Some(user) = request.identity.user() else { return Ok(None) };
         self.authenticator.charge(user, request.op.weight(), self.backend.now().mono)?;
         let layout = self.backend.layout();

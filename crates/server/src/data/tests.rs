@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::batch::MAX_BATCH;
 use super::*;
 use crate::backend::memory::Memory;
-use kvorum_core::{Expiry, Want};
+use kvorum_core::{Action, Expiry, Step, Txn, Want};
 
 fn data() -> (Arc<Memory>, Data) {
     let memory = Memory::new();
@@ -172,4 +172,31 @@ async fn batch_reads_respect_response_and_memory_limits() {
     let (replies, _) =
         run([vec![Ok(Call::new("", grow))], vec![get("small".into()); 999]].concat()).await;
     assert_eq!(replies.iter().flatten().count(), 1 + 32);
+}
+
+#[tokio::test]
+async fn overdrawn_memory_refuses_every_long_read() {
+    let (memory, data) = data();
+    let user = &Identity::ANONYMOUS;
+    let mut unsent = memory.set_request_memory(64 << 20).reservation();
+    let value = vec![7; 3 << 20].into();
+    let long = Op::Put { key: "k".into(), value, expiry: Expiry::Never, tag: 0 };
+    data.run(user, Call::new("", long)).await.unwrap();
+    let get = Call::new("", Op::Get { key: "k".into(), want: Want::Value });
+    let then = vec![Step::read("k".into()), Step::new("{k}count".into(), Action::Add(1))];
+    let txn = Call::new("", Op::Txn(Txn { then, ..Txn::default() }));
+    let errors = async || {
+        [
+            data.run(user, get.clone()).await.err(),
+            data.scan(user, &Scan { want: Want::Value, ..scan(1) }).await.err(),
+            data.run_all(user, vec![Ok(get.clone())]).await.unwrap().0.remove(0).err(),
+            data.run(user, txn.clone()).await.err(),
+        ]
+    };
+    // The value's own share may be what fills the budget.
+    unsent.force(64 << 20);
+    assert_eq!(errors().await, [const { None }; 4]);
+    unsent.force(96 << 20);
+    assert_eq!(errors().await, [const { Some(RequestMemory::EXHAUSTED) }; 4]);
+    data.run(user, put("short")).await.unwrap();
 }

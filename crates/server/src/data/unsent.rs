@@ -11,12 +11,25 @@ pub const SHORT_BYTES: usize = 2 << 20;
 const MIN_BYTES: usize = 256 << 10;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Checks that the budget has room for a response of this size, which is yet to be encoded.
+/// Checks that the budget has room for a value of this size, which is yet to be read.
 ///
 /// # Errors
 /// Those of [`Reservation::resize`].
 pub fn check_room(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
     if bytes > SHORT_BYTES { memory.reservation().resize(bytes) } else { Ok(()) }
+}
+
+/// Checks that a reply of this size may become a response. If this node has read it, it still has
+/// its share, so asking for room would count it twice.
+///
+/// # Errors
+/// [`RequestMemory::EXHAUSTED`] if it is long and the budget is overdrawn.
+pub fn check_reply(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
+    if bytes > SHORT_BYTES && memory.is_overdrawn(0) {
+        Err(RequestMemory::EXHAUSTED)
+    } else {
+        Ok(())
+    }
 }
 
 /// The memory of one response, and how fast its client reads.

@@ -107,7 +107,8 @@ impl Services {
             admission::admit(&self.authenticator, request, |request| self.route(request)).await;
         refusal::name(response.headers_mut());
         measurement.end(&response);
-        count_if_long(hold_reservation(response), &self.data.request_memory())
+        // In this order, because a frame no longer looks long once it is cut into chunks.
+        hold_reservation(count_if_long(response, &self.data.request_memory()))
     }
 
     async fn route(&self, request: Request) -> Response {

@@ -77,6 +77,24 @@ async fn it_serves_until_it_is_told_to_stop() {
     served.stop().await;
 }
 
+#[tokio::test]
+async fn unread_batch_counts_against_request_memory() {
+    let served = Served::start().await;
+    let memory = served.memory.set_request_memory(1 << 30);
+    let mut kv = KvClient::new(served.channel.clone());
+    let value = vec![7; 3 << 20].into();
+    kv.put(v1::PutRequest { key: "k".into(), value, ..Default::default() }).await.unwrap();
+    let get = v1::operation::Kind::Get(v1::GetRequest { key: "k".into(), ..Default::default() });
+    let batch = v1::BatchRequest { operations: vec![v1::Operation { kind: Some(get) }; 4] };
+    // As a stream, the response is read only on demand.
+    let mut client = tonic::client::Grpc::new(served.channel.clone());
+    client.ready().await.unwrap();
+    let path = "/kvorum.v1.Kv/Batch".parse().unwrap();
+    let codec = tonic_prost::ProstCodec::<_, v1::BatchResponse>::default();
+    let _unread = client.server_streaming(tonic::Request::new(batch), path, codec).await.unwrap();
+    assert!(memory.used() >= 12 << 20, "{}", memory.used());
+}
+
 #[tokio::test(start_paused = true)]
 async fn login_timeout_closes_only_unauthenticated_connections() {
     let world = World::new();
