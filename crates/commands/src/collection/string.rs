@@ -18,7 +18,7 @@ use kvorum_core::codec::{DecodeError, get_size, get_varint, put_size, put_varint
 use kvorum_core::{Hlc, Reservation, limits};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use self::rewind::Rewind;
+pub use self::rewind::{Rewind, UndoCache};
 use super::pages::{CollectionId, Pages};
 use super::verify::{Defect, Walk, ensure};
 use crate::error::CommandError;

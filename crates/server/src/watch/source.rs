@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use kvorum_commands::{Rewind, paged_len, pages_of_collection};
+use kvorum_commands::{Rewind, UndoCache, paged_len, pages_of_collection};
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
-    Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity, KeyEvent,
-    KeyspaceId, Op, Outcome, Reply, ValueType, Version, Want,
+    Action, Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity,
+    KeyEvent, KeyspaceId, Op, Outcome, RecallSource, Reply, ValueType, Version, Want,
 };
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -162,7 +162,7 @@ impl Source {
     }
 
     /// Replaces the metadata of paged strings by their values.
-    pub async fn recall(&self, events: &mut [KeyEvent]) -> Outcome<()> {
+    pub async fn recall(&self, events: &mut [KeyEvent], cache: &mut UndoCache) -> Outcome<()> {
         // The events of one string share one pass over its later changes.
         let mut strings: BTreeMap<_, Vec<&mut Bytes>> = BTreeMap::new();
         for KeyEvent { key, kind, .. } in events {
@@ -176,17 +176,19 @@ impl Source {
         for ((key, _), targets) in strings {
             let longest = targets.last().and_then(|target| paged_len(target)).unwrap_or(0) as usize;
             let metadata = targets.iter().map(|target| Bytes::clone(target)).collect();
-            let mut rewind = Rewind::new(self.id(), &key, metadata)?;
+            let mut rewind = Rewind::new(self.id(), &key, metadata, cache)?;
             while let Some((action, write)) = rewind.next_read() {
                 let recall = || async {
                     // Otherwise each retry would fetch the string, only to be refused.
-                    check_room(&self.data.request_memory(), longest)?;
+                    if !matches!(action, Action::Recall { source: RecallSource::Undo(_), .. }) {
+                        check_room(&self.data.request_memory(), longest)?;
+                    }
                     self.data.recall(self.id(), key.clone(), action.clone(), write).await
                 };
                 let output = self.retry(|| self.readers.run(recall())).await;
                 rewind.advance(output)?;
             }
-            for (target, value) in targets.into_iter().zip(rewind.into_values()) {
+            for (target, value) in targets.into_iter().zip(rewind.into_values(cache)) {
                 *target = value;
             }
         }

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::Stream;
+use kvorum_commands::UndoCache;
 use kvorum_core::{
     Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, ValueType, Version,
     Want,
@@ -58,6 +59,8 @@ pub struct Watcher {
     subscription: Subscription,
     cursor: WatchCursor,
     phase: Phase,
+    /// Empty unless the watcher is behind.
+    undo_cache: UndoCache,
     /// False until the initial state is complete.
     is_resumable: bool,
     /// The positions in the last response, if it had a cursor.
@@ -142,6 +145,7 @@ impl Watcher {
             subscription,
             cursor,
             phase,
+            undo_cache: UndoCache::default(),
             is_resumable,
             sent: None,
             sent_at: Instant::now(),
@@ -164,6 +168,7 @@ impl Watcher {
     async fn next(&mut self) -> Outcome<Changes> {
         while !self.has_sent_last {
             if matches!(self.phase, Phase::Wait) && !self.source.is_stopping() {
+                self.undo_cache = UndoCache::default();
                 let until =
                     (Instant::now() + self.progress_interval()).min(self.sent_at + KEEPALIVE);
                 let _ = timeout_at(until, self.subscription.changed()).await;
@@ -180,7 +185,7 @@ impl Watcher {
             if self.access.want() == Want::Value
                 && events.iter().any(|one| paged_len(one).is_some())
             {
-                Box::pin(self.source.recall(&mut events)).await?;
+                Box::pin(self.source.recall(&mut events, &mut self.undo_cache)).await?;
             }
             if !events.is_empty() || self.has_sent_last || self.is_progress_due() {
                 return Ok(self.respond(events));

@@ -258,6 +258,28 @@ fn unread_events_count_against_request_memory() {
 }
 
 #[test]
+fn value_above_half_of_request_memory_is_read_and_watched() {
+    let cluster = Plan::nodes(1).with("request_memory", "16MiB").start();
+    let mut client = connect(cluster.node(1));
+    let start = Watching::at(cluster.node(1), Watch::key("key")).cursor();
+    assert_eq!(client.say(&["SETRANGE", "key", "9999999", "x"]), Answer::Integer(10_000_000));
+    assert_eq!(client.say(&["SETRANGE", "key", "0", "y"]), Answer::Integer(10_000_000));
+    let raw = [("accept", "application/octet-stream")];
+    let port = cluster.node(1).ports().http;
+    let response = http::request(port, "GET", "/v1/keyspaces/default/keys/key", &raw, b"");
+    assert_eq!(response.unwrap().status, 200);
+    let mut watching = Watching::at(cluster.node(1), Watch::key("key").cursor(start));
+    let mut first_bytes = Vec::new();
+    while first_bytes.len() < 2 {
+        for event in watching.next().unwrap().events {
+            let EventKind::Put { value: Some(value), .. } = event.kind else { panic!("no put") };
+            first_bytes.push(value[0]);
+        }
+    }
+    assert_eq!(first_bytes, [0, b'y']);
+}
+
+#[test]
 fn watcher_catches_up_with_thousands_of_partial_changes() {
     const CHANGES: usize = 4500;
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();

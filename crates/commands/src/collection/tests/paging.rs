@@ -13,7 +13,7 @@ use proptest::test_runner::Config;
 
 use super::{assert_no_leak, collect_garbage, fill, pages};
 use crate::testing::Client;
-use crate::{PageSizes, Rewind, is_retained, pages_of_collection};
+use crate::{PageSizes, Rewind, UndoCache, is_retained, pages_of_collection};
 
 const STRINGS: &[&str] = &[
     "SET k $w",
@@ -121,6 +121,16 @@ fn compare(lines: &[(String, bool)]) {
 
 /// The values of the puts, as a watcher gets them in one response.
 fn recall(client: &mut Client, events: &[KeyEvent]) -> Result<Vec<Bytes>, Error> {
+    recall_cached(client, events, &mut UndoCache::default()).map(|(values, _)| values)
+}
+
+/// The same for a later response, and the number of reads that it takes.
+fn recall_cached(
+    client: &mut Client,
+    events: &[KeyEvent],
+    cache: &mut UndoCache,
+) -> Result<(Vec<Bytes>, usize), Error> {
+    let mut reads = 0;
     let mut values = Vec::new();
     let mut strings: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for event in events {
@@ -132,19 +142,20 @@ fn recall(client: &mut Client, events: &[KeyEvent]) -> Result<Vec<Bytes>, Error>
     }
     for ((key, _), places) in strings {
         let metadata = places.iter().map(|&at| values[at].clone()).collect();
-        let mut rewind = Rewind::new(KeyspaceId::DEFAULT, key, metadata)?;
+        let mut rewind = Rewind::new(KeyspaceId::DEFAULT, key, metadata, cache)?;
         while let Some((action, _)) = rewind.next_read() {
+            reads += 1;
             let answer = client.transact(Txn::always(Step::new(key.clone(), action)));
             rewind.advance(answer.map(|mut answer| {
                 let Output::Value(output) = answer.steps.remove(0).output else { panic!() };
                 output
             }))?;
         }
-        for (at, value) in places.into_iter().zip(rewind.into_values()) {
+        for (at, value) in places.into_iter().zip(rewind.into_values(cache)) {
             values[at] = value;
         }
     }
-    Ok(values)
+    Ok((values, reads))
 }
 
 proptest! {
@@ -177,7 +188,8 @@ proptest! {
             }
             client.apply();
             let events = client.events.take().unwrap();
-            events.chunks(response).flat_map(|events| recall(client, events).unwrap()).collect::<Vec<_>>()
+            let cache = &mut UndoCache::default();
+            events.chunks(response).flat_map(|events| recall_cached(client, events, cache).unwrap().0).collect::<Vec<_>>()
         });
         assert_eq!(tiny, plain);
     }
@@ -212,6 +224,17 @@ fn value_is_recalled_after_thousands_of_changes() {
     let events = client.events.take().unwrap();
     let recalled = recall(&mut client, &events[1..4]).unwrap();
     assert!(recalled.iter().map(|one| &one[18..]).eq([b"0000", b"0001", b"0002"]));
+
+    // While the changes go on, only the first response reads all that its watcher is behind.
+    client.events = Some(Vec::new());
+    let cache = &mut UndoCache::default();
+    for number in 0..20 {
+        client.check(&[(&format!("SETRANGE k 0 {number:022}"), "22")]);
+        let (values, reads) =
+            recall_cached(&mut client, &events[number + 1..][..1], cache).unwrap();
+        assert_eq!(&values[0][18..], format!("{number:04}").as_bytes());
+        assert_eq!(reads, if number == 0 { 6 } else { 2 });
+    }
 }
 
 #[test]
