@@ -44,6 +44,15 @@ fn run(client: &mut Resp, numbers: Range<u32>, depth: usize, line: impl Fn(u32) 
 }
 
 #[test]
+fn pipelined_set_logs_its_value_once() {
+    let (cluster, mut client) = start(Plan::nodes(1));
+    let value = "v".repeat(100);
+    let set = |number| format!("SET key:{number:012} {value}");
+    let bytes = cost(&cluster, 8000, || run(&mut client, 0..8000, 800, set));
+    assert!(bytes <= 230.0, "{bytes}");
+}
+
+#[test]
 fn change_of_string_logs_at_most_a_page() {
     let (cluster, mut client) = start(Plan::nodes(1));
     let value = vec![b'v'; 1_000_000];
@@ -87,13 +96,16 @@ fn trim_logs_little_and_sweep_frees_the_rest() {
     run(&mut client, 0..130, 1, |_| format!("LPUSH list {elements}"));
     let script = "for i = 1, 130000 do redis.call('XADD', KEYS[1], '*', 'data', ARGV[1]) end";
     assert_eq!(client.say(&["EVAL", script, "1", "stream", &elements[..200]]), Answer::Null);
-    logged(&cluster);
+    let before = logged(&cluster);
     let full = cluster.node(1).metric("kvorum_index_bytes");
     assert!(client.say(&["LTRIM", "list", "0", "999"]).is_ok());
     assert_eq!(client.say(&["XTRIM", "stream", "MAXLEN", "1000"]), Answer::Integer(129_000));
     until("the sweep has deleted the pages", || {
         (cluster.node(1).metric("kvorum_index_bytes") < full / 5.0).then_some(())
     });
+    // Elements of this size have a record each, whose deletion the sweep logs.
+    let per_element = (logged(&cluster) - before) / (2.0 * 129_000.0);
+    assert!(per_element < 100.0, "{per_element}");
     for read in [["LRANGE", "list", "0", "-1"], ["XRANGE", "stream", "-", "+"]] {
         assert!(matches!(client.say(&read), Answer::Array(items) if items.len() == 1000));
     }
