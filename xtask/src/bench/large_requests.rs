@@ -38,7 +38,8 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
     section::measure(root, "Large requests", |scratch| {
         let mut text = format!(
             "`cargo xtask bench large-requests`, medians of {} rounds. In a cluster of three, a client sends one request to the \
-             leader. Meanwhile every node gets a PING, a GET and a SET for another keyspace every 10 ms. Elements have 2,000 bytes.\n\n\
+             leader. Meanwhile every node gets a PING, a GET and a SET for another keyspace every 10 ms. Elements have 2,000 bytes. \
+             The first row falls into the seconds in which new nodes fill their spare segments with zeros, which delays syncs.\n\n\
              | request | time, s | p99 of PING, ms | of GET | of SET | elections |\n|---|--:|--:|--:|--:|--:|\n",
             options.rounds
         );
