@@ -4,7 +4,7 @@
 mod answer;
 mod backup;
 mod batch;
-mod budget;
+pub mod budget;
 mod change;
 mod collection;
 mod compat;

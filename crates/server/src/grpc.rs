@@ -16,6 +16,7 @@ mod large_message;
 mod login_timeout;
 mod measure;
 mod refusal;
+mod rendezvous;
 mod status;
 mod users;
 

@@ -13,7 +13,6 @@ use kvorum_config::Config;
 use kvorum_node::{Refusal, Remedy};
 use tokio::net::{TcpListener, UdpSocket};
 
-pub use body::hold_reservation;
 pub use http_port::serve_http;
 pub use long_response::{Retained, count_if_long};
 

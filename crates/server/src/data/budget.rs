@@ -23,7 +23,14 @@ pub struct Budget(Arc<Semaphore>);
 /// A share of the budget, returned when the last clone is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Reservation {
-    _permit: Option<Arc<OwnedSemaphorePermit>>,
+    permit: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+impl Reservation {
+    /// Whether it takes nothing of the budget.
+    pub const fn is_empty(&self) -> bool {
+        self.permit.is_none()
+    }
 }
 
 impl Budget {
@@ -42,7 +49,7 @@ impl Budget {
         // One value may be longer than the whole budget.
         let bytes = u32::try_from(bytes.min(BUDGET_BYTES)).map_err(|_| EXHAUSTED)?;
         match timeout(wait, Arc::clone(&self.0).acquire_many_owned(bytes)).await {
-            Ok(Ok(permit)) => Ok(Reservation { _permit: Some(Arc::new(permit)) }),
+            Ok(Ok(permit)) => Ok(Reservation { permit: Some(Arc::new(permit)) }),
             _ => Err(EXHAUSTED),
         }
     }

@@ -9,11 +9,8 @@ use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, RequestMemory, Want};
 
 use super::answer::without_metadata;
-use super::unsent::check_reply;
+use super::unsent::{WRITE_OVERDRAFT_PERCENT, check_reply, check_write_reply};
 use crate::backend::Backend;
-
-/// Large requests alone overdraw `request_memory` by less, so they do not shut out small transactions.
-const WRITE_OVERDRAFT_PERCENT: usize = 25;
 
 /// A backend with authorization and rate limits. Clones share state.
 #[derive(Clone, Debug)]
@@ -66,8 +63,9 @@ impl Guard {
         let sight = self.admit(&mut request)?;
         let is_read = !request.op.is_write();
         let reply = self.backend.run(request).await?;
-        if is_read && matches!(reply, Reply::Txn(_)) {
-            check_reply(&self.backend.request_memory(), reply.weight())?;
+        if matches!(reply, Reply::Txn(_)) {
+            let check = if is_read { check_reply } else { check_write_reply };
+            check(&self.backend.request_memory(), reply.weight())?;
         }
         self.check_read(&reply, 0)?;
         Ok(visible(reply, sight.as_ref()))
@@ -135,8 +133,7 @@ impl Guard {
 
     /// Lets a request pass; what it may see, if that is limited.
     fn admit(&self, request: &mut Request) -> Outcome<Option<ScanFilter>> {
-        // The reply to a write cannot be refused once it is known, so clients that do not read
-        // theirs would overdraw the budget without end.
+        // Only now can a write be refused as not executed, although the size of its reply is unknown.
         if matches!(&request.op, Op::Txn(txn) if txn.is_write() && txn.may_return_values())
             && self.backend.request_memory().is_overdrawn(WRITE_OVERDRAFT_PERCENT)
         {

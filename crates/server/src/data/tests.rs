@@ -200,3 +200,15 @@ async fn overdrawn_memory_refuses_every_long_read() {
     assert_eq!(errors().await, [const { Some(RequestMemory::EXHAUSTED) }; 4]);
     data.run(user, put("short")).await.unwrap();
 }
+
+#[test]
+fn dropped_reply_leaves_outcome_of_write_unknown() {
+    let memory = RequestMemory::new(64 << 20);
+    let mut held = memory.reservation();
+    held.force(90 << 20);
+    assert_eq!(unsent::check_write_reply(&memory, 3 << 20), Ok(()));
+    held.force(100 << 20);
+    assert_eq!(unsent::check_write_reply(&memory, 100), Ok(()));
+    let error = unsent::check_write_reply(&memory, 3 << 20).unwrap_err();
+    assert_eq!(error.executed(), kvorum_core::Executed::Unknown);
+}

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Outcome, RequestMemory, Reservation};
+use kvorum_core::{Error, Executed, Outcome, Queue, RequestMemory, Reservation};
 use tokio::time::Instant;
 
 /// A response of up to this size draws nothing, so that long ones cannot shut it out.
 pub const SHORT_BYTES: usize = 2 << 20;
+/// Beyond this overdraft no write starts that returns values. Large requests alone cause less, so they do
+/// not shut out small transactions.
+pub const WRITE_OVERDRAFT_PERCENT: usize = 25;
 /// A client must read so many bytes within each timeout, or it could hold its share forever.
 const MIN_BYTES: usize = 256 << 10;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,6 +33,17 @@ pub fn check_reply(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
     } else {
         Ok(())
     }
+}
+
+/// The same for the reply to a write. A burst of those is admitted before any of their replies counts.
+///
+/// # Errors
+/// [`Error::Overloaded`] with an unknown outcome, if it is long and the budget is far overdrawn.
+pub fn check_write_reply(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
+    if bytes > SHORT_BYTES && memory.is_overdrawn(2 * WRITE_OVERDRAFT_PERCENT) {
+        return Err(Error::Overloaded { what: Queue::RequestMemory, executed: Executed::Unknown });
+    }
+    Ok(())
 }
 
 /// The memory of one response, and how fast its client reads.

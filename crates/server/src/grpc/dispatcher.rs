@@ -22,7 +22,7 @@ use super::large_message::Counted;
 use super::measure::Methods;
 use super::{admission, login_timeout, refusal};
 use crate::data::Data;
-use crate::listen::{count_if_long, hold_reservation};
+use crate::listen::count_if_long;
 use crate::traces::Follower;
 
 /// The start of the paths of [`KvServer`].
@@ -107,8 +107,7 @@ impl Services {
             admission::admit(&self.authenticator, request, |request| self.route(request)).await;
         refusal::name(response.headers_mut());
         measurement.end(&response);
-        // In this order, because a frame no longer looks long once it is cut into chunks.
-        hold_reservation(count_if_long(response, &self.data.request_memory()))
+        count_if_long(response, &self.data.request_memory())
     }
 
     async fn route(&self, request: Request) -> Response {

@@ -9,13 +9,13 @@ use kvorum_node::SpanContext;
 use kvorum_proto::convert::{self, wire_version};
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::kv_server::Kv;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::sleep_until;
 use tonic::{Request, Response, Status};
 
-use super::RpcResult;
 use super::caller::{Caller, Gate};
 use super::status::refuse;
+use super::{RpcResult, rendezvous};
+use crate::data::unsent::Unsent;
 use crate::data::{Lookup, Scan, ScanPage, Written, decode_cursor, encode_cursor};
 use crate::watch::Watches;
 use calls::{Answer, IntoCall};
@@ -44,7 +44,7 @@ impl KvService {
 
 #[tonic::async_trait]
 impl Kv for KvService {
-    type ScanStream = ReceiverStream<Result<v1::ScanResponse, Status>>;
+    type ScanStream = rendezvous::Receiver<Result<v1::ScanResponse, Status>>;
     type WatchStream = watch::Responses;
 
     async fn get(&self, request: Request<v1::GetRequest>) -> RpcResult<v1::GetResponse> {
@@ -83,10 +83,10 @@ impl Kv for KvService {
             (request.limit > 0).then(|| usize::try_from(request.limit).unwrap_or(usize::MAX));
         let scan = scan_of(request, &caller).map_err(refuse)?;
         // One page waits while the client reads the one before: the bound in bytes of a scan.
-        let (pages, stream) = mpsc::channel(1);
+        let (pages, stream) = rendezvous::channel();
         let sending = send_pages(self.gate.clone(), caller, scan, left, pages);
         tokio::spawn(SpanContext::carry(sending));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(Response::new(stream))
     }
 
     async fn txn(&self, request: Request<v1::TxnRequest>) -> RpcResult<v1::TxnResponse> {
@@ -120,23 +120,36 @@ async fn send_pages(
     caller: Caller,
     mut scan: Scan,
     mut left: Option<usize>,
-    pages: mpsc::Sender<Result<v1::ScanResponse, Status>>,
+    pages: rendezvous::Sender<Result<v1::ScanResponse, Status>>,
 ) {
-    loop {
+    // No page is read for a client that has not reached the one before.
+    while pages.ready().await {
         scan.limit = left.unwrap_or(PAGE_ITEMS).min(PAGE_ITEMS);
-        // A place in the queue first: no page is read for a client that does not take it.
-        let Ok(place) = pages.reserve().await else { return };
         let page = match gate.check_still(&caller) {
             Ok(()) => gate.data.scan(&caller.identity, &scan).await,
             Err(error) => Err(error),
         };
         let page = match page {
             Ok(page) => page,
-            Err(error) => return place.send(Err(refuse(error))),
+            Err(error) => {
+                pages.send(Err(refuse(error))).await;
+                return;
+            }
         };
-        left = left.map(|left| left.saturating_sub(page.items.len()));
-        scan.from.clone_from(&page.next);
-        place.send(Ok(page.into()));
+        let items = page.items.len();
+        let next = page.next.clone();
+        let mut unsent = Unsent::new(&gate.data.request_memory());
+        unsent.hold(page.items.iter().map(|item| item.value.len()).sum());
+        let is_sent = match unsent.deadline() {
+            Some(deadline) => pages.send_until(Ok(page.into()), sleep_until(deadline)).await,
+            None => pages.send(Ok(page.into())).await,
+        };
+        if !is_sent {
+            // A long page has given its memory back, and is read again if the client gets here.
+            continue;
+        }
+        left = left.map(|left| left.saturating_sub(items));
+        scan.from = next;
         if scan.from.is_none() || left == Some(0) {
             return;
         }

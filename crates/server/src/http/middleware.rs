@@ -9,7 +9,7 @@ use axum::response::Response;
 use super::app::App;
 use super::payload::discard_body;
 use super::{admission, event_source, origin, unsupported};
-use crate::listen::{count_if_long, hold_reservation};
+use crate::listen::count_if_long;
 
 /// Measures a request, checks its origin, credentials and headers, and runs it.
 pub async fn run(State(app): State<App>, request: Request, next: Next) -> Response {
@@ -26,7 +26,7 @@ pub async fn run(State(app): State<App>, request: Request, next: Next) -> Respon
 
 async fn admitted(request: Request, next: Next) -> Response {
     let Some(refusal) = unsupported::refusal(&request) else {
-        return hold_reservation(next.run(request).await);
+        return next.run(request).await;
     };
     discard_body(request).await;
     refusal

@@ -8,20 +8,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 
-use crate::data::Reservation;
-
 /// The most that the connection gets at once. It asks for more when the client has made room.
 pub const CHUNK_BYTES: usize = 64 << 10;
-
-/// Keeps the [`Reservation`] among a response's extensions until its body is sent or abandoned.
-pub fn hold_reservation(mut response: Response) -> Response {
-    let Some(reservation) = response.extensions_mut().remove::<Reservation>() else {
-        return response;
-    };
-    observed(response, move || {
-        let _held = &reservation;
-    })
-}
 
 /// Calls `progress` for each chunk that the connection takes, and drops it with the body.
 pub fn observed(response: Response, progress: impl Fn() + Send + Unpin + 'static) -> Response {

@@ -12,6 +12,7 @@ use kvorum_core::RequestMemory;
 use tokio::time::{Instant, sleep_until};
 
 use super::body::CHUNK_BYTES;
+use crate::data::Reservation;
 use crate::data::unsent::{SHORT_BYTES, Unsent};
 
 /// A response extension: the bytes that its body keeps beside its frames.
@@ -19,15 +20,22 @@ use crate::data::unsent::{SHORT_BYTES, Unsent};
 pub struct Retained(pub usize);
 
 /// The same response, which holds a share of `memory` while it has long frames or [`Retained`] bytes.
-pub fn count_if_long(response: Response, memory: &RequestMemory) -> Response {
-    let retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
-    if response.body().size_hint().upper().is_some_and(|length| length <= SHORT_BYTES as u64) {
+/// It keeps a [`Reservation`] among its extensions until it is sent or abandoned.
+pub fn count_if_long(mut response: Response, memory: &RequestMemory) -> Response {
+    let mut retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
+    let reservation = response.extensions_mut().remove::<Reservation>().unwrap_or_default();
+    if !reservation.is_empty() {
+        // Other batches wait for it, so it gets the deadline of a long response.
+        retained = retained.max(SHORT_BYTES + 1);
+    } else if response.body().size_hint().upper().is_some_and(|length| length <= SHORT_BYTES as u64)
+    {
         return response;
     }
     response.map(|inner| {
         let mut unsent = Unsent::new(memory);
         unsent.hold(retained);
-        let sending = Sending { inner, rest: Bytes::new(), retained, unsent, is_watched: false };
+        let sending =
+            Sending { inner, rest: Bytes::new(), retained, reservation, unsent, is_watched: false };
         let body = Counted(Arc::new(Mutex::new(Some(sending))));
         body.watch();
         Body::new(body)
@@ -45,6 +53,7 @@ struct Sending {
     rest: Bytes,
     /// The bytes that `inner` keeps until it ends.
     retained: usize,
+    reservation: Reservation,
     unsent: Unsent,
     is_watched: bool,
 }
@@ -73,7 +82,8 @@ impl Sending {
                 Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
                 None => return Poll::Ready(None),
             };
-            if data.len() <= SHORT_BYTES {
+            let longest = if self.reservation.is_empty() { SHORT_BYTES } else { CHUNK_BYTES };
+            if data.len() <= longest {
                 self.unsent.advance(data.len());
                 return Poll::Ready(Some(Ok(Frame::data(data))));
             }
@@ -168,6 +178,21 @@ mod tests {
         assert_eq!(memory.used(), 0);
         // An idle watch stays open.
         assert!(tokio::time::timeout(Duration::from_secs(99), chunks.next()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_batch_returns_its_reservation() {
+        let budget = crate::data::budget::Budget::new();
+        let reserve_all = || budget.reserve(usize::MAX, Duration::from_secs(20));
+        for length in [SHORT_BYTES, LONG] {
+            let mut response = Response::new(Body::from(vec![7; length]));
+            response.extensions_mut().insert(reserve_all().await.unwrap());
+            let response = count_if_long(response, &RequestMemory::NONE);
+            let mut chunks = response.into_body().into_data_stream();
+            assert_eq!(chunks.next().await.unwrap().unwrap().len(), CHUNK_BYTES);
+            assert!(reserve_all().await.is_err());
+            assert!(reserve_all().await.is_ok());
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,7 +5,6 @@ use kvorum_core::Chunk;
 use kvorum_proto::kv;
 use kvorum_proto::kv::key_value_server::KeyValue;
 use sha2::{Digest, Sha256};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::super::RpcResult;
@@ -14,6 +13,7 @@ use super::super::status::refuse;
 use super::scan_budget::ScanBudget;
 use super::{open, stream};
 use crate::data::{Pair, Part, PartReader};
+use crate::grpc::rendezvous;
 
 /// The service.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl KeyValueService {
 
 #[tonic::async_trait]
 impl KeyValue for KeyValueService {
-    type FetchRangeStream = ReceiverStream<Result<kv::KeyValuePair, Status>>;
+    type FetchRangeStream = rendezvous::Receiver<Result<kv::KeyValuePair, Status>>;
 
     async fn put(&self, request: Request<kv::PutRequest>) -> RpcResult<kv::PutResponse> {
         self.store(request, "stored").await

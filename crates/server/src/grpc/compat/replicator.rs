@@ -4,7 +4,6 @@
 use kvorum_core::Error;
 use kvorum_proto::kv;
 use kvorum_proto::kv::replicator_server::Replicator;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::super::RpcResult;
@@ -13,6 +12,7 @@ use super::super::status::refuse;
 use super::scan_budget::ScanBudget;
 use super::{open, stream};
 use crate::data::{Pair, Part};
+use crate::grpc::rendezvous;
 
 /// The service.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl ReplicatorService {
 
 #[tonic::async_trait]
 impl Replicator for ReplicatorService {
-    type StreamBucketStream = ReceiverStream<Result<kv::StreamKv, Status>>;
+    type StreamBucketStream = rendezvous::Receiver<Result<kv::StreamKv, Status>>;
 
     async fn replicate(
         &self,

@@ -4,14 +4,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use kvorum_node::SpanContext;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::super::status::{busy, refuse};
 use super::scan_budget::{ScanBudget, ScanPermit};
 use crate::data::{Pair, PartReader};
+use crate::grpc::rendezvous;
 
 /// How long a call may read.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -31,25 +30,25 @@ pub fn stream<T: Send + 'static>(
     reader: PartReader,
     permit: ScanPermit,
     message: fn(Pair) -> T,
-) -> ReceiverStream<Result<T, Status>> {
+) -> rendezvous::Receiver<Result<T, Status>> {
     // One pair waits while the client reads the one before.
-    let (messages, stream) = mpsc::channel(1);
+    let (messages, stream) = rendezvous::channel();
     tokio::spawn(SpanContext::carry(async move {
         let sent = timeout(LONGEST, send(reader, message, &messages)).await;
         drop(permit);
         if sent.is_err() {
             // Whoever reads on learns that this is not all; a client that has gone need not.
-            let _ = messages.send(Err(too_long())).await;
+            messages.send(Err(too_long())).await;
         }
     }));
-    ReceiverStream::new(stream)
+    stream
 }
 
 /// Sends pair after pair, until the end, an error, or the client's leaving.
 async fn send<T>(
     mut reader: PartReader,
     message: fn(Pair) -> T,
-    stream: &mpsc::Sender<Result<T, Status>>,
+    stream: &rendezvous::Sender<Result<T, Status>>,
 ) {
     loop {
         let pairs = match reader.next().await {
@@ -57,12 +56,12 @@ async fn send<T>(
             Ok(None) => return,
             Err(error) => {
                 // A client that has gone needs no reason.
-                let _ = stream.send(Err(refuse(error))).await;
+                stream.send(Err(refuse(error))).await;
                 return;
             }
         };
         for pair in pairs {
-            if stream.send(Ok(message(pair))).await.is_err() {
+            if !stream.send(Ok(message(pair))).await {
                 return;
             }
         }

@@ -123,7 +123,7 @@ async fn chunks_that_do_not_exist_are_refused() {
         let status = chunk_hash(&service, id).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument);
         let range = Request::new(kv::RangeRequest { chunk_id: id });
-        assert_eq!(service.fetch_range(range).await.unwrap_err().code(), Code::InvalidArgument);
+        assert_eq!(service.fetch_range(range).await.err().unwrap().code(), Code::InvalidArgument);
     }
 }
 
@@ -264,5 +264,5 @@ async fn bucket_stream_honours_start_and_limit() {
     }
     assert_eq!(all, 50, "every text is in one bucket");
     let beyond = Request::new(kv::StreamBucketRequest { bucket_id: 16, start: 0, limit: 0 });
-    assert_eq!(service.stream_bucket(beyond).await.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(service.stream_bucket(beyond).await.err().unwrap().code(), Code::InvalidArgument);
 }

@@ -149,6 +149,23 @@ async fn scan_honours_limit_and_resumes_from_cursor() {
     assert_eq!((count(&some), count(&rest)), (1700, 800));
 }
 
+#[tokio::test(start_paused = true)]
+async fn unread_long_page_is_counted_dropped_and_read_again() {
+    let (backend, kv) = service();
+    let memory = backend.set_request_memory(1 << 30);
+    kv.put(Request::new(put("k", &"v".repeat(3 << 20)))).await.unwrap();
+    let pages = kv.scan(Request::new(v1::ScanRequest::default())).await.unwrap().into_inner();
+    for (seconds, used) in [(1, 3 << 20), (31, 0), (99, 0)] {
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(memory.used(), used);
+    }
+    let pages: Vec<_> = pages.map(|page| page.unwrap().items).collect().await;
+    assert!(pages.concat().iter().map(|item| item.value.len()).eq([3 << 20]));
+}
+
 /// An operation of a transaction.
 fn step(kind: v1::operation::Kind) -> v1::Operation {
     v1::Operation { kind: Some(kind) }
