@@ -45,7 +45,7 @@ use self::pages::{CollectionId, ID_BYTES, Pages};
 pub use self::sizes::PageSizes;
 pub(crate) use self::stale::SCORE_BYTES;
 pub(crate) use self::string::PagedString;
-pub use self::string::{Rewind, UndoCache};
+pub use self::string::{Rewind, ValueCache};
 pub(crate) use self::tree::Tree;
 use self::tree::TreeRoot;
 pub use self::unlinked::{is_unlink_marker, unlinked_keys};

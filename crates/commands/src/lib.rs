@@ -44,7 +44,7 @@ mod view;
 
 pub use args::parse_integer;
 pub use collection::{
-    Defect, GARBAGE, PAGE, PageSizes, Rewind, UndoCache, audited_pages, expire, is_retained,
+    Defect, GARBAGE, PAGE, PageSizes, Rewind, ValueCache, audited_pages, expire, is_retained,
     is_unlink_marker, page_prefix, pages_of_collection, pages_of_garbage, unlinked_keys,
     verify_collection,
 };

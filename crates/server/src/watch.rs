@@ -9,6 +9,7 @@
 
 mod access;
 mod cursor;
+mod expiring;
 mod hub;
 mod index;
 mod slots;

@@ -10,6 +10,7 @@
 
 mod recall;
 mod rewind;
+mod value_cache;
 
 use std::ops::Range;
 
@@ -18,7 +19,9 @@ use kvorum_core::codec::{DecodeError, get_size, get_varint, put_size, put_varint
 use kvorum_core::{Hlc, Reservation, limits};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub use self::rewind::{Rewind, UndoCache};
+use self::recall::MAX_XOR_BYTES;
+pub use self::rewind::Rewind;
+pub use self::value_cache::ValueCache;
 use super::pages::{CollectionId, Pages};
 use super::verify::{Defect, Walk, ensure};
 use crate::error::CommandError;
@@ -142,11 +145,15 @@ impl PagedString {
             };
             let start = index * self.page_bytes;
             let range = offset.max(start)..end.min(start + self.page_bytes);
-            if self.pages.is_stored() && (range.start < self.len || range.start == offset) {
-                let replaced = old.get(range.start - start..).unwrap_or_default();
-                self.log_undo(range.start..range.end.min(self.len), replaced, evaluation);
-            }
             let new = bytes.slice(range.start - offset..range.end - offset);
+            if self.pages.is_stored() {
+                let replaced = old.get(range.start - start..).unwrap_or_default();
+                if bytes.len() <= MAX_XOR_BYTES {
+                    self.log_xor(range.clone(), replaced, &new, evaluation);
+                } else if range.start < self.len || range.start == offset {
+                    self.log_undo(range.start..range.end.min(self.len), replaced, evaluation);
+                }
+            }
             let page = patched(&old, range.start - start, new);
             self.digest =
                 self.digest.wrapping_sub(hash(number, &old)).wrapping_add(hash(number, &page));

@@ -1,16 +1,17 @@
 //! Reads of one keyspace on behalf of its watches, retried across leader changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use kvorum_commands::{Rewind, UndoCache, paged_len, pages_of_collection};
+use kvorum_commands::{Rewind, ValueCache, paged_len, pages_of_collection};
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Action, Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity,
-    KeyEvent, KeyspaceId, Op, Outcome, RecallSource, Reply, ValueType, Version, Want,
+    KeyEvent, KeyspaceId, Op, Outcome, RecallSource, Reply, RequestMemory, ValueType, Version,
+    Want,
 };
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,21 +37,25 @@ const SCAN_ITEMS: usize = 1000;
 /// The error that ends a watch at shutdown.
 pub const STOPPING: Error = Error::NotServing(std::borrow::Cow::Borrowed("stopping"));
 
-/// Limits the pages that a process's watchers read at once. Closed at shutdown. Clones share it.
+/// Limits the pages that a process's watchers read at once, and the values that they cache.
+/// Closed at shutdown. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Readers(Arc<Semaphore>);
+pub struct Readers {
+    permits: Arc<Semaphore>,
+    cache_memory: Arc<OnceLock<RequestMemory>>,
+}
 
 impl Readers {
     pub fn new() -> Readers {
-        Readers(Arc::new(Semaphore::new(MAX_READERS)))
+        Readers { permits: Arc::new(Semaphore::new(MAX_READERS)), cache_memory: Arc::default() }
     }
 
     pub fn close(&self) {
-        self.0.close();
+        self.permits.close();
     }
 
     async fn run<T>(&self, read: impl Future<Output = Outcome<T>>) -> Outcome<T> {
-        let _permit = self.0.acquire().await.map_err(|_| STOPPING)?;
+        let _permit = self.permits.acquire().await.map_err(|_| STOPPING)?;
         read.await
     }
 }
@@ -67,7 +72,7 @@ pub struct Source {
 impl Source {
     /// Enables the feed of a keyspace.
     pub async fn open(data: Data, name: &str, readers: Readers) -> Outcome<Source> {
-        if readers.0.is_closed() {
+        if readers.permits.is_closed() {
             return Err(STOPPING);
         }
         data.enable_feed().await?;
@@ -90,7 +95,7 @@ impl Source {
     }
 
     pub fn is_stopping(&self) -> bool {
-        self.readers.0.is_closed()
+        self.readers.permits.is_closed()
     }
 
     /// Fails if the keyspace was dropped or replaced, or the cluster was recovered.
@@ -161,8 +166,14 @@ impl Source {
         self.retry(|| self.readers.run(self.data.read_feed(self.id(), read))).await
     }
 
+    /// An empty cache for [`Source::recall`]. Together they may hold as much as the longest reply.
+    pub fn value_cache(&self) -> ValueCache {
+        let budget = || RequestMemory::new(self.data.request_memory().limits().reply);
+        ValueCache::new(self.readers.cache_memory.get_or_init(budget))
+    }
+
     /// Replaces the metadata of paged strings by their values.
-    pub async fn recall(&self, events: &mut [KeyEvent], cache: &mut UndoCache) -> Outcome<()> {
+    pub async fn recall(&self, events: &mut [KeyEvent], cache: &mut ValueCache) -> Outcome<()> {
         // The events of one string share one pass over its later changes.
         let mut strings: BTreeMap<_, Vec<&mut Bytes>> = BTreeMap::new();
         for KeyEvent { key, kind, .. } in events {

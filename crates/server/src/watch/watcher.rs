@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::Stream;
-use kvorum_commands::UndoCache;
+use kvorum_commands::ValueCache;
 use kvorum_core::{
     Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, ValueType, Version,
     Want,
@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::access::Access;
 use super::cursor::{PartialEntry, WatchCursor};
+use super::expiring::Expiring;
 use super::hub::Subscription;
 use super::index::Target;
 use super::slots::{Slots, clip, divide};
@@ -59,8 +60,8 @@ pub struct Watcher {
     subscription: Subscription,
     cursor: WatchCursor,
     phase: Phase,
-    /// Empty unless the watcher is behind.
-    undo_cache: UndoCache,
+    /// `None` unless the watcher is behind.
+    value_cache: Option<Expiring<ValueCache>>,
     /// False until the initial state is complete.
     is_resumable: bool,
     /// The positions in the last response, if it had a cursor.
@@ -139,13 +140,13 @@ impl Watcher {
             None => Phase::Take,
         };
         Ok(Watcher {
+            value_cache: None,
             source,
             access,
             target,
             subscription,
             cursor,
             phase,
-            undo_cache: UndoCache::default(),
             is_resumable,
             sent: None,
             sent_at: Instant::now(),
@@ -168,7 +169,7 @@ impl Watcher {
     async fn next(&mut self) -> Outcome<Changes> {
         while !self.has_sent_last {
             if matches!(self.phase, Phase::Wait) && !self.source.is_stopping() {
-                self.undo_cache = UndoCache::default();
+                self.value_cache = None;
                 let until =
                     (Instant::now() + self.progress_interval()).min(self.sent_at + KEEPALIVE);
                 let _ = timeout_at(until, self.subscription.changed()).await;
@@ -185,13 +186,21 @@ impl Watcher {
             if self.access.want() == Want::Value
                 && events.iter().any(|one| paged_len(one).is_some())
             {
-                Box::pin(self.source.recall(&mut events, &mut self.undo_cache)).await?;
+                Box::pin(self.recall(&mut events)).await?;
             }
             if !events.is_empty() || self.has_sent_last || self.is_progress_due() {
                 return Ok(self.respond(events));
             }
         }
         Err(STOPPING)
+    }
+
+    async fn recall(&mut self, events: &mut [KeyEvent]) -> Outcome<()> {
+        let kept = self.value_cache.take().and_then(Expiring::take);
+        let mut cache = kept.unwrap_or_else(|| self.source.value_cache());
+        self.source.recall(events, &mut cache).await?;
+        self.value_cache = (!cache.is_empty()).then(|| Expiring::new(cache));
+        Ok(())
     }
 
     fn progress_interval(&self) -> Duration {

@@ -1,11 +1,14 @@
 //! What a leader logs and reads so that a watcher's node can [rewind](super::rewind) a paged string.
 //!
-//! Each partial change logs the bytes that it replaces, as puts of one key of the history, which it then deletes:
+//! Each partial change logs an undo record per page, as puts of one key of the history, which it then deletes:
 //!
 //! ```text
 //! undo: format u8 | id 12 bytes | change varint | timestamp of the change before it, u64 |
 //!       offset varint | length varint | the bytes, without trailing zeros
 //! ```
+//!
+//! In format 2 the bytes are the replaced ones. In format 3 they are the XOR of the old and the new ones, so
+//! the record can also redo its change.
 
 use std::ops::Range;
 
@@ -24,16 +27,20 @@ use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
 
 const UNDO_KEY: &[u8] = &[0, 4];
+const XOR_FORMAT: u8 = 3;
+/// A longer change logs only what it replaces, so that a long append is not logged twice.
+pub(super) const MAX_XOR_BYTES: usize = 1 << 20;
 /// A reply with undo records ends after so many writes, or once it has so many bytes.
 const UNDO_REPLY_WRITES: usize = 1024;
 const UNDO_REPLY_BYTES: usize = 1 << 20;
 
-/// The bytes that a change has replaced in one page.
+/// What a change has done to one page.
 pub(super) struct Undo<'b> {
     pub(super) change: u64,
     pub(super) previous: Hlc,
     range: Range<usize>,
     bytes: &'b [u8],
+    is_xor: bool,
 }
 
 impl<'b> Undo<'b> {
@@ -45,10 +52,14 @@ impl<'b> Undo<'b> {
         let previous = Hlc(head.try_get_u64_le().ok()?);
         let start = get_size(head).ok()?;
         let range = start..start.checked_add(get_size(head).ok()?)?;
-        Some(Undo { change, previous, range, bytes: fields.get(head_len - head.len()..)? })
+        let bytes = fields.get(head_len - head.len()..)?;
+        Some(Undo { change, previous, range, bytes, is_xor: record.first() == Some(&XOR_FORMAT) })
     }
 
     pub(super) fn apply(&self, value: &mut [u8]) {
+        if self.is_xor {
+            return xor(value.get_mut(self.range.start..).unwrap_or_default(), self.bytes);
+        }
         let end = self.range.end.min(value.len());
         value.get_mut(self.range.start..end).unwrap_or_default().fill(0);
         overwrite(value, self.range.start, self.bytes);
@@ -63,15 +74,39 @@ impl PagedString {
         old: &[u8],
         evaluation: &mut Evaluation<'_>,
     ) {
-        let old = trimmed(old.get(..range.len()).unwrap_or(old));
-        let mut undo = BytesMut::with_capacity(48 + old.len());
-        undo.put_u8(PAGING_FORMAT);
+        let old = old.get(..range.len()).unwrap_or(old);
+        self.log_record(PAGING_FORMAT, range, old, evaluation);
+    }
+
+    /// The same in a record that can also redo the change.
+    pub(super) fn log_xor(
+        &self,
+        range: Range<usize>,
+        old: &[u8],
+        new: &[u8],
+        evaluation: &mut Evaluation<'_>,
+    ) {
+        let mut difference = new.to_vec();
+        xor(&mut difference, old);
+        self.log_record(XOR_FORMAT, range, &difference, evaluation);
+    }
+
+    fn log_record(
+        &self,
+        format: u8,
+        range: Range<usize>,
+        bytes: &[u8],
+        evaluation: &mut Evaluation<'_>,
+    ) {
+        let bytes = trimmed(bytes);
+        let mut undo = BytesMut::with_capacity(48 + bytes.len());
+        undo.put_u8(format);
         undo.put_slice(&self.pages.id().0);
         put_varint(&mut undo, self.changes);
         undo.put_u64_le(self.changed.0);
         put_size(&mut undo, range.start);
         put_size(&mut undo, range.len());
-        undo.put_slice(old);
+        undo.put_slice(bytes);
         let Value { header, bytes } =
             Value::new(evaluation.version, ValueType::STRING, undo.freeze());
         evaluation.overlay.emit(BatchOp {
@@ -233,4 +268,10 @@ fn is_marker_of(stamp: Hlc, op: &BatchOp<'_>) -> bool {
     op.keyspace.holds_history()
         && version.hlc == stamp
         && [FeedEntry::PART_MARKER, FeedEntry::JOINED_MARKER].contains(&key)
+}
+
+fn xor(target: &mut [u8], bytes: &[u8]) {
+    for (target, byte) in target.iter_mut().zip(bytes) {
+        *target ^= byte;
+    }
 }

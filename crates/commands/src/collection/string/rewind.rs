@@ -3,48 +3,27 @@
 //! A past value is the present one with the later changes undone. If the pages are gone, it may still be
 //! in the history of the write that created it. The digest decides whether either has succeeded.
 //!
+//! A watcher that is behind instead replays the changes of its events on the last value that it has sent.
+//!
 //! This runs on the watcher's node, because after a split the pages and the history may be on different nodes.
 
-use std::collections::BTreeMap;
-
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use kvorum_core::{Action, Error, Hlc, KeyspaceId, Outcome, RecallSource, Slot};
 
 use super::recall::Undo;
+use super::value_cache::{Cached, StringId, ValueCache};
 use super::{PagedString, hash};
-use crate::collection::pages::ID_BYTES;
 use crate::error::CommandError;
 
-/// The limit of an [`UndoCache`], which is enough for about 60,000 changes of a few bytes.
-const CACHE_BYTES: usize = 2 << 20;
-/// What each string costs there beside its records.
-const CACHE_ENTRY_BYTES: usize = 128;
+/// A string that has grown by more is read again, which checks that there is memory for it.
+const MAX_REPLAYED_GROWTH: usize = 2 << 20;
 
-/// The undo records of changes that a watcher has yet to send, newest first for each string. If every
-/// response read them again, a watcher would get slower the further it is behind.
-#[derive(Debug, Default)]
-pub struct UndoCache {
-    strings: BTreeMap<StringId, Box<[u8]>>,
-    bytes: usize,
-}
-
-type StringId = (Slot, [u8; ID_BYTES]);
-
-impl UndoCache {
-    fn take(&mut self, id: StringId) -> Option<Box<[u8]>> {
-        let records = self.strings.remove(&id)?;
-        self.bytes -= records.len() + CACHE_ENTRY_BYTES;
-        Some(records)
-    }
-
-    fn insert(&mut self, id: StringId, records: Box<[u8]>) {
-        let bytes = records.len() + CACHE_ENTRY_BYTES;
-        if self.bytes + bytes > CACHE_BYTES {
-            *self = UndoCache::default();
-        }
-        self.bytes += bytes;
-        self.strings.insert(id, records);
-    }
+/// The state of a replay from a cached value.
+struct Replay {
+    base: PagedString,
+    cached: Cached,
+    /// The undo records up to the latest event, newest first.
+    records: Vec<Bytes>,
 }
 
 /// Finds the values of several events of one paged string, from the latest back to the earliest.
@@ -57,15 +36,14 @@ pub struct Rewind {
     value: Bytes,
     source: RecallSource,
     id: StringId,
-    /// The undo records that an earlier response has read.
-    cached: Option<Box<[u8]>>,
-    /// Those of the changes after the latest event. `None` if they are too many to cache.
-    later: Option<Vec<u8>>,
+    latest_metadata: Bytes,
+    replay: Option<Replay>,
+    /// Whether the string may have changed after the latest event.
+    is_behind: bool,
 }
 
 impl Rewind {
-    /// Takes the metadata in events of a key, oldest first. All must have the same [pages](crate::pages_of_collection),
-    /// and follow the events for which the cache was used before.
+    /// Takes the metadata in events of a key, oldest first. All must have the same [pages](crate::pages_of_collection).
     ///
     /// # Errors
     /// [`Error::Invalid`] if any is malformed.
@@ -73,22 +51,34 @@ impl Rewind {
         keyspace: KeyspaceId,
         key: &Bytes,
         metadata: Vec<Bytes>,
-        cache: &mut UndoCache,
+        cache: &mut ValueCache,
     ) -> Outcome<Rewind> {
         let key = (keyspace, Slot::of(key), key.clone());
         let decode = |one: Bytes| Ok((PagedString::decode(&key, one.clone())?, one));
         let pending: Vec<_> =
             metadata.into_iter().map(decode).collect::<Result<_, CommandError>>()?;
-        let id =
-            (key.1, pending.first().map(|(string, _)| string.pages.id().0).unwrap_or_default());
+        let (latest, latest_metadata) = pending.last().ok_or(Error::Compacted)?;
+        let id = (key.1, latest.pages.id().0);
+        let replay = cache.take(id).and_then(|cached| {
+            let base = PagedString::decode(&key, cached.metadata.clone()).ok()?;
+            // With an event for each change, the records take no more memory than the values.
+            let is_near = latest.changes.checked_sub(base.changes)? <= pending.len() as u64
+                && latest.len <= base.len + MAX_REPLAYED_GROWTH;
+            is_near.then_some(Replay { base, cached, records: Vec::new() })
+        });
         Ok(Rewind {
-            pending,
             values: Vec::new(),
             value: Bytes::new(),
-            source: RecallSource::Pages,
+            source: if replay.is_some() {
+                RecallSource::Undo(latest.changed)
+            } else {
+                RecallSource::Pages
+            },
             id,
-            cached: cache.take(id),
-            later: Some(Vec::new()),
+            latest_metadata: latest_metadata.clone(),
+            is_behind: replay.is_some(),
+            replay,
+            pending,
         })
     }
 
@@ -99,7 +89,10 @@ impl Rewind {
         let (latest, latest_metadata) = self.pending.last()?;
         let (metadata, write) = match self.source {
             RecallSource::Pages => (latest_metadata, None),
-            RecallSource::Undo(from) => (&self.pending.first()?.1, Some(from)),
+            RecallSource::Undo(from) => match &self.replay {
+                Some(replay) => (&replay.cached.metadata, Some(from)),
+                None => (&self.pending.first()?.1, Some(from)),
+            },
             RecallSource::Creation => (latest_metadata, Some(latest.pages.id().created())),
         };
         Some((Action::Recall { metadata: metadata.clone(), source: self.source }, write))
@@ -114,6 +107,11 @@ impl Rewind {
             (Err(Error::Compacted), RecallSource::Undo(_)) => Bytes::new(),
             (output, _) => output?,
         };
+        if let (Some(replay), RecallSource::Undo(from)) = (self.replay.take(), self.source) {
+            self.source =
+                self.replay(replay, &output, from).map_or(RecallSource::Pages, RecallSource::Undo);
+            return Ok(());
+        }
         let next = match self.source {
             RecallSource::Pages => {
                 self.value = output.split_to(output.len().saturating_sub(size_of::<u64>()));
@@ -122,8 +120,6 @@ impl Rewind {
             }
             RecallSource::Undo(from) => self.undo(&output, from),
             RecallSource::Creation => {
-                // The undo records have not led here, so some are missing.
-                self.later = None;
                 self.value = output;
                 return self.take_matching(0).then_some(()).ok_or(Error::Compacted);
             }
@@ -138,9 +134,9 @@ impl Rewind {
 
     /// The values, oldest first.
     #[must_use]
-    pub fn into_values(mut self, cache: &mut UndoCache) -> Vec<Bytes> {
-        if let Some(later) = self.later.filter(|later| !later.is_empty()) {
-            cache.insert(self.id, later.into());
+    pub fn into_values(mut self, cache: &mut ValueCache) -> Vec<Bytes> {
+        if let Some(latest) = self.values.first().filter(|_| self.is_behind) {
+            cache.insert(self.id, &self.latest_metadata, latest);
         }
         self.values.reverse();
         self.values
@@ -149,19 +145,11 @@ impl Rewind {
     /// Applies undo records. Returns the write to undo next; `None` if no further one can help.
     fn undo(&mut self, mut records: &[u8], from: Hlc) -> Option<Hlc> {
         let mut next = None;
-        let newest_cached = self
-            .cached
-            .as_deref()
-            .and_then(|mut cached| Undo::decode(next_record(&mut cached)?))
-            .map(|undo| undo.change);
         while let Some(record) = next_record(&mut records) {
             let undo = Undo::decode(record)?;
-            if let Some(cached) = self.cached.take_if(|_| newest_cached == Some(undo.change)) {
-                return self.undo(&cached, from);
-            }
             self.take_matching(undo.change).then_some(())?;
             next = self.pending.first()?.0.write_before(&undo, from);
-            self.keep_if_later(record);
+            self.is_behind |= self.values.is_empty();
             // This copies the string only if an event has got it as its value.
             let mut value = BytesMut::from(std::mem::take(&mut self.value));
             undo.apply(&mut value);
@@ -173,12 +161,37 @@ impl Rewind {
         next
     }
 
-    fn keep_if_later(&mut self, record: &[u8]) {
-        if let Some(later) = self.later.as_mut().filter(|_| self.values.is_empty()) {
-            later.put_u32_le(record.len() as u32);
-            later.put_slice(record);
+    /// Collects undo records, and replays them once it has all. Returns the write to read next. If that is
+    /// `None` and events are still pending, the replay has failed.
+    fn replay(&mut self, mut replay: Replay, mut records: &[u8], from: Hlc) -> Option<Hlc> {
+        let mut next = None;
+        while let Some(record) = next_record(&mut records) {
+            let undo = Undo::decode(record)?;
+            next = replay.base.write_before(&undo, from);
+            if undo.change <= self.pending.last()?.0.changes {
+                replay.records.push(Bytes::copy_from_slice(record));
+            }
         }
-        self.later.take_if(|later| later.len() + CACHE_ENTRY_BYTES > CACHE_BYTES);
+        if next.is_some() {
+            self.replay = Some(replay);
+            return next;
+        }
+        let mut undos = replay.records.iter().rev().filter_map(|one| Undo::decode(one)).peekable();
+        let mut values = Vec::new();
+        let mut value = replay.cached.value;
+        for (string, _) in &self.pending {
+            let mut changed = BytesMut::from(value);
+            changed.resize(string.len, 0);
+            while let Some(undo) = undos.next_if(|undo| undo.change <= string.changes) {
+                undo.apply(&mut changed);
+            }
+            value = changed.freeze();
+            values.push(string.matches(&value).then(|| value.clone())?);
+        }
+        values.reverse();
+        self.values = values;
+        self.pending.clear();
+        None
     }
 
     /// Gives the string as it is to the events from a change on. Returns whether it matches them all.

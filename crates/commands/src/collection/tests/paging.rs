@@ -13,7 +13,7 @@ use proptest::test_runner::Config;
 
 use super::{assert_no_leak, collect_garbage, fill, pages};
 use crate::testing::Client;
-use crate::{PageSizes, Rewind, UndoCache, is_retained, pages_of_collection};
+use crate::{PageSizes, Rewind, ValueCache, is_retained, pages_of_collection};
 
 const STRINGS: &[&str] = &[
     "SET k $w",
@@ -121,14 +121,14 @@ fn compare(lines: &[(String, bool)]) {
 
 /// The values of the puts, as a watcher gets them in one response.
 fn recall(client: &mut Client, events: &[KeyEvent]) -> Result<Vec<Bytes>, Error> {
-    recall_cached(client, events, &mut UndoCache::default()).map(|(values, _)| values)
+    recall_cached(client, events, &mut ValueCache::default()).map(|(values, _)| values)
 }
 
 /// The same for a later response, and the number of reads that it takes.
 fn recall_cached(
     client: &mut Client,
     events: &[KeyEvent],
-    cache: &mut UndoCache,
+    cache: &mut ValueCache,
 ) -> Result<(Vec<Bytes>, usize), Error> {
     let mut reads = 0;
     let mut values = Vec::new();
@@ -188,7 +188,7 @@ proptest! {
             }
             client.apply();
             let events = client.events.take().unwrap();
-            let cache = &mut UndoCache::default();
+            let cache = &mut ValueCache::default();
             events.chunks(response).flat_map(|events| recall_cached(client, events, cache).unwrap().0).collect::<Vec<_>>()
         });
         assert_eq!(tiny, plain);
@@ -227,14 +227,44 @@ fn value_is_recalled_after_thousands_of_changes() {
 
     // While the changes go on, only the first response reads all that its watcher is behind.
     client.events = Some(Vec::new());
-    let cache = &mut UndoCache::default();
+    let cache = &mut ValueCache::default();
     for number in 0..20 {
         client.check(&[(&format!("SETRANGE k 0 {number:022}"), "22")]);
         let (values, reads) =
             recall_cached(&mut client, &events[number + 1..][..1], cache).unwrap();
         assert_eq!(&values[0][18..], format!("{number:04}").as_bytes());
-        assert_eq!(reads, if number == 0 { 6 } else { 2 });
+        assert_eq!(reads, if number == 0 { 6 } else { 1 });
     }
+}
+
+#[test]
+fn lagging_watcher_reads_only_the_changes_of_its_events() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.check(&[("SETRANGE k 2999999 x", "3000000")]);
+    client.events = Some(Vec::new());
+    let mut expected = vec![0; 3_000_000];
+    expected[2_999_999] = b'x';
+    // Overwrites alternate with appends, and one of each is too long to be replayed.
+    let change = |number: usize, len: usize| {
+        let bytes = format!("{number:02}").repeat(if number / 2 == 5 { 600_000 } else { 100_000 });
+        ([number * 1000, len][number % 2], bytes)
+    };
+    let mut len = expected.len();
+    for number in 0..40 {
+        let (offset, bytes) = change(number, len);
+        len = client.run(&format!("SETRANGE k {offset} {bytes}")).parse().unwrap();
+    }
+    let events = client.events.take().unwrap();
+    let budget = RequestMemory::new(8 << 20);
+    let cache = &mut ValueCache::new(&budget);
+    for (number, event) in events.chunks(1).enumerate() {
+        let (offset, bytes) = change(number, expected.len());
+        expected.splice(offset..expected.len().min(offset + bytes.len()), bytes.into_bytes());
+        let (values, reads) = recall_cached(&mut client, event, cache).unwrap();
+        assert!(values[0] == expected, "{number}");
+        assert_eq!(reads > 1, [0, 10, 11].contains(&number), "{number}");
+    }
+    assert!(budget.used() > 5 << 20);
 }
 
 #[test]
