@@ -9,6 +9,7 @@
 //! All counters reset with each incarnation of the connection.
 
 mod fragments;
+mod long_values;
 mod reorder;
 
 use std::collections::VecDeque;
@@ -33,6 +34,8 @@ const BROKER_SHARE: usize = ACK_SHARE / 2;
 const APPEND_SHARE: usize = 8;
 /// Where answers stop too, in units of `max_peer_bytes`.
 const CHOKED: usize = 2;
+/// The position of a fragmented envelope, whose first fragments may leave at any time.
+const FRAGMENTED: FramePosition = FramePosition { class: Class::Bulk, seq: 0 };
 
 /// The links to all other nodes.
 #[derive(Debug)]
@@ -246,7 +249,11 @@ impl Links {
         {
             self.push(to, &Envelope::Forwarded { id, outcome }, out);
         } else if let Some(link) = self.link_mut(to) {
-            link.fragments.push_reply(id, outcome, weight);
+            link.fragments.push_large(
+                Subject::Reply(id),
+                Envelope::Forwarded { id, outcome },
+                weight,
+            );
         }
     }
 
@@ -264,6 +271,13 @@ impl Links {
         let most = self.max_peer_bytes.saturating_mul(CHOKED);
         let may_fragment = self.memory.memory().is_enabled();
         let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
+        if weight > most
+            && may_fragment
+            && let Some(subject) = Subject::of(envelope)
+        {
+            link.fragments.push_large(subject, envelope.clone(), weight);
+            return Some(FRAGMENTED);
+        }
         if link.lane(class).open.len() + weight > frame_bytes {
             link.close(class, stamp, out);
         }
@@ -283,8 +297,7 @@ impl Links {
                 lane.open.extend_from_slice(&before);
             }
             link.fragments.push(subject, encoded);
-            // Its first fragments may leave at any time.
-            return Some(FramePosition { class: Class::Bulk, seq: 0 });
+            return Some(FRAGMENTED);
         }
         lane.count = lane.count.saturating_add(1);
         let place = FramePosition { class, seq: lane.next_seq };

@@ -2,7 +2,7 @@
 
 use std::vec;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::Frame;
 
@@ -37,6 +37,16 @@ impl Token {
             Token::Open(container, len) => container.encode_header(*len, out),
             Token::Pair(_) => {}
         }
+    }
+
+    /// The same, but returns the bytes of a bulk string instead of appending them.
+    pub fn encode_head(self, out: &mut BytesMut) -> Bytes {
+        if let Token::Leaf(Frame::Bulk(bytes)) = self {
+            Frame::Bulk(Bytes::new()).encode_header(bytes.len(), out);
+            return bytes;
+        }
+        self.encode(out);
+        Bytes::new()
     }
 }
 
