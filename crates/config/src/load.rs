@@ -169,9 +169,6 @@ impl Config {
         if let Some(limit) = given.memory_limit {
             config.fit_defaults(limit);
         }
-        if let Some(bytes) = given.physical_memory {
-            config.fit_request_memory(bytes);
-        }
         config.host_name = given.variable("HOSTNAME").map(str::to_owned);
         config.tiny_pages = given.variable(TINY_PAGES).is_some();
         config.unknown = given.unknown_variables();
@@ -194,6 +191,16 @@ impl Config {
                     source_of_it
                 }
             });
+        }
+        let is_default = |name| {
+            let mut all = settings().iter().zip(&sources);
+            all.any(|(setting, source)| setting.name == name && matches!(source, Source::Default))
+        };
+        if is_default("request_memory") {
+            config.request_memory = config.request_memory.max(8 * config.max_strong_value());
+            for limit in given.memory_limit.into_iter().chain(given.physical_memory) {
+                config.fit_request_memory(limit);
+            }
         }
         config.sources = sources;
         config.check()?;

@@ -49,7 +49,6 @@ impl Config {
         self.index_limit = self.index_limit.min(share(3));
         self.client_buffer_limit = self.client_buffer_limit.min(share(8));
         self.value_cache = self.value_cache.min(share(16));
-        self.fit_request_memory(limit);
     }
 
     /// Lowers the default that any client can use up, and that therefore also follows the machine.
@@ -93,6 +92,17 @@ mod tests {
         assert_eq!(in_mib(Some(1 << 30), Some(64 << 30)), 341);
         assert_eq!(in_mib(None, Some(3 << 30)), 1024);
         assert_eq!(in_mib(None, Some(64 << 30)), 2048);
+    }
+
+    #[test]
+    fn request_memory_follows_max_strong_value() {
+        let in_mib = |physical_memory| {
+            let flags = vec![("max_strong_value".into(), "512MiB".into())];
+            let given = Inputs { flags, physical_memory, ..Inputs::default() };
+            Config::load(&given).unwrap().request_memory / MIB
+        };
+        assert_eq!(in_mib(Some(64 << 30)), 4096);
+        assert_eq!(in_mib(Some(9 << 30)), 3072);
     }
 
     #[test]

@@ -220,7 +220,8 @@ pub(crate) static SETTINGS: [Setting; 50] = [
         compat: &[],
         help: "Memory for large requests and their replies together. One request may have a sixteenth of \
                it in arguments, write an eighth and return a quarter, up to 128, 256 and 512 MiB. \
-               The default is at most a third of the container's or the machine's memory.",
+               The default rises to eight times `max_strong_value`, and is at most a third of the \
+               container's or the machine's memory.",
         default: "2GiB",
         switch: false,
         apply: |config, text| {

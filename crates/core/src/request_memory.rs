@@ -55,9 +55,11 @@ impl RequestLimits {
             }
         }
         let small = RequestLimits::SMALL;
-        // One value must fit with its pages, if the budget has room for it or the limit was raised.
+        // One value must fit with its pages, as far as the budget has room for its copies. A longer one
+        // would exhaust the budget by itself, and its client would retry it forever.
         let fits = bytes / 8 >= value || value > limits::DEFAULT_MAX_STRONG_VALUE;
-        let one_value = if fits { value + value / 16 } else { 0 };
+        let longest = if fits { between(value, 0, bytes / 8) } else { 0 };
+        let one_value = longest + longest / 16;
         let argument_bytes = between(bytes / 16, small.argument_bytes, 128 << 20);
         let written = between(bytes / 8, small.written, 256 << 20);
         let reply = between(bytes / 4, small.reply, 512 << 20);

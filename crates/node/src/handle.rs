@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::{
-    Error, Executed, Layout, NodeId, Now, Outcome, Queue, Reply, Request, RequestMemory, ScanLimit,
-    Version,
+    Error, Executed, Layout, NodeId, Now, Outcome, Queue, Reply, Request, RequestMemory,
+    Reservation, ScanLimit, Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::TimeBase;
@@ -33,6 +33,8 @@ use crate::traces::{SpanContext, Tracer};
 pub(crate) const QUEUED_BATCHES: usize = 4096;
 /// How many bytes of requests may wait to be taken by the shard thread.
 const QUEUED_BYTES: usize = 64 << 20;
+/// A larger batch counts against the request memory instead, since it may exceed that limit alone.
+const LARGE_BATCH_BYTES: usize = QUEUED_BYTES / 2;
 
 /// A running node. Clones share it.
 #[derive(Clone)]
@@ -129,13 +131,19 @@ impl Node {
     ) -> Result<(), Error> {
         let full =
             Error::Overloaded { what: Queue::Other("the node's queue"), executed: Executed::No };
+        let mut memory = Reservation::default();
+        if bytes > LARGE_BATCH_BYTES {
+            memory = self.shared.request_memory.reservation();
+            memory.resize(bytes)?;
+        }
+        let bytes = bytes - memory.bytes();
         let queued = &self.shared.queued_bytes;
         if queued.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes) > QUEUED_BYTES {
             queued.fetch_sub(bytes, Ordering::Relaxed);
             return Err(full);
         }
         let span = self.shared.tracer.as_ref().and_then(|_| SpanContext::current());
-        let command = Arrival::Batch { requests, bytes, span, answer };
+        let command = Arrival::Batch { requests, bytes, memory, span, answer };
         self.shared.commands.try_send(command).map_err(|refused| {
             queued.fetch_sub(bytes, Ordering::Relaxed);
             match refused {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_control::{Command, Plan};
-use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request};
+use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request, Reservation};
 use kvorum_shard::Class;
 use kvorum_storage::{MasterKey, ReadDone, WorkDone};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -38,10 +38,12 @@ const PEER_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 pub(crate) enum Arrival {
     /// A call of a session.
     Call { connection: ConnectionId, call: CallId, request: Request },
-    /// Requests of a `Node` handle, which weigh `bytes`, and the span they belong to.
+    /// Requests of a `Node` handle, and the span they belong to. Their weight is `bytes` of the handles'
+    /// queue plus `memory`.
     Batch {
         requests: Vec<Request>,
         bytes: usize,
+        memory: Reservation,
         span: Option<SpanContext>,
         answer: oneshot::Sender<Vec<Outcome<Reply>>>,
     },
@@ -105,7 +107,7 @@ impl Arrival {
     fn weight(&self) -> usize {
         match self {
             Arrival::Call { request, .. } => kvorum_driver::weight(request),
-            Arrival::Batch { bytes, .. } => *bytes,
+            Arrival::Batch { bytes, memory, .. } => bytes + memory.bytes(),
             Arrival::Frame { body, .. } => body.len(),
             _ => 0,
         }

@@ -190,7 +190,7 @@ impl ShardLoop {
                 let caller = Caller::Session { connection, call };
                 self.driver.push_request(QueuedRequest { caller, request, arrived });
             }
-            Arrival::Batch { requests, bytes, span, answer } => {
+            Arrival::Batch { requests, bytes, span, answer, .. } => {
                 self.batch(arrived, requests, bytes, span, answer);
             }
             Arrival::ReadAt { node, request, answer } => {
