@@ -5,7 +5,7 @@ import { ChannelCredentials, Metadata } from "@grpc/grpc-js";
 import { invalid } from "./error";
 
 const DEFAULT_TIMEOUT_MS = 2000;
-const LONGEST_TIMEOUT_MS = 30_000;
+const LONGEST_TIMEOUT_MS = 600_000;
 const DEFAULT_RETRIES_PER_TEN = 2;
 
 /**
@@ -49,7 +49,7 @@ export interface Options {
   password?: string;
   /** What answers must promise; the keyspace's default unless set. What says how to read says nothing of writes. */
   consistency?: Consistency;
-  /** How long a request may take, repetitions included: up to 30 000 ms, 2000 ms unless set. */
+  /** How long a request may take, repetitions included: up to 600 000 ms, 2000 ms unless set. */
   timeoutMs?: number;
   /** How many requests in ten may be repeated over the long run: 2 unless set; zero turns repeating off. */
   retriesPerTen?: number;

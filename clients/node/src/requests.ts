@@ -16,6 +16,8 @@ import { type Route, Router } from "./routing";
 
 /** How much longer than the node the client waits, so that the node's own, more telling answer arrives. */
 export const PATIENCE_MS = 250;
+/** The longest timeout that a node takes. It extends that while a request makes progress. */
+const MAX_NODE_TIMEOUT_MS = 30_000;
 /** How an eventual keyspace refuses what only strong ones have, names for writes among it. */
 export const NOT_STRONG = "NOTSTRONG";
 
@@ -24,12 +26,17 @@ export class Attempt {
   constructor(
     readonly client: Client,
     readonly metadata: Metadata,
-    /** What the messages say of the time that is left. */
-    readonly timeoutMs: number,
+    /** The time that is left. */
+    readonly remainingMs: number,
   ) {}
 
+  /** What the messages say of that time. */
+  get timeoutMs(): number {
+    return Math.min(this.remainingMs, MAX_NODE_TIMEOUT_MS);
+  }
+
   call<Answer>(method: Method, request: object): Promise<Answer> {
-    return call(this.client, method, request, this.metadata, Date.now() + this.timeoutMs + PATIENCE_MS);
+    return call(this.client, method, request, this.metadata, Date.now() + this.remainingMs + PATIENCE_MS);
   }
 
   open<Message>(method: Method, request: object): Messages<Message> {

@@ -67,6 +67,6 @@ function open(requests: Requests, rest: object): Promise<Stream> {
   return requests.run("reads", async (attempt) => {
     const { timeoutMs } = attempt;
     const pages = attempt.open<ScanResponse>(methods.scan, { keyspace, ...reads, ...rest, timeoutMs });
-    return { pages, page: await pages.next(timeoutMs + PATIENCE_MS) };
+    return { pages, page: await pages.next(attempt.remainingMs + PATIENCE_MS) };
   });
 }

@@ -116,7 +116,9 @@ class Subscription {
 
   /** The next response, after as many reconnections as it takes; nothing once the watch is closed. */
   async #next(): Promise<WatchResponse | undefined> {
-    let answer = await this.#receive(SILENCE_MS).catch((failure: ServiceError | KvorumError) =>
+    // A response with a long value may take as long as a request.
+    const timeoutMs = Math.max(SILENCE_MS, this.#requests.settings.timeoutMs);
+    let answer = await this.#receive(timeoutMs).catch((failure: ServiceError | KvorumError) =>
       failure instanceof KvorumError ? failure : fromStatus(failure, "reads").error,
     );
     if (!(answer instanceof KvorumError)) this.#failures = 0;

@@ -27,7 +27,7 @@ const knowsAll = (db) => until("it knows all nodes", PATIENCE_MS, async () => db
 before(async () => {
   await cluster.start();
   // Nodes serve before every partition has a leader.
-  const db = new Kvorum({ nodes: addresses(), timeoutMs: 30_000 });
+  const db = new Kvorum({ nodes: addresses(), timeoutMs: 600_000 });
   await Promise.all(Array.from({ length: 64 }, (_, key) => db.put(`warm:${key}`, "")));
   db.close();
 });

@@ -181,7 +181,7 @@ test("options and arguments that make no sense are named", async (t) => {
   const refused = (options, text) => assert.throws(() => new Kvorum(options), { code: "INVALID", message: text });
   refused({ nodes: [] }, /at least one node/);
   refused({ nodes: ["http://127.0.0.1:1"] }, /"http:\/\/127.0.0.1:1"/);
-  refused({ nodes: ["a:1"], timeoutMs: 60_000 }, /30000/);
+  refused({ nodes: ["a:1"], timeoutMs: 600_001 }, /600000/);
   refused({ nodes: ["a:1"], consistency: "stale" }, /"stale" is no consistency/);
   const { server, db } = await serve(t, []);
   const wrong = [db.put("k", "v", { ttlMs: 0 }), db.incr("n", 2n ** 63n), db.incr("n", 0.5)];

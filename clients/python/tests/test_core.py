@@ -283,7 +283,7 @@ def test_a_token_is_shown_with_every_request() -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong", [{"nodes": []}, {"nodes": ["db1"]}, {"nodes": ["http://db1:1"]}, {"timeout": 31}]
+    "wrong", [{"nodes": []}, {"nodes": ["db1"]}, {"nodes": ["http://db1:1"]}, {"timeout": 601}]
 )
 def test_options_that_make_no_sense_are_refused(wrong: dict[str, Any]) -> None:
     assert isinstance(error_of(lambda: World(**wrong)), InvalidRequest)

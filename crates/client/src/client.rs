@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvorum_core::{Executed, ValueType};
+use kvorum_core::{Executed, ValueType, limits};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -20,6 +20,7 @@ use v1::users_client::UsersClient;
 use crate::credentials::Authorization;
 use crate::endpoints::{Choice, Endpoints};
 use crate::error::{Effect, is_transient};
+use crate::options::MAX_TIMEOUT;
 use crate::repair::{RepairStatus, repair_status};
 use crate::request_ids::{RequestId, RequestIds};
 use crate::retry::{RetryBudget, pause};
@@ -43,6 +44,8 @@ const MAX_ANSWER_BYTES: usize = 1 << 30;
 pub struct Client {
     shared: Arc<Shared>,
     locality: Locality,
+    /// How much longer than the node it waits.
+    pub(crate) patience: Duration,
 }
 
 #[derive(Debug)]
@@ -100,9 +103,12 @@ impl Attempt {
         request
     }
 
-    /// What is left of the deadline, in the unit of the messages.
+    /// What is left of the deadline, in the unit of the messages. A node takes at most 30 s, and extends
+    /// that while the request makes progress.
     pub(crate) fn timeout_ms(&self) -> u32 {
-        u32::try_from(self.remaining.as_millis()).unwrap_or(u32::MAX).max(1)
+        u32::try_from(self.remaining.min(limits::MAX_DEADLINE).as_millis())
+            .unwrap_or(u32::MAX)
+            .max(1)
     }
 }
 
@@ -121,7 +127,7 @@ impl Client {
         let authorization = Authorization::new(&options.credentials)?;
         let router = Router::new(&options.keyspace, authorization.clone());
         let shared = Shared { options, endpoints, router, budget, request_ids, authorization };
-        Ok(Client { shared: Arc::new(shared), locality: Locality::Global })
+        Ok(Client { shared: Arc::new(shared), locality: Locality::Global, patience: PATIENCE })
     }
 
     /// A client on the same connections whose consistency level has this locality. For
@@ -129,6 +135,13 @@ impl Client {
     #[must_use]
     pub fn with_locality(&self, locality: Locality) -> Client {
         Client { locality, ..self.clone() }
+    }
+
+    /// A client on the same connections that leaves the timeout to the node, for values of any length.
+    /// The node extends it while a request makes progress, and keep-alive detects a dead node.
+    #[must_use]
+    pub fn with_node_deadlines(&self) -> Client {
+        Client { patience: MAX_TIMEOUT, ..self.clone() }
     }
 
     /// The level of its requests; `None` for the keyspace's default.
@@ -420,15 +433,16 @@ impl Client {
         let channel = choice.channel.clone();
         let authorization = self.shared.authorization.clone();
         let attempt = Attempt { channel, authorization, remaining: limit, request_id };
-        let (result, failed) = match tokio::time::timeout(limit + PATIENCE, call(attempt)).await {
-            Ok(Ok(answer)) => (Ok(answer.into_inner()), false),
-            Ok(Err(status)) => {
-                let error = Error::from_status(&status, effect).at(&choice.address);
-                let failed = error.blames_endpoint();
-                (Err(error), failed)
-            }
-            Err(_) => (Err(Error::timeout(effect)), true),
-        };
+        let (result, failed) =
+            match tokio::time::timeout(limit + self.patience, call(attempt)).await {
+                Ok(Ok(answer)) => (Ok(answer.into_inner()), false),
+                Ok(Err(status)) => {
+                    let error = Error::from_status(&status, effect).at(&choice.address);
+                    let failed = error.blames_endpoint();
+                    (Err(error), failed)
+                }
+                Err(_) => (Err(Error::timeout(effect)), true),
+            };
         endpoints.note(choice, failed, Instant::now());
         result
     }

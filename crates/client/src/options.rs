@@ -7,6 +7,9 @@ use kvorum_tls::ClientTls;
 
 use crate::{Consistency, Credentials, Error};
 
+/// The longest timeout. It is enough for the longest value at 1 MB/s.
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// Options of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -21,7 +24,7 @@ pub struct Options {
     /// What answers must promise; the keyspace's default unless set. A level that only says how to
     /// read ([`Consistency::is_of_reads`]) says nothing of writes.
     pub consistency: Option<Consistency>,
-    /// How long a request may take, retries included: up to 30 s, 2 s unless set.
+    /// How long a request may take, retries included: up to ten minutes, 2 s unless set.
     pub timeout: Duration,
     /// How many requests in ten may be repeated over the long run; zero turns repeating off, and
     /// with it the request ids that writes to strong keyspaces have for it. A limit, because repeating
@@ -53,8 +56,8 @@ impl Options {
         if self.endpoints.is_empty() {
             return Err(Error::invalid("a client needs at least one endpoint"));
         }
-        if self.timeout.is_zero() || self.timeout > limits::MAX_DEADLINE {
-            let limit = limits::MAX_DEADLINE.as_secs();
+        if self.timeout.is_zero() || self.timeout > MAX_TIMEOUT {
+            let limit = MAX_TIMEOUT.as_secs();
             return Err(Error::invalid(format!("the timeout must be between 1 ms and {limit} s")));
         }
         Ok(())

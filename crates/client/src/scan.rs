@@ -133,7 +133,7 @@ impl Scan {
         &mut self,
         mut stream: Streaming<v1::ScanResponse>,
     ) -> Result<Option<v1::ScanResponse>, Error> {
-        let timeout = self.client.options().timeout;
+        let timeout = self.client.options().timeout + self.client.patience;
         let page = match tokio::time::timeout(timeout, stream.message()).await {
             Ok(page) => page.map_err(|status| Error::from_status(&status, Effect::Reads))?,
             Err(_) => return Err(Error::timeout(Effect::Reads)),

@@ -54,7 +54,8 @@ impl Cluster {
         let addresses =
             if resp_addresses.is_empty() { advertised(&client).await? } else { resp_addresses };
         let credentials = client.options().credentials.clone();
-        let ports = Ports { addresses, tls: resp_tls, credentials };
+        let ports =
+            Ports { addresses, tls: resp_tls, credentials, timeout: client.options().timeout };
         let time = tokio::time::timeout(CLOCK_TIMEOUT, async {
             let [time] = ports.clone().connect(None).await?.call([command(&[b"TIME"])]).await?;
             time.time_ms()
@@ -74,7 +75,7 @@ impl Cluster {
         let info = info.ok_or_else(|| Error::Failed(format!("there is no keyspace {name}")))?;
         let mut options = self.client.options().clone();
         (options.keyspace, options.timeout) = (name.to_owned(), options.timeout.max(MIN_TIMEOUT));
-        let client = Client::new(options)?.with_locality(self.locality);
+        let client = Client::new(options)?.with_locality(self.locality).with_node_deadlines();
         let session = Session::new(self.ports.clone(), info.clone());
         Ok(Keyspace { info, client, session, clock: self.clock, stop: self.stop_flag() })
     }

@@ -1,18 +1,23 @@
 //! One RESP2 connection, to Redis or to kvorum, and the shapes of its replies.
 
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_client::ClientTls;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Cmd, RedisConnectionInfo, Value};
+use redis::{Arg, AsyncConnectionConfig, Cmd, RedisConnectionInfo, Value};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio_util::io::InspectReader;
 
 use crate::error::{Error, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A pipeline gets one second more for each so many bytes that it sends.
+const BYTES_PER_SECOND: usize = 1 << 20;
 
 /// Something that answers Redis commands.
 pub(crate) trait Server {
@@ -44,26 +49,33 @@ pub(crate) fn command(words: &[&[u8]]) -> Cmd {
 pub(crate) struct Link {
     address: String,
     connection: MultiplexedConnection,
+    timeout: Duration,
+    /// Signals that bytes have arrived.
+    progress: Arc<Notify>,
 }
 
 impl Link {
-    /// Connects. `timeout` applies to each pipeline.
+    /// Connects. A pipeline fails if the server is silent for `timeout`.
     pub(crate) async fn open(
         address: &str,
         tls: Option<&ClientTls>,
         timeout: Duration,
     ) -> Result<Link> {
+        let progress = Arc::new(Notify::new());
         let connect = async {
             if let Some(tls) = tls {
-                return start(tls.connect(address, CONNECT_TIMEOUT).await?, timeout).await;
+                return start(tls.connect(address, CONNECT_TIMEOUT).await?, Arc::clone(&progress))
+                    .await;
             }
             let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
             let stream = stream.map_err(std::io::Error::from)??;
             stream.set_nodelay(true)?;
-            start(stream, timeout).await
+            start(stream, Arc::clone(&progress)).await
         };
         match connect.await {
-            Ok(connection) => Ok(Link { address: address.to_owned(), connection }),
+            Ok(connection) => {
+                Ok(Link { address: address.to_owned(), connection, timeout, progress })
+            }
             Err(error) => Err(Error::Unreachable(format!("cannot connect to {address}: {error}"))),
         }
     }
@@ -86,10 +98,11 @@ impl Link {
 
 async fn start(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    timeout: Duration,
+    progress: Arc<Notify>,
 ) -> redis::RedisResult<MultiplexedConnection> {
     let info = RedisConnectionInfo::default().set_skip_set_lib_name();
-    let config = AsyncConnectionConfig::new().set_response_timeout(Some(timeout));
+    let config = AsyncConnectionConfig::new().set_response_timeout(None);
+    let stream = InspectReader::new(stream, move |_: &[u8]| progress.notify_one());
     let (connection, driver) =
         MultiplexedConnection::new_with_config(&info, stream, config).await?;
     tokio::spawn(driver);
@@ -105,7 +118,19 @@ impl Server for Link {
         for command in commands {
             pipeline.add_command(command.clone());
         }
-        match self.connection.send_packed_commands(&pipeline, 0, commands.len()).await {
+        let arguments = commands.iter().flat_map(Cmd::args_iter);
+        let bytes: usize =
+            arguments.map(|one| if let Arg::Simple(one) = one { one.len() } else { 0 }).sum();
+        let timeout = self.timeout + Duration::from_secs((bytes / BYTES_PER_SECOND) as u64);
+        let silence = async {
+            while tokio::time::timeout(timeout, self.progress.notified()).await.is_ok() {}
+        };
+        let replies = tokio::select! {
+            biased;
+            replies = self.connection.send_packed_commands(&pipeline, 0, commands.len()) => replies,
+            () = silence => Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()),
+        };
+        match replies {
             Ok(replies) => Ok(replies.into_iter().map(Reply).collect()),
             Err(error) => Err(Error::Unreachable(format!(
                 "the connection to {} failed: {error}",

@@ -10,7 +10,7 @@ use crate::link::{Link, Reply, Server, command};
 use crate::retry::retry;
 
 /// Longer than the deadlines of a node, so that its own answer arrives.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const MIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How to reach the Redis ports of a cluster.
 #[derive(Clone, Debug)]
@@ -18,6 +18,7 @@ pub(crate) struct Ports {
     pub addresses: Vec<String>,
     pub tls: Option<ClientTls>,
     pub credentials: Credentials,
+    pub timeout: Duration,
 }
 
 impl Ports {
@@ -39,7 +40,8 @@ impl Ports {
     }
 
     async fn connect_to(&self, address: &str, keyspace: Option<&KeyspaceInfo>) -> Result<Link> {
-        let mut link = Link::open(address, self.tls.as_ref(), TIMEOUT).await?;
+        let mut link =
+            Link::open(address, self.tls.as_ref(), self.timeout.max(MIN_TIMEOUT)).await?;
         // Seen from here, an advertised address may be another server, even the source. Redis reports
         // an unknown command before it asks for a login.
         let [probe] = link.call([command(&[b"KV.CONSISTENCY"])]).await?;

@@ -33,6 +33,8 @@ from kvorum.v1 import kv_pb2 as v1
 _PATIENCE_S = 0.25
 """How much longer than the node the client waits, so that the node's own, more telling answer to a
 deadline that passed arrives. Also how long it may take to tell who else is there."""
+_MAX_NODE_TIMEOUT_S = 30.0
+"""The longest timeout that a node takes. It extends that while a request makes progress."""
 
 Request = (
     v1.GetRequest
@@ -177,7 +179,7 @@ def _set_timeout(request: Request, seconds: float) -> None:
     """Tells the node how long it may take; each operation of a batch is told by itself."""
     if isinstance(request, v1.WatchRequest):
         return
-    timeout_ms = max(1, int(seconds * 1000))
+    timeout_ms = max(1, int(min(seconds, _MAX_NODE_TIMEOUT_S) * 1000))
     if not isinstance(request, v1.BatchRequest):
         request.timeout_ms = timeout_ms
         return

@@ -109,7 +109,7 @@ class Configured:
             if None. ``"one"``, ``"quorum"`` or ``"all"`` replicas; ``"local_one"`` or ``"local_quorum"`` of
             those in the region of `nodes`; for reads of strong keyspaces ``"lease"``, ``"safe"``,
             ``"follower"`` or ``"stale:MILLISECONDS"``, which say nothing of writes.
-        :param timeout: how many seconds a request may take, repetitions included; up to 30.
+        :param timeout: how many seconds a request may take, repetitions included; up to 600.
         :param retries_per_ten: how many requests in ten may be repeated over the long run; 0 turns repeating
             off. A limit, because repeating everything is the wrong answer to an overloaded cluster.
         :param discover: whether to use the nodes that the cluster names. Say no if only the given addresses

@@ -8,7 +8,7 @@ from os import PathLike
 
 from kvorum.errors import InvalidRequest
 
-_LONGEST_TIMEOUT_S = 30.0
+_LONGEST_TIMEOUT_S = 600.0
 
 Token = str | Callable[[], str]
 """A token, or what gives the one that is valid now."""

@@ -35,7 +35,12 @@ pub(super) async fn copy(
         }
     }
 
-    let [info] = server.call([command(&[b"XINFO", b"STREAM", key])]).await?;
+    let [mut info] = server.call([command(&[b"XINFO", b"STREAM", key])]).await?;
+    if info.error().is_some_and(|error| error.is_generic()) {
+        // That reply has the first and the last entry, which may be too long together.
+        [info] =
+            server.call([command(&[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"1"])]).await?;
+    }
     let [last_id, added, deleted] =
         info.fields(["last-generated-id", "entries-added", "max-deleted-entry-id"])?;
     let last_id: Id = last_id.parse()?;

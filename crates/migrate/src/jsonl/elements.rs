@@ -14,8 +14,21 @@ use serde_json::value::RawValue;
 
 use crate::record::{Blob, Id, Pairs, Score};
 
+/// Text of up to this length is written as text, however many escapes it needs.
+const SHORT_TEXT_BYTES: usize = 1 << 20;
+
 impl Blob {
+    /// `None` if it must be written as base64. Escaped, a long bitmap would exceed the limit of a line.
     pub(super) fn text(&self) -> Option<&str> {
+        let escape_bytes = |byte: &u8| match byte {
+            b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+            0..0x20 => 5,
+            _ => 0,
+        };
+        let len = self.0.len();
+        if len > SHORT_TEXT_BYTES && self.0.iter().map(escape_bytes).sum::<usize>() > len / 3 {
+            return None;
+        }
         str::from_utf8(&self.0).ok()
     }
 
