@@ -21,6 +21,8 @@ export class Failure extends Error {
 
 const CREDENTIALS = "kvorum-credentials";
 const PATIENCE_MS = 10_000;
+/** The timeout for reading values, which may be long. */
+const VALUE_TIMEOUT_MS = 60_000;
 
 let credentials = sessionStorage.getItem(CREDENTIALS);
 const refused = new Set<() => void>();
@@ -49,7 +51,8 @@ export interface Request {
   method?: Method;
   headers?: Record<string, string>;
   body?: Uint8Array<ArrayBuffer>;
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
+  timeoutMs?: number;
 }
 
 /** Asks the node that served this page. Paths are relative to `/ui/`, so that a proxy may add a prefix. */
@@ -58,7 +61,7 @@ export async function ask<T>(path: string, request: Request = {}): Promise<Answe
   if (credentials) headers.set("Authorization", credentials);
   // The browser would ask for a password before this page can.
   headers.set("X-Requested-With", "XMLHttpRequest");
-  const patience = AbortSignal.timeout(PATIENCE_MS);
+  const patience = AbortSignal.timeout(request.timeoutMs ?? PATIENCE_MS);
   const signal = request.signal ? AbortSignal.any([request.signal, patience]) : patience;
   let response: Response;
   let text: string;
@@ -91,6 +94,17 @@ function parsed(text: string): unknown {
 /** Reads a JSON document. */
 export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
   return (await ask<T>(path, signal ? { signal } : {})).body;
+}
+
+/** Reads a value or a page of elements. Returns null if the key still has the `known` version. */
+export async function getIfChanged<T>(path: string, known?: string, signal?: AbortSignal): Promise<T | null> {
+  const headers: Record<string, string> = known ? { "If-None-Match": `"${known}"` } : {};
+  try {
+    return (await ask<T>(path, { headers, signal, timeoutMs: VALUE_TIMEOUT_MS })).body;
+  } catch (error) {
+    if (error instanceof Failure && error.status === 304) return null;
+    throw error;
+  }
 }
 
 /** Sends a change as JSON. */
@@ -255,6 +269,8 @@ export interface Element {
   field_base64?: string;
   value?: string;
   value_base64?: string;
+  /** The whole length of a value that is cut. */
+  value_length?: number;
   index?: number;
   score?: string;
   id?: string;

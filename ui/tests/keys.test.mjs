@@ -74,7 +74,7 @@ test("JSON is indented with its numbers, escapes and repeated keys as stored, an
 test("a long value is downloaded once, and again when it changes", async () => {
   assert.ok((await store("long", "v".repeat(20 << 20))).ok);
   const statuses = [];
-  const note = (response) => response.url().endsWith("/keys/long") && statuses.push(response.status());
+  const note = (response) => response.url().includes("/keys/long?") && statuses.push(response.status());
   page.on("response", note);
   await page.goto(address("long"));
   await page.getByText("Only the beginning is shown.").waitFor();
@@ -83,6 +83,9 @@ test("a long value is downloaded once, and again when it changes", async () => {
   assert.deepEqual(statuses.slice(0, 2), [200, 304]);
   redis("setrange", "long", "0", "changed");
   await until("the change", PATIENCE_MS, async () => (await page.locator("pre.value").textContent()).startsWith("changed"));
+  await page.getByText("20\u202f971\u202f520 bytes").first().waitFor();
+  await button("Edit").click();
+  await page.getByText("This value is too long and cannot be edited here.").waitFor();
   redis("del", "long");
 });
 

@@ -17,11 +17,13 @@ mod inspect;
 mod json_chunks;
 mod load;
 mod parts;
+mod prefix;
 mod quarantine;
 mod repair;
 pub mod report;
 mod restore;
 mod scan;
+pub mod transfer;
 mod txn;
 pub mod unsent;
 

@@ -1,9 +1,9 @@
 // The elements of a hash, list, set, sorted set or stream, a page at a time and read-only.
 
 import type { JSX } from "preact";
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 
-import { type Collection, type CollectionType, type Element, get } from "../api";
+import { type Collection, type CollectionType, type Element, getIfChanged } from "../api";
 import { asText, ofJson, shown } from "../bytes";
 import { many, size } from "../format";
 import { indented } from "../json";
@@ -13,6 +13,8 @@ import { usePoll } from "../poll";
 const PAGE = 50;
 /** Bytes or characters that are drawn of one element. */
 const MOST_SHOWN = 16 * 1024;
+/** Bytes that are downloaded of it. JSON is indented only if it is whole. */
+const MOST_LOADED = 512 * 1024;
 
 const NOUNS: Record<CollectionType, [one: string, several: string]> = {
   hash: ["field", "fields"],
@@ -29,8 +31,13 @@ export function Elements({ path, summary }: { path: string; summary: Collection 
   // The cursors that led to this page; the first page has none.
   const [cursors, setCursors] = useState<string[]>([]);
   const [view, setView] = useState<View>("json");
-  const address = `${path}?limit=${PAGE}&cursor=${encodeURIComponent(cursors.at(-1) ?? "")}`;
-  const { data: page, failure } = usePoll(address, 3000, (signal) => get<Collection>(address, signal));
+  const address = `${path}?limit=${PAGE}&max_bytes=${MOST_LOADED}&cursor=${encodeURIComponent(cursors.at(-1) ?? "")}`;
+  const last = useRef<{ address: string; page: Collection | undefined } | null>(null);
+  const { data: page, failure } = usePoll(address, 3000, async (signal) => {
+    const known = last.current?.address === address ? last.current.page : undefined;
+    last.current = { address, page: (await getIfChanged<Collection>(address, known?.version, signal)) ?? known };
+    return last.current.page;
+  });
   const next = page?.cursor;
   return (
     <>
@@ -85,7 +92,7 @@ function field(element: Element): JSX.Element {
   return <code>{shown(bytes.subarray(0, MOST_SHOWN))}{bytes.length > MOST_SHOWN && " …"}</code>;
 }
 
-function Value({ element: { value, value_base64: base64 }, view }: { element: Element; view: View }): JSX.Element {
+function Value({ element: { value, value_base64: base64, value_length: whole }, view }: { element: Element; view: View }): JSX.Element {
   const { content, length } = useMemo(() => {
     const bytes = ofJson(value, base64);
     const text = asText(bytes);
@@ -95,7 +102,7 @@ function Value({ element: { value, value_base64: base64 }, view }: { element: El
   return (
     <div>
       {length === 0 ? <span class="muted">empty</span> : <pre>{content.slice(0, MOST_SHOWN)}</pre>}
-      {content.length > MOST_SHOWN && <p class="muted">Only the beginning of {size(length)} is shown.</p>}
+      {content.length > MOST_SHOWN && <p class="muted">Only the beginning of {size(whole ?? length)} is shown.</p>}
     </div>
   );
 }

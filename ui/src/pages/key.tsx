@@ -2,7 +2,7 @@
 
 import { useMemo, useRef, useState } from "preact/hooks";
 
-import { type Collection, Failure, type Item, type Keyspace, type Replica, ask, get } from "../api";
+import { type Collection, Failure, type Item, type Keyspace, type Replica, ask, get, getIfChanged } from "../api";
 import { asText, hexDump, inPath, ofJson, ofText, shown } from "../bytes";
 import { type Draft, draftHint, fromDraft, toDraft } from "../draft";
 import { dateTime, exact, many, span, stampedMs } from "../format";
@@ -14,10 +14,14 @@ import { Elements } from "./collection";
 
 /** What is drawn of a long value. */
 const MOST_SHOWN = 256 * 1024;
+/** What is downloaded of it. A longer value cannot be edited. */
+const MOST_LOADED = 16 * 1024 * 1024;
 
 interface Stored {
   type: "string";
   bytes: Uint8Array<ArrayBuffer>;
+  /** The whole length, of which `bytes` may be only the beginning. */
+  length: number;
   version: string;
   expiresAtMs: number | null;
 }
@@ -33,21 +37,20 @@ interface Props {
 const pathOf = (keyspace: Keyspace, key: Uint8Array, route: "keys" | "collections" = "keys") =>
   `/v1/keyspaces/${encodeURIComponent(keyspace.name)}/${route}/${inPath(key)}`;
 
-/** What is stored now; nothing if there is no value. A long value that is `known` is not downloaded again. */
-async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal, known?: Stored): Promise<Stored | Collection | null> {
-  const headers: Record<string, string> = known && known.bytes.length > MOST_SHOWN ? { "If-None-Match": `"${known.version}"` } : {};
+/** What is stored now; nothing if there is no value. A long value or a collection that is `known` is not read again. */
+async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal, known?: Stored | Collection): Promise<Stored | Collection | null> {
+  const version = known?.type === "string" && known.length <= MOST_SHOWN ? undefined : known?.version;
   try {
-    const answer = ask<Item>(pathOf(keyspace, key), signal ? { headers, signal } : { headers });
-    const item = await answer.then(({ body }) => body, (error: unknown) => {
+    const item = await getIfChanged<Item>(`${pathOf(keyspace, key)}?max_bytes=${MOST_LOADED}`, version, signal).catch((error: unknown) => {
       if (!(error instanceof Failure && error.code === "WRONGTYPE")) throw error;
-      return get<Collection>(`${pathOf(keyspace, key, "collections")}?limit=1`, signal);
+      return getIfChanged<Collection>(`${pathOf(keyspace, key, "collections")}?limit=1&max_bytes=0`, version, signal);
     });
+    if (!item) return known ?? null;
     if ("elements" in item) return item;
     const bytes = ofJson(item.value, item.value_base64);
-    return { type: "string", bytes, version: item.version, expiresAtMs: item.expires_at_ms ?? null };
+    return { type: "string", bytes, length: item.value_length, version: item.version, expiresAtMs: item.expires_at_ms ?? null };
   } catch (error) {
     if (error instanceof Failure && error.code === "NOTFOUND") return null;
-    if (known && error instanceof Failure && error.status === 304) return known;
     throw error;
   }
 }
@@ -55,11 +58,11 @@ async function read(keyspace: Keyspace, key: Uint8Array, signal?: AbortSignal, k
 export function Key({ keyspace, name, back, address }: Props) {
   const [editing, setEditing] = useState(name === null);
   const path = name ? pathOf(keyspace, name) : "";
-  const last = useRef<{ path: string; stored: Stored } | null>(null);
+  const last = useRef<{ path: string; stored: Stored | Collection } | null>(null);
   const { data: stored, failure, refresh } = usePoll(path, 3000, async (signal) => {
     if (!name) return null;
     const now = await read(keyspace, name, signal, last.current?.path === path ? last.current.stored : undefined);
-    last.current = now?.type === "string" ? { path, stored: now } : null;
+    last.current = now && { path, stored: now };
     return now;
   });
   const done = (key: Uint8Array) => {
@@ -115,7 +118,7 @@ function Value({ stored }: { stored: Stored }) {
     <>
       <div class="heading">
         <Choice label="Show as" options={options} value={view} onChange={setChosen} />
-        <span class="muted">{many(stored.bytes.length, "byte")}</span>
+        <span class="muted">{many(stored.length, "byte")}</span>
       </div>
       <pre class="value" tabIndex={0}>{(content ?? "").slice(0, MOST_SHOWN)}</pre>
       {(content ?? "").length > MOST_SHOWN && <p class="muted">Only the beginning is shown.</p>}
@@ -182,8 +185,9 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
   );
 }
 
-/** Null if the value is not text. */
+/** Null if the value is not text, or is cut. */
 function draftOf(stored: Stored | null): Draft | null {
+  if (stored && stored.bytes.length < stored.length) return null;
   const text = stored ? asText(stored.bytes) : "";
   return text === null ? null : toDraft(text);
 }
@@ -232,7 +236,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
   if (draft === null) {
     return (
       <>
-        <p class="notice">This value is binary and cannot be edited here. <code>kvorum put</code> stores any bytes.</p>
+        <p class="notice">This value is {base && base.length > MOST_LOADED ? "too long" : "binary"} and cannot be edited here. <code>kvorum put</code> stores any bytes.</p>
         <button type="button" onClick={onCancel}>Back</button>
       </>
     );

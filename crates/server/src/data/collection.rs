@@ -83,6 +83,7 @@ impl Data {
             match reply.and_then(|reply| range.contents(value_type, reply)) {
                 // The commands are valid, so the page has exceeded the size limit of a reply.
                 Err(Error::Invalid(_)) if range.limit > 1 => range.limit = range.limit.div_ceil(8),
+                Err(Error::Invalid(_)) if range.looks_ahead => range.looks_ahead = false,
                 outcome => return outcome,
             }
         }
@@ -93,6 +94,8 @@ impl Data {
 struct Range {
     start: Start,
     limit: usize,
+    /// Whether the stream entry after the page is read too.
+    looks_ahead: bool,
 }
 
 /// Where a page starts: a scan cursor, a rank or a stream id.
@@ -125,7 +128,7 @@ impl Range {
             }
             _ => return Ok(None),
         };
-        Ok(Some(Range { start, limit }))
+        Ok(Some(Range { start, limit, looks_ahead: value_type == ValueType::STREAM }))
     }
 
     /// Reads the header, the size and the elements in one step.
@@ -139,9 +142,11 @@ impl Range {
                 ("ZCARD", "ZRANGE", format!("{rank} {} WITHSCORES", rank + limit - 1))
             }
             // The entry after the page is the next cursor.
-            Start::Stream(ms, sequence) => {
-                ("XLEN", "XRANGE", format!("{ms}-{sequence} + COUNT {}", limit + 1))
-            }
+            Start::Stream(ms, sequence) => (
+                "XLEN",
+                "XRANGE",
+                format!("{ms}-{sequence} + COUNT {}", limit + u64::from(self.looks_ahead)),
+            ),
         };
         let mut txn = Txn::always(Step::read(key.clone()));
         for (name, arguments) in [(size, ""), (read, arguments.as_str())] {
@@ -203,10 +208,22 @@ impl Range {
                 });
                 let page = entries.by_ref().take(self.limit);
                 let page = page.map(|entry| entry.map(|(id, fields)| Element::Entry(id, fields)));
-                (page.collect::<Option<_>>()?, entries.next().flatten().map(|(id, _)| id))
+                let page: Vec<_> = page.collect::<Option<_>>()?;
+                let next = match page.last() {
+                    Some(Element::Entry(id, _)) if !self.looks_ahead => successor(id),
+                    _ => entries.next().flatten().map(|(id, _)| id),
+                };
+                (page, next)
             }
         })
     }
+}
+
+/// The least stream id above this one.
+fn successor(id: &str) -> Option<String> {
+    let (ms, sequence) = id.split_once('-')?;
+    let (sequence, carry) = sequence.parse::<u64>().ok()?.overflowing_add(1);
+    Some(format!("{}-{sequence}", ms.parse::<u64>().ok()?.checked_add(carry.into())?))
 }
 
 /// The reply of a command's step.

@@ -9,7 +9,7 @@ use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, RequestMemory, Want};
 
 use super::answer::without_metadata;
-use super::unsent::{WRITE_OVERDRAFT_PERCENT, check_reply, check_write_reply};
+use super::unsent::{SHORT_BYTES, WRITE_OVERDRAFT_PERCENT, check_reply, check_write_reply};
 use crate::backend::Backend;
 
 /// A backend with authorization and rate limits. Clones share state.
@@ -127,7 +127,9 @@ impl Guard {
             return Ok(bytes);
         }
         let bytes = bytes + reply.weight();
-        check_reply(&self.backend.request_memory(), bytes)?;
+        if bytes > SHORT_BYTES {
+            check_reply(&self.backend.request_memory(), bytes)?;
+        }
         Ok(bytes)
     }
 

@@ -1,18 +1,15 @@
 //! The share of `request_memory` that a long response holds until its client has read it.
 
-use std::time::Duration;
-
 use kvorum_core::{Error, Executed, Outcome, Queue, RequestMemory, Reservation};
 use tokio::time::Instant;
+
+use super::transfer::Transfer;
 
 /// A response of up to this size draws nothing, so that long ones cannot shut it out.
 pub const SHORT_BYTES: usize = 2 << 20;
 /// Beyond this overdraft no write starts that returns values. Large requests alone cause less, so they do
 /// not shut out small transactions.
 pub const WRITE_OVERDRAFT_PERCENT: usize = 25;
-/// A client must read so many bytes within each timeout, or it could hold its share forever.
-const MIN_BYTES: usize = 256 << 10;
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Checks that the budget has room for a value of this size, which is yet to be read.
 ///
@@ -50,40 +47,41 @@ pub fn check_write_reply(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
 #[derive(Debug)]
 pub struct Unsent {
     memory: Reservation,
-    deadline: Option<Instant>,
-    /// The bytes that were sent since the deadline was set.
-    sent: usize,
+    transfer: Option<Transfer>,
+    is_always_timed: bool,
 }
 
 impl Unsent {
     pub fn new(memory: &RequestMemory) -> Unsent {
-        Unsent { memory: memory.reservation(), deadline: None, sent: 0 }
+        Unsent { memory: memory.reservation(), transfer: None, is_always_timed: false }
+    }
+
+    /// One that has a deadline even while it is short, because it holds something else that others wait for.
+    pub fn timed(memory: &RequestMemory) -> Unsent {
+        let transfer = Some(Transfer::start());
+        Unsent { memory: memory.reservation(), transfer, is_always_timed: true }
     }
 
     /// Records that the response now takes so many bytes. They are allocated, and cannot be refused.
     pub fn hold(&mut self, bytes: usize) {
         if bytes > SHORT_BYTES {
             self.memory.force(bytes);
-            self.deadline.get_or_insert_with(|| Instant::now() + TIMEOUT);
+            self.transfer.get_or_insert_with(Transfer::start);
         } else {
             self.memory.force(0);
-            self.deadline = None;
-            self.sent = 0;
+            self.transfer.take_if(|_| !self.is_always_timed);
         }
     }
 
     /// Records that the client has taken so many bytes.
     pub fn advance(&mut self, bytes: usize) {
-        let Some(deadline) = &mut self.deadline else { return };
-        self.sent += bytes;
-        if self.sent >= MIN_BYTES {
-            *deadline = Instant::now() + TIMEOUT;
-            self.sent = 0;
+        if let Some(transfer) = &mut self.transfer {
+            transfer.advance(bytes);
         }
     }
 
-    /// When the response is abandoned unless the client reads more. `None` while it holds no share.
-    pub const fn deadline(&self) -> Option<Instant> {
-        self.deadline
+    /// When the response is abandoned unless the client reads more. `None` while it holds nothing.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.transfer.as_ref().map(Transfer::deadline)
     }
 }

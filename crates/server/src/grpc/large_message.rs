@@ -11,11 +11,13 @@ use axum::body::HttpBody;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use kvorum_core::{Error, Reservation};
+use tokio::time::{Sleep, sleep_until};
 use tower::BoxError;
 
 use super::status::refuse;
 use super::{MESSAGE_OVERHEAD, MIN_MESSAGE};
 use crate::data::Data;
+use crate::data::transfer::{TOO_SLOW, Transfer};
 
 /// A batch has at most a quarter as many operations. No message within another has a repeated field.
 const MAX_FIELDS: usize = 16 << 10;
@@ -29,16 +31,35 @@ pub(super) struct Counted<B> {
     received: usize,
     fields: Fields,
     memory: Option<Reservation>,
+    /// Starts when the message first has to be waited for.
+    transfer: Option<(Transfer, Pin<Box<Sleep>>)>,
 }
 
 impl<B> Counted<B> {
     pub(super) const fn new(inner: B, data: Arc<Data>) -> Counted<B> {
-        Counted { inner, data, received: 0, fields: Fields::START, memory: None }
+        Counted { inner, data, received: 0, fields: Fields::START, memory: None, transfer: None }
+    }
+
+    /// Ready once an incomplete message arrives too slowly.
+    fn poll_stalled(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.received == 0 {
+            return Poll::Pending;
+        }
+        let (transfer, timer) = self.transfer.get_or_insert_with(|| {
+            let transfer = Transfer::start();
+            let timer = Box::pin(sleep_until(transfer.deadline()));
+            (transfer, timer)
+        });
+        timer.as_mut().reset(transfer.deadline());
+        timer.as_mut().poll(context)
     }
 
     fn count(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.received = self.received.saturating_add(bytes.len());
         self.fields.scan(bytes);
+        if let Some((transfer, _)) = &mut self.transfer {
+            transfer.advance(bytes.len());
+        }
         let small = MIN_MESSAGE.max(self.data.max_value() + MESSAGE_OVERHEAD);
         if self.received <= small + PREFIX_BYTES as usize {
             return Ok(());
@@ -115,7 +136,11 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin> HttpBody for Coun
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let frame = ready!(Pin::new(&mut self.inner).poll_frame(context)).map(|frame| {
+        let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
+            ready!(self.poll_stalled(context));
+            return Poll::Ready(Some(Err(refuse(Error::invalid(TOO_SLOW)).into())));
+        };
+        let frame = frame.map(|frame| {
             let frame = frame.map_err(Into::into)?;
             self.count(frame.data_ref().map_or(&[], |bytes| bytes)).map_err(refuse)?;
             Ok(frame)
@@ -134,7 +159,25 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin> HttpBody for Coun
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use axum::body::{Body, to_bytes};
+    use tokio_stream::StreamExt;
+
     use super::*;
+    use crate::backend::memory::Memory;
+
+    #[tokio::test(start_paused = true)]
+    async fn message_may_take_minutes_unless_it_trickles() {
+        for (chunk, arrives) in [(100_000, true), (1000, false)] {
+            let chunks =
+                tokio_stream::iter((0..10).map(move |_| Ok::<_, BoxError>(vec![7; chunk])));
+            let body = Body::from_stream(chunks.throttle(Duration::from_secs(9)));
+            let data = Arc::new(Data::new(Memory::new(), "default"));
+            let read = to_bytes(Body::new(Counted::new(body, data)), usize::MAX).await;
+            assert_eq!(read.is_ok(), arrives);
+        }
+    }
 
     #[test]
     fn fields_are_counted_in_pieces_of_any_size() {

@@ -160,6 +160,9 @@ pub struct Element<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<schema::Base64>")]
     pub field_base64: Option<String>,
+    /// The whole length of a field that `max_bytes` has cut.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub field_length: Option<usize>,
     /// In a stream: the fields and values of the entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fields: Option<Vec<Element<'a>>>,
@@ -178,6 +181,9 @@ pub struct Element<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<schema::Base64>")]
     pub value_base64: Option<String>,
+    /// The whole length of a value that `max_bytes` has cut.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_length: Option<usize>,
 }
 
 /// The members and gateways of the cluster.

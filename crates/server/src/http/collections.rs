@@ -1,14 +1,16 @@
 //! `GET /v1/keyspaces/{ks}/collections/{key}`.
 
 use axum::extract::State;
-use axum::http::HeaderMap;
+use axum::http::header::ETAG;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use kvorum_core::{Op, ValueType, Want};
 use serde_json::json;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
-use super::keys::{RequestOptions, run_headers};
+use super::keys::{RequestOptions, etag, max_bytes, run_headers, unmodified};
 use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::uri::{Path, Query};
@@ -23,6 +25,8 @@ pub fn routes(api: Api) -> Api {
             "Elements per page: 1 to 1000, 100 when absent. A hint for hashes and sets.",
         )
         .query("cursor", "The cursor of the previous page.")
+        .query("max_bytes", "Return at most so many bytes of each field and value.")
+        .header("If-None-Match", "304 if the collection has one of these ETags.")
         .answers::<body::Collection<'_>>("application/json");
     api.route(Verb::Get, "/v1/keyspaces/{ks}/collections/{key}", User, read, &run_headers(doc))
 }
@@ -33,14 +37,23 @@ async fn read(
     path: Path,
     query: Query,
     headers: HeaderMap,
-) -> Result<StreamedJson, Problem> {
-    query.only(&["limit", "cursor"])?;
+) -> Result<Response, Problem> {
+    query.only(&["limit", "cursor", "max_bytes"])?;
+    let limit = max_bytes(&query)?.unwrap_or(usize::MAX);
     let cursor = query.text("cursor")?.unwrap_or_default();
     let paging = Paging { cursor: &cursor, limit: list::limit(&query)? };
     let op = Op::Get { key: path.bytes("key"), want: Want::Header };
     let call = RequestOptions::of(&headers)?.call(path.keyspace()?, op);
+    if let Some(item) = unmodified(&app, &identity, || call.clone(), &headers).await?
+        && item.header.value_type.is_collection()
+    {
+        return Ok((StatusCode::NOT_MODIFIED, [(ETAG, etag(item.header.version))]).into_response());
+    }
     match app.data().collection(&identity, call, paging).await? {
-        Contents::Page(page) => Ok(StreamedJson(json!(collection(&page)))),
+        Contents::Page(page) => {
+            let body = StreamedJson(json!(collection(&page, limit)));
+            Ok(([(ETAG, etag(page.header.version))], body).into_response())
+        }
         Contents::Missing(version) => Err(Problem::no_value(version)),
         Contents::WrongType(ValueType::STRING) => {
             Err(Problem::wrong_type("the key holds a string, not a collection"))
@@ -51,10 +64,10 @@ async fn read(
     }
 }
 
-fn collection(page: &CollectionPage) -> body::Collection<'_> {
+fn collection(page: &CollectionPage, limit: usize) -> body::Collection<'_> {
     body::Collection {
         cursor: page.cursor.as_deref(),
-        elements: page.elements.iter().map(element).collect(),
+        elements: page.elements.iter().map(|one| element(one, limit)).collect(),
         expires_at_ms: Some(page.header.expire_ms).filter(|ms| *ms > 0),
         size: page.size,
         r#type: page.header.value_type.name(),
@@ -62,7 +75,8 @@ fn collection(page: &CollectionPage) -> body::Collection<'_> {
     }
 }
 
-fn element(element: &Element) -> body::Element<'_> {
+fn element(element: &Element, limit: usize) -> body::Element<'_> {
+    let valued = |field, value| valued(field, value, limit);
     match element {
         Element::Field(field, value) => valued(Some(field), value),
         Element::Indexed(index, value) => {
@@ -79,10 +93,22 @@ fn element(element: &Element) -> body::Element<'_> {
     }
 }
 
-fn valued<'a>(field: Option<&'a Bytes>, value: &'a Bytes) -> body::Element<'a> {
-    let (field, field_base64) = text::fields(field);
-    let (value, value_base64) = text::fields(Some(value));
-    body::Element { field, field_base64, value, value_base64, ..Default::default() }
+fn valued<'a>(field: Option<&'a Bytes>, value: &'a Bytes, limit: usize) -> body::Element<'a> {
+    let cut = |bytes: &'a Bytes| text::fields_of(text::truncate(bytes, limit));
+    let length_if_cut = |bytes: &Bytes| Some(bytes.len()).filter(|length| *length > limit);
+    let field_length = field.and_then(length_if_cut);
+    let value_length = length_if_cut(value);
+    let (field, field_base64) = field.map(cut).unwrap_or_default();
+    let (value, value_base64) = cut(value);
+    body::Element {
+        field,
+        field_base64,
+        field_length,
+        value,
+        value_base64,
+        value_length,
+        ..Default::default()
+    }
 }
 
 #[cfg(test)]

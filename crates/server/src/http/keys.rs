@@ -50,6 +50,7 @@ const IF_NONE_MATCH_MEANS: &str =
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
     let get = run_headers(Doc::new("Read a string: JSON, or raw bytes if Accept asks for them."))
+        .query("max_bytes", "Return at most so many bytes of the value; value_length tells all.")
         .header("X-Kvorum-Min-Version", "An answer older than this version is not accepted.")
         .header("If-Match", "412 unless the value has one of these ETags.")
         .header("If-None-Match", "304 if the value has one of these ETags.")
@@ -144,28 +145,61 @@ async fn read(
     query: Query,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    query.only(&[])?;
+    query.only(&["max_bytes"])?;
+    let max_bytes = max_bytes(&query)?;
     let options = RequestOptions::of(&headers)?;
     let keyspace = path.keyspace()?;
     let key = path.bytes("key");
     // A client that polls a long value does not make the leader assemble it while it is unchanged.
-    if headers.contains_key(IF_NONE_MATCH) {
-        let call = options.call(keyspace.clone(), Op::Get { key: key.clone(), want: Want::Header });
-        if let Lookup::Found(item) = app.data().run(&identity, call).await?.try_into()?
-            && !item.header.value_type.is_collection()
-            && !Preconditions::of_read(&headers).if_none_match(Some(item.header.version))
-        {
-            return Ok(([(VARY, "Accept")], found(item, &headers)).into_response());
-        }
+    let header =
+        || options.call(keyspace.clone(), Op::Get { key: key.clone(), want: Want::Header });
+    if let Some(item) = unmodified(&app, &identity, header, &headers).await?
+        && !item.header.value_type.is_collection()
+    {
+        return Ok(([(VARY, "Accept")], found(item, None, &headers)).into_response());
     }
     let call = options.call(keyspace, Op::Get { key, want: Want::Value });
-    match app.data().run(&identity, call).await?.try_into()? {
+    let lookup = match max_bytes {
+        // One byte more shows whether the value is cut.
+        Some(limit) => app.data().read_prefix(&identity, call, limit.saturating_add(1)).await?,
+        None => app.data().run(&identity, call).await?.try_into()?,
+    };
+    match lookup {
         Lookup::Missing(version) => Err(Problem::no_value(version)),
-        Lookup::Found(item) => Ok(([(VARY, "Accept")], found(item, &headers)).into_response()),
+        Lookup::Found(item) => {
+            Ok(([(VARY, "Accept")], found(item, max_bytes, &headers)).into_response())
+        }
     }
 }
 
-fn found(item: Item, headers: &HeaderMap) -> Response {
+/// The parameter `max_bytes`.
+///
+/// # Errors
+/// [`Error::Invalid`] if it is no number.
+pub fn max_bytes(query: &Query) -> Outcome<Option<usize>> {
+    Ok(query.number("max_bytes")?.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)))
+}
+
+/// The key without its value, if `If-None-Match` names its version. `header` makes the call that reads it.
+///
+/// # Errors
+/// Those of that call.
+pub async fn unmodified(
+    app: &App,
+    identity: &Identity,
+    header: impl FnOnce() -> Call,
+    headers: &HeaderMap,
+) -> Outcome<Option<Item>> {
+    if headers.contains_key(IF_NONE_MATCH)
+        && let Lookup::Found(item) = app.data().run(identity, header()).await?.try_into()?
+        && !Preconditions::of_read(headers).if_none_match(Some(item.header.version))
+    {
+        return Ok(Some(item));
+    }
+    Ok(None)
+}
+
+fn found(mut item: Item, max_bytes: Option<usize>, headers: &HeaderMap) -> Response {
     let etag = etag(item.header.version);
     let preconditions = Preconditions::of_read(headers);
     let current = Some(item.header.version);
@@ -175,11 +209,14 @@ fn found(item: Item, headers: &HeaderMap) -> Response {
     if !preconditions.if_none_match(current) {
         return (StatusCode::NOT_MODIFIED, [(ETAG, etag)]).into_response();
     }
+    let limit = max_bytes.unwrap_or(usize::MAX);
     let octets = quality(headers, OCTETS);
     if octets > 0.0 && octets >= quality(headers, JSON) {
+        item.value.truncate(limit);
         let raw = HeaderValue::from_static(OCTETS);
         return ([(ETAG, etag), (CONTENT_TYPE, raw)], item.value).into_response();
     }
+    item.value.truncate(text::truncate(&item.value, limit).len());
     if item.weight() <= JsonChunks::SMALL_BYTES {
         return ([(ETAG, etag)], Json(text::item(&item, true))).into_response();
     }

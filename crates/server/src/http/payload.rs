@@ -12,11 +12,13 @@ use http::header::{CONTENT_TYPE, EXPECT};
 use kvorum_core::{Error, Executed, Queue, Reservation};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout_at;
 use tokio_stream::StreamExt;
 
 use super::app::App;
 use super::problem::Problem;
 use crate::data::Data;
+use crate::data::transfer::{TOO_SLOW, Transfer};
 
 /// Memory for bodies that are being received, in kibibytes.
 const BUDGET_KIB: usize = 64 << 10;
@@ -24,8 +26,8 @@ const BUDGET_KIB: usize = 64 << 10;
 const LONGEST_DISCARDED: u64 = 256 << 20;
 /// The most elements and fields of a JSON body: parsed, each takes far more memory than its text.
 const MAX_JSON_ELEMENTS: usize = 1 << 16;
-/// How long a body may take to arrive.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a discarded body may take to arrive.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Room in a JSON document beside its values.
 const JSON_OVERHEAD: usize = 64 << 10;
 /// The longest batch at least, whatever the longest value.
@@ -131,14 +133,7 @@ impl Payload {
         let length = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(limit);
         let budget = Arc::clone(&self.budget);
         let _held = reserve(&budget, length.min(self.budgeted))?;
-        let slow = || {
-            let detail = format!("the body is too slow; the limit is {} s", TIMEOUT.as_secs());
-            Problem::new(StatusCode::REQUEST_TIMEOUT, "SLOWBODY", detail)
-        };
-        match tokio::time::timeout(TIMEOUT, collect(self, limit)).await {
-            Ok(read) => read,
-            Err(_) => Err(slow()),
-        }
+        collect(self, limit).await
     }
 }
 
@@ -154,7 +149,9 @@ async fn collect(payload: Payload, limit: usize) -> Result<Bytes, Problem> {
     let Payload { body, http2, budgeted, mut memory, .. } = payload;
     let mut chunks = body.into_data_stream();
     let mut bytes = BytesMut::new();
-    while let Some(chunk) = chunks.next().await {
+    let mut transfer = Transfer::start();
+    let slow = |_| Problem::new(StatusCode::REQUEST_TIMEOUT, "SLOWBODY", TOO_SLOW);
+    while let Some(chunk) = timeout_at(transfer.deadline(), chunks.next()).await.map_err(slow)? {
         let chunk = chunk.map_err(|error| {
             let detail = format!("the body could not be read: {error}");
             Problem::new(StatusCode::BAD_REQUEST, "INVALID", detail)
@@ -164,6 +161,7 @@ async fn collect(payload: Payload, limit: usize) -> Result<Bytes, Problem> {
         }
         memory.resize((bytes.len() + chunk.len()).saturating_sub(budgeted))?;
         bytes.extend_from_slice(&chunk);
+        transfer.advance(chunk.len());
     }
     // hyper reports RST_STREAM with NO_ERROR as the end of the body, although the upload was aborted.
     if http2 && !chunks.is_end_stream() {
@@ -191,7 +189,7 @@ async fn discard(body: Body, length: u64) {
     let mut chunks = body.into_data_stream();
     let gone = async { while let Some(Ok(_)) = chunks.next().await {} };
     // Whoever is slower than this has lost the answer.
-    let _ = tokio::time::timeout(TIMEOUT, gone).await;
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, gone).await;
 }
 
 fn too_long(how: &str, limit: usize) -> Problem {

@@ -4,6 +4,7 @@ mod conventions;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::*;
 use crate::backend::memory::{Memory, WALL_MS, every_error};
@@ -392,6 +393,16 @@ async fn stalled_body_times_out() {
     let page = Page::new();
     let answer = page.send("PUT", KEY, &[], endless()).await;
     assert_eq!((answer.status.as_u16(), &answer.json()["code"]), (408, &json!("SLOWBODY")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_body_may_take_minutes_unless_it_trickles() {
+    for (chunk, status) in [(100_000, 200), (1000, 408)] {
+        let chunks = tokio_stream::iter((0..10).map(move |_| Ok::<_, io::Error>(vec![7; chunk])));
+        let chunks = tokio_stream::StreamExt::throttle(chunks, Duration::from_secs(9));
+        let answer = Page::new().send("PUT", KEY, &[], Body::from_stream(chunks)).await;
+        assert_eq!(answer.status.as_u16(), status);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,10 +9,23 @@ use super::body;
 
 /// The fields `name` and `name_base64` for some bytes: the first if they are UTF-8, else the second.
 pub fn fields<'a, T: From<&'a str>>(bytes: Option<&'a Bytes>) -> (Option<T>, Option<String>) {
-    let Some(bytes) = bytes else { return (None, None) };
+    bytes.map_or((None, None), |bytes| fields_of(bytes))
+}
+
+/// The same for bytes that are there.
+pub fn fields_of<'a, T: From<&'a str>>(bytes: &'a [u8]) -> (Option<T>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
+    }
+}
+
+/// Cuts bytes to a limit. Text is cut between characters, so that it stays text.
+pub fn truncate(bytes: &[u8], limit: usize) -> &[u8] {
+    let Some(prefix) = bytes.get(..limit).filter(|_| bytes.len() > limit) else { return bytes };
+    match std::str::from_utf8(prefix) {
+        Err(error) if error.error_len().is_none() => prefix.split_at(error.valid_up_to()).0,
+        _ => prefix,
     }
 }
 

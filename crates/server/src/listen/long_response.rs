@@ -22,17 +22,16 @@ pub struct Retained(pub usize);
 /// The same response, which holds a share of `memory` while it has long frames or [`Retained`] bytes.
 /// It keeps a [`Reservation`] among its extensions until it is sent or abandoned.
 pub fn count_if_long(mut response: Response, memory: &RequestMemory) -> Response {
-    let mut retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
+    let retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
     let reservation = response.extensions_mut().remove::<Reservation>().unwrap_or_default();
-    if !reservation.is_empty() {
-        // Other batches wait for it, so it gets the deadline of a long response.
-        retained = retained.max(SHORT_BYTES + 1);
-    } else if response.body().size_hint().upper().is_some_and(|length| length <= SHORT_BYTES as u64)
+    if reservation.is_empty()
+        && response.body().size_hint().upper().is_some_and(|length| length <= SHORT_BYTES as u64)
     {
         return response;
     }
     response.map(|inner| {
-        let mut unsent = Unsent::new(memory);
+        let mut unsent =
+            if reservation.is_empty() { Unsent::new(memory) } else { Unsent::timed(memory) };
         unsent.hold(retained);
         let sending =
             Sending { inner, rest: Bytes::new(), retained, reservation, unsent, is_watched: false };

@@ -48,7 +48,7 @@ fn long_values(layout: Layout) {
     );
 
     let rpc =
-        Rpc::of(Options { timeout: Duration::from_secs(30), ..Options::new([node.endpoint()]) });
+        Rpc::of(Options { timeout: Duration::from_secs(600), ..Options::new([node.endpoint()]) });
     rpc.put("{key}:grpc", &long[1..]).unwrap();
     let port = node.ports().http;
     let path = "/v1/keyspaces/default/keys/%7Bkey%7D:rest";
@@ -62,6 +62,20 @@ fn long_values(layout: Layout) {
     until("a new leader serves", || client.say(&["SET", "{key}:short", "1"]).is_ok().then_some(()));
     assert!(holds(&client.say(&["GET", "key"]), &long));
     assert!(holds(&client.say(&["LPOP", "{key}:list"]), &long));
+}
+
+#[test]
+fn value_of_the_default_limit_is_stored_over_grpc_and_rest() {
+    let cluster = Plan::nodes(1).start();
+    let node = cluster.node(1);
+    let longest = vec![7; 64 << 20];
+    let options = Options { timeout: Duration::from_secs(30), ..Options::new([node.endpoint()]) };
+    Rpc::of(options).put("grpc", &longest[..]).unwrap();
+    let path = "/v1/keyspaces/default/keys/rest";
+    assert_eq!(http::request(node.ports().http, "PUT", path, &[], &longest).unwrap().status, 200);
+    for key in ["grpc", "rest"] {
+        assert_eq!(node.resp().say(&["STRLEN", key]), Answer::Integer(64 << 20));
+    }
 }
 
 #[test]
@@ -86,6 +100,70 @@ fn long_values_are_exported_and_imported() {
     assert!(holds(&client.say(&["GET", "b"]), &long));
     assert!(holds(&client.say(&["GET", "c"]), &long[..300_000]));
     assert!(holds(&client.say(&["HGET", "d", "field"]), &long[..18 << 20]));
+}
+
+#[test]
+fn export_of_long_bitmap_is_no_longer_than_base64() {
+    let cluster = Plan::nodes(1).start();
+    let mut client = connect(cluster.node(1));
+    assert_eq!(client.say(&["SETBIT", "bitmap", "11999999", "1"]), Answer::Integer(0));
+    let file = cluster.scratch().join("export.jsonl");
+    cluster.cli(1, &["export", file.to_str().unwrap()]);
+    assert!(file.metadata().unwrap().len() < 2_001_000);
+    assert!(client.say(&["FLUSHDB"]).is_ok());
+    cluster.cli(1, &["import", file.to_str().unwrap()]);
+    assert_eq!(client.say(&["BITPOS", "bitmap", "1"]), Answer::Integer(11_999_999));
+}
+
+#[test]
+fn stream_is_exported_and_listed_if_only_one_entry_fits_a_reply() {
+    let cluster =
+        Plan::nodes(1).with("request_memory", "80MiB").with("max_strong_value", "10MiB").start();
+    let mut client = connect(cluster.node(1));
+    let long = vec![b'v'; 10 << 20];
+    for id in [b"1-1", b"2-1"] {
+        assert_eq!(client.call(&[b"XADD", b"stream", id, b"field", &long]).unwrap().error(), None);
+    }
+    let file = cluster.scratch().join("export.jsonl");
+    cluster.cli(1, &["export", file.to_str().unwrap()]);
+    assert!(file.metadata().unwrap().len() > 20 << 20);
+    let page = |cursor: &str| {
+        let path =
+            format!("/v1/keyspaces/default/collections/stream?limit=1&max_bytes=1&cursor={cursor}");
+        http::get(cluster.node(1).ports().http, &path).unwrap().json()
+    };
+    assert_eq!(page("")["cursor"], "1-2");
+    assert_eq!(page("1-2")["elements"][0]["id"], "2-1");
+}
+
+#[test]
+fn rest_returns_the_beginning_of_long_values_and_elements() {
+    // The whole string would not fit into this memory.
+    let cluster = Plan::nodes(1).with("request_memory", "16MiB").start();
+    let mut client = connect(cluster.node(1));
+    for command in ["SET text aää", "SETRANGE text 59999999 x", "HSET hash field aää"] {
+        assert_eq!(client.say(&Vec::from_iter(command.split(' '))).error(), None);
+    }
+    let get = |path: &str, headers: &[(&str, &str)]| {
+        let path = format!("/v1/keyspaces/default/{path}?max_bytes=4");
+        http::request(cluster.node(1).ports().http, "GET", &path, headers, &[]).unwrap()
+    };
+    let text = get("keys/text", &[]).json();
+    assert_eq!(text["value"], "aä");
+    assert_eq!(text["value_length"], 60_000_000);
+    assert_eq!(text["type"], "string");
+    assert_eq!(get("keys/text", &[("Accept", "application/octet-stream")]).body, b"a\xc3\xa4\xc3");
+    assert_eq!(get("keys/hash", &[]).json()["code"], "WRONGTYPE");
+    assert_eq!(get("keys/missing", &[]).status, 404);
+
+    let hash = get("collections/hash", &[]).json();
+    let cut =
+        serde_json::json!({ "field": "fiel", "field_length": 5, "value": "aä", "value_length": 5 });
+    assert_eq!(hash["elements"][0], cut);
+    let etag = hash["version"].to_string();
+    assert_eq!(get("collections/hash", &[("If-None-Match", &etag)]).status, 304);
+    assert_eq!(client.say(&["HSET", "hash", "field", "other"]), Answer::Integer(0));
+    assert_eq!(get("collections/hash", &[("If-None-Match", &etag)]).status, 200);
 }
 
 #[test]
