@@ -19,6 +19,8 @@ use crate::{Header, Hlc, KeyspaceId, Slot, ValueType, Version, Writer};
 
 /// The maximum log overhead of an operation beyond its keys and value, in bytes.
 pub(crate) const OVERHEAD: usize = 64;
+/// The bytes of the version, type, tag and expiry of a put.
+const PUT_FIELDS: usize = 25;
 
 /// One operation of a [`WriteBatch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,17 +81,20 @@ impl<'a> BatchOp<'a> {
             }
     }
 
-    #[inline]
+    /// Inlined, a pass over a batch reads only the fields that it needs.
+    #[inline(always)]
     fn decode(input: &mut Reader<&'a [u8]>) -> Result<BatchOp<'a>, DecodeError> {
         let kind = input.u8()?;
         let keyspace = KeyspaceId(input.u32()?);
         let slot = get_slot(input)?;
         let kind = match kind {
             1 => {
-                let version = get_version(input)?;
-                let value_type = ValueType(input.u8()?);
-                let tag = input.u32()?;
-                let expire_ms = input.u64()?;
+                // One bounds check covers the fixed fields.
+                let fixed = &mut Reader::new(input.bytes(PUT_FIELDS)?);
+                let version = get_version(fixed)?;
+                let value_type = ValueType(fixed.u8()?);
+                let tag = fixed.u32()?;
+                let expire_ms = fixed.u64()?;
                 let key = get_key(input)?;
                 let value_len = input.u32()?;
                 let header =
@@ -225,8 +230,18 @@ impl WriteBatch {
 
     /// The operations in order.
     pub fn ops(&self) -> impl Iterator<Item = BatchOp<'_>> {
-        let mut input = Reader::new(&self.bytes);
-        std::iter::from_fn(move || BatchOp::decode(&mut input).ok())
+        Ops(Reader::new(&self.bytes))
+    }
+}
+
+struct Ops<'a>(Reader<&'a [u8]>);
+
+impl<'a> Iterator for Ops<'a> {
+    type Item = BatchOp<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<BatchOp<'a>> {
+        BatchOp::decode(&mut self.0).ok()
     }
 }
 

@@ -13,7 +13,7 @@ const SHORT: usize = 38;
 pub(crate) enum Arg {
     /// At most [`SHORT`] bytes, and how many.
     Short([u8; SHORT], u8),
-    /// More.
+    /// More, or a part of a shared buffer.
     Long(Bytes),
 }
 

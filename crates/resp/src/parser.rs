@@ -30,6 +30,8 @@ const ARG_OVERHEAD: usize = 48;
 const LARGE: usize = 16 << 10;
 /// The most arguments whose place is kept for the next command.
 const RECYCLED: usize = 64;
+/// The size of a buffer that the keys and values of a pipeline share. Any of them keeps it alive.
+const PACKED_BYTES: usize = 4 << 10;
 /// The most digits of a length; more cannot be a length that is allowed.
 const MAX_DIGITS: usize = 20;
 
@@ -118,6 +120,8 @@ pub(crate) struct Parser {
     /// The memory of a large command that is not complete.
     memory: Reservation,
     allows_long_values: bool,
+    /// The unused rest of the buffer for keys and values. An idle connection has none.
+    packed: BytesMut,
 }
 
 /// The result of one parsing step.
@@ -141,6 +145,7 @@ impl Parser {
             scanned: 0,
             memory: Reservation::default(),
             allows_long_values: false,
+            packed: BytesMut::new(),
         }
     }
 
@@ -169,6 +174,17 @@ impl Parser {
         input: &mut BytesMut,
         max_value: usize,
     ) -> Result<Option<Command>, ProtocolError> {
+        if matches!(self.state, State::Start) {
+            if let Some(consumed) = self.short_command(input, max_value) {
+                input.advance(consumed);
+                if input.is_empty() {
+                    self.packed = BytesMut::new();
+                }
+                return Ok(Some(Command { args: std::mem::take(&mut self.args), rejected: None }));
+            }
+            self.args.clear();
+            self.packed = BytesMut::new();
+        }
         loop {
             match self.step(input, max_value)? {
                 Progress::Incomplete => return Ok(None),
@@ -176,6 +192,33 @@ impl Parser {
                 Progress::Complete(command) => return Ok(Some(command)),
             }
         }
+    }
+
+    /// Reads the arguments of a complete command that is far from all limits in one pass, and returns
+    /// its length. Anything else, errors included, is left to the state machine.
+    fn short_command(&mut self, input: &[u8], max_value: usize) -> Option<usize> {
+        let mut rest = input;
+        let count = short_length(&mut rest, b'*').filter(|count| (1..=RECYCLED).contains(count))?;
+        let mut packs = false;
+        for index in 0..count {
+            let len = short_length(&mut rest, b'$').filter(|len| *len <= max_value)?;
+            let bytes = rest.split_off(..len + 2)?.get(..len)?;
+            if index == 0 {
+                // Their keys and values are dropped with the request. Other commands may keep theirs.
+                packs = bytes.eq_ignore_ascii_case(b"set") || bytes.eq_ignore_ascii_case(b"get");
+            }
+            let arg = if packs && (1..=2).contains(&index) && len <= PACKED_BYTES / 4 {
+                if self.packed.capacity() < len {
+                    self.packed = BytesMut::with_capacity(PACKED_BYTES.min(len + rest.len()));
+                }
+                self.packed.extend_from_slice(bytes);
+                Arg::Long(self.packed.split().freeze())
+            } else {
+                Arg::copy(bytes)
+            };
+            self.args.push(arg);
+        }
+        Some(input.len() - rest.len())
     }
 
     /// Lets the next arguments be as long as the values of a strong keyspace, or not.
@@ -396,6 +439,24 @@ impl Parser {
             rejected: self.rejected.take(),
         })
     }
+}
+
+/// Takes a line like `*3` or `$5` that has up to four digits and no leading zero.
+fn short_length(input: &mut &[u8], marker: u8) -> Option<usize> {
+    let mut rest = input.strip_prefix(&[marker])?;
+    let mut number = 0;
+    for _ in 0..4 {
+        let digit = rest.split_off_first().filter(|byte| byte.is_ascii_digit())?;
+        number = 10 * number + usize::from(digit - b'0');
+        if let Some(after) = rest.strip_prefix(b"\r\n") {
+            *input = after;
+            return Some(number);
+        }
+        if number == 0 {
+            break;
+        }
+    }
+    None
 }
 
 /// Reads the number of a line like `*3` or `$5` and how many bytes the line takes; `None` if the
