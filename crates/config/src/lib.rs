@@ -117,6 +117,7 @@ pub struct Config {
     /// See [`load::TINY_PAGES`].
     tiny_pages: bool,
     wal_sync: WalSync,
+    io_threads: Option<u8>,
     sync_durable_lsn: bool,
     segment_size: u64,
     engine: EngineKind,
@@ -198,6 +199,7 @@ impl Config {
             max_strong_value: None,
             tiny_pages: false,
             wal_sync: WalSync::Auto,
+            io_threads: None,
             sync_durable_lsn: true,
             segment_size: 64 << 20,
             engine: EngineKind::Log,
@@ -428,6 +430,7 @@ impl Config {
             default_partitions: self.default_partitions,
             showcase: self.showcase,
             wal_sync: self.wal_sync,
+            io_threads: self.io_threads,
             sync_durable_lsn: self.sync_durable_lsn,
             max_value: usize::try_from(self.max_value).unwrap_or(limits::DEFAULT_MAX_VALUE),
             tiny_pages: self.tiny_pages,

@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 50] = [
+pub(crate) static SETTINGS: [Setting; 51] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -374,6 +374,22 @@ pub(crate) static SETTINGS: [Setting; 50] = [
             parse::bytes(text, 1, most).map(|size| config.max_strong_value = Some(size))
         },
         show: |config| parse::in_units(config.max_strong_value()),
+    },
+    Setting {
+        name: "io_threads",
+        compat: &[],
+        help: "The number of threads that serve Redis connections, up to 16. With 0 the thread that \
+               owns the data does that too. `auto` is 0 on up to four cores, 2 on up to seven, and \
+               otherwise 4.",
+        default: "auto",
+        switch: false,
+        apply: |config, text| {
+            let count = (!text.eq_ignore_ascii_case("auto")).then(|| parse::number(text, 0, 16));
+            count.transpose().map(|count| config.io_threads = count)
+        },
+        show: |config| {
+            config.io_threads.map_or_else(|| "auto".to_owned(), |count| count.to_string())
+        },
     },
     Setting {
         name: "wal_sync",

@@ -194,9 +194,11 @@ impl Reservation {
                     pool.bytes
                 )));
             }
-            if pool.used.load(Relaxed) + (bytes - self.bytes) > pool.bytes {
-                return Err(RequestMemory::EXHAUSTED);
-            }
+            let grown = |used| Some(used + bytes - self.bytes).filter(|used| *used <= pool.bytes);
+            pool.used
+                .fetch_update(Relaxed, Relaxed, grown)
+                .map_err(|_| RequestMemory::EXHAUSTED)?;
+            self.bytes = bytes;
         }
         self.force(bytes);
         Ok(())

@@ -22,7 +22,7 @@ pub(crate) type Driver = kvorum_driver::Driver<Caller>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     /// A session.
-    Session { connection: ConnectionId, call: CallId },
+    Session { thread: u8, connection: ConnectionId, call: CallId },
     /// One place of a batch that came through a handle.
     Batch { batch: BatchId, position: usize },
 }
@@ -30,7 +30,10 @@ pub(crate) enum Caller {
 impl kvorum_driver::Caller for Caller {
     fn connection(&self) -> Option<u64> {
         match self {
-            Caller::Session { connection, .. } => Some(connection.data().as_ffi()),
+            // The low half is an index, which stays far below 2²⁴.
+            Caller::Session { thread, connection, .. } => {
+                Some(connection.data().as_ffi() ^ u64::from(*thread) << 24)
+            }
             Caller::Batch { .. } => None,
         }
     }

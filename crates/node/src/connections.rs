@@ -1,7 +1,7 @@
 //! Connections of clients: bytes in, calls to the shard, one write per turn.
 //!
-//! Each connection has a task that reads, parses and pushes calls into the inbox. The shard loop
-//! completes the calls and writes each session's output once per turn; only what the socket does
+//! Each connection has a task that reads, parses and sends calls to the shard. The calls are
+//! completed, and each session's output is written, once per turn of the shard loop; only what the socket does
 //! not accept at once is left to the task. With TLS, [`ClientTls`] decrypts before the session and
 //! encrypts after it.
 
@@ -9,16 +9,15 @@ mod budget;
 mod connection;
 mod input;
 mod transfer;
+mod view;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Duration;
 
 use bytes::BytesMut;
-use kvorum_control::{ClusterState, Command};
-use kvorum_core::{Layout, Mono, Now, Outcome, Reply, Request, RequestMemory};
+use kvorum_core::{Now, Outcome, Reply, Request};
 use kvorum_shard::Broker;
 use slotmap::SlotMap;
 use tokio::io::{AsyncReadExt, copy, sink};
@@ -26,25 +25,26 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{Instant, timeout};
 
-use self::budget::{Budget, DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
+pub(crate) use self::budget::Budget;
+use self::budget::{DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
 use self::connection::{Connection, Signal, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use self::transfer::Transfer;
+use self::view::View;
+use crate::call_queue::CallSender;
 use crate::client_tls::{ClientTls, Decrypted};
 use crate::handle::Node;
-use crate::inbox::{Arrival, Inbox};
-use crate::protocol::{
-    CallId, ConnectionId, Flow, NodeView, OffloadedTask, PendingPlan, Port, Session,
-};
-use crate::status::Status;
+use crate::inbox::Arrival;
+use crate::protocol::{CallId, ConnectionId, Flow, OffloadedTask, Port, Session};
 
 /// A client that leaves more bytes than this unread, beyond what it has reserved, is disconnected.
 const OUTPUT_BYTES: usize = 64 << 20;
 
-/// The connections of all protocols. Lives on the shard thread.
+/// The connections of one thread.
 pub(crate) struct Connections {
+    thread: u8,
     view: View,
-    inbox: Rc<Inbox>,
+    sender: CallSender,
     open: RefCell<SlotMap<ConnectionId, Rc<Connection>>>,
     /// Connections with output to be written at the end of this turn.
     dirty: RefCell<Vec<ConnectionId>>,
@@ -52,79 +52,18 @@ pub(crate) struct Connections {
     calls: RefCell<Vec<(CallId, Request)>>,
 }
 
-/// The sessions' view of the node. The clock is read once per turn and per read.
-struct View {
-    node: Node,
-    now: Cell<Now>,
-    budget: Budget,
-    broker: Broker,
-}
-
-impl NodeView for View {
-    fn now(&self) -> Now {
-        self.now.get()
-    }
-
-    fn stopwatch(&self) -> Mono {
-        Mono(0) + crate::clock::stopwatch()
-    }
-
-    fn script_stopwatch(&self) -> Option<fn() -> Duration> {
-        Some(crate::clock::stopwatch)
-    }
-
-    fn clock_resolution(&self) -> Option<Duration> {
-        Some(Duration::from_millis(1))
-    }
-
-    fn layout(&self) -> Option<Arc<Layout>> {
-        self.node.layout()
-    }
-
-    fn status(&self) -> Arc<Status> {
-        self.node.status()
-    }
-
-    fn max_value(&self) -> usize {
-        self.node.max_value()
-    }
-
-    fn request_memory(&self) -> RequestMemory {
-        self.node.request_memory()
-    }
-
-    fn max_connections(&self) -> Option<usize> {
-        self.node.max_connections()
-    }
-
-    fn cluster(&self) -> Option<Arc<ClusterState>> {
-        self.node.cluster()
-    }
-
-    fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {
-        self.node.administer(command, dry_run)
-    }
-
-    fn broker(&self) -> Option<&Broker> {
-        Some(&self.broker)
-    }
-
-    fn client_buffers_are_full(&self) -> bool {
-        self.budget.is_full()
-    }
-}
-
 impl Connections {
     pub(crate) fn new(
+        thread: u8,
         node: Node,
-        inbox: Rc<Inbox>,
+        sender: CallSender,
         broker: Broker,
-        buffer_limit: usize,
+        budget: Budget,
     ) -> Connections {
-        let budget = Budget::new(buffer_limit);
         Connections {
-            view: View { now: Cell::new(node.now()), node, budget, broker },
-            inbox,
+            thread,
+            view: View::new(node, broker, budget),
+            sender,
             open: RefCell::new(SlotMap::with_key()),
             dirty: RefCell::default(),
             calls: RefCell::default(),
@@ -134,6 +73,11 @@ impl Connections {
     /// Sets the present time, as sessions see it.
     pub(crate) fn set_now(&self, now: Now) {
         self.view.now.set(now);
+    }
+
+    /// Sets it from the clock.
+    pub(crate) fn read_clock(&self) {
+        self.set_now(self.view.node.now());
     }
 
     /// Serves a connection until it is closed.
@@ -186,6 +130,7 @@ impl Connections {
     async fn drive(&self, connection: &Connection, reader: &mut OwnedReadHalf) {
         let begun = Instant::now();
         let mut offloaded_task = None;
+        let mut was_woken = false;
         let mut input = Input::default();
         let mut chunk = *READ_BYTES.start();
         if connection.is_sealed() {
@@ -193,7 +138,7 @@ impl Connections {
             self.take(connection, &mut input);
         }
         while let Some(wait) = connection.wait(&self.view.budget) {
-            self.inbox.capacity().await;
+            self.sender.capacity().await;
             let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
             let arrived = input.room(connection.is_sealed(), chunk);
             let time_limit = connection.state.borrow().session.timeout();
@@ -202,9 +147,10 @@ impl Connections {
                 offloaded_task.or_else(|| connection.state.borrow_mut().offloaded_task.take());
             tokio::select! {
                 biased;
-                () = connection.wake.task.notified() => {
-                    if connection.wake.take_session() {
-                        self.set_now(self.view.node.now());
+                () = signalled(&connection.wake, std::mem::take(&mut was_woken)) => {
+                    was_woken = connection.wake.take_session();
+                    if was_woken {
+                        self.read_clock();
                         self.enter(connection, |session, port| session.woken(port));
                         self.write(connection);
                     }
@@ -224,7 +170,7 @@ impl Connections {
                 },
                 () = execute(&mut offloaded_task), if offloaded_task.is_some() => {
                     offloaded_task = None;
-                    self.set_now(self.view.node.now());
+                    self.read_clock();
                     self.enter(connection, |session, port| session.offloaded_task_done(port));
                     let mut state = connection.state.borrow_mut();
                     state.unanswered = state.unanswered.saturating_sub(1);
@@ -257,7 +203,7 @@ impl Connections {
     /// Tells a session that its client is gone, unless it knows.
     fn disconnect(&self, connection: &Connection) {
         if !std::mem::replace(&mut connection.state.borrow_mut().disconnected, true) {
-            self.set_now(self.view.node.now());
+            self.read_clock();
             self.run(connection, |session, port| session.disconnected(port));
             self.write(connection);
         }
@@ -265,14 +211,14 @@ impl Connections {
 
     /// Has the shard loop take a turn if a session has given the broker something to send.
     fn run_broker(&self) {
-        if self.view.broker.needs_turn() && self.inbox.is_empty() {
-            self.inbox.push(Arrival::Broker);
+        if self.view.broker.needs_turn() {
+            self.sender.request_turn();
         }
     }
 
     fn resume_writing(&self, connection: &Connection) {
         // Writing may start calls, whose deadlines count from now.
-        self.set_now(self.view.node.now());
+        self.read_clock();
         self.write(connection);
     }
 
@@ -312,13 +258,15 @@ impl Connections {
     }
 
     fn receive(&self, connection: &Connection, input: &mut BytesMut) {
-        self.set_now(self.view.node.now());
+        self.read_clock();
         self.enter(connection, |session, port| session.receive(input, port));
         let mut state = connection.state.borrow_mut();
         if state.closing {
             input.clear();
         }
-        if state.unanswered == 0 && !state.dirty {
+        let is_stranded =
+            state.unanswered == 0 || state.has_output() && !self.sender.is_flush_due();
+        if is_stranded && !state.dirty {
             // No turn will come by on behalf of this session.
             drop(state);
             self.write(connection);
@@ -361,6 +309,7 @@ impl Connections {
         let mut state = connection.state.borrow_mut();
         let State { session, next_call, .. } = &mut *state;
         let mut calls = self.calls.borrow_mut();
+        self.view.refresh();
         let flow = run(&mut **session, &mut Port::new(&self.view, next_call, &mut calls));
         let offloaded_task = session.offloaded_task().map(IntoFuture::into_future);
         state.closing |= flow != Flow::Continue;
@@ -372,9 +321,16 @@ impl Connections {
             connection.wake.task.notify_one();
         }
         let connection = connection.id;
-        for (call, request) in calls.drain(..) {
-            self.inbox.push(Arrival::Call { connection, call, request });
+        if !calls.is_empty() {
+            let thread = self.thread;
+            self.sender.send(calls.drain(..).map(|(call, request)| Arrival::Call {
+                thread,
+                connection,
+                call,
+                request,
+            }));
         }
+        state.session.submitted();
         self.run_broker();
     }
 
@@ -417,9 +373,9 @@ impl Connections {
         }
     }
 
-    /// Whether there are no connections.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.open.borrow().is_empty()
+    /// Whether any session waits for an answer.
+    pub(crate) fn has_unanswered(&self) -> bool {
+        self.open.borrow().values().any(|connection| connection.state.borrow().unanswered > 0)
     }
 
     /// Closes the connections whose sessions wait for nothing; the others follow.
@@ -429,6 +385,15 @@ impl Connections {
             connection.wake.task.notify_one();
         }
     }
+}
+
+/// Waits for a signal. Another thread can wake a subscriber without a pause, so after one wake-up its
+/// socket and the other connections come first.
+async fn signalled(signal: &Signal, yields: bool) {
+    if yields {
+        tokio::task::yield_now().await;
+    }
+    signal.task.notified().await;
 }
 
 async fn execute(offloaded_task: &mut Option<OffloadedTask>) {

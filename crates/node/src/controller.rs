@@ -53,9 +53,9 @@ use self::status::{Condition, StatusPublisher};
 use crate::announcement::Announcement;
 use crate::callers::Driver;
 use crate::clock::Clock;
-use crate::connections::Connections;
 use crate::handle::{Ending, Shared};
 use crate::inbox::{Control, Inbox, TICK};
+use crate::io_threads::IoThreads;
 use crate::options::Options;
 use crate::peer::Links;
 use crate::recorder::Recorder;
@@ -650,10 +650,10 @@ impl Controller {
     pub(crate) fn advance_shutdown(
         &mut self,
         driver: &Driver,
-        connections: &Connections,
+        io_threads: &mut IoThreads,
         now: Now,
     ) {
-        self.shutdown.advance(driver, connections, now);
+        self.shutdown.advance(driver, io_threads, now);
     }
 
     pub(crate) const fn shutdown(&self) -> &Shutdown {

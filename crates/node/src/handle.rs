@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) queued_bytes: AtomicUsize,
     pub(crate) status: RwLock<Arc<Status>>,
     pub(crate) cluster: RwLock<Option<Arc<ClusterState>>>,
+    /// How often `cluster` was replaced.
+    pub(crate) cluster_generation: AtomicUsize,
     pub(crate) metadata: watch::Sender<Option<Arc<Metadata>>>,
     pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
@@ -77,6 +79,11 @@ pub(crate) type Ending = Result<(), StartError>;
 impl Node {
     pub(crate) fn new(shared: Arc<Shared>) -> Node {
         Node { shared }
+    }
+
+    /// A number that changes whenever [`NodeView::cluster`] does.
+    pub(crate) fn cluster_generation(&self) -> usize {
+        self.shared.cluster_generation.load(Ordering::Acquire)
     }
 
     /// Runs one request.
@@ -394,6 +401,7 @@ impl Shared {
             old.is_none_or(|old| old.version() != cluster.metadata.version())
         });
         *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(cluster));
+        self.cluster_generation.fetch_add(1, Ordering::Release);
     }
 }
 

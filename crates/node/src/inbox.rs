@@ -36,8 +36,8 @@ const PEER_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 
 /// An input of the shard loop.
 pub(crate) enum Arrival {
-    /// A call of a session.
-    Call { connection: ConnectionId, call: CallId, request: Request },
+    /// A call of a session, and the number of its I/O thread.
+    Call { thread: u8, connection: ConnectionId, call: CallId, request: Request },
     /// Requests of a `Node` handle, and the span they belong to. Their weight is `bytes` of the handles'
     /// queue plus `memory`.
     Batch {
@@ -65,6 +65,8 @@ pub(crate) enum Arrival {
     Worked(WorkDone),
     /// The broker has something to send, which the end of the turn does.
     Broker,
+    /// A thread has stopped reading from its clients, and has written the replies to all their calls.
+    SessionsClosed,
     /// The periodic timer, every [`TICK`].
     Tick,
     /// A message for the controller.
@@ -104,7 +106,7 @@ pub(crate) struct SyncDone {
 }
 
 impl Arrival {
-    fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         match self {
             Arrival::Call { request, .. } => kvorum_driver::weight(request),
             Arrival::Batch { bytes, memory, .. } => bytes + memory.bytes(),
@@ -245,7 +247,12 @@ mod tests {
             key: None,
             deadline: kvorum_core::Mono(0),
         };
-        let call = Arrival::Call { connection: ConnectionId::default(), call: CallId(1), request };
+        let call = Arrival::Call {
+            thread: 0,
+            connection: ConnectionId::default(),
+            call: CallId(1),
+            request,
+        };
         assert!(call.weight() >= size_of::<Arrival>(), "{}", size_of::<Arrival>());
     }
 

@@ -20,6 +20,7 @@
 mod activity;
 mod administer;
 mod announcement;
+mod call_queue;
 mod callers;
 mod client_tls;
 mod clock;
@@ -30,6 +31,7 @@ mod guard;
 mod handle;
 mod inbox;
 mod incoming;
+mod io_threads;
 mod join;
 mod keys;
 mod knock;

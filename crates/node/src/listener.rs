@@ -1,40 +1,68 @@
 //! Accepts the connections of the registered protocols.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tokio::net::TcpStream;
+use tokio::task::spawn_local;
 use tonic::transport::server::Connected;
 
 use crate::client_tls::ClientTls;
-use crate::connections::Connections;
-use crate::incoming::Incoming;
+use crate::incoming::{Connection, Incoming};
+use crate::io_threads::IoHandle;
 use crate::protocol::Protocol;
 
 /// The interval of [`Protocol::tick`].
 const TICK: Duration = Duration::from_secs(1);
 
-/// Accepts connections for ever.
-pub(crate) async fn accept(
-    mut incoming: Incoming,
-    protocol: Box<dyn Protocol>,
-    connections: Rc<Connections>,
-) {
-    let protocol = Rc::new(RefCell::new(protocol));
-    let ticking = Rc::clone(&protocol);
-    tokio::task::spawn_local(async move {
-        loop {
-            tokio::time::sleep(TICK).await;
-            ticking.borrow_mut().tick();
-        }
-    });
-    loop {
-        let (connection, client) = incoming.accept().await;
-        let session = protocol.borrow_mut().open(client, connection.connect_info().user());
-        let connections = Rc::clone(&connections);
-        tokio::task::spawn_local(async move {
-            let (stream, tls, _place) = connection.into_parts();
-            connections.serve(stream, tls.map(ClientTls::new), session).await;
+type SharedProtocol = Arc<Mutex<Box<dyn Protocol>>>;
+
+/// Has the first thread accept connections, and hand each to the one that has the fewest.
+pub(crate) fn start(mut incoming: Incoming, protocol: Box<dyn Protocol>, threads: &[IoHandle]) {
+    let Some(first) = threads.first() else { return };
+    let threads = threads.to_vec();
+    let protocol = Arc::new(Mutex::new(protocol));
+    first.run(move |_| {
+        spawn_local(tick(Arc::clone(&protocol)));
+        spawn_local(async move {
+            loop {
+                let (connection, client) = incoming.accept().await;
+                if let Some(thread) = threads.iter().min_by_key(|thread| thread.connections()) {
+                    hand_over(connection, client, Arc::clone(&protocol), thread);
+                }
+            }
         });
+    });
+}
+
+async fn tick(protocol: SharedProtocol) {
+    loop {
+        tokio::time::sleep(TICK).await;
+        protocol.lock().unwrap_or_else(PoisonError::into_inner).tick();
     }
+}
+
+fn hand_over(
+    connection: Connection,
+    client: SocketAddr,
+    protocol: SharedProtocol,
+    thread: &IoHandle,
+) {
+    let user = connection.connect_info().user();
+    let (stream, tls, permit) = connection.into_parts();
+    // A socket belongs to the runtime that polls it.
+    let stream = stream.into_std();
+    let assignment = thread.assign();
+    thread.run(move |connections| {
+        let stream = match stream.and_then(TcpStream::from_std) {
+            Ok(stream) => stream,
+            Err(error) => return tracing::warn!(%error, "cannot register a client connection"),
+        };
+        let session = protocol.lock().unwrap_or_else(PoisonError::into_inner).open(client, user);
+        spawn_local(async move {
+            connections.serve(stream, tls.map(ClientTls::new), session).await;
+            drop((permit, assignment));
+        });
+    });
 }

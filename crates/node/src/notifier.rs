@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -89,7 +90,7 @@ pub(crate) async fn run(node: Node, broker: Broker) {
 struct Database {
     id: KeyspaceId,
     number: u16,
-    name: Rc<str>,
+    name: Arc<str>,
 }
 
 impl Database {
@@ -247,8 +248,8 @@ impl Follower {
         let flags = self.node.cluster().map(|cluster| NotifyFlags::of(&cluster.metadata.settings));
         for one in notifications.iter().filter(|one| slots.contains(&Slot::of(&one.key))) {
             let begun = Instant::now();
-            let origin = Rc::new(Origin {
-                keyspace: Rc::clone(&self.database.name),
+            let origin = Arc::new(Origin {
+                keyspace: Arc::clone(&self.database.name),
                 // A slice would keep the page alive.
                 key: Bytes::copy_from_slice(&one.key),
                 time_ms: entry.time_ms,

@@ -134,6 +134,8 @@ pub struct Options {
     pub showcase: bool,
     /// Where the log is synced.
     pub wal_sync: WalSync,
+    /// The number of threads that serve sessions; `None` chooses it by the number of cores.
+    pub io_threads: Option<u8>,
     /// See [`kvorum_storage::Options::sync_durable_lsn`].
     pub sync_durable_lsn: bool,
     /// The longest value that is stored as one record, in bytes.

@@ -1,8 +1,7 @@
-//! Wire protocols that run on the shard thread.
+//! Wire protocols that run on the shard thread or on its I/O threads.
 //!
-//! A protocol (RESP) is implemented in another crate and driven here, so that its commands reach
-//! the shard without crossing a thread: bytes in, calls to the shard, bytes out. Sessions do no I/O
-//! themselves.
+//! A protocol (RESP) is implemented in another crate and driven here: bytes in, calls to the shard,
+//! bytes out. Sessions do no I/O themselves, and each stays on one thread.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -84,6 +83,9 @@ pub trait Session {
 
     /// Takes the answer to a call submitted earlier; may submit further calls.
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow;
+
+    /// Tells that its calls so far are queued, ahead of any that a session makes from now on.
+    fn submitted(&mut self) {}
 
     /// The bytes to be written; the driver drains it at the end of each turn, with one write.
     /// What the socket does not take stays in it.
@@ -234,7 +236,7 @@ pub trait NodeView {
         NEXT.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Pub/sub and the script cache; only on the shard thread.
+    /// Pub/sub and the script cache; only for sessions.
     fn broker(&self) -> Option<&Broker> {
         None
     }

@@ -5,7 +5,7 @@
 //! 2. Run the turn of the [driver](kvorum_driver) with all of it; the shard closes one frame per peer.
 //! 3. Write the frames to their sockets before this node's own sync begins, so that the syncs of all
 //!    replicas overlap.
-//! 4. Write each client connection once.
+//! 4. Write each client connection once, or send each [I/O thread](crate::io_threads) its replies.
 //! 5. Write and fsync the WAL ([`wal`]). The new durable LSN is the first input of a later turn,
 //!    together with all that has arrived meanwhile: group commit without timers.
 //!
@@ -34,10 +34,10 @@ use self::read_pool::ReadPool;
 use self::wal::Wal;
 use crate::callers::{Caller, Callers, Driver};
 use crate::clock::Clock;
-use crate::connections::Connections;
 use crate::controller::Controller;
 use crate::handle::{Ending, Shared};
 use crate::inbox::{Arrival, Inbox, SyncDone};
+use crate::io_threads::IoThreads;
 use crate::options::Options;
 use crate::peer::Links;
 use crate::recorder::{Recorder, RequestSummary};
@@ -52,7 +52,7 @@ pub(crate) struct ShardLoop {
     clock: Clock,
     shared: Arc<Shared>,
     inbox: Rc<Inbox>,
-    connections: Rc<Connections>,
+    io_threads: IoThreads,
     links: Rc<Links>,
     driver: Driver,
     controller: Controller,
@@ -77,7 +77,7 @@ impl ShardLoop {
         options: &Options,
         shared: Arc<Shared>,
         inbox: Rc<Inbox>,
-        connections: Rc<Connections>,
+        io_threads: IoThreads,
         links: Rc<Links>,
         driver: Driver,
         controller: Controller,
@@ -91,7 +91,7 @@ impl ShardLoop {
             maintenance: Maintenance::new(completions)?,
             shared,
             inbox,
-            connections,
+            io_threads,
             links,
             driver,
             recorder: controller.recorder(),
@@ -131,7 +131,7 @@ impl ShardLoop {
         // All inputs of the turn are handled with this reading of the clock.
         let now = self.clock.now();
         let arrived = oldest.map_or(now.mono, |oldest| self.clock.reading(oldest));
-        self.connections.set_now(self.shared.cluster_time(now));
+        self.io_threads.set_now(self.shared.cluster_time(now));
         self.recorder.borrow_mut().times().turn_begun(now.mono);
         // Frames and requests, except `ReadAt`, only join the backlog here, which then decides
         // their order.
@@ -149,8 +149,8 @@ impl ShardLoop {
         if std::mem::take(&mut self.has_queued_frames) {
             yield_now().await;
         }
-        self.connections.flush();
-        self.controller.advance_shutdown(&self.driver, &self.connections, now);
+        self.io_threads.flush();
+        self.controller.advance_shutdown(&self.driver, &mut self.io_threads, now);
         self.maintain(now);
         let took = begun.elapsed();
         self.metrics.turn.record(seconds(took));
@@ -166,7 +166,7 @@ impl ShardLoop {
     fn publish_time(&self, now: Now) {
         let base = self.driver.shard().map(Shard::time_base).unwrap_or_default();
         self.shared.time_base.store(base.0, Ordering::Relaxed);
-        self.connections.set_now(base.convert(now));
+        self.io_threads.set_now(base.convert(now));
     }
 
     /// Waits for input or for the next deadline.
@@ -186,8 +186,8 @@ impl ShardLoop {
     /// Dispatches one arrival. The oldest of this turn came at `arrived`.
     fn dispatch(&mut self, now: Now, arrived: Mono, arrival: Arrival) -> Result<(), Fatal> {
         match arrival {
-            Arrival::Call { connection, call, request } => {
-                let caller = Caller::Session { connection, call };
+            Arrival::Call { thread, connection, call, request } => {
+                let caller = Caller::Session { thread, connection, call };
                 self.driver.push_request(QueuedRequest { caller, request, arrived });
             }
             Arrival::Batch { requests, bytes, span, answer, .. } => {
@@ -226,6 +226,7 @@ impl ShardLoop {
             }
             Arrival::Worked(done) => self.driver.store_mut().work_done(done),
             Arrival::Broker => {}
+            Arrival::SessionsClosed => self.io_threads.confirm_closed(),
             Arrival::Tick => {
                 self.broker_metrics.record(self.driver.broker().stats());
                 self.controller.tick(&mut self.driver, now);
@@ -320,8 +321,8 @@ impl ShardLoop {
     /// Delivers a reply to its caller.
     fn answer(&mut self, caller: Caller, outcome: Outcome<Reply>) {
         match caller {
-            Caller::Session { connection, call } => {
-                self.connections.complete(connection, call, outcome);
+            Caller::Session { thread, connection, call } => {
+                self.io_threads.complete(thread, connection, call, outcome);
             }
             Caller::Batch { batch, position } => self.callers.collect(batch, position, outcome),
         }
@@ -412,7 +413,8 @@ impl ShardLoop {
     fn stopped(&self) -> bool {
         let Some(since) = self.controller.shutdown().stopping_since() else { return false };
         let waited = self.clock.mono().since(since);
-        let unanswered = !self.driver.is_drained() || !self.callers.is_drained();
+        let unanswered =
+            !self.driver.is_drained() || !self.callers.is_drained() || self.io_threads.is_closing();
         let unsent = !self.inbox.is_empty() || self.links.queued() > 0;
         let idle = self.controller.shutdown().connections_closed() && !unanswered && !unsent;
         !self.driver.is_syncing() && (idle || waited > STOP_TIMEOUT)

@@ -27,12 +27,12 @@ use tokio::task::spawn_local;
 use crate::announcement::Announcement;
 use crate::callers::Driver;
 use crate::clock::Clock;
-use crate::connections::Connections;
 use crate::controller::{Bootstrap, Controller};
 use crate::guard::Guard;
 use crate::handle::{self, Ending, Node, QUEUED_BATCHES, Shared};
 use crate::inbox::{Arrival, Control, Inbox};
 use crate::incoming::Incoming;
+use crate::io_threads::IoThreads;
 use crate::join;
 use crate::knock::Knocks;
 use crate::options::{Convergence, Options, STORE_DIRECTORY};
@@ -175,14 +175,10 @@ async fn prepare(
     spawn_local(Rc::clone(&inbox).generate_ticks(clock));
     let broker = Broker::default();
     spawn_local(crate::notifier::run(node.clone(), broker.clone()));
-    let connections = Rc::new(Connections::new(
-        node.clone(),
-        Rc::clone(&inbox),
-        broker.clone(),
-        options.client_buffer_bytes,
-    ));
+    let no_thread = |error| StartError::Failed(format!("cannot start a thread: {error}"));
+    let io_threads = IoThreads::start(&options, &node, &broker, &inbox).await.map_err(no_thread)?;
     for (incoming, protocol) in listeners {
-        spawn_local(listener::accept(incoming, protocol, Rc::clone(&connections)));
+        listener::start(incoming, protocol, io_threads.handles());
     }
     let us = LocalNode::of(&options, process);
     let links =
@@ -194,9 +190,8 @@ async fn prepare(
     let driver = Driver::new(driver_config(&options, process, &bootstrap), store, broker);
     let controller =
         Controller::start(&options, &shared, &inbox, &links, bootstrap, ourselves, socket);
-    let shard_loop =
-        ShardLoop::new(&options, shared, inbox, connections, links, driver, controller)
-            .map_err(|error| StartError::Failed(format!("cannot start a thread: {error}")))?;
+    let shard_loop = ShardLoop::new(&options, shared, inbox, io_threads, links, driver, controller)
+        .map_err(no_thread)?;
     Ok(report(ready, Ok(node)).then_some(shard_loop))
 }
 
@@ -251,6 +246,7 @@ fn share(
         queued_bytes: AtomicUsize::new(0),
         status: RwLock::new(Arc::new(handle::first_status(options, clock.now().wall_ms / 1000))),
         cluster: RwLock::new(None),
+        cluster_generation: AtomicUsize::new(0),
         metadata: watch::Sender::new(None),
         join_audit: OnceLock::new(),
         max_value: options.max_value,

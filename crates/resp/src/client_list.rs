@@ -7,6 +7,8 @@ use crate::arg::Arg;
 use crate::blocking::Unblock;
 use crate::call::{Call, Handled, Step};
 use crate::clients::{Entry, Interrupt};
+use crate::confirmation::when_interrupted;
+use crate::encoder::Encoder;
 use crate::error::ErrorReply;
 
 /// A condition on connections.
@@ -46,16 +48,24 @@ pub(crate) fn kill(call: &mut Call<'_, '_>) -> Handled {
     let me = call.client.entry.id;
     let mut victims = connections(call);
     victims.retain(|one| !(skip_me && one.id == me) && filters.iter().all(|filter| filter(one)));
+    let killed = victims.len() as u64;
+    if killed == 0 && is_old_form {
+        return Err(ErrorReply::err("No such client"));
+    }
+    let mut blocked = Vec::new();
     for victim in victims.iter().filter(|victim| victim.id != me) {
         call.server.clients.close(victim.id);
-        victim.interrupt(Interrupt::Kill);
+        let is_blocked = victim.activity().blocked;
+        let handled = victim.interrupt(Interrupt::Kill);
+        blocked.extend(is_blocked.then_some(handled));
     }
-    match victims.len() {
-        0 if is_old_form => return Err(ErrorReply::err("No such client")),
-        _ if is_old_form => call.reply.simple("OK"),
-        killed => call.reply.count(killed as u64),
+    let reply =
+        move |out: &mut Encoder| if is_old_form { out.simple("OK") } else { out.count(killed) };
+    if victims.iter().any(|victim| victim.id == me) {
+        reply(call.reply);
+        return Ok(Step::Quit);
     }
-    Ok(if victims.iter().any(|victim| victim.id == me) { Step::Quit } else { Step::Replied })
+    Ok(when_interrupted(call, blocked, reply))
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
@@ -69,9 +79,9 @@ pub(crate) fn unblock(call: &mut Call<'_, '_>) -> Handled {
     };
     let id = u64::try_from(call.integer(2)?).unwrap_or(0);
     let blocked = call.server.clients.get(id).filter(|entry| take(&mut entry.activity().blocked));
-    blocked.iter().for_each(|entry| entry.interrupt(Interrupt::Unblock(reason)));
-    call.reply.integer(blocked.is_some().into());
-    Ok(Step::Replied)
+    let blocked = Vec::from_iter(blocked.map(|entry| entry.interrupt(Interrupt::Unblock(reason))));
+    let count = blocked.len() as u64;
+    Ok(when_interrupted(call, blocked, move |out| out.count(count)))
 }
 
 /// The conditions of CLIENT KILL, and whether it spares the caller.

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 
+use tokio::sync::oneshot;
+
 use crate::arg::Arg;
 use crate::blocking::Unblock;
 use crate::subscriptions::Counts;
@@ -55,6 +57,9 @@ pub(crate) enum Interrupt {
     Kill,
 }
 
+/// The connections that wait for an interrupt to take effect. Dropping this releases them.
+pub(crate) type Interrupters = Vec<oneshot::Sender<()>>;
+
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -68,12 +73,15 @@ pub(crate) struct Entry {
     active_ms: AtomicU64,
     profile: Mutex<Profile>,
     activity: Mutex<Activity>,
-    interrupt: Mutex<Option<Interrupt>>,
+    interrupt: Mutex<Option<(Interrupt, Interrupters)>>,
 }
 
 impl Entry {
     pub(crate) fn attach(&self, waker: Waker, local: SocketAddr) {
         self.attached.get_or_init(|| (waker, local));
+        if lock(&self.interrupt).is_some() {
+            self.waker().wake();
+        }
     }
 
     /// The waker of its session.
@@ -85,13 +93,20 @@ impl Entry {
         self.attached.get().map(|(_, local)| local.to_string()).unwrap_or_default()
     }
 
-    /// Wakes its session with a request.
-    pub(crate) fn interrupt(&self, interrupt: Interrupt) {
-        *lock(&self.interrupt) = Some(interrupt);
+    /// Wakes its session with a request. The receiver completes once that has taken effect.
+    pub(crate) fn interrupt(&self, interrupt: Interrupt) -> oneshot::Receiver<()> {
+        let (sender, handled) = oneshot::channel();
+        let mut pending = lock(&self.interrupt);
+        let (strongest, interrupters) = pending.get_or_insert((interrupt, Vec::new()));
+        if matches!(interrupt, Interrupt::Kill) {
+            *strongest = interrupt;
+        }
+        interrupters.push(sender);
         self.waker().wake();
+        handled
     }
 
-    pub(crate) fn take_interrupt(&self) -> Option<Interrupt> {
+    pub(crate) fn take_interrupt(&self) -> Option<(Interrupt, Interrupters)> {
         lock(&self.interrupt).take()
     }
 

@@ -1,13 +1,14 @@
-//! Replies that wait until the other nodes and gateways know what a command did to the broker.
+//! Replies that wait until other nodes, gateways or connections know what a command did.
 
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 
-use kvorum_core::{Error, Outcome, Reply};
+use kvorum_core::{Error, Outcome, Reply, limits};
 use kvorum_node::{Broker, NodeView};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use crate::call::{Call, Step};
+use crate::encoder::Encoder;
 use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
 
@@ -36,6 +37,27 @@ pub(crate) fn when_subscribed(
     let confirmed = Signal::register(|waker| broker.confirm(waker));
     let followed = Signal::register(|waker| notifies && broker.await_notifier(waker));
     after([confirmed, followed], call, reply)
+}
+
+/// Writes `reply` once blocked connections have handled their interrupts. They may be on other threads, and a
+/// push that overtook the end of their wait would be popped for them.
+pub(crate) fn when_interrupted(
+    call: &mut Call<'_, '_>,
+    blocked: Vec<oneshot::Receiver<()>>,
+    reply: impl FnOnce(&mut Encoder) + 'static,
+) -> Step {
+    if blocked.is_empty() {
+        reply(call.reply);
+        return Step::Replied;
+    }
+    call.calls.principal.offloaded_task = Some(Box::pin(async move {
+        // A connection that is closing handles no interrupt.
+        let deadline = tokio::time::Instant::now() + limits::DEFAULT_DEADLINE;
+        for handled in blocked {
+            let _ = tokio::time::timeout_at(deadline, handled).await;
+        }
+    }));
+    Step::Barrier(Box::new(Deferred(move |finish: &mut Finish<'_>| reply(finish.out))))
 }
 
 fn after(

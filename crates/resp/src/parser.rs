@@ -177,17 +177,16 @@ impl Parser {
         if matches!(self.state, State::Start) {
             if let Some(consumed) = self.short_command(input, max_value) {
                 input.advance(consumed);
-                if input.is_empty() {
-                    self.packed = BytesMut::new();
-                }
                 return Ok(Some(Command { args: std::mem::take(&mut self.args), rejected: None }));
             }
             self.args.clear();
-            self.packed = BytesMut::new();
         }
         loop {
             match self.step(input, max_value)? {
-                Progress::Incomplete => return Ok(None),
+                Progress::Incomplete => {
+                    self.packed = BytesMut::new();
+                    return Ok(None);
+                }
                 Progress::Consumed => {}
                 Progress::Complete(command) => return Ok(Some(command)),
             }

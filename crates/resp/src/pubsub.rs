@@ -108,6 +108,7 @@ pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
     }
     let counts: Vec<usize> = topics.iter().map(|topic| subscriptions.remove(topic)).collect();
     Ok(when_confirmed(call, &broker, move |finish| {
+        finish.client.subscriptions.finish_removal(finish.out, finish.principal);
         for (topic, count) in topics.iter().zip(counts) {
             write_confirmation(finish.out, command, Some(&topic.name), count);
         }

@@ -15,7 +15,7 @@ use crate::backlog::Backlog;
 use crate::blocking::Unblock;
 use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
-use crate::clients::Interrupt;
+use crate::clients::{Interrupt, Interrupters};
 use crate::control_plane::Waiting;
 use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, STREAMED_BYTES, Version};
@@ -71,6 +71,7 @@ pub(crate) struct Session {
     closing: bool,
     /// It ends at once, without its replies.
     aborted: bool,
+    interrupters: Interrupters,
     /// The version of the layout that `client` and the scheduler follow.
     layout_version: u64,
 }
@@ -112,6 +113,7 @@ impl Session {
             offloaded_task: None,
             closing: false,
             aborted: false,
+            interrupters: Vec::new(),
             layout_version: 0,
         }
     }
@@ -596,12 +598,22 @@ impl kvorum_node::Session for Session {
     }
 
     fn woken(&mut self, port: &mut Port<'_>) -> Flow {
-        match self.client.entry.take_interrupt() {
-            Some(Interrupt::Unblock(reason)) => return self.unblock(reason, port),
-            Some(Interrupt::Kill) => (self.closing, self.aborted) = (true, true),
-            None => {}
+        let Some((interrupt, interrupters)) = self.client.entry.take_interrupt() else {
+            return self.advance(port);
+        };
+        self.interrupters = interrupters;
+        match interrupt {
+            Interrupt::Unblock(reason) => self.unblock(reason, port),
+            Interrupt::Kill => {
+                self.closing = true;
+                self.aborted = true;
+                self.unblock(Unblock::Gone, port)
+            }
         }
-        self.advance(port)
+    }
+
+    fn submitted(&mut self) {
+        self.interrupters.clear();
     }
 
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {

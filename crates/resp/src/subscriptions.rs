@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use kvorum_core::{CHANNELS, Verbs};
-use kvorum_node::{Broker, Delivery, Origin, Subscriber, Topic, TopicKind};
+use kvorum_node::{Broker, Delivery, MAX_MAILBOX, Origin, Subscriber, Topic, TopicKind};
 
 use crate::clients::Entry;
 use crate::encoder::{Encoder, Version};
@@ -80,12 +80,12 @@ impl Subscriptions {
         now_ms: u64,
     ) -> Option<Vec<usize>> {
         let subscriber = self.subscriber.take().unwrap_or_else(|| broker.subscriber(entry.waker()));
-        let counts = subscriber.has_room(topics).then(|| {
-            let add = |topic: &Topic| {
-                *self.counts.of(topic.kind) += usize::from(subscriber.subscribe(topic, now_ms));
+        let counts = subscriber.subscribe_all(topics, now_ms).map(|new| {
+            let add = |(topic, is_new): (&Topic, bool)| {
+                *self.counts.of(topic.kind) += usize::from(is_new);
                 self.counts.stated(topic.kind)
             };
-            topics.iter().map(add).collect()
+            topics.iter().zip(new).map(add).collect()
         });
         self.subscriber = self.counts.any().then_some(subscriber);
         (self.held, self.checked) = (counts.is_some(), None);
@@ -101,8 +101,14 @@ impl Subscriptions {
         if self.subscriber.as_ref().is_some_and(|subscriber| subscriber.unsubscribe(topic)) {
             *self.counts.of(topic.kind) -= 1;
         }
-        self.subscriber.take_if(|_| !self.counts.any());
         self.count(topic.kind)
+    }
+
+    /// Follows [`Subscriptions::remove`]: writes the messages that must precede the confirmation.
+    pub(crate) fn finish_removal(&mut self, out: &mut Encoder, principal: &mut Principal) {
+        // If a subscription is left, the next delivery reports the eviction.
+        let _ = self.deliver(out, MAX_MAILBOX, principal, false);
+        self.subscriber.take_if(|_| !self.counts.any());
     }
 
     /// The count for a confirmation of this kind.

@@ -33,8 +33,10 @@ impl TimeBudget {
 
     /// Charges the time between two readings of the clock.
     pub(crate) fn add(&self, start: Mono, end: Mono) {
-        let full_at = self.full_at().max(start) + 2 * end.since(start);
-        self.0.store(full_at.min(end + MAX_DEBT).0, Ordering::Relaxed);
+        let charged =
+            |full_at| Some((Mono(full_at).max(start) + 2 * end.since(start)).min(end + MAX_DEBT).0);
+        // The function never refuses.
+        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charged);
     }
 
     fn full_at(&self) -> Mono {

@@ -18,9 +18,10 @@ mod sources;
 mod subscribers;
 mod topics;
 
-use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
-use std::rc::Rc;
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -48,10 +49,42 @@ pub const MAX_CHANNEL: usize = limits::MAX_KEY;
 /// How long a confirmation waits for a peer. One that misses it is not waited for until it answers.
 pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A handle to the broker of one process. Sessions call it between the steps of the shard, which
+/// A handle to the broker of one process. Sessions call it from any thread, and the shard
 /// carries its traffic.
 #[derive(Clone, Debug, Default)]
-pub struct Broker(Rc<RefCell<State>>);
+pub struct Broker(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    /// See [`Broker::needs_turn`], which is asked after every command and so must not lock.
+    needs_turn: AtomicBool,
+}
+
+struct Locked<'a> {
+    state: MutexGuard<'a, State>,
+    needs_turn: &'a AtomicBool,
+}
+
+impl Deref for Locked<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl DerefMut for Locked<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+}
+
+impl Drop for Locked<'_> {
+    fn drop(&mut self) {
+        self.needs_turn.store(self.state.mesh.has_news(), Ordering::Relaxed);
+    }
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -67,6 +100,11 @@ struct State {
 }
 
 impl State {
+    fn announce(&mut self, topic: &Topic, count: u32, begun: bool) {
+        self.interest.count(topic, begun);
+        self.mesh.broadcast(&StreamItem::Count { topic: topic.detached(), count });
+    }
+
     /// Disconnects the subscribers that may have missed the messages before a sequence number.
     fn disconnect_after(&mut self, order: Order) {
         match order {
@@ -103,21 +141,33 @@ pub struct BrokerStats {
 }
 
 impl Broker {
+    fn lock(&self) -> Locked<'_> {
+        let state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        Locked { state, needs_turn: &self.0.needs_turn }
+    }
+
     /// Registers a client. `waker` is woken when its mailbox stops being empty, or overflows.
     #[must_use]
     pub fn subscriber(&self, waker: Waker) -> Subscriber {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.lock();
         Subscriber { id: state.subscribers.open(waker, state.mesh.version()), broker: self.clone() }
     }
 
     /// Sends a message to its subscribers in the whole cluster, and returns their number.
     pub fn publish(&self, publication: &Publication) -> u64 {
-        if publication.channel.len() > MAX_CHANNEL {
-            return 0;
+        self.publish_all(&[publication])
+    }
+
+    /// The same for the messages of a script or transaction, between which no other may come.
+    pub(crate) fn publish_all(&self, publications: &[&Publication]) -> u64 {
+        let state = &mut *self.lock();
+        let mut receivers = 0;
+        for publication in publications.iter().filter(|one| one.channel.len() <= MAX_CHANNEL) {
+            state.published += 1;
+            receivers += state.subscribers.deliver(publication, None, None)
+                + state.mesh.publish(publication);
         }
-        let state = &mut *self.0.borrow_mut();
-        state.published += 1;
-        state.subscribers.deliver(publication, None, None) + state.mesh.publish(publication)
+        receivers
     }
 
     /// What [`Broker::publish`] would return.
@@ -126,7 +176,7 @@ impl Broker {
         if channel.len() > MAX_CHANNEL {
             return 0;
         }
-        let state = self.0.borrow();
+        let state = self.lock();
         let remote = state.mesh.tables().map(|table| table.receivers(channel, sharded));
         remote.sum::<u64>() + state.subscribers.receivers(channel, sharded)
     }
@@ -134,7 +184,7 @@ impl Broker {
     /// The number of subscribers of exactly this topic in the cluster.
     #[must_use]
     pub fn subscribers(&self, topic: &Topic) -> u64 {
-        let state = self.0.borrow();
+        let state = self.lock();
         let remote = state.mesh.tables().filter_map(|table| table.get(topic));
         remote.sum::<u64>() + state.subscribers.count(topic)
     }
@@ -142,7 +192,7 @@ impl Broker {
     /// The names of one kind that have a subscriber in the cluster.
     #[must_use]
     pub fn names(&self, kind: TopicKind) -> BTreeSet<Bytes> {
-        let state = self.0.borrow();
+        let state = self.lock();
         let remote = state.mesh.tables().flat_map(|table| table.of(kind).keys());
         remote.chain(state.subscribers.table().of(kind).keys()).cloned().collect()
     }
@@ -150,21 +200,21 @@ impl Broker {
     /// How many names of one kind have a subscriber on this process.
     #[must_use]
     pub fn local_names(&self, kind: TopicKind) -> usize {
-        self.0.borrow().subscribers.table().of(kind).len()
+        self.lock().subscribers.table().of(kind).len()
     }
 
     /// Whether a publisher should [confirm](Broker::confirm) first, because a peer's subscriptions
     /// are still arriving or too many messages are in flight to it.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.0.borrow().mesh.is_busy()
+        self.lock().mesh.is_busy()
     }
 
     /// Wakes `waker` once the peers have processed everything so far, or after a timeout. Returns
     /// false, and does not wake it, if there is nobody to wait for.
     #[must_use]
     pub fn confirm(&self, waker: &Waker) -> bool {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.lock();
         let version = state.mesh.next_version();
         let waits = !state.mesh.has_confirmed(version);
         if waits {
@@ -177,24 +227,24 @@ impl Broker {
     }
 
     /// Delivers a keyspace notification to the subscribers on this process only.
-    pub fn notify(&self, publication: &Publication, origin: &Rc<Origin>) {
-        self.0.borrow_mut().subscribers.deliver(publication, Some(origin), None);
+    pub fn notify(&self, publication: &Publication, origin: &Arc<Origin>) {
+        self.lock().subscribers.deliver(publication, Some(origin), None);
     }
 
     /// Disconnects the subscribers that may have missed notifications of a database.
     pub fn lose_notifications(&self, database: u16) {
-        self.0.borrow_mut().subscribers.overflow(database);
+        self.lock().subscribers.overflow(database);
     }
 
     /// Whether a subscription on this process may match the notifications of a database.
     #[must_use]
     pub fn is_interested(&self, database: u16) -> bool {
-        self.0.borrow().interest.includes(database)
+        self.lock().interest.includes(database)
     }
 
     /// Ready when [`Broker::is_interested`] may have changed. For the one task that notifies.
     pub fn poll_interest(&self, waker: &Waker) -> Poll<Preparation> {
-        let changed = self.0.borrow_mut().interest.take_change(waker);
+        let changed = self.lock().interest.take_change(waker);
         if changed { Poll::Ready(Preparation(self.clone())) } else { Poll::Pending }
     }
 
@@ -202,18 +252,18 @@ impl Broker {
     /// false, and does not wake it, if they do already.
     #[must_use]
     pub fn await_notifier(&self, waker: &Waker) -> bool {
-        self.0.borrow_mut().interest.wait(waker)
+        self.lock().interest.wait(waker)
     }
 
     /// The source of a cached script, by its SHA-1 in lower-case hex.
     #[must_use]
     pub fn script(&self, sha: &[u8]) -> Option<Bytes> {
-        self.0.borrow_mut().scripts.get(&Sha::try_from(sha).ok()?)
+        self.lock().scripts.get(&Sha::try_from(sha).ok()?)
     }
 
     /// Caches a script everywhere. One that is `loaded` (SCRIPT LOAD) is evicted after all others.
     pub fn cache_script(&self, sha: &[u8], source: &[u8], loaded: bool, now: Now) {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.lock();
         let Ok(sha) = Sha::try_from(sha) else { return };
         if !loaded && state.scripts.get(&sha).is_some() {
             return;
@@ -224,7 +274,7 @@ impl Broker {
 
     /// Empties the script cache everywhere.
     pub fn flush_scripts(&self, now: Now) {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.lock();
         let up_to_ms = state.scripts.flush(now.wall_ms);
         state.mesh.broadcast(&StreamItem::Flush { up_to_ms });
     }
@@ -232,7 +282,7 @@ impl Broker {
     /// Statistics for metrics and INFO.
     #[must_use]
     pub fn stats(&self) -> BrokerStats {
-        let state = self.0.borrow();
+        let state = self.lock();
         let (scripts, script_bytes) = state.scripts.size();
         BrokerStats {
             subscriptions: state.subscribers.subscriptions(),
@@ -246,12 +296,12 @@ impl Broker {
     /// Whether something was queued for a peer since the last turn of the shard.
     #[must_use]
     pub fn needs_turn(&self) -> bool {
-        self.0.borrow().mesh.has_news()
+        self.0.needs_turn.load(Ordering::Relaxed)
     }
 
     /// Whether it exchanges messages with peers.
     pub(crate) fn is_started(&self) -> bool {
-        self.0.borrow().mesh.is_started()
+        self.lock().mesh.is_started()
     }
 
     /// Starts the exchange with the connected peers, or starts it over if `relays` has changed.
@@ -262,27 +312,27 @@ impl Broker {
         relays: bool,
         connected: impl Iterator<Item = NodeId>,
     ) {
-        self.0.borrow_mut().mesh.start(me, process, relays, connected);
+        self.lock().mesh.start(me, process, relays, connected);
     }
 
     /// From now on messages are numbered, and resent when a stream is replaced.
     pub(crate) fn enable_resending(&self) {
-        self.0.borrow_mut().mesh.enable_resending();
+        self.lock().mesh.enable_resending();
     }
 
     /// Tells the peers that this process stops on purpose, so that they expect no more messages.
     pub(crate) fn leave(&self) {
-        self.0.borrow_mut().mesh.leave();
+        self.lock().mesh.leave();
     }
 
     /// A link has come up or is lost.
     pub(crate) fn on_link(&self, node: NodeId, up: bool) {
-        self.0.borrow_mut().mesh.on_link(node, up);
+        self.lock().mesh.on_link(node, up);
     }
 
     /// Takes a message from a connected peer.
     pub(crate) fn receive(&self, link: NodeId, message: BrokerMessage) {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.lock();
         let Some((path, item)) = state.mesh.receive(link, message) else { return };
         match item {
             StreamItem::Publish(publication) => {
@@ -327,7 +377,7 @@ impl Broker {
     /// messages of each link until it refuses one.
     pub(crate) fn end_of_turn(&self, now: Mono, send: impl FnMut(NodeId, &BrokerMessage) -> bool) {
         let State { subscribers, scripts, mesh, sources, confirmations, confirmed, .. } =
-            &mut *self.0.borrow_mut();
+            &mut *self.lock();
         for peer in mesh.reroute() {
             for (topic, count) in subscribers.counts() {
                 mesh.send(peer, StreamItem::Count { topic, count });
@@ -353,7 +403,7 @@ impl Broker {
 
     /// When the oldest confirmation, or the wait for a lost stream, times out.
     pub(crate) fn next_deadline(&self) -> Option<Mono> {
-        let state = self.0.borrow();
+        let state = self.lock();
         let confirmation = state.confirmations.front().and_then(|oldest| oldest.deadline);
         confirmation.into_iter().chain(state.sources.deadline()).min()
     }
@@ -365,7 +415,7 @@ pub struct Preparation(Broker);
 
 impl Drop for Preparation {
     fn drop(&mut self) {
-        self.0.0.borrow_mut().interest.prepared();
+        self.0.lock().interest.prepared();
     }
 }
 
@@ -377,46 +427,46 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Whether subscribing to these topics stays within [`MAX_SUBSCRIPTIONS`].
-    #[must_use]
-    pub fn has_room(&self, topics: &[Topic]) -> bool {
-        self.broker.0.borrow().subscribers.has_room(self.id, topics)
-    }
-
     /// Subscribes to a topic at a cluster time. False if it has done so before, or there is no room.
     pub fn subscribe(&self, topic: &Topic, now_ms: u64) -> bool {
-        let count = self.broker.0.borrow_mut().subscribers.add(self.id, topic, now_ms);
-        count.inspect(|count| self.announce(topic, *count, true)).is_some()
+        self.subscribe_all(std::slice::from_ref(topic), now_ms).is_some_and(|new| new == [true])
+    }
+
+    /// Subscribes to all topics, and tells which are new. `None` if that would exceed [`MAX_SUBSCRIPTIONS`].
+    #[must_use]
+    pub fn subscribe_all(&self, topics: &[Topic], now_ms: u64) -> Option<Vec<bool>> {
+        let state = &mut *self.broker.lock();
+        state.subscribers.has_room(self.id, topics).then_some(())?;
+        let subscribe = |topic| {
+            let count = state.subscribers.add(self.id, topic, now_ms);
+            count.inspect(|count| state.announce(topic, *count, true)).is_some()
+        };
+        Some(topics.iter().map(subscribe).collect())
     }
 
     /// Ends a subscription. False if there is none.
     pub fn unsubscribe(&self, topic: &Topic) -> bool {
-        let count = self.broker.0.borrow_mut().subscribers.remove(self.id, topic);
-        count.inspect(|count| self.announce(topic, *count, false)).is_some()
+        let state = &mut *self.broker.lock();
+        let count = state.subscribers.remove(self.id, topic);
+        count.inspect(|count| state.announce(topic, *count, false)).is_some()
     }
 
     /// Its subscriptions.
     #[must_use]
     pub fn topics(&self) -> Vec<Topic> {
-        self.broker.0.borrow().subscribers.topics(self.id)
+        self.broker.lock().subscribers.topics(self.id)
     }
 
     /// Takes the oldest message of its mailbox.
     #[must_use]
     pub fn next_message(&self) -> Option<Delivery> {
-        self.broker.0.borrow_mut().subscribers.pop(self.id)
+        self.broker.lock().subscribers.pop(self.id)
     }
 
     /// The bytes in its mailbox; `None` once it has exceeded [`MAX_MAILBOX`] and lost messages.
     #[must_use]
     pub fn backlog(&self) -> Option<usize> {
-        self.broker.0.borrow().subscribers.backlog(self.id)
-    }
-
-    fn announce(&self, topic: &Topic, count: u32, begun: bool) {
-        let state = &mut *self.broker.0.borrow_mut();
-        state.interest.count(topic, begun);
-        state.mesh.broadcast(&StreamItem::Count { topic: topic.detached(), count });
+        self.broker.lock().subscribers.backlog(self.id)
     }
 }
 
@@ -425,6 +475,6 @@ impl Drop for Subscriber {
         for topic in self.topics() {
             self.unsubscribe(&topic);
         }
-        self.broker.0.borrow_mut().subscribers.close(self.id);
+        self.broker.lock().subscribers.close(self.id);
     }
 }

@@ -196,6 +196,10 @@ impl Node {
         for (name, value) in &self.flags {
             command.arg(format!("--{}", name.replace('_', "-"))).arg(value);
         }
+        if self.binary.is_none() {
+            // Both ways to serve sessions are tested, however many cores this machine has.
+            command.env("KVORUM_IO_THREADS", if self.id % 2 == 1 { "2" } else { "0" });
+        }
         command.envs([self.data_variable()]).envs(&self.environment);
         command.stdout(log.try_clone().expect("a log file")).stderr(log);
         command

@@ -6,6 +6,8 @@
 //! rest of its pipeline refused after a timeout.
 
 use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kvorum_core::Mono;
@@ -17,10 +19,16 @@ const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the node is still over budget after this long, the client is disconnected.
 pub(super) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The bytes that all connections buffer together.
-pub(super) struct Budget {
+/// Threads tell each other their bytes in this unit, so that a small reply changes no shared counter.
+const UNIT: usize = 64 << 10;
+
+/// The bytes that all connections buffer together, as one thread sees them.
+pub(crate) struct Budget {
     pub(super) limit: usize,
+    /// The bytes of this thread.
     used: Cell<usize>,
+    /// The whole units of all threads.
+    units: Arc<AtomicUsize>,
 }
 
 /// One connection's share of the [`Budget`].
@@ -41,17 +49,25 @@ pub(super) enum Eviction {
 }
 
 impl Budget {
-    pub(super) const fn new(limit: usize) -> Budget {
-        Budget { limit, used: Cell::new(0) }
+    pub(crate) fn new(limit: usize) -> Budget {
+        Budget { limit, used: Cell::new(0), units: Arc::default() }
+    }
+
+    pub(crate) fn for_another_thread(&self) -> Budget {
+        Budget { limit: self.limit, used: Cell::new(0), units: Arc::clone(&self.units) }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.used.get() > self.limit
+        self.units.load(Ordering::Relaxed) * UNIT + self.used.get() % UNIT > self.limit
     }
 
     /// Records how many bytes a connection buffers now.
     pub(super) fn update(&self, share: &mut Share, bytes: usize) {
-        self.used.set(self.used.get() - share.bytes + bytes);
+        let before = self.used.replace(self.used.get() - share.bytes + bytes) / UNIT;
+        let after = self.used.get() / UNIT;
+        if after != before {
+            self.units.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        }
         share.bytes = bytes;
     }
 }
@@ -76,6 +92,18 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn threads_share_the_limit() {
+        let one = Budget::new(3 * UNIT);
+        let other = one.for_another_thread();
+        let mut share = Share::default();
+        one.update(&mut share, 2 * UNIT);
+        other.update(&mut Share::default(), 2 * UNIT);
+        assert!(one.is_full() && other.is_full());
+        one.update(&mut share, 0);
+        assert!(!one.is_full() && !other.is_full());
+    }
 
     #[test]
     fn connections_share_one_limit() {

@@ -11,7 +11,7 @@ use kvorum_shard::{In, Shard};
 use tokio::sync::oneshot;
 
 use crate::callers::Driver;
-use crate::connections::Connections;
+use crate::io_threads::IoThreads;
 
 /// The time limit for all leadership transfers.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,7 +84,7 @@ impl Shutdown {
     }
 
     /// Checks the transfers, and closes the client connections after the grace period.
-    pub(super) fn advance(&mut self, driver: &Driver, connections: &Connections, now: Now) {
+    pub(super) fn advance(&mut self, driver: &Driver, io_threads: &mut IoThreads, now: Now) {
         if let Some(mut transfers) = self.transfers.filter(|_| !self.done) {
             let left = left_to_transfer(driver);
             self.done = !transfers.goes_on(left, now.mono);
@@ -100,10 +100,10 @@ impl Shutdown {
             }
         }
         let Some(since) = self.stopping else { return };
-        let over = now.mono.since(since) >= GRACE_PERIOD || connections.is_empty();
+        let over = now.mono.since(since) >= GRACE_PERIOD || io_threads.is_empty();
         if over && !self.closed {
             self.closed = true;
-            connections.close_all();
+            io_threads.close_all();
         }
     }
 

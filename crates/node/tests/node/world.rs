@@ -121,6 +121,7 @@ impl World {
             default_mode: Some(Mode::Eventual),
             showcase: false,
             wal_sync: self.wal_sync,
+            io_threads: None,
             sync_durable_lsn: false,
             max_value: 128 << 10,
             tiny_pages: false,

@@ -68,7 +68,7 @@ impl Interest {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
+    use std::sync::Arc;
 
     use kvorum_core::Publication;
 
@@ -108,7 +108,7 @@ mod tests {
         let channel = "__keyspace@0__:a";
         let [old, new] = [5_000, 9_000].map(|now_ms| subscribe(&broker, channel, now_ms));
         let origin =
-            Rc::new(Origin { keyspace: "default".into(), key: "a".into(), time_ms: 6_000 });
+            Arc::new(Origin { keyspace: "default".into(), key: "a".into(), time_ms: 6_000 });
         let publication =
             Publication { channel: channel.into(), message: "set".into(), sharded: false };
         broker.notify(&publication, &origin);

@@ -1,7 +1,7 @@
 //! The subscribers on this process, and their mailboxes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -26,16 +26,16 @@ pub struct Delivery {
     /// The pattern that matched, unless the subscription names the channel.
     pub pattern: Option<Bytes>,
     /// The message, shared by all mailboxes.
-    pub publication: Rc<Publication>,
+    pub publication: Arc<Publication>,
     /// Set for a keyspace notification, which is only for users who may read its key.
-    pub origin: Option<Rc<Origin>>,
+    pub origin: Option<Arc<Origin>>,
 }
 
 /// The write that a keyspace notification is about.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The name of its keyspace.
-    pub keyspace: Rc<str>,
+    pub keyspace: Arc<str>,
     /// Its key.
     pub key: Bytes,
     /// Its cluster time, in milliseconds since 1970.
@@ -139,7 +139,7 @@ impl Subscribers {
     pub(super) fn deliver(
         &mut self,
         publication: &Publication,
-        origin: Option<&Rc<Origin>>,
+        origin: Option<&Arc<Origin>>,
         source: Option<Source>,
     ) -> u64 {
         let Publication { channel, message, sharded } = publication;
@@ -149,7 +149,7 @@ impl Subscribers {
             // A slice would keep a whole frame or read buffer alive.
             let publication = copy.get_or_insert_with(|| {
                 let [channel, message] = [channel, message].map(|one| Bytes::copy_from_slice(one));
-                Rc::new(Publication { channel, message, sharded: *sharded })
+                Arc::new(Publication { channel, message, sharded: *sharded })
             });
             receivers += u64::from(count(ids));
             for (id, since_ms) in ids {
@@ -158,7 +158,7 @@ impl Subscribers {
                     && let Some(client) = self.clients.get_mut(id)
                 {
                     let pattern = pattern.cloned();
-                    let publication = Rc::clone(publication);
+                    let publication = Arc::clone(publication);
                     client.sources.extend(source);
                     client.push(Delivery { pattern, publication, origin: origin.cloned() });
                 }

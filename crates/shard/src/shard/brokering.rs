@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_core::format::{COLLECTIONS_LEVEL, SEALING_LEVEL};
 use kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD;
-use kvorum_core::{Answer, NodeId, Output, Reply};
+use kvorum_core::{Answer, NodeId, Output, Publication, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
 
 use super::Shard;
@@ -63,23 +63,25 @@ impl Shard {
     /// Delivers the messages that the scripts and transactions of a request have published.
     pub(super) fn publish_from(&self, reply: &Reply) {
         match reply {
-            Reply::Txn(answer) => self.publish_steps(answer),
+            Reply::Txn(answer) => {
+                let mut publications = Vec::new();
+                collect_publications(answer, &mut publications);
+                if !publications.is_empty() {
+                    self.broker.publish_all(&publications);
+                }
+            }
             Reply::Batch(replies) => replies.iter().for_each(|reply| self.publish_from(reply)),
             _ => {}
         }
     }
+}
 
-    fn publish_steps(&self, answer: &Answer) {
-        for done in &answer.steps {
-            match &done.output {
-                Output::Txn(inner) => self.publish_steps(inner),
-                Output::Command(reply) => {
-                    for publication in &reply.published {
-                        self.broker.publish(publication);
-                    }
-                }
-                _ => {}
-            }
+fn collect_publications<'a>(answer: &'a Answer, publications: &mut Vec<&'a Publication>) {
+    for done in &answer.steps {
+        match &done.output {
+            Output::Txn(inner) => collect_publications(inner, publications),
+            Output::Command(reply) => publications.extend(&reply.published),
+            _ => {}
         }
     }
 }
