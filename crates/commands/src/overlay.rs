@@ -462,6 +462,8 @@ impl Overlay {
             None => BatchOpKind::Delete { key: &key.2, version, expired: false },
         };
         let op = BatchOp { keyspace: key.0, slot: key.1, kind };
+        // Growing by doubling would copy hundreds of megabytes in one slice.
+        self.effects.reserve(self.weight.saturating_sub(self.effects.len()));
         op.encode(&mut self.effects);
         op.weight()
     }

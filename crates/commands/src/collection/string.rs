@@ -101,9 +101,11 @@ impl PagedString {
     ) -> Result<(Buffer, Hlc), CommandError> {
         let indexes = self.indexes(&range);
         evaluation.check_inline_pages(indexes.len())?;
-        let mut buffer = Buffer::zeroed(range.len(), evaluation)?;
+        let mut buffer = Buffer::with_capacity(range.len(), evaluation)?;
         let mut changed = Hlc(0);
         for index in indexes {
+            // Zeroing the longest value at once would stall the node.
+            buffer.bytes.resize(range.end.min((index + 1) * self.page_bytes) - range.start, 0);
             match self.pages.fetch(index as u64, true, evaluation) {
                 Ok(page) => {
                     let start = index * self.page_bytes;
@@ -205,11 +207,12 @@ impl PagedString {
 }
 
 impl Buffer {
-    fn zeroed(len: usize, evaluation: &Evaluation<'_>) -> Result<Buffer, CommandError> {
+    /// An empty one with room for so many bytes and a timestamp.
+    fn with_capacity(len: usize, evaluation: &Evaluation<'_>) -> Result<Buffer, CommandError> {
         let memory = evaluation.environment.runtime.memory.reservation();
         let mut buffer = Buffer { bytes: Vec::new(), memory };
         buffer.reserve(len)?;
-        buffer.bytes = vec![0; len];
+        buffer.bytes = Vec::with_capacity(len + size_of::<Hlc>());
         Ok(buffer)
     }
 

@@ -47,8 +47,10 @@ mod tests {
     async fn value_is_freed_unless_it_is_taken_in_time() {
         let value = Arc::new(());
         let [early, late] = [(); 2].map(|()| Expiring::new(Arc::clone(&value)));
+        // Sleep, because the clock is paused.
         tokio::time::sleep(TIMEOUT / 2).await;
         assert!(early.take().is_some());
+        // Sleep, because the clock is paused.
         tokio::time::sleep(TIMEOUT).await;
         assert_eq!(Arc::strong_count(&value), 1);
         assert!(late.take().is_none());

@@ -34,7 +34,7 @@ fn visit_txn(txn: &mut Txn, visitor: &mut Visitor<'_>) {
             | Action::Append(value)
             | Action::SetRange { bytes: value, .. } => visitor(value),
             Action::Command(command) => {
-                Arc::make_mut(command).args.iter_mut().for_each(&mut *visitor)
+                Arc::make_mut(command).args.iter_mut().for_each(&mut *visitor);
             }
             Action::Txn(inner) => visit_txn(inner, visitor),
             _ => {}

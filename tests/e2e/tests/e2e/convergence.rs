@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kvorum_e2e::resp::Resp;
+use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, PATIENCE, Plan, Reader, http, within};
 
 /// How many keys there are.
@@ -182,4 +182,22 @@ fn tombstone_reaches_paused_replica() {
     let mut reader = Reader::of_one_replica(cluster.resp_ports()[2]);
     let found: Vec<_> = (0..8).map(|key| reader.get(&format!("key{key}"))).collect();
     assert_eq!(found, vec![None; 8]);
+}
+
+#[test]
+fn randomkey_fetches_no_tombstones_from_other_replicas() {
+    let cluster = Plan::nodes(3).with("default_mode", "eventual").start();
+    let mut client = cluster.node(1).resp();
+    let keys: Vec<_> = (0..2000).map(|number| format!("{number:01000}")).collect();
+    for keys in keys.chunks(100) {
+        let sets: Vec<_> = keys.iter().map(|key| vec![&b"SET"[..], key.as_bytes(), b"v"]).collect();
+        assert!(client.pipeline(&sets).iter().all(Answer::is_ok));
+    }
+    assert!(client.say(&["FLUSHDB"]).is_ok());
+    let received = || cluster.node(1).metric("kvorum_peer_received_bytes_total");
+    let before = received();
+    assert_eq!(client.say(&["RANDOMKEY"]), Answer::Null);
+    // The keys of the tombstones have 2 MB.
+    let bytes = received() - before;
+    assert!(bytes > 0.0 && bytes < 500_000.0, "{bytes}");
 }

@@ -152,7 +152,6 @@ impl PagedString {
         // The pages may have got deltas since this metadata was written.
         let present = PagedString { pages: self.pages.reopened(), ..*self };
         let (mut buffer, changed) = present.assemble(0..self.len, evaluation, budget)?;
-        buffer.bytes.reserve_exact(size_of::<u64>());
         buffer.bytes.put_u64_le(changed.0);
         Ok(buffer)
     }
@@ -163,7 +162,7 @@ impl PagedString {
         evaluation: &mut Evaluation<'a>,
         budget: &mut Budget<'a>,
     ) -> Result<Buffer, CommandError> {
-        let mut reply = Buffer::zeroed(0, evaluation)?;
+        let mut reply = Buffer::with_capacity(0, evaluation)?;
         let mut next = Some(from);
         for _ in 0..UNDO_REPLY_WRITES {
             let Some(stamp) = next.take() else { break };
@@ -202,7 +201,11 @@ impl PagedString {
         evaluation: &mut Evaluation<'a>,
         budget: &mut Budget<'a>,
     ) -> Result<Buffer, CommandError> {
-        let mut value = Buffer::zeroed(self.len, evaluation)?;
+        let mut value = Buffer::with_capacity(self.len, evaluation)?;
+        for index in self.indexes(&(0..self.len)) {
+            value.bytes.resize(self.len.min((index + 1) * self.page_bytes), 0);
+            budget.meter(evaluation).work(self.page_bytes)?;
+        }
         let prefix = self.pages.id().key(PAGE, &[]);
         let is_found =
             self.visit_write(self.pages.id().created(), evaluation, budget, |batch| {

@@ -20,7 +20,7 @@ pub(super) type StringId = (Slot, [u8; ID_BYTES]);
 pub struct ValueCache {
     strings: BTreeMap<StringId, Cached>,
     bytes: usize,
-    /// The values that have found no room since the last hit.
+    /// The values that have found no room since the last eviction.
     refused: usize,
     memory: Reservation,
 }
@@ -29,6 +29,8 @@ pub struct ValueCache {
 pub(super) struct Cached {
     pub(super) metadata: Bytes,
     pub(super) value: Bytes,
+    /// It was inserted after the last eviction.
+    is_recent: bool,
 }
 
 impl ValueCache {
@@ -48,7 +50,6 @@ impl ValueCache {
         let cached = self.strings.remove(&id)?;
         self.bytes -= cached.value.len() + ENTRY_BYTES;
         self.memory.force(self.bytes.saturating_sub(OWN_BYTES));
-        self.refused = 0;
         Some(cached)
     }
 
@@ -59,12 +60,39 @@ impl ValueCache {
             // Evicting at once would leave no hits at all when many strings change in turn.
             self.refused += 1;
             if self.refused > 4 * self.strings.len() {
-                *self = ValueCache::new(self.memory.memory());
+                self.evict_unused();
             }
             return;
         }
         self.bytes = bytes;
         let metadata = Bytes::copy_from_slice(metadata);
-        self.strings.insert(id, Cached { metadata, value: Bytes::copy_from_slice(value) });
+        self.strings
+            .insert(id, Cached { metadata, value: Bytes::copy_from_slice(value), is_recent: true });
+    }
+
+    fn evict_unused(&mut self) {
+        self.refused = 0;
+        self.strings.retain(|_, cached| std::mem::take(&mut cached.is_recent));
+        self.bytes = self.strings.values().map(|cached| cached.value.len() + ENTRY_BYTES).sum();
+        self.memory.force(self.bytes.saturating_sub(OWN_BYTES));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_that_no_longer_change_make_room() {
+        let mut cache = ValueCache::new(&RequestMemory::new(0));
+        let value = vec![0; OWN_BYTES / 3];
+        let mut hits = |string: u8| {
+            let id = (Slot::default(), [string; ID_BYTES]);
+            let is_cached = cache.take(id).is_some();
+            cache.insert(id, b"", &value);
+            is_cached
+        };
+        assert_eq!([0, 1, 2, 0, 1, 2].map(&mut hits), [false, false, false, true, true, false]);
+        assert!((0..30).any(|_| hits(1) && hits(2)));
     }
 }

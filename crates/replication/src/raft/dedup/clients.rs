@@ -12,7 +12,7 @@ use kvorum_core::codec::{
 };
 use kvorum_core::format::RAFT_CLIENTS;
 use kvorum_core::{Error, Hlc, IdempotencyKey, KeyspaceId, Op, Outcome, Reply, Version};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::records::{delete_record, kind, put_record, suffix};
 use super::reply::{CachedReply, CommandPosition};
@@ -271,7 +271,7 @@ pub(crate) fn client_reply_bytes(limits: &Limits) -> usize {
 /// A hash of a request, to detect the reuse of an idempotency key. Fingerprints are stored, so this
 /// encoding must never change.
 pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
-    let out = &mut BytesMut::with_capacity(op.weight() + 64);
+    let out = &mut BytesMut::with_capacity(op.weight().min(1 << 10) + 64);
     let mut begin = |kind| {
         out.put_u8(kind);
         out.put_u32_le(keyspace.0);
@@ -280,9 +280,15 @@ pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
         Op::Put { key, value, expiry, tag } => {
             begin(1);
             put_bytes(out, key);
-            put_bytes(out, value);
+            put_size(out, value.len());
+            let head_len = out.len();
             put_expiry(out, *expiry);
             out.put_u32_le(*tag);
+            // The value may be too long to copy in one turn.
+            let (head, tail) = out.split_at(head_len);
+            let mut hasher = Xxh3Default::new();
+            [head, value, tail].into_iter().for_each(|bytes| hasher.update(bytes));
+            return hasher.digest();
         }
         Op::Delete { key } => {
             begin(2);

@@ -128,3 +128,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn fingerprint_of_put_is_the_hash_of_its_encoding() {
+    for len in [0, 100, 250, 5000] {
+        let mut encoded = BytesMut::from(&b"\x01\x07\0\0\0\x01k"[..]);
+        put_bytes(&mut encoded, &vec![3; len]);
+        encoded.put_slice(b"\0\x09\0\0\0");
+        let expiry = kvorum_core::Expiry::Never;
+        let put = Op::Put { key: "k".into(), value: vec![3; len].into(), expiry, tag: 9 };
+        assert_eq!(fingerprint(KeyspaceId(7), &put), xxh3_64(&encoded));
+    }
+}
