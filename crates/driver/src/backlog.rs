@@ -26,6 +26,11 @@ const RESERVE_SHARE: usize = 16;
 pub trait Caller {
     /// The client connection, if the request comes from one that has its own backpressure.
     fn connection(&self) -> Option<u64>;
+
+    /// Requests with equal senders reach the shard in order.
+    fn sender(&self) -> Option<u64> {
+        self.connection()
+    }
 }
 
 /// A request that waits for its turn.

@@ -22,6 +22,7 @@ use crate::capacity::CapacityMeter;
 use crate::config::{Config, Mutation};
 use crate::group_commit::{GroupCommit, SyncTime};
 use crate::records::{Occasion, Records};
+use crate::write_rounds::{WriteRounds, joins_round};
 
 /// By this uptime, the election guard for an ambiguous log tail has ended.
 const TAIL_SETTLED_AFTER: Duration = Duration::from_secs(30);
@@ -37,6 +38,7 @@ pub struct Driver<C, S = Store> {
     /// Sessions use it before there is a shard.
     broker: Broker,
     backlog: Backlog<C>,
+    rounds: WriteRounds<C>,
     /// Who sent the requests of this turn.
     senders: Senders,
     outputs: Vec<Out>,
@@ -111,6 +113,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
             shard: None,
             broker,
             backlog: Backlog::new(frame_capacity),
+            rounds: WriteRounds::new(),
             senders: Senders::Nobody,
             outputs: Vec::new(),
             records: Records::default(),
@@ -137,7 +140,23 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     /// Queues a request.
     pub fn push_request(&mut self, request: QueuedRequest<C>) {
+        if self.joins_round(&request.request) {
+            return self.rounds.push(request);
+        }
+        if self.rounds.holds_write_of(&request.caller) {
+            self.start_round(request.arrived);
+        }
         self.backlog.push_request(request);
+    }
+
+    fn joins_round(&self, request: &Request) -> bool {
+        self.shard.as_ref().is_some_and(|shard| joins_round(request, shard.layout()))
+    }
+
+    fn start_round(&mut self, now: Mono) {
+        for write in self.rounds.start(now) {
+            self.backlog.push_request(write);
+        }
     }
 
     /// The link to the process `nonce` of a peer is complete.
@@ -200,6 +219,9 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// Steps the shard with the frames that are next, and returns the request behind them. Nothing
     /// once the backlog is empty, the open log frame is full or the index engine is behind.
     pub fn next_request(&mut self, now: Now) -> Option<QueuedRequest<C>> {
+        if self.rounds.deadline().is_some_and(|at| at <= now.mono) {
+            self.start_round(now.mono);
+        }
         while self.held_until().is_none_or(|until| until <= now.mono)
             && let Some(cost) = self.next_cost()
             && let Some(next) = self.backlog.next()
@@ -238,6 +260,9 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// Gives the shard a request of [`Driver::next_request`]. It is answered exactly once.
     #[inline]
     pub fn submit(&mut self, now: Now, ticket: Ticket, request: Request) {
+        if self.joins_round(&request) {
+            self.rounds.submitted(ticket);
+        }
         if self.shard.is_some() {
             self.step(now, In::Request { ticket, request });
         } else {
@@ -262,6 +287,11 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
             shard.step(now, In::Deadline, &mut self.store, &mut self.outputs);
         }
         shard.end_of_turn(now, &mut self.store, &mut self.outputs);
+        let answered = self.outputs.iter().filter_map(|out| match out {
+            Out::Reply { ticket, .. } => Some(*ticket),
+            _ => None,
+        });
+        self.rounds.answered(answered, now.mono);
     }
 
     /// Takes the shard's outputs, if there are any.
@@ -288,19 +318,23 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     /// Whether the next turn is due without any new input.
     pub fn has_work(&self) -> bool {
-        !self.outputs.is_empty() || (self.held_until().is_none() && self.next_cost().is_some())
+        !self.outputs.is_empty()
+            || self.rounds.deadline() == Some(Mono(0))
+            || (self.held_until().is_none() && self.next_cost().is_some())
     }
 
     /// When the next turn is due otherwise: at a timer of the shard, or when a write stall ends.
     pub fn next_deadline(&self) -> Option<Mono> {
         let timer = self.shard.as_ref().and_then(Shard::next_deadline);
         let stall = self.held_until().filter(|_| self.next_cost().is_some());
-        timer.into_iter().chain(stall).min()
+        timer.into_iter().chain(stall).chain(self.rounds.deadline()).min()
     }
 
     /// Whether every request that a stopping node waits for is answered.
     pub fn is_drained(&self) -> bool {
-        self.backlog.has_no_requests() && self.shard.as_ref().is_none_or(Shard::is_drained)
+        self.backlog.has_no_requests()
+            && self.rounds.deadline().is_none()
+            && self.shard.as_ref().is_none_or(Shard::is_drained)
     }
 
     // Disk jobs.

@@ -25,6 +25,7 @@ mod group_commit;
 pub mod local;
 mod records;
 mod startup;
+mod write_rounds;
 
 pub use backlog::{Caller, QueuedRequest, ReceivedFrame, weight};
 pub use bootstrap::{Awaited, BootstrapState, Discovery, Step, StopReason, counts_as_asked};

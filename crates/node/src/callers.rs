@@ -37,6 +37,13 @@ impl kvorum_driver::Caller for Caller {
             Caller::Batch { .. } => None,
         }
     }
+
+    fn sender(&self) -> Option<u64> {
+        match self {
+            Caller::Session { .. } => self.connection(),
+            Caller::Batch { batch, .. } => Some(!batch.data().as_ffi()),
+        }
+    }
 }
 
 /// A batch whose answers are collected.

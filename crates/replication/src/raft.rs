@@ -122,6 +122,7 @@ mod suspended;
 mod tests;
 mod waiters;
 
+pub use self::group_commit::GroupCommit;
 pub use message::is_ordered;
 pub use mutation::Mutation;
 pub use options::{Limits, Options};

@@ -24,9 +24,9 @@ pub(crate) fn window(least: Duration, sync_time: Duration) -> Duration {
     least.max((2 * sync_time).min(MAX_WINDOW))
 }
 
-/// The group commit state of a leader.
+/// The group commit state of a leader, or of the writes that a node passes on.
 #[derive(Debug, Default)]
-pub(crate) struct GroupCommit {
+pub struct GroupCommit {
     /// When the last entry was proposed.
     proposed: Mono,
     /// The end of the wait.
@@ -40,13 +40,13 @@ pub(crate) struct GroupCommit {
 
 impl GroupCommit {
     /// Until when `queued` writes wait, if they do.
-    pub(crate) fn waits_until(&self, now: Mono, in_flight: bool, queued: usize) -> Option<Mono> {
+    pub fn waits_until(&self, now: Mono, in_flight: bool, queued: usize) -> Option<Mono> {
         let waits = in_flight || self.expected.is_some_and(|expected| queued < expected);
         (waits && now < self.until).then_some(self.until)
     }
 
     /// An entry was proposed, from a queue of `queued` writes.
-    pub(crate) fn proposed(&mut self, now: Mono, queued: usize, window: Duration) {
+    pub fn proposed(&mut self, now: Mono, queued: usize, window: Duration) {
         if let Some(expected) = self.expected.take() {
             let timed_out = queued < expected && now >= self.until;
             self.backoff =
@@ -57,7 +57,7 @@ impl GroupCommit {
     }
 
     /// The last entry in flight has answered so many writes, while others are queued.
-    pub(crate) fn answered(&mut self, now: Mono, answered: usize, queued: usize, window: Duration) {
+    pub fn answered(&mut self, now: Mono, answered: usize, queued: usize, window: Duration) {
         if answered + queued < MIN_WRITES {
             return;
         }
