@@ -197,6 +197,13 @@ impl CatchUp {
         }
         let page = &mut difference.page;
         ctx.pace.background.correct(expected, page.items.len(), self.expected);
+        // A move yields to clients, unless a replica is missing.
+        if options.is_joining(ctx.me)
+            && ctx.pace.background.is_busy(now)
+            && options.assignment.current.iter().all(|&node| ctx.peers.is_up(node))
+        {
+            ctx.pace.background.charge_yielding(now, page.items.len(), self.expected);
+        }
         if horizon.is_incomplete() {
             horizon.learn(page.horizon, page.fence);
         } else {

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Mono, NodeId};
+use kvorum_core::{Mono, NodeId, ScanLimit};
 
 /// Bytes that an item costs beside its own: what the shard could send in the time it takes to
 /// look up, encode and count one.
@@ -22,6 +22,9 @@ const LOOK_COST: usize = 16;
 /// Bytes that a request of a client costs: what could be repaired in the time that it takes all
 /// nodes together.
 const REQUEST_COST: u64 = 8 << 10;
+/// A node is busy from so many requests a second on, if they take this part of the ceiling.
+const BUSY_REQUESTS: u64 = 500;
+const BUSY_SHARE: u64 = 16;
 /// Requests that wait less than this for their turn are not held up.
 const WAIT: Duration = Duration::from_millis(5);
 /// All requests must wait for as long as this before the rate is halved. As often it is halved
@@ -110,6 +113,21 @@ impl Default for Background {
 }
 
 impl Background {
+    /// A move that yields to clients takes steps of this part of the size, at this part of the speed.
+    pub(crate) const YIELD_FACTOR: u8 = 4;
+
+    /// The size of such a step.
+    pub(crate) fn yielding_step(usual: ScanLimit) -> ScanLimit {
+        let part = |whole: usize| whole.div_ceil(Background::YIELD_FACTOR.into());
+        ScanLimit { items: part(usual.items), bytes: part(usual.bytes) }
+    }
+
+    /// Charges such a step again, as far as that keeps it above the minimum rate.
+    pub(crate) fn charge_yielding(&mut self, now: Mono, items: usize, bytes: usize) {
+        let factor = (self.rate(now) / self.floor()).clamp(1, Background::YIELD_FACTOR.into());
+        self.all.spend((factor - 1) * cost(items, bytes));
+    }
+
     /// Starts with a full bucket, at the maximum rate.
     #[must_use]
     pub fn new(limits: BackgroundLimits) -> Background {
@@ -207,6 +225,13 @@ impl Background {
         let taken = self.requests.per_second(now).saturating_mul(REQUEST_COST);
         let left = self.limits.ceiling.saturating_sub(taken).max(self.floor());
         self.rate.saturating_add(grown).min(left)
+    }
+
+    /// Whether so many clients would notice a bulk copy that it should yield to them.
+    #[must_use]
+    pub fn is_busy(&self, now: Mono) -> bool {
+        self.requests.per_second(now)
+            >= BUSY_REQUESTS.max(self.limits.ceiling / BUSY_SHARE / REQUEST_COST)
     }
 
     /// Forgets what is known of a node.
@@ -395,9 +420,22 @@ mod tests {
         let few = ask(&mut background, 1000);
         let rate = background.rate(few);
         assert!((LIMITS.ceiling / 2..LIMITS.ceiling).contains(&rate), "{rate}");
+        assert!(background.is_busy(few) && !background.is_busy(few + 2 * INTERVAL));
         let many = ask(&mut background, 50_000);
         assert_eq!(background.rate(many), LIMITS.floor);
         assert_eq!(background.rate(many + 2 * INTERVAL), LIMITS.ceiling);
+    }
+
+    #[test]
+    fn yielding_copy_gets_a_quarter_of_the_rate_but_at_least_the_floor() {
+        for (ceiling, expected) in
+            [(LIMITS.ceiling, LIMITS.ceiling / 4), (LIMITS.floor, LIMITS.floor)]
+        {
+            let mut background = Background::new(BackgroundLimits { ceiling, slice: 1, ..LIMITS });
+            assert!(background.take(Mono(0), 0, expected as usize).is_granted());
+            background.charge_yielding(Mono(0), 0, expected as usize);
+            assert_eq!(background.take(Mono(0), 0, 0), Grant::NotBefore(Mono(1_000_000)));
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use kvorum_core::{
 
 use super::range::KeyRange;
 use super::size::ChunkSize;
-use crate::pace::{Grant, Permit};
+use crate::pace::{Background, Grant, Permit};
 use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
 use crate::raft::dedup::{DedupScan, has_expired};
@@ -35,6 +35,9 @@ const EFFECTS_FACTOR: usize = 8;
 
 /// The rate limiter prices the repair of single keys. A bulk copy is charged this much less.
 const BULK_DISCOUNT: usize = 4;
+
+/// The longest pause of a move that yields to clients, which gives it a minimum rate.
+const MAX_PAUSE: Duration = Duration::from_millis(40);
 
 /// Sends snapshots to the followers that need one, one follower at a time.
 #[derive(Debug, Default)]
@@ -202,7 +205,13 @@ impl SnapshotSender {
         stream.digest_only = ack.status == ChunkStatus::StoredWithOverlap;
         match ack.status {
             ChunkStatus::Stored | ChunkStatus::StoredWithOverlap => {
-                stream.size.adjust(ctx.now.mono.since(stream.built), ctx.pace.round_trip(from));
+                let took = ctx.now.mono.since(stream.built);
+                let round_trip = ctx.pace.round_trip(from);
+                stream.size.adjust(took, round_trip);
+                // The rest of the time has been work, or waiting behind other work, on either node.
+                let work = took.saturating_sub(round_trip + ctx.sync_time);
+                stream.pause_until =
+                    ctx.now.mono + MAX_PAUSE.min(u32::from(Background::YIELD_FACTOR - 1) * work);
                 stream.current = None;
                 stream.number += 1;
             }
@@ -297,6 +306,7 @@ impl SnapshotSender {
             due: true,
             sent: Mono(0),
             built: Mono(0),
+            pause_until: Mono(0),
             size: ChunkSize::BASE,
             current: None,
             digest_only: true,
@@ -349,6 +359,8 @@ struct Stream {
     invalid: bool,
     /// The number of the unacknowledged chunk.
     number: u64,
+    /// When the next chunk is due if the move yields to clients.
+    pause_until: Mono,
     /// When the receiver is given up if it takes nothing.
     timeout: Mono,
 }
@@ -357,6 +369,14 @@ impl Stream {
     /// Moves are subject to the background rate limit; the repair of a current replica is not.
     fn is_throttled(&self, options: &Options) -> bool {
         !options.assignment.current.contains(&self.to) && !options.is_metadata() && !self.is_urgent
+    }
+
+    /// A move yields to clients, unless a replica is missing or the move must keep pace with the writes.
+    fn yields(&self, options: &Options, ctx: &Context<'_>) -> bool {
+        self.is_throttled(options)
+            && ctx.pace.background.is_busy(ctx.now.mono)
+            && self.backlog_bytes < options.limits.piece.bytes
+            && options.assignment.current.iter().all(|&node| ctx.peers.is_up(node))
     }
 
     /// The time until which the next chunk must wait. It keeps pace with the writes whatever the
@@ -368,6 +388,9 @@ impl Stream {
             || self.backlog_bytes >= options.limits.piece.bytes
         {
             return None;
+        }
+        if ctx.now.mono < self.pause_until && self.yields(options, ctx) {
+            return Some(self.pause_until.min(latest));
         }
         match ctx.pace.background.take(ctx.now.mono, 0, 0) {
             Grant::Granted => None,
@@ -428,9 +451,12 @@ impl Stream {
     }
 
     fn next_records(&mut self, options: &Options, ctx: &mut Context<'_>) -> Vec<Record> {
+        let mut limit = self.size.limit(options.limits.piece);
+        if self.yields(options, ctx) {
+            limit = Background::yielding_step(limit);
+        }
         let store = &mut *ctx.store;
         let sends_history = ctx.peers.feature_level() >= FEED_LEVEL;
-        let limit = self.size.limit(options.limits.piece);
         // Dedup and history records are many and small: only their bytes limit a chunk.
         let by_bytes = ScanLimit { items: limit.bytes.div_ceil(Change::OVERHEAD), ..limit };
         if let Some((_, page)) =
