@@ -99,7 +99,7 @@ impl CallSender {
     pub(crate) fn send(&self, arrivals: impl IntoIterator<Item = Arrival>) {
         match self {
             CallSender::Inline(inbox) => {
-                arrivals.into_iter().for_each(|arrival| inbox.push(arrival))
+                arrivals.into_iter().for_each(|arrival| inbox.push(arrival));
             }
             CallSender::Queued { queue, pending } => {
                 queue.extend(arrivals);

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::{
-    Error, Executed, Layout, NodeId, Now, Outcome, Queue, Reply, Request, RequestMemory,
-    Reservation, ScanLimit, Version,
+    Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, RequestMemory, ScanLimit,
+    Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
 use kvorum_shard::TimeBase;
@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::administer;
 use crate::announcement::Announcement;
+use crate::batcher::Batcher;
 use crate::clock::Clock;
 use crate::guard::Guard;
 use crate::inbox::{Arrival, Control};
@@ -31,10 +32,6 @@ use crate::traces::{SpanContext, Tracer};
 
 /// How many batches may wait to be taken by the shard thread.
 pub(crate) const QUEUED_BATCHES: usize = 4096;
-/// How many bytes of requests may wait to be taken by the shard thread.
-const QUEUED_BYTES: usize = 64 << 20;
-/// A larger batch counts against the request memory instead, since it may exceed that limit alone.
-const LARGE_BATCH_BYTES: usize = QUEUED_BYTES / 2;
 
 /// A running node. Clones share it.
 #[derive(Clone)]
@@ -48,8 +45,7 @@ pub(crate) struct Shared {
     /// The shard's [`TimeBase`] as of its last turn.
     pub(crate) time_base: AtomicI64,
     pub(crate) commands: mpsc::Sender<Arrival>,
-    /// Bytes of requests in `commands`.
-    pub(crate) queued_bytes: AtomicUsize,
+    pub(crate) batcher: Arc<Batcher>,
     pub(crate) status: RwLock<Arc<Status>>,
     pub(crate) cluster: RwLock<Option<Arc<ClusterState>>>,
     /// How often `cluster` was replaced.
@@ -102,14 +98,11 @@ impl Node {
             return Vec::new();
         }
         let lost: Vec<Error> = requests.iter().map(lost).collect();
-        let count = requests.len();
-        let bytes = requests.iter().map(kvorum_driver::weight).sum();
-        let (answer, answered) = oneshot::channel();
-        // Lets the other ready calls catch up, so that they share one wake-up of the shard thread.
-        tokio::task::yield_now().await;
-        if let Err(error) = self.enqueue(requests, bytes, answer) {
-            return vec![Err(error); count];
-        }
+        let span = self.shared.tracer.as_ref().and_then(|_| SpanContext::current());
+        let answered = match self.shared.batcher.push(requests, span) {
+            Ok(answered) => answered,
+            Err(error) => return vec![Err(error); lost.len()],
+        };
         match answered.await {
             Ok(outcomes) => outcomes,
             Err(_) => lost.into_iter().map(Err).collect(),
@@ -128,36 +121,6 @@ impl Node {
         let command = Arrival::ReadAt { node, request, answer };
         self.shared.commands.send(command).await.map_err(|_| stopped())?;
         answered.await.ok().and_then(|mut answers| answers.pop()).unwrap_or_else(|| Err(stopped()))
-    }
-
-    fn enqueue(
-        &self,
-        requests: Vec<Request>,
-        bytes: usize,
-        answer: oneshot::Sender<Vec<Outcome<Reply>>>,
-    ) -> Result<(), Error> {
-        let full =
-            Error::Overloaded { what: Queue::Other("the node's queue"), executed: Executed::No };
-        let mut memory = Reservation::default();
-        if bytes > LARGE_BATCH_BYTES {
-            memory = self.shared.request_memory.reservation();
-            memory.resize(bytes)?;
-        }
-        let bytes = bytes - memory.bytes();
-        let queued = &self.shared.queued_bytes;
-        if queued.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes) > QUEUED_BYTES {
-            queued.fetch_sub(bytes, Ordering::Relaxed);
-            return Err(full);
-        }
-        let span = self.shared.tracer.as_ref().and_then(|_| SpanContext::current());
-        let command = Arrival::Batch { requests, bytes, memory, span, answer };
-        self.shared.commands.try_send(command).map_err(|refused| {
-            queued.fetch_sub(bytes, Ordering::Relaxed);
-            match refused {
-                mpsc::error::TrySendError::Full(_) => full,
-                mpsc::error::TrySendError::Closed(_) => Error::NotServing("stopped".into()),
-            }
-        })
     }
 
     /// The present in cluster time. Deadlines and remaining TTLs are counted from it.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_control::{Command, Plan};
-use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request, Reservation};
+use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request};
 use kvorum_shard::Class;
 use kvorum_storage::{MasterKey, ReadDone, WorkDone};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -15,10 +15,10 @@ use tokio::task::yield_now;
 use tokio::time::sleep_until;
 
 use crate::announcement::Announcement;
+use crate::batcher::Batch;
 use crate::clock::Clock;
 use crate::protocol::{CallId, ConnectionId};
 use crate::quarantine::Quarantine;
-use crate::traces::SpanContext;
 
 /// The interval of periodic work. Every second tick coincides with the Raft heartbeats.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
@@ -38,15 +38,8 @@ const PEER_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 pub(crate) enum Arrival {
     /// A call of a session, and the number of its I/O thread.
     Call { thread: u8, connection: ConnectionId, call: CallId, request: Request },
-    /// Requests of a `Node` handle, and the span they belong to. Their weight is `bytes` of the handles'
-    /// queue plus `memory`.
-    Batch {
-        requests: Vec<Request>,
-        bytes: usize,
-        memory: Reservation,
-        span: Option<SpanContext>,
-        answer: oneshot::Sender<Vec<Outcome<Reply>>>,
-    },
+    /// Calls of `Node` handles.
+    Batches(Vec<Batch>),
     /// A read of what one node holds.
     ReadAt { node: NodeId, request: Request, answer: oneshot::Sender<Vec<Outcome<Reply>>> },
     /// A frame of a peer.
@@ -109,7 +102,7 @@ impl Arrival {
     pub(crate) fn weight(&self) -> usize {
         match self {
             Arrival::Call { request, .. } => kvorum_driver::weight(request),
-            Arrival::Batch { bytes, memory, .. } => bytes + memory.bytes(),
+            Arrival::Batches(batches) => batches.iter().map(|batch| batch.weight).sum(),
             Arrival::Frame { body, .. } => body.len(),
             _ => 0,
         }

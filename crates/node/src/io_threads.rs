@@ -274,7 +274,7 @@ async fn serve(
             }
             Message::Run(job) => job(Rc::clone(&connections)),
             Message::CloseAll => {
-                drop(spawn_local(close_all(Rc::clone(&connections), calls.clone())))
+                drop(spawn_local(close_all(Rc::clone(&connections), calls.clone())));
             }
             Message::Stop => return,
         }

@@ -20,6 +20,7 @@
 mod activity;
 mod administer;
 mod announcement;
+mod batcher;
 mod call_queue;
 mod callers;
 mod client_tls;

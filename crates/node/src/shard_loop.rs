@@ -32,6 +32,7 @@ use tokio::task::{spawn_local, yield_now};
 use self::maintenance::Maintenance;
 use self::read_pool::ReadPool;
 use self::wal::Wal;
+use crate::batcher::Batch;
 use crate::callers::{Caller, Callers, Driver};
 use crate::clock::Clock;
 use crate::controller::Controller;
@@ -190,8 +191,8 @@ impl ShardLoop {
                 let caller = Caller::Session { thread, connection, call };
                 self.driver.push_request(QueuedRequest { caller, request, arrived });
             }
-            Arrival::Batch { requests, bytes, span, answer, .. } => {
-                self.batch(arrived, requests, bytes, span, answer);
+            Arrival::Batches(batches) => {
+                batches.into_iter().for_each(|one| self.batch(arrived, one));
             }
             Arrival::ReadAt { node, request, answer } => {
                 self.read_at(now, arrived, node, request, answer);
@@ -302,15 +303,7 @@ impl ShardLoop {
     }
 
     /// Appends the requests of a batch to the backlog.
-    fn batch(
-        &mut self,
-        arrived: Mono,
-        requests: Vec<Request>,
-        bytes: usize,
-        span: Option<SpanContext>,
-        answer: oneshot::Sender<Vec<Outcome<Reply>>>,
-    ) {
-        self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    fn batch(&mut self, arrived: Mono, Batch { requests, span, answer, .. }: Batch) {
         let batch = self.callers.open(requests.len(), span, answer);
         for (position, request) in requests.into_iter().enumerate() {
             let caller = Caller::Batch { batch, position };

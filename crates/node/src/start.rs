@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
 
 use crate::announcement::Announcement;
+use crate::batcher::Batcher;
 use crate::callers::Driver;
 use crate::clock::Clock;
 use crate::controller::{Bootstrap, Controller};
@@ -157,7 +158,7 @@ async fn prepare(
         let ourselves = announcement(&options, peer_address.port(), gossip_port);
         joined = tokio::select! {
             joined = join::run(&options, ourselves, request, |why| show_wait(&shared, why)) => joined?,
-            () = reject_until_stopped(&mut taken, &shared) => return Ok(None),
+            () = reject_until_stopped(&mut taken) => return Ok(None),
         };
     }
     if let Some(joined) = &joined {
@@ -241,9 +242,9 @@ fn share(
     let clock = Clock::start();
     Arc::new(Shared {
         clock,
+        batcher: Batcher::new(commands.clone(), options.request_memory.clone()),
         commands,
         time_base: AtomicI64::new(0),
-        queued_bytes: AtomicUsize::new(0),
         status: RwLock::new(Arc::new(handle::first_status(options, clock.now().wall_ms / 1000))),
         cluster: RwLock::new(None),
         cluster_generation: AtomicUsize::new(0),
@@ -279,16 +280,13 @@ fn show_wait(shared: &Shared, reason: String) {
 }
 
 /// Stands in for the shard loop during a join. A dropped command fails as not executed.
-async fn reject_until_stopped(commands: &mut mpsc::Receiver<Arrival>, shared: &Shared) {
+async fn reject_until_stopped(commands: &mut mpsc::Receiver<Arrival>) {
     let error = || Error::NotServing("joining the cluster".into());
     while let Some(command) = commands.recv().await {
         match command {
             Arrival::Control(Control::Stop) => return,
             Arrival::Control(Control::Admin { answer, .. }) => drop(answer.send(Err(error()))),
-            Arrival::Batch { requests, bytes, answer, .. } => {
-                shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
-                drop(answer.send(vec![Err(error()); requests.len()]));
-            }
+            Arrival::Batches(batches) => batches.into_iter().for_each(|one| one.refuse(&error())),
             _ => {}
         }
     }

@@ -38,6 +38,7 @@ mod health;
 mod idempotency;
 mod identity;
 mod init;
+mod io_threads;
 mod job_queues;
 mod key_types;
 mod keyspaces;
