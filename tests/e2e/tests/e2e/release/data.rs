@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kvorum_client::backup::KeyspaceRequest;
-use kvorum_client::{Client, Options, Watch};
+use kvorum_client::{Client, EventKind, Options, Watch};
 use kvorum_core::{Hlc, Version};
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Node, Plan, http, oldest_segment, until};
@@ -382,6 +382,33 @@ fn log_format_9_opens() {
 #[test]
 fn paged_values_and_aliases_open() {
     opens_whole("log-9/paging/log");
+}
+
+#[test]
+fn undo_records_of_formats_2_and_3_give_past_values() {
+    for fixture in ["log-9/undo-2/log", "log-9/undo-3/log"] {
+        let (mut cluster, _) = unpack(fixture);
+        cluster.start_all();
+        let keys = until("the keys are listed", || {
+            let list =
+                http::get(cluster.node(1).ports().http, "/v1/keyspaces/default/keys?limit=1000");
+            list.ok()?.json()["keys"].as_array().cloned()
+        });
+        let version = |key: &Value| key["version"].as_str().unwrap().parse::<Version>().unwrap();
+        let changed = version(keys.iter().find(|key| key["key"] == "paged").unwrap());
+        let before = keys.iter().map(version).filter(|one| *one < changed).max().unwrap();
+        let mut watching = Watching::at(cluster.node(1), Watch::key("paged").after_version(before));
+        let mut parts = Vec::new();
+        while parts.len() < 3 {
+            for event in watching.next().unwrap().events {
+                let EventKind::Put { value: Some(value), .. } = event.kind else {
+                    panic!("no put")
+                };
+                parts.push(value.slice(40_300..40_306));
+            }
+        }
+        assert_eq!(parts, ["string", "firstg", "deltag"], "{fixture}");
+    }
 }
 
 #[test]
