@@ -283,6 +283,8 @@ impl Scenario {
             Scenario::Refill => disks::set_quota(settings),
             Scenario::AbandonedWrite => settings.shard.bulk_bytes = writes::LARGE as usize,
             Scenario::RetryAfterSnapshot => writes::compact_eagerly(settings),
+            // The lease must outlast the election of any successor.
+            Scenario::StaleLease => settings.shard.raft.min_lease = settings.shard.raft.lease,
             Scenario::DeposedLeader => settings.nodes = 5,
             Scenario::InterruptedParts => spanning::configure(settings),
             Scenario::LateAttempt => settings.shard.raft.reply_cache_bytes = 2 << 10,

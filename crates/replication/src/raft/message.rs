@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Numbers are varints. An entry is `kind u8 | term | index | data bytes`. Node ids come from the
-//! enclosing envelope.
+//! enclosing envelope. The context of an append is the remaining lease in milliseconds, as a u16.
 //!
 //! raft-rs panics on impossible messages. Checks that need only the message are here
 //! ([`is_valid`]); those that need the log are in `consensus`.
@@ -25,6 +25,8 @@
 mod chunk;
 mod digest;
 mod repair;
+
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
@@ -207,6 +209,21 @@ impl RaftMessage {
             }
         }
         out.freeze()
+    }
+
+    /// Has an append say how long the leases on its entries may still last. Older releases ignore that.
+    pub(crate) fn announce_lease(message: &mut Message, remaining: Duration) {
+        if !message.entries.is_empty()
+            && let Ok(ms) = u16::try_from(remaining.as_micros().div_ceil(1000))
+        {
+            message.context = Bytes::copy_from_slice(&ms.to_le_bytes());
+        }
+    }
+
+    /// That time, or the `longest` lease if the append does not say.
+    pub(crate) fn lease(message: &Message, longest: Duration) -> Duration {
+        let ms = message.context[..].try_into().map(u16::from_le_bytes);
+        ms.map_or(longest, |ms| longest.min(Duration::from_millis(ms.into())))
     }
 
     /// Marks a `MsgTimeoutNow` as releasing the leader's lease.

@@ -113,9 +113,11 @@ pub struct Limits {
     /// The election timeout in ticks, randomised up to twice this. More than two heartbeats,
     /// because one may be late.
     pub election_ticks: usize,
-    /// How long after it created an entry a leader may answer reads by itself. The same on all
-    /// nodes, because a new leader is silent for so long; at most the shortest election timeout.
+    /// The longest lease: how long after it created an entry a leader may answer reads by itself. The
+    /// same on all nodes, which assume it when in doubt; at most the shortest election timeout.
     pub lease: Duration,
+    /// The shortest lease. It spans two ticks, because a tick renews it.
+    pub min_lease: Duration,
     /// The longest value that a command may build, and the most bytes of values that a request may
     /// write unless it can span entries. Legacy entries are executed with it, so no
     /// setting changes it.
@@ -172,6 +174,7 @@ impl Limits {
         tick: Duration::from_millis(100),
         election_ticks: 10,
         lease: Duration::from_millis(500),
+        min_lease: Duration::from_millis(200),
         max_write_bytes: kvorum_core::limits::MAX_STRONG_WRITE,
         script_time_limit: kvorum_core::limits::DEFAULT_SCRIPT_TIME_LIMIT,
         entry_bytes: 256 << 10,

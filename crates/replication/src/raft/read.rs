@@ -56,6 +56,7 @@ impl Reads {
             lease: Lease::new(
                 log.last() > 0
                     && !(options.is_child && mutated!(options, Mutation::NoWaitForParentLease)),
+                &options.limits,
                 now,
             ),
             withheld: BTreeMap::new(),
@@ -158,7 +159,7 @@ impl Reads {
         ctx: &mut Context<'_>,
     ) {
         let now = ctx.system_now();
-        let committed = self.note_created(consensus, ctx);
+        let committed = self.note_created(consensus, options, ctx);
         if !consensus.leads() {
             self.ask_leader(consensus, options, ctx);
             return;
@@ -181,9 +182,15 @@ impl Reads {
     }
 
     /// Records the creation time of new entries for the lease. Returns the commit index.
-    pub(crate) fn note_created(&mut self, consensus: &Consensus, ctx: &Context<'_>) -> u64 {
+    pub(crate) fn note_created(
+        &mut self,
+        consensus: &Consensus,
+        options: &Options,
+        ctx: &Context<'_>,
+    ) -> u64 {
         let (last, committed) = consensus.last_and_committed();
-        self.lease.note(last, committed, ctx.system_now());
+        let round = || ctx.pace.farthest(&options.members) + ctx.sync_time;
+        self.lease.note(last, committed, &options.limits, round, ctx.system_now());
         committed
     }
 

@@ -9,12 +9,13 @@
 //!
 //! Why that holds:
 //!
-//! - The leader counts the age of its entry from before the entry leaves the node. Every replica
-//!   counts from when it received the newest entry that others had created: later. A replica that
-//!   has started since counts from its start: later still.
+//! - The leader counts the age of its entry from before the entry leaves the node. Each append says
+//!   how long the leases on the sender's log may still last, those of earlier leaders included. The
+//!   receiver counts that time from the receipt, which is later. Where it is not told, as after a start
+//!   or a snapshot or by an older release, it assumes the longest lease.
 //! - A new leader has every entry that is committed, so it has the one on which the newest lease
-//!   rests, and has received it before it was elected. It keeps silent for the length of a lease and
-//!   [`DRIFT`] from its newest receipt.
+//!   rests, and has received it before it was elected. It keeps silent until the latest of these times,
+//!   plus [`DRIFT`].
 //! - Silence concerns every answer, also to what this replica proposed and another leader has
 //!   committed since, and what a follower asks it.
 //! - Both count with their own monotonic clocks. What is needed is that these measure half a second
@@ -33,10 +34,13 @@ use std::time::Duration;
 use kvorum_core::{Mono, Now, mutated};
 
 use crate::raft::Mutation;
-use crate::raft::options::Options;
+use crate::raft::options::{Limits, Options};
 
 /// A new leader waits an extra 1/100 of a lease, to allow for clock drift.
 const DRIFT: u32 = 100;
+
+/// A lease lasts so many replication rounds longer than the shortest, so that it is renewed in time.
+const ROUNDS: u32 = 4;
 
 /// How many ticks of the last few must have seen reads for a lease to be worth an entry of its own.
 const BUSY_TICKS: u32 = 2;
@@ -46,40 +50,59 @@ const LAST_TICKS: u8 = 0b111;
 /// This replica's lease, and its wait for those of earlier leaders.
 #[derive(Debug)]
 pub(crate) struct Lease {
-    /// When it received an entry of another leader last, at the latest.
-    received: Option<Mono>,
+    /// When the leases that other leaders may hold on its log are over.
+    others_end: Mono,
+    /// The same for its own.
+    own_end: Mono,
     /// The newest term whose leader has told this replica that it has no lease any more.
     released: Option<u64>,
     /// It answers nothing before.
     silent_until: Option<Mono>,
     /// The term in which it leads and has not given up its lease.
     term: Option<u64>,
-    /// Its entries of this term that are not known to be committed: index and time.
-    created: VecDeque<(u64, Now)>,
-    /// When the newest committed one was created.
-    newest: Option<Now>,
+    /// Its entries of this term that are not known to be committed, by index.
+    created: VecDeque<(u64, Grant)>,
+    /// The newest committed one.
+    newest: Option<Grant>,
     /// In which of the last ticks reads have arrived that want a lease; the lowest bit is the
     /// present one.
     wanted: u8,
 }
 
+/// The lease that an entry gives once it is committed.
+#[derive(Clone, Copy, Debug)]
+struct Grant {
+    created: Now,
+    span: Duration,
+}
+
 impl Lease {
     /// The state at startup. Entries in the log may have arrived just before.
-    pub(crate) fn new(holds_entries: bool, now: Mono) -> Lease {
-        Lease {
-            received: holds_entries.then_some(now),
+    pub(crate) fn new(holds_entries: bool, limits: &Limits, now: Mono) -> Lease {
+        let mut lease = Lease {
+            others_end: Mono(0),
+            own_end: Mono(0),
             released: None,
             silent_until: None,
             term: None,
             created: VecDeque::new(),
             newest: None,
             wanted: 0,
+        };
+        if holds_entries {
+            lease.received(limits.lease, now);
         }
+        lease
     }
 
-    /// Entries of another leader have arrived.
-    pub(crate) const fn received(&mut self, now: Mono) {
-        self.received = Some(now);
+    /// Entries of another leader have arrived, whose leases may last so much longer.
+    pub(crate) fn received(&mut self, remaining: Duration, now: Mono) {
+        self.others_end = self.others_end.max(now + remaining + remaining / DRIFT);
+    }
+
+    /// How much longer any lease on this replica's log may last.
+    pub(crate) fn remaining(&self, now: Mono) -> Duration {
+        self.own_end.max(self.others_end).since(now)
     }
 
     /// The leader of a term has said that it has no lease any more.
@@ -96,9 +119,7 @@ impl Lease {
         {
             return;
         }
-        let span = options.limits.lease;
-        let over = self.received.map(|received| received + span + span / DRIFT);
-        self.silent_until = self.silent_until.max(over).filter(|over| *over > now);
+        self.silent_until = self.silent_until.max(Some(self.others_end)).filter(|over| *over > now);
     }
 
     /// Drops this replica's lease. A wait for earlier leases continues.
@@ -116,13 +137,22 @@ impl Lease {
     }
 
     /// Notes what a leader has created and what is committed of it. To be called before anything
-    /// new leaves the node.
-    pub(crate) fn note(&mut self, last: u64, committed: u64, now: Now) {
+    /// new leaves the node. A replication `round` is a round trip and a sync.
+    pub(crate) fn note(
+        &mut self,
+        last: u64,
+        committed: u64,
+        limits: &Limits,
+        round: impl FnOnce() -> Duration,
+        now: Now,
+    ) {
         if self.term.is_none() {
             return;
         }
         if self.created.back().is_none_or(|(index, _)| *index < last) && last > committed {
-            self.created.push_back((last, now));
+            let span = (limits.min_lease + ROUNDS * round()).min(limits.lease);
+            self.own_end = self.own_end.max(now.mono + span);
+            self.created.push_back((last, Grant { created: now, span }));
         }
         while let Some((_, created)) = self.created.pop_front_if(|(at, _)| *at <= committed) {
             self.newest = Some(created);
@@ -152,8 +182,9 @@ impl Lease {
 
     /// Whether it may answer reads by itself.
     pub(crate) fn holds(&self, options: &Options, now: Now, clock_suspect: bool) -> bool {
-        let Some(created) = self.newest.filter(|_| self.term.is_some()) else { return false };
-        let span = options.limits.lease;
+        let Some(Grant { created, span }) = self.newest.filter(|_| self.term.is_some()) else {
+            return false;
+        };
         let by_wall = Duration::from_millis(now.wall_ms.saturating_sub(created.wall_ms));
         let young =
             now.mono.since(created.mono) < span || mutated!(options, Mutation::LeaseByWallClock);
@@ -171,7 +202,7 @@ impl Lease {
     }
 
     /// A tick has passed. Returns whether an entry is due only so that the lease goes on: while
-    /// reads keep arriving, one every half lease. Without a lease, a remote client's reads are two
+    /// reads keep arriving, one at least a tick before it ends. Without a lease, a remote client's reads are two
     /// round trips apart, so that many more ticks count.
     pub(crate) fn renews(&mut self, options: &Options, round_trip: Duration, now: Mono) -> bool {
         let more = (2 * round_trip).as_micros() / options.limits.tick.as_micros().max(1);
@@ -179,7 +210,33 @@ impl Lease {
         let wanted = (self.wanted & window).count_ones() >= BUSY_TICKS;
         self.wanted <<= 1;
         let last = self.created.back().map(|(_, created)| *created).or(self.newest);
-        let old = |last: Now| now.since(last.mono) >= options.limits.lease / 2;
+        let old = |last: Grant| {
+            now.since(last.created.mono) >= last.span.saturating_sub(options.limits.tick) * 5 / 8
+        };
         self.term.is_some() && wanted && last.is_none_or(old)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn announced_time_follows_the_round_and_covers_earlier_leases() {
+        let ms = Duration::from_millis;
+        let at = |time| Now { mono: Mono(0) + ms(time), wall_ms: 0 };
+        let limits = &Limits::SERVER;
+        let mut lease = Lease { term: Some(1), ..Lease::new(false, limits, Mono(0)) };
+        let mut announced = |index, round, time| {
+            lease.note(index, 0, limits, || ms(round), at(time));
+            lease.remaining(at(time).mono)
+        };
+        assert_eq!(announced(1, 1, 0), ms(204));
+        assert_eq!(announced(2, 150, 0), ms(500));
+        assert_eq!(announced(3, 1, 100), ms(400));
+        lease.received(ms(500), at(1000).mono);
+        lease.received(ms(200), at(1100).mono);
+        lease.note(4, 0, limits, || ms(1), at(1100));
+        assert_eq!(lease.remaining(at(1100).mono), ms(405));
     }
 }

@@ -290,7 +290,8 @@ impl Running {
                     self.reads.lease_mut().note_release(message.term);
                 }
                 if !message.entries.is_empty() {
-                    self.reads.lease_mut().received(ctx.now.mono);
+                    let remaining = RaftMessage::lease(&message, options.limits.lease);
+                    self.reads.lease_mut().received(remaining, ctx.now.mono);
                 }
                 offer_suffix(&self.consensus, options, ctx, from, &message);
                 self.consensus.step(message)?;
@@ -301,7 +302,7 @@ impl Running {
             }
             Ok(RaftMessage::Suffix(suffix)) => {
                 if options.is_metadata() || self.space.admit(ctx, from, &suffix.append) {
-                    self.reads.lease_mut().received(ctx.now.mono);
+                    self.reads.lease_mut().received(options.limits.lease, ctx.now.mono);
                     self.consensus.take_suffix(&suffix);
                 }
                 Ok(())
@@ -477,14 +478,14 @@ impl Running {
                 self.consensus.confirm(0);
             }
             // To apply a change of members may append an entry, which leaves with what is next.
-            self.reads.note_created(&self.consensus, ctx);
+            self.reads.note_created(&self.consensus, options, ctx);
             let releases = !self.reads.lease().is_silent(ctx.now.mono);
-            let Some(ready) = self
-                .consensus
-                .ready(releases, |message| self.appends.admit(message, &options.limits, ctx))
-            else {
-                break;
-            };
+            let lease = self.reads.lease().remaining(ctx.now.mono);
+            let ready = self.consensus.ready(releases, |message| {
+                RaftMessage::announce_lease(message, lease);
+                self.appends.admit(message, &options.limits, ctx)
+            });
+            let Some(ready) = ready else { break };
             idle_passes += usize::from(ready.committed.is_empty());
             self.handle_ready(ready, options, ctx);
         }
@@ -562,7 +563,7 @@ impl Running {
         self.suspended_reads.fail_all(&Error::NotLeader { leader: None }, ctx.out);
         self.expired_ancestors = 0;
         ctx.out.count(Event::SnapshotReceived);
-        self.reads.lease_mut().received(ctx.now.mono);
+        self.reads.lease_mut().received(options.limits.lease, ctx.now.mono);
         for (ticket, executed) in self.proposals.take_all() {
             ctx.out.reply(ticket, Err(Error::CoordinatorLost { executed }));
         }

@@ -12,7 +12,7 @@ use super::linear::{Did, Operation};
 use super::world::{World, stored};
 use crate::Ticket;
 use crate::linearizability::is_linearizable;
-use crate::raft::Mutation;
+use crate::raft::{Limits, Mutation};
 
 const NODES: u32 = 3;
 const KEYS: usize = 3;
@@ -76,7 +76,12 @@ fn number(value: &[u8]) -> u64 {
 
 impl Run {
     fn new(seed: u64, mutation: Option<Mutation>) -> Run {
-        let mut world = World::without_rule(seed, NODES, mutation);
+        let mut limits = Limits::SERVER;
+        if !seed.is_multiple_of(3) {
+            // The lease of distant replicas, within which more can go wrong.
+            limits.min_lease = limits.lease;
+        }
+        let mut world = World::with_limits(seed, NODES, mutation, limits);
         world.slowest_sync = [500, 5_000, 100_000][world.random.between(0, 3)];
         if world.random.between(0, 2) == 0 {
             // Whoever is behind needs a snapshot, and many chunks of it.

@@ -9,7 +9,8 @@ use super::world::World;
 use crate::raft::{Limits, Mutation};
 use crate::{Input, Ticket};
 
-const LEASE: Duration = Limits::SERVER.lease;
+/// The lease among replicas as near as these.
+const LEASE: Duration = Limits::SERVER.min_lease;
 /// What elections and messages take here.
 const SOON: Duration = Duration::from_millis(200);
 
@@ -195,7 +196,7 @@ fn writes_resume_once_newest_entry_outlives_lease() {
     let begun = world.now;
     world.crash(node(1));
     let busy = write_elsewhere(&mut world, "w").since(begun);
-    assert!(busy >= LEASE - ms(10) && busy < LEASE + SOON, "{busy:?}");
+    assert!(busy >= LEASE - ms(10) && busy < LEASE + ms(50), "{busy:?}");
     // In a group without writes nobody can have a lease.
     let mut world = written(6, "v", None);
     world.run(LEASE);
@@ -209,13 +210,13 @@ fn writes_resume_once_newest_entry_outlives_lease() {
 fn write_timeout_during_lease_wait_has_unknown_outcome() {
     let mut world = written(7, "v", None);
     world.crash(node(1));
-    world.run(ms(150));
+    world.run(ms(30));
     let leader = [2, 3].into_iter().find(|id| {
-        let asked = world.ask(node(*id), put("w"), ms(100));
+        let asked = world.ask(node(*id), put("w"), ms(30));
         world.run(ms(20));
         answer(&world, asked).is_none()
     });
-    let reading = world.ask(node(leader.unwrap()), get(), ms(80));
+    let reading = world.ask(node(leader.unwrap()), get(), ms(10));
     world.run(ms(150));
     let ended: Vec<_> = world.answers.iter().rev().take(2).map(|(_, t, o)| (*t, o)).collect();
     assert_eq!(ended.len(), 2);
@@ -236,7 +237,7 @@ fn restarted_replica_counts_lease_from_startup() {
     }
     let begun = world.now;
     let over = write_elsewhere(&mut world, "new").since(begun);
-    assert!(over >= LEASE, "{over:?}");
+    assert!(over >= Limits::SERVER.lease, "{over:?}");
     assert!(read(&mut world, 1, Consistency::Lease).is_none_or(|answer| answer.is_err()));
 }
 
@@ -288,7 +289,7 @@ fn only_frequent_reads_renew_lease() {
         world.last(node(1)).1 - before
     };
     let busy = entries(&mut world, ms(20));
-    assert!((16..=21).contains(&busy), "{busy}");
+    assert!((47..=51).contains(&busy), "{busy}");
     cut_off(&mut world, 1, false);
     assert!(read(&mut world, 1, Consistency::Lease).is_some());
     world.cut.clear();
@@ -333,7 +334,11 @@ fn a_follower_that_does_not_ask_is_behind() {
 /// Whether a follower shows what a silent leader has committed, while the leader before still
 /// answers without it.
 fn shows_what_is_not_settled(mutation: Option<Mutation>) -> bool {
-    let mut world = written(14, "old", mutation);
+    let mut world = written(14, "older", mutation);
+    // A long round trip gives this write the longest lease.
+    world.pace.measured(node(2), ms(100));
+    world.insist(put("old")).unwrap();
+    world.pace.forget(node(2));
     world.run(ms(100));
     // Node 3 has the leader's word of an index that it has not applied.
     world.cut.insert((node(3), node(1)));

@@ -131,13 +131,23 @@ impl World {
 
     /// A world whose replicas break a rule.
     pub(super) fn without_rule(seed: u64, replicas: u32, mutation: Option<Mutation>) -> World {
+        World::with_limits(seed, replicas, mutation, Limits::SERVER)
+    }
+
+    /// The same with other limits.
+    pub(super) fn with_limits(
+        seed: u64,
+        replicas: u32,
+        mutation: Option<Mutation>,
+        limits: Limits,
+    ) -> World {
         let members: Vec<NodeId> = (1..=replicas).filter_map(NodeId::new).collect();
         let mut world = World {
             now: Mono(0),
             random: Random::new(seed),
             seed,
             mutation,
-            limits: Limits::SERVER,
+            limits,
             members: members.clone(),
             nodes: BTreeMap::new(),
             in_flight: BTreeMap::new(),
