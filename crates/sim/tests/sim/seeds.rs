@@ -67,7 +67,7 @@ fn detects_endless_turn_in_raft_replica() {
 fn a_turn_that_does_not_end_is_noticed() {
     let mutation = Some(Mutation::named("RequeueThrottledReads").unwrap());
     // This seed has a sole voter, which confirms a read index within the turn, and an early slow spell.
-    let violations = run(30, 10, mutation).unwrap().violations;
+    let violations = run(421, 10, mutation).unwrap().violations;
     let noticed = violations.iter().any(|violation| violation.property.number() == "A6");
     assert!(noticed, "no command is slow, or nothing checks that turns end");
 }
