@@ -174,6 +174,8 @@ fn read_directory(root: &Path, directory: &str, texts: &mut Vec<(String, String)
         } else if kind.is_file()
             // In a worktree of its own this is a file that names a directory of the machine.
             && name != ".git"
+            // The packaging, which runs beside the tests, creates these for a moment.
+            && !name.ends_with("_bin.cdx.json")
         {
             // A binary file has no text to check, but documents may link to it.
             texts.push((child, fs::read_to_string(entry.path()).unwrap_or_default()));
