@@ -181,6 +181,7 @@ impl<'a> Creator<'a> {
     /// Deletes the files of a backup that failed. What remains is pruned as abandoned.
     pub(crate) async fn discard_unfinished(&self) {
         if let Some(id) = self.unfinished.take() {
+            let _ = tokio::time::timeout(OPTIONAL_STEP, self.location.settle()).await;
             let _ = tokio::time::timeout(OPTIONAL_STEP, prune::delete(self.location, &id)).await;
         }
     }

@@ -4,6 +4,7 @@ mod bucket;
 mod directory;
 mod environment;
 mod retry;
+mod writes;
 
 use std::fmt;
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 
 use self::bucket::Bucket;
 use self::directory::Directory;
+use self::writes::Writes;
 use crate::Error;
 use crate::file::{File, MAX_FILE};
 use crate::names::{self, Name};
@@ -22,6 +24,7 @@ type Notes = Box<dyn Fn(&str)>;
 pub struct Location {
     name: String,
     store: Store,
+    writes: Writes,
 }
 
 enum Store {
@@ -62,7 +65,7 @@ impl Location {
                 return Err(Error::Invalid(format!("the location must be {forms}")));
             }
         };
-        Ok(Location { name: name.to_owned(), store })
+        Ok(Location { name: name.to_owned(), store, writes: Writes::default() })
     }
 
     /// The ids of its backups, oldest first.
@@ -110,11 +113,16 @@ impl Location {
         let bytes = file.bytes.clone();
         let written = match &self.store {
             Store::Directory(directory) => {
-                directory.write(path, &names::temporary(path)?, bytes).await
+                directory.write(path, &names::temporary(path)?, bytes, &self.writes).await
             }
-            Store::Bucket(bucket) => bucket.write(path, bytes).await,
+            Store::Bucket(bucket) => bucket.write(path, bytes, &self.writes).await,
         };
         written.map_err(|why| self.failed("write", path, &why))
+    }
+
+    /// Waits for the writes that were cancelled, whose files may still appear.
+    pub(crate) async fn settle(&self) {
+        self.writes.settle().await;
     }
 
     /// Deletes files of a backup, and its directory if that leaves it empty.

@@ -11,7 +11,7 @@ use object_store::{ListResult, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::time::timeout;
 
 use super::retry::{Failure, retry};
-use super::{Content, Entry, Notes, environment};
+use super::{Content, Entry, Notes, Writes, environment};
 use crate::Error;
 
 /// How long the server may take for its first response.
@@ -79,9 +79,15 @@ impl Bucket {
         retry(request, self.note("read", &path)).await
     }
 
-    pub(super) async fn write(&self, path: &str, bytes: Bytes) -> io::Result<()> {
+    pub(super) async fn write(&self, path: &str, bytes: Bytes, writes: &Writes) -> io::Result<()> {
         let path = self.path(path);
-        let request = async || Ok(self.store.put(&path, bytes.clone().into()).await?);
+        let request = async || {
+            let store = self.store.clone();
+            let path = path.clone();
+            let payload = bytes.clone().into();
+            let put = writes.spawn(async move { store.put(&path, payload).await });
+            Ok(put.await.ok_or_else(Failure::timeout)??)
+        };
         retry(request, self.note("write", &path)).await.map(drop)
     }
 

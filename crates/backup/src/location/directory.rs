@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::{Content, Entry};
+use super::{Content, Entry, Writes};
 use crate::Error;
 use crate::time::millis;
 
@@ -64,11 +64,19 @@ impl Directory {
     }
 
     /// Runs on another thread, so that a slow sync of the dump does not hold up the change feed.
-    pub(super) async fn write(&self, path: &str, temporary: &str, bytes: Bytes) -> io::Result<()> {
+    pub(super) async fn write(
+        &self,
+        path: &str,
+        temporary: &str,
+        bytes: Bytes,
+        writes: &Writes,
+    ) -> io::Result<()> {
         let root = std::path::absolute(&self.0)?;
         let path = root.join(path);
         let temporary = root.join(temporary);
+        let guard = writes.begin();
         let write = move || {
+            let _guard = guard;
             let directory = path.parent().unwrap_or(&root);
             create_directory(directory)?;
             let mut file =
