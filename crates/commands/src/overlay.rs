@@ -147,6 +147,11 @@ impl Overlay {
         self.weight += op.weight();
     }
 
+    /// Makes room for so many bytes of further effects, so that no later slice has to copy them all.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.effects.reserve(bytes);
+    }
+
     /// Adds to the weight, for an effect that is small in the log but costly to apply.
     pub(crate) const fn add_weight(&mut self, bytes: usize) {
         self.weight += bytes;

@@ -28,6 +28,9 @@ use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
 use crate::overlay::FullKey;
 
+/// Upper bound on the log bytes of a page or an undo record beyond its content.
+const RECORD_OVERHEAD: usize = 256;
+
 /// An open string, which buffers its changes until [`PagedString::save`].
 pub(crate) struct PagedString {
     pub(super) pages: Pages,
@@ -135,6 +138,12 @@ impl PagedString {
         let indexes = self.indexes(&(offset..end));
         evaluation.check_inline_pages(indexes.len())?;
         self.changes += u64::from(self.pages.is_stored());
+        if self.pages.is_stored() && bytes.len() > MAX_XOR_BYTES {
+            // Each page may be logged twice: in an undo record, and as it becomes.
+            evaluation
+                .overlay
+                .reserve(2 * (indexes.len() + 1) * (self.page_bytes + RECORD_OVERHEAD));
+        }
         for index in indexes {
             budget.meter(evaluation).work(self.page_bytes + 500)?;
             let number = index as u64;

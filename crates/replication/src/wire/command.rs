@@ -19,13 +19,15 @@ use kvorum_core::{
 };
 
 use super::WireError;
+use super::txn::PutValue;
 
 /// [`Access::denied_commands`] is encoded as the prefix of a last grant, without verbs, on this pseudo
 /// keyspace. That keeps the format readable for releases without the field.
 const DENIED_COMMANDS: &str = "@denied";
 
-pub(super) fn put_command(out: &mut BytesMut, command: &Command) {
-    put_words(out, &command.args);
+pub(super) fn put_command(out: &mut BytesMut, command: &Command, put_value: &mut PutValue<'_>) {
+    put_size(out, command.args.len());
+    command.args.iter().for_each(|arg| put_value(out, arg));
     put_all(out, &command.keys, |out, (key, verbs)| {
         put_bytes(out, key);
         out.put_u8(verbs.bits());

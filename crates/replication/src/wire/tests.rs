@@ -440,7 +440,7 @@ fn command_codec_rejects_truncation_and_survives_corruption() {
         }
     }
     let mut out = BytesMut::new();
-    command::put_command(&mut out, &command());
+    command::put_command(&mut out, &command(), &mut kvorum_core::codec::put_bytes);
     check(&out, |input| command::get_command(input).is_ok());
     out.clear();
     command::put_command_reply(&mut out, &command_reply());

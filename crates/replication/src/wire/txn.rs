@@ -21,6 +21,9 @@ use super::command::{
     put_command_reply, put_waiter,
 };
 
+/// Encodes a value, as [`put_bytes`] does.
+pub(super) type PutValue<'a> = dyn FnMut(&mut BytesMut, &[u8]) + 'a;
+
 const TOO_DEEP: WireError = WireError("transactions lie too deep in each other");
 
 /// Appends when a value stops being visible.
@@ -53,17 +56,22 @@ pub fn get_expiry(input: &mut Bytes) -> Result<Expiry, WireError> {
 
 /// Appends a transaction. The caller encodes [`Txn::atomic`] in the kind byte before it.
 pub fn put_txn(out: &mut BytesMut, txn: &Txn) {
+    put_txn_with(out, txn, &mut put_bytes);
+}
+
+/// The same with another encoder for the values, which may be long.
+pub(crate) fn put_txn_with(out: &mut BytesMut, txn: &Txn, put_value: &mut PutValue<'_>) {
     put_size(out, txn.compare.len());
     for compare in &txn.compare {
         put_bytes(out, &compare.key);
-        put_condition(out, &compare.condition);
+        put_condition(out, &compare.condition, put_value);
     }
     for steps in [&txn.then, &txn.otherwise] {
         put_size(out, steps.len());
         for step in steps {
             put_bytes(out, &step.key);
             put_flag(out, step.previous);
-            put_action(out, &step.action);
+            put_action(out, &step.action, put_value);
         }
     }
 }
@@ -94,7 +102,7 @@ fn txn_within(input: &mut Bytes, depth: usize) -> Result<Txn, WireError> {
     Ok(txn)
 }
 
-fn put_condition(out: &mut BytesMut, condition: &Condition) {
+fn put_condition(out: &mut BytesMut, condition: &Condition, put_value: &mut PutValue<'_>) {
     match condition {
         Condition::Absent => out.put_u8(1),
         Condition::Present => out.put_u8(2),
@@ -104,7 +112,7 @@ fn put_condition(out: &mut BytesMut, condition: &Condition) {
         }
         Condition::Value(value) => {
             out.put_u8(4);
-            put_bytes(out, value);
+            put_value(out, value);
         }
         Condition::AbsentSince(version) => {
             out.put_u8(6);
@@ -129,13 +137,13 @@ fn get_condition(input: &mut Bytes) -> Result<Condition, WireError> {
     }
 }
 
-fn put_action(out: &mut BytesMut, action: &Action) {
+fn put_action(out: &mut BytesMut, action: &Action, put_value: &mut PutValue<'_>) {
     match action {
         Action::Read => out.put_u8(1),
         Action::Watch => out.put_u8(13),
         Action::Put { value, expiry, tag } => {
             out.put_u8(2);
-            put_bytes(out, value);
+            put_value(out, value);
             put_optional(out, *expiry, put_expiry);
             out.put_u32_le(*tag);
         }
@@ -146,7 +154,7 @@ fn put_action(out: &mut BytesMut, action: &Action) {
         }
         Action::Append(value) => {
             out.put_u8(5);
-            put_bytes(out, value);
+            put_value(out, value);
         }
         Action::AddDecimal(by) => {
             out.put_u8(6);
@@ -155,7 +163,7 @@ fn put_action(out: &mut BytesMut, action: &Action) {
         Action::SetRange { offset, bytes } => {
             out.put_u8(7);
             out.put_u64_le(*offset);
-            put_bytes(out, bytes);
+            put_value(out, bytes);
         }
         Action::SetBit { offset, on } => {
             out.put_u8(8);
@@ -176,11 +184,11 @@ fn put_action(out: &mut BytesMut, action: &Action) {
         }
         Action::Txn(inner) => {
             out.put_u8(if inner.atomic { 12 } else { 11 });
-            put_txn(out, inner);
+            put_txn_with(out, inner, put_value);
         }
         Action::Command(command) => {
             out.put_u8(14);
-            put_command(out, command);
+            put_command(out, command, put_value);
         }
         Action::Unblock(waiter) => {
             out.put_u8(15);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::{Action, Answer, Op, Output, Reply, Txn};
+use kvorum_core::{Action, Answer, Condition, Op, Output, Reply, Txn};
 
 use crate::wire::Envelope;
 
@@ -28,6 +28,11 @@ fn visit_op(op: &mut Op, visitor: &mut Visitor<'_>) {
 }
 
 fn visit_txn(txn: &mut Txn, visitor: &mut Visitor<'_>) {
+    for compare in &mut txn.compare {
+        if let Condition::Value(value) = &mut compare.condition {
+            visitor(value);
+        }
+    }
     for step in txn.then.iter_mut().chain(&mut txn.otherwise) {
         match &mut step.action {
             Action::Put { value, .. }

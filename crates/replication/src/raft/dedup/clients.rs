@@ -12,14 +12,14 @@ use kvorum_core::codec::{
 };
 use kvorum_core::format::RAFT_CLIENTS;
 use kvorum_core::{Error, Hlc, IdempotencyKey, KeyspaceId, Op, Outcome, Reply, Version};
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::records::{delete_record, kind, put_record, suffix};
 use super::reply::{CachedReply, CommandPosition};
 use crate::raft::log::{LogKeys, get_ordinal};
 use crate::raft::options::Limits;
 use crate::wire::WireError;
-use crate::wire::txn::{put_expiry, put_txn};
+use crate::wire::txn::{put_expiry, put_txn_with};
 
 /// For each this many sessions of capacity, the table may hold [`MOST_BYTES`].
 const MOST: usize = 10_000;
@@ -272,6 +272,14 @@ pub(crate) fn client_reply_bytes(limits: &Limits) -> usize {
 /// encoding must never change.
 pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
     let out = &mut BytesMut::with_capacity(op.weight().min(1 << 10) + 64);
+    let mut hasher = Xxh3Default::new();
+    // A value may be too long to copy in one turn.
+    let mut hash_value = |out: &mut BytesMut, value: &[u8]| {
+        put_size(out, value.len());
+        hasher.update(out);
+        hasher.update(value);
+        out.clear();
+    };
     let mut begin = |kind| {
         out.put_u8(kind);
         out.put_u32_le(keyspace.0);
@@ -280,15 +288,9 @@ pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
         Op::Put { key, value, expiry, tag } => {
             begin(1);
             put_bytes(out, key);
-            put_size(out, value.len());
-            let head_len = out.len();
+            hash_value(out, value);
             put_expiry(out, *expiry);
             out.put_u32_le(*tag);
-            // The value may be too long to copy in one turn.
-            let (head, tail) = out.split_at(head_len);
-            let mut hasher = Xxh3Default::new();
-            [head, value, tail].into_iter().for_each(|bytes| hasher.update(bytes));
-            return hasher.digest();
         }
         Op::Delete { key } => {
             begin(2);
@@ -296,7 +298,7 @@ pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
         }
         Op::Txn(txn) => {
             begin(3 + u8::from(txn.atomic));
-            put_txn(out, txn);
+            put_txn_with(out, txn, &mut hash_value);
         }
         Op::Load(load) => {
             begin(5);
@@ -315,7 +317,8 @@ pub(crate) fn fingerprint(keyspace: KeyspaceId, op: &Op) -> u64 {
             begin(0);
         }
     }
-    xxh3_64(out)
+    hasher.update(out);
+    hasher.digest()
 }
 
 #[cfg(test)]

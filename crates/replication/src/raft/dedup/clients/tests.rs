@@ -3,6 +3,7 @@
 use kvorum_core::{Executed, Writer};
 use proptest::collection;
 use proptest::prelude::{any, prop_assert_eq, proptest};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 
@@ -138,5 +139,20 @@ fn fingerprint_of_put_is_the_hash_of_its_encoding() {
         let expiry = kvorum_core::Expiry::Never;
         let put = Op::Put { key: "k".into(), value: vec![3; len].into(), expiry, tag: 9 };
         assert_eq!(fingerprint(KeyspaceId(7), &put), xxh3_64(&encoded));
+    }
+}
+
+#[test]
+fn fingerprint_of_transaction_is_the_hash_of_its_encoding() {
+    use kvorum_core::{Action, Compare, Condition, Step, Txn};
+
+    for len in [0, 100, 250, 5000] {
+        let value = Bytes::from(vec![3; len]);
+        let mut txn = Txn::always(Step::new("k".into(), Action::Append(value.clone())));
+        txn.compare.push(Compare { key: "k".into(), condition: Condition::Value(value) });
+        txn.atomic = true;
+        let mut encoded = BytesMut::from(&b"\x04\x07\0\0\0"[..]);
+        crate::wire::txn::put_txn(&mut encoded, &txn);
+        assert_eq!(fingerprint(KeyspaceId(7), &Op::Txn(txn)), xxh3_64(&encoded));
     }
 }
