@@ -3,31 +3,38 @@
 //! All I/O threads share one queue, so that calls keep the order in which they were made, also across
 //! connections. Only the wake-up of the shard thread waits for the end of a poll.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
+use crate::hangups::Hangups;
 use crate::inbox::{Arrival, Inbox};
+use crate::protocol::ConnectionId;
 
 /// Above this many bytes the I/O threads stop reading.
 const CAPACITY_BYTES: usize = 16 << 20;
 
 /// The calls of the I/O threads that the shard thread has yet to take.
-#[derive(Default)]
 pub(crate) struct CallQueue {
     queued: Mutex<Queued>,
     is_full: AtomicBool,
     filled: Notify,
     released: Notify,
+    hangups: Hangups,
 }
 
 #[derive(Default)]
 struct Queued {
     arrivals: Vec<Arrival>,
     bytes: usize,
+    /// The blocked clients that have disconnected, by thread and connection.
+    disconnected: BTreeSet<(u8, ConnectionId)>,
 }
 
 /// Where the sessions of one thread put their calls.
@@ -40,6 +47,16 @@ pub(crate) enum CallSender {
 }
 
 impl CallQueue {
+    pub(crate) fn new() -> io::Result<CallQueue> {
+        Ok(CallQueue {
+            queued: Mutex::default(),
+            is_full: AtomicBool::new(false),
+            filled: Notify::new(),
+            released: Notify::new(),
+            hangups: Hangups::new()?,
+        })
+    }
+
     /// Has the shard thread take the calls.
     pub(crate) fn wake(&self) {
         self.filled.notify_one();
@@ -52,6 +69,8 @@ impl CallQueue {
             self.filled.notified().await;
             inbox.capacity().await;
             self.take(&mut batch);
+            self.hangups.settle().await;
+            self.expedite_cancellations(&mut batch);
             batch.drain(..).for_each(|arrival| inbox.push(arrival));
         }
     }
@@ -63,6 +82,24 @@ impl CallQueue {
             self.is_full.store(false, Ordering::SeqCst);
             self.released.notify_waiters();
         }
+    }
+
+    /// Puts the calls of disconnected clients first, including those queued since `batch` was taken.
+    fn expedite_cancellations(&self, batch: &mut Vec<Arrival>) {
+        let mut queued = self.lock();
+        let disconnected = std::mem::take(&mut queued.disconnected);
+        if disconnected.is_empty() {
+            return;
+        }
+        let is_urgent = |arrival: &Arrival| match arrival {
+            Arrival::Call { thread, connection, .. } => {
+                disconnected.contains(&(*thread, *connection))
+            }
+            _ => false,
+        };
+        batch.extend(queued.arrivals.extract_if(.., |arrival| is_urgent(arrival)));
+        drop(queued);
+        batch.sort_by_key(|arrival| !is_urgent(arrival));
     }
 
     fn extend(&self, arrivals: impl IntoIterator<Item = Arrival>) {
@@ -105,6 +142,27 @@ impl CallSender {
                 queue.extend(arrivals);
                 pending.notify_one();
             }
+        }
+    }
+
+    /// Once this socket is closed, other calls wait for [`CallSender::unwatch`].
+    pub(crate) fn watch(&self, socket: &TcpStream) {
+        if let CallSender::Queued { queue, .. } = self {
+            queue.hangups.watch(socket);
+        }
+    }
+
+    /// Tells that the session of a watched socket knows of its disconnect.
+    pub(crate) fn unwatch(&self, socket: &TcpStream) {
+        if let CallSender::Queued { queue, .. } = self {
+            queue.hangups.forget(socket);
+        }
+    }
+
+    /// Lets the calls of a blocked client overtake all others. They are only its wait and the cancellation of that.
+    pub(crate) fn expedite(&self, thread: u8, connection: ConnectionId) {
+        if let CallSender::Queued { queue, .. } = self {
+            queue.lock().disconnected.insert((thread, connection));
         }
     }
 

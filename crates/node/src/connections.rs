@@ -102,6 +102,7 @@ impl Connections {
             blocked: false,
             paused: false,
             ended: false,
+            watched: false,
             disconnected: false,
             closing: false,
             transfer: Transfer::default(),
@@ -138,7 +139,16 @@ impl Connections {
             self.take(connection, &mut input);
         }
         while let Some(wait) = connection.wait(&self.view.budget) {
-            self.sender.capacity().await;
+            // The shard thread makes no room while it waits for a watched client's disconnect.
+            let is_watched = connection.state.borrow().watched;
+            tokio::select! {
+                biased;
+                () = self.sender.capacity() => {}
+                () = hangup(&connection.writer), if is_watched => {
+                    self.disconnect(connection);
+                    continue;
+                }
+            }
             let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
             let arrived = input.room(connection.is_sealed(), chunk);
             let time_limit = connection.state.borrow().session.timeout();
@@ -204,7 +214,14 @@ impl Connections {
     fn disconnect(&self, connection: &Connection) {
         if !std::mem::replace(&mut connection.state.borrow_mut().disconnected, true) {
             self.read_clock();
+            let was_blocked = connection.state.borrow().session.is_blocked();
             self.run(connection, |session, port| session.disconnected(port));
+            if was_blocked {
+                self.sender.expedite(self.thread, connection.id);
+            }
+            if std::mem::take(&mut connection.state.borrow_mut().watched) {
+                self.sender.unwatch(connection.writer.as_ref());
+            }
             self.write(connection);
         }
     }
@@ -319,6 +336,10 @@ impl Connections {
         if offloaded_task.is_some() {
             state.offloaded_task = offloaded_task;
             connection.wake.task.notify_one();
+        }
+        if !state.watched && !state.disconnected && state.session.is_blocked() {
+            state.watched = true;
+            self.sender.watch(connection.writer.as_ref());
         }
         let connection = connection.id;
         if !calls.is_empty() {

@@ -29,6 +29,7 @@ use crate::quarantine::{Quarantine, QuarantinePage};
 use crate::start_error::StartError;
 use crate::status::Status;
 use crate::traces::{SpanContext, Tracer};
+use crate::watchdog::Watchdog;
 
 /// How many batches may wait to be taken by the shard thread.
 pub(crate) const QUEUED_BATCHES: usize = 4096;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     /// The shard's [`TimeBase`] as of its last turn.
     pub(crate) time_base: AtomicI64,
     pub(crate) commands: mpsc::Sender<Arrival>,
+    pub(crate) watchdog: Watchdog,
     pub(crate) batcher: Arc<Batcher>,
     pub(crate) status: RwLock<Arc<Status>>,
     pub(crate) cluster: RwLock<Option<Arc<ClusterState>>>,
@@ -98,14 +100,16 @@ impl Node {
             return Vec::new();
         }
         let lost: Vec<Error> = requests.iter().map(lost).collect();
+        let deadline = requests.iter().map(|request| request.deadline).max();
         let span = self.shared.tracer.as_ref().and_then(|_| SpanContext::current());
         let answered = match self.shared.batcher.push(requests, span) {
             Ok(answered) => answered,
             Err(error) => return vec![Err(error); lost.len()],
         };
-        match answered.await {
-            Ok(outcomes) => outcomes,
-            Err(_) => lost.into_iter().map(Err).collect(),
+        let is_overdue = || deadline <= Some(self.shared.clock.mono());
+        match self.shared.watchdog.guard(answered, is_overdue).await {
+            Some(Ok(outcomes)) => outcomes,
+            _ => lost.into_iter().map(Err).collect(),
         }
     }
 
@@ -375,7 +379,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// The error for a request that is unanswered when the shard thread ends.
+/// The error for a request that is unanswered when the shard thread ends or is stuck.
 fn lost(request: &Request) -> Error {
     let executed = if request.op.is_write() { Executed::Unknown } else { Executed::No };
     Error::CoordinatorLost { executed }

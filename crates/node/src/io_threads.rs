@@ -74,6 +74,7 @@ impl IoThreads {
     ) -> io::Result<IoThreads> {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let count = options.io_threads.unwrap_or_else(|| default_count(cores));
+        let count = if cfg!(target_os = "linux") { count } else { 0 };
         let budget = Budget::new(options.client_buffer_bytes);
         let mut all = IoThreads {
             inline: None,
@@ -82,8 +83,10 @@ impl IoThreads {
             threads: Vec::new(),
             closing: 0,
         };
-        let queue = Arc::<CallQueue>::default();
-        spawn_local(Arc::clone(&queue).forward(Rc::clone(inbox)));
+        let queue = (count > 0).then(CallQueue::new).transpose()?.map(Arc::new);
+        if let Some(queue) = &queue {
+            spawn_local(Arc::clone(queue).forward(Rc::clone(inbox)));
+        }
         for index in 0..count.max(1) {
             let (sender, messages) = mpsc::unbounded_channel();
             all.handles.push(IoHandle { messages: sender, connections: Arc::default() });
@@ -93,12 +96,12 @@ impl IoThreads {
             let budget = budget.for_another_thread();
             let connect =
                 move |calls| Rc::new(Connections::new(index, node, calls, broker, budget));
-            if count == 0 {
+            if let Some(queue) = &queue {
+                all.threads.push(spawn(connect, Arc::clone(queue), messages).await?);
+            } else {
                 let calls = CallSender::Inline(Rc::clone(inbox));
                 let connections = all.inline.insert(connect(calls.clone()));
                 spawn_local(serve(Rc::clone(connections), calls, messages));
-            } else {
-                all.threads.push(spawn(connect, Arc::clone(&queue), messages).await?);
             }
         }
         Ok(all)

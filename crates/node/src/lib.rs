@@ -30,6 +30,7 @@ mod controller;
 mod cuts;
 mod guard;
 mod handle;
+mod hangups;
 mod inbox;
 mod incoming;
 mod io_threads;
@@ -54,6 +55,7 @@ mod status;
 mod telemetry;
 mod tickets;
 mod traces;
+mod watchdog;
 
 pub use activity::{Activity, HotKey, SlowRequest};
 pub use cuts::Cuts;

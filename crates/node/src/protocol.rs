@@ -84,6 +84,11 @@ pub trait Session {
     /// Takes the answer to a call submitted earlier; may submit further calls.
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow;
 
+    /// Whether it waits in a call that [`Session::disconnected`] would cancel.
+    fn is_blocked(&self) -> bool {
+        false
+    }
+
     /// Tells that its calls so far are queued, ahead of any that a session makes from now on.
     fn submitted(&mut self) {}
 

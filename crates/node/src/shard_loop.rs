@@ -124,6 +124,7 @@ impl ShardLoop {
 
     async fn turn(&mut self, arrivals: &mut Vec<Arrival>) -> Result<(), Fatal> {
         let begun = Instant::now();
+        self.shared.watchdog.feed();
         let oldest = self.inbox.take(arrivals);
         if let Some(oldest) = oldest {
             self.metrics.queue.record(seconds(begun - oldest));

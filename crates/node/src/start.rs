@@ -42,6 +42,7 @@ use crate::protocol::Protocol;
 use crate::shard_loop::ShardLoop;
 use crate::start_error::{Refusal, Remedy, StartError};
 use crate::status::{Serving, Status};
+use crate::watchdog::Watchdog;
 use crate::{listener, removal};
 
 /// The exit code after a fatal error of the disk (`EX_IOERR` of sysexits.h).
@@ -244,6 +245,7 @@ fn share(
         clock,
         batcher: Batcher::new(commands.clone(), options.request_memory.clone()),
         commands,
+        watchdog: Watchdog::default(),
         time_base: AtomicI64::new(0),
         status: RwLock::new(Arc::new(handle::first_status(options, clock.now().wall_ms / 1000))),
         cluster: RwLock::new(None),

@@ -43,6 +43,8 @@ pub(crate) enum Step {
     Silent,
     /// The reply is written and the connection ends.
     Quit,
+    /// The connection ends once the job has replied.
+    QuitAfter(Box<dyn Job>),
     /// One call was submitted.
     One(Render),
     /// All calls of the command were submitted.

@@ -61,11 +61,12 @@ pub(crate) fn kill(call: &mut Call<'_, '_>) -> Handled {
     }
     let reply =
         move |out: &mut Encoder| if is_old_form { out.simple("OK") } else { out.count(killed) };
-    if victims.iter().any(|victim| victim.id == me) {
-        reply(call.reply);
-        return Ok(Step::Quit);
-    }
-    Ok(when_interrupted(call, blocked, reply))
+    let kills_caller = victims.iter().any(|victim| victim.id == me);
+    Ok(match when_interrupted(call, blocked, reply) {
+        Step::Barrier(job) if kills_caller => Step::QuitAfter(job),
+        _ if kills_caller => Step::Quit,
+        step => step,
+    })
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`

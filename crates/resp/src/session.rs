@@ -118,11 +118,6 @@ impl Session {
         }
     }
 
-    /// Whether a blocking command waits.
-    const fn is_blocked(&self) -> bool {
-        self.queue.blocked.waits()
-    }
-
     /// Ends the wait of a blocking command, if there is one.
     fn unblock(&mut self, reason: Unblock, port: &mut Port<'_>) -> Flow {
         // As in redis-server, what a client pipelined behind the command dies with it.
@@ -280,7 +275,7 @@ impl Session {
 
     /// Writes the pub/sub messages that wait, as far as there is room.
     fn deliver(&mut self, node: &dyn NodeView) {
-        if !self.client.subscriptions.counts().any() || self.closing {
+        if !self.client.subscriptions.needs_delivery() || self.closing {
             return;
         }
         self.out.version = self.version;
@@ -320,7 +315,7 @@ impl Session {
         self.deliver(port.node());
         self.count_replies();
         self.client.note_activity(|activity| {
-            activity.blocked = self.is_blocked();
+            activity.blocked = self.queue.blocked.waits();
             activity.input_bytes = self.backlog.len() + self.queue.weight();
             activity.output_bytes = self.out.len() + self.client.subscriptions.backlog();
         });
@@ -458,6 +453,10 @@ impl Session {
             Ok(Step::Late(late)) => self.reply_in_turn(Work::Late(late), reception, port),
             Ok(Step::InTurn(job)) => self.reply_in_turn(Work::Job(job, true), reception, port),
             Ok(Step::Replied) => self.reply_written(reception),
+            Ok(Step::QuitAfter(job)) => {
+                self.push(Work::Job(job, false), true, reception);
+                self.closing = true;
+            }
             Ok(Step::Quit) => {
                 self.reply_written(reception);
                 self.closing = true;
@@ -610,6 +609,10 @@ impl kvorum_node::Session for Session {
                 self.unblock(Unblock::Gone, port)
             }
         }
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.queue.blocked.waits()
     }
 
     fn submitted(&mut self) {

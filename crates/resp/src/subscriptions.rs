@@ -24,6 +24,8 @@ pub(crate) struct Subscriptions {
     checked: Option<u64>,
     /// Each PUBLISH that waits for earlier commands holds a clone.
     publishing: Rc<()>,
+    /// Found while unsubscribing, and reported by the next delivery.
+    eviction: Option<Eviction>,
 }
 
 /// The number of subscriptions of each kind.
@@ -106,8 +108,7 @@ impl Subscriptions {
 
     /// Follows [`Subscriptions::remove`]: writes the messages that must precede the confirmation.
     pub(crate) fn finish_removal(&mut self, out: &mut Encoder, principal: &mut Principal) {
-        // If a subscription is left, the next delivery reports the eviction.
-        let _ = self.deliver(out, MAX_MAILBOX, principal, false);
+        self.eviction = self.deliver(out, MAX_MAILBOX, principal, false).err();
         self.subscriber.take_if(|_| !self.counts.any());
     }
 
@@ -134,6 +135,11 @@ impl Subscriptions {
         Rc::strong_count(&self.publishing) > 1
     }
 
+    /// Whether [`Subscriptions::deliver`] may have anything to write or report.
+    pub(crate) const fn needs_delivery(&self) -> bool {
+        self.counts.any() || self.eviction.is_some()
+    }
+
     /// Writes waiting messages until `out` holds `limit` bytes.
     ///
     /// # Errors
@@ -145,6 +151,9 @@ impl Subscriptions {
         principal: &mut Principal,
         node_is_full: bool,
     ) -> Result<(), Eviction> {
+        if let Some(eviction) = self.eviction.take() {
+            return Err(eviction);
+        }
         let Some(subscriber) = &self.subscriber else { return Ok(()) };
         principal.renew();
         if self.checked != Some(principal.revision()) {

@@ -68,6 +68,8 @@ pub(super) struct State {
     pub(super) paused: bool,
     /// The client sends nothing more.
     pub(super) ended: bool,
+    /// The session has blocked before, so the call queue watches the socket.
+    pub(super) watched: bool,
     /// [`Session::disconnected`] was called.
     pub(super) disconnected: bool,
     /// The session wants to be closed when its output is written.

@@ -3,8 +3,13 @@
 use std::task::Waker;
 
 use kvorum_auth::testing::World as Users;
+use kvorum_node::{NodeView, Topic, TopicKind};
 
 use super::*;
+use crate::clients::Clients;
+use crate::encoder::Encoder;
+use crate::principal::Principal;
+use crate::subscriptions::Subscriptions;
 
 impl Connection {
     /// What it writes when woken; `None` if it aborts.
@@ -66,6 +71,39 @@ fn slow_subscriber_is_disconnected_at_limit() {
     });
     // Four messages fit in its output buffer.
     assert_eq!(aborted, Some(4 + 32));
+}
+
+#[test]
+fn last_unsubscribe_does_not_hide_dropped_messages() {
+    let world = World::new();
+    let [mut publisher] = connections(Authenticator::open());
+    // Only another thread can fill the mailbox within one step of a session.
+    let entry = Clients::default().open((Ipv4Addr::LOCALHOST, 1).into());
+    let topics = [Topic { kind: TopicKind::Channel, name: "a".into() }];
+    let mut slow = Subscriptions::default();
+    slow.add(&topics, world.broker().unwrap(), &entry, 0);
+    let message = "x".repeat(1 << 20);
+    let command = format!("*3\r\n$7\r\nPUBLISH\r\n$1\r\na\r\n${}\r\n{message}", message.len());
+    for _ in 0..40 {
+        publisher.say(&command, &world);
+    }
+    let principal = &mut Principal::new(Authenticator::open(), entry, None);
+    let out = &mut Encoder::default();
+    slow.remove(&topics[0]);
+    slow.finish_removal(out, principal);
+    assert!(slow.needs_delivery() && slow.deliver(out, 0, principal, false).is_err());
+}
+
+#[test]
+fn kill_that_includes_the_caller_waits_for_blocked_clients() {
+    let world = World::new();
+    let [mut me, mut worker] = connections(Authenticator::open());
+    worker.receive(b"BLPOP jobs 0\r\n", &world);
+    me.receive(b"CLIENT KILL TYPE normal SKIPME no\r\nPING\r\n", &world);
+    assert!(me.session.output().is_empty() && me.session.offloaded_task().is_some());
+    let mut port = Port::new(&world, &mut me.next_call, &mut me.calls);
+    assert_eq!(me.session.offloaded_task_done(&mut port), Flow::Close);
+    assert_eq!(&me.session.output()[..], b":2\r\n");
 }
 
 #[test]

@@ -245,6 +245,22 @@ fn slow_syncs_leave_the_shard_thread() {
     assert!(sleeps.unwrap().trim().parse::<u32>().unwrap() >= 100, "{wal}");
 }
 
+#[test]
+fn rest_call_ends_while_the_shard_thread_is_stuck() {
+    if !has_strace() {
+        return eprintln!("skipped: this needs strace");
+    }
+    let mut cluster = Plan::nodes(1).with("wal_sync", "inline").prepare();
+    let strace = ["strace", "-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null"];
+    let rules = ["-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=12s:when=150"];
+    cluster.node_mut(1).start_with(&[&strace[..], &rules].concat());
+    cluster.start_all();
+    let port = cluster.node(1).ports().http;
+    let put = |_| kvorum_e2e::http::request(port, "PUT", "/v1/keyspaces/default/keys/k", &[], b"v");
+    let is_lost = |text: String| text.contains("the coordinating node was lost");
+    assert!((0..150).map(put).any(|response| is_lost(response.unwrap().text())));
+}
+
 pub fn has_strace() -> bool {
     std::process::Command::new("strace").arg("-V").output().is_ok()
 }

@@ -36,6 +36,27 @@ fn killed_or_unblocked_client_gets_no_later_element() {
 }
 
 #[test]
+fn disconnected_client_gets_no_later_element() {
+    let cluster = start();
+    let mut producer = cluster.node(1).resp();
+    for round in 0..150 {
+        let mut worker = cluster.node(1).resp();
+        worker.push(&[b"BLPOP", b"jobs", b"0"]);
+        worker.flush().unwrap();
+        until("the worker is blocked", || {
+            let list = producer.say(&["CLIENT", "LIST"]);
+            String::from_utf8_lossy(list.value()?).contains("flags=b").then_some(())
+        });
+        // This keeps the worker's thread from reaching the end of the stream at once.
+        worker.push(&[b"ECHO", &[b'x'; 30_000]]);
+        worker.flush().unwrap();
+        drop(worker);
+        assert_eq!(producer.say(&["RPUSH", "jobs", "job"]), Answer::Integer(1));
+        assert_eq!(producer.say(&["LPOP", "jobs"]).value(), Some(&b"job"[..]), "round {round}");
+    }
+}
+
+#[test]
 fn every_counted_message_precedes_the_end_of_its_subscription() {
     let cluster = start();
     let mut publisher = cluster.node(1).resp();

@@ -1,0 +1,39 @@
+//! Ends the wait of gRPC and REST calls for a shard thread that is stuck, for example on its disk.
+//!
+//! The shard enforces deadlines itself, and extends them while a request makes progress. But these calls
+//! have their own threads, which would go on answering the client's keep-alive.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// An idle shard takes several turns a second.
+const STUCK_AFTER: Duration = Duration::from_secs(3);
+
+/// Counts the turns of the shard loop.
+#[derive(Default)]
+pub(crate) struct Watchdog(AtomicU64);
+
+impl Watchdog {
+    pub(crate) fn feed(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Waits for an answer, or until the shard is stuck and the call `is_overdue`.
+    pub(crate) async fn guard<T>(
+        &self,
+        answer: impl Future<Output = T>,
+        is_overdue: impl Fn() -> bool,
+    ) -> Option<T> {
+        let mut answer = pin!(answer);
+        loop {
+            let turns = self.0.load(Ordering::Relaxed);
+            if let Ok(answer) = tokio::time::timeout(STUCK_AFTER, &mut answer).await {
+                return Some(answer);
+            }
+            if self.0.load(Ordering::Relaxed) == turns && is_overdue() {
+                return None;
+            }
+        }
+    }
+}
