@@ -335,11 +335,11 @@ impl ShardLoop {
                             self.answer(caller, outcome);
                         }
                     }
-                    Out::Send { to, class, frame } => {
+                    Out::Send { to, class, frame, tail } => {
                         let messages = kvorum_shard::messages(&frame);
                         self.metrics.frame_messages.record(f64::from(messages));
-                        self.metrics.frame_bytes.record(frame.len() as f64);
-                        self.has_queued_frames |= self.links.send(to, class, frame);
+                        self.metrics.frame_bytes.record((frame.len() + tail.len()) as f64);
+                        self.has_queued_frames |= self.links.send(to, class, frame, tail);
                     }
                     Out::Metadata(metadata) => {
                         self.controller.adopted(&mut self.driver, now, &metadata);

@@ -423,6 +423,9 @@ impl Outbox {
 
     /// Sends a message once `after` is durable.
     pub fn send_after(&mut self, after: Option<Lsn>, to: NodeId, message: Message) {
+        // The tests of this crate deliver messages without encoding them.
+        #[cfg(test)]
+        let message = message.joined();
         self.effects.push_back(Effect::Send { to, message, after });
     }
 

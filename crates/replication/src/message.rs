@@ -121,6 +121,13 @@ pub enum Message {
     },
     /// A message of a Raft group, which only such a group can read.
     Raft(Bytes),
+    /// The same in two pieces, so that a long entry is sent from its own buffer. It arrives as [`Message::Raft`].
+    RaftAppend {
+        /// The encoding up to the data of the last entry.
+        head: Bytes,
+        /// That data.
+        tail: Bytes,
+    },
 }
 
 impl Message {
@@ -138,7 +145,17 @@ impl Message {
             Message::Written { .. }
             | Message::Held { .. }
             | Message::Scanned { .. }
-            | Message::Raft(_) => false,
+            | Message::Raft(_)
+            | Message::RaftAppend { .. } => false,
+        }
+    }
+
+    /// The message as it arrives.
+    #[cfg(test)]
+    pub(crate) fn joined(self) -> Message {
+        match self {
+            Message::RaftAppend { head, tail } => Message::Raft([head, tail].concat().into()),
+            other => other,
         }
     }
 
@@ -155,7 +172,8 @@ impl Message {
             | Message::Sync { .. }
             | Message::Horizon { .. }
             | Message::CatchUp { .. }
-            | Message::Raft(_) => {}
+            | Message::Raft(_)
+            | Message::RaftAppend { .. } => {}
         }
     }
 }

@@ -220,8 +220,10 @@ pub enum Out {
         to: NodeId,
         /// The stream it belongs to.
         class: Class,
-        /// The frame.
+        /// The frame, up to `tail`.
         frame: Bytes,
+        /// Its end, which shares the buffer of a log entry. Usually empty.
+        tail: Bytes,
     },
     /// The shard now runs this metadata.
     Metadata(Arc<Metadata>),

@@ -53,7 +53,8 @@ pub(crate) struct Header {
 
 /// Fills in the header in front of the envelopes of `frame`, whose first [`HEADER`] bytes are
 /// reserved for it, and takes the frame out of the buffer.
-pub(crate) fn seal(header: &Header, frame: &mut BytesMut) -> Bytes {
+/// The checksum also covers `tail`, which must be sent after it.
+pub(crate) fn seal(header: &Header, frame: &mut BytesMut, tail: &[u8]) -> Bytes {
     let mut bytes = [0u8; HEADER];
     let mut rest: &mut [u8] = &mut bytes;
     rest.put_u8(FORMAT);
@@ -67,7 +68,9 @@ pub(crate) fn seal(header: &Header, frame: &mut BytesMut) -> Bytes {
     rest.put_u64_le(header.durable.0);
     let (fields, mut checksum_field) = bytes.split_at_mut(CHECKSUM_AT);
     let envelopes = frame.get(HEADER..).unwrap_or_default();
-    checksum_field.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(fields), envelopes));
+    checksum_field.put_u32_le(
+        [envelopes, tail].into_iter().fold(crc32c::crc32c(fields), crc32c::crc32c_append),
+    );
     if let Some(place) = frame.get_mut(..HEADER) {
         place.copy_from_slice(&bytes);
     }
@@ -178,7 +181,7 @@ mod tests {
         let leader_preference = LeaderPreference::Leaving;
         let header =
             Header { class, count, layout: 3, seq, acks: [5, 6], durable, leader_preference };
-        (header, seal(&header, &mut buffer))
+        (header, seal(&header, &mut buffer, &[]))
     }
 
     #[test]

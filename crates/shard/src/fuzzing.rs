@@ -55,7 +55,7 @@ fn written(header: &Header, envelopes: &[Envelope]) -> Bytes {
     for envelope in envelopes {
         envelope.encode(&mut out);
     }
-    frame::seal(header, &mut out)
+    frame::seal(header, &mut out, &[])
 }
 
 fn sealed(input: &[u8]) -> Bytes {

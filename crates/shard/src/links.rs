@@ -114,6 +114,8 @@ struct Link {
 #[derive(Debug)]
 struct Lane {
     open: BytesMut,
+    /// The shared end of the frame that is being closed.
+    tail: Bytes,
     count: u16,
     /// The sequence number of the open frame.
     next_seq: u64,
@@ -301,7 +303,8 @@ impl Links {
         }
         lane.count = lane.count.saturating_add(1);
         let place = FramePosition { class, seq: lane.next_seq };
-        if lane.open.len() >= frame_bytes || lane.count == envelopes {
+        lane.tail = envelope.tail().cloned().unwrap_or_default();
+        if !lane.tail.is_empty() || lane.open.len() >= frame_bytes || lane.count == envelopes {
             link.close(class, stamp, out);
         }
         Some(place)
@@ -497,12 +500,14 @@ impl Link {
         let count = lane.count;
         let seq = lane.next_seq;
         let header = Header { class, count, layout, seq, acks, durable, leader_preference };
-        let frame = frame::seal(&header, &mut lane.open);
-        lane.unacknowledged.push_back((lane.next_seq, frame.len()));
-        lane.unacknowledged_bytes += frame.len();
+        let tail = std::mem::take(&mut lane.tail);
+        let frame = frame::seal(&header, &mut lane.open, &tail);
+        let len = frame.len() + tail.len();
+        lane.unacknowledged.push_back((lane.next_seq, len));
+        lane.unacknowledged_bytes += len;
         lane.next_seq += 1;
         lane.count = 0;
-        out.push(Out::Send { to, class, frame });
+        out.push(Out::Send { to, class, frame, tail });
     }
 
     /// Sends a frame that only acknowledges.
@@ -513,8 +518,8 @@ impl Link {
         let seq = 0;
         let acks = self.acks();
         let header = Header { class, count, layout, seq, acks, durable, leader_preference };
-        let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER));
-        out.push(Out::Send { to: self.node, class, frame });
+        let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER), &[]);
+        out.push(Out::Send { to: self.node, class, frame, tail: Bytes::new() });
     }
 
     fn receive(
@@ -553,6 +558,7 @@ impl Lane {
     fn new() -> Lane {
         Lane {
             open: BytesMut::new(),
+            tail: Bytes::new(),
             count: 0,
             next_seq: 1,
             received: 0,

@@ -162,10 +162,22 @@ impl Envelope {
 
     /// Whether it must not overtake other such envelopes.
     pub(crate) fn is_ordered(&self) -> bool {
-        matches!(self, Envelope::Group { message: Message::Raft(body), .. } if raft::is_ordered(body))
+        match self {
+            Envelope::Group { message: Message::Raft(body), .. } => raft::is_ordered(body),
+            Envelope::Group { message: Message::RaftAppend { .. }, .. } => true,
+            _ => false,
+        }
     }
 
-    /// Appends the envelope.
+    /// The end of its encoding, if that is sent from its own buffer.
+    pub(crate) const fn tail(&self) -> Option<&Bytes> {
+        match self {
+            Envelope::Group { message: Message::RaftAppend { tail, .. }, .. } => Some(tail),
+            _ => None,
+        }
+    }
+
+    /// Appends the envelope without its [tail](Envelope::tail).
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         match self {
             Envelope::Control(message) => {
@@ -287,6 +299,7 @@ fn payload(message: &Message) -> usize {
     match message {
         Message::Write { record, .. } => record.weight(),
         Message::Raft(body) => body.len(),
+        Message::RaftAppend { head, tail } => head.len() + tail.len(),
         Message::Read { key, .. } => key.len(),
         Message::Held { found: Found::Record(_, value), .. } => value.len(),
         Message::Sync { body, .. } => body.weight(),

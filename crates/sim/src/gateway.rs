@@ -137,7 +137,7 @@ impl World {
         for effect in out {
             match effect {
                 Out::Reply { ticket, outcome } => self.reply(ticket, outcome),
-                Out::Send { to, class, frame } => {
+                Out::Send { to, class, frame, .. } => {
                     self.send_frame(self.host_of(to), false, class, frame);
                 }
                 Out::BadFrame { from, reason } if self.layout.nodes().contains(&from) => {

@@ -10,7 +10,7 @@ use kvorum_proto::kvorum::peer::v1::frame::Content;
 use kvorum_shard::Class;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 use tonic::transport::server::Connected;
 
 use super::handshake::Handshake;
@@ -30,6 +30,7 @@ pub(crate) async fn listen(mut incoming: Incoming, links: Rc<Links>) {
     let (sender, mut opened) = mpsc::channel(GRPC_BACKLOG);
     tokio::spawn(grpc::serve(connections, sender));
     let acceptor = Rc::new(Acceptor { links, http2, unpaired: RefCell::default() });
+    let mut sweep = interval(PAIR_TIMEOUT);
     loop {
         let acceptor = Rc::clone(&acceptor);
         tokio::select! {
@@ -39,6 +40,7 @@ pub(crate) async fn listen(mut incoming: Incoming, links: Rc<Links>) {
             Some(opened) = opened.recv() => {
                 spawn_local(async move { acceptor.accept_grpc(opened).await });
             }
+            _ = sweep.tick() => acceptor.close_unpaired(),
         }
     }
 }
@@ -113,10 +115,14 @@ impl Acceptor {
         links.install(&heard, streams);
     }
 
+    fn close_unpaired(&self) {
+        let now = self.links.mono();
+        self.unpaired.borrow_mut().retain(|_, one| now.since(one.since) < PAIR_TIMEOUT);
+    }
+
     fn pair(&self, heard: Handshake, stream: Stream) -> Option<Streams> {
         let now = self.links.mono();
         let mut unpaired = self.unpaired.borrow_mut();
-        unpaired.retain(|_, other| now.since(other.since) < PAIR_TIMEOUT);
         let key = (heard.from, heard.connection);
         let Some(other) = unpaired.remove(&key).filter(|other| other.class != heard.class) else {
             unpaired.insert(key, Unpaired { class: heard.class, stream, since: now });

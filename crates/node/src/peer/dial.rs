@@ -109,7 +109,7 @@ impl Dial<'_> {
         let dialled = self.links.guard().dial(&address).await;
         let (socket, proof) = dialled.map_err(|error| channel::describe(&error))?;
         let (sender, mut receiver) = framed::open(Dialled::new(socket, gate), self.links.clock());
-        sender.send(hello).map_err(|error| error.to_string())?;
+        sender.probe().and_then(|()| sender.send(hello)).map_err(|error| error.to_string())?;
         match receiver.message().await {
             Ok(first) => Ok((Stream::framed(sender, receiver, proof), first)),
             Err(framed::Error::Unsupported) => Err(DialError::Unsupported),

@@ -6,8 +6,8 @@
 //! kind u8 | length u32, little endian | payload
 //! ```
 //!
-//! The payload is a frame of the shard, which has its own checksum, or a protobuf `Frame`. A keep-alive
-//! has none. The sender writes to the socket at once, and only a backlog is left to the receiver's task.
+//! The payload is a frame of the shard, which has its own checksum, or a protobuf `Frame`. That of a
+//! keep-alive is ignored. The sender writes to the socket at once, and only a backlog is left to the receiver's task.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -87,7 +87,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket for S {}
 
 struct Writer {
     socket: Box<dyn Socket>,
-    queue: VecDeque<([u8; HEADER], Bytes)>,
+    /// The header of each message, and the two pieces of its payload.
+    queue: VecDeque<([u8; HEADER], Bytes, Bytes)>,
     /// How much of the first message the socket has taken.
     written: usize,
     /// The bytes of the queue that it has not taken.
@@ -109,7 +110,7 @@ pub(super) fn open(
 ) -> (Sender, Receiver) {
     let writer = Rc::new(RefCell::new(Writer {
         socket: Box::new(socket),
-        queue: VecDeque::from([(PREFACE, Bytes::new())]),
+        queue: VecDeque::from([(PREFACE, Bytes::new(), Bytes::new())]),
         written: 0,
         queued: HEADER,
         needs_flush: false,
@@ -142,16 +143,30 @@ const fn interval(class: Class) -> u32 {
 
 impl Sender {
     pub(super) fn send(&self, content: Content) -> Result<(), Rejected> {
+        match content {
+            Content::Body(body) => self.send_frame(body, Bytes::new()),
+            content => {
+                let encoded = Frame { content: Some(content) }.encode_to_vec();
+                self.push(CONTROL, encoded.into(), Bytes::new())
+            }
+        }
+    }
+
+    pub(super) fn send_frame(&self, head: Bytes, tail: Bytes) -> Result<(), Rejected> {
+        self.push(BODY, head, tail)
+    }
+
+    /// Sends what ends an HTTP header. A proxy that waits for that then refuses the stream, instead of staying silent.
+    pub(super) fn probe(&self) -> Result<(), Rejected> {
+        self.push(KEEP_ALIVE, Bytes::from_static(b"\r\n\r\n"), Bytes::new())
+    }
+
+    fn push(&self, kind: u8, head: Bytes, tail: Bytes) -> Result<(), Rejected> {
         let mut writer = self.0.borrow_mut();
         if writer.queued > QUEUED_BYTES {
             return Err(Rejected::Full);
         }
-        match content {
-            Content::Body(body) => writer.push(BODY, body),
-            content => {
-                writer.push(CONTROL, Frame { content: Some(content) }.encode_to_vec().into());
-            }
-        }
+        writer.push(kind, head, tail);
         Ok(())
     }
 
@@ -163,14 +178,15 @@ impl Sender {
 }
 
 impl Writer {
-    fn push(&mut self, kind: u8, payload: Bytes) {
+    fn push(&mut self, kind: u8, head: Bytes, tail: Bytes) {
         if self.is_broken {
             return;
         }
-        let [a, b, c, d] = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_le_bytes();
+        let len = head.len() + tail.len();
+        let [a, b, c, d] = u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
         self.idle = 0;
-        self.queued += HEADER + payload.len();
-        self.queue.push_back(([kind, a, b, c, d], payload));
+        self.queued += HEADER + len;
+        self.queue.push_back(([kind, a, b, c, d], head, tail));
         // With a backlog, the task is already waiting for the socket.
         if self.queue.len() == 1 {
             self.write();
@@ -193,11 +209,13 @@ impl Writer {
 
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.queue.is_empty() {
-            let mut slices = [IoSlice::new(&[]); 2 * WRITE_MESSAGES];
-            for (pair, (header, payload)) in slices.as_chunks_mut().0.iter_mut().zip(&self.queue) {
-                *pair = [IoSlice::new(header), IoSlice::new(payload)];
+            let mut slices = [IoSlice::new(&[]); 3 * WRITE_MESSAGES];
+            for (three, (header, head, tail)) in
+                slices.as_chunks_mut().0.iter_mut().zip(&self.queue)
+            {
+                *three = [IoSlice::new(header), IoSlice::new(head), IoSlice::new(tail)];
             }
-            let count = 2 * self.queue.len().min(WRITE_MESSAGES);
+            let count = 3 * self.queue.len().min(WRITE_MESSAGES);
             let mut slices = slices.get_mut(..count).unwrap_or_default();
             IoSlice::advance_slices(&mut slices, self.written);
             let taken = ready!(Pin::new(&mut self.socket).poll_write_vectored(context, slices))?;
@@ -207,7 +225,8 @@ impl Writer {
             self.needs_flush = true;
             self.queued -= taken;
             self.written += taken;
-            while let Some(len) = self.queue.front().map(|(_, payload)| HEADER + payload.len())
+            while let Some(len) =
+                self.queue.front().map(|(_, head, tail)| HEADER + head.len() + tail.len())
                 && len <= self.written
             {
                 self.written -= len;
@@ -282,7 +301,7 @@ impl Receiver {
             self.silent += 1;
             writer.idle += 1;
             if writer.idle >= self.interval && writer.queue.is_empty() {
-                writer.push(KEEP_ALIVE, Bytes::new());
+                writer.push(KEEP_ALIVE, Bytes::new(), Bytes::new());
             }
         }
     }

@@ -329,19 +329,19 @@ impl Links {
 
     /// Sends a frame of the shard. A frame for a peer that is not connected is dropped: the
     /// shard learns of the loss by `PeerDown`. Returns whether another task has yet to write it.
-    pub(crate) fn send(&self, to: NodeId, class: Class, frame: Bytes) -> bool {
+    pub(crate) fn send(&self, to: NodeId, class: Class, frame: Bytes, tail: Bytes) -> bool {
         let queued = {
             let peers = self.peers.borrow();
             let Some((peer, link)) = peers.get(&to).and_then(|p| Some((p, p.link.as_ref()?)))
             else {
                 return false;
             };
-            peer.metrics.sent.increment(frame.len() as u64);
+            peer.metrics.sent.increment((frame.len() + tail.len()) as u64);
             let sender = match class {
                 Class::Data => &link.data,
                 Class::Bulk => &link.bulk,
             };
-            sender.send(Content::Body(frame)).map(|()| sender.queued())
+            sender.send_frame(frame, tail).map(|()| sender.queued())
         };
         queued
             .inspect_err(|reason| self.lose(to, None, &reason.to_string()))

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
 use kvorum_shard::Class;
 
@@ -70,6 +71,15 @@ impl Sender {
         match self {
             Sender::Framed(sender) => sender.send(content),
             Sender::Grpc(sender) => sender.send(content),
+        }
+    }
+
+    /// Sends a frame of the shard that lies in two buffers.
+    pub(super) fn send_frame(&self, head: Bytes, tail: Bytes) -> Result<(), Rejected> {
+        match self {
+            Sender::Framed(sender) => sender.send_frame(head, tail),
+            Sender::Grpc(sender) if tail.is_empty() => sender.send(Content::Body(head)),
+            Sender::Grpc(sender) => sender.send(Content::Body([head, tail].concat().into())),
         }
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kvorum_core::NodeId;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
 use kvorum_shard::Class;
-use tokio::io::{AsyncWriteExt, copy_bidirectional, duplex};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, spawn_local};
@@ -70,7 +70,7 @@ impl Node {
     }
 }
 
-/// Forwards HTTP/2 to a port and hangs up on anything else, as an older release does.
+/// Forwards HTTP/2 to a port and hangs up on anything else, once that has an empty line.
 async fn http2_proxy(target: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -81,6 +81,12 @@ async fn http2_proxy(target: u16) -> u16 {
                 if client.peek(&mut first).await.is_ok() && first == *b"P" {
                     let mut server = TcpStream::connect(("127.0.0.1", target)).await.unwrap();
                     let _ = copy_bidirectional(&mut client, &mut server).await;
+                }
+                let mut header = Vec::new();
+                while !header.ends_with(b"\r\n\r\n")
+                    && let Ok(byte) = client.read_u8().await
+                {
+                    header.push(byte);
                 }
             });
         }
@@ -102,11 +108,11 @@ async fn exchange(through_proxy: bool) -> bool {
     let sent = bodies(&[48, 8 << 20, 100, 20_000, 48]);
     for (from, to, class) in [(&one, &two, Class::Bulk), (&two, &one, Class::Data)] {
         for body in &sent {
-            from.links.send(to.id, class, body.clone());
+            from.links.send(to.id, class, body.slice(..48), body.slice(48..));
         }
         assert!(to.frames(sent.len()).await == sent);
     }
-    !one.links.send(two.id, Class::Data, Bytes::from_static(b"small"))
+    !one.links.send(two.id, Class::Data, Bytes::from_static(b"small"), Bytes::new())
 }
 
 #[tokio::test]

@@ -244,7 +244,7 @@ impl Replica {
                 self.advance_catch_up(ctx);
             }
             // The sender takes this partition for one of a strong keyspace.
-            Message::Raft(_) => {}
+            Message::Raft(_) | Message::RaftAppend { .. } => {}
         }
     }
 

@@ -3,7 +3,6 @@
 //! The library panics when its assumptions are violated, which a corrupt disk or a faulty peer can
 //! cause. [`Consensus::step`] checks them first, so that only the replica stops, not the process.
 
-use bytes::Bytes;
 use kvorum_core::{Change, NodeId};
 use protobuf::Message as _;
 use raft::eraftpb::{
@@ -36,11 +35,11 @@ pub(crate) struct Ready {
     /// Its number, for [`Consensus::persisted`].
     pub(crate) number: u64,
     /// Messages to send at once.
-    pub(crate) messages: Vec<(NodeId, Bytes)>,
+    pub(crate) messages: Vec<(NodeId, crate::Message)>,
     /// Entries and hard state to persist.
     pub(crate) changes: Vec<Change>,
     /// Messages to send when that is durable.
-    pub(crate) durable_messages: Vec<(NodeId, Bytes)>,
+    pub(crate) durable_messages: Vec<(NodeId, crate::Message)>,
     /// Entries to apply.
     pub(crate) committed: Vec<Entry>,
     /// Confirmed read rounds, each with its read index.

@@ -16,7 +16,7 @@ mod storage;
 mod writer;
 
 pub(crate) use self::compaction::compact;
-pub(crate) use self::entry::{Position, check_entry, get_entry, put_entry};
+pub(crate) use self::entry::{Position, check_entry, get_entry, put_entry, put_entry_header};
 pub(crate) use self::keys::{LogKeys, PAGE};
 pub(crate) use self::lineage::{Ancestor, Lineage, Milestone};
 pub(crate) use self::payload::Payload;

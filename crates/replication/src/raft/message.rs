@@ -40,7 +40,7 @@ pub(crate) use self::chunk::{Chunk, ChunkAck, ChunkStatus, Content, SnapshotMeta
 pub(crate) use self::digest::{RangeDigest, RangeHasher};
 pub(crate) use self::repair::RepairMessage;
 use crate::raft::id::ReplicaId;
-use crate::raft::log::{Position, check_entry, get_entry, put_entry};
+use crate::raft::log::{Position, check_entry, get_entry, put_entry, put_entry_header};
 use crate::wire::WireError;
 
 /// The Raft message types that are sent, indexed by wire code. The others are local or unused:
@@ -59,6 +59,8 @@ const KINDS: [MessageType; 9] = [
 
 /// No term and no index comes near this, so that nothing that is added to one overflows.
 pub(crate) const MAX_NUMBER: u64 = 1 << 60;
+/// A shared entry ends its frame. Copying a shorter one costs less than another frame.
+const MIN_SHARED_BYTES: usize = 32 << 10;
 
 const CHUNK: u8 = 16;
 const CHUNK_ACK: u8 = 17;
@@ -326,17 +328,32 @@ impl From<RepairMessage> for crate::Message {
 }
 
 /// Encodes messages with their destinations. The targets of `MsgSnapshot` go to `behind` instead.
-pub(crate) fn encode_all(messages: Vec<Message>, behind: &mut Vec<NodeId>) -> Vec<(NodeId, Bytes)> {
+pub(crate) fn encode_all(
+    messages: Vec<Message>,
+    behind: &mut Vec<NodeId>,
+) -> Vec<(NodeId, crate::Message)> {
     let mut encoded = Vec::with_capacity(messages.len());
     for message in messages {
         let Some(to) = ReplicaId::from_raft(message.to).map(ReplicaId::node) else { continue };
         if message.get_msg_type() == MessageType::MsgSnapshot {
             behind.push(to);
         } else if RaftMessage::travels(&message) {
-            encoded.push((to, RaftMessage::Raft(message).encode()));
+            encoded.push((to, encode_shared(message)));
         }
     }
     encoded
+}
+
+/// Encodes a message without copying its last entry, if that is long.
+fn encode_shared(message: Message) -> crate::Message {
+    match message.entries.last() {
+        Some(last) if last.data.len() >= MIN_SHARED_BYTES => {
+            let mut head = BytesMut::new();
+            put_head(&mut head, &message);
+            crate::Message::RaftAppend { head: head.freeze(), tail: last.data.clone() }
+        }
+        _ => crate::Message::Raft(RaftMessage::Raft(message).encode()),
+    }
 }
 
 fn get_shortage(input: &mut Bytes) -> Result<Shortage, WireError> {
@@ -351,7 +368,16 @@ fn get_shortage(input: &mut Bytes) -> Result<Shortage, WireError> {
 }
 
 fn put_message(out: &mut BytesMut, message: &Message) {
-    let entries: usize = message.entries.iter().map(|entry| entry.data.len() + 32).sum();
+    put_head(out, message);
+    if let Some(last) = message.entries.last() {
+        out.put_slice(&last.data);
+    }
+}
+
+/// Appends a message up to the data of its last entry.
+fn put_head(out: &mut BytesMut, message: &Message) {
+    let entries: usize =
+        message.entries.iter().rev().skip(1).map(|entry| entry.data.len() + 32).sum();
     out.reserve(64 + entries);
     let kind = KINDS.iter().position(|kind| *kind == message.get_msg_type());
     out.put_u8(kind.and_then(|kind| u8::try_from(kind).ok()).unwrap_or(u8::MAX));
@@ -369,8 +395,9 @@ fn put_message(out: &mut BytesMut, message: &Message) {
     put_varint(out, message.request_snapshot);
     put_bytes(out, &message.context);
     put_size(out, message.entries.len());
-    for entry in &message.entries {
-        put_entry(out, entry);
+    if let Some((last, earlier)) = message.entries.split_last() {
+        earlier.iter().for_each(|entry| put_entry(out, entry));
+        put_entry_header(out, last);
     }
 }
 
@@ -454,6 +481,18 @@ mod tests {
         };
         message.entries = vec![entry(5), entry(6)].into();
         message
+    }
+
+    #[test]
+    fn long_entry_is_shared_and_encoded_like_any_other() {
+        let data = Bytes::from(vec![7; MIN_SHARED_BYTES]);
+        let entries =
+            [data.slice(..9), data.clone()].map(|data| Entry { data, ..Entry::default() });
+        let message = Message { entries: entries.to_vec().into(), ..Message::default() };
+        let shared = encode_shared(message.clone());
+        let crate::Message::RaftAppend { tail, .. } = &shared else { panic!("it was copied") };
+        assert_eq!(tail.as_ptr(), data.as_ptr());
+        assert_eq!(shared.joined(), crate::Message::Raft(RaftMessage::Raft(message).encode()));
     }
 
     #[test]

@@ -12,12 +12,17 @@ use super::page::{of_value, put_page};
 use super::{catch_up, found, kind, status, sync};
 use crate::{Found, Message, OpId, Status, WriteKind};
 
-/// Appends a message.
+/// Appends a message, except for the tail of a [`Message::RaftAppend`], which must follow.
 pub fn encode(message: &Message, out: &mut BytesMut) {
     match message {
         Message::Raft(body) => {
             out.put_u8(kind::RAFT);
             put_bytes(out, body);
+        }
+        Message::RaftAppend { head, tail } => {
+            out.put_u8(kind::RAFT);
+            put_varint(out, (head.len() + tail.len()) as u64);
+            out.put_slice(head);
         }
         Message::Horizon { op, body } => {
             begin(out, kind::HORIZON, *op);

@@ -46,7 +46,7 @@ fn pair() -> (Links, Links) {
 
 fn frames(out: &mut Vec<Out>) -> Vec<(Class, Bytes)> {
     let frame = |out| match out {
-        Out::Send { class, frame, .. } => (class, frame),
+        Out::Send { class, frame, tail, .. } => (class, [frame, tail].concat().into()),
         other => panic!("{other:?}"),
     };
     out.drain(..).map(frame).collect()
@@ -95,6 +95,25 @@ fn backlog_of_small_appends_moves_to_bulk_class() {
     assert_eq!(classes[..3], [Class::Data; 3]);
     assert_eq!(classes[6..], [Class::Bulk; 14]);
     assert_eq!(class(&envelope(1, 10)), Class::Data);
+}
+
+#[test]
+fn shared_entry_ends_its_frame_and_arrives_joined() {
+    let (mut a, mut b) = pair();
+    let partition = PartitionId { placement: 1, number: 0 };
+    let entry = Bytes::from_static(b"entry");
+    let message = Message::RaftAppend { head: "head ".into(), tail: entry.clone() };
+    let mut out = Vec::new();
+    a.push(node(2), &Envelope::Group { partition, message }, &mut out);
+    assert!(matches!(&out[..], [Out::Send { tail, .. }] if tail.as_ptr() == entry.as_ptr()));
+    let (_, frame) = frames(&mut out).remove(0);
+    assert_eq!(a.queue(node(2)), frame.len());
+    let mut received = Vec::new();
+    b.receive(node(1), frame, &mut received);
+    assert_eq!(
+        received,
+        [Envelope::Group { partition, message: Message::Raft("head entry".into()) }]
+    );
 }
 
 #[test]
@@ -223,7 +242,7 @@ fn ack_of_unsent_frame_is_rejected() {
         durable,
         leader_preference: LeaderPreference::Willing,
     };
-    let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER));
+    let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER), &[]);
     assert!(matches!(a.receive(node(2), frame, &mut Vec::new()), Received::Bad(_)));
 }
 

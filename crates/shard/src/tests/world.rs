@@ -212,7 +212,8 @@ impl World {
         for out in out {
             match out {
                 Out::Reply { ticket, outcome } => self.replies.push((ticket, outcome)),
-                Out::Send { to, class, frame } => {
+                Out::Send { to, class, frame, tail } => {
+                    let frame = [frame, tail].concat().into();
                     self.streams.entry((node, to, class)).or_default().push_back(frame);
                 }
                 other => self.others.push((node, other)),

@@ -131,10 +131,11 @@ impl World {
                 }
                 self.reply(ticket, outcome);
             }
-            Out::Send { to: gateway::ID, class, frame } => {
+            Out::Send { to: gateway::ID, class, frame, .. } => {
                 self.send_frame(host, true, class, frame);
             }
-            Out::Send { to, class, frame } => {
+            Out::Send { to, class, frame, tail } => {
+                let frame = if tail.is_empty() { frame } else { [frame, tail].concat().into() };
                 let Some(from) = self.hosts.get(host).map(|host| host.id) else { return };
                 let Some(link) = self.network.link(from, to) else { return };
                 if !link.is_open(from < to) {

@@ -38,7 +38,9 @@ pub(super) fn message(message: &Message) -> String {
         }
         Message::Horizon { op, body } => format!("{} {}", operation(*op), horizon(body)),
         Message::CatchUp { op, body, .. } => format!("{} {}", operation(*op), catch_up(body)),
-        Message::Raft(body) => format!("{} bytes of Raft", body.len()),
+        Message::Raft(body) | Message::RaftAppend { head: body, .. } => {
+            format!("{} bytes of Raft", body.len())
+        }
     }
 }
 

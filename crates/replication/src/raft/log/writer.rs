@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use kvorum_core::{Change, Lsn, NodeId, Refused, Store, mutated};
 
 use crate::raft::Mutation;
@@ -23,7 +22,7 @@ pub(crate) struct LogWriter {
 
 enum Task {
     Write(Vec<Change>),
-    Send(Vec<(NodeId, Bytes)>),
+    Send(Vec<(NodeId, Message)>),
     Notify(u64),
 }
 
@@ -77,7 +76,7 @@ impl LogWriter {
     }
 
     /// Sends messages once everything queued so far is durable.
-    pub(crate) fn send_when_durable(&mut self, messages: Vec<(NodeId, Bytes)>) {
+    pub(crate) fn send_when_durable(&mut self, messages: Vec<(NodeId, Message)>) {
         self.queue.push_back(Task::Send(messages));
     }
 
@@ -108,8 +107,8 @@ impl LogWriter {
                     }
                 },
                 Task::Send(messages) => {
-                    for (to, body) in messages {
-                        ctx.out.send_after(after, to, Message::Raft(body));
+                    for (to, message) in messages {
+                        ctx.out.send_after(after, to, message);
                     }
                 }
                 Task::Notify(number) => ctx.out.notify(after, number),

@@ -516,8 +516,8 @@ impl Running {
         if ready.transfers_leadership {
             self.reads.lease_mut().release(options);
         }
-        for (to, body) in ready.messages {
-            ctx.out.send(to, Message::Raft(body));
+        for (to, message) in ready.messages {
+            ctx.out.send(to, message);
         }
         self.writer.write(ready.changes, ctx.store);
         self.writer.send_when_durable(ready.durable_messages);
