@@ -112,7 +112,15 @@ impl Version {
 /// Sixteen and eight hexadecimal digits with a dash between: sorts like the version itself.
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}-{:08x}", self.hlc.0, self.writer.0)
+        // Every reply has one. Written in pieces, its string would grow twice.
+        let mut text = [b'-'; 25];
+        let mut bits = u128::from(self.hlc.0) << 32 | u128::from(self.writer.0);
+        for (_, place) in text.iter_mut().enumerate().rev().filter(|(at, _)| *at != 16) {
+            let digit = (bits & 0xf) as u8;
+            *place = if digit < 10 { b'0' + digit } else { b'a' + digit - 10 };
+            bits >>= 4;
+        }
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 

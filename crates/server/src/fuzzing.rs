@@ -4,7 +4,6 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -27,7 +26,7 @@ pub trait Node: NodeView + Send + Sync {
 
 /// The HTTP front end of a node.
 pub struct Rest {
-    router: Router,
+    router: crate::http::Rest,
     runtime: tokio::runtime::Runtime,
 }
 

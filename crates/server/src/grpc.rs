@@ -18,10 +18,12 @@ mod measure;
 mod refusal;
 mod rendezvous;
 mod status;
+mod unary;
 mod users;
 
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_auth::Authenticator;
@@ -132,7 +134,8 @@ impl Grpc {
         let gate = caller::Gate::new(data.clone(), authenticator.clone());
         let longest = (data.max_value() + MESSAGE_OVERHEAD).max(MIN_MESSAGE);
         let (health, health_service) = health::Reporter::new();
-        let kv = KvServer::new(kv::KvService::new(gate.clone(), watches));
+        let service = Arc::new(kv::KvService::new(gate.clone(), watches));
+        let kv = KvServer::from_arc(Arc::clone(&service));
         let cluster = ClusterServer::new(cluster::ClusterService::new(gate.clone()));
         let backup = BackupServer::new(backup::BackupService::new(gate.clone()))
             .max_decoding_message_size(backup::MAX_MESSAGE);
@@ -163,8 +166,14 @@ impl Grpc {
             .add_service(health_service.accept_compressed(Gzip));
         let others = routes.prepare().into_axum_router();
         let methods = measure::Methods::new()?;
-        let router =
-            Dispatcher::new([kv, large_kv], others, data.clone(), authenticator.clone(), methods);
+        let router = Dispatcher::new(
+            service,
+            [kv, large_kv],
+            others,
+            data.clone(),
+            authenticator.clone(),
+            methods,
+        );
         Ok(Grpc { router, health, login_required: authenticator.is_required() })
     }
 

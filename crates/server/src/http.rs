@@ -42,11 +42,13 @@ use std::future::Future;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use http::HeaderValue;
 use kvorum_auth::Authenticator;
 use kvorum_node::Tracer;
 use tower::ServiceExt;
+use tower::util::MapRequest;
 
 use crate::data::Data;
 use crate::history::History;
@@ -61,6 +63,9 @@ pub use event_source::MEDIA_TYPE as EVENT_STREAM;
 /// What a client is told that connects when too many are connected.
 pub const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: \
                           close\r\ncontent-length: 0\r\n\r\n";
+
+/// The service that answers requests.
+pub type Rest = MapRequest<Router, fn(Request) -> Request>;
 
 /// The front end, ready to be served.
 #[derive(Debug)]
@@ -125,9 +130,9 @@ impl Http {
     }
 
     /// What answers requests, without connections.
-    pub fn router(self) -> Router {
+    pub fn router(self) -> Rest {
         // A layer would run after routing.
-        Router::new().fallback_service(self.router.map_request(slashes::encode))
+        self.router.map_request(slashes::encode as fn(Request) -> Request)
     }
 
     /// Records the samples of `/v1/history` for as long as it is polled.

@@ -14,13 +14,13 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kvorum_auth::Authenticator;
-use kvorum_proto::kvorum::v1::kv_server::KvServer;
+use kvorum_proto::kvorum::v1::kv_server::{Kv, KvServer};
 use tower::{BoxError, Service, ServiceExt};
 
 use super::kv::{KvService, watch};
 use super::large_message::Counted;
 use super::measure::Methods;
-use super::{admission, login_timeout, refusal};
+use super::{admission, login_timeout, refusal, unary};
 use crate::data::Data;
 use crate::listen::count_if_long;
 use crate::traces::Follower;
@@ -37,6 +37,7 @@ pub struct Dispatcher {
 
 #[derive(Debug)]
 struct Services {
+    service: Arc<KvService>,
     kv: KvServer<KvService>,
     /// The same with room for the longest value. Only a message that is not compressed can be [`Counted`].
     large_kv: KvServer<KvService>,
@@ -48,6 +49,7 @@ struct Services {
 
 impl Dispatcher {
     pub(super) fn new(
+        service: Arc<KvService>,
         [kv, large_kv]: [KvServer<KvService>; 2],
         others: Router,
         data: Data,
@@ -55,6 +57,7 @@ impl Dispatcher {
         methods: Methods,
     ) -> Dispatcher {
         let services = Arc::new(Services {
+            service,
             kv,
             large_kv,
             others,
@@ -111,6 +114,17 @@ impl Services {
     }
 
     async fn route(&self, request: Request) -> Response {
+        let method = request.uri().path().strip_prefix(KV).filter(|_| may_be_large(&request));
+        let called = match method {
+            Some("Get") => unary::call(request, |get| self.service.get(get)).await,
+            Some("Put") => unary::call(request, |put| self.service.put(put)).await,
+            Some("Delete") => unary::call(request, |delete| self.service.delete(delete)).await,
+            _ => Err(request),
+        };
+        let request = match called {
+            Ok(response) => return response,
+            Err(request) => request,
+        };
         if request.uri().path().starts_with(KV) {
             let kv = if may_be_large(&request) { &self.large_kv } else { &self.kv };
             let called = kv.clone().call(request);

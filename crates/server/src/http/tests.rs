@@ -60,7 +60,8 @@ impl Page {
         let data = data.limited_by(authenticator);
         let metrics = Metrics::of_process().unwrap();
         let watches = Watches::new(data.clone(), authenticator.clone());
-        Page { memory, router: Http::new(data, authenticator.clone(), metrics, watches).router() }
+        let rest = Http::new(data, authenticator.clone(), metrics, watches).router();
+        Page { memory, router: Router::new().fallback_service(rest) }
     }
 
     pub fn open_to(self, origin: &'static str) -> Page {

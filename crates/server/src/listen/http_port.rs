@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
 use http::{Request, Version};
@@ -25,7 +24,7 @@ use super::body::{CHUNK_BYTES, observed};
 use super::idle::Activity;
 use super::linger::Lingering;
 use crate::grpc::{ConnectionInfo, KEEPALIVE, MAX_STREAMS, Services, TimedConnection, is_grpc};
-use crate::http::Http;
+use crate::http::{Http, Rest};
 
 /// How long a client may take to send the headers of its next request, or stop reading a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,7 +65,7 @@ pub async fn serve_http(
 
 #[derive(Clone)]
 struct Port {
-    rest: Router,
+    rest: Rest,
     grpc: Services,
 }
 
@@ -117,9 +116,9 @@ impl Port {
             let _running = activity.rest_request();
             info.remote.mark(request.extensions_mut());
             if request.version() == Version::HTTP_2 {
-                self.rest.oneshot(request.map(|body| Lingering(Body::new(body)))).await?
+                self.rest.oneshot(request.map(|body| Body::new(Lingering(Body::new(body))))).await?
             } else {
-                self.rest.oneshot(request).await?
+                self.rest.oneshot(request.map(Body::new)).await?
             }
         };
         Ok(observed(response, move || activity.touch()))
