@@ -120,13 +120,13 @@ pub fn initial_layout(
 /// How many partitions a sharded placement over `nodes` nodes has: a power of two.
 ///
 /// Eventual ones have about 32 per node, and 256 at least, so that one replica more or less is a
-/// small part of what a node holds. Strong ones have about 4 per node, and 16 at least: each is a
+/// small part of what a node holds. Strong ones have about 2 per node, and 8 at least: each is a
 /// Raft group, and what a turn brings costs less the fewer groups share it.
 #[must_use]
 pub fn partitions(mode: Mode, nodes: usize) -> usize {
     let (per_node, least) = match mode {
         Mode::Eventual => (32, 256),
-        Mode::Strong => (4, 16),
+        Mode::Strong => (2, 8),
     };
     (nodes.min(MAX_PARTITIONS) * per_node).next_power_of_two().clamp(least, MAX_PARTITIONS)
 }

@@ -320,7 +320,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
         compat: &[],
         help: "The number of partitions of a strong keyspace `default`: a power of two up to 256. \
                With 1 (unsharded), transactions may span any keys. Defaults to 1 if there are no \
-               more nodes than replicas, otherwise to about 4 per node and at least 16. After \
+               more nodes than replicas, otherwise to about 2 per node and at least 8. After \
                bootstrap, use `kvorum keyspace split`.",
         default: "",
         switch: false,
@@ -380,7 +380,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
         compat: &[],
         help: "The number of threads that serve Redis connections, up to 16. With 0 the thread that \
                owns the data does that too. `auto` is 0 on up to four cores, 2 on up to seven, and \
-               otherwise 4.",
+               otherwise 4. Only Linux has them.",
         default: "auto",
         switch: false,
         apply: |config, text| {

@@ -94,7 +94,7 @@ pub(crate) fn split_advice(metadata: &Metadata) -> Vec<String> {
         let sharded =
             layout.is_sharded(keyspace.id) || metadata.splits.contains_key(&keyspace.placement);
         let name = &keyspace.name;
-        let count = split::recommended_partitions(keyspace.mode, nodes);
+        let count = split::initial_partitions(keyspace.mode, nodes);
         (!sharded && replication < nodes && !keyspace.is_staging()).then(|| {
             format!(
                 "keyspace {name} is unsharded and uses {replication} of {nodes} nodes; to spread \

@@ -17,7 +17,12 @@ pub(crate) const MAX_PARTITIONS: u16 = 4096;
 /// How long a parent stays for a reachable replica that has not applied the split entry.
 const STRAGGLER_GRACE: Duration = Duration::from_secs(10);
 
-/// The number of partitions for a sharded keyspace. Strong ones cost a Raft group each.
+/// The number of partitions for a keyspace that becomes sharded. Fewer Raft groups batch better.
+pub(crate) fn initial_partitions(mode: Mode, nodes: usize) -> u16 {
+    recommended_partitions(mode, nodes) / if mode == Mode::Strong { 2 } else { 1 }
+}
+
+/// The number of partitions that leaves a sharded keyspace room for more nodes.
 pub(crate) fn recommended_partitions(mode: Mode, nodes: usize) -> u16 {
     let (per_node, least) = match mode {
         Mode::Eventual => (32, 256),

@@ -69,7 +69,7 @@ fn partition_count_scales_with_node_count() {
     let nodes = [1, 3, 8, 9, 16, 17, 100, 128, 129, 100_000];
     let of = |mode| nodes.map(|nodes| partitions(mode, nodes));
     assert_eq!(of(Mode::Eventual), [256, 256, 256, 512, 512, 1024, 4096, 4096, 4096, 4096]);
-    assert_eq!(of(Mode::Strong), [16, 16, 32, 64, 64, 128, 512, 512, 1024, 4096]);
+    assert_eq!(of(Mode::Strong), [8, 8, 16, 32, 32, 64, 256, 256, 512, 4096]);
 }
 
 #[test]
@@ -137,9 +137,9 @@ fn fully_replicated_default_is_unsharded_unless_overridden() {
         (2, None, None, 1),
         (3, None, None, 1),
         (5, Some(5), None, 1),
-        (3, Some(2), None, 16),
-        (4, None, None, 16),
-        (5, None, None, 32),
+        (3, Some(2), None, 8),
+        (4, None, None, 8),
+        (5, None, None, 16),
         (5, None, Some(1), 1),
         (1, None, Some(256), 256),
     ] {

@@ -78,7 +78,7 @@ fn unsharded_keyspaces_spread_on_create_and_rebalance_only() {
         cluster.run(&Command::CreateDatabase(number));
         assert!(spread(&cluster) <= 1);
     }
-    let advice = "`kvorum keyspace split default --partitions 32`";
+    let advice = "`kvorum keyspace split default --partitions 16`";
     assert!(cluster.join().notes[0].contains(advice));
     cluster.settle();
     assert!(cluster.state().summary().advice[0].contains(advice));
