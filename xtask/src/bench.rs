@@ -2,12 +2,14 @@
 //! each measure one subsystem.
 
 pub mod backup;
+mod ceiling;
 mod chart;
 mod cluster;
 pub mod cold_reads;
 pub mod collections;
 mod comparisons;
 pub mod convergence;
+mod counts;
 pub mod digests;
 pub mod engines;
 pub mod failover;
@@ -24,6 +26,7 @@ pub mod regions;
 mod scale;
 mod section;
 pub mod security;
+mod slow_syncs;
 pub mod store;
 mod table;
 pub mod watch;
@@ -51,7 +54,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        Options { rounds: 3, scale: 1.0, baseline: None }
+        Options { rounds: 5, scale: 1.0, baseline: None }
     }
 }
 

@@ -15,6 +15,9 @@ pub(crate) const NODES: u32 = 3;
 /// The kernel reports CPU time in ticks of this length to programs (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
+/// The flags with which Redis and Valkey sync every write.
+pub(crate) const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
+
 /// A running system; stopped when dropped.
 pub(crate) struct Server {
     /// Where clients connect that use one of its nodes.
@@ -52,24 +55,26 @@ impl Server {
 
     /// One redis-server that syncs every write before it answers.
     pub(crate) fn redis(directory: &Path) -> Result<Server> {
-        Server::redis_with(directory, &["--appendonly", "yes", "--appendfsync", "always"])
+        Server::redis_with(directory, &DURABLE)
     }
 
     /// The same of Valkey.
     pub(crate) fn valkey(directory: &Path) -> Result<Server> {
-        Server::like_redis(
-            "valkey-server",
-            directory,
-            &["--appendonly", "yes", "--appendfsync", "always"],
-        )
+        Server::like_redis(&[], "valkey-server", directory, &DURABLE)
     }
 
     /// One redis-server with these flags, which makes no snapshots.
     pub(crate) fn redis_with(directory: &Path, flags: &[&str]) -> Result<Server> {
-        Server::like_redis("redis-server", directory, flags)
+        Server::like_redis(&[], "redis-server", directory, flags)
     }
 
-    fn like_redis(program: &str, directory: &Path, flags: &[&str]) -> Result<Server> {
+    /// Redis or Valkey, started by the command `wrapper` if that is not empty.
+    pub(crate) fn like_redis(
+        wrapper: &[&str],
+        program: &str,
+        directory: &Path,
+        flags: &[&str],
+    ) -> Result<Server> {
         let block = PortBlock::take();
         let port = block.of(1).resp;
         let mut command = Command::new(program);
@@ -77,7 +82,7 @@ impl Server {
             .args(["--port", &port.to_string(), "--save", "", "--dir"])
             .arg(directory)
             .args(flags);
-        let children = vec![(spawn(&command, directory)?, block)];
+        let children = vec![(spawn_under(wrapper, &command, directory)?, block)];
         await_answer(port, &["PING"], &Answer::Simple("PONG".to_owned()));
         Ok(Server { port, ports: vec![port], cluster: None, children })
     }
@@ -99,6 +104,11 @@ impl Server {
 
     /// Three members of etcd, which syncs every write on a majority.
     pub(crate) fn etcd(directory: &Path) -> Result<Server> {
+        Server::etcd_under(&[], directory)
+    }
+
+    /// The same, each started by the command `wrapper`.
+    pub(crate) fn etcd_under(wrapper: &[&str], directory: &Path) -> Result<Server> {
         let blocks = [PortBlock::take(), PortBlock::take(), PortBlock::take()];
         let clients = blocks.each_ref().map(|block| block.of(1).grpc);
         let peers = blocks.each_ref().map(|block| block.of(1).peer);
@@ -121,9 +131,10 @@ impl Server {
             command.args(["--logger", "zap", "--log-level", "error", "--data-dir"]);
             let directory = directory.join(client.to_string());
             command.arg(&directory);
-            server
-                .children
-                .push((spawn(&command, &directory).context("Debian: etcd-server")?, block));
+            server.children.push((
+                spawn_under(wrapper, &command, &directory).context("Debian: etcd-server")?,
+                block,
+            ));
         }
         for port in clients {
             await_http(port, "/health");
@@ -215,13 +226,17 @@ fn family(processes: &[u32]) -> Result<Vec<(u32, Stat)>> {
 
 /// Starts a server; the kernel ends it if this process ends without doing so.
 pub(super) fn spawn(command: &Command, directory: &Path) -> Result<Process> {
+    spawn_under(&[], command, directory)
+}
+
+fn spawn_under(wrapper: &[&str], command: &Command, directory: &Path) -> Result<Process> {
     fs::create_dir_all(directory)?;
     let log = File::create(directory.with_extension("log"))?;
     let program = command.get_program();
     let missing = || format!("starting {}", program.display());
     Command::new(program).arg("--version").output().with_context(missing)?;
     let mut setpriv = Command::new("setpriv");
-    setpriv.args(["--pdeathsig", "TERM"]).arg(program).args(command.get_args());
+    setpriv.args(["--pdeathsig", "TERM"]).args(wrapper).arg(program).args(command.get_args());
     Ok(Process::start(setpriv.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log)))
 }
 

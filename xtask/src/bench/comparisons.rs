@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use kvorum_e2e::Cluster;
 
-use super::Options;
-use super::cluster;
 use super::generator::{Generator, Protocol};
 use super::h2load::{self, Api};
 use super::load::{self, Case, KEYS};
 use super::table::{Sample, Table};
 use super::writer::Client;
+use super::{Options, ceiling, cluster, counts, slow_syncs};
 use crate::server::{self, NODES, Server};
 
 /// The workloads of 50 clients.
@@ -44,6 +43,12 @@ pub(super) struct Compared {
     pub(super) grpc: Table,
     /// This build, and the baseline if there is one.
     pub(super) modes: Table,
+    /// kvorum, Redis, Valkey and etcd on slower disks.
+    pub(super) slow_syncs: Table,
+    /// Without and with I/O threads, and the baseline if there is one.
+    pub(super) ceiling: Table,
+    /// The counts per request, in Markdown.
+    pub(super) counts: String,
 }
 
 /// A server, and the port that the load goes to.
@@ -74,7 +79,11 @@ impl Target<'_> {
     }
 
     /// Runs a load of so many requests, which returns their rate.
-    fn sample(self, requests: u32, load: impl FnOnce(u16) -> Result<f64>) -> Result<Sample> {
+    pub(super) fn sample(
+        self,
+        requests: u32,
+        load: impl FnOnce(u16) -> Result<f64>,
+    ) -> Result<Sample> {
         let [all, shard] = self.cpu()?;
         let per_second = load(self.port())?;
         let [all_after, shard_after] = self.cpu()?;
@@ -128,8 +137,17 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let resp = resp(&nodes, leader, scratch, options)?;
     let replicated = replicated(root, Target::Node(&nodes, leader), scratch, options)?;
     let grpc = grpc(&nodes, leader, scratch, options)?;
+    let counts = counts::measure(root, &nodes, leader, scratch, options)?;
     drop(nodes);
-    Ok(Compared { resp, replicated, grpc, modes: modes(root, scratch, options)? })
+    Ok(Compared {
+        resp,
+        replicated,
+        grpc,
+        modes: modes(root, scratch, options)?,
+        slow_syncs: slow_syncs::measure(root, scratch, options)?,
+        ceiling: ceiling::measure(root, scratch, options)?,
+        counts,
+    })
 }
 
 fn resp(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Result<Table> {

@@ -1,16 +1,15 @@
 //! The page that shows what was measured.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::Options;
-use super::comparisons::{CASES, Compared};
+use super::comparisons::Compared;
 use super::load::{Case, KEYS, VALUE_BYTES};
-use super::table::{Ratio, Table, thousands};
+use super::table::Ratio;
+use super::{Options, ceiling};
 
 /// The whole page.
 pub(super) fn render(
@@ -28,7 +27,10 @@ pub(super) fn render(
     let replicated = compared.replicated.render(&[cpu("CPU ratio", 1), rate("rate ratio", 1)])?;
     let grpc = compared.grpc.render(&[rate("rate, times etcd", 2)])?;
     let modes = compared.modes.render(&[cpu("CPU ratio", 1)])?;
-    let ceiling = ceiling(&compared.resp, &compared.grpc)?;
+    let ceiling = ceiling::render(&compared.ceiling, &compared.grpc)?;
+    let slow_syncs =
+        compared.slow_syncs.render(&[rate("rate, times Redis", 1), rate("rate, times etcd", 3)])?;
+    let counts = &compared.counts;
     let valkey = version("valkey-server")?;
     Ok(format!(
         "# Benchmarks
@@ -40,7 +42,8 @@ One run of `just bench` on the `dist` build, with Valkey {valkey}. [Subsystems](
 
 Servers and load share the cores, so compare within a row. A cell is requests per second and, in parentheses, the CPU
 microseconds of all server processes per request, which is the steadier figure. Systems take turns, and ratios are
-taken within a round. Reads follow a warm-up round. Every system syncs a write before it acknowledges it. Unless a row says otherwise, there are 50
+taken within a round. Reads follow a warm-up round. Every system syncs a write before it acknowledges it, and kvorum adds a
+[second sync](./design/0020-corruption-repair.md#consequences). Unless a row says otherwise, there are 50
 clients and {KEYS} keys with {VALUE_BYTES}-byte values, and kvorum is three nodes with an unsharded strong keyspace,
 reached through its leader. On a node that holds any value above 256 bytes, a read costs one more index lookup than here.
 
@@ -62,10 +65,20 @@ Load from h2load on one key, with linearizable reads. etcd has three members and
 16 strong partitions, or quorum reads and writes, through one node.{baseline}
 
 {modes}
+## Slower disks
+
+Here `strace` adds 2 ms to every sync of every system, which is typical of a cloud disk.
+
+{slow_syncs}
+## Counts per request
+
+These are the sums of three nodes in one round, counted by `perf stat`. Log bytes are those of `kvorum_log_record_bytes_total`.
+
+{counts}
 ## The ceiling of one node
 
-One thread runs a node's data path; more cores take the other replicas, the load, and the parsing of gRPC and REST.
-The ceiling is one second divided by that thread's CPU time per request on the leader. It is derived, not measured.
+One thread owns a node's data. More cores take the other replicas, the load, gRPC and REST, and with [I/O threads](design/0041-io-threads.md) the Redis connections.
+The table shows that thread's CPU time per request on the leader. The ceiling is one second divided by it: it is derived, not measured on many cores.
 
 {ceiling}
 ## More keys
@@ -75,15 +88,6 @@ is that of three nodes, as a share of one core. A restart lasts until `/readyz` 
 
 {scale}"
     ))
-}
-
-fn ceiling(resp: &Table, grpc: &Table) -> Result<String> {
-    let mut text = "| | shard thread, µs | ceiling, requests/s |\n|---|--:|--:|\n".to_owned();
-    for row in resp.rows.iter().take(CASES.len()).chain(grpc.rows.iter().take(2)) {
-        let micros = row.median(0, |it| it.shard_cpu).context("no rounds")?;
-        writeln!(text, "| {} | {micros:.1} | {} |", row.work, thousands(1e6 / micros))?;
-    }
-    Ok(text)
 }
 
 /// What is done in a case.
@@ -120,19 +124,4 @@ fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
         .output()
         .with_context(|| format!("running {program}"))?;
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::table::Sample;
-    use super::*;
-
-    #[test]
-    fn the_ceiling_follows_from_the_shard_thread_alone() {
-        let mut resp = Table::new(&["kvorum"]);
-        let grpc = Table::new(&["kvorum"]);
-        let run = || Ok(Sample { per_second: 1000.0, cpu: 9.0, shard_cpu: 4.0 });
-        resp.measure("SET", 1, &[&run]).unwrap();
-        assert_eq!(ceiling(&resp, &grpc).unwrap().lines().last(), Some("| SET | 4.0 | 250k |"));
-    }
 }

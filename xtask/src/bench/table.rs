@@ -49,10 +49,20 @@ impl Table {
 
     /// Adds a row for the first systems, one per run.
     pub(super) fn measure(&mut self, work: &str, rounds: usize, runs: &[Run<'_>]) -> Result<()> {
+        self.measure_some(work, rounds, &runs.iter().copied().map(Some).collect::<Vec<_>>())
+    }
+
+    /// The same, leaving out the systems without a run.
+    pub(super) fn measure_some(
+        &mut self,
+        work: &str,
+        rounds: usize,
+        runs: &[Option<Run<'_>>],
+    ) -> Result<()> {
         let mut row = Row { work: work.to_owned(), rounds: vec![Vec::new(); runs.len()] };
         for _ in 0..rounds {
             for (run, samples) in runs.iter().zip(&mut row.rounds) {
-                samples.push(run()?);
+                samples.extend(run.map(|run| run()).transpose()?);
             }
         }
         writeln!(std::io::stdout(), "{}", self.line(&row, &[]))?;

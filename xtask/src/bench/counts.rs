@@ -1,0 +1,125 @@
+//! Counts per request, which are steadier than time. `perf` takes most of them, and needs root.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result};
+use kvorum_e2e::Cluster;
+
+use super::comparisons::{CASES, Target, work};
+use super::h2load::{self, Api};
+use super::load::KEYS;
+use super::{Options, cluster};
+use crate::server::{self, NODES};
+
+/// The allocator's entry points.
+const ALLOCATING: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+const SYSTEM_CALLS: &str = "raw_syscalls:sys_enter";
+const SYNCS: &str = "syscalls:sys_enter_fdatasync";
+
+/// A group of uprobes on the allocator, which is removed on drop.
+struct Probes(String);
+
+/// Measures, and returns a table in Markdown.
+pub(super) fn measure(
+    root: &Path,
+    nodes: &Cluster,
+    leader: u32,
+    scratch: &Path,
+    options: &Options,
+) -> Result<String> {
+    let Some(probes) = Probes::add(&server::binary(root)?) else {
+        return Ok("This run could not count, which needs `perf` and root.\n".to_owned());
+    };
+    let mut text = "| | log bytes per node | allocations | syncs | system calls |\n\
+                    |---|--:|--:|--:|--:|\n"
+        .to_owned();
+    let mut row = |name: &str, requests: u32, load: &dyn Fn() -> Result<()>| {
+        let logged = || cluster::metric(nodes, "kvorum_log_record_bytes_total") / f64::from(NODES);
+        let before = logged();
+        let report = probes.stat(nodes, &scratch.join("counts"), load)?;
+        let requests = f64::from(requests);
+        write!(text, "| {name} | {:.0} |", (logged() - before) / requests)?;
+        for event in [&probes.0, SYNCS, SYSTEM_CALLS] {
+            let count = total(&report, event).with_context(|| format!("no {event} in {report}"))?;
+            write!(text, " {:.3} |", count / requests)?;
+        }
+        anyhow::Ok(writeln!(text)?)
+    };
+    for case in &CASES {
+        let load = || Target::Node(nodes, leader).benchmark(case, KEYS, options).map(drop);
+        row(&work(case), options.scaled(case.requests), &load)?;
+    }
+    let ports = nodes.node(leader).ports();
+    let requests = options.scaled(10_000).max(50);
+    for (name, api, port) in
+        [("gRPC get", Api::Grpc, ports.grpc), ("REST get", Api::Rest, ports.http)]
+    {
+        let load = || h2load::run(api, port, false, requests, &scratch.join("body")).map(drop);
+        row(name, requests, &load)?;
+    }
+    Ok(text)
+}
+
+impl Probes {
+    fn add(binary: &Path) -> Option<Probes> {
+        let probes = Probes(format!("kvorum{}", std::process::id()));
+        let events = ALLOCATING.map(|name| format!("--add={}:{name}={name}", probes.0));
+        let added = Command::new("perf").args(["probe", "-x"]).arg(binary).args(events).output();
+        added.ok()?.status.success().then_some(probes)
+    }
+
+    /// What `perf stat` reports of the nodes during a load.
+    fn stat(
+        &self,
+        nodes: &Cluster,
+        report: &Path,
+        load: &dyn Fn() -> Result<()>,
+    ) -> Result<String> {
+        let ids: Vec<_> = nodes.running().map(|node| node.process().id().to_string()).collect();
+        let events = format!("{}:*,{SYNCS},{SYSTEM_CALLS}", self.0);
+        // It counts from the line that the shell prints until its input is closed.
+        let mut perf = Command::new("perf")
+            .args(["stat", "-x,", "-e", &events, "-p", &ids.join(","), "-o"])
+            .arg(report)
+            .args(["sh", "-c", "echo; exec cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        BufReader::new(perf.stdout.as_mut().context("no pipe")?).read_line(&mut String::new())?;
+        let loaded = load();
+        perf.wait()?;
+        loaded?;
+        Ok(fs::read_to_string(report)?)
+    }
+}
+
+impl Drop for Probes {
+    fn drop(&mut self) {
+        let _ = Command::new("perf").args(["probe", &format!("--del={}:*", self.0)]).output();
+    }
+}
+
+/// The sum of the events whose names begin with `prefix`.
+fn total(report: &str, prefix: &str) -> Option<f64> {
+    let count = |line: &str| {
+        let mut fields = line.split(',');
+        let count = fields.next()?.parse::<f64>().ok()?;
+        fields.nth(1)?.starts_with(prefix).then_some(count)
+    };
+    report.lines().filter_map(count).reduce(|sum, count| sum + count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_is_summed_and_uncounted_event_is_missing() {
+        let report = "# started\n\n7,,group:a,1\n5,,group:b,1\n<not counted>,,other:a,0\n";
+        assert_eq!([total(report, "group"), total(report, "other")], [Some(12.0), None]);
+    }
+}
