@@ -227,6 +227,24 @@ fn interrupted_or_killed_backup_is_never_restored() {
 }
 
 #[test]
+fn long_values_are_restored_from_the_dump_and_the_tail() {
+    let cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let long = "0123456789".repeat(300_000);
+    say(&cluster, &format!("SET dumped {long}"));
+    let follower = location.start("create --follow --rate unlimited");
+    location.await_states(&["following"]);
+    say(&cluster, &format!("SET followed {long}"));
+    say(&cluster, "APPEND dumped !");
+    follower.process.signal(Signal::INT);
+    follower.finish(0);
+    say(&cluster, "FLUSHDB");
+    location.run("restore --replace --yes", 0);
+    assert!(say(&cluster, "GET followed") == bulk(&long));
+    assert!(say(&cluster, "GET dumped") == bulk(&(long + "!")));
+}
+
+#[test]
 fn the_fixture_of_format_1_is_restored() {
     let cluster = Plan::nodes(1).start();
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
