@@ -55,11 +55,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn cancelled_request_gets_a_grace_period() {
         let writes = Writes::default();
-        for latency in [GRACE / 3, GRACE * 3] {
+        for responds in [true, false] {
             let start = tokio::time::Instant::now();
-            writes.spawn(tokio::time::sleep(latency)).now_or_never();
+            let (server, response) = oneshot::channel::<()>();
+            writes.spawn(response).now_or_never();
+            assert!(timeout(GRACE / 3, writes.settle()).await.is_err());
+            if responds {
+                server.send(()).unwrap();
+            }
             writes.settle().await;
-            assert_eq!(start.elapsed(), latency.min(GRACE));
+            assert_eq!(start.elapsed(), if responds { GRACE / 3 } else { GRACE });
         }
     }
 
