@@ -123,8 +123,15 @@ impl Node {
         let stopped = || Error::NotServing("stopped".into());
         let (answer, answered) = oneshot::channel();
         let command = Arrival::ReadAt { node, request, answer };
-        self.shared.commands.send(command).await.map_err(|_| stopped())?;
-        answered.await.ok().and_then(|mut answers| answers.pop()).unwrap_or_else(|| Err(stopped()))
+        let call = async {
+            self.shared.commands.send(command).await.map_err(|_| stopped())?;
+            answered
+                .await
+                .ok()
+                .and_then(|mut answers| answers.pop())
+                .unwrap_or_else(|| Err(stopped()))
+        };
+        self.shared.watchdog.guard_control(Executed::No, call).await
     }
 
     /// The present in cluster time. Deadlines and remaining TTLs are counted from it.
@@ -220,8 +227,11 @@ impl Node {
         answered: oneshot::Receiver<Outcome<T>>,
     ) -> Outcome<T> {
         let stopped = || Error::NotServing("stopped".into());
-        self.shared.commands.send(Arrival::Control(control)).await.map_err(|_| stopped())?;
-        answered.await.unwrap_or_else(|_| Err(stopped()))
+        let call = async {
+            self.shared.commands.send(Arrival::Control(control)).await.map_err(|_| stopped())?;
+            answered.await.unwrap_or_else(|_| Err(stopped()))
+        };
+        self.shared.watchdog.guard_control(Executed::Unknown, call).await
     }
 
     /// Changes the keys of the data of this node. Returns when that has begun; the [`Status`] tells how
@@ -238,11 +248,8 @@ impl Node {
             KeyChange::Rotate => None,
             KeyChange::Rewrap => Some(source.read().await.map_err(Error::invalid)?),
         };
-        let stopped = || Error::NotServing("stopping".into());
         let (answer, begun) = oneshot::channel();
-        let command = Arrival::Control(Control::Keys { masters, answer });
-        self.shared.commands.send(command).await.map_err(|_| stopped())?;
-        begun.await.unwrap_or_else(|_| Err(stopped()))
+        self.ask(Control::Keys { masters, answer }, begun).await
     }
 
     /// Transfers leadership of this node's Raft groups before a stop, while it keeps serving.
@@ -336,7 +343,10 @@ impl NodeView for Node {
 
     fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {
         let commands = self.shared.commands.clone();
-        Box::pin(administer::run(commands, self.shared.metadata.subscribe(), command, dry_run))
+        let call = administer::run(commands, self.shared.metadata.subscribe(), command, dry_run);
+        let executed = if dry_run { Executed::No } else { Executed::Unknown };
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.watchdog.guard_control(executed, call).await })
     }
 }
 

@@ -6,6 +6,7 @@
 #[cfg_attr(not(target_os = "linux"), path = "hangups/unsupported.rs")]
 mod poller;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -41,9 +42,11 @@ impl Hangups {
         self.handled.notify_waiters();
     }
 
-    /// Waits until the sockets that are closed now have been forgotten.
-    pub(crate) async fn settle(&self) {
-        let closed = self.poller.closed();
+    /// Waits until the sockets that are closed now have been forgotten. `awaited` holds those of the last call,
+    /// which get no second wait.
+    pub(crate) async fn settle(&self, awaited: &mut BTreeSet<u64>) {
+        let before = std::mem::replace(awaited, self.poller.closed());
+        let closed = &*awaited - &before;
         if closed.is_empty() {
             return;
         }

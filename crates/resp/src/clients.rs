@@ -40,6 +40,8 @@ pub(crate) struct Activity {
     pub(crate) multi: Option<usize>,
     /// It waits in a blocking command.
     pub(crate) blocked: bool,
+    /// That wait is queued for the shard. Only then is it listed, so that no later push overtakes it.
+    pub(crate) wait_queued: bool,
     /// It has sent READONLY.
     pub(crate) read_only: bool,
     /// Bytes of commands that are not answered yet.
@@ -153,7 +155,7 @@ impl Entry {
         let flags = [
             ('P', subscriptions.any()),
             ('x', activity.multi.is_some()),
-            ('b', activity.blocked),
+            ('b', activity.blocked && activity.wait_queued),
             ('r', activity.read_only),
         ];
         let flags: String = flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();

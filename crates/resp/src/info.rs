@@ -94,7 +94,11 @@ fn run_id(node: NodeId, started_s: u64) -> String {
 
 fn clients(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let clients = facts.server.clients.list();
-    let blocked = clients.iter().filter(|entry| entry.activity().blocked).count();
+    let blocked = clients
+        .iter()
+        .map(|entry| *entry.activity())
+        .filter(|it| it.blocked && it.wait_queued)
+        .count();
     write!(out, "connected_clients:{}\r\n", clients.len())?;
     write!(out, "maxclients:{}\r\n", facts.max_clients)?;
     write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\ntracking_clients:0\r\n")

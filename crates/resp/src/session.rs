@@ -316,6 +316,7 @@ impl Session {
         self.count_replies();
         self.client.note_activity(|activity| {
             activity.blocked = self.queue.blocked.waits();
+            activity.wait_queued &= activity.blocked;
             activity.input_bytes = self.backlog.len() + self.queue.weight();
             activity.output_bytes = self.out.len() + self.client.subscriptions.backlog();
         });
@@ -617,6 +618,9 @@ impl kvorum_node::Session for Session {
 
     fn submitted(&mut self) {
         self.interrupters.clear();
+        if self.is_blocked() {
+            self.client.entry.activity().wait_queued = true;
+        }
     }
 
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {

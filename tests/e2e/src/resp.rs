@@ -98,6 +98,14 @@ impl Resp {
         Ok(Resp { stream: BufReader::new(stream), unsent: Vec::new() })
     }
 
+    /// Closes the connection at once, even if a child process that is starting has inherited it.
+    ///
+    /// # Errors
+    /// Those of the connection.
+    pub fn close(self) -> io::Result<()> {
+        self.stream.get_ref().shutdown(std::net::Shutdown::Both)
+    }
+
     /// Changes how long an answer may take.
     ///
     /// # Errors

@@ -99,6 +99,9 @@ fn kill_that_includes_the_caller_waits_for_blocked_clients() {
     let world = World::new();
     let [mut me, mut worker] = connections(Authenticator::open());
     worker.receive(b"BLPOP jobs 0\r\n", &world);
+    assert!(!me.say("CLIENT LIST", &world).contains("flags=b"));
+    worker.session.submitted();
+    assert!(me.say("CLIENT LIST", &world).contains("flags=b"));
     me.receive(b"CLIENT KILL TYPE normal SKIPME no\r\nPING\r\n", &world);
     assert!(me.session.output().is_empty() && me.session.offloaded_task().is_some());
     let mut port = Port::new(&world, &mut me.next_call, &mut me.calls);

@@ -48,9 +48,9 @@ fn disconnected_client_gets_no_later_element() {
             String::from_utf8_lossy(list.value()?).contains("flags=b").then_some(())
         });
         // This keeps the worker's thread from reaching the end of the stream at once.
-        worker.push(&[b"ECHO", &[b'x'; 30_000]]);
+        worker.push(&[b"ECHO", &[b'x'; 8000]]);
         worker.flush().unwrap();
-        drop(worker);
+        worker.close().unwrap();
         assert_eq!(producer.say(&["RPUSH", "jobs", "job"]), Answer::Integer(1));
         assert_eq!(producer.say(&["LPOP", "jobs"]).value(), Some(&b"job"[..]), "round {round}");
     }

@@ -50,6 +50,8 @@ fn pipelined_set_logs_its_value_once() {
     let set = |number| format!("SET key:{number:012} {value}");
     let bytes = cost(&cluster, 8000, || run(&mut client, 0..8000, 800, set));
     assert!(bytes <= 230.0, "{bytes}");
+    let syncs = cluster.node(1).metric("kvorum_wal_sync_seconds_count");
+    assert!((10.0..400.0).contains(&syncs), "{syncs} syncs for 10 pipelines");
 }
 
 #[test]
