@@ -41,7 +41,7 @@ pub(super) struct Compared {
     pub(super) replicated: Table,
     /// Leader, follower and etcd.
     pub(super) grpc: Table,
-    /// This build, and the baseline if there is one.
+    /// This build, Redis, and the baseline if there is one.
     pub(super) modes: Table,
     /// kvorum, Redis, Valkey and etcd on slower disks.
     pub(super) slow_syncs: Table,
@@ -232,8 +232,14 @@ fn grpc(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Resu
 }
 
 fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
-    let mut table =
-        Table::new(if options.baseline.is_some() { &["kvorum", "baseline"] } else { &["kvorum"] });
+    let mut table = Table::new(if options.baseline.is_some() {
+        &["kvorum", "Redis", "baseline"]
+    } else {
+        &["kvorum", "Redis"]
+    });
+    let server = Server::redis(&scratch.join("redis-modes"))?;
+    let redis = Target::Other(&server);
+    redis.fill(KEYS)?;
     for (name, setting, value) in
         [("sharded", "default_partitions", "16"), ("eventual", "default_mode", "eventual")]
     {
@@ -260,11 +266,12 @@ fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
             let case = &Case { requests: case.requests / 2, ..*case };
             let run = |nodes| move || Target::Node(nodes, 1).benchmark(case, KEYS, options);
             let work = format!("{name} {}", work(case));
+            let theirs = || redis.benchmark(case, KEYS, options);
             match &baseline {
                 Some(baseline) => {
-                    table.measure(&work, options.rounds, &[&run(&ours), &run(baseline)])
+                    table.measure(&work, options.rounds, &[&run(&ours), &theirs, &run(baseline)])
                 }
-                None => table.measure(&work, options.rounds, &[&run(&ours)]),
+                None => table.measure(&work, options.rounds, &[&run(&ours), &theirs]),
             }?;
         }
     }

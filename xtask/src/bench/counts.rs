@@ -32,17 +32,22 @@ pub(super) fn measure(
     options: &Options,
 ) -> Result<String> {
     let Some(probes) = Probes::add(&server::binary(root)?) else {
-        return Ok("This run could not count, which needs `perf` and root.\n".to_owned());
+        return Ok(
+            "This run could not count, which needs `perf`, root and a binary with symbols.\n"
+                .to_owned(),
+        );
     };
     let mut text = "| | log bytes per node | allocations | syncs | system calls |\n\
                     |---|--:|--:|--:|--:|\n"
         .to_owned();
     let mut row = |name: &str, requests: u32, load: &dyn Fn() -> Result<()>| {
-        let logged = || cluster::metric(nodes, "kvorum_log_record_bytes_total") / f64::from(NODES);
-        let before = logged();
-        let report = probes.stat(nodes, &scratch.join("counts"), load)?;
+        let file = scratch.join("counts");
+        let before = logged_bytes(nodes);
+        let mut report = stat(nodes, &format!("{SYNCS},{SYSTEM_CALLS}"), &file, load)?;
         let requests = f64::from(requests);
-        write!(text, "| {name} | {:.0} |", (logged() - before) / requests)?;
+        write!(text, "| {name} | {:.0} |", (logged_bytes(nodes) - before) / requests)?;
+        // Probes slow the nodes down, which would change the other counts.
+        report += &stat(nodes, &format!("{}:*", probes.0), &file, load)?;
         for event in [&probes.0, SYNCS, SYSTEM_CALLS] {
             let count = total(&report, event).with_context(|| format!("no {event} in {report}"))?;
             write!(text, " {:.3} |", count / requests)?;
@@ -71,36 +76,41 @@ impl Probes {
         let added = Command::new("perf").args(["probe", "-x"]).arg(binary).args(events).output();
         added.ok()?.status.success().then_some(probes)
     }
-
-    /// What `perf stat` reports of the nodes during a load.
-    fn stat(
-        &self,
-        nodes: &Cluster,
-        report: &Path,
-        load: &dyn Fn() -> Result<()>,
-    ) -> Result<String> {
-        let ids: Vec<_> = nodes.running().map(|node| node.process().id().to_string()).collect();
-        let events = format!("{}:*,{SYNCS},{SYSTEM_CALLS}", self.0);
-        // It counts from the line that the shell prints until its input is closed.
-        let mut perf = Command::new("perf")
-            .args(["stat", "-x,", "-e", &events, "-p", &ids.join(","), "-o"])
-            .arg(report)
-            .args(["sh", "-c", "echo; exec cat"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        BufReader::new(perf.stdout.as_mut().context("no pipe")?).read_line(&mut String::new())?;
-        let loaded = load();
-        perf.wait()?;
-        loaded?;
-        Ok(fs::read_to_string(report)?)
-    }
 }
 
 impl Drop for Probes {
     fn drop(&mut self) {
         let _ = Command::new("perf").args(["probe", &format!("--del={}:*", self.0)]).output();
     }
+}
+
+/// What `perf stat` reports of the nodes during a load.
+fn stat(
+    nodes: &Cluster,
+    events: &str,
+    report: &Path,
+    load: &dyn Fn() -> Result<()>,
+) -> Result<String> {
+    let ids: Vec<_> = nodes.running().map(|node| node.process().id().to_string()).collect();
+    // It counts from the line that the shell prints until its input is closed.
+    let mut perf = Command::new("perf")
+        .args(["stat", "-x,", "-e", events, "-p", &ids.join(","), "-o"])
+        .arg(report)
+        .args(["sh", "-c", "echo; exec cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    BufReader::new(perf.stdout.as_mut().context("no pipe")?).read_line(&mut String::new())?;
+    let loaded = load();
+    perf.wait()?;
+    loaded?;
+    Ok(fs::read_to_string(report)?)
+}
+
+/// The average of the nodes, which publish this counter once a second.
+fn logged_bytes(nodes: &Cluster) -> f64 {
+    std::thread::sleep(std::time::Duration::from_millis(1500));
+    cluster::metric(nodes, "kvorum_log_record_bytes_total") / f64::from(NODES)
 }
 
 /// The sum of the events whose names begin with `prefix`.

@@ -26,7 +26,8 @@ pub(super) fn render(
     let resp = compared.resp.render(&[cpu("CPU, times Redis", 2), rate("rate, times Redis", 2)])?;
     let replicated = compared.replicated.render(&[cpu("CPU ratio", 1), rate("rate ratio", 1)])?;
     let grpc = compared.grpc.render(&[rate("rate, times etcd", 2)])?;
-    let modes = compared.modes.render(&[cpu("CPU ratio", 1)])?;
+    let modes =
+        compared.modes.render(&[cpu("CPU, times Redis", 1), cpu("CPU, times baseline", 2)])?;
     let ceiling = ceiling::render(&compared.ceiling, &compared.grpc)?;
     let slow_syncs =
         compared.slow_syncs.render(&[rate("rate, times Redis", 1), rate("rate, times etcd", 3)])?;

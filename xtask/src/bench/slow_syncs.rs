@@ -11,7 +11,7 @@ use super::table::Table;
 use super::{Options, cluster};
 use crate::server::{self, DURABLE, NODES, Server};
 
-/// Adds 2 ms to every sync, and stops at no other system call. A preloaded library would miss those of etcd.
+/// Adds 2 ms to every sync. A preloaded library would miss those of etcd.
 const STRACE: [&str; 8] = [
     "strace",
     "-D",
@@ -19,7 +19,8 @@ const STRACE: [&str; 8] = [
     "--seccomp-bpf",
     "-qq",
     "--output=/dev/null",
-    "--trace=fsync,fdatasync",
+    // A new thread stops at every call until it has made a traced one. C and Go threads begin with these.
+    "--trace=fsync,fdatasync,set_robust_list,sigaltstack",
     "--inject=fsync,fdatasync:delay_exit=2ms",
 ];
 
