@@ -65,12 +65,11 @@ impl CallQueue {
     /// Moves the calls to the inbox whenever it is woken. Runs on the shard thread.
     pub(crate) async fn forward(self: Arc<Self>, inbox: Rc<Inbox>) {
         let mut batch = Vec::new();
-        let mut awaited = BTreeSet::new();
         loop {
             self.filled.notified().await;
             inbox.capacity().await;
             self.take(&mut batch);
-            self.hangups.settle(&mut awaited).await;
+            self.hangups.settle().await;
             self.expedite_cancellations(&mut batch);
             batch.drain(..).for_each(|arrival| inbox.push(arrival));
         }

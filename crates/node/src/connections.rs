@@ -139,12 +139,13 @@ impl Connections {
             self.take(connection, &mut input);
         }
         while let Some(wait) = connection.wait(&self.view.budget) {
-            // The shard thread makes no room while it waits for a watched client's disconnect.
-            let is_watched = connection.state.borrow().watched;
+            // The shard thread makes no room while it waits for a watched client's disconnect, and a
+            // reply can make this client watched during the wait.
+            let is_connected = !connection.state.borrow().disconnected;
             tokio::select! {
                 biased;
                 () = self.sender.capacity() => {}
-                () = hangup(&connection.writer), if is_watched => {
+                () = hangup(&connection.writer), if is_connected => {
                     self.disconnect(connection);
                     continue;
                 }

@@ -6,7 +6,6 @@
 #[cfg_attr(not(target_os = "linux"), path = "hangups/unsupported.rs")]
 mod poller;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -16,8 +15,8 @@ use tokio::sync::Notify;
 
 use self::poller::Poller;
 
-/// The longest wait for an I/O thread, so that a stuck one does not stop the clients of the others.
-const MAX_WAIT: Duration = Duration::from_secs(1);
+/// A socket that is dropped with its thread leaves the set without a signal.
+const RECHECK: Duration = Duration::from_millis(100);
 
 /// The sockets of the clients that have used a blocking command.
 pub(crate) struct Hangups {
@@ -42,24 +41,42 @@ impl Hangups {
         self.handled.notify_waiters();
     }
 
-    /// Waits until the sockets that are closed now have been forgotten. `awaited` holds those of the last call,
-    /// which get no second wait.
-    pub(crate) async fn settle(&self, awaited: &mut BTreeSet<u64>) {
-        let before = std::mem::replace(awaited, self.poller.closed());
-        let closed = &*awaited - &before;
+    /// Waits until the sockets that are closed now have been forgotten. A time limit would lose elements.
+    pub(crate) async fn settle(&self) {
+        let closed = self.poller.closed();
         if closed.is_empty() {
             return;
         }
-        let settled = async {
-            loop {
-                // It is created before the check, so that no signal is missed.
-                let handled = pin!(self.handled.notified());
-                if self.poller.closed().is_disjoint(&closed) {
-                    return;
-                }
-                handled.await;
+        loop {
+            // It is created before the check, so that no signal is missed.
+            let handled = pin!(self.handled.notified());
+            if self.poller.closed().is_disjoint(&closed) {
+                return;
             }
-        };
-        let _ = tokio::time::timeout(MAX_WAIT, settled).await;
+            let _ = tokio::time::timeout(RECHECK, handled).await;
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn settle_outwaits_a_stalled_thread() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let hangups = Hangups::new().unwrap();
+        hangups.watch(&socket);
+        drop(listener.accept().await.unwrap());
+        socket.readable().await.unwrap();
+        let mut settled = pin!(hangups.settle());
+        assert!(timeout(Duration::from_secs(2), &mut settled).await.is_err());
+        drop(socket);
+        assert!(timeout(Duration::from_secs(60), settled).await.is_ok());
     }
 }
