@@ -229,7 +229,7 @@ impl Node {
         let stopped = || Error::NotServing("stopped".into());
         let call = async {
             self.shared.commands.send(Arrival::Control(control)).await.map_err(|_| stopped())?;
-            answered.await.unwrap_or_else(|_| Err(stopped()))
+            answered.await.unwrap_or(Err(Error::CoordinatorLost { executed: Executed::Unknown }))
         };
         self.shared.watchdog.guard_control(Executed::Unknown, call).await
     }
