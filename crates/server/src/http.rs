@@ -68,7 +68,7 @@ pub const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\n
 pub type Rest = MapRequest<Router, fn(Request) -> Request>;
 
 /// The front end, ready to be served.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Http {
     router: Router,
     data: Data,

@@ -51,7 +51,7 @@ where
         }
     }
     let request = tonic::Request::from_http(Request::from_parts(parts, message));
-    Ok(method(request).await.map_or_else(Status::into_http, |reply| encode(reply.get_ref())))
+    Ok(method(request).await.map_or_else(Status::into_http, encode))
 }
 
 fn decode<Q: Message + Default>(data: &Bytes) -> Option<Q> {
@@ -63,7 +63,8 @@ fn decode<Q: Message + Default>(data: &Bytes) -> Option<Q> {
     Q::decode(Bytes::copy_from_slice(message)).ok()
 }
 
-fn encode(message: &impl Message) -> Response {
+fn encode(reply: tonic::Response<impl Message>) -> Response {
+    let (metadata, message, _) = reply.into_parts();
     let len = message.encoded_len();
     let mut data = Vec::with_capacity(PREFIX_BYTES + len);
     data.put_u8(0);
@@ -72,6 +73,7 @@ fn encode(message: &impl Message) -> Response {
         return Status::internal(error.to_string()).into_http();
     }
     let mut response = Response::new(Body::new(Reply::Message(data.into())));
+    *response.headers_mut() = metadata.into_headers();
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     response
 }

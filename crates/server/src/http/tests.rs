@@ -21,7 +21,7 @@ const KEY: &str = "/v1/keyspaces/default/keys/k";
 /// A front end over a memory.
 pub struct Page {
     pub memory: Arc<Memory>,
-    router: Router,
+    http: Http,
 }
 
 /// What came back.
@@ -60,14 +60,11 @@ impl Page {
         let data = data.limited_by(authenticator);
         let metrics = Metrics::of_process().unwrap();
         let watches = Watches::new(data.clone(), authenticator.clone());
-        let rest = Http::new(data, authenticator.clone(), metrics, watches).router();
-        Page { memory, router: Router::new().fallback_service(rest) }
+        Page { memory, http: Http::new(data, authenticator.clone(), metrics, watches) }
     }
 
     pub fn open_to(self, origin: &'static str) -> Page {
-        let origin = HeaderValue::from_static(origin);
-        let layer = origin::cors;
-        Page { router: self.router.layer(from_fn_with_state(origin, layer)), ..self }
+        Page { http: self.http.open_to(Some(&HeaderValue::from_static(origin))), ..self }
     }
 
     pub async fn send(
@@ -82,7 +79,7 @@ impl Page {
             request = request.header(*name, *value);
         }
         let request = request.body(body.into()).unwrap();
-        let response = self.router.clone().oneshot(request).await.unwrap();
+        let response = self.http.clone().router().oneshot(request).await.unwrap();
         let status = response.status();
         let headers = response.headers().clone();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
