@@ -57,6 +57,12 @@ impl Plan {
         self
     }
 
+    /// Ignores `KVORUM_E2E_TMPFS`, for a test that needs real syncs or limits memory, which includes a tmpfs.
+    #[must_use]
+    pub fn on_disk(self) -> Plan {
+        self.below(&std::env::temp_dir())
+    }
+
     /// Runs the nodes and [`Cluster::cli`] with this binary instead of the one under test.
     #[must_use]
     pub fn binary(mut self, path: &Path) -> Plan {
@@ -81,7 +87,9 @@ impl Plan {
     /// There is no place for its files.
     #[must_use]
     pub fn prepare(self) -> Cluster {
-        let parent = self.parent.unwrap_or_else(std::env::temp_dir);
+        let parent =
+            self.parent.or_else(|| std::env::var_os("KVORUM_E2E_TMPFS").map(PathBuf::from));
+        let parent = parent.unwrap_or_else(std::env::temp_dir);
         let directory = tempfile::Builder::new().prefix("kvorum-e2e-").tempdir_in(parent);
         let directory = directory.expect("a temporary directory");
         let ports = PortBlock::take();

@@ -87,9 +87,8 @@ pub fn occurrences(data_dir: &Path, text: &str) -> Vec<(PathBuf, u64)> {
     let mut found = Vec::new();
     for file in files(data_dir) {
         let bytes = fs::read(&file).unwrap_or_default();
-        let windows = (0..).zip(bytes.windows(text.len()));
-        let equal = windows.filter(|(_, window)| *window == text.as_bytes());
-        found.extend(equal.map(|(offset, _)| (file.clone(), offset)));
+        let offsets = memchr::memmem::find_iter(&bytes, text);
+        found.extend(offsets.map(|offset| (file.clone(), offset as u64)));
     }
     found
 }

@@ -11,7 +11,9 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
-/// How long a request may take: longer than the deadline of any request without its own.
+use crate::poll::PATIENCE;
+
+/// The limit of [`exchange`]. It is below the idle timeout, which would close any connection.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// What a server answered.
@@ -76,7 +78,7 @@ pub fn request(
     let request = request.body(Full::from(body.to_vec())).map_err(io::Error::other)?;
     let run = || -> io::Result<Response> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { tokio::time::timeout(LIMIT, send(port, request)).await? })
+        runtime.block_on(async { tokio::time::timeout(PATIENCE, send(port, request)).await? })
     };
     // The caller may be inside a runtime, where another cannot block. The new thread inherits the
     // caller's network namespace.

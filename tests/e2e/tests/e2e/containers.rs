@@ -89,7 +89,7 @@ fn default_settings_refuse_new_keys_before_oom() {
             return;
         };
         group.cap(256 << 20);
-        let mut cluster = Plan::nodes(1).with("default_mode", "eventual").prepare();
+        let mut cluster = Plan::nodes(1).on_disk().with("default_mode", "eventual").prepare();
         let node = cluster.node_mut(1);
         node.start_with(&group.lead().each_ref().map(String::as_str));
         node.start();

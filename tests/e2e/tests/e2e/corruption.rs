@@ -17,7 +17,7 @@ const DAMAGED_KEYS: [usize; 3] = [200, 500, 800];
 
 /// A cluster whose log soon has several segments.
 fn plan(nodes: u32) -> Plan {
-    Plan::nodes(nodes).with("max_value", "16KiB").with("segment_size", "256KiB")
+    Plan::nodes(nodes).on_disk().with("max_value", "16KiB").with("segment_size", "256KiB")
 }
 
 fn key(n: usize) -> String {

@@ -20,7 +20,7 @@ fn is_readable(cluster: &Cluster, text: &str) -> bool {
     let mut all = cluster.nodes().iter().flat_map(|node| files(node.data_dir()));
     all.any(|path| {
         let bytes = fs::read(path).unwrap();
-        bytes.windows(text.len()).any(|part| part == text.as_bytes())
+        memchr::memmem::find(&bytes, text.as_bytes()).is_some()
     })
 }
 

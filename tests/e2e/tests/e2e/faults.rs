@@ -19,7 +19,7 @@ use crate::keyspaces::{FOLLOWERS, Keyspace, LEADER, ports_without};
 
 /// Segments are small, so that whole logs fit on small disks.
 fn plan(keyspace: Keyspace) -> Plan {
-    keyspace.plan().with("max_value", "16KiB").with("segment_size", "256KiB")
+    keyspace.plan().on_disk().with("max_value", "16KiB").with("segment_size", "256KiB")
 }
 
 /// The power of all nodes fails at the same moment, three times.

@@ -202,7 +202,7 @@ fn node_survives_largest_requests_in_one_gibibyte() {
         return eprintln!("skipped: this process may not make a memory cgroup");
     };
     group.cap(1 << 30);
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).on_disk().prepare();
     let node = cluster.node_mut(1);
     node.start_with(&group.lead().each_ref().map(String::as_str));
     node.start();

@@ -1,7 +1,5 @@
 //! Redis pipelines over real connections: order, buffering and backpressure.
 
-use std::time::Duration;
-
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, MemoryGroup, Node, Plan, until};
 
@@ -16,7 +14,6 @@ fn cluster() -> Cluster {
 
 fn connect(node: &Node, database: &str) -> Resp {
     let mut client = node.resp();
-    client.set_answer_limit(Duration::from_secs(60)).unwrap();
     assert!(client.say(&["SELECT", database]).is_ok());
     client
 }
@@ -97,7 +94,8 @@ fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String
 #[test]
 fn unread_pipeline_buffered_to_limit_then_rejected() {
     let group = MemoryGroup::new();
-    let plan = Plan::nodes(1).with("showcase", "true").with("client_buffer_limit", "256MiB");
+    let plan =
+        Plan::nodes(1).on_disk().with("showcase", "true").with("client_buffer_limit", "256MiB");
     let mut cluster = plan.prepare();
     if let Some(group) = &group {
         group.cap(512 << 20);

@@ -138,7 +138,7 @@ fn retried_write_with_etag_list_gets_same_response() {
 #[test]
 fn oversized_requests_and_responses_stay_within_512_mib() {
     let group = MemoryGroup::new();
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).on_disk().prepare();
     if let Some(group) = &group {
         group.cap(CAP);
         cluster.node_mut(1).start_with(&group.lead().each_ref().map(String::as_str));
