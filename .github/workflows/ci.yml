@@ -34,6 +34,8 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run
         env:
+          # This is the directory that rust-cache saves.
+          CARGO_TARGET_DIR: target
           # Each week also: do the checkers of the simulation notice what they are there for?
           SIM_MUTATIONS: ${{ github.event_name == 'schedule' && 'all' || '' }}
 
