@@ -62,7 +62,7 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
     for round in 0..KILLS {
         let victim = round % 3 + 1;
         let witness = victim % 3 + 1;
-        let led = await_leaders(cluster.node(witness), &keys);
+        await_leaders(cluster.node(witness), &keys);
         let stop = Arc::new(AtomicBool::new(false));
         let port = cluster.node(witness).ports().resp;
         let clients: Vec<_> = keys
@@ -74,10 +74,10 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
             })
             .collect();
         thread::sleep(CALM);
+        let led = await_leaders(cluster.node(witness), &keys);
         cluster.node_mut(victim).kill();
         // Whoever leads now is seen by the witness; then the clients go on for a while.
         await_others(cluster.node(witness), &keys, victim);
-        cluster.node_mut(victim).start();
         thread::sleep(CALM);
         let end = Instant::now();
         stop.store(true, Ordering::Relaxed);
@@ -85,6 +85,8 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
             let Ok(writes) = client.join() else { bail!("a client panicked") };
             measured.add(led == victim, &writes?, end)?;
         }
+        // Its recovery competes for the disk, and is no part of the failover.
+        cluster.node_mut(victim).start();
         writeln!(std::io::stdout(), "{} of {KILLS} leaders killed", round + 1)?;
     }
     Ok(measured)
