@@ -78,7 +78,7 @@ These are the sums of three nodes in one round, counted by `perf stat`. Log byte
 {counts}
 ## The ceiling of one node
 
-One thread owns a node's data. More cores take the other replicas, the load, gRPC and REST, and with [I/O threads](design/0041-io-threads.md) the Redis connections.
+One thread owns a node's data. More cores take the other replicas, the load, gRPC and REST, and with [I/O threads](./design/0041-io-threads.md) the Redis connections.
 The table shows that thread's CPU time per request on the leader. The ceiling is one second divided by it: it is derived, not measured on many cores.
 
 {ceiling}
