@@ -123,7 +123,7 @@ mod tests;
 mod waiters;
 
 pub use self::group_commit::GroupCommit;
-pub use message::is_ordered;
+pub use message::{is_chunk, is_ordered};
 pub use mutation::Mutation;
 pub use options::{Limits, Options};
 pub use replica::Replica;

@@ -98,9 +98,6 @@ struct Link {
     lanes: [Lane; 2],
     /// The position of the last ordered envelope sent.
     ordered: Option<FramePosition>,
-    /// The data frame named by the last barrier sent.
-    barrier: u64,
-    early: ReorderBuffer,
     fragments: Fragments,
     owed_bytes: usize,
     owed_frames: usize,
@@ -123,6 +120,9 @@ struct Lane {
     received: u64,
     unacknowledged: VecDeque<(u64, usize)>,
     unacknowledged_bytes: usize,
+    /// The frame named by the last barrier sent in the other class.
+    barrier: u64,
+    early: ReorderBuffer,
 }
 
 impl Links {
@@ -211,8 +211,7 @@ impl Links {
         out: &mut Vec<Out>,
     ) -> Option<FramePosition> {
         let weight = envelope.weight();
-        // The broker's messages keep their order, and delay no heartbeat.
-        let is_bulk = weight > self.bulk_bytes || matches!(envelope, Envelope::Broker(_));
+        let is_bulk = weight > self.bulk_bytes || envelope.is_bulk();
         let mut class = if is_bulk { Class::Bulk } else { Class::Data };
         if !envelope.is_ordered() {
             return self.push_on(class, to, envelope, weight, out);
@@ -222,15 +221,16 @@ impl Links {
         if link.lane(Class::Data).in_flight() > self.max_peer_bytes / APPEND_SHARE {
             class = Class::Bulk;
         }
-        match link.ordered.filter(|last| link.lane(last.class).is_in_flight(last.seq)) {
-            _ if self.appends_on_data_lane => class = Class::Data,
-            _ if link.lane(Class::Data).is_in_flight(link.barrier) => class = Class::Bulk,
-            Some(FramePosition { class: Class::Bulk, .. }) => class = Class::Bulk,
-            Some(FramePosition { seq, .. }) if class == Class::Bulk => {
-                self.link_mut(to)?.barrier = seq;
-                self.push_on(class, to, &Envelope::Barrier { seq }, 0, out);
-            }
-            _ => {}
+        // Peers that take no fragments also ignore a barrier in the data class.
+        if link.keeps_appends_in_bulk(self.memory.memory().is_enabled()) {
+            class = Class::Bulk;
+        }
+        if self.appends_on_data_lane {
+            class = Class::Data;
+        }
+        if let Some(last) = link.ordered_in_flight().filter(|last| last.class != class) {
+            self.link_mut(to)?.lane_mut(last.class).barrier = last.seq;
+            self.push_on(class, to, &Envelope::Barrier { seq: last.seq }, 0, out);
         }
         let place = self.push_on(class, to, envelope, weight, out);
         self.link_mut(to)?.ordered = place;
@@ -452,8 +452,6 @@ impl Link {
             incarnation: Some(incarnation),
             lanes,
             ordered: None,
-            barrier: 0,
-            early: ReorderBuffer::default(),
             fragments: Fragments::default(),
             owed_bytes: 0,
             owed_frames: 0,
@@ -480,6 +478,31 @@ impl Link {
 
     fn in_flight(&self) -> usize {
         self.lanes.iter().map(Lane::in_flight).sum()
+    }
+
+    fn ordered_in_flight(&self) -> Option<FramePosition> {
+        self.ordered.filter(|last| self.lane(last.class).is_in_flight(last.seq))
+    }
+
+    /// Whether small appends cannot return to the data class yet. The peer keeps one barrier for each
+    /// class, and releases what it has buffered only at the end of a frame.
+    fn keeps_appends_in_bulk(&self, takes_data_barriers: bool) -> bool {
+        let Some(FramePosition { class: Class::Bulk, seq }) = self.ordered else { return false };
+        let bulk = self.lane(Class::Bulk);
+        self.lanes.iter().any(|lane| lane.is_in_flight(lane.barrier))
+            || seq == bulk.next_seq
+            || bulk.is_in_flight(seq) && !takes_data_barriers
+    }
+
+    /// Buffers the early envelopes of a frame, and appends those that have waited for it.
+    fn reorder(&mut self, class: Class, limit: usize, frame: &mut Vec<Envelope>) {
+        let [data, bulk] = &mut self.lanes;
+        match class {
+            Class::Data => data.early.hold(bulk.received, frame),
+            Class::Bulk => bulk.early.hold(data.received, frame),
+        }
+        data.early.release(bulk.received, limit, frame);
+        bulk.early.release(data.received, limit, frame);
     }
 
     /// What this node has received, as every frame to the peer tells; nothing is owed any more.
@@ -537,8 +560,7 @@ impl Link {
         if fresh {
             frame::decode(header.count, body, envelopes)?;
             self.lane_mut(header.class).received = header.seq;
-            let received = self.lane(Class::Data).received;
-            self.early.reorder(header.class, received, reorder_limit, envelopes);
+            self.reorder(header.class, reorder_limit, envelopes);
             if header.class == Class::Bulk {
                 self.fragments.join(envelopes)?;
             }
@@ -564,6 +586,8 @@ impl Lane {
             received: 0,
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
+            barrier: 0,
+            early: ReorderBuffer::default(),
         }
     }
 

@@ -102,7 +102,7 @@ pub(crate) enum Envelope {
         /// The id of the [`Envelope::Forward`].
         id: Ticket,
     },
-    /// The ordered messages that follow in the bulk class must wait for a data frame.
+    /// The ordered messages that follow in this class must wait for a frame of the other.
     Barrier {
         /// The sequence number of that frame.
         seq: u64,
@@ -158,6 +158,16 @@ impl Envelope {
                     BrokerMessage::Restart | BrokerMessage::Direct(_) | BrokerMessage::Relay { .. }
                 )
         )
+    }
+
+    /// Whether it takes the bulk class at any size. Such envelopes keep their order, and delay no
+    /// heartbeat or small append.
+    pub(crate) fn is_bulk(&self) -> bool {
+        match self {
+            Envelope::Group { message: Message::Raft(body), .. } => raft::is_chunk(body),
+            Envelope::Broker(_) => true,
+            _ => false,
+        }
     }
 
     /// Whether it must not overtake other such envelopes.

@@ -311,13 +311,18 @@ impl RaftMessage {
     }
 }
 
-/// Whether an encoded message is an append or a snapshot chunk. A transport should deliver those in
-/// order, or they are rejected and resent.
+/// Whether an encoded message is a snapshot chunk.
+#[must_use]
+pub fn is_chunk(message: &[u8]) -> bool {
+    message.first() == Some(&CHUNK)
+}
+
+/// Whether an encoded message carries log entries. A transport should deliver those in order, or they
+/// are rejected and resent.
 #[must_use]
 pub fn is_ordered(message: &[u8]) -> bool {
     message.first().is_some_and(|&kind| {
-        matches!(kind, CHUNK | SUFFIX)
-            || KINDS.get(usize::from(kind)) == Some(&MessageType::MsgAppend)
+        kind == SUFFIX || KINDS.get(usize::from(kind)) == Some(&MessageType::MsgAppend)
     })
 }
 

@@ -2,6 +2,7 @@
 
 use kvorum_core::{Error, Outcome, PartitionId, Reply, ValueType};
 use kvorum_replication::{Message, Ticket, raft};
+use proptest::prelude::*;
 
 use super::*;
 
@@ -82,14 +83,82 @@ fn small_envelopes_share_frame_and_large_use_bulk() {
     assert_eq!(out, [], "nothing more to send");
 }
 
+/// A Raft message whose partition number identifies it.
+fn raft_message(is_kind: fn(&[u8]) -> bool, number: u16, bytes: usize) -> Envelope {
+    let kind = (0..u8::MAX).find(|kind| is_kind(&[*kind])).unwrap();
+    let partition = PartitionId { placement: 1, number };
+    Envelope::Group { partition, message: Message::Raft(vec![kind; bytes].into()) }
+}
+
+/// The classes of messages that are sent one per turn, without acknowledgements.
+fn classes<const N: usize>(links: &mut Links, envelopes: [Envelope; N]) -> [Class; N] {
+    envelopes.map(|envelope| {
+        links.flush(&mut Vec::new());
+        links.push(node(2), &envelope, &mut Vec::new()).unwrap().class
+    })
+}
+
+#[test]
+fn small_appends_leave_bulk_class_once_peers_understand_the_barrier() {
+    let (mut a, _) = pair();
+    let appends = [600, 10].map(|bytes| raft_message(raft::is_ordered, 0, bytes));
+    assert_eq!(classes(&mut a, appends.clone()), [Class::Bulk, Class::Bulk]);
+    a.allow_fragments(&RequestMemory::new(1 << 30));
+    assert_eq!(classes(&mut a, appends), [Class::Bulk, Class::Data]);
+}
+
+#[test]
+fn appends_do_not_wait_for_snapshot_chunks() {
+    let (mut a, _) = pair();
+    let sent = [raft_message(raft::is_chunk, 0, 10), raft_message(raft::is_ordered, 1, 10)];
+    assert_eq!(classes(&mut a, sent), [Class::Bulk, Class::Data]);
+}
+
+proptest! {
+    #[test]
+    fn appends_keep_their_order_however_streams_interleave(
+        steps in prop::collection::vec(0..7_usize, 0..200),
+    ) {
+        let (mut a, mut b) = pair();
+        a.allow_fragments(&RequestMemory::new(1 << 30));
+        // A full reorder buffer gives up the order.
+        b.max_peer_bytes = usize::MAX;
+        let mut out = Vec::new();
+        let mut in_transit: Vec<(Class, Bytes)> = Vec::new();
+        let mut sent = Vec::new();
+        let mut received = Vec::new();
+        let drain = [3, 4, 5].repeat(2 * steps.len());
+        for (number, step) in (0..).zip(steps.into_iter().chain(drain)) {
+            match step {
+                0..=2 => {
+                    let append = raft_message(raft::is_ordered, number, [10, 10, 600][step]);
+                    a.push(node(2), &append, &mut out);
+                    sent.push(append);
+                }
+                3 => a.flush(&mut out),
+                4 | 5 => {
+                    let class = [Class::Data, Class::Bulk][step - 4];
+                    if let Some(at) = in_transit.iter().position(|(own, _)| *own == class) {
+                        let mut envelopes = Vec::new();
+                        b.receive(node(1), in_transit.remove(at).1, &mut envelopes);
+                        received.extend(envelopes.into_iter().filter(Envelope::is_ordered));
+                    }
+                }
+                _ => {
+                    b.acknowledge_all(&mut out);
+                    deliver(2, &mut out, &mut a);
+                }
+            }
+            in_transit.extend(frames(&mut out));
+        }
+        prop_assert_eq!(received, sent);
+    }
+}
+
 #[test]
 fn backlog_of_small_appends_moves_to_bulk_class() {
     let (mut a, _) = pair();
-    let kind = (0..u8::MAX).find(|kind| raft::is_ordered(&[*kind])).unwrap();
-    let append = Envelope::Group {
-        partition: PartitionId { placement: 1, number: 0 },
-        message: Message::Raft(vec![kind; 100].into()),
-    };
+    let append = raft_message(raft::is_ordered, 0, 100);
     let mut class = |envelope| a.push(node(2), envelope, &mut Vec::new()).unwrap().class;
     let classes: Vec<_> = (0..20).map(|_| class(&append)).collect();
     assert_eq!(classes[..3], [Class::Data; 3]);
