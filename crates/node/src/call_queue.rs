@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use crate::hangups::Hangups;
+use crate::hangups::{Client, Poller, Token, Waiters};
 use crate::inbox::{Arrival, Inbox};
 use crate::protocol::ConnectionId;
 
@@ -26,15 +26,17 @@ pub(crate) struct CallQueue {
     is_full: AtomicBool,
     filled: Notify,
     released: Notify,
-    hangups: Hangups,
+    /// The sockets of the clients that have used a blocking command.
+    hangups: Poller,
 }
 
 #[derive(Default)]
 struct Queued {
     arrivals: Vec<Arrival>,
     bytes: usize,
-    /// The blocked clients that have disconnected, by thread and connection.
-    disconnected: BTreeSet<(u8, ConnectionId)>,
+    /// The blocked clients that have disconnected.
+    disconnected: BTreeSet<Client>,
+    waiters: Waiters,
 }
 
 /// Where the sessions of one thread put their calls.
@@ -53,7 +55,7 @@ impl CallQueue {
             is_full: AtomicBool::new(false),
             filled: Notify::new(),
             released: Notify::new(),
-            hangups: Hangups::new()?,
+            hangups: Poller::new()?,
         })
     }
 
@@ -69,7 +71,6 @@ impl CallQueue {
             self.filled.notified().await;
             inbox.capacity().await;
             self.take(&mut batch);
-            self.hangups.settle().await;
             self.expedite_cancellations(&mut batch);
             batch.drain(..).for_each(|arrival| inbox.push(arrival));
         }
@@ -84,10 +85,15 @@ impl CallQueue {
         }
     }
 
-    /// Puts the calls of disconnected clients first, including those queued since `batch` was taken.
+    /// Puts the calls of disconnected clients first, including those queued since `batch` was taken. They
+    /// are followed by the cancellations that their sessions have yet to send.
     fn expedite_cancellations(&self, batch: &mut Vec<Arrival>) {
+        // A socket leaves the poller only after its client has entered `disconnected`.
+        let closed = self.hangups.closed();
         let mut queued = self.lock();
-        let disconnected = std::mem::take(&mut queued.disconnected);
+        let (mut disconnected, cancellations): (BTreeSet<_>, Vec<_>) =
+            closed.into_iter().filter_map(|token| queued.waiters.cancel(token)).unzip();
+        disconnected.append(&mut queued.disconnected);
         if disconnected.is_empty() {
             return;
         }
@@ -100,11 +106,16 @@ impl CallQueue {
         batch.extend(queued.arrivals.extract_if(.., |arrival| is_urgent(arrival)));
         drop(queued);
         batch.sort_by_key(|arrival| !is_urgent(arrival));
+        let urgent = batch.partition_point(is_urgent);
+        batch.splice(urgent..urgent, cancellations);
     }
 
-    fn extend(&self, arrivals: impl IntoIterator<Item = Arrival>) {
+    fn extend(&self, watched: Option<Token>, arrivals: impl IntoIterator<Item = Arrival>) {
         let mut queued = self.lock();
-        for arrival in arrivals {
+        for mut arrival in arrivals {
+            if let Some(token) = watched {
+                arrival = queued.waiters.admit(token, arrival);
+            }
             // A turn is due already.
             if matches!(arrival, Arrival::Broker) && !queued.arrivals.is_empty() {
                 continue;
@@ -133,29 +144,41 @@ impl CallQueue {
 }
 
 impl CallSender {
-    pub(crate) fn send(&self, arrivals: impl IntoIterator<Item = Arrival>) {
+    /// Queues arrivals. Those of a watched client come with its token.
+    pub(crate) fn send(&self, watched: Option<Token>, arrivals: impl IntoIterator<Item = Arrival>) {
         match self {
             CallSender::Inline(inbox) => {
                 arrivals.into_iter().for_each(|arrival| inbox.push(arrival));
             }
             CallSender::Queued { queue, pending } => {
-                queue.extend(arrivals);
+                queue.extend(watched, arrivals);
                 pending.notify_one();
             }
         }
     }
 
-    /// Once this socket is closed, other calls wait for [`CallSender::unwatch`].
-    pub(crate) fn watch(&self, socket: &TcpStream) {
+    /// Has the shard thread cancel the waits of this socket's client once it is closed.
+    pub(crate) fn watch(&self, socket: &TcpStream) -> Option<Token> {
+        let CallSender::Queued { queue, .. } = self else { return None };
+        let watched = queue.hangups.add(socket);
+        watched.inspect_err(|error| tracing::warn!(%error, "cannot watch a blocked client")).ok()
+    }
+
+    /// Tells that a watched client is no longer blocked.
+    pub(crate) fn end_wait(&self, token: Token) {
         if let CallSender::Queued { queue, .. } = self {
-            queue.hangups.watch(socket);
+            let waiters = &mut queue.lock().waiters;
+            if !waiters.is_cancelled(token) {
+                waiters.remove(token);
+            }
         }
     }
 
     /// Tells that the session of a watched socket knows of its disconnect.
-    pub(crate) fn unwatch(&self, socket: &TcpStream) {
+    pub(crate) fn unwatch(&self, socket: &TcpStream, token: Token) {
         if let CallSender::Queued { queue, .. } = self {
-            queue.hangups.forget(socket);
+            queue.hangups.remove(socket);
+            queue.lock().waiters.remove(token);
         }
     }
 
@@ -169,7 +192,7 @@ impl CallSender {
     /// Has the shard loop take a turn for the broker.
     pub(crate) fn request_turn(&self) {
         if !self.is_flush_due() {
-            self.send([Arrival::Broker]);
+            self.send(None, [Arrival::Broker]);
         }
     }
 
@@ -184,5 +207,68 @@ impl CallSender {
             CallSender::Inline(inbox) => inbox.capacity().await,
             CallSender::Queued { queue, .. } => queue.capacity().await,
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::time::Duration;
+
+    use kvorum_core::{
+        Action, Command, Identity, KeyspaceId, Mono, NodeId, Op, Request, Step, Txn, Wait, WaiterId,
+    };
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::protocol::CallId;
+
+    fn call(thread: u8, wait: Option<Wait>) -> Arrival {
+        let action = Action::Command(Arc::new(Command { wait, ..Command::default() }));
+        let request = Request {
+            identity: Identity::ANONYMOUS,
+            keyspace: KeyspaceId::DEFAULT,
+            op: Op::Txn(Txn::always(Step::new(Command::NO_KEY, action))),
+            consistency: None,
+            min_version: None,
+            key: None,
+            deadline: Mono(0),
+        };
+        Arrival::Call { thread, connection: ConnectionId::default(), call: CallId(1), request }
+    }
+
+    /// What the shard thread gets next.
+    fn forwarded(queue: &CallQueue) -> Vec<&'static str> {
+        let mut batch = Vec::new();
+        queue.take(&mut batch);
+        queue.expedite_cancellations(&mut batch);
+        let name = |arrival| match arrival {
+            Arrival::Call { thread: 1, .. } => "push",
+            Arrival::Call { request: Request { op: Op::Txn(txn), .. }, .. } => {
+                txn.unblocks().map_or("wait", |_| "unblock")
+            }
+            Arrival::Cancelled { .. } => "cancelled",
+            _ => "other",
+        };
+        batch.into_iter().map(name).collect()
+    }
+
+    #[tokio::test]
+    async fn closed_client_is_unblocked_without_its_thread() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let queue = CallQueue::new().unwrap();
+        let token = queue.hangups.add(&socket).ok();
+        let waiter = WaiterId { node: NodeId::FIRST, number: 1 };
+        let wait = Some(Wait { waiter, since_ms: 0, duration: Duration::ZERO, renews: true });
+        queue.extend(token, [call(0, wait)]);
+        assert_eq!(forwarded(&queue), ["wait"]);
+        drop(listener.accept().await.unwrap());
+        socket.readable().await.unwrap();
+        queue.extend(None, [call(1, None)]);
+        queue.extend(token, [call(0, wait)]);
+        assert_eq!(forwarded(&queue), ["wait", "unblock", "push"]);
+        queue.extend(token, [call(0, wait), call(0, None)]);
+        assert_eq!(forwarded(&queue), ["cancelled", "cancelled"]);
     }
 }

@@ -102,7 +102,7 @@ impl Connections {
             blocked: false,
             paused: false,
             ended: false,
-            watched: false,
+            watched: None,
             disconnected: false,
             closing: false,
             transfer: Transfer::default(),
@@ -139,8 +139,7 @@ impl Connections {
             self.take(connection, &mut input);
         }
         while let Some(wait) = connection.wait(&self.view.budget) {
-            // The shard thread makes no room while it waits for a watched client's disconnect, and a
-            // reply can make this client watched during the wait.
+            // A blocked client's disconnect must be noticed even while the queue is full.
             let is_connected = !connection.state.borrow().disconnected;
             tokio::select! {
                 biased;
@@ -220,8 +219,8 @@ impl Connections {
             if was_blocked {
                 self.sender.expedite(self.thread, connection.id);
             }
-            if std::mem::take(&mut connection.state.borrow_mut().watched) {
-                self.sender.unwatch(connection.writer.as_ref());
+            if let Some(token) = connection.state.borrow_mut().watched.take() {
+                self.sender.unwatch(connection.writer.as_ref(), token);
             }
             self.write(connection);
         }
@@ -325,6 +324,8 @@ impl Connections {
         run: impl FnOnce(&mut dyn Session, &mut Port<'_>) -> Flow,
     ) {
         let mut state = connection.state.borrow_mut();
+        // After a disconnect the wait stays listed until its cancellation is expedited.
+        let waited = state.watched.filter(|_| !state.disconnected && state.session.is_blocked());
         let State { session, next_call, .. } = &mut *state;
         let mut calls = self.calls.borrow_mut();
         self.view.refresh();
@@ -338,19 +339,24 @@ impl Connections {
             state.offloaded_task = offloaded_task;
             connection.wake.task.notify_one();
         }
-        if !state.watched && !state.disconnected && state.session.is_blocked() {
-            state.watched = true;
-            self.sender.watch(connection.writer.as_ref());
+        if state.watched.is_none() && !state.disconnected && state.session.is_blocked() {
+            state.watched = self.sender.watch(connection.writer.as_ref());
         }
         let connection = connection.id;
         if !calls.is_empty() {
             let thread = self.thread;
-            self.sender.send(calls.drain(..).map(|(call, request)| Arrival::Call {
-                thread,
-                connection,
-                call,
-                request,
-            }));
+            self.sender.send(
+                state.watched,
+                calls.drain(..).map(|(call, request)| Arrival::Call {
+                    thread,
+                    connection,
+                    call,
+                    request,
+                }),
+            );
+        }
+        if let Some(token) = waited.filter(|_| !state.session.is_blocked()) {
+            self.sender.end_wait(token);
         }
         state.session.submitted();
         self.run_broker();

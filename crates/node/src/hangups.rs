@@ -1,4 +1,5 @@
-//! Lets the shard thread see that a blocked client has closed its connection before its I/O thread does.
+//! Lets the shard thread cancel the wait of a blocked client that has closed its connection, even if
+//! the client's I/O thread is stalled.
 //!
 //! A push that arrives later, through another thread, must not be popped for that client.
 
@@ -6,77 +7,73 @@
 #[cfg_attr(not(target_os = "linux"), path = "hangups/unsupported.rs")]
 mod poller;
 
-use std::io;
-use std::pin::pin;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use tokio::net::TcpStream;
-use tokio::sync::Notify;
+use kvorum_core::{Action, Op, Request, Step, Txn};
 
-use self::poller::Poller;
+pub(crate) use self::poller::Poller;
+use crate::inbox::Arrival;
+use crate::protocol::{CallId, ConnectionId};
 
-/// A socket that is dropped with its thread leaves the set without a signal.
-const RECHECK: Duration = Duration::from_millis(100);
+/// A connection, with the number of its I/O thread.
+pub(crate) type Client = (u8, ConnectionId);
 
-/// The sockets of the clients that have used a blocking command.
-pub(crate) struct Hangups {
-    poller: Poller,
-    handled: Notify,
+/// Identifies a socket in the [`Poller`]. It is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Token(u64);
+
+/// The watched clients that are blocked.
+#[derive(Default)]
+pub(crate) struct Waiters(BTreeMap<Token, Waiter>);
+
+struct Waiter {
+    client: Client,
+    /// The request that ends the round; `None` once it is sent.
+    cancellation: Option<Request>,
 }
 
-impl Hangups {
-    pub(crate) fn new() -> io::Result<Hangups> {
-        Ok(Hangups { poller: Poller::new()?, handled: Notify::new() })
+impl Waiters {
+    /// Notes a call of a watched client. After a cancellation, neither another round nor a pipelined
+    /// command may run, since they could pop what has been pushed since.
+    pub(crate) fn admit(&mut self, token: Token, arrival: Arrival) -> Arrival {
+        let Arrival::Call { thread, connection, call, ref request } = arrival else {
+            return arrival;
+        };
+        if self.is_cancelled(token) {
+            return Arrival::Cancelled { thread, connection, call };
+        }
+        if let cancellation @ Some(_) = cancellation(request) {
+            self.0.insert(token, Waiter { client: (thread, connection), cancellation });
+        }
+        arrival
     }
 
-    pub(crate) fn watch(&self, socket: &TcpStream) {
-        if let Err(error) = self.poller.add(socket) {
-            tracing::warn!(%error, "cannot watch the connection of a blocked client");
-        }
+    /// The call that ends the wait of a closed socket's client. Its answer goes to no connection.
+    pub(crate) fn cancel(&mut self, token: Token) -> Option<(Client, Arrival)> {
+        let waiter = self.0.get_mut(&token)?;
+        let call = Arrival::Call {
+            thread: waiter.client.0,
+            connection: ConnectionId::default(),
+            call: CallId(0),
+            request: waiter.cancellation.take()?,
+        };
+        Some((waiter.client, call))
     }
 
-    /// Tells that the session of a watched socket has cancelled its wait.
-    pub(crate) fn forget(&self, socket: &TcpStream) {
-        self.poller.remove(socket);
-        self.handled.notify_waiters();
+    pub(crate) fn is_cancelled(&self, token: Token) -> bool {
+        self.0.get(&token).is_some_and(|waiter| waiter.cancellation.is_none())
     }
 
-    /// Waits until the sockets that are closed now have been forgotten. A time limit would lose elements.
-    pub(crate) async fn settle(&self) {
-        let closed = self.poller.closed();
-        if closed.is_empty() {
-            return;
-        }
-        loop {
-            // It is created before the check, so that no signal is missed.
-            let handled = pin!(self.handled.notified());
-            if self.poller.closed().is_disjoint(&closed) {
-                return;
-            }
-            let _ = tokio::time::timeout(RECHECK, handled).await;
-        }
+    pub(crate) fn remove(&mut self, token: Token) {
+        self.0.remove(&token);
     }
 }
 
-#[cfg(test)]
-#[cfg(target_os = "linux")]
-mod tests {
-    use tokio::net::TcpListener;
-    use tokio::time::timeout;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn settle_outwaits_a_stalled_thread() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let hangups = Hangups::new().unwrap();
-        hangups.watch(&socket);
-        drop(listener.accept().await.unwrap());
-        socket.readable().await.unwrap();
-        let mut settled = pin!(hangups.settle());
-        assert!(timeout(Duration::from_secs(2), &mut settled).await.is_err());
-        drop(socket);
-        assert!(timeout(Duration::from_secs(60), settled).await.is_ok());
-    }
+/// The request that ends a round of a blocking command.
+fn cancellation(round: &Request) -> Option<Request> {
+    let Op::Txn(txn) = &round.op else { return None };
+    let waiter = txn.command()?.wait?.waiter;
+    let key = txn.then.first()?.key.clone();
+    let op = Op::Txn(Txn::always(Step::new(key, Action::Unblock(waiter))));
+    Some(Request { op, consistency: None, ..round.clone() })
 }

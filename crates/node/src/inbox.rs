@@ -38,6 +38,8 @@ const PEER_CAPACITY_BYTES: usize = 2 * CAPACITY_BYTES;
 pub(crate) enum Arrival {
     /// A call of a session, and the number of its I/O thread.
     Call { thread: u8, connection: ConnectionId, call: CallId, request: Request },
+    /// A call that must not be executed, because its blocked client has closed the connection.
+    Cancelled { thread: u8, connection: ConnectionId, call: CallId },
     /// Calls of `Node` handles.
     Batches(Vec<Batch>),
     /// A read of what one node holds.

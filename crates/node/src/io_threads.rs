@@ -258,7 +258,7 @@ async fn close_all(connections: Rc<Connections>, calls: CallSender) {
     while connections.has_unanswered() {
         tokio::time::sleep(CLOSE_POLL).await;
     }
-    calls.send([Arrival::SessionsClosed]);
+    calls.send(None, [Arrival::SessionsClosed]);
 }
 
 async fn serve(

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use kvorum_core::{Mono, NodeId, Now, Outcome, Reply, Request};
+use kvorum_core::{Error, Mono, NodeId, Now, Outcome, Reply, Request};
 use kvorum_driver::{QueuedRequest, ReceivedFrame, SealedFrame};
 use kvorum_shard::{In, Out, Shard};
 use kvorum_storage::Fatal;
@@ -191,6 +191,10 @@ impl ShardLoop {
             Arrival::Call { thread, connection, call, request } => {
                 let caller = Caller::Session { thread, connection, call };
                 self.driver.push_request(QueuedRequest { caller, request, arrived });
+            }
+            Arrival::Cancelled { thread, connection, call } => {
+                let error = Error::NotServing("the client has closed the connection".into());
+                self.io_threads.complete(thread, connection, call, Err(error));
             }
             Arrival::Batches(batches) => {
                 batches.into_iter().for_each(|one| self.batch(arrived, one));

@@ -15,6 +15,7 @@ use super::budget::{Budget, Share};
 use super::input::Input;
 use super::transfer::Transfer;
 use crate::client_tls::{ClientTls, Decrypted};
+use crate::hangups::Token;
 use crate::protocol::{ConnectionId, OffloadedTask, Session};
 use crate::socket::write_now;
 
@@ -69,7 +70,7 @@ pub(super) struct State {
     /// The client sends nothing more.
     pub(super) ended: bool,
     /// The session has blocked before, so the call queue watches the socket.
-    pub(super) watched: bool,
+    pub(super) watched: Option<Token>,
     /// [`Session::disconnected`] was called.
     pub(super) disconnected: bool,
     /// The session wants to be closed when its output is written.

@@ -5,22 +5,24 @@ use std::io;
 
 use tokio::net::TcpStream;
 
-pub(super) enum Poller {}
+use super::Token;
+
+pub(crate) enum Poller {}
 
 impl Poller {
-    pub(super) fn new() -> io::Result<Poller> {
+    pub(crate) fn new() -> io::Result<Poller> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    pub(super) fn add(&self, _: &TcpStream) -> io::Result<()> {
+    pub(crate) fn add(&self, _: &TcpStream) -> io::Result<Token> {
         match *self {}
     }
 
-    pub(super) fn remove(&self, _: &TcpStream) {
+    pub(crate) fn remove(&self, _: &TcpStream) {
         match *self {}
     }
 
-    pub(super) fn closed(&self) -> BTreeSet<u64> {
+    pub(crate) fn closed(&self) -> BTreeSet<Token> {
         match *self {}
     }
 }
