@@ -14,6 +14,8 @@
 //!    until they are answered and all commands before it have replied;
 //! 5. [`encoder`] writes the reply.
 //!
+//! The plain GETs and SETs of an idle connection skip these steps as one [`packed`] batch.
+//!
 //! **Invariant:** replies leave in the order of the commands, whatever the order of the answers.
 //!
 //! **Invariant:** a connection's memory is bounded: the command being parsed by the largest value
@@ -59,6 +61,7 @@ mod multi_key;
 mod mutation;
 mod notifications;
 mod object;
+mod packed;
 mod parser;
 mod permission;
 mod plan;

@@ -149,6 +149,10 @@ impl Parser {
         }
     }
 
+    pub(crate) const fn is_between_commands(&self) -> bool {
+        matches!(self.state, State::Start)
+    }
+
     /// Whether it is amid a large command.
     pub(crate) const fn is_large(&self) -> bool {
         self.memory.bytes() > 0
@@ -200,8 +204,8 @@ impl Parser {
         let count = short_length(&mut rest, b'*').filter(|count| (1..=RECYCLED).contains(count))?;
         let mut packs = false;
         for index in 0..count {
-            let len = short_length(&mut rest, b'$').filter(|len| *len <= max_value)?;
-            let bytes = rest.split_off(..len + 2)?.get(..len)?;
+            let bytes = short_bulk(&mut rest, max_value)?;
+            let len = bytes.len();
             if index == 0 {
                 // Their keys and values are dropped with the request. Other commands may keep theirs.
                 packs = bytes.eq_ignore_ascii_case(b"set") || bytes.eq_ignore_ascii_case(b"get");
@@ -441,7 +445,7 @@ impl Parser {
 }
 
 /// Takes a line like `*3` or `$5` that has up to four digits and no leading zero.
-fn short_length(input: &mut &[u8], marker: u8) -> Option<usize> {
+pub(crate) fn short_length(input: &mut &[u8], marker: u8) -> Option<usize> {
     let mut rest = input.strip_prefix(&[marker])?;
     let mut number = 0;
     for _ in 0..4 {
@@ -456,6 +460,12 @@ fn short_length(input: &mut &[u8], marker: u8) -> Option<usize> {
         }
     }
     None
+}
+
+/// Takes a complete bulk string with a [`short_length`] of at most `limit`.
+pub(crate) fn short_bulk<'a>(input: &mut &'a [u8], limit: usize) -> Option<&'a [u8]> {
+    let len = short_length(input, b'$').filter(|len| *len <= limit)?;
+    input.split_off(..len + 2)?.get(..len)
 }
 
 /// Reads the number of a line like `*3` or `$5` and how many bytes the line takes; `None` if the

@@ -245,6 +245,26 @@ impl Principal {
         Ok(())
     }
 
+    /// Whether all GETs and SETs of a packed batch may run. It records no denial and charges no rate
+    /// limit, so both are left to [`Principal::admit`].
+    pub(crate) fn admits_packed(
+        &mut self,
+        keyspace: KeyspaceId,
+        ops: &[Op],
+        node: &dyn NodeView,
+    ) -> bool {
+        if self.is_unauthenticated() || self.pace.is_some() || self.login.rate_limit.is_some() {
+            return false;
+        }
+        if self.identity().permissions().is_none() {
+            return true;
+        }
+        self.look_up(keyspace, node);
+        let admits =
+            |op: &Op| self.identity().admit_command(&self.keyspace.1, &mut op.clone()).is_ok();
+        !self.filter.has_rules() && ops.iter().all(admits)
+    }
+
     /// Checks its permissions, which `check` gets with the name of the keyspace.
     pub(crate) fn check(
         &mut self,

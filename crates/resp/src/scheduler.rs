@@ -21,9 +21,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use kvorum_core::limits::MAX_BATCH_OPS;
-use kvorum_core::{Error, KeyspaceId, Layout, Mode, Op, Outcome, Reply, Request, Slot};
+use kvorum_core::{
+    Error, Identity, KeyspaceId, Layout, Mode, Mono, Op, Outcome, Reply, Request, Slot,
+};
 use kvorum_node::{CallId, NodeView, Port};
 
+use self::backoff::Backoff;
+pub(crate) use self::backoff::timeout;
 use self::context::Context;
 pub(crate) use self::context::Owner;
 use self::lanes::{Lanes, first_key};
@@ -106,6 +110,43 @@ impl Scheduler {
             self.trailing_puts.clear();
         }
         self.waiting.push_back((Path::Unbatched(Task::new(owner, &request.op, hash)), request));
+    }
+
+    /// Whether a request would start at once, and alone.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+            && self.lanes.unanswered() + self.unbatched.unanswered() == 0
+            && self.context.backoff.pause().is_none()
+    }
+
+    /// Takes over a request that was submitted while it was idle. Each operation is one command,
+    /// beginning with `first`.
+    pub(crate) fn adopt(
+        &mut self,
+        first: u64,
+        scope: &(KeyspaceId, Identity),
+        partitions: usize,
+        call: CallId,
+        op: Op,
+    ) {
+        for (command, op) in (first..).zip(op.parts()) {
+            self.newest_command = command;
+            let request = lanes::request(scope, op.clone(), None, Mono(0));
+            self.lanes.push(Owner { command, part: 0 }, partitions, request);
+        }
+        self.lanes.adopt(call, op, &mut self.context);
+    }
+
+    /// Learns from the replies to a packed batch.
+    pub(crate) fn observe_packed(&mut self, replies: &[Reply]) {
+        self.context.backoff = Backoff::default();
+        for reply in replies {
+            match reply {
+                Reply::Found(item) => self.context.window.observe_value(item.value.len()),
+                Reply::Missing(_) => self.context.window.observe_value(0),
+                _ => {}
+            }
+        }
     }
 
     /// Answers a request without sending it.
@@ -252,7 +293,11 @@ impl Scheduler {
     }
 
     /// The number of partitions of a keyspace, if it is strong.
-    fn partitions(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) -> Option<usize> {
+    pub(crate) fn partitions(
+        &mut self,
+        keyspace: KeyspaceId,
+        node: &dyn NodeView,
+    ) -> Option<usize> {
         if self.routing.is_none_or(|(cached, _)| cached != keyspace) {
             let layout = node.layout()?;
             let strong = layout.keyspace(keyspace)?.mode == Mode::Strong;

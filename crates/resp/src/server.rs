@@ -107,9 +107,9 @@ struct Meter {
 }
 
 impl Meter {
-    fn add(&self) {
-        self.since_reset.fetch_add(1, Ordering::Relaxed);
-        self.metric.increment(1);
+    fn add(&self, count: u64) {
+        self.since_reset.fetch_add(count, Ordering::Relaxed);
+        self.metric.increment(count);
     }
 
     fn read(&self) -> (&'static str, u64) {
@@ -152,15 +152,15 @@ impl Meters {
     }
 
     /// Counts a command by its index in the table; nothing stands for one that does not exist.
-    pub(crate) fn command(&self, index: Option<usize>) {
+    pub(crate) fn command(&self, index: Option<usize>, count: u64) {
         let meter = index.and_then(|index| self.commands.get(index));
-        meter.unwrap_or(&self.unknown).add();
+        meter.unwrap_or(&self.unknown).add(count);
     }
 
     /// Counts an error reply.
     pub(crate) fn error(&self, code: &str) {
         if let Some(meter) = self.errors.iter().find(|meter| meter.name == code) {
-            meter.add();
+            meter.add(1);
         }
     }
 

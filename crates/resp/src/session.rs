@@ -1,5 +1,7 @@
 //! One connection: bytes in, calls to the node, replies out in the order of the commands.
 
+mod fast_path;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Waker;
@@ -10,6 +12,7 @@ use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
 use kvorum_core::{Error, Now, Outcome, Reply, RequestLimits, Reservation};
 use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
+use self::fast_path::Packed;
 use crate::arg::Arg;
 use crate::backlog::Backlog;
 use crate::blocking::Unblock;
@@ -49,6 +52,8 @@ pub(crate) struct Session {
     principal: Principal,
     parser: Parser,
     queue: Queue,
+    /// The queue is empty while there is one.
+    packed: Option<Packed>,
     out: Encoder,
     /// Where replies are written that must wait for others.
     aside: Encoder,
@@ -101,6 +106,7 @@ impl Session {
             principal,
             parser: Parser::new(),
             queue: Queue::default(),
+            packed: None,
             out: Encoder::default(),
             aside: Encoder::default(),
             version: Version::default(),
@@ -224,11 +230,15 @@ impl Session {
         }
     }
 
+    /// Adopts the changes of the user and the cluster.
+    fn refresh(&mut self, node: &dyn NodeView) {
+        self.principal.renew();
+        self.follow_layout(node);
+        self.follow_feature_level(node);
+    }
+
     /// Executes the complete commands of `input` as far as there is room.
     fn execute(&mut self, input: &mut BytesMut, port: &mut Port<'_>) {
-        self.principal.renew();
-        self.follow_layout(port.node());
-        self.follow_feature_level(port.node());
         let first = self.queue.next();
         let now = port.node().now();
         let max_value = port.node().max_value();
@@ -307,6 +317,7 @@ impl Session {
 
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
+        self.unpack();
         self.advance_once(port);
         // After a split, the scheduler itself refuses transactions that span slots.
         while self.queue.hand_outcomes(port, &mut self.principal) {
@@ -314,12 +325,7 @@ impl Session {
         }
         self.deliver(port.node());
         self.count_replies();
-        self.client.note_activity(|activity| {
-            activity.blocked = self.queue.blocked.waits();
-            activity.wait_queued &= activity.blocked;
-            activity.input_bytes = self.backlog.len() + self.queue.weight();
-            activity.output_bytes = self.out.len() + self.client.subscriptions.backlog();
-        });
+        self.note_activity();
         if self.aborted {
             Flow::Abort
         } else if self.closing && self.queue.is_empty() {
@@ -327,6 +333,21 @@ impl Session {
         } else {
             Flow::Continue
         }
+    }
+
+    fn note_activity(&self) {
+        self.client.note_activity(|activity| {
+            activity.blocked = self.queue.blocked.waits();
+            activity.wait_queued &= activity.blocked;
+            activity.input_bytes = self.input_bytes();
+            activity.output_bytes = self.out.len() + self.client.subscriptions.backlog();
+        });
+    }
+
+    /// The memory of the commands that have not replied.
+    fn input_bytes(&self) -> usize {
+        let packed = self.packed.as_ref().map_or(0, |batch| batch.weight);
+        self.backlog.len() + self.queue.weight() + packed
     }
 
     fn advance_once(&mut self, port: &mut Port<'_>) {
@@ -342,6 +363,7 @@ impl Session {
         }
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
+            self.refresh(port.node());
             self.execute(&mut input, port);
         }
         self.backlog.put_back(input);
@@ -396,7 +418,7 @@ impl Session {
             self.client.replies = Replies::On;
         }
         if !counted {
-            self.server.meters.command(found.index);
+            self.server.meters.command(found.index, 1);
         }
         let command = found.command.as_ref().ok().copied();
         self.client.last_command = command.map(|command| command.name);
@@ -625,7 +647,14 @@ impl kvorum_node::Session for Session {
 
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
         self.queue.control.invalidate();
+        self.unpack();
         if self.backlog.is_empty() {
+            self.refresh(port.node());
+            self.packed = self.submit_packed(input, port);
+            if self.packed.is_some() {
+                self.note_activity();
+                return Flow::Continue;
+            }
             self.execute(input, port);
         }
         if self.is_full() || !self.backlog.is_empty() {
@@ -635,6 +664,11 @@ impl kvorum_node::Session for Session {
     }
 
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
+        if self.complete_packed(call, &outcome, port.node()) {
+            // The session advances once the replies are written.
+            return Flow::Continue;
+        }
+        self.unpack();
         self.follow_layout(port.node());
         self.queue.answer(call, outcome, port, &mut self.principal);
         self.advance(port)
@@ -657,7 +691,7 @@ impl kvorum_node::Session for Session {
             // Nothing more is read before the login that it waits for.
             return usize::MAX;
         }
-        self.queue.weight() + self.backlog.len()
+        self.input_bytes()
     }
 
     fn buffered_bytes(&self) -> usize {
@@ -666,7 +700,7 @@ impl kvorum_node::Session for Session {
         let unencoded = if self.is_reserved(unencoded) { 0 } else { unencoded };
         let streamed = if self.is_reserved(self.unwritten) { 0 } else { self.out.streamed_len() };
         let replies = 2 * unencoded + streamed + self.client.subscriptions.backlog();
-        self.backlog.len() + self.queue.weight() + replies
+        self.input_bytes() + replies
     }
 
     fn buffers_input(&self) -> bool {
@@ -674,6 +708,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn overflow(&mut self, limit: usize, port: &mut Port<'_>) -> Flow {
+        self.unpack();
         self.backlog = Backlog::default();
         if !std::mem::replace(&mut self.closing, true) {
             self.fail(&ErrorReply::err(format!(

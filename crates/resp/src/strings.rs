@@ -11,14 +11,16 @@ use crate::{plan, strong_only};
 /// `GET key`
 pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
     let key = call.key(1)?;
-    call.one(Op::Get { key, want: Want::Value }, |reply, finish| {
-        match string(reply)? {
-            Some(item) if finish.is_large => finish.frame(Frame::Bulk(item.value.clone())),
-            Some(item) => finish.out.bulk(&item.value),
-            None => finish.out.null(),
-        }
-        Ok(())
-    })
+    call.one(Op::Get { key, want: Want::Value }, render_get)
+}
+
+pub(crate) fn render_get(reply: &Reply, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+    match string(reply)? {
+        Some(item) if finish.is_large => finish.frame(Frame::Bulk(item.value.clone())),
+        Some(item) => finish.out.bulk(&item.value),
+        None => finish.out.null(),
+    }
+    Ok(())
 }
 
 /// `STRLEN key`
@@ -84,14 +86,18 @@ pub(crate) fn psetex(call: &mut Call<'_, '_>) -> Handled {
 fn put(call: &mut Call<'_, '_>, value: usize, expiry: Expiry) -> Handled {
     let key = call.key(1)?;
     let value = call.value(value)?;
-    call.one(Op::Put { key, value, expiry, tag: 0 }, |reply, finish| match reply {
+    call.one(Op::Put { key, value, expiry, tag: 0 }, render_set)
+}
+
+pub(crate) fn render_set(reply: &Reply, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
+    match reply {
         Reply::Written { acked, .. } => {
             finish.client.last_acked = *acked;
             finish.out.simple("OK");
             Ok(())
         }
         other => Err(unexpected(other)),
-    })
+    }
 }
 
 /// Reads the header of the key.

@@ -15,6 +15,7 @@ mod cluster;
 mod collections;
 mod databases;
 mod layouts;
+mod packed;
 mod pipelines;
 mod pubsub;
 mod scans;

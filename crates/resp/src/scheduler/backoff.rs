@@ -12,7 +12,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 const BYTES_PER_SECOND: usize = 128 << 10;
 
 /// How long an operation may take.
-pub(super) fn timeout(op: &Op) -> Duration {
+pub(crate) fn timeout(op: &Op) -> Duration {
     if let Op::Txn(txn) = op {
         if let Some(wait) = txn.command().and_then(|command| command.wait) {
             return wait.duration + Wait::GRACE;

@@ -110,6 +110,15 @@ impl Lane {
         true
     }
 
+    /// Marks all its operations as being in flight in `call`.
+    pub(super) fn adopt(&mut self, call: CallId, op: Op, window: &mut ReadWindow) {
+        let extend = |so_far, task: &Task| window.extend(so_far, task.values).unwrap_or(so_far);
+        let reservation = self.tasks.iter().fold(Reservation::default(), extend);
+        window.reserve(reservation);
+        self.unsent.clear();
+        self.in_flight = Some(InFlight { call, op, reservation });
+    }
+
     /// Takes the outcome of the request in flight and returns how many operations it finishes.
     pub(super) fn complete(&mut self, outcome: Outcome<Reply>, context: &mut Context) -> usize {
         let Some(InFlight { op, reservation, .. }) = self.in_flight.take() else { return 0 };

@@ -102,6 +102,14 @@ impl Lanes {
         started
     }
 
+    /// Marks all operations of the only lane as being in flight in `call`.
+    pub(super) fn adopt(&mut self, call: CallId, op: Op, context: &mut Context) {
+        if let Some(lane) = self.ready.pop().and_then(|Reverse((_, at))| self.lanes.get_mut(at)) {
+            lane.adopt(call, op, &mut context.window);
+            self.in_flight += 1;
+        }
+    }
+
     /// Submits an operation at once, if a request is in flight.
     pub(super) fn overtake(&self, op: Op, port: &mut Port<'_>) {
         if let Some(scope) = self.scope.as_ref().filter(|_| self.has_in_flight()) {
@@ -150,7 +158,7 @@ pub(super) fn first_key(op: &Op) -> Option<&Bytes> {
     }
 }
 
-fn request(
+pub(super) fn request(
     scope: &(KeyspaceId, Identity),
     op: Op,
     consistency: Option<Consistency>,

@@ -91,8 +91,12 @@ impl ReadWindow {
     /// Learns from the outcome of an operation that could return `values`.
     pub(super) fn observe(&mut self, values: Values, outcome: &Outcome<Reply>) {
         if let Some(bytes) = value_bytes(outcome).checked_div(values.count) {
-            self.value_bytes = Some(bytes.max(self.expected_value_bytes() / 4 * 3));
+            self.observe_value(bytes);
         }
+    }
+
+    pub(super) fn observe_value(&mut self, bytes: usize) {
+        self.value_bytes = Some(bytes.max(self.expected_value_bytes() / 4 * 3));
     }
 
     fn expected_value_bytes(&self) -> usize {

@@ -141,6 +141,19 @@ fn user_accesses_only_own_keys() {
 }
 
 #[test]
+fn packed_batch_needs_login_and_permission_on_every_key() {
+    let users = Users::new();
+    let world = World::new();
+    world.obey("unshard");
+    let batch = ["SET ann:1 a", "SET bob:1 b", "GET bob:1"].map(packed::array).concat();
+    let told = Client::new(&users, &world).say(batch.trim_end());
+    assert_eq!(told, "-NOAUTH Authentication required.\r\n".repeat(3));
+    let told = Client::logged_in(&users, &world, "ann").say(batch.trim_end());
+    assert!(told.starts_with("+OK") && told.matches("-NOPERM").count() == 2, "{told}");
+    assert_eq!(Client::logged_in(&users, &world, "admin").say("GET bob:1"), "$-1\r\n");
+}
+
+#[test]
 fn pipelined_commands_wait_for_login() {
     let users = Users::new();
     let world = World::new();
