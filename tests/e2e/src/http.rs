@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::poll::PATIENCE;
 
-/// The limit of [`exchange`]. It is below the idle timeout, which would close any connection.
+/// How long a small request may take: longer than the default deadline, and below the idle timeout.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// What a server answered.
@@ -76,9 +76,11 @@ pub fn request(
         request = request.header(*name, *value);
     }
     let request = request.body(Full::from(body.to_vec())).map_err(io::Error::other)?;
+    let is_slow = body.len() > 1 << 20 || request.headers().contains_key("x-kvorum-timeout-ms");
+    let limit = if is_slow { PATIENCE } else { LIMIT };
     let run = || -> io::Result<Response> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { tokio::time::timeout(PATIENCE, send(port, request)).await? })
+        runtime.block_on(async { tokio::time::timeout(limit, send(port, request)).await? })
     };
     // The caller may be inside a runtime, where another cannot block. The new thread inherits the
     // caller's network namespace.

@@ -5,10 +5,10 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::poll::PATIENCE;
-
 /// How long a connection attempt may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// How long an answer may take: longer than the deadline of any request without its own.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// What a server answered.
 #[derive(Clone, PartialEq, Eq)]
@@ -93,8 +93,8 @@ impl Resp {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let stream = TcpStream::connect_timeout(&address, CONNECT_LIMIT)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(ANSWER_LIMIT))?;
+        stream.set_write_timeout(Some(ANSWER_LIMIT))?;
         Ok(Resp { stream: BufReader::new(stream), unsent: Vec::new() })
     }
 

@@ -52,6 +52,7 @@ fn assert_error(answer: &Answer, words: &[&str]) {
 fn oversized_redis_commands_fail_without_closing_connection() {
     let target = Target::start();
     let client = &mut target.resp();
+    client.set_answer_limit(kvorum_e2e::PATIENCE).unwrap();
     let long_key = vec![b'k'; 4097];
     let long_value = vec![b'v'; (1 << 20) + 1];
     let said = |client: &mut Resp, command: &[&[u8]]| client.call(command).unwrap();

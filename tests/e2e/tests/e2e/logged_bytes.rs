@@ -11,6 +11,7 @@ const LOGGED: &str = "kvorum_log_record_bytes_total";
 fn start(plan: Plan) -> (Cluster, Resp) {
     let cluster = plan.layout(Layout::Unsharded).start();
     let client = cluster.node(1).resp();
+    client.set_answer_limit(Duration::from_secs(60)).unwrap();
     (cluster, client)
 }
 

@@ -1,12 +1,19 @@
 //! Order and exactly-once execution of strong pipelines, also while leaders fail.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Layout, Node, Plan, on_both_layouts, until};
 
 /// Appends per pipeline.
 const DEPTH: usize = 12;
+
+fn connect(node: &Node) -> Resp {
+    let client = node.resp();
+    client.set_answer_limit(Duration::from_secs(60)).unwrap();
+    client
+}
 
 /// Stops the clients when dropped, so that a panic does not hang the test.
 struct Stop<'a>(&'a AtomicBool);
@@ -95,7 +102,7 @@ fn ordered_exactly_once_under_leader_faults() {
         let [leader, follower, _] = cluster.roles("log");
         under_pipelines(
             "pause",
-            [cluster.node(follower), &gateway].map(Node::resp),
+            [cluster.node(follower), &gateway].map(connect),
             |await_progress| {
                 cluster.node(leader).freeze();
                 await_progress();
@@ -108,17 +115,17 @@ fn ordered_exactly_once_under_leader_faults() {
         let leader = cluster.leader_of("log");
         let follower = leader % 3 + 1;
         let other = (leader + 1) % 3 + 1;
-        under_pipelines("timeout", [cluster.node(follower), &gateway].map(Node::resp), |_| {
+        under_pipelines("timeout", [cluster.node(follower), &gateway].map(connect), |_| {
             let frozen = [leader, other].map(|id| cluster.node(id));
             frozen.into_iter().for_each(Node::freeze);
-            let mut probe = gateway.resp();
+            let mut probe = connect(&gateway);
             until("a write fails", || probe.say(&["INCR", "log"]).error().map(|_| ()));
             frozen.into_iter().for_each(Node::thaw);
         });
 
         cluster.await_whole();
         let leader = cluster.leader_of("log");
-        let clients = [cluster.node(leader % 3 + 1), &gateway].map(Node::resp);
+        let clients = [cluster.node(leader % 3 + 1), &gateway].map(connect);
         under_pipelines("kill", clients, |_| cluster.node_mut(leader).kill());
     });
 }
@@ -129,7 +136,7 @@ fn writes_across_keys_become_visible_in_order() {
         let cluster = Plan::nodes(3).layout(layout).start();
         let [data, flag] =
             if layout == Layout::Unsharded { ["data", "flag"] } else { ["{t}data", "{t}flag"] };
-        let [mut reader, mut writer, _] = cluster.roles(flag).map(|id| cluster.node(id).resp());
+        let [mut reader, mut writer, _] = cluster.roles(flag).map(|id| connect(cluster.node(id)));
         std::thread::scope(|scope| {
             let writer = scope.spawn(move || {
                 for n in 0..100_u8 {
@@ -158,7 +165,7 @@ fn rejected_command_leaves_pipeline_intact() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(1).layout(layout).start();
         cluster.await_spread();
-        let mut client = cluster.node(1).resp();
+        let mut client = connect(cluster.node(1));
         let pipeline =
             "READONLY,INCR n,GET n,KV.CONSISTENCY WRITE ONE,INCR n,INCR n,GET n,RESET,INCR n";
         let commands: Vec<Vec<_>> =

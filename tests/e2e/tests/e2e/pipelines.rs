@@ -14,6 +14,7 @@ fn cluster() -> Cluster {
 
 fn connect(node: &Node, database: &str) -> Resp {
     let mut client = node.resp();
+    client.set_answer_limit(kvorum_e2e::PATIENCE).unwrap();
     assert!(client.say(&["SELECT", database]).is_ok());
     client
 }

@@ -176,6 +176,7 @@ fn large_writes_reach_watchers_through_full_write_buffer() {
     let fill = |keys: &str, len: &str| {
         let source = "for i = 1, ARGV[1] do redis.call('set', 'k' .. i, ('v'):rep(ARGV[2])) end";
         let mut client = node.resp();
+        client.set_answer_limit(PATIENCE).unwrap();
         assert_eq!(client.say(&["EVAL", source, "0", keys, len]).error(), None);
     };
     fill("40000", "1");

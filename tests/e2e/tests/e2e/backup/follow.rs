@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Plan, until};
+use kvorum_e2e::{Cluster, PATIENCE, Plan, until};
 use rustix::process::Signal;
 
 use super::{Location, bulk, fill, say};
@@ -63,6 +63,7 @@ fn writes_that_span_entries_are_archived_and_restored() {
     let source = "for i = 1, ARGV[1] do redis.call('set', 'k' .. i, ('v'):rep(ARGV[2])) \
                   redis.call('rpush', 'list', i) end";
     let mut client = cluster.node(1).resp();
+    client.set_answer_limit(PATIENCE).unwrap();
     // Too many keys for one entry, and then too many bytes.
     for (keys, len) in [("20000", "1"), ("140", "100000")] {
         assert_eq!(client.say(&["EVAL", source, "0", keys, len]).error(), None);
