@@ -33,7 +33,7 @@ pub(super) fn measure(
 ) -> Result<String> {
     let Some(probes) = Probes::add(&server::binary(root)?) else {
         return Ok(
-            "This run could not count, which needs `perf`, root and a binary with symbols.\n"
+            "This run could not count, which needs `perf`, `objdump`, root and a binary with symbols.\n"
                 .to_owned(),
         );
     };
@@ -72,7 +72,9 @@ pub(super) fn measure(
 impl Probes {
     fn add(binary: &Path) -> Option<Probes> {
         let probes = Probes(format!("kvorum{}", std::process::id()));
-        let events = ALLOCATING.map(|name| format!("--add={}:{name}={name}", probes.0));
+        let event =
+            |name| Some(format!("--add={}:{name}={}", probes.0, file_offset(binary, name)?));
+        let events: Vec<_> = ALLOCATING.into_iter().map(event).collect::<Option<_>>()?;
         let added = Command::new("perf").args(["probe", "-x"]).arg(binary).args(events).output();
         added.ok()?.status.success().then_some(probes)
     }
@@ -82,6 +84,15 @@ impl Drop for Probes {
     fn drop(&mut self) {
         let _ = Command::new("perf").args(["probe", &format!("--del={}:*", self.0)]).output();
     }
+}
+
+/// Where a function begins. `perf` would look for it in the line tables, which omit the allocator.
+fn file_offset(binary: &Path, function: &str) -> Option<String> {
+    let only = format!("--disassemble={function}");
+    let output = Command::new("objdump").args(["-F", &only]).arg(binary).output().ok()?;
+    let listing = String::from_utf8(output.stdout).ok()?;
+    let (_, rest) = listing.split_once(&format!("<{function}> (File Offset: "))?;
+    Some(rest.split_once(')')?.0.to_owned())
 }
 
 /// What `perf stat` reports of the nodes during a load.

@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail};
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Node, until};
 
+use super::cluster::await_settled;
 use super::section;
 use crate::server;
 
@@ -87,6 +88,7 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
         }
         // Its recovery competes for the disk, and is no part of the failover.
         cluster.node_mut(victim).start();
+        await_settled(&cluster);
         writeln!(std::io::stdout(), "{} of {KILLS} leaders killed", round + 1)?;
     }
     Ok(measured)

@@ -30,7 +30,8 @@ pub fn run(root: &Path) -> Result<()> {
         let mut text = "`cargo xtask bench moves`. A fourth node joins three and receives 1 GB in values of 1,000 bytes, \
                         while 50 clients read and write at half of their peak rate. *p99* is the median of 4 s windows. \
                         *Memory* is the largest growth of a node's RSS beyond its index. The last two columns use \
-                        100,000 keys and no load: *traffic* is what a joining node receives over the values that it keeps, \
+                        100,000 keys and no load: *traffic* is what a joining node receives over the values that it keeps \
+                        (in a strong keyspace it also receives its share of the 64 MiB of `watch_history`), \
                         and *healed* is the time from `kill -9` to three replicas, with `evict_after=10s`.\n\n\
                         | mode | requests/s | join, s | p99 before, ms | p99 during, times that | memory, MiB | traffic | healed, s |\n\
                         |---|--:|--:|--:|--:|--:|--:|--:|\n".to_owned();
