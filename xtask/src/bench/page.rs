@@ -31,6 +31,7 @@ pub(super) fn render(
     let ceiling = ceiling::render(&compared.ceiling, &compared.grpc)?;
     let slow_syncs =
         compared.slow_syncs.render(&[rate("rate, times Redis", 1), rate("rate, times etcd", 3)])?;
+    let flag = if options.baseline.is_some() { " --baseline BINARY" } else { "" };
     let factor = options.scale;
     let counts = &compared.counts;
     let valkey = version("valkey-server")?;
@@ -39,7 +40,7 @@ pub(super) fn render(
 
 ![Requests per second of kvorum, Redis, Valkey and etcd](benchmarks.svg)
 
-One run of `cargo xtask bench --scale {factor}` on the `dist` build, with Valkey {valkey}. [Subsystems](measurements.md) are measured separately.
+One run of `cargo xtask bench --scale {factor}{flag}` on the `dist` build, with Valkey {valkey}. [Subsystems](measurements.md) are measured separately.
 {conditions}
 
 Servers and load share the cores, so compare within a row. A cell is requests per second and, in parentheses, the CPU
