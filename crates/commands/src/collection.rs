@@ -23,6 +23,7 @@ mod stale;
 mod string;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod tree;
 mod unlinked;
 mod verify;
@@ -46,6 +47,8 @@ pub use self::sizes::PageSizes;
 pub(crate) use self::stale::SCORE_BYTES;
 pub(crate) use self::string::PagedString;
 pub use self::string::{Rewind, ValueCache};
+pub use self::timer::is_timer;
+pub(crate) use self::timer::{cancel_timer, timer_owner};
 pub(crate) use self::tree::Tree;
 use self::tree::TreeRoot;
 pub use self::unlinked::{is_unlink_marker, unlinked_keys};
@@ -152,9 +155,27 @@ impl Collection {
         Tree::new(&mut self.trees[0], Pager::new(&mut self.pages, db))
     }
 
-    /// The second tree, for the consumer groups of a stream.
-    pub(crate) fn groups<'c, 'e, 'a>(&'c mut self, db: &'c mut Db<'e, 'a>) -> Tree<'c, 'e, 'a> {
+    /// The second tree, for the consumer groups of a stream or the field expiries of a hash.
+    pub(crate) fn second_tree<'c, 'e, 'a>(
+        &'c mut self,
+        db: &'c mut Db<'e, 'a>,
+    ) -> Tree<'c, 'e, 'a> {
         Tree::new(&mut self.trees[1], Pager::new(&mut self.pages, db))
+    }
+
+    /// Allows entries of format 4 in the second tree, if the cluster does.
+    pub(crate) fn enable_auxiliary(
+        &mut self,
+        db: &Db<'_, '_>,
+        feature: &str,
+    ) -> crate::error::Result<()> {
+        db.require_upgrade(feature)?;
+        self.pages.mark_auxiliary();
+        Ok(())
+    }
+
+    pub(crate) const fn has_auxiliary(&self) -> bool {
+        self.pages.has_auxiliary()
     }
 
     pub(crate) fn save<'a>(
@@ -191,6 +212,7 @@ impl Collection {
         }
         self.pages.save(evaluation, budget)?;
         self.save_unlinked(evaluation);
+        self.set_timer(evaluation);
         let mut value = Value::new(evaluation.version, self.value_type, self.encode());
         if let Some(header) = self.header {
             (value.header.tag, value.header.expire_ms) = (header.tag, header.expire_ms);

@@ -1,9 +1,11 @@
 //! The keyspace as an interpreted command sees it.
 
 use bytes::Bytes;
+use kvorum_core::format::needs_upgrade;
 use kvorum_core::{
-    Command, CommandReply, Cursor, Denial, DeniedCall, DeniedObject, Frame, Header, KeyspaceId,
-    NotifyEvent, Permissions, Publication, SLOTS, Slot, ValueType, Verbs, glob, limits,
+    Command, CommandReply, Cursor, Denial, DeniedCall, DeniedObject, Done, Frame, Header,
+    KeyspaceId, NotifyEvent, Output, Permissions, Publication, SLOTS, Slot, ValueType, Verbs, glob,
+    limits,
 };
 
 use crate::action::Value;
@@ -33,6 +35,8 @@ pub struct Db<'e, 'a> {
     denied: Option<DeniedCall>,
     in_script: bool,
     event: Option<NotifyEvent>,
+    /// Whether the first key that it has looked up exists.
+    is_hit: Option<bool>,
 }
 
 /// Runs a command as the step with this key.
@@ -42,7 +46,7 @@ pub(crate) fn interpret<'a>(
     key: &[u8],
     command: &Command,
     budget: &mut Budget<'a>,
-) -> Result<CommandReply, CommandError> {
+) -> Result<Done, CommandError> {
     let slots = evaluation.slots;
     let slot = (slots.end().get() - slots.start().get() + 1 < SLOTS).then(|| Slot::of(key));
     let mut db = Db {
@@ -56,6 +60,7 @@ pub(crate) fn interpret<'a>(
         denied: None,
         in_script: false,
         event: None,
+        is_hit: None,
     };
     let flushes = db.evaluation.overlay.flush_count();
     let frame = db.run()?;
@@ -67,7 +72,12 @@ pub(crate) fn interpret<'a>(
         denied: db.denied.take(),
     };
     db.meter().reply(reply.frame.weight())?;
-    Ok(reply)
+    Ok(Done {
+        existed: !command.writes && db.is_hit == Some(true),
+        previous: None,
+        version: command.writes.then_some(db.evaluation.version),
+        output: Output::Command(Box::new(reply)),
+    })
 }
 
 impl<'a> Db<'_, 'a> {
@@ -87,8 +97,12 @@ impl<'a> Db<'_, 'a> {
             denied: None,
             in_script: true,
             event: None,
+            is_hit: None,
         };
         let frame = db.run()?;
+        if let Some(is_hit) = db.is_hit.filter(|_| !command.writes) {
+            db.budget.stats.count_lookup(is_hit);
+        }
         self.published.append(&mut db.published);
         self.denied = db.denied.or(self.denied.take());
         Ok(frame)
@@ -97,7 +111,9 @@ impl<'a> Db<'_, 'a> {
     fn run(&mut self) -> Result<Frame, CommandError> {
         self.meter().next_command()?;
         let args = &self.command.args;
-        let spec = redis::find(args).filter(|spec| spec.takes(args.len()));
+        let spec = redis::find(args)
+            .or_else(|| redis::find_internal(args))
+            .filter(|spec| spec.takes(args.len()));
         let Some(Run::Interpret(run)) = spec.map(|spec| spec.run) else {
             return Ok(ErrorReply::err("unknown command or wrong number of arguments").into());
         };
@@ -245,6 +261,7 @@ impl<'a> Db<'_, 'a> {
     pub(crate) fn save(&mut self, collection: Collection) -> Result<()> {
         self.check_write(collection.key())?;
         let event = self.event();
+        event.map_or(Ok(()), |event| self.check_event(event))?;
         collection.save(self.evaluation, self.budget, event)?;
         Ok(self.check_effects()?)
     }
@@ -263,6 +280,30 @@ impl<'a> Db<'_, 'a> {
     /// Records a further notification about a key that the command writes.
     pub(crate) fn notify(&mut self, key: &Bytes, event: NotifyEvent) {
         self.evaluation.overlay.notify(&(self.keyspace, Slot::of(key), key.clone()), event);
+    }
+
+    /// Changes the event of the write that the command has just made.
+    pub(crate) fn relabel(&mut self, event: NotifyEvent) -> Result<()> {
+        if self.evaluation.overlay.notifies() {
+            self.check_event(event)?;
+            self.evaluation.overlay.relabel_notification(event);
+        }
+        Ok(())
+    }
+
+    fn check_event(&self, event: NotifyEvent) -> Result<()> {
+        if event.is_in_format_1() {
+            return Ok(());
+        }
+        self.require_upgrade("the keyspace notification of this command")
+    }
+
+    /// Fails while a node may run a release that cannot read what a feature stores.
+    pub(crate) fn require_upgrade(&self, feature: &str) -> Result<()> {
+        if self.evaluation.is_paging(self.keyspace) {
+            return Ok(());
+        }
+        Err(ErrorReply::invalid(&needs_upgrade(feature)).into())
     }
 
     /// Checks the user's permissions, which `check` gets with the name of the keyspace.
@@ -346,11 +387,16 @@ impl<'a> Db<'_, 'a> {
         let value = self.evaluation.stored(&key, bytes)?;
         self.meter().read(value.as_ref().map_or(0, |value| value.bytes.len()) + 64)?;
         let time_ms = self.evaluation.time_ms();
-        Ok(value.filter(|value| value.header.live_at(time_ms)).map(|value| (key, value)))
+        let value = value.filter(|value| value.header.live_at(time_ms));
+        self.is_hit.get_or_insert(value.is_some());
+        Ok(value.map(|value| (key, value)))
     }
 
     fn check_write(&mut self, key: &[u8]) -> Result<()> {
-        limits::check_key(key).map_err(|error| ErrorReply::invalid(&error))?;
+        limits::check_key_len(key).map_err(|error| ErrorReply::invalid(&error))?;
+        if key.is_empty() {
+            self.require_upgrade("the empty key")?;
+        }
         if !self.command.writes {
             return fail("a read-only command tried to write");
         }

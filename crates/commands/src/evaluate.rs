@@ -3,14 +3,15 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use kvorum_core::format::needs_upgrade;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, Item, KeyspaceId,
-    NotifyEvent, Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType, Version, Want,
-    Writer, limits,
+    Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, Item, KeyStats,
+    KeyspaceId, NotifyEvent, Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType,
+    Version, Want, Writer, limits,
 };
 
 use crate::action::{ActionContext, Effect, Value, Write, builds_on_value};
-use crate::collection::PagedString;
+use crate::collection::{Collection, PagedString};
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::meter::Meter;
@@ -152,6 +153,9 @@ impl<'a> Evaluation<'a> {
         }
         if let Some(meter) = budget.meter {
             self.environment.runtime.time_share.charge(meter.elapsed());
+            if result.is_ok() {
+                self.environment.runtime.stats += budget.stats;
+            }
         }
         result.inspect_err(|_| self.overlay.roll_back(savepoint))
     }
@@ -180,8 +184,15 @@ impl<'a> Evaluation<'a> {
         self.overlay.flush(keyspace, self.slots, stamp);
     }
 
-    pub(crate) const fn budget(&self) -> Budget<'a> {
-        Budget { written: 0, returned: 0, large_reply: false, meter: None, scripts: Vec::new() }
+    pub(crate) fn budget(&self) -> Budget<'a> {
+        Budget {
+            written: 0,
+            returned: 0,
+            large_reply: false,
+            meter: None,
+            scripts: Vec::new(),
+            stats: KeyStats::default(),
+        }
     }
 
     pub(crate) const fn time_ms(&self) -> u64 {
@@ -272,21 +283,18 @@ impl<'a> Evaluation<'a> {
         position: Position<'_>,
         budget: &mut Budget<'a>,
     ) -> Result<Done, CommandError> {
-        let (version, output) = match &step.action {
-            Action::Txn(inner) => {
-                (None, Output::Txn(Box::new(self.within(keyspace, inner, budget)?)))
-            }
+        let output = match &step.action {
+            Action::Txn(inner) => Output::Txn(Box::new(self.within(keyspace, inner, budget)?)),
             Action::Command(command) => {
-                let reply = db::interpret(self, keyspace, &step.key, command, budget)?;
-                (command.writes.then_some(self.version), Output::Command(Box::new(reply)))
+                return db::interpret(self, keyspace, &step.key, command, budget);
             }
             Action::Recall { metadata, source } => {
                 let string = PagedString::decode(&full_key(keyspace, &step.key), metadata.clone())?;
-                (None, Output::Value(string.recall(*source, self, budget)?))
+                Output::Value(string.recall(*source, self, budget)?)
             }
             _ => return self.key_step(full_key(keyspace, &step.key), step, position, budget),
         };
-        Ok(Done { existed: false, previous: None, version, output })
+        Ok(Done { existed: false, previous: None, version: None, output })
     }
 
     fn key_step(
@@ -333,6 +341,9 @@ impl<'a> Evaluation<'a> {
                 output
             }
             Ok(Effect { write: Write::Put(value), output }) => {
+                if key.2.is_empty() && !self.is_paging(key.0) {
+                    return Err(needs_upgrade("the empty key").into());
+                }
                 budget.written += value.bytes.len();
                 version = Some(self.version);
                 let keeps_pages = existed && step.action.is_partial()
@@ -449,6 +460,9 @@ impl<'a> Evaluation<'a> {
                 bytes = collection::copy(self, &from, &bytes, to.1, budget)?;
             }
         }
+        if header.value_type == ValueType::HASH {
+            Collection::decode(to.clone(), Value { header, bytes: bytes.clone() })?.set_timer(self);
+        }
         let write = context.put_like(&header, bytes, header.expire_ms);
         Ok(Ok(Effect { write, output: Output::Done }))
     }
@@ -522,6 +536,8 @@ pub(crate) struct Budget<'a> {
     meter: Option<Meter<'a>>,
     /// The SHA-1 and source of the scripts that they have carried.
     pub(crate) scripts: Vec<(Bytes, Bytes)>,
+    /// Counted only if the operation succeeds, because it may start again.
+    pub(crate) stats: KeyStats,
 }
 
 impl<'a> Budget<'a> {

@@ -41,7 +41,10 @@ pub enum FindKeys {
         limit: usize,
     },
     /// A count, then so many keys.
-    Counted,
+    Counted {
+        /// The distance between keys.
+        step: usize,
+    },
 }
 
 impl KeySpec {
@@ -85,7 +88,7 @@ impl KeySpec {
     /// A count at `index`, then so many keys.
     #[must_use]
     pub const fn counted(index: usize, flags: &'static [&'static str]) -> KeySpec {
-        KeySpec { flags, begin: BeginSearch::Index(index), find: FindKeys::Counted }
+        KeySpec { flags, begin: BeginSearch::Index(index), find: FindKeys::Counted { step: 1 } }
     }
 
     /// The indexes of its keys; none if the words are malformed.
@@ -137,9 +140,9 @@ impl KeySpec {
                 let end = first + words.len().checked_sub(first)? / limit.max(1);
                 (first..end.checked_add_signed(last + 1)?, step)
             }
-            FindKeys::Counted => {
+            FindKeys::Counted { step } => {
                 let count = usize::try_from(parse_integer(words.get(first)?.as_ref())?).ok()?;
-                (first + 1..count.checked_add(first + 1)?, 1)
+                (first + 1..count.checked_mul(step)?.checked_add(first + 1)?, step)
             }
         };
         (range.end <= words.len()).then_some((range, step))

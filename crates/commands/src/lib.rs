@@ -45,7 +45,7 @@ mod view;
 pub use args::parse_integer;
 pub use collection::{
     Defect, GARBAGE, PAGE, PageSizes, Rewind, ValueCache, audited_pages, expire, is_retained,
-    is_unlink_marker, page_prefix, pages_of_collection, pages_of_garbage, unlinked_keys,
+    is_timer, is_unlink_marker, page_prefix, pages_of_collection, pages_of_garbage, unlinked_keys,
     verify_collection,
 };
 pub use deletions::Deletions;
@@ -59,7 +59,7 @@ pub use plan::{Invocation, Plan, Render};
 pub use prefetch::{Prefetcher, collect_misses, defer_misses};
 pub use reader::{ReadError, Reader, ends_batch};
 pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding, transaction};
-pub use redis::{SetOptions, TimeUnit, time_to_live};
+pub use redis::{SetOptions, TimeUnit, field_expiry_op, time_to_live, transfer};
 pub use runtime::{Environment, Runtime};
 pub use spec::{Run, Spec};
 pub use strings::paged_len;

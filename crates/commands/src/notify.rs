@@ -128,6 +128,8 @@ pub(crate) fn of_step(
 /// one by its arguments. Most are named after their command.
 pub(crate) fn of_command(args: &[Bytes]) -> Option<NotifyEvent> {
     Some(match crate::redis::find(args)?.name {
+        "geoadd" => NotifyEvent::ZAdd,
+        "hgetdel" => NotifyEvent::HDel,
         "hmset" | "hsetnx" => NotifyEvent::HSet,
         "lpushx" => NotifyEvent::LPush,
         "rpushx" => NotifyEvent::RPush,

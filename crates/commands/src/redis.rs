@@ -1,7 +1,10 @@
 //! The Redis data commands, one module for each family.
 
 mod blocking;
+mod dump;
+mod geo;
 mod hash;
+mod hyperloglog;
 mod keyspace;
 mod list;
 mod object;
@@ -13,6 +16,7 @@ mod sort;
 mod sorted_set;
 mod stream;
 mod string;
+pub mod transfer;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -21,6 +25,7 @@ use bytes::Bytes;
 use kvorum_core::{Txn, limits};
 
 pub use self::blocking::{BlockingTimeout, blocking_timeout};
+pub use self::hash::field_expiry_op;
 pub use self::object::string_encoding;
 pub use self::string::{SetOptions, TimeUnit, time_to_live};
 use crate::args::is;
@@ -36,11 +41,19 @@ const FAMILIES: &[&[Spec]] = &[
     sorted_set::SPECS,
     stream::SPECS,
     sort::SPECS,
+    geo::SPECS,
+    hyperloglog::SPECS,
+    dump::SPECS,
+    hash::EXPIRY_SPECS,
     keyspace::SPECS,
     object::SPECS,
     script::SPECS,
     server::SPECS,
 ];
+
+/// Commands that nodes send for their own purposes. Neither clients nor scripts can name them.
+const INTERNAL: &[Spec] =
+    &[string::SET_IF, hash::EXPIRE_FIELDS, transfer::EXPORT, transfer::IMPORT, transfer::REMOVE];
 
 /// The commands by [`name_key`].
 static INDEX: LazyLock<BTreeMap<(u128, usize), &Spec>> =
@@ -61,6 +74,11 @@ pub fn find(args: &[Bytes]) -> Option<&'static Spec> {
     };
     let is_named = |own: &&Spec| own.name.split_once('|').is_some_and(|(_, name)| is(word, name));
     Some(subcommands.iter().find(is_named).unwrap_or(spec))
+}
+
+pub(crate) fn find_internal(args: &[Bytes]) -> Option<&'static Spec> {
+    let name = args.first()?;
+    INTERNAL.iter().find(|spec| name == spec.name)
 }
 
 /// The transaction of a command, for callers that render its answer themselves.

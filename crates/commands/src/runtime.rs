@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{Mono, RequestMemory, limits};
+use kvorum_core::{KeyStats, Mono, RequestMemory, limits};
 use kvorum_script::Interpreter;
 
 use crate::collection::PageSizes;
@@ -29,6 +29,8 @@ pub struct Runtime {
     pub page_sizes: PageSizes,
     /// A replica of the partition that is being evaluated is short of space.
     pub is_under_pressure: bool,
+    /// What this node has counted.
+    pub stats: KeyStats,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that the last task has used, for the next.
@@ -85,6 +87,7 @@ impl Default for Runtime {
             memory: RequestMemory::NONE,
             page_sizes: PageSizes::DEFAULT,
             is_under_pressure: false,
+            stats: KeyStats::default(),
             interpreter: None,
             spare_interpreter: None,
             check_interval: Runtime::CHECK_INTERVAL,
@@ -121,6 +124,7 @@ impl Runtime {
 
     /// Keeps the interpreter of a task that has finished.
     pub(crate) fn take_back(&mut self, lent: Runtime) {
+        self.stats += lent.stats;
         self.spare_interpreter = lent.interpreter.or(self.spare_interpreter.take());
     }
 

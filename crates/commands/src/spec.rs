@@ -95,7 +95,7 @@ impl Spec {
     pub fn command(&self, args: Vec<Bytes>, max_value: usize) -> Result<Command, ErrorReply> {
         let keys: Vec<_> = self.keys.iter().flat_map(|spec| spec.keys(&args)).collect();
         keys.iter()
-            .try_for_each(|(key, _)| limits::check_key(key))
+            .try_for_each(|(key, _)| limits::check_key_len(key))
             .and_then(|()| {
                 args.iter().try_for_each(|arg| limits::check_value(arg.len(), max_value))
             })

@@ -16,7 +16,8 @@ pub const CHANNELS: &str = "@channels";
 /// A command as a [step](crate::Action::Command) of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
-    /// Its words, the name first. EVAL travels as EVALSHA.
+    /// Its words, the name first. EVAL travels as EVALSHA, and FCALL with the SHA-1 of the library before
+    /// the function's name.
     pub args: Vec<Bytes>,
     /// The keys that it declares, and the permissions that it needs on each.
     pub keys: Vec<(Bytes, Verbs)>,
@@ -34,11 +35,24 @@ impl Command {
     /// The key of a step whose command declares none. It only routes the request.
     pub const NO_KEY: Bytes = Bytes::from_static(b"\0");
 
-    /// Whether it is EVAL or one of its variants.
+    /// Whether it is EVAL, FCALL or one of their variants.
     #[must_use]
     pub fn is_script(&self) -> bool {
-        let start = self.args.first().and_then(|name| name.get(..4));
-        start.is_some_and(|start| start.eq_ignore_ascii_case(b"eval"))
+        self.name_starts_with(&["eval", "fcall"])
+    }
+
+    /// Whether it may give a key or a hash field an expiry time.
+    #[must_use]
+    pub fn may_set_expiry(&self) -> bool {
+        let names = ["hexpire", "hpexpire", "hsetex", "hgetex", "increx", "restore", "kv.set-if"];
+        self.writes && (self.is_script() || self.name_starts_with(&names))
+    }
+
+    fn name_starts_with(&self, prefixes: &[&str]) -> bool {
+        prefixes.iter().any(|prefix| {
+            let start = self.args.first().and_then(|name| name.get(..prefix.len()));
+            start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+        })
     }
 
     /// Bytes of its words and script.

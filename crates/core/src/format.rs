@@ -46,9 +46,9 @@ pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, cu
 pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 4 };
 /// Cached replies by idempotency key; version 2 as version 3 of the sessions. Replicated.
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
-/// The metadata of a collection or paged string, which also stands for its pages. Versions 2 and 3 are
+/// The metadata of a collection or paged string, which also stands for its pages. Versions 2 to 4 are
 /// written from [`PAGING_LEVEL`] on, where they are needed. Replicated.
-pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 3 };
+pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 4 };
 /// The GC horizon and write fence of an eventual partition. Version 2 is written only for a stale
 /// replica, from [`SEALING_LEVEL`] on.
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };
@@ -57,8 +57,13 @@ pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, c
 /// The records of a keyspace's history. Version 2 is written from [`PAGING_LEVEL`] on. Replicated by
 /// snapshots.
 pub const HISTORY: Format = Format { name: "history record", oldest: 1, current: 2 };
-/// The keyspace notifications of a Raft entry.
-pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 1, current: 1 };
+/// The keyspace notifications of a Raft entry. Version 2 is written from [`REDIS_EXTRAS_LEVEL`] on, for
+/// the empty key and for events that version 1 lacks.
+pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 1, current: 2 };
+/// A function library, in the metadata's settings and in backups. Replicated.
+pub const FUNCTION_LIBRARY: Format = Format { name: "function library", oldest: 1, current: 1 };
+/// The size limit and eviction policy of a keyspace, in the metadata's settings. Replicated.
+pub const CACHE_POLICY: Format = Format { name: "cache policy", oldest: 1, current: 1 };
 /// The cluster's metadata. Version 2 is written only if it names regions, version 3 only if it has
 /// settings. Replicated.
 pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 3 };
@@ -107,6 +112,8 @@ pub const LARGE_REQUESTS_LEVEL: u16 = 5;
 /// The feature level of paged strings, of deltas of pages, of history that refers to log entries, of short
 /// replies to waiters, and of scans that skip dead records.
 pub const PAGING_LEVEL: u16 = 5;
+/// The feature level of functions, eviction, hash field expiry, SWAPDB and the empty key.
+pub const REDIS_EXTRAS_LEVEL: u16 = 5;
 
 /// The segment version that is written at every feature level below [`SEALING_LEVEL`].
 pub const BASE_SEGMENT_VERSION: u8 = 8;
@@ -118,6 +125,15 @@ pub const fn segment_version(feature_level: u16) -> u8 {
         ..SEALING_LEVEL => BASE_SEGMENT_VERSION,
         SEALING_LEVEL.. => 9,
     }
+}
+
+/// The error of a feature that a cluster below [`REDIS_EXTRAS_LEVEL`] lacks.
+#[must_use]
+pub fn needs_upgrade(feature: &str) -> crate::Error {
+    crate::Error::invalid(format!(
+        "{feature} needs feature level {REDIS_EXTRAS_LEVEL}; upgrade every node and run `kvorum \
+         cluster upgrade`"
+    ))
 }
 
 impl Format {

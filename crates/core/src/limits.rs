@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::Error;
 
-/// The longest key, in bytes. The shortest is one byte.
+/// The longest key, in bytes.
 pub const MAX_KEY: usize = 4096;
 /// The longest value that is one record unless configured otherwise, in bytes.
 pub const DEFAULT_MAX_VALUE: usize = 1 << 20;
@@ -41,14 +41,21 @@ pub const MAX_TTL_MS: u64 = 3_155_760_000_000;
 /// How far ahead of a replica's clock a client write's version may be, in milliseconds.
 pub const MAX_SKEW_MS: u64 = 500;
 
-/// Checks the length of a key.
+/// Checks a key of gRPC or REST, where an empty one is a missing one.
 ///
 /// # Errors
 /// [`Error::Invalid`] that names the limit.
 pub fn check_key(key: &[u8]) -> Result<(), Error> {
+    if key.is_empty() { Err(Error::invalid("Key must not be empty")) } else { check_key_len(key) }
+}
+
+/// Checks a key that may be empty, as in Redis.
+///
+/// # Errors
+/// [`Error::Invalid`] that names the limit.
+pub fn check_key_len(key: &[u8]) -> Result<(), Error> {
     match key.len() {
-        0 => Err(Error::invalid("Key must not be empty")),
-        1..=MAX_KEY => Ok(()),
+        ..=MAX_KEY => Ok(()),
         len => Err(Error::invalid(format!("key is {len} bytes long; the limit is {MAX_KEY}"))),
     }
 }

@@ -7,6 +7,8 @@
 //! record:       format u8 | notification…
 //! notification: event u8 | key length varint, zero for the key before | key
 //! ```
+//!
+//! From format 2 on, the top bit of the event marks the empty key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,13 +23,14 @@ use crate::{
 
 /// The record's key in the keyspace's history.
 const RECORD: &[u8] = &[0, 1];
+const EMPTY_KEY: u8 = 0x80;
 
 /// One event of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
     /// What happened.
     pub event: NotifyEvent,
-    /// The key; never empty.
+    /// The key.
     pub key: Bytes,
 }
 
@@ -50,9 +53,10 @@ impl Notification {
     ) {
         let mut value = BytesMut::new();
         let mut previous = None;
-        value.put_u8(NOTIFICATIONS.current);
+        let fits_format_1 = |one: &Notification| one.event.is_in_format_1() && !one.key.is_empty();
+        value.put_u8(if notifications.iter().all(fits_format_1) { 1 } else { 2 });
         for one in notifications {
-            value.put_u8(one.event as u8);
+            value.put_u8(one.event as u8 | if one.key.is_empty() { EMPTY_KEY } else { 0 });
             put_bytes(&mut value, if one.repeats_key(previous) { &[] } else { &one.key });
             previous = Some(one);
         }
@@ -94,8 +98,11 @@ impl Notification {
             .map_err(|_| DecodeError("unknown format version"))?;
         let mut notifications: Vec<Notification> = Vec::new();
         while !input.0.is_empty() {
-            let event = EVENTS.get(usize::from(input.u8()?)).ok_or(DecodeError("unknown event"))?;
-            let own = Some(get_bytes(&mut input.0)?).filter(|key| !key.is_empty());
+            let byte = input.u8()?;
+            let event =
+                EVENTS.get(usize::from(byte & !EMPTY_KEY)).ok_or(DecodeError("unknown event"))?;
+            let own = Some(get_bytes(&mut input.0)?)
+                .filter(|key| !key.is_empty() || byte & EMPTY_KEY != 0);
             let key = own.or_else(|| Some(notifications.last()?.key.clone()));
             let key = key.ok_or(DecodeError("a notification has no key"))?;
             notifications.push(Notification { event: *event, key });
@@ -152,6 +159,11 @@ events! {
     't': XAdd "xadd", XTrim "xtrim", XDel "xdel", XSetId "xsetid", XGroupCreate "xgroup-create",
         XGroupSetId "xgroup-setid", XGroupDestroy "xgroup-destroy",
         XGroupCreateConsumer "xgroup-createconsumer", XGroupDelConsumer "xgroup-delconsumer";
+    'e': Evicted "evicted";
+    'g': Restore "restore", MoveFrom "move_from", MoveTo "move_to";
+    '$': PfAdd "pfadd";
+    'h': HExpire "hexpire", HPersist "hpersist", HExpired "hexpired";
+    'z': GeoRadiusStore "georadiusstore", GeoSearchStore "geosearchstore";
 }
 
 impl NotifyEvent {
@@ -159,6 +171,12 @@ impl NotifyEvent {
     #[must_use]
     pub fn named(name: &str) -> Option<NotifyEvent> {
         EVENTS.iter().copied().find(|event| event.name() == name)
+    }
+
+    /// Whether every release can decode it.
+    #[must_use]
+    pub const fn is_in_format_1(self) -> bool {
+        (self as u8) < NotifyEvent::Evicted as u8
     }
 }
 

@@ -77,7 +77,7 @@ impl Txn {
                 *expiry != Expiry::Never
             }
             Action::Txn(inner) => inner.sets_expiry(),
-            Action::Command(command) => command.writes && command.script.is_some(),
+            Action::Command(command) => command.may_set_expiry(),
             _ => false,
         };
         self.steps().any(sets)

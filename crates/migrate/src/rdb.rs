@@ -112,7 +112,7 @@ impl Contents {
         while let Some(item) = reader.next_item()? {
             match item {
                 Item::Key(key) => *contents.keys.entry(number(key.db)?).or_default() += 1,
-                Item::Library { name } => contents.libraries.extend([name]),
+                Item::Library { name, .. } => contents.libraries.extend([name]),
                 Item::ModuleData { module } => contents.modules.extend([module]),
             }
         }

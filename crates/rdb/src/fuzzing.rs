@@ -1,8 +1,10 @@
-//! The properties that the fuzz target `rdb` checks.
+//! The properties that the fuzz targets `rdb` and `restore` check.
 
 use std::io::{self, Read};
 
-use crate::{Error, ErrorKind, Reader};
+use crate::output::Output;
+use crate::payload::{REDIS_8_8, close};
+use crate::{Element, Error, ErrorKind, Reader, decode_libraries, decode_value, encode_value};
 
 /// Enough for every string of the corpus.
 const LIMIT_BYTES: usize = 32 << 10;
@@ -21,6 +23,30 @@ pub fn file(input: &[u8]) {
     assert_eq!(format!("{validated:?}"), format!("{outcome:?}"), "skipping values hides damage");
     if let (Ok(()), Err(error)) = (outcome, validate(input, 64)) {
         assert!(matches!(error.kind, ErrorKind::TooLong { .. }), "with a small limit: {error}");
+    }
+}
+
+/// Any body of a DUMP payload is decoded or refused, and what is decoded survives a round trip.
+///
+/// # Panics
+/// If not.
+pub fn payload(body: &[u8]) {
+    // A fuzzer would not find a checksum, so the body gets a valid footer in each dialect.
+    for version in [REDIS_8_8, 80] {
+        let payload = close(Output(body.to_vec()), version);
+        let _ = decode_libraries(&payload, LIMIT_BYTES);
+        let Ok((kind, elements)) = decode_value(&payload, LIMIT_BYTES, &mut |_| true) else {
+            continue;
+        };
+        // The difference between two expiries has no encoding if it is the greatest number.
+        if elements
+            .iter()
+            .any(|one| matches!(one, Element::Field { expires_at_ms: Some(u64::MAX), .. }))
+        {
+            continue;
+        }
+        let encoded = encode_value(&kind, &elements, &mut |_| true).unwrap_or_default();
+        assert_eq!(decode_value(&encoded, usize::MAX, &mut |_| true), Ok((kind, elements)));
     }
 }
 

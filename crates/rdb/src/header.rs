@@ -29,6 +29,16 @@ pub(crate) enum Dialect {
     Valkey,
 }
 
+impl Dialect {
+    /// The dialect of a known version. The two servers' ranges do not overlap.
+    pub(crate) fn of(version: u16) -> Option<Dialect> {
+        if VALKEY_VERSIONS.contains(&version) {
+            return Some(Dialect::Valkey);
+        }
+        REDIS_VERSIONS.contains(&version).then_some(Dialect::Redis)
+    }
+}
+
 impl Header {
     pub(crate) fn read(input: &mut Input<impl Read>) -> Result<Header, Error> {
         let header = Header::parse(&input.array()?).ok_or(ErrorKind::NotRdb.at(0))?;

@@ -9,10 +9,12 @@ use bytes::Bytes;
 pub enum Item {
     /// A key. Its value follows as [`Element`]s.
     Key(Key),
-    /// A library of `FUNCTION LOAD`. Its code is skipped.
+    /// A library of `FUNCTION LOAD`.
     Library {
         /// The name in the first line of the code.
         name: String,
+        /// The source.
+        code: Bytes,
     },
     /// A module's global data, or its metadata for the next key. It is skipped.
     ModuleData {
@@ -104,6 +106,8 @@ pub enum Element {
     Consumer {
         /// Any bytes.
         name: Bytes,
+        /// Unix time of its last command.
+        seen_at_ms: u64,
     },
     /// An entry that the last group has not acknowledged. The stream may no longer have it.
     Pending {
@@ -123,6 +127,24 @@ pub enum Element {
     },
 }
 
+impl Element {
+    /// About the memory that it takes, in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        let bytes = match self {
+            Element::Value(bytes)
+            | Element::Scored { member: bytes, .. }
+            | Element::Group { name: bytes, .. }
+            | Element::Consumer { name: bytes, .. } => bytes.len(),
+            Element::Field { name, value, .. } => name.len() + value.len(),
+            Element::Entry { fields, .. } => {
+                fields.iter().map(|field| size_of_val(field) + field.0.len() + field.1.len()).sum()
+            }
+            Element::Counters { .. } | Element::Pending { .. } | Element::Oversized { .. } => 0,
+        };
+        size_of::<Element>() + bytes
+    }
+}
+
 /// The id of a stream entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId {
@@ -136,6 +158,10 @@ impl StreamId {
     pub(crate) fn from_be_bytes(bytes: [u8; 16]) -> StreamId {
         let id = u128::from_be_bytes(bytes);
         StreamId { ms: (id >> 64) as u64, seq: id as u64 }
+    }
+
+    pub(crate) fn to_be_bytes(self) -> [u8; 16] {
+        (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
 }
 

@@ -1,4 +1,4 @@
-//! A streaming reader of the RDB files of Redis and Valkey.
+//! A streaming reader of the RDB files of Redis and Valkey, and the codec of their DUMP payloads.
 //!
 //! `reader` walks the records of a file, and `value` and `stream` decode the value of a key, one
 //! element at a time. Below them `input` reads lengths and strings, and `packed` reads the
@@ -18,9 +18,12 @@ mod input;
 mod item;
 mod lzf;
 mod opaque;
+mod output;
 mod packed;
+mod payload;
 mod reader;
 mod stream;
+mod stream_writer;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -28,4 +31,7 @@ mod value;
 pub use error::{Error, ErrorKind};
 pub use header::is_rdb;
 pub use item::{Element, Item, Key, Kind, StreamId};
+pub use payload::{
+    PayloadError, Progress, decode_libraries, decode_value, encode_libraries, encode_value,
+};
 pub use reader::Reader;

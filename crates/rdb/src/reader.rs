@@ -16,7 +16,7 @@ const TEMPLATE: u8 = 242;
 /// Redis's key metadata, and Valkey's record of a slot migration.
 const KEY_METADATA_OR_SLOT_IMPORT: u8 = 243;
 const SLOT_INFO: u8 = 244;
-const FUNCTION: u8 = 245;
+pub(crate) const FUNCTION: u8 = 245;
 const PRERELEASE_FUNCTION: u8 = 246;
 const MODULE_AUX: u8 = 247;
 const IDLE_TIME: u8 = 248;
@@ -109,7 +109,10 @@ impl<R: Read> Reader<R> {
             },
             TEMPLATE if self.header.dialect == Dialect::Redis => return unsupported(HASH_TEMPLATE),
             SLOT_INFO => input.skip_numbers(3)?,
-            FUNCTION => return Ok(Some(Item::Library { name: library_name(&input.name()?) })),
+            FUNCTION => {
+                let code = input.name()?;
+                return Ok(Some(Item::Library { name: library_name(&code), code }));
+            }
             PRERELEASE_FUNCTION => return unsupported("a function of a Redis 7.0 prerelease"),
             MODULE_AUX => {
                 return Ok(Some(Item::ModuleData { module: opaque::skip_module(input)? }));

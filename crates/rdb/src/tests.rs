@@ -119,7 +119,7 @@ fn describe(file: &[u8], limit: usize) -> Result<Vec<String>, Error> {
     let mut lines = Vec::new();
     while let Some(item) = reader.next_item()? {
         match item {
-            Item::Library { name } => lines.push(format!("library {name}")),
+            Item::Library { name, .. } => lines.push(format!("library {name}")),
             Item::ModuleData { module } => lines.push(format!("module {module}")),
             Item::Key(key) => {
                 let value = describe_value(&mut reader, &key)?;
@@ -161,7 +161,7 @@ fn describe_value(reader: &mut Reader<&[u8]>, key: &Key) -> Result<Vec<String>, 
                 group = format!("group {}", show(&name));
                 format!("{group} {last_delivered_id} {}", or_dash(entries_read))
             }
-            Element::Consumer { name } => format!("{group} consumer {}", show(&name)),
+            Element::Consumer { name, .. } => format!("{group} consumer {}", show(&name)),
             Element::Pending { id, consumer, delivered_at_ms, deliveries } => {
                 let consumer = or_dash(consumer.as_deref().map(show));
                 format!("{group} pending {id} {consumer} {delivered_at_ms} {deliveries}")

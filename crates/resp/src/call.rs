@@ -88,7 +88,7 @@ impl Call<'_, '_> {
     /// # Errors
     /// It is empty or too long.
     pub(crate) fn key(&mut self, index: usize) -> Result<Bytes, ErrorReply> {
-        limits::check_key(self.arg(index))?;
+        limits::check_key_len(self.arg(index))?;
         Ok(self.args.get_mut(index).map(Arg::take).unwrap_or_default())
     }
 

@@ -243,8 +243,8 @@ fn key_spec(spec: &KeySpec) -> Frame {
             "range",
             numbers([("lastkey", last as i64), ("keystep", step as i64), ("limit", limit as i64)]),
         ),
-        FindKeys::Counted => {
-            typed("keynum", numbers([("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]))
+        FindKeys::Counted { step } => {
+            typed("keynum", numbers([("keynumidx", 0), ("firstkey", 1), ("keystep", step as i64)]))
         }
     };
     map(vec![

@@ -61,7 +61,7 @@ fn can_be_atomic(call: &Call<'_, '_>, step: usize, bytes: usize) -> bool {
 
 fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
     for key in call.args_from(1).iter().step_by(step) {
-        limits::check_key(key.as_slice())?;
+        limits::check_key_len(key.as_slice())?;
     }
     let bytes: usize = call.args_from(1).iter().map(Arg::len).sum();
     let atomic = can_be_atomic(call, step, bytes);

@@ -38,6 +38,15 @@ impl Compiler {
         }))
     }
 
+    /// The same for a function library, whose first line has been checked.
+    pub fn library(&self, lua: &Lua, meter: &Meter, source: &[u8]) -> Result<Compiled> {
+        let (_, code) = source.split_at(memchr::memchr(b'\n', source).unwrap_or(0));
+        Ok(self.chunk(lua, meter, code, b"@user_function")?.map_err(|message| {
+            let message = one_line(message.as_bytes());
+            format!("ERR Error compiling function: {}", String::from_utf8_lossy(&message))
+        }))
+    }
+
     /// Compiles a chunk.
     pub fn chunk(&self, lua: &Lua, meter: &Meter, code: &[u8], name: &[u8]) -> Result<Compiled> {
         let name = lua.create_string(name)?;

@@ -73,7 +73,13 @@ fn holds(name: &str, property: &str, args: &[&[u8]]) {
     thread_local!(static INTERPRETER: RefCell<Interpreter> = RefCell::default());
     let source = [SAME, property].concat();
     let args: Vec<_> = args.iter().copied().map(Bytes::copy_from_slice).collect();
-    let script = Script { sha: name.as_bytes(), source: source.as_bytes(), keys: &[], args: &args };
+    let script = Script {
+        sha: name.as_bytes(),
+        source: source.as_bytes(),
+        keys: &[],
+        args: &args,
+        entry: crate::EntryPoint::Script,
+    };
     let reply = INTERPRETER.with_borrow_mut(|lua| lua.run(script, &mut NoDatabase, None));
     assert_eq!(reply, Ok(Frame::Integer(1)), "{name} with {args:?}");
 }

@@ -1,4 +1,4 @@
-//! The Lua sandbox of EVAL: Lua 5.1 with the environment of Redis 7.0.
+//! The Lua sandbox of EVAL and FCALL: Lua 5.1 with the environment of Redis 7.0.
 //!
 //! **Invariant:** a script reaches nothing but its arguments and its [`Host`], and leaves nothing
 //! that a later script can use.
@@ -7,6 +7,7 @@
 
 mod compiler;
 mod failure;
+mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod library;
@@ -28,6 +29,7 @@ use mlua::{Lua, LuaOptions, StdLib};
 use sha1::{Digest, Sha1};
 
 use crate::compiler::Compiler;
+pub use crate::functions::load_library;
 use crate::meter::Meter;
 use crate::sandbox::Sandbox;
 
@@ -50,6 +52,19 @@ pub struct Script<'a> {
     pub keys: &'a [Bytes],
     /// `ARGV`
     pub args: &'a [Bytes],
+    /// What is run.
+    pub entry: EntryPoint<'a>,
+}
+
+/// The part of a source that an invocation runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryPoint<'a> {
+    /// All of a script.
+    Script,
+    /// The body of a library. The result lists its functions.
+    Library,
+    /// The function of a library with this name.
+    Function(&'a [u8]),
 }
 
 /// The database as a script sees it.

@@ -4,6 +4,7 @@ local globals, native = ...
 local string, table, coroutine = globals.string, globals.table, globals.coroutine
 local error, next, pairs, select, tonumber, type = error, next, pairs, select, tonumber, type
 local pcall, xpcall = pcall, xpcall
+local setfenv = setfenv
 local rawget, rawset, setmetatable, unpack = rawget, rawset, setmetatable, unpack
 local caught, replace, search, shifting = native.caught, native.gsub, native.search, native.shifting
 local concat, sub = table.concat, string.sub
@@ -232,17 +233,22 @@ end
 for name, value in pairs(globals) do
   if type(value) == "table" then globals[name] = freeze(value) end
 end
+-- Valkey's name for the same table.
+globals.server = globals.redis
 freeze({}, hidden)
 getmetatable("").__metatable = freeze({ __index = globals.string })
 globals._G = freeze(globals)
 
-setmetatable(globals, {
+local strict = {
   __index = function(_, name)
     error("Script attempted to access nonexistent global variable '"
       .. text(name, 2, "index") .. "'", 2)
   end,
-})
+}
+setmetatable(globals, strict)
 
 local function execute(script, handler) return xpcall(function() return (script()) end, handler) end
 
-return globals._G, execute
+local internals = { freeze = freeze, refuse = refuse, setfenv = setfenv, strict = strict }
+
+return globals._G, execute, internals

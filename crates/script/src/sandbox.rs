@@ -4,17 +4,17 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::Frame;
+use kvorum_core::{Frame, FunctionInfo};
 use mlua::{Function, Lua, LuaOptions, MultiValue, Result, StdLib, Table, Value};
 
-use crate::compiler::Compiler;
+use crate::compiler::{Compiled, Compiler};
 use crate::failure::{self, OUT_OF_MEMORY, PRELUDE, one_line};
 use crate::library::{self, Settings};
 use crate::meter::Meter;
 use crate::native::{Call, Library};
 use crate::redis::Redis;
 use crate::reply::{self, Fields};
-use crate::{Aborted, Host, Overdue, Script, Suspend};
+use crate::{Aborted, EntryPoint, Host, Overdue, Script, Suspend};
 
 /// Bytes of compiled scripts, and whatever else outlives a run, above which the state is discarded.
 const MAX_RESIDENT: usize = 4 << 20;
@@ -30,6 +30,8 @@ pub struct Sandbox {
     /// Like `xpcall`, with only the first result.
     xpcall: Function,
     uncaught: Function,
+    /// Makes a script of a library; see `functions.lua`.
+    bind: Function,
     redis: Redis,
     settings: Settings,
     fields: Fields,
@@ -53,7 +55,12 @@ impl Sandbox {
         let redis = Redis::install(&globals.child("redis")?)?;
 
         let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);
-        let (environment, xpcall) = prelude.call((globals.table(), native.table()))?;
+        let (environment, xpcall, internals): (_, _, Table) =
+            prelude.call((globals.table(), native.table()))?;
+        let flag_bits =
+            lua.create_table_from(FunctionInfo::FLAGS.into_iter().zip((0..).map(|at| 1 << at)))?;
+        let functions = lua.load(include_str!("functions.lua")).set_name(PRELUDE);
+        let bind = functions.call((globals.table(), internals, flag_bits))?;
         let globals = globals.table().clone();
         let uncaught = message_handler(&lua, &meter)?;
         lua.set_globals(environment)?;
@@ -66,6 +73,7 @@ impl Sandbox {
             globals,
             xpcall,
             uncaught,
+            bind,
             redis,
             settings,
             fields,
@@ -113,21 +121,49 @@ impl Sandbox {
         Ok(self.lua.used_memory() <= MAX_RESIDENT)
     }
 
+    fn compiled(&self, call: &Call<'_>, script: Script<'_>) -> Result<Compiled> {
+        // No source is valid both as a script and as a library, so they can share the cache.
+        let sha = call.string(script.sha)?;
+        if let Value::Function(chunk) = self.cache.raw_get(&sha)? {
+            return Ok(Ok(chunk));
+        }
+        let compiled = self.meter.compiling(|| match script.entry {
+            EntryPoint::Script => self.compiler.script(&self.lua, &self.meter, script.source),
+            _ => self.compiler.library(&self.lua, &self.meter, script.source),
+        })?;
+        if let Ok(chunk) = &compiled {
+            self.cache.raw_set(sha, chunk)?;
+        }
+        Ok(compiled)
+    }
+
+    fn with_arguments(
+        &self,
+        call: &Call<'_>,
+        chunk: Function,
+        script: Script<'_>,
+    ) -> Result<Function> {
+        let keys = sequence(call, script.keys)?;
+        let args = sequence(call, script.args)?;
+        match script.entry {
+            EntryPoint::Script => {
+                self.globals.raw_set("KEYS", keys)?;
+                self.globals.raw_set("ARGV", args)?;
+                Ok(chunk)
+            }
+            EntryPoint::Library => self.bind.call(chunk),
+            EntryPoint::Function(name) => self.bind.call((chunk, call.string(name)?, keys, args)),
+        }
+    }
+
     fn execute(&self, script: Script<'_>, host: &mut dyn Host) -> Result<Frame> {
         let lua = &self.lua;
         let meter = &self.meter;
         let call = Call::new(lua, meter, "eval", MultiValue::new());
-        let sha = call.string(script.sha)?;
-        let function = match self.cache.raw_get(&sha)? {
-            Value::Function(function) => function,
-            _ => match meter.compiling(|| self.compiler.script(lua, meter, script.source))? {
-                Ok(function) => self.cache.raw_set(sha, &function).map(|()| function)?,
-                Err(reply) => return Ok(Frame::Error(reply.into())),
-            },
+        let function = match self.compiled(&call, script)? {
+            Ok(chunk) => self.with_arguments(&call, chunk, script)?,
+            Err(reply) => return Ok(Frame::Error(reply.into())),
         };
-        self.globals.raw_set("KEYS", sequence(&call, script.keys)?)?;
-        self.globals.raw_set("ARGV", sequence(&call, script.args)?)?;
-
         let host = RefCell::new(host);
         let (succeeded, result): (bool, Value) = lua.scope(|scope| {
             self.redis.connect(scope, meter, &host)?;
@@ -141,8 +177,17 @@ impl Sandbox {
             _ if succeeded => reply::from_lua(&call, &self.fields, self.redis.resp3(), &result),
             Value::Table(parts) => {
                 let mut text = parts.raw_get::<mlua::LuaString>(1)?.as_bytes().to_vec();
+                let name = match script.entry {
+                    EntryPoint::Script => script.sha,
+                    EntryPoint::Function(name) => name,
+                    EntryPoint::Library => {
+                        return Ok(error_reply(
+                            &[b"ERR Error registering functions: ", &*text].concat(),
+                        ));
+                    }
+                };
                 if let Some(position) = parts.raw_get::<Option<String>>(2)? {
-                    let parts = [b" script: ", script.sha, b", on ", position.as_bytes(), b"."];
+                    let parts = [b" script: ", name, b", on ", position.as_bytes(), b"."];
                     text.extend(parts.concat());
                 }
                 Ok(error_reply(&text))

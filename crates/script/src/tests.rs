@@ -52,7 +52,13 @@ impl Session {
     ) -> Result<Frame, Aborted> {
         let source = source.as_bytes();
         let sha = sha1(source);
-        let script = Script { sha: sha.as_bytes(), source, keys: &["key".into()], args };
+        let script = Script {
+            sha: sha.as_bytes(),
+            source,
+            keys: &["key".into()],
+            args,
+            entry: crate::EntryPoint::Script,
+        };
         self.interpreter.run(script, &mut self.database, overdue)
     }
 

@@ -235,10 +235,12 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
     for op in ops {
         let keyed = matches!(op, Op::Get { .. } | Op::Put { .. } | Op::Delete { .. } | Op::Txn(_));
         match op {
-            Op::Get { key, .. } | Op::Delete { key } if common.is_some() => limits::check_key(key)?,
+            Op::Get { key, .. } | Op::Delete { key } if common.is_some() => {
+                limits::check_key_len(key)?
+            }
             Op::Put { key, value, .. } if common.is_some() => {
                 limits::check_value(value.len(), longest_value(keyspace))?;
-                limits::check_key(key)?;
+                limits::check_key_len(key)?;
             }
             _ => common = common.or(Some(of_op(layout, keyspace, op)?)),
         }
@@ -250,7 +252,7 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
 }
 
 fn of_key(layout: &Layout, keyspace: &Keyspace, key: &[u8]) -> Result<PartitionId, Error> {
-    limits::check_key(key)?;
+    limits::check_key_len(key)?;
     // Slots are hashed only where they choose among partitions.
     let slot = if layout.is_sharded(keyspace.id) { Slot::of(key) } else { Slot::default() };
     of_slot(layout, keyspace, slot)
@@ -275,7 +277,7 @@ fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId
     let first = keys.next().ok_or(Error::Invalid(Cow::Borrowed("the transaction is empty")))?;
     let slot = layout.is_sharded(keyspace.id).then(|| Slot::of(first));
     for key in keys {
-        limits::check_key(key)?;
+        limits::check_key_len(key)?;
         if slot.is_some_and(|slot| Slot::of(key) != slot) {
             return Err(Error::CrossSlot);
         }

@@ -15,7 +15,7 @@ const ALLOWED: &[Row] = &[
     ("kvorum-engines", &["kvorum-storage"]),
     ("kvorum-control", &["kvorum-core"]),
     ("kvorum-script", &["kvorum-core"]),
-    ("kvorum-commands", &["kvorum-core", "kvorum-script"]),
+    ("kvorum-commands", &["kvorum-core", "kvorum-rdb", "kvorum-script"]),
     ("kvorum-replication", &["kvorum-core", "kvorum-commands"]),
     ("kvorum-cluster", &["kvorum-core", "kvorum-control"]),
     ("kvorum-proto", &["kvorum-core"]),

@@ -12,6 +12,7 @@ use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Record, Store, ValueType,
 
 use super::PagedString;
 use super::pages::{ID_BYTES, KEY_BYTES, PAGE, Pages};
+use super::timer::{cancel_timer, is_timer, timer_key};
 use super::unlinked::is_unlink_marker;
 use crate::action::Value;
 use crate::overlay::{FullKey, Overlay};
@@ -22,10 +23,11 @@ pub const GARBAGE: &[u8] = &[0];
 /// The tag of a marker whose expiry time is just after the last event that needs its pages.
 const RETAINED: u32 = 1;
 
-/// The key prefix of the pages that a marker stands for; `None` for an unlink marker.
+/// The key prefix of the pages that a marker stands for; `None` for an unlink marker or a timer.
 #[must_use]
 pub fn pages_of_garbage(marker: &[u8]) -> Option<Bytes> {
-    let id = marker.strip_prefix(GARBAGE).filter(|_| !is_unlink_marker(marker))?;
+    let id =
+        marker.strip_prefix(GARBAGE).filter(|_| !is_unlink_marker(marker) && !is_timer(marker))?;
     Some([PAGE, id].concat().into())
 }
 
@@ -142,7 +144,11 @@ fn discard(
         marker.header.tag = RETAINED;
         marker.header.expire_ms = old.version.hlc.wall_ms() + 1;
     }
-    let name = match metadata.and_then(|mut metadata| Pages::decode(key, &mut metadata).ok()) {
+    let pages = metadata.and_then(|mut metadata| Pages::decode(key, &mut metadata).ok());
+    if let Some(pages) = pages.as_ref().filter(|pages| pages.has_auxiliary()) {
+        cancel_timer(overlay, store, timer_key(pages), version);
+    }
+    let name = match pages {
         Some(pages) if pages.any() => {
             overlay.note_garbage(pages.stored_bytes());
             pages.id().key(GARBAGE, &[])

@@ -34,6 +34,8 @@ const PLAIN_FORMAT: u8 = 1;
 pub(super) const PAGING_FORMAT: u8 = 2;
 /// The format of a sorted set with stale entries, which a reader of format 2 would take for members.
 const STALE_FORMAT: u8 = 3;
+/// The format of a hash with field expiries, and of a stream that uses the additions of Redis 8.
+pub(super) const AUXILIARY_FORMAT: u8 = 4;
 
 /// Some pages may have deltas.
 const DELTAS: u8 = 1;
@@ -43,6 +45,8 @@ const ESTIMATE: u8 = 2;
 const EXTENDED: u8 = 4;
 /// The map has [stale entries](super::stale).
 const STALE: u8 = 8;
+/// The second tree may have entries that older formats lack.
+const AUXILIARY: u8 = 16;
 
 /// The timestamp of the entry that created a collection, and a counter. Never reused in a slot.
 #[derive(Clone, Copy)]
@@ -137,6 +141,7 @@ impl Pages {
     pub(super) fn encode(&self, out: &mut BytesMut) {
         out.put_u8(match self.flags {
             0 => PLAIN_FORMAT,
+            flags if flags & AUXILIARY != 0 => AUXILIARY_FORMAT,
             flags if flags & STALE == 0 => PAGING_FORMAT,
             _ => STALE_FORMAT,
         });
@@ -182,6 +187,14 @@ impl Pages {
     /// Notes whether the map has stale entries.
     pub(super) const fn mark_stale(&mut self, has_stale: bool) {
         self.flags = if has_stale { self.flags | STALE } else { self.flags & !STALE };
+    }
+
+    pub(super) const fn mark_auxiliary(&mut self) {
+        self.flags |= AUXILIARY;
+    }
+
+    pub(super) const fn has_auxiliary(&self) -> bool {
+        self.flags & AUXILIARY != 0
     }
 
     /// Notes that pages of about this size were left to the sweep.

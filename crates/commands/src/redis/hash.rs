@@ -1,11 +1,17 @@
-//! Hash commands. A hash is the map of its collection.
+//! Hash commands.
+
+mod expiry;
+mod layout;
 
 use bytes::Bytes;
 use kvorum_core::{Frame, Refusal, ValueType};
 
-use super::scan::scan_map;
+pub use self::expiry::field_expiry_op;
+pub(super) use self::expiry::{EXPIRE_FIELDS, SPECS as EXPIRY_SPECS};
+pub(super) use self::layout::Hash;
+use super::scan::{self, Options};
 use crate::args::{Args, is, parse_integer, sample_count};
-use crate::collection::{Element, Map};
+use crate::collection::Element;
 use crate::db::Db;
 use crate::decimal;
 use crate::error::{ErrorReply, Result, fail, syntax};
@@ -45,31 +51,31 @@ fn hmset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn set_fields(db: &mut Db<'_, '_>, args: Args<'_>, name: &str) -> Result<i64> {
     let (pairs, []) = args.rest(2).as_chunks() else { return Err(ErrorReply::arity(name).into()) };
-    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
+    let mut hash = Hash::open(db, args.at(1))?;
     let mut added = 0;
     for [field, value] in pairs {
-        added += i64::from(hash.map(db).insert(field, value)?);
+        added += i64::from(hash.insert(db, field, value)?);
     }
-    db.save(hash).map(|()| added)
+    hash.save(db).map(|()| added)
 }
 
 fn hsetnx(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
-    if hash.map(db).contains(args.at(2))? {
+    let mut hash = Hash::open(db, args.at(1))?;
+    if hash.contains(db, args.at(2))? {
         return Ok(Frame::Integer(0));
     }
-    hash.map(db).insert(args.at(2), args.at(3))?;
-    db.save(hash).map(|()| Frame::Integer(1))
+    hash.insert(db, args.at(2), args.at(3))?;
+    hash.save(db).map(|()| Frame::Integer(1))
 }
 
 fn hincrby(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let by = args.integer(3)?;
-    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
-    let old = hash.map(db).get(args.at(2))?.map_or(Some(0), |old| parse_integer(&old));
+    let mut hash = Hash::open(db, args.at(1))?;
+    let old = hash.get(db, args.at(2))?.map_or(Some(0), |old| parse_integer(&old));
     let Some(old) = old else { return fail("hash value is not an integer") };
     let Some(sum) = old.checked_add(by) else { return fail(Refusal::Overflow.to_string()) };
-    hash.map(db).insert(args.at(2), &sum.to_string().into())?;
-    db.save(hash).map(|()| Frame::Integer(sum))
+    hash.update(db, args.at(2), &sum.to_string().into())?;
+    hash.save(db).map(|()| Frame::Integer(sum))
 }
 
 fn hincrbyfloat(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -78,99 +84,92 @@ fn hincrbyfloat(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         Err(Refusal::NotFinite) => return fail("value is NaN or Infinity"),
         Err(refusal) => return fail(refusal.to_string()),
     }
-    let mut hash = db.open_or_create(args.at(1), ValueType::HASH)?;
-    let sum = match decimal::add(hash.map(db).get(args.at(2))?.as_deref(), args.at(3)) {
+    let mut hash = Hash::open(db, args.at(1))?;
+    let sum = match decimal::add(hash.get(db, args.at(2))?.as_deref(), args.at(3)) {
         Ok(sum) => sum,
         Err(Refusal::NotANumber) => return fail("hash value is not a float"),
         Err(refusal) => return fail(refusal.to_string()),
     };
-    hash.map(db).insert(args.at(2), &sum)?;
-    db.save(hash).map(|()| Frame::Bulk(sum))
+    hash.update(db, args.at(2), &sum)?;
+    hash.save(db).map(|()| Frame::Bulk(sum))
 }
 
 fn hdel(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let Some(mut hash) = db.open(args.at(1), ValueType::HASH)? else {
-        return Ok(Frame::Integer(0));
-    };
+    let mut hash = Hash::open(db, args.at(1))?;
     let mut removed = 0;
     for field in args.rest(2) {
-        removed += i64::from(hash.map(db).remove(field)?);
+        removed += i64::from(hash.remove(db, field)?);
     }
     if removed > 0 {
-        db.save(hash)?;
+        hash.save(db)?;
     }
     Ok(Frame::Integer(removed))
 }
 
-/// Reads a hash; a missing key is an empty one.
-fn read<T>(
-    db: &mut Db<'_, '_>,
-    args: Args<'_>,
-    read: impl FnOnce(Map<'_, '_, '_>) -> Result<T>,
-) -> Result<T> {
-    read(db.open_or_create(args.at(1), ValueType::HASH)?.map(db))
-}
-
 fn hget(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    read(db, args, |mut map| map.get(args.at(2))).map(Frame::optional)
+    Hash::open(db, args.at(1))?.get(db, args.at(2)).map(Frame::optional)
 }
 
 fn hmget(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    read(db, args, |mut map| {
-        let values = args.rest(2).iter().map(|field| map.get(field).map(Frame::optional));
-        values.collect::<Result<_>>().map(Frame::Array)
-    })
+    let mut hash = Hash::open(db, args.at(1))?;
+    let values = args.rest(2).iter().map(|field| hash.get(db, field).map(Frame::optional));
+    values.collect::<Result<_>>().map(Frame::Array)
 }
 
 fn hexists(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    read(db, args, |mut map| map.contains(args.at(2))).map(Frame::count)
+    Hash::open(db, args.at(1))?.contains(db, args.at(2)).map(Frame::count)
 }
 
 fn hstrlen(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let value = read(db, args, |mut map| map.get(args.at(2)))?;
+    let value = Hash::open(db, args.at(1))?.get(db, args.at(2))?;
     Ok(Frame::count(value.as_ref().map_or(0, Bytes::len)))
 }
 
 fn hlen(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    Ok(Frame::count(db.open(args.at(1), ValueType::HASH)?.map_or(0, |hash| hash.len())))
+    Ok(Frame::count(Hash::open(db, args.at(1))?.len()))
 }
 
 fn hgetall(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    Ok(Frame::Map(pairs(read(db, args, |mut map| map.all())?)))
+    Ok(Frame::Map(pairs(Hash::open(db, args.at(1))?.all(db)?)))
 }
 
 fn hkeys(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    Ok(Frame::bulks(read(db, args, |mut map| map.all())?.into_iter().map(|field| field.key)))
+    Ok(Frame::bulks(Hash::open(db, args.at(1))?.all(db)?.into_iter().map(|field| field.key)))
 }
 
 fn hvals(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    Ok(Frame::bulks(read(db, args, |mut map| map.all())?.into_iter().map(|field| field.value)))
+    Ok(Frame::bulks(Hash::open(db, args.at(1))?.all(db)?.into_iter().map(|field| field.value)))
 }
 
 fn hrandfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     if args.len() == 2 {
-        let field = read(db, args, |mut map| map.sample(1))?.pop();
+        let field = Hash::open(db, args.at(1))?.sample(db, 1)?.pop();
         return Ok(Frame::optional(field.map(|field| field.key)));
     }
     let count = sample_count(args.at(2))?;
     match args.rest(3) {
         [] => Ok(Frame::bulks(
-            read(db, args, |mut map| map.sample(count))?.into_iter().map(|field| field.key),
+            Hash::open(db, args.at(1))?.sample(db, count)?.into_iter().map(|field| field.key),
         )),
         [word] if is(word, "WITHVALUES") && count.abs() > i64::MAX / 2 => {
             fail("value is out of range")
         }
         [word] if is(word, "WITHVALUES") => {
-            Ok(Frame::Pairs(pairs(read(db, args, |mut map| map.sample(count))?)))
+            Ok(Frame::Pairs(pairs(Hash::open(db, args.at(1))?.sample(db, count)?)))
         }
         _ => syntax(),
     }
 }
 
 fn hscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    scan_map(db, args, ValueType::HASH, |Element { key, value }, out| {
-        out.extend([key, value].map(Frame::Bulk));
-    })
+    let cursor = scan::cursor(args.at(2))?;
+    let mut hash = Hash::open(db, args.at(1))?;
+    if hash.len() == 0 {
+        return Ok(scan::reply(0, Vec::new()));
+    }
+    let options = Options::parse(args.rest(3), Some(ValueType::HASH))?;
+    let page = hash.scan(db, cursor, options.page_len())?;
+    options.reply(db, page, |field| Some(field.value))
 }
 
 fn pairs(fields: Vec<Element>) -> Vec<(Frame, Frame)> {

@@ -68,19 +68,19 @@ fn walk(db: &mut Db<'_, '_>, first: Slot, options: &Options<'_>) -> Result<(Vec<
 }
 
 fn keys(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let options = Options { pattern: Some(args.at(1)), count: u64::MAX, type_name: None };
+    let options = Options { pattern: Some(args.at(1)), count: u64::MAX, ..Options::default() };
     Ok(Frame::bulks(walk(db, Slot::default(), &options)?.0))
 }
 
 fn scan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let slot = u16::try_from(scan::cursor(args.at(1))? >> CURSOR_SHIFT).ok().and_then(Slot::new);
     let Some(slot) = slot else { return fail("invalid cursor") };
-    let (keys, next) = walk(db, slot, &Options::parse(args.rest(2), true)?)?;
+    let (keys, next) = walk(db, slot, &Options::parse(args.rest(2), None)?)?;
     Ok(scan::reply(u64::from(next) << CURSOR_SHIFT, keys.into_iter().map(Frame::Bulk).collect()))
 }
 
 fn randomkey(db: &mut Db<'_, '_>, _: Args<'_>) -> Result<Frame> {
-    let options = Options { pattern: None, count: 10, type_name: None };
+    let options = Options { count: 10, ..Options::default() };
     for first in [Slot::new(db.random(SLOTS.into()) as u16).unwrap_or_default(), Slot::default()] {
         let (keys, _) = walk(db, first, &options)?;
         if let Some(key) = keys.get(db.random(keys.len() as u64) as usize) {

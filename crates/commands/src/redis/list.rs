@@ -62,7 +62,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 const ENDS: [&str; 2] = ["LEFT", "RIGHT"];
 
-fn element(value: &Bytes) -> Element {
+pub(super) fn element(value: &Bytes) -> Element {
     Element { key: Bytes::new(), value: value.clone() }
 }
 

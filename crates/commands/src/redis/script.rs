@@ -1,4 +1,4 @@
-//! EVAL and `redis.call`. A script that hits a limit is discarded whole; one that raises an error
+//! EVAL, FCALL and `redis.call`. A script that hits a limit is discarded whole; one that raises an error
 //! keeps its earlier writes, as in Redis.
 
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kvorum_core::{
     Access, Action, Denial, DeniedObject, Frame, Refusal, RequestMemory, Txn, Verbs,
 };
-use kvorum_script::{Aborted, Host, Script};
+use kvorum_script::{Aborted, EntryPoint, Flags, Host, Script};
 
 use crate::args::{Args, is};
 use crate::db::Db;
@@ -29,26 +29,48 @@ pub(super) const SPECS: &[Spec] = &[
     row(("evalsha", -3), WRITE, WRITTEN, evalsha, "Runs a loaded Lua script."),
     row(("eval_ro", -3), READ, READ_KEYS, eval, "Runs a Lua script that only reads."),
     row(("evalsha_ro", -3), READ, READ_KEYS, evalsha, "Runs a loaded script that only reads."),
+    row(("fcall", -3), WRITE, WRITTEN, fcall, "Calls a function."),
+    row(("fcall_ro", -3), READ, READ_KEYS, fcall, "Calls a function that only reads."),
 ];
 
 /// Commands of the front end, which a script is told exist.
 const NOT_IN_SCRIPTS: &str = "acl asking auth client cluster command config debug discard exec \
     flushall function hello info multi psubscribe pubsub punsubscribe quit readonly readwrite reset \
-    script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch wait watch";
+    script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch wait watch \
+    lastsave latency monitor move role sentinel swapdb waitaof";
 
 fn eval(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    run(db, args, kvorum_script::sha1(args.at(1)).as_bytes(), Some(args.at(1)))
+    run(db, args, kvorum_script::sha1(args.at(1)).as_bytes(), Some(args.at(1)), EntryPoint::Script)
 }
 
 fn evalsha(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let sha = args.at(1);
-    let scripts = &mut db.budget.scripts;
-    scripts.extend(db.command.script.clone().map(|source| (sha.clone(), source)));
-    let source = scripts.iter().rfind(|(known, _)| known == sha).map(|(_, source)| source.clone());
-    run(db, args, sha, source.as_ref())
+    let source = source(db, args.at(1));
+    run(db, args, args.at(1), source.as_ref(), EntryPoint::Script)
 }
 
-fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) -> Result<Frame> {
+fn fcall(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    const SHA_LEN: usize = 40;
+    let Some((sha, name)) = args.at(1).split_at_checked(SHA_LEN) else {
+        return fail("Function not found");
+    };
+    let source = source(db, args.at(1));
+    run(db, args, sha, source.as_ref(), EntryPoint::Function(name))
+}
+
+/// The source that this command or an earlier step has carried under an id.
+fn source(db: &mut Db<'_, '_>, id: &Bytes) -> Option<Bytes> {
+    let scripts = &mut db.budget.scripts;
+    scripts.extend(db.command.script.clone().map(|source| (id.clone(), source)));
+    scripts.iter().rfind(|(known, _)| known == id).map(|(_, source)| source.clone())
+}
+
+fn run(
+    db: &mut Db<'_, '_>,
+    args: Args<'_>,
+    sha: &[u8],
+    source: Option<&Bytes>,
+    entry: EntryPoint<'_>,
+) -> Result<Frame> {
     let Ok(count) = usize::try_from(args.integer(2)?) else {
         return fail("Number of keys can't be negative");
     };
@@ -58,6 +80,8 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     let source = source
         .ok_or_else(|| ErrorReply::new("NOSCRIPT", "No matching script. Please use EVAL."))?;
     let flags = match kvorum_script::flags(source) {
+        // The front end knows the flags of a function, and has chosen the command by them.
+        _ if entry != EntryPoint::Script => Flags { no_writes: !db.command.writes },
         Ok(flags) => flags,
         Err(error) => return Ok(Frame::Error(error.into())),
     };
@@ -73,7 +97,7 @@ fn run(db: &mut Db<'_, '_>, args: Args<'_>, sha: &[u8], source: Option<&Bytes>) 
     let has_clock = overdue.is_some();
     let suspend = db.evaluation.environment.suspender.map(|suspender| suspender.suspend);
     let mut host = Caller { writes: db.command.writes && !flags.no_writes, db, abort: None };
-    let script = Script { sha, source, keys, args };
+    let script = Script { sha, source, keys, args, entry };
     let result = interpreter.run_suspendable(script, &mut host, overdue, suspend);
     host.db.evaluation.environment.runtime.interpreter = Some(interpreter);
     let memory = &host.db.evaluation.environment.runtime.memory;
@@ -195,6 +219,9 @@ impl Caller<'_, '_, '_> {
         let returned = std::mem::take(&mut db.budget.returned);
         let mut answer = db.evaluation.within(db.keyspace, &txn, db.budget)?;
         db.budget.returned = returned;
+        if !txn.is_write() {
+            answer.steps.iter().for_each(|done| db.budget.stats.count_lookup(done.existed));
+        }
         if let Some((_, Refusal::TooLong)) = answer.first_refusal() {
             return Err(exceeded("writes more string bytes than one request may").into());
         }

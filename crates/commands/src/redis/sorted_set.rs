@@ -13,7 +13,8 @@ mod tests;
 pub(super) use self::algebra::{Aggregate, Operand, Operation, intersection_size};
 pub(super) use self::combine::cardinality_limit;
 use self::interval::By;
-pub(super) use self::layout::SortedSet;
+pub(super) use self::layout::{Member, SortedSet};
+pub(super) use self::member::zadd;
 use crate::key_spec::KeySpec;
 use crate::spec::{Kind, Spec, first, row};
 
@@ -40,9 +41,9 @@ pub(super) const SPECS: &[Spec] = &[
     row(("zcard", 2), FAST_READ, first::INSPECT, member::zcard, "Counts the members."),
     row(("zscore", 3), FAST_READ, first::READ, member::zscore, "Returns the score of a member."),
     row(("zmscore", -3), FAST_READ, first::READ, member::zmscore, "Returns the scores of members."),
-    row(("zrank", 3), FAST_READ, first::READ, member::zrank::<false>, "Returns a member's rank."),
+    row(("zrank", -3), FAST_READ, first::READ, member::zrank::<false>, "Returns a member's rank."),
     row(
-        ("zrevrank", 3),
+        ("zrevrank", -3),
         FAST_READ,
         first::READ,
         member::zrank::<true>,

@@ -16,11 +16,16 @@
 //! consumer's name  group | 2 | consumer      name
 //! group's PEL      group | 3 | id            consumer | delivered ms | deliveries
 //! consumer's PEL   group | 4 | consumer | id
+//! idle index       group | 5 | delivered | id
 //! ```
 //!
 //! Groups and consumers are numbered from 1, which keeps the pending entries lists (PELs) small.
 //! No varint is a prefix of another, so each list is a run in the tree, and its length a difference
 //! of ranks.
+//!
+//! Format 4 adds three things. Consumer 0 has the entries that XNACK has released. A group that has been
+//! read with CLAIM has an idle index, and a last byte in its value that says so. And the greatest group
+//! number holds the state of [idempotent producers](producers).
 //!
 //! Trimming with `~` removes whole blocks, so that most capped XADDs only append. A block is what a
 //! node of Redis holds by default: 100 entries, or fewer if so many like the newest exceed 4 KiB.
@@ -30,9 +35,13 @@
 mod claim;
 mod groups;
 mod id;
+mod nack;
+mod payload;
 mod pending;
+mod producers;
 mod range;
 mod read;
+mod references;
 mod reply;
 mod store;
 mod summary;
@@ -42,6 +51,7 @@ mod write;
 mod xgroup;
 mod xinfo;
 
+pub(super) use self::payload::{export, import};
 use crate::key_spec::{BeginSearch, FindKeys, KeySpec};
 use crate::spec::{Kind, Run, Spec, first, row};
 
@@ -85,6 +95,28 @@ pub(super) const SPECS: &[Spec] = &[
         "Delivers new or pending entries to a consumer, or waits for some.",
     ),
     row(("xack", -4), WRITE_FAST, first::UPDATE, pending::xack, "Acknowledges pending entries."),
+    row(
+        ("xdelex", -5),
+        WRITE_FAST,
+        first::REMOVE,
+        references::xdelex,
+        "Deletes entries, with regard to the groups.",
+    ),
+    row(
+        ("xackdel", -6),
+        WRITE_FAST,
+        first::REMOVE,
+        references::xackdel,
+        "Acknowledges and deletes entries.",
+    ),
+    row(("xnack", -7), WRITE_FAST, first::UPDATE, nack::xnack, "Releases pending entries."),
+    row(
+        ("xcfgset", -2),
+        WRITE_FAST,
+        first::UPDATE,
+        producers::xcfgset,
+        "Limits what idempotent XADD remembers.",
+    ),
     row(("xpending", -3), READ, first::READ, pending::xpending, "Lists a group's pending entries."),
     row(("xclaim", -6), WRITE_FAST, first::MODIFY, claim::xclaim, "Claims pending entries by id."),
     row(("xautoclaim", -6), WRITE_FAST, first::POP, claim::xautoclaim, "Claims idle entries."),

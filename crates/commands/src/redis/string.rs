@@ -1,12 +1,14 @@
 //! Strings, bitmaps, expiry and keys of any type.
 //!
-//! Except for BITOP and BITFIELD, these consist of ordinary transaction steps, which every release evaluates.
+//! Most of these consist of ordinary transaction steps, which every release evaluates.
 
 mod bitfield;
 mod bitop;
 mod bits;
+mod conditional;
 mod counters;
 mod expiry;
+mod increx;
 mod keys;
 mod lcs;
 mod parse;
@@ -17,7 +19,8 @@ mod values;
 pub use self::expiry::time_to_live;
 pub use self::parse::{SetOptions, TimeUnit};
 use self::steps::Planned;
-use crate::key_spec::KeySpec;
+pub(super) use self::stored::{load_existing, store};
+use crate::key_spec::{FindKeys, KeySpec};
 use crate::plan::Invocation;
 use crate::spec::{Kind, Run, Spec, first, row};
 
@@ -38,6 +41,11 @@ const SET: &[KeySpec] = &[KeySpec::at(1, &["RW", "access", "update", "variable_f
 const OVERWRITE: &[KeySpec] = &[KeySpec::at(1, KeySpec::OVERWRITE)];
 const INSPECT_ALL: &[KeySpec] = &[KeySpec::range(1, -1, 1, KeySpec::INSPECT)];
 const DELETE_ALL: &[KeySpec] = &[KeySpec::range(1, -1, 1, KeySpec::DELETE)];
+
+const DELETE: &[KeySpec] = &[KeySpec::at(1, KeySpec::DELETE)];
+
+pub(super) const SET_IF: Spec =
+    row(("kv.set-if", -5), WRITE, first::MODIFY, conditional::set_if, "SET with a comparison.");
 
 pub(super) const SPECS: &[Spec] = &[
     planned(("get", 2), READ, first::READ, values::get, "Returns the value of a key."),
@@ -105,6 +113,17 @@ pub(super) const SPECS: &[Spec] = &[
         values::getex,
         "Returns a value and changes its expiry.",
     ),
+    planned(
+        ("msetex", -4),
+        WRITE,
+        &[KeySpec { find: FindKeys::Counted { step: 2 }, ..KeySpec::at(1, KeySpec::OVERWRITE) }],
+        values::msetex,
+        "Stores several values with one expiry.",
+    ),
+    row(("delifeq", 3), SHRINK, DELETE, conditional::delifeq, "Deletes a key that has a value."),
+    row(("delex", -2), SHRINK, DELETE, conditional::delex, "Deletes a key if a comparison holds."),
+    row(("digest", 2), READ, first::READ, conditional::digest, "Returns the hash of a value."),
+    row(("increx", -2), MODIFY, first::MODIFY, increx::increx, "Adds to a number within bounds."),
     planned(("append", 3), MODIFY, first::INSERT, values::append, "Appends to a value."),
     planned(
         ("setrange", 4),
@@ -187,7 +206,7 @@ pub(super) const SPECS: &[Spec] = &[
         WRITE_BITS,
         &[KeySpec::at(2, KeySpec::OVERWRITE), KeySpec::range(3, -1, 1, KeySpec::READ)],
         bitop::bitop,
-        "Stores the AND, OR, XOR or NOT of values.",
+        "Stores a bitwise combination of values.",
     ),
     planned(("del", -2), WRITE_KEY, DELETE_ALL, keys::del, "Deletes keys."),
     planned(("unlink", -2), MODIFY_KEY, DELETE_ALL, keys::del, "The same as DEL."),

@@ -54,7 +54,7 @@ impl<'a> StreamParts<'a> {
                 consumers: Vec::new(),
                 pending: Vec::new(),
             }),
-            Element::Consumer { name } => self.group()?.consumers.push(Blob(name)),
+            Element::Consumer { name, .. } => self.group()?.consumers.push(Blob(name)),
             Element::Pending { id, consumer, delivered_at_ms, deliveries } => {
                 // One that `XNACK` has released gets the empty name, under which `XPENDING` lists it.
                 let consumer = Blob(consumer.unwrap_or_default());

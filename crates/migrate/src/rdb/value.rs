@@ -82,7 +82,7 @@ pub(super) fn size_of_element(element: &Element) -> usize {
             Element::Value(bytes)
             | Element::Scored { member: bytes, .. }
             | Element::Group { name: bytes, .. }
-            | Element::Consumer { name: bytes } => bytes.len(),
+            | Element::Consumer { name: bytes, .. } => bytes.len(),
             Element::Field { name, value, .. } => name.len() + value.len() + ELEMENT_OVERHEAD,
             Element::Entry { fields, .. } => fields
                 .iter()

@@ -97,11 +97,12 @@ impl Group {
     fn read_consumer(&mut self, input: &mut Input<impl Read>) -> Result<Element, Error> {
         self.consumers_left -= 1;
         let name = input.name()?;
-        // When it was last seen, and last active.
-        input.skip(if self.version >= 3 { 16 } else { 8 })?;
+        let seen_at_ms = input.expiry()?.unwrap_or(0);
+        // When it was last active.
+        input.skip(if self.version >= 3 { 8 } else { 0 })?;
         self.ids_left = input.number()?;
         self.consumer = Some(name.clone());
-        Ok(Element::Consumer { name })
+        Ok(Element::Consumer { name, seen_at_ms })
     }
 
     fn read_pending(&mut self, input: &mut Input<impl Read>) -> Result<Option<Element>, Error> {

@@ -130,7 +130,7 @@ fn needs_paging(op: &BatchOp<'_>) -> bool {
 fn check(op: &BatchOp<'_>, mode: Mode, max_value: usize) -> Outcome<()> {
     let is_key = op.keyspace == op.keyspace.owner();
     let check_key = |key| {
-        limits::check_key(key)?;
+        limits::check_key_len(key)?;
         if Slot::of(key) == op.slot { Ok(()) } else { Err("a record has the wrong slot") }
             .map_err(Error::invalid)
     };

@@ -36,6 +36,8 @@ pub(in crate::redis) enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights.
+    Count,
 }
 
 impl Operation {
@@ -77,9 +79,13 @@ impl Operand {
 }
 
 impl Aggregate {
+    fn weigh(self, score: f64, weight: f64) -> f64 {
+        if matches!(self, Aggregate::Count) { weight } else { score * weight }
+    }
+
     fn apply(self, total: f64, score: f64) -> f64 {
         match self {
-            Aggregate::Sum => zero_if_nan(total + score),
+            Aggregate::Sum | Aggregate::Count => zero_if_nan(total + score),
             Aggregate::Min if score < total => score,
             Aggregate::Max if score > total => score,
             Aggregate::Min | Aggregate::Max => total,
@@ -96,7 +102,7 @@ fn union(
     for (mut set, weight) in smallest_first(operands) {
         for Member { name, score } in all_members(db, &mut set)? {
             db.work(ACCESS_WORK + name.len())?;
-            let score = zero_if_nan(score * weight);
+            let score = zero_if_nan(aggregate.weigh(score, weight));
             let add = |total: &mut f64| *total = aggregate.apply(*total, score);
             scores.entry(name).and_modify(add).or_insert(score);
         }
@@ -121,10 +127,10 @@ fn intersection(
         let candidates;
         (candidates, cursor) = members_of(db, smallest, cursor, STEP)?;
         'members: for Member { name, score } in candidates {
-            let mut score = zero_if_nan(score * *weight);
+            let mut score = zero_if_nan(aggregate.weigh(score, *weight));
             for (other, weight) in &mut *others {
                 let Some(value) = other.get(db, &name)? else { continue 'members };
-                score = aggregate.apply(score, decode_score(&value) * *weight);
+                score = aggregate.apply(score, aggregate.weigh(decode_score(&value), *weight));
             }
             members.push(Member { name, score });
         }

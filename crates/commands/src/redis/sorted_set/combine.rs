@@ -56,6 +56,7 @@ fn combine(
                 Some(name) if is(name, "SUM") => Aggregate::Sum,
                 Some(name) if is(name, "MIN") => Aggregate::Min,
                 Some(name) if is(name, "MAX") => Aggregate::Max,
+                Some(name) if is(name, "COUNT") => Aggregate::Count,
                 _ => return syntax(),
             };
         } else if !stores && is(word, "WITHSCORES") {
@@ -65,10 +66,7 @@ fn combine(
         }
     }
     let mut members = operation.apply(db, operands, aggregate)?;
-    members.sort_unstable_by(|a, b| {
-        // Adding zero makes -0 equal to 0.
-        (a.score + 0.0).total_cmp(&(b.score + 0.0)).then_with(|| a.name.cmp(&b.name))
-    });
+    members.sort_unstable_by(Member::order);
     Ok((members, with_scores))
 }
 

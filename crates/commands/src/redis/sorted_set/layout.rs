@@ -8,6 +8,7 @@
 //! **Invariant:** the map has every member of the tree with the same score. Its other entries are stale:
 //! see [`Collection::remove_lazily`].
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -47,7 +48,11 @@ impl SortedSet {
     }
 
     /// Replaces a key with distinct members in ascending order. Replies with their number.
-    pub(super) fn store(db: &mut Db<'_, '_>, key: &Bytes, members: &[Member]) -> Result<Frame> {
+    pub(in crate::redis) fn store(
+        db: &mut Db<'_, '_>,
+        key: &Bytes,
+        members: &[Member],
+    ) -> Result<Frame> {
         let mut set = SortedSet(db.create(key, ValueType::ZSET)?);
         set.fill(db, members)?;
         set.save(db)?;
@@ -83,7 +88,11 @@ impl SortedSet {
         self.0.is_packed()
     }
 
-    pub(super) fn score(&mut self, db: &mut Db<'_, '_>, name: &[u8]) -> Result<Option<f64>> {
+    pub(in crate::redis) fn score(
+        &mut self,
+        db: &mut Db<'_, '_>,
+        name: &[u8],
+    ) -> Result<Option<f64>> {
         Ok(self.0.get(db, name)?.map(|value| decode_score(&value)))
     }
 
@@ -93,7 +102,7 @@ impl SortedSet {
     }
 
     /// The number of leading members whose score and name satisfy `is_before`.
-    pub(super) fn partition_point(
+    pub(in crate::redis) fn partition_point(
         &mut self,
         db: &mut Db<'_, '_>,
         is_before: impl Fn(f64, &[u8]) -> bool,
@@ -226,6 +235,12 @@ impl SortedSet {
 }
 
 impl Member {
+    /// The order of a sorted set.
+    pub(in crate::redis) fn order(&self, other: &Member) -> Ordering {
+        // Adding zero makes -0 equal to 0.
+        (self.score + 0.0).total_cmp(&(other.score + 0.0)).then_with(|| self.name.cmp(&other.name))
+    }
+
     pub(super) fn into_frames(self) -> (Frame, Frame) {
         (Frame::Bulk(self.name), Frame::double(self.score))
     }

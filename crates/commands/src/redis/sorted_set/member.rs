@@ -5,6 +5,7 @@ use kvorum_core::{Frame, NotifyEvent, ValueType, format_double};
 
 use super::layout::{Member, SortedSet};
 use crate::args::{Args, is, parse_double, sample_count};
+use crate::collection::Element;
 use crate::db::Db;
 use crate::error::{ErrorReply, Result, fail, syntax};
 use crate::redis::scan;
@@ -65,7 +66,7 @@ impl AddOptions {
     }
 }
 
-pub(super) fn zadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+pub(in crate::redis) fn zadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     add(db, args, AddOptions::default())
 }
 
@@ -127,9 +128,20 @@ pub(super) fn zmscore(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 pub(super) fn zrank<const REVERSE: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let Some(mut set) = SortedSet::open(db, args.at(1))? else { return Ok(Frame::Null) };
-    let Some(rank) = set.rank(db, args.at(2))? else { return Ok(Frame::Null) };
-    Ok(Frame::count(if REVERSE { set.len() - 1 - rank } else { rank }))
+    let with_score = match args.rest(3) {
+        [] => false,
+        [word] if is(word, "WITHSCORE") => true,
+        [_] => return syntax(),
+        _ => return Err(ErrorReply::arity(if REVERSE { "zrevrank" } else { "zrank" }).into()),
+    };
+    let missing = if with_score { Frame::NullArray } else { Frame::Null };
+    let Some(mut set) = SortedSet::open(db, args.at(1))? else { return Ok(missing) };
+    let Some(rank) = set.rank(db, args.at(2))? else { return Ok(missing) };
+    let rank = Frame::count(if REVERSE { set.len() - 1 - rank } else { rank });
+    if !with_score {
+        return Ok(rank);
+    }
+    Ok(Frame::Array(vec![rank, score_reply(set.score(db, args.at(2))?)]))
 }
 
 pub(super) fn zrandmember(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -152,21 +164,19 @@ pub(super) fn zrandmember(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> 
 
 /// A small sorted set is returned whole and in order, as by Redis.
 pub(super) fn zscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    fn render(Member { name, score }: Member, items: &mut Vec<Frame>) {
-        items.extend([Frame::Bulk(name), Frame::Bulk(format_double(score, 17).into())]);
+    fn text(score: f64) -> Bytes {
+        format_double(score, 17).into()
     }
     scan::cursor(args.at(2))?;
     let Some(mut set) = SortedSet::open(db, args.at(1))?.filter(SortedSet::is_small) else {
-        return scan::scan_map(db, args, ValueType::ZSET, |one, items| render(one.into(), items));
+        return scan::scan_map(db, args, ValueType::ZSET, |one| {
+            Some(text(Member::from(one).score))
+        });
     };
-    let options = scan::Options::parse(args.rest(3), false)?;
-    let mut items = Vec::new();
-    for member in set.range(db, 0..set.len())? {
-        if options.matches(db, &member.name)? {
-            render(member, &mut items);
-        }
-    }
-    Ok(scan::reply(0, items))
+    let options = scan::Options::parse(args.rest(3), Some(ValueType::ZSET))?;
+    let members = set.range(db, 0..set.len())?.into_iter();
+    let elements = members.map(|member| Element { key: member.name, value: text(member.score) });
+    options.reply(db, (elements.collect(), 0), |element| Some(element.value))
 }
 
 fn score_reply(score: Option<f64>) -> Frame {

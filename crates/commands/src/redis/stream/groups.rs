@@ -15,6 +15,9 @@ const CONSUMERS: u64 = 1;
 const NAMES: u64 = 2;
 const GROUP_PEL: u64 = 3;
 const CONSUMER_PEL: u64 = 4;
+const IDLE_INDEX: u64 = 5;
+/// The owner of a pending entry that no consumer has.
+pub(super) const UNOWNED: u64 = 0;
 
 /// The pending entries that a filtered listing reads at a time.
 const SCAN_STEP: u64 = 64;
@@ -22,7 +25,7 @@ const DANGLING: DecodeError = DecodeError("a pending entry or its consumer is mi
 
 /// The groups of an open stream.
 pub(super) struct Groups<'c, 'e, 'a> {
-    tree: Tree<'c, 'e, 'a>,
+    pub(super) tree: Tree<'c, 'e, 'a>,
     last_number: &'c mut u64,
     changed: &'c mut bool,
 }
@@ -33,6 +36,7 @@ pub(super) struct Group {
     pub(super) last_delivered: Id,
     /// The number of entries ever added up to `last_delivered`, if known.
     pub(super) entries_read: Option<u64>,
+    has_idle_index: bool,
 }
 
 pub(super) struct Consumer {
@@ -88,7 +92,13 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         entries_read: Option<u64>,
     ) -> Result<()> {
         *self.last_number += 1;
-        self.update(&Group { name, number: *self.last_number, last_delivered, entries_read })
+        self.update(&Group {
+            name,
+            number: *self.last_number,
+            last_delivered,
+            entries_read,
+            has_idle_index: false,
+        })
     }
 
     pub(super) fn update(&mut self, group: &Group) -> Result<()> {
@@ -96,6 +106,9 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         put_varint(&mut value, group.number);
         value.put_slice(&group.last_delivered.encode());
         put_optional(&mut value, group.entries_read, put_varint);
+        if group.has_idle_index {
+            value.put_u8(1);
+        }
         self.put(key(GROUPS, &group.name), value.freeze())
     }
 
@@ -124,8 +137,12 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         let mut names = Vec::with_capacity(pending.len());
         for run in pending.chunk_by(|one, next| one.owner == next.owner) {
             let Some(Pending { owner, .. }) = run.first() else { continue };
-            let name =
-                self.tree.find(&varints(&[group.number, NAMES, *owner]))?.1.ok_or(DANGLING)?;
+            let name = match *owner {
+                UNOWNED => Bytes::new(),
+                owner => {
+                    self.tree.find(&varints(&[group.number, NAMES, owner]))?.1.ok_or(DANGLING)?
+                }
+            };
             names.extend(std::iter::repeat_n(name, run.len()));
         }
         Ok(names)
@@ -154,6 +171,10 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
     pub(super) fn delete_consumer(&mut self, group: &Group, consumer: &Consumer) -> Result<u64> {
         let prefix = group.pel_of(consumer.number).prefix();
         let ids = self.list(&prefix, |mut id, _| Id::decode(&mut id))?;
+        for id in ids.iter().filter(|_| group.has_idle_index) {
+            let pending = self.pending(group, *id)?.ok_or(DANGLING)?;
+            self.delete(&group.idle_key(&pending))?;
+        }
         self.delete_from_group_pel(group, &ids)?;
         let own = self.with_prefix(&prefix)?;
         self.splice(own, &[])?;
@@ -216,7 +237,14 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
 
     /// Adds or replaces a pending entry, which may change its owner.
     pub(super) fn assign(&mut self, group: &Group, pending: &Pending) -> Result<()> {
-        let owner = self.pending(group, pending.id)?.map(|old| old.owner);
+        let old = self.pending(group, pending.id)?;
+        if group.has_idle_index {
+            if let Some(old) = old {
+                self.delete(&group.idle_key(&old))?;
+            }
+            self.put(group.idle_key(pending), Bytes::new())?;
+        }
+        let owner = old.map(|old| old.owner);
         if owner != Some(pending.owner) {
             if let Some(owner) = owner {
                 self.delete(&group.pel_of(owner).key(pending.id))?;
@@ -237,7 +265,7 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         let (Some(&first), Some(&last)) = (ids.first(), ids.last()) else { return Ok(()) };
         let pending = |id| Pending { id, owner, delivered_ms: now_ms, deliveries: 1 };
         // Only XGROUP SETID and XCLAIM's FORCE leave pending entries among the new ones.
-        if !self.positions(&group.pel(), first..=last)?.is_empty() {
+        if group.has_idle_index || !self.positions(&group.pel(), first..=last)?.is_empty() {
             return ids.iter().try_for_each(|id| self.assign(group, &pending(*id)));
         }
         for (pel, value) in
@@ -255,8 +283,31 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
 
     /// Removes a pending entry.
     pub(super) fn release(&mut self, group: &Group, pending: &Pending) -> Result<()> {
+        if group.has_idle_index {
+            self.delete(&group.idle_key(pending))?;
+        }
         self.delete(&group.pel().key(pending.id))?;
         self.delete(&group.pel_of(pending.owner).key(pending.id))
+    }
+
+    /// Builds the idle index of a group, unless it has one.
+    pub(super) fn index_idle(&mut self, group: &mut Group) -> Result<()> {
+        if std::mem::replace(&mut group.has_idle_index, true) {
+            return Ok(());
+        }
+        for pending in self.select(&group.pel(), Id::ALL, u64::MAX, |_| true)? {
+            self.put(group.idle_key(&pending), Bytes::new())?;
+        }
+        self.update(group)
+    }
+
+    /// The pending entry with a rank in the idle index, where the longest idle comes first.
+    pub(super) fn idlest(&mut self, group: &Group, rank: usize) -> Result<Option<Pending>> {
+        let Some(position) = self.with_prefix(&group.prefix(IDLE_INDEX))?.nth(rank) else {
+            return Ok(None);
+        };
+        let key = self.tree.at(position)?.ok_or(DANGLING)?.key;
+        self.pending(group, Id::decode(&mut &key.last_chunk::<16>().ok_or(DANGLING)?[..])?)
     }
 
     /// Deletes ascending ids, by halves until they are adjacent in the PEL.
@@ -278,7 +329,7 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         Ok(start..self.tree.partition_point(|key| *key <= *to)?.max(start))
     }
 
-    fn with_prefix(&mut self, prefix: &[u8]) -> Result<Range<u64>> {
+    pub(super) fn with_prefix(&mut self, prefix: &[u8]) -> Result<Range<u64>> {
         let start = self.tree.partition_point(|key| key < prefix)?;
         Ok(start..self.tree.partition_point(|key| key < prefix || key.starts_with(prefix))?)
     }
@@ -296,7 +347,7 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
             .collect()
     }
 
-    fn put(&mut self, key: Bytes, value: Bytes) -> Result<()> {
+    pub(super) fn put(&mut self, key: Bytes, value: Bytes) -> Result<()> {
         let (position, old) = self.tree.find(&key)?;
         if old.as_ref() == Some(&value) {
             return Ok(());
@@ -304,12 +355,12 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         self.splice(position..position + u64::from(old.is_some()), &[Element { key, value }])
     }
 
-    fn delete(&mut self, key: &[u8]) -> Result<()> {
+    pub(super) fn delete(&mut self, key: &[u8]) -> Result<()> {
         let (position, old) = self.tree.find(key)?;
         self.splice(position..position + u64::from(old.is_some()), &[])
     }
 
-    fn splice(&mut self, positions: Range<u64>, elements: &[Element]) -> Result<()> {
+    pub(super) fn splice(&mut self, positions: Range<u64>, elements: &[Element]) -> Result<()> {
         if positions.is_empty() && elements.is_empty() {
             return Ok(());
         }
@@ -328,6 +379,12 @@ impl Group {
         Pel { group: self, owner: Some(owner) }
     }
 
+    fn idle_key(&self, pending: &Pending) -> Bytes {
+        [&self.prefix(IDLE_INDEX)[..], &pending.delivered_ms.to_be_bytes(), &pending.id.encode()]
+            .concat()
+            .into()
+    }
+
     fn prefix(&self, kind: u64) -> Bytes {
         varints(&[self.number, kind])
     }
@@ -338,6 +395,7 @@ impl Group {
             number: get_varint(&mut value)?,
             last_delivered: Id::decode(&mut value)?,
             entries_read: get_optional(&mut value, get_varint)?,
+            has_idle_index: !value.is_empty(),
         })
     }
 }
@@ -350,7 +408,7 @@ impl Consumer {
 
 impl Pending {
     pub(super) const fn idle_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.delivered_ms)
+        if self.owner == UNOWNED { u64::MAX } else { now_ms.saturating_sub(self.delivered_ms) }
     }
 
     fn encode(&self) -> Bytes {
@@ -376,11 +434,11 @@ impl Pel<'_> {
     }
 }
 
-fn key(prefix: &[u8], rest: &[u8]) -> Bytes {
+pub(super) fn key(prefix: &[u8], rest: &[u8]) -> Bytes {
     [prefix, rest].concat().into()
 }
 
-fn varints(numbers: &[u64]) -> Bytes {
+pub(super) fn varints(numbers: &[u64]) -> Bytes {
     let mut out = BytesMut::with_capacity(16);
     numbers.iter().for_each(|number| put_varint(&mut out, *number));
     out.freeze()

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use bytes::{Buf, Bytes};
 use kvorum_core::Frame;
 use kvorum_core::codec::DecodeError;
+use kvorum_rdb::StreamId;
 
 use crate::error::{Result, fail};
 
@@ -104,5 +105,17 @@ impl fmt::Display for Id {
 impl From<Id> for Frame {
     fn from(id: Id) -> Frame {
         Frame::Bulk(id.to_string().into())
+    }
+}
+
+impl From<StreamId> for Id {
+    fn from(id: StreamId) -> Id {
+        Id::new(id.ms, id.seq)
+    }
+}
+
+impl From<Id> for StreamId {
+    fn from(id: Id) -> StreamId {
+        StreamId { ms: id.ms(), seq: id.0 as u64 }
     }
 }

@@ -94,7 +94,7 @@ impl<'w> Query<'w> {
         let selected = groups.select(&pel, self.ids, self.count, is_idle)?;
         let names = groups.owner_names(group, &selected)?;
         let rows = selected.iter().zip(names).map(|(pending, name)| {
-            let idle = Frame::count(pending.idle_ms(now_ms));
+            let idle = Frame::Integer(i64::try_from(pending.idle_ms(now_ms)).unwrap_or(-1));
             let deliveries = Frame::count(pending.deliveries);
             Frame::Array(vec![pending.id.into(), Frame::Bulk(name), idle, deliveries])
         });

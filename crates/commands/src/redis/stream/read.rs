@@ -5,6 +5,7 @@ use kvorum_core::{Frame, ValueType};
 
 use super::groups::{Group, Pending};
 use super::id::Id;
+use super::nack::{claim_idle, with_history};
 use super::reply::{array, no_key_or_group};
 use super::store::Stream;
 use crate::args::{Args, integer, is, parse_integer};
@@ -22,7 +23,7 @@ pub(super) fn xread(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         let collection = db.open_awaited(key, ValueType::STREAM)?;
         let stream = collection.map(|collection| Stream::new(db, collection)).transpose()?;
         let after = match &**word {
-            b"$" => stream.as_ref().map_or(Id::MIN, |stream| stream.summary.last_id),
+            b"$" | b"+" => stream.as_ref().map_or(Id::MIN, |stream| stream.summary.last_id),
             b">" => {
                 return fail(
                     "The > ID can be specified only when calling XREADGROUP using the GROUP \
@@ -33,7 +34,11 @@ pub(super) fn xread(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         };
         positions.push(after);
         let Some(mut stream) = stream else { continue };
-        let entries = stream.oldest(after.successors(), request.count)?;
+        let entries = if word == "+" {
+            stream.newest(Id::ALL, 1)?
+        } else {
+            stream.oldest(after.successors(), request.count)?
+        };
         if !entries.is_empty() {
             streams.push((Frame::Bulk(key.clone()), array(entries)));
             if db.is_woken() {
@@ -108,9 +113,14 @@ fn deliver_new(
     consumer: &Bytes,
     request: &Request<'_>,
 ) -> Result<Option<Frame>> {
-    let entries = stream.oldest(group.last_delivered.successors(), request.count)?;
+    let mut rows = match request.min_idle_ms {
+        Some(min_idle_ms) => claim_idle(stream, group, consumer, min_idle_ms, request.count)?,
+        None => Vec::new(),
+    };
+    let entries =
+        stream.oldest(group.last_delivered.successors(), request.count - rows.len() as u64)?;
     if entries.is_empty() {
-        return Ok(None);
+        return Ok((!rows.is_empty()).then_some(Frame::Array(rows)));
     }
     let ids: Vec<_> = entries.iter().map(|entry| entry.id).collect();
     for &id in &ids {
@@ -124,7 +134,11 @@ fn deliver_new(
     if !request.no_ack {
         groups.deliver(group, owner, &ids, now_ms)?;
     }
-    Ok(Some(array(entries)))
+    let row = |entry| {
+        if request.min_idle_ms.is_some() { with_history(entry, 0, 0) } else { Frame::from(entry) }
+    };
+    rows.extend(entries.into_iter().map(row));
+    Ok(Some(Frame::Array(rows)))
 }
 
 /// Delivers a consumer's pending entries. A deleted one has null for its fields.
@@ -159,6 +173,8 @@ struct Request<'w> {
     count: u64,
     blocks: bool,
     no_ack: bool,
+    /// CLAIM.
+    min_idle_ms: Option<u64>,
     keys: &'w [Bytes],
     ids: &'w [Bytes],
 }
@@ -187,6 +203,15 @@ impl<'w> Request<'w> {
                 [word, group, consumer, rest @ ..] if is(word, "GROUP") => {
                     only_grouped("GROUP")?;
                     request.group = Some((group, consumer));
+                    rest
+                }
+                [word, ms, rest @ ..] if is(word, "CLAIM") => {
+                    only_grouped("CLAIM")?;
+                    request.min_idle_ms = match parse_integer(ms) {
+                        None => return fail("min-idle-time is not an integer or out of range"),
+                        Some(..0) => return fail("min-idle-time must be a positive integer"),
+                        Some(ms) => Some(ms.unsigned_abs()),
+                    };
                     rest
                 }
                 [word, rest @ ..] if is(word, "NOACK") => {

@@ -26,18 +26,27 @@ pub(super) struct Stream<'d, 'e, 'a> {
     /// As it was read.
     stored: Summary,
     groups_changed: bool,
+    /// It replaces the key, and so is saved even if it is empty.
+    pub(super) is_imported: bool,
 }
 
 /// An entry with its fields and values.
 pub(super) struct Entry {
     pub(super) id: Id,
-    fields: Vec<Frame>,
+    pub(super) fields: Vec<Frame>,
 }
 
 impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
     pub(super) fn new(db: &'d mut Db<'e, 'a>, collection: Collection) -> Result<Self> {
         let summary = Summary::decode(collection.extra.clone(), collection.len())?;
-        Ok(Stream { db, collection, summary, stored: summary, groups_changed: false })
+        Ok(Stream {
+            db,
+            collection,
+            summary,
+            stored: summary,
+            groups_changed: false,
+            is_imported: false,
+        })
     }
 
     pub(super) fn open(db: &'d mut Db<'e, 'a>, key: &Bytes) -> Result<Option<Self>> {
@@ -57,7 +66,7 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
 
     /// Stores it if it has changed.
     pub(super) fn save(mut self) -> Result<()> {
-        if self.summary == self.stored && !self.groups_changed {
+        if self.summary == self.stored && !self.groups_changed && !self.is_imported {
             return Ok(());
         }
         // Groups and consumers draw numbers, and the creation of a group has its own event.
@@ -77,8 +86,33 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         self.db.now_ms()
     }
 
+    /// See [`Collection::enable_auxiliary`].
+    pub(super) fn enable_auxiliary(&mut self, feature: &str) -> Result<()> {
+        self.collection.enable_auxiliary(self.db, feature)
+    }
+
+    /// See [`Db::announce`].
+    pub(super) const fn announce(&mut self, event: NotifyEvent) {
+        self.db.announce(event);
+    }
+
+    pub(super) fn id_at(&mut self, position: u64) -> Result<Option<Id>> {
+        Ok(self.tree().at(position)?.map(|mut entry| Id::decode(&mut entry.key)).transpose()?)
+    }
+
+    /// Deletes an entry as XDEL does, and returns whether it was there.
+    pub(super) fn delete(&mut self, id: Id) -> Result<bool> {
+        let positions = self.positions(id..=id)?;
+        if positions.is_empty() {
+            return Ok(false);
+        }
+        self.remove(positions)?;
+        self.summary.max_deleted_id = id.max(self.summary.max_deleted_id);
+        Ok(true)
+    }
+
     pub(super) fn groups(&mut self) -> Groups<'_, 'e, 'a> {
-        let tree = self.collection.groups(self.db);
+        let tree = self.collection.second_tree(self.db);
         Groups::new(tree, &mut self.summary.last_number, &mut self.groups_changed)
     }
 
@@ -112,8 +146,7 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         self.tree().splice(positions.clone(), &[])?;
         self.summary.len = self.collection.len();
         if positions.start == 0 {
-            let first = self.tree().at(0)?.map(|mut first| Id::decode(&mut first.key));
-            self.summary.first_id = first.transpose()?.unwrap_or_default();
+            self.summary.first_id = self.id_at(0)?.unwrap_or_default();
             self.summary.trimmed += positions.end;
         }
         Ok(())

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use kvorum_core::{Frame, NotifyEvent, ValueType};
 
 use super::id::Id;
+use super::producers::Idempotency;
+use super::references::References;
 use super::store::{BLOCK_ENTRIES, Stream};
 use super::summary::Summary;
 use crate::args::{Args, integer, is};
@@ -17,14 +19,24 @@ pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut options = Trim::default();
     let mut words = args.rest(2);
     let mut creates = true;
+    let mut idempotency = None;
     loop {
         words = options.parse(words)?;
+        if let Some(option) = Idempotency::take(&mut words)? {
+            if idempotency.replace(option).is_some() {
+                return fail("syntax error, IDMP/IDMPAUTO specified multiple times");
+            }
+            continue;
+        }
         let Some((_, rest)) = words.split_first().filter(|(word, _)| is(word, "NOMKSTREAM")) else {
             break;
         };
         (words, creates) = (rest, false);
     }
     let id = words.first().map(|word| NewId::parse(word)).transpose()?;
+    if idempotency.is_some() && id.is_some_and(|id| !matches!(id, NewId::Automatic)) {
+        return fail("syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
+    }
     options.check(false)?;
     let (Some(id), Some(fields @ [_, ..])) =
         (id, words.get(1..).filter(|rest| rest.len().is_multiple_of(2)))
@@ -41,6 +53,11 @@ pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     };
     let mut stream = Stream::new(db, collection)?;
     let id = id.resolve(stream.summary.last_id, stream.now_ms())?;
+    if let Some(idempotency) = idempotency
+        && let Some(earlier) = idempotency.deduplicate(&mut stream, fields, id)?
+    {
+        return Ok(earlier.into());
+    }
     stream.append(id, fields)?;
     let trimmed = options.apply(&mut stream)?;
     stream.wake();
@@ -67,11 +84,7 @@ pub(super) fn xdel(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(mut stream) = Stream::open(db, args.at(1))? else { return Ok(Frame::Integer(0)) };
     let len = stream.summary.len;
     for id in Id::parse_all(args.rest(2))? {
-        let positions = stream.positions(id..=id)?;
-        if !positions.is_empty() {
-            stream.remove(positions)?;
-            stream.summary.max_deleted_id = id.max(stream.summary.max_deleted_id);
-        }
+        stream.delete(id)?;
     }
     let removed = len - stream.summary.len;
     stream.save()?;
@@ -152,13 +165,14 @@ impl NewId {
     }
 }
 
-/// `MAXLEN|MINID [=|~] threshold [LIMIT count]`
+/// `MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`
 #[derive(Default)]
 struct Trim {
     threshold: Option<Threshold>,
     approximate: bool,
     /// Zero is no limit.
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 #[derive(Clone, Copy)]
@@ -170,7 +184,13 @@ enum Threshold {
 impl Trim {
     /// Parses leading options and returns the other words.
     fn parse<'w>(&mut self, mut words: &'w [Bytes]) -> Result<&'w [Bytes]> {
-        while let [word, value, rest @ ..] = words {
+        while let [word, rest @ ..] = words {
+            if let Some(named) = References::named(word).filter(|_| self.references.is_none()) {
+                self.references = Some(named);
+                words = rest;
+                continue;
+            }
+            let [value, rest @ ..] = rest else { break };
             if is(word, "LIMIT") {
                 self.limit = Some(unsigned(value, "The LIMIT argument must be >= 0.")?);
                 words = rest;
@@ -234,8 +254,10 @@ impl Trim {
                 count = count.saturating_sub((trimmed + count) % block_len.max(1));
             }
         }
-        stream.remove(0..count)?;
-        Ok(count)
+        // To reach a length, later entries go in place of those that a group still needs.
+        let candidates =
+            if matches!(self.threshold, Some(Threshold::MaxLen(_))) { len } else { count };
+        self.references.unwrap_or_default().trim(stream, count, candidates)
     }
 }
 

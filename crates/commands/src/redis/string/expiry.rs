@@ -72,16 +72,9 @@ pub(super) fn ttl(call: &Invocation, unit: TimeUnit) -> Planned {
 /// The reply of the TTL family: -2 without a key, -1 without an expiry, else the rounded time.
 #[must_use]
 pub fn time_to_live(header: Option<&Header>, unit: TimeUnit, now_ms: u64) -> i64 {
-    let at_ms = match header {
-        None => return -2,
-        Some(Header { expire_ms: 0, .. }) => return -1,
-        Some(header) => header.expire_ms,
-    };
-    let time = match unit {
-        TimeUnit::Seconds => (at_ms.saturating_sub(now_ms) + 500) / 1000,
-        TimeUnit::Milliseconds => at_ms.saturating_sub(now_ms),
-        TimeUnit::UnixSeconds => at_ms.saturating_add(500) / 1000,
-        TimeUnit::UnixMilliseconds => at_ms,
-    };
-    i64::try_from(time).unwrap_or(i64::MAX)
+    match header {
+        None => -2,
+        Some(Header { expire_ms: 0, .. }) => -1,
+        Some(header) => unit.express(header.expire_ms, now_ms),
+    }
 }

@@ -46,7 +46,9 @@ pub(super) fn copy(call: &Invocation) -> Planned {
             replace = true;
         } else if is(word, "DB") {
             integer(words.next().ok_or_else(ErrorReply::syntax)?)?;
-            return Err(ErrorReply::err("COPY works within one keyspace"));
+            return Err(ErrorReply::err(
+                "COPY to another database is not allowed in scripts or MULTI",
+            ));
         } else {
             return Err(ErrorReply::syntax());
         }

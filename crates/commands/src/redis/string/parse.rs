@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::{Expiry, limits};
 
+use super::conditional::Comparison;
 use crate::args::{Args, integer, is};
 use crate::error::ErrorReply;
 use crate::plan::Invocation;
@@ -16,7 +17,7 @@ pub(super) fn args(call: &Invocation) -> Args<'_> {
 /// The key at `index`, if its length is valid.
 pub(super) fn key(call: &Invocation, index: usize) -> Result<Bytes, ErrorReply> {
     let key = args(call).at(index);
-    limits::check_key(key)?;
+    limits::check_key_len(key)?;
     Ok(key.clone())
 }
 
@@ -90,8 +91,34 @@ impl TimeUnit {
         valid().ok_or_else(|| invalid_time(command))
     }
 
+    /// The cluster time after or at `time`, which may be zero.
+    pub(crate) fn deadline(
+        self,
+        time: &[u8],
+        command: &[u8],
+        now_ms: u64,
+    ) -> Result<u64, ErrorReply> {
+        let time = integer(time)?;
+        match self.any_expiry(time, command, now_ms)? {
+            Expiry::After(span) => Ok(now_ms + span.as_millis() as u64),
+            Expiry::At(at_ms) if time >= 0 => Ok(at_ms),
+            _ => Err(invalid_time(command)),
+        }
+    }
+
+    /// An expiry in this unit, rounded to the nearest.
+    pub(crate) fn express(self, at_ms: u64, now_ms: u64) -> i64 {
+        let time = match self {
+            TimeUnit::Seconds => at_ms.saturating_sub(now_ms).saturating_add(500) / 1000,
+            TimeUnit::Milliseconds => at_ms.saturating_sub(now_ms),
+            TimeUnit::UnixSeconds => at_ms.saturating_add(500) / 1000,
+            TimeUnit::UnixMilliseconds => at_ms,
+        };
+        i64::try_from(time).unwrap_or(i64::MAX)
+    }
+
     /// The unit with this name among the options of SET.
-    pub(super) fn named(word: &[u8]) -> Option<TimeUnit> {
+    pub(crate) fn named(word: &[u8]) -> Option<TimeUnit> {
         [
             ("EX", TimeUnit::Seconds),
             ("PX", TimeUnit::Milliseconds),
@@ -117,6 +144,8 @@ pub struct SetOptions {
     pub exists: Option<bool>,
     /// The reply is the previous value.
     pub get: bool,
+    /// The index of IFEQ or another comparison among the options. Its operand follows it.
+    pub comparison: Option<usize>,
 }
 
 impl SetOptions {
@@ -125,15 +154,27 @@ impl SetOptions {
     /// # Errors
     /// They conflict, or the time is invalid.
     pub fn parse(words: &[impl AsRef<[u8]>], now_ms: u64) -> Result<SetOptions, ErrorReply> {
+        SetOptions::parse_for(b"set", words, now_ms)
+    }
+
+    pub(super) fn parse_for(
+        command: &[u8],
+        words: &[impl AsRef<[u8]>],
+        now_ms: u64,
+    ) -> Result<SetOptions, ErrorReply> {
         let mut options = SetOptions::default();
         let mut time = None;
         let mut keep_ttl = false;
+        let count = words.len();
         let mut words = words.iter().map(AsRef::as_ref);
         while let Some(word) = words.next() {
             if is(word, "NX") && options.exists != Some(true) {
                 options.exists = Some(false);
             } else if is(word, "XX") && options.exists != Some(false) {
                 options.exists = Some(true);
+            } else if Comparison::named(word).is_some() && options.comparison.is_none() {
+                options.comparison = Some(count - words.len() - 1);
+                words.next().ok_or_else(ErrorReply::syntax)?;
             } else if is(word, "GET") {
                 options.get = true;
             } else if is(word, "KEEPTTL") && time.is_none() {
@@ -147,9 +188,12 @@ impl SetOptions {
                 return Err(ErrorReply::syntax());
             }
         }
+        if options.comparison.is_some() && options.exists.is_some() {
+            return Err(ErrorReply::syntax());
+        }
         // Syntax errors come first, as in redis-server.
         options.expiry = match time {
-            Some((unit, time)) => Some(unit.expiry(time, b"set", now_ms)?),
+            Some((unit, time)) => Some(unit.expiry(time, command, now_ms)?),
             None => (!keep_ttl).then_some(Expiry::Never),
         };
         Ok(options)

@@ -8,12 +8,17 @@ use crate::db::Db;
 use crate::error::{ErrorReply, Result};
 
 /// The string of a key, empty if there is none; WRONGTYPE for a collection.
-pub(super) fn load(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Bytes> {
+pub(in crate::redis) fn load(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Bytes> {
     Ok(load_range(db, key, 0, -1)?.1)
 }
 
+/// The same, but `None` if there is none.
+pub(in crate::redis) fn load_existing(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Option<Bytes>> {
+    db.header(key)?.map(|_| load(db, key)).transpose()
+}
+
 /// Its length, and its bytes between two inclusive indexes.
-pub(super) fn load_range(
+pub(in crate::redis) fn load_range(
     db: &mut Db<'_, '_>,
     key: &Bytes,
     start: i64,
@@ -27,9 +32,10 @@ pub(super) fn load_range(
 }
 
 /// Writes a key that the command declares, so its permissions have been checked.
-pub(super) fn store(db: &mut Db<'_, '_>, key: &Bytes, action: Action) -> Result<()> {
+pub(in crate::redis) fn store(db: &mut Db<'_, '_>, key: &Bytes, action: Action) -> Result<()> {
     db.locate(key)?;
-    let txn = Txn::always(Step::new(key.clone(), action));
+    let mut txn = Txn::always(Step::new(key.clone(), action));
+    db.evaluation.environment.offset.translate_txn(&mut txn);
     let answer = db.evaluation.within(db.keyspace, &txn, db.budget)?;
     Ok(answer.steps.iter().try_for_each(check)?)
 }

@@ -2,15 +2,16 @@
 
 use kvorum_core::{Action, Done, Expiry, Frame, Step, Txn};
 
+use super::SET_IF;
 use super::expiry::persistent;
 use super::parse::{SetOptions, TimeUnit, args, key, range, value};
 use super::steps::{
     NO_BYTES, Planned, absent, check, conditional, first, output, plan, present, previous, put,
     read, read_range, step,
 };
-use crate::args::is;
+use crate::args::{is, parse_integer};
 use crate::error::ErrorReply;
-use crate::plan::Invocation;
+use crate::plan::{Invocation, Plan};
 
 /// `GET key`
 pub(super) fn get(call: &Invocation) -> Planned {
@@ -19,7 +20,12 @@ pub(super) fn get(call: &Invocation) -> Planned {
 
 /// `SET key value [NX | XX] [GET] [EX | PX | EXAT | PXAT time | KEEPTTL]`
 pub(super) fn set(call: &Invocation) -> Planned {
-    let SetOptions { expiry, exists, get } = SetOptions::parse(args(call).rest(3), call.now_ms)?;
+    let SetOptions { expiry, exists, get, comparison } =
+        SetOptions::parse(args(call).rest(3), call.now_ms)?;
+    if comparison.is_some() {
+        let words = [&[SET_IF.name.into()], args(call).rest(1)].concat();
+        return SET_IF.command(words, call.max_value).map(Plan::command);
+    }
     let key = key(call, 1)?;
     let value = value(call, 2)?;
     let compare = exists.map(|exists| if exists { present } else { absent }(key.clone()));
@@ -136,6 +142,28 @@ pub(super) fn mset(call: &Invocation) -> Planned {
 pub(super) fn msetnx(call: &Invocation) -> Planned {
     let then = puts(call, "msetnx")?;
     conditional(then.iter().map(|step| absent(step.key.clone())).collect(), then)
+}
+
+/// `MSETEX count key value… [NX | XX] [EX | PX | EXAT | PXAT time | KEEPTTL]`
+pub(super) fn msetex(call: &Invocation) -> Planned {
+    let Some(count @ 1..=0x7fff_ffff) = parse_integer(args(call).at(1)) else {
+        return Err(ErrorReply::err("invalid numkeys value or out of range"));
+    };
+    let end = 2 + 2 * count as usize;
+    let options = call.args.get(end..).ok_or_else(ErrorReply::syntax)?;
+    let SetOptions { expiry, exists, get: false, comparison: None } =
+        SetOptions::parse_for(b"msetex", options, call.now_ms)?
+    else {
+        return Err(ErrorReply::syntax());
+    };
+    let mut compare = Vec::new();
+    let mut then = Vec::new();
+    for at in (2..end).step_by(2) {
+        let key = key(call, at)?;
+        compare.extend(exists.map(|exists| if exists { present } else { absent }(key.clone())));
+        then.push(Step::new(key, Action::Put { value: value(call, at + 1)?, expiry, tag: 0 }));
+    }
+    conditional(compare, then)
 }
 
 fn puts(call: &Invocation, command: &str) -> Result<Vec<Step>, ErrorReply> {
