@@ -13,7 +13,7 @@ use kvorum_client::backup::{Catalog, CatalogKeyspace};
 use crate::dump::Dump;
 use crate::file::Codec;
 use crate::manifest::{Keyspace, Manifest};
-use crate::names::{self, Name};
+use crate::names::{self};
 use crate::reads::Reads;
 use crate::tail::{Tail, check_cluster};
 use crate::traffic::Traffic;
@@ -130,9 +130,9 @@ impl<'a> Creator<'a> {
         tail.flush().await?;
         let users = if summary.partial { String::new() } else { STANDARD.encode(&catalog.users) };
         let names = keyspaces.iter().map(|one| one.name.clone()).collect();
-        let body = serde_json::to_vec(&Manifest { keyspaces, users, last_segment })
-            .map_err(|error| Error::malformed("the manifest", error))?;
-        let manifest = codec.seal(Name::Manifest, &summary, &body)?;
+        let functions = catalog.functions.into_iter().filter(|_| !summary.partial).collect();
+        let manifest = codec
+            .seal_manifest(&summary, &Manifest { keyspaces, users, last_segment, functions })?;
         // A write that fails or is cancelled may still arrive, and then needs the other files.
         self.unfinished.set(None);
         let mut writing = pin!(location.write(&manifest));

@@ -14,13 +14,15 @@ use serde::de::DeserializeOwned;
 
 use crate::Error;
 use crate::encryption::Cipher;
-use crate::manifest::SegmentHeader;
+use crate::manifest::{Manifest, SegmentHeader, Summary};
 use crate::names::Name;
 
 const MAGIC: &[u8] = b"KVBACKUP";
 const VERSION: u16 = 1;
 /// Of a segment that ends amid a large write. A reader of format 1 would restore half of that write.
 const MID_WRITE_VERSION: u16 = 2;
+/// Of a manifest with functions or a cache policy, which an older reader would leave out.
+const REDIS_EXTRAS_VERSION: u16 = 3;
 const MAX_HEADER: usize = 64 << 10;
 const COMPRESSION_LEVEL: i32 = 1;
 /// A chunk or segment is written once its body has this size.
@@ -44,6 +46,23 @@ impl Codec {
         body: &[u8],
     ) -> Result<File, Error> {
         self.seal_as(VERSION, name, header, body)
+    }
+
+    pub(crate) fn seal_manifest(
+        &self,
+        summary: &Summary,
+        manifest: &Manifest,
+    ) -> Result<File, Error> {
+        let has_cache =
+            manifest.keyspaces.iter().any(|one| one.max_size.is_some() || one.eviction.is_some());
+        let version = if has_cache || !manifest.functions.is_empty() {
+            REDIS_EXTRAS_VERSION
+        } else {
+            VERSION
+        };
+        let body = serde_json::to_vec(manifest)
+            .map_err(|error| Error::malformed("the manifest", error))?;
+        self.seal_as(version, Name::Manifest, summary, &body)
     }
 
     pub(crate) fn seal_segment(
@@ -125,7 +144,7 @@ impl File {
         let mut input = Reader::new(&content);
         let malformed = |error| Error::malformed(&path, error);
         let version = input.bytes(MAGIC.len()).and_then(|_| input.u16()).map_err(malformed)?;
-        if !matches!(version, VERSION | MID_WRITE_VERSION) {
+        if !matches!(version, VERSION | MID_WRITE_VERSION | REDIS_EXTRAS_VERSION) {
             return Err(Error::Unsupported { file: path, version });
         }
         let header = input.u32().and_then(|len| input.bytes(len as usize)).map_err(malformed)?;

@@ -44,6 +44,9 @@ pub(crate) struct Manifest {
     pub(crate) users: String,
     /// The checksum of the last segment that the dump needs, which vouches for those before it.
     pub(crate) last_segment: String,
+    /// The function libraries in their stored format.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) functions: BTreeMap<String, String>,
 }
 
 /// The definition and the dump of a keyspace.
@@ -59,6 +62,10 @@ pub(crate) struct Keyspace {
     pub(crate) database: Option<u32>,
     pub(crate) regions: BTreeMap<String, u32>,
     pub(crate) leader_region: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) eviction: Option<String>,
     /// The highest clock reading of the versions in its dump.
     pub(crate) newest: u64,
     /// The checksums of its chunks, by number.
@@ -79,6 +86,8 @@ impl Keyspace {
             database: definition.database,
             regions: definition.regions.into_iter().collect(),
             leader_region: definition.leader_region,
+            max_size: definition.max_size,
+            eviction: definition.eviction,
             ..Keyspace::default()
         }
     }
@@ -93,6 +102,8 @@ impl Keyspace {
             write_consistency: self.write_consistency.clone(),
             regions: self.regions.clone().into_iter().collect(),
             leader_region: self.leader_region.clone(),
+            max_size: self.max_size,
+            eviction: self.eviction.clone(),
             ..KeyspaceRequest::default()
         }
     }

@@ -1,6 +1,7 @@
 //! Reading a backup, with every file checked against the manifest or the segment before it.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use base64::Engine;
@@ -88,6 +89,10 @@ impl<'a> Reader<'a> {
     /// The user directory; empty in a partial backup.
     pub(crate) const fn users(&self) -> &Bytes {
         &self.users
+    }
+
+    pub(crate) const fn functions(&self) -> &BTreeMap<String, String> {
+        &self.manifest.functions
     }
 
     /// The pages of a keyspace's dump.

@@ -268,8 +268,16 @@ impl<'a> Restore<'a> {
         let keyspaces = staged.values().cloned().collect();
         let users = self.users.clone();
         let RestoreOptions { replace, accept_data_loss, replace_users, .. } = *self.options;
-        let request =
-            CommitRestoreRequest { keyspaces, users, replace, accept_data_loss, replace_users };
+        let is_whole = self.options.keyspace.is_none();
+        let functions = self.reader.functions().clone().into_iter().filter(|_| is_whole).collect();
+        let request = CommitRestoreRequest {
+            keyspaces,
+            users,
+            replace,
+            accept_data_loss,
+            replace_users,
+            functions,
+        };
         notes.extend(self.service.commit_restore(request).await.map_err(|error| match error {
             kvorum_client::Error::Invalid { .. } => Error::Cluster(error),
             error => Error::OutcomeUnknown(error),

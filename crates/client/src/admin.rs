@@ -76,6 +76,10 @@ pub struct KeyspaceSettings {
     pub regions: Option<BTreeMap<String, u32>>,
     /// The region that leads a strong keyspace while it can, or `Some(None)` for none.
     pub leader_region: Option<Option<String>>,
+    /// The size limit of a strong keyspace in bytes; zero for none.
+    pub max_size: Option<u64>,
+    /// Its eviction policy, such as `allkeys-lru` or `noeviction`.
+    pub eviction: Option<String>,
 }
 
 impl Client {
@@ -171,6 +175,8 @@ async fn send(
         no_regions: settings.regions.as_ref().is_some_and(BTreeMap::is_empty),
         regions: settings.regions.into_iter().flatten().collect(),
         leader_region: settings.leader_region.map(Option::unwrap_or_default),
+        max_size: settings.max_size,
+        eviction: settings.eviction,
     };
     match change {
         Change::Drain(node) => rpc.drain_node(v1::NodeRequest { node, dry_run }).await,

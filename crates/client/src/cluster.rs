@@ -155,6 +155,12 @@ pub struct KeyspaceInfo {
     pub regions: BTreeMap<String, u32>,
     /// The region that leads it while it can, if any.
     pub leader_region: Option<String>,
+    /// The size limit in bytes, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<u64>,
+    /// The eviction policy, unless it never evicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eviction: Option<String>,
 }
 
 /// A slot range and its replicas.
@@ -255,6 +261,8 @@ pub(crate) fn keyspace_info(keyspace: v1::Keyspace) -> KeyspaceInfo {
         database: keyspace.database,
         regions: keyspace.regions.into_iter().collect(),
         leader_region: keyspace.leader_region,
+        max_size: Some(keyspace.max_size).filter(|bytes| *bytes > 0),
+        eviction: keyspace.eviction,
     }
 }
 

@@ -34,7 +34,8 @@ use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Slot, ValueType};
 
 pub(crate) use self::entry::Element;
 pub use self::garbage::{
-    GARBAGE, audited_pages, expire, is_retained, page_prefix, pages_of_collection, pages_of_garbage,
+    GARBAGE, audited_pages, evict, expire, is_retained, page_prefix, pages_of_collection,
+    pages_of_garbage,
 };
 pub(crate) use self::garbage::{delete, replace};
 pub(crate) use self::map::Map;

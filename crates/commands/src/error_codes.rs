@@ -26,6 +26,11 @@ impl From<&Error> for ErrorReply {
                             nothing was executed";
                 return ErrorReply::new("BUSY", text);
             }
+            Error::Overloaded { what: Queue::Keyspace, executed: Executed::No } => {
+                let text =
+                    "command not allowed when used memory > 'maxmemory'; nothing was executed";
+                return ErrorReply::new("OOM", text);
+            }
             Error::Overloaded { .. } => "OVERLOAD",
             Error::DiskFull { .. } => "DISKFULL",
             Error::IndexFull { .. } => "INDEXFULL",

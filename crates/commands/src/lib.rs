@@ -15,6 +15,7 @@
 mod action;
 mod args;
 mod bulk;
+mod cache;
 mod collection;
 mod db;
 mod decimal;
@@ -43,10 +44,11 @@ mod time_share;
 mod view;
 
 pub use args::parse_integer;
+pub use cache::Cache;
 pub use collection::{
-    Defect, GARBAGE, PAGE, PageSizes, Rewind, ValueCache, audited_pages, expire, is_retained,
-    is_timer, is_unlink_marker, page_prefix, pages_of_collection, pages_of_garbage, unlinked_keys,
-    verify_collection,
+    Defect, GARBAGE, PAGE, PageSizes, Rewind, ValueCache, audited_pages, evict, expire,
+    is_retained, is_timer, is_unlink_marker, page_prefix, pages_of_collection, pages_of_garbage,
+    unlinked_keys, verify_collection,
 };
 pub use deletions::Deletions;
 pub use empty::{evaluate_empty, read_empty};

@@ -10,7 +10,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyspaceId, LookupError,
+    BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyStats, KeyspaceId, LookupError,
     NotifyEvent, ScanLimit, Slot, Store, Version, Want, WriteBatch,
 };
 
@@ -60,6 +60,9 @@ struct Removals {
     garbage_bytes: u64,
     /// The elements that were added to lists, less those that were taken from any collection.
     enqueued: i64,
+    /// The keys that have expired and that were evicted since [`Overlay::take_stats`].
+    expired: u32,
+    evicted: u32,
 }
 
 /// How the writes of an operation change the size of the live data.
@@ -287,6 +290,19 @@ impl Overlay {
         self.removals.count += 1;
     }
 
+    pub(crate) const fn note_eviction(&mut self) {
+        self.removals.evicted += 1;
+    }
+
+    /// Takes the counts of the open entry.
+    pub fn take_stats(&mut self) -> KeyStats {
+        KeyStats {
+            expired_keys: std::mem::take(&mut self.removals.expired).into(),
+            evicted_keys: std::mem::take(&mut self.removals.evicted).into(),
+            ..KeyStats::default()
+        }
+    }
+
     /// Notes elements that are added to a list or, if negative, taken from any collection.
     pub(crate) const fn note_enqueued(&mut self, elements: i64) {
         self.removals.enqueued += elements;
@@ -482,6 +498,7 @@ impl Overlay {
         let stamp = deletion.hlc;
         let version = old.version;
         let expired = !old.live_at(stamp.wall_ms());
+        self.removals.expired += u32::from(expired && !key.0.holds_pages());
         // WATCH must not take the removal of an expired value for a change.
         let logged = if expired { version } else { deletion };
         let kind = BatchOpKind::Delete { key: &key.2, version: logged, expired };

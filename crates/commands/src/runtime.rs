@@ -1,11 +1,13 @@
 //! What interpreted commands need from their node: the Lua state, limits and a share of its time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{KeyStats, Mono, RequestMemory, limits};
+use kvorum_core::{KeyStats, KeyspaceId, Mono, RequestMemory, limits};
 use kvorum_script::Interpreter;
 
+use crate::cache::Cache;
 use crate::collection::PageSizes;
 use crate::meter::Suspender;
 use crate::time_offset::TimeOffset;
@@ -31,6 +33,8 @@ pub struct Runtime {
     pub is_under_pressure: bool,
     /// What this node has counted.
     pub stats: KeyStats,
+    /// The keyspaces whose policy is not the default.
+    pub caches: BTreeMap<KeyspaceId, Cache>,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that the last task has used, for the next.
@@ -88,6 +92,7 @@ impl Default for Runtime {
             page_sizes: PageSizes::DEFAULT,
             is_under_pressure: false,
             stats: KeyStats::default(),
+            caches: BTreeMap::new(),
             interpreter: None,
             spare_interpreter: None,
             check_interval: Runtime::CHECK_INTERVAL,

@@ -37,7 +37,7 @@ pub use command::quoted;
 pub use document::{example, file_with, markdown};
 pub use error::ConfigError;
 pub use load::{Inputs, Source};
-pub use parse::duration;
+pub use parse::{bytes, duration};
 pub use setting::Setting;
 pub use users::{TokenSecret, Users};
 

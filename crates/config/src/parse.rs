@@ -167,6 +167,9 @@ pub fn server(text: &str) -> Parsed<Uri> {
 }
 
 /// A number of bytes, with a unit or without one.
+///
+/// # Errors
+/// If the text is no size or is out of range.
 pub fn bytes(text: &str, least: u64, most: u64) -> Parsed<u64> {
     size(text).filter(|size| (least..=most).contains(size)).ok_or_else(|| {
         let least = in_units(least);

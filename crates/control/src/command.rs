@@ -1,5 +1,6 @@
 //! Administrative commands.
 
+mod functions;
 mod keyspaces;
 mod nodes;
 mod recover;
@@ -11,9 +12,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::format::{COLLECTIONS_LEVEL, FEED_LEVEL};
-use kvorum_core::{Error, NodeId, Outcome};
+use kvorum_core::format::{COLLECTIONS_LEVEL, FEED_LEVEL, REDIS_EXTRAS_LEVEL, needs_upgrade};
+use kvorum_core::{CachePolicy, Error, NodeId, Outcome};
 
+pub use self::functions::FunctionChange;
 pub use self::keyspaces::KeyspaceSpec;
 pub use self::restore::{Restore, RestoredKeyspace, staged};
 use crate::draft::{Draft, refuse};
@@ -48,6 +50,10 @@ pub enum Command {
     CreateDatabase(u16),
     /// Changes the given settings of a keyspace.
     AlterKeyspace(String, KeyspaceSpec),
+    /// Exchanges the data of two Redis databases, and creates them if need be.
+    SwapDatabases(u16, u16),
+    /// Changes the function libraries.
+    Functions(FunctionChange),
     /// Splits a keyspace into this many partitions.
     SplitKeyspace(String, u16),
     /// Deletes a keyspace and its data.
@@ -89,6 +95,24 @@ pub enum Command {
 }
 
 impl Command {
+    /// What it uses of [`REDIS_EXTRAS_LEVEL`]. Only an operator raises an old cluster to that level.
+    #[must_use]
+    pub fn redis_extra(&self) -> Option<&'static str> {
+        match self {
+            Command::SwapDatabases(..) => Some("SWAPDB"),
+            Command::Functions(FunctionChange::Load { .. }) => Some("a function"),
+            Command::Publish(restore) if !restore.functions.is_empty() => Some("a function"),
+            Command::CreateKeyspace(_, spec)
+            | Command::AlterKeyspace(_, spec)
+            | Command::Stage(_, spec)
+                if spec.cache_policy(CachePolicy::default()) != CachePolicy::default() =>
+            {
+                Some("a size limit or eviction policy")
+            }
+            _ => None,
+        }
+    }
+
     /// The feature level that it raises, and the features of that level.
     const fn needs_level(&self) -> Option<(u16, &'static str)> {
         match self {
@@ -137,12 +161,19 @@ pub fn apply(
             | Command::Set { .. }
             | Command::RecordBackup(_)
             | Command::SetAccess { .. }
+            | Command::Functions(_)
     );
     let recovers = matches!(command, Command::Recover { .. });
     if places && !recovers {
         // A script may run this right after a join, before the reconciler has reacted.
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
+    }
+    if let Some(feature) = command.redis_extra() {
+        lifecycle::set_initial_level(&mut draft, view);
+        if draft.metadata.feature_level < REDIS_EXTRAS_LEVEL {
+            return Err(needs_upgrade(feature));
+        }
     }
     if let Some((level, features)) = command.needs_level() {
         // Pub/sub resends only at the highest level, so a new cluster must not stop below it.
@@ -172,6 +203,8 @@ pub fn apply(
         Command::DropKeyspace(name)
             if is_waived && metadata.layout.keyspace_named(name).is_none() => {}
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
+        Command::SwapDatabases(one, other) => keyspaces::swap(&mut draft, view, [*one, *other])?,
+        Command::Functions(change) => functions::change(&mut draft, change)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,
         Command::RecordBackup(time_ms) => settings::record_backup(&mut draft, *time_ms),

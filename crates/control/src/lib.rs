@@ -30,7 +30,9 @@ mod unconfirmed;
 mod view;
 
 pub use availability::PartitionHealth;
-pub use command::{Command, KeyspaceSpec, Restore, RestoredKeyspace, apply, staged};
+pub use command::{
+    Command, FunctionChange, KeyspaceSpec, Restore, RestoredKeyspace, apply, staged,
+};
 pub use local_lease::LOCAL_LEASE;
 pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
 pub use plan::{Loss, Plan, PlannedMove};

@@ -111,6 +111,9 @@ impl Unconfirmed {
                         .as_ref()
                         .is_none_or(|own| own.split('-').next() == Some(&format!("db{number}")))
             }
+            Command::SwapDatabases(one, other) => [*one, *other]
+                .into_iter()
+                .any(|number| self.conflicts_with(&Command::CreateDatabase(number))),
             Command::DropKeyspace(name) | Command::Stage(name, _) => uses(name, None),
             Command::Publish(restore) => {
                 restore.keyspaces.iter().any(|one| uses(&one.name, one.database))

@@ -11,6 +11,7 @@
 mod address;
 mod batch;
 mod bulk;
+mod cache;
 mod chunk;
 mod clock;
 pub mod codec;
@@ -52,6 +53,7 @@ mod version;
 pub use address::network_of;
 pub use batch::{BatchOp, BatchOpKind, WriteBatch};
 pub use bulk::{Dump, DumpPage, Load};
+pub use cache::{CachePolicy, Eviction, EvictionOrder};
 pub use chunk::{Chunk, ChunkCounts};
 pub use clock::HybridClock;
 pub use command::{Access, CHANNELS, Command, CommandReply, Publication, Wait, WaiterId};

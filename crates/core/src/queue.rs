@@ -33,6 +33,10 @@ pub enum Queue {
     Repair,
     /// The [memory for large requests](crate::RequestMemory).
     RequestMemory,
+    /// A keyspace that has reached its size limit, and has nothing to evict.
+    Keyspace,
+    /// The same while eviction catches up.
+    Eviction,
     /// A queue of another node that this release does not know.
     Unknown,
     /// A limit outside the data path, such as a quota. The text is only ever shown.
@@ -53,6 +57,8 @@ impl fmt::Display for Queue {
             Queue::RaftLog => "the log of the partition",
             Queue::BlockedCommands => "the queue of blocked commands",
             Queue::SlowCommands => "the queue of slow commands",
+            Queue::Keyspace => "the keyspace (see its max_size)",
+            Queue::Eviction => "the queue of evictions",
             Queue::Busy => "the queue behind a long-running script",
             Queue::Repair => "the queue of requests that wait for a repair",
             Queue::RequestMemory => "the memory for large requests (request_memory)",

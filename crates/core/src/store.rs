@@ -455,4 +455,10 @@ pub trait Store {
     fn is_under_pressure(&self) -> bool {
         self.room_for(Intent::NewKey, 0, 0).is_err()
     }
+
+    /// Whether live data leaves so little room that caches should evict, even once `garbage_bytes` of it
+    /// are deleted.
+    fn is_crowded(&self, _garbage_bytes: u64) -> bool {
+        false
+    }
 }

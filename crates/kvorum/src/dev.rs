@@ -10,6 +10,7 @@ mod command;
 mod console;
 mod cuts;
 mod drain;
+mod hint;
 mod holder;
 mod members;
 mod plan;

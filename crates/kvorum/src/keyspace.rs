@@ -6,6 +6,7 @@ use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueP
 use clap::{Args, Subcommand};
 use kvorum_client::{Change, Consistency, KeyspaceInfo, KeyspaceSettings, Mode};
 use kvorum_core::Consistency as Level;
+use kvorum_core::Eviction;
 use serde_json::json;
 
 use crate::cluster::change::ChangeFlags;
@@ -96,6 +97,13 @@ pub struct Options {
     /// Prefer no region for the leaders, which is the default.
     #[arg(long, conflicts_with = "leader_region")]
     no_leader_region: bool,
+    /// The size limit of a strong keyspace, such as 2GiB; 0 for none, which is the default.
+    #[arg(long, visible_alias = "maxmemory", value_name = "SIZE", value_parser = parse_size)]
+    max_size: Option<u64>,
+    /// What happens at the limit: noeviction (the default) refuses writes; allkeys-lru, allkeys-lfu,
+    /// volatile-ttl and Redis's other policies delete keys.
+    #[arg(long, visible_alias = "maxmemory-policy", value_name = "POLICY")]
+    eviction: Option<Eviction>,
     /// The initial number of partitions, a power of two; `split` raises it.
     #[arg(long, value_name = "N")]
     partitions: Option<u32>,
@@ -155,6 +163,8 @@ impl Options {
         settings.mode = self.mode;
         settings.replication_factor = self.replication_factor;
         settings.partitions = self.partitions;
+        settings.max_size = self.max_size;
+        settings.eviction = self.eviction.map(|eviction| eviction.name().to_owned());
         let split = |level: Option<Level>| {
             let (consistency, locality) = level.map(Consistency::with_locality).unzip();
             (consistency, locality.unwrap_or_default())
@@ -186,6 +196,10 @@ fn parse_regions(text: &str) -> Result<BTreeMap<String, u32>, String> {
         }
     }
     Ok(regions)
+}
+
+fn parse_size(text: &str) -> Result<u64, String> {
+    kvorum_server::config::bytes(text, 0, 1 << 60)
 }
 
 fn mode_parser() -> impl TypedValueParser<Value = Mode> {
@@ -224,9 +238,11 @@ fn table(keyspaces: &[KeyspaceInfo]) -> String {
             replication = list.join(",");
         }
         let leader = one.leader_region.as_ref().map(|region| format!(", led from {region}"));
+        let limit = one.max_size.map(|bytes| format!(", up to {}", output::size(bytes)));
+        let eviction = one.eviction.as_ref().map(|policy| format!(", {policy}"));
         [
             one.name.clone(),
-            format!("{}{}", one.mode, leader.unwrap_or_default()),
+            [Some(one.mode.clone()), leader, limit, eviction].into_iter().flatten().collect(),
             replication,
             one.partitions.to_string(),
             one.read_consistency.clone(),

@@ -137,7 +137,7 @@ fn document(event: &Event, cursor: Option<&str>) -> Value {
         }
     };
     insert_bytes(&mut document, "version", event.version.to_string().as_bytes());
-    if !event.key.is_empty() {
+    if !matches!(event.kind, EventKind::Flush { .. }) {
         insert_bytes(&mut document, "key", &event.key);
     }
     if let EventKind::Put { value: Some(value), .. } = &event.kind {

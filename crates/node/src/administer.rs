@@ -21,7 +21,8 @@ pub(crate) async fn run(
     command: Command,
     dry_run: bool,
 ) -> Outcome<Plan> {
-    let is_first_use = matches!(command, Command::EnableCollections | Command::EnableFeed);
+    let is_first_use = matches!(command, Command::EnableCollections | Command::EnableFeed)
+        || command.redis_extra().is_some();
     let deadline = Instant::now() + REPORT_TIMEOUT;
     loop {
         let may_be_early = is_first_use

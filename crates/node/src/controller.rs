@@ -215,11 +215,7 @@ impl Controller {
 
     /// The error for a request that is not accepted.
     pub(crate) fn rejection(&self) -> Error {
-        if self.shutdown.is_stopping() {
-            Error::NotServing("stopping".into())
-        } else {
-            self.readiness.not_serving()
-        }
+        if self.shutdown.is_stopping() { crate::STOPPING } else { self.readiness.not_serving() }
     }
 
     /// Has the driver take the next step of bootstrap, and reports what that changes.

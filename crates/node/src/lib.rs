@@ -20,6 +20,7 @@
 mod activity;
 mod administer;
 mod announcement;
+mod background;
 mod batcher;
 mod call_queue;
 mod callers;
@@ -78,7 +79,8 @@ pub use kvorum_tls::{Files, ListenerKind, NodeTls};
 pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
 pub use peer::{IntroductionService, introduction_service};
 pub use protocol::{
-    CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol, Session,
+    Background, CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol,
+    STOPPING, Session,
 };
 pub use quarantine::QuarantinePage;
 pub use removal::is_removed;

@@ -71,6 +71,10 @@ pub(crate) async fn run(node: Node, broker: Broker) {
                     Some(preparation) if was_enabled && known.contains(database) => {
                         Position::Head(Rc::clone(preparation))
                     }
+                    // It has a new number, under which its recent events must not appear again.
+                    _ if known.iter().any(|old| old.id == database.id && old != database) => {
+                        Position::Interrupted
+                    }
                     _ => Position::Since(Instant::now()),
                 };
                 let follower = Follower {

@@ -12,11 +12,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kvorum_control::{ClusterState, Command, Plan};
-use kvorum_core::{Layout, Mono, NodeId, Now, Outcome, Reply, Request, RequestMemory};
+use kvorum_core::{Error, Layout, Mono, NodeId, Now, Outcome, Reply, Request, RequestMemory};
 use kvorum_shard::Broker;
 use kvorum_tls::UserCertificate;
 
 use crate::status::Status;
+
+/// The outcome of every request once the node is about to close its connections.
+pub const STOPPING: Error = Error::NotServing(std::borrow::Cow::Borrowed("stopping"));
 
 /// A wire protocol with a listener of its own.
 pub trait Protocol: Send + 'static {
@@ -31,6 +34,21 @@ pub trait Protocol: Send + 'static {
 
     /// Periodic work, about once a second.
     fn tick(&mut self) {}
+
+    /// Its work that belongs to no connection. It is asked for once.
+    fn background(&self) -> Option<Box<dyn Background>> {
+        None
+    }
+}
+
+/// A protocol's work that belongs to no connection. Like a session, it does no I/O itself.
+pub trait Background {
+    /// Does what is due, and returns the longest time until the next call. It is also called after
+    /// [`Background::complete`], after a change of the metadata, and when `waker` is woken.
+    fn run(&mut self, port: &mut Port<'_>, broker: Option<&Broker>, waker: &Waker) -> Duration;
+
+    /// Takes the answer to a call.
+    fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>);
 }
 
 /// Work that a session awaits off the shard thread, such as verifying a password.
@@ -95,6 +113,9 @@ pub trait Session {
     /// The bytes to be written; the driver drains it at the end of each turn, with one write.
     /// What the socket does not take stays in it.
     fn output(&mut self) -> &mut BytesMut;
+
+    /// Counts bytes that the driver has taken from the output.
+    fn count_output(&mut self, _bytes: usize) {}
 
     /// Tells that output has been written, so that a session that held commands back until its
     /// client reads goes on; may submit further calls.
@@ -225,7 +246,12 @@ pub trait NodeView {
     /// Executes an administrative command, or only plans it. On success this node runs the new
     /// metadata. The caller checks permissions.
     fn administer(&self, _command: Command, _dry_run: bool) -> PendingPlan {
-        Box::pin(async { Err(kvorum_core::Error::NotServing("it has no control plane".into())) })
+        Box::pin(async { Err(Error::NotServing("it has no control plane".into())) })
+    }
+
+    /// A view that an offloaded task can keep, and that follows later changes.
+    fn detach(&self) -> Option<Arc<dyn NodeView + Send + Sync>> {
+        None
     }
 
     /// The id of this node or gateway.

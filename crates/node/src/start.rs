@@ -180,6 +180,9 @@ async fn prepare(
     let no_thread = |error| StartError::Failed(format!("cannot start a thread: {error}"));
     let io_threads = IoThreads::start(&options, &node, &broker, &inbox).await.map_err(no_thread)?;
     for (incoming, protocol) in listeners {
+        if let Some(background) = protocol.background() {
+            spawn_local(crate::background::run(background, node.clone(), broker.clone()));
+        }
         listener::start(incoming, protocol, io_threads.handles());
     }
     let us = LocalNode::of(&options, process);

@@ -2,7 +2,7 @@
 
 use kvorum_cluster::health::PartitionHealth;
 use kvorum_cluster::membership::{HealthReport, MemberState};
-use kvorum_core::{Layout, NodeId, PartitionId};
+use kvorum_core::{KeyStats, Layout, NodeId, PartitionId};
 use kvorum_storage::{EngineKind, KeyStatus};
 
 use crate::activity::Activity;
@@ -111,6 +111,8 @@ pub struct Status {
     pub keys: u64,
     /// The same by keyspace, in the order of the layout.
     pub key_counts: Vec<KeyCount>,
+    /// What it has done to keys as a leader.
+    pub key_stats: KeyStats,
     /// Bytes of disk space used.
     pub disk_bytes: u64,
     /// The index engine.
@@ -152,6 +154,7 @@ impl Status {
             started_s: 0,
             keys: 0,
             key_counts: Vec::new(),
+            key_stats: KeyStats::default(),
             disk_bytes: 0,
             engine: EngineKind::Log,
             index_bytes: 0,

@@ -89,6 +89,7 @@ mod consensus;
 mod dedup;
 mod error;
 mod evaluator;
+mod eviction;
 mod expiry;
 mod feed;
 mod flow;

@@ -22,7 +22,7 @@ use crate::error::ErrorReply;
 use crate::introspection::{categories, every_command};
 use rules::Rules;
 
-/// redis-server's categories. No command here is in `hyperloglog` or `geo`.
+/// redis-server's categories.
 const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",

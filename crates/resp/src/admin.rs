@@ -1,15 +1,17 @@
-//! CONFIG and TIME.
+//! CONFIG, TIME and other small commands about the server.
 
+use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::limits::{BUSY_REPLY_THRESHOLD, DEFAULT_BUSY_REPLY_THRESHOLD};
-use kvorum_core::{NotifyFlags, glob};
+use kvorum_core::{CachePolicy, Error, Frame, NotifyFlags, glob};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
-use crate::database::DATABASES;
-use crate::error::ErrorReply;
+use crate::connection::REDIS_VERSION;
+use crate::database::{DATABASES, name_of, unassigned_number};
+use crate::error::{ErrorReply, layout_unknown};
 use crate::server::Server;
 use crate::tunables::{Tunables, parse_value};
-use crate::{cluster_settings, notifications};
+use crate::{cluster_settings, notifications, sentinel};
 
 /// `TIME`: the wall clock of this node, in milliseconds' precision.
 pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
@@ -20,9 +22,63 @@ pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
+/// `LASTSAVE`: every acknowledged write is durable.
+pub(crate) fn lastsave(call: &mut Call<'_, '_>) -> Handled {
+    call.frame(&Frame::count(call.calls.now().wall_ms / 1000))
+}
+
+/// `LOLWUT`
+pub(crate) fn lolwut(call: &mut Call<'_, '_>) -> Handled {
+    call.reply.text(&format!("kvorum {}, Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION")));
+    Ok(Step::Replied)
+}
+
+/// `MODULE LIST`
+pub(crate) fn module_list(call: &mut Call<'_, '_>) -> Handled {
+    call.frame(&Frame::Array(Vec::new()))
+}
+
+/// The policy of the selected database.
+pub(crate) fn cache_policy(call: &Call<'_, '_>) -> CachePolicy {
+    let cluster = call.calls.node().cluster();
+    cluster
+        .map(|cluster| CachePolicy::of(&cluster.metadata.settings, call.client.keyspace))
+        .unwrap_or_default()
+}
+
+/// The commands that give the selected database a size limit or an eviction policy.
+fn change_cache_policy(
+    call: &Call<'_, '_>,
+    spec: KeyspaceSpec,
+) -> Result<Vec<Command>, ErrorReply> {
+    let old = cache_policy(call);
+    let new = spec.cache_policy(old);
+    if new == old {
+        return Ok(Vec::new());
+    }
+    if let Some(error) = call.client.missing_keyspace() {
+        return Err(error.into());
+    }
+    let name = name_of(call.client.keyspace, call.calls.node().layout().as_deref())
+        .ok_or_else(layout_unknown)?;
+    let entry = format!(
+        "alter keyspace {name} max_size={} eviction={}",
+        new.max_bytes,
+        new.eviction.name()
+    );
+    call.calls.principal.note_administration(&entry);
+    Ok(vec![match unassigned_number(call.client.keyspace) {
+        Some(number) => {
+            Command::CreateKeyspace(name, KeyspaceSpec { database: Some(Some(number)), ..spec })
+        }
+        None => Command::AlterKeyspace(name, spec),
+    }])
+}
+
 /// What `CONFIG GET` tells: the settings of redis-server that clients ask for, with the values
 /// that describe this server.
-fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 13] {
+fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 15] {
+    let cache = cache_policy(call);
     let layout = call.calls.node().layout();
     let numbers = layout
         .iter()
@@ -36,8 +92,10 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 13] {
         ("cluster-enabled", if call.server.cluster { "yes" } else { "no" }.to_owned()),
         ("databases", databases.to_string()),
         ("maxclients", call.calls.node().max_connections().unwrap_or_default().to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-policy", "noeviction".to_owned()),
+        ("maxmemory", cache.max_bytes.to_string()),
+        ("maxmemory-policy", cache.eviction.name().to_owned()),
+        ("latency-tracking", "yes".to_owned()),
+        (sentinel::NAMES_SETTING, sentinel::names(call.calls.node())),
         (NotifyFlags::SETTING, notifications::flags(call.calls.node()).to_string()),
         ("port", call.server.port.to_string()),
         ("proto-max-bulk-len", strong_limit.unwrap_or(call.max_value).to_string()),
@@ -52,7 +110,7 @@ pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     let mut found = Vec::from(parameters(call));
     let cluster = call.calls.node().cluster();
     let shared = |name: &str| cluster.as_ref()?.metadata.settings.get(name).cloned();
-    found.extend(call.server.tunables().values(shared));
+    found.extend(call.server.tunables.values(shared));
     let wanted = |name: &str| {
         let name = name.as_bytes();
         let matches = |pattern: &Arg| glob::matches(&pattern.as_slice().to_ascii_lowercase(), name);
@@ -67,8 +125,8 @@ pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// `CONFIG SET parameter value [parameter value …]`: only [`Tunables`] and the flags of
-/// [`notifications`] can be changed this way, but a client may ask for what is so already.
+/// `CONFIG SET parameter value [parameter value …]`: a parameter that cannot be changed accepts its
+/// present value.
 pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     if !call.args.len().is_multiple_of(2) {
         return Err(ErrorReply::syntax());
@@ -76,10 +134,12 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     let known = parameters(call);
     let mut changes = Vec::new();
     let mut flags = None;
+    let mut shared = Vec::new();
+    let mut cache = KeyspaceSpec::default();
     for pair in call.args_from(2).chunks(2) {
         let [name, value] = pair else { return Err(ErrorReply::syntax()) };
         let text = name.text();
-        let failed = |why| {
+        let failed = |why: &str| {
             ErrorReply::err(format!(
                 "CONFIG SET failed (possibly related to argument '{text}') - {why}"
             ))
@@ -89,6 +149,23 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             let value =
                 value.ok_or_else(|| failed("argument couldn't be parsed into an integer"))?;
             changes.push((tunable, value));
+            continue;
+        }
+        if name.is("maxmemory") {
+            let bytes = parse_value(&value.text()).and_then(|bytes| u64::try_from(bytes).ok());
+            cache.max_size = Some(bytes.ok_or_else(|| failed("argument must be a memory value"))?);
+            continue;
+        }
+        if name.is("maxmemory-policy") {
+            cache.eviction =
+                Some(value.text().parse().map_err(|error: Error| failed(&error.to_string()))?);
+            continue;
+        }
+        if name.is(sentinel::NAMES_SETTING) {
+            if !value.as_slice().iter().all(|byte| (b' '..=b'~').contains(byte)) {
+                return Err(failed("names are printable ASCII, separated by spaces"));
+            }
+            shared.push((sentinel::NAMES_SETTING, value.text()));
             continue;
         }
         if name.is(NotifyFlags::SETTING) {
@@ -104,7 +181,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             return Err(failed("can't set immutable config"));
         }
     }
-    let mut shared = Vec::new();
+
     if let Some(flags) = flags.filter(|new| *new != notifications::flags(call.calls.node())) {
         notifications::check_change(call, flags)?;
         shared.push((NotifyFlags::SETTING, flags.to_string()));
@@ -127,10 +204,19 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
         }
     }
     let tune = move |server: &Server| {
-        changes.into_iter().for_each(|(name, value)| server.tunables().set(name, value));
+        changes.into_iter().for_each(|(name, value)| server.tunables.set(name, value));
     };
-    if !shared.is_empty() {
-        return Ok(cluster_settings::set(call, shared, |finish| tune(finish.server)));
+    let changes_cache = cache.cache_policy(cache_policy(call)) != cache_policy(call);
+    if call.client.transaction.is_some() && (changes_cache || !shared.is_empty()) {
+        return Err(ErrorReply::err("this setting cannot be changed inside a transaction"));
+    }
+    let mut commands = change_cache_policy(call, cache)?;
+    for (name, value) in shared {
+        call.calls.principal.note_administration(&format!("set {name} to '{value}'"));
+        commands.push(Command::Set { name: name.to_owned(), value });
+    }
+    if !commands.is_empty() {
+        return Ok(cluster_settings::administer(call, commands, |finish| tune(finish.server)));
     }
     tune(call.server);
     call.simple("OK")
@@ -138,7 +224,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
 
 /// `CONFIG RESETSTAT`
 pub(crate) fn config_resetstat(call: &mut Call<'_, '_>) -> Handled {
-    call.server.meters.reset();
+    call.server.meters.reset(call.calls.node().status().key_stats);
     call.simple("OK")
 }
 

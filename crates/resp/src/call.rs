@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::{Op, limits};
+use kvorum_core::{Frame, Op, Slot, limits};
 
 use crate::arg::Arg;
 use crate::client::Client;
@@ -33,6 +33,10 @@ pub(crate) struct Call<'a, 'p> {
     pub(crate) max_value: usize,
     /// Other commands of the connection are pending or have arrived.
     pub(crate) pipelined: bool,
+    /// It has passed the checks that all commands share.
+    pub(crate) is_admitted: bool,
+    /// On the cluster port, the slot of its keys.
+    pub(crate) slot: Option<Slot>,
 }
 
 /// The outcome of a command. A handler that returns an error has written no reply.
@@ -58,6 +62,13 @@ pub(crate) enum Step {
     InTurn(Box<dyn Job>),
     /// Nothing was executed: the command runs again once the feature level is raised.
     NeedsCollections,
+}
+
+impl Step {
+    /// Whether the command goes through the queue.
+    pub(crate) const fn replies_later(&self) -> bool {
+        !matches!(self, Step::Replied | Step::Silent | Step::Quit | Step::NeedsCollections)
+    }
 }
 
 /// The result of a handler.
@@ -86,7 +97,7 @@ impl Call<'_, '_> {
     /// Takes the key at `index`.
     ///
     /// # Errors
-    /// It is empty or too long.
+    /// It is too long.
     pub(crate) fn key(&mut self, index: usize) -> Result<Bytes, ErrorReply> {
         limits::check_key_len(self.arg(index))?;
         Ok(self.args.get_mut(index).map(Arg::take).unwrap_or_default())
@@ -135,6 +146,12 @@ impl Call<'_, '_> {
     /// Replies with a short text.
     pub(crate) fn simple(&mut self, text: &str) -> Handled {
         self.reply.simple(text);
+        Ok(Step::Replied)
+    }
+
+    /// Replies with a frame.
+    pub(crate) fn frame(&mut self, frame: &Frame) -> Handled {
+        self.reply.frame(frame);
         Ok(Step::Replied)
     }
 }

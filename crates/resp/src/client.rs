@@ -10,8 +10,10 @@ use crate::arg::Arg;
 use crate::clients::{Activity, Entry};
 use crate::database::{Selection, unassigned_number};
 use crate::error::ErrorReply;
+use crate::monitor::Monitor;
 use crate::queue::Target;
 use crate::subscriptions::Subscriptions;
+use crate::tracking::Tracking;
 use crate::transactions::{Transaction, Watched};
 
 /// The `CLIENT REPLY` mode.
@@ -51,6 +53,10 @@ pub(crate) struct Client {
     pub(crate) redirected: BTreeSet<Slot>,
     /// Its channels and patterns.
     pub(crate) subscriptions: Subscriptions,
+    /// Present after `CLIENT TRACKING ON`.
+    pub(crate) tracking: Option<Box<Tracking>>,
+    /// Present after `MONITOR`.
+    pub(crate) monitor: Option<Monitor>,
     /// The name of its last command.
     pub(crate) last_command: Option<&'static str>,
     /// How it appears in `CLIENT LIST`.
@@ -73,6 +79,8 @@ impl Client {
             last_acked: 0,
             redirected: BTreeSet::new(),
             subscriptions: Subscriptions::default(),
+            tracking: None,
+            monitor: None,
             last_command: None,
             entry,
         }
@@ -96,6 +104,8 @@ impl Client {
         activity.subscriptions = self.subscriptions.counts();
         activity.multi = self.transaction.as_ref().map(Transaction::commands);
         activity.read_only = self.by_any_replica;
+        activity.redirect = self.tracking.as_ref().map(|tracking| tracking.options.redirect);
+        activity.monitors = self.monitor.is_some();
         more(&mut activity);
     }
 

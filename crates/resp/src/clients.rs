@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::arg::Arg;
 use crate::blocking::Unblock;
+use crate::pushes::{Push, Pushes};
 use crate::subscriptions::Counts;
 
 /// Rarely changing metadata of a connection.
@@ -48,6 +49,15 @@ pub(crate) struct Activity {
     pub(crate) input_bytes: usize,
     /// Bytes of replies and messages that are not written yet.
     pub(crate) output_bytes: usize,
+    /// If it tracks keys, the connection that gets the invalidations, or zero for itself.
+    pub(crate) redirect: Option<u64>,
+    pub(crate) monitors: bool,
+}
+
+impl Activity {
+    pub(crate) const fn receives_pushes(&self) -> bool {
+        self.subscriptions.any() || self.redirect.is_some() || self.monitors
+    }
 }
 
 /// What another connection asks of this one.
@@ -63,7 +73,6 @@ pub(crate) enum Interrupt {
 pub(crate) type Interrupters = Vec<oneshot::Sender<()>>;
 
 /// One connection.
-#[derive(Debug)]
 pub(crate) struct Entry {
     /// Its number, counted from one since the node started.
     pub(crate) id: u64,
@@ -71,6 +80,7 @@ pub(crate) struct Entry {
     pub(crate) address: SocketAddr,
     /// The waker of its session, and the address that it has connected to.
     attached: OnceLock<(Waker, SocketAddr)>,
+    pub(crate) pushes: Pushes,
     opened_ms: AtomicU64,
     active_ms: AtomicU64,
     profile: Mutex<Profile>,
@@ -110,6 +120,11 @@ impl Entry {
 
     pub(crate) fn take_interrupt(&self) -> Option<(Interrupt, Interrupters)> {
         lock(&self.interrupt).take()
+    }
+
+    pub(crate) fn push(&self, push: Push) {
+        self.pushes.add(push);
+        self.waker().wake();
     }
 
     /// Notes that bytes arrived at `wall_ms`.
@@ -153,9 +168,11 @@ impl Entry {
             if then == 0 { 0 } else { wall_ms.saturating_sub(then) / 1000 }
         };
         let flags = [
+            ('O', activity.monitors),
             ('P', subscriptions.any()),
             ('x', activity.multi.is_some()),
             ('b', activity.blocked && activity.wait_queued),
+            ('t', activity.redirect.is_some()),
             ('r', activity.read_only),
         ];
         let flags: String = flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
@@ -164,7 +181,7 @@ impl Entry {
             text,
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={} psub={} \
              ssub={} multi={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 \
-             obl=0 oll=0 omem={output_bytes} tot-mem={} events={} cmd={} user={} redir=-1 resp={} \
+             obl=0 oll=0 omem={output_bytes} tot-mem={} events={} cmd={} user={} redir={} resp={} \
              lib-name={} lib-ver={}",
             self.id,
             self.address,
@@ -182,6 +199,7 @@ impl Entry {
             if output_bytes > 0 { "rw" } else { "r" },
             activity.command.unwrap_or("NULL"),
             profile.user.text(),
+            activity.redirect.map_or(-1, u64::cast_signed),
             profile.protocol,
             profile.library.text(),
             profile.library_version.text(),
@@ -190,7 +208,7 @@ impl Entry {
 }
 
 /// All connections.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Clients {
     open: Mutex<BTreeMap<u64, Arc<Entry>>>,
     opened: AtomicU64,
@@ -215,6 +233,7 @@ impl Clients {
             opened_ms: AtomicU64::new(0),
             active_ms: AtomicU64::new(0),
             attached: OnceLock::new(),
+            pushes: Pushes::default(),
             profile: Mutex::new(profile),
             activity: Mutex::default(),
             interrupt: Mutex::default(),
@@ -248,6 +267,6 @@ impl Clients {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,6 +7,7 @@ use kvorum_core::{SLOTS, Slot};
 use crate::call::{Call, Handled, Step};
 use crate::encoder::Encoder;
 use crate::error::ErrorReply;
+use crate::role::Role;
 use crate::scan;
 use crate::topology::{Member, Topology, redis_id};
 
@@ -34,6 +35,14 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn myid(call: &mut Call<'_, '_>) -> Handled {
     let me = call.topology()?.me();
     call.reply.bulk(redis_id(me).as_bytes());
+    Ok(Step::Replied)
+}
+
+/// `CLUSTER MYSHARDID`: a shard has the id of its master.
+pub(crate) fn myshardid(call: &mut Call<'_, '_>) -> Handled {
+    let me = call.topology()?.me();
+    let role = Role::of(call.server, call.client.keyspace, call.calls.node());
+    call.reply.bulk(redis_id(role.master().map_or(me, |master| master.id)).as_bytes());
     Ok(Step::Replied)
 }
 
@@ -108,7 +117,7 @@ pub(crate) fn shards(call: &mut Call<'_, '_>) -> Handled {
         out.bulk(b"nodes");
         out.array(1 + topology.replicas(master.id).count());
         for member in once(master).chain(topology.replicas(master.id)) {
-            shard_node(member, tls, out);
+            shard_node(member, tls, topology.epoch(), out);
         }
     }
     Ok(Step::Replied)
@@ -143,7 +152,7 @@ fn slot_argument(call: &Call<'_, '_>) -> Result<Option<Slot>, ErrorReply> {
     Ok(u16::try_from(call.integer(2)?).ok().and_then(Slot::new))
 }
 
-fn shard_node(member: &Member, tls: bool, out: &mut Encoder) {
+fn shard_node(member: &Member, tls: bool, offset: u64, out: &mut Encoder) {
     let texts = [
         ("id", &*redis_id(member.id)),
         ("ip", &member.host),
@@ -151,7 +160,10 @@ fn shard_node(member: &Member, tls: bool, out: &mut Encoder) {
         ("role", if member.is_master() { "master" } else { "replica" }),
         ("health", if member.live || member.is_master() { "online" } else { "fail" }),
     ];
-    let numbers = [(if tls { "tls-port" } else { "port" }, member.port), ("replication-offset", 0)];
+    let numbers = [
+        (if tls { "tls-port" } else { "port" }, member.port.into()),
+        ("replication-offset", offset),
+    ];
     out.map(texts.len() + numbers.len());
     for (name, text) in texts {
         out.bulk(name.as_bytes());
@@ -159,7 +171,7 @@ fn shard_node(member: &Member, tls: bool, out: &mut Encoder) {
     }
     for (name, number) in numbers {
         out.bulk(name.as_bytes());
-        out.integer(number.into());
+        out.count(number);
     }
 }
 

@@ -1,36 +1,72 @@
-//! CONFIG SET of the settings that are cluster state.
+//! Commands that change the metadata: CONFIG SET, SWAPDB and FUNCTION.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use kvorum_control::Command;
-use kvorum_core::{Outcome, Reply};
+use kvorum_core::{Frame, Outcome, Reply};
+use kvorum_node::NodeView;
+use tokio::time::{Instant, sleep};
 
 use crate::call::{Call, Step};
 use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
 
-/// Changes settings in the whole cluster, and then runs `also` and replies.
-pub(crate) fn set(
+/// How long a reply waits for the other nodes to adopt a change, and how often it looks.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(2);
+
+/// Runs commands of the control plane in order, and then runs `also` and replies.
+pub(crate) fn administer(
     call: &mut Call<'_, '_>,
-    settings: Vec<(&'static str, String)>,
+    commands: Vec<Command>,
     also: impl FnOnce(&mut Finish<'_>) + 'static,
 ) -> Step {
-    let mut plans = Vec::new();
-    for (name, value) in settings {
-        call.calls.principal.note_administration(&format!("set {name} to '{value}'"));
-        let command = Command::Set { name: name.to_owned(), value };
-        plans.push(call.calls.node().administer(command, false));
-    }
-    let outcome = Arc::new(OnceLock::new());
-    let job = Change { outcome: Arc::clone(&outcome), also };
-    call.calls.principal.offloaded_task = Some(Box::pin(async move {
+    let node = call.calls.node();
+    let plans: Vec<_> =
+        commands.into_iter().map(|command| node.administer(command, false)).collect();
+    let node = node.detach();
+    let task = async move {
         let mut results = Vec::new();
         for plan in plans {
             results.push(plan.await.map(drop));
         }
-        outcome.get_or_init(|| combine(results));
+        combine(results)?;
+        if let Some(node) = node {
+            propagate(&*node).await;
+        }
+        Ok(Frame::OK)
+    };
+    offload(call, task, also)
+}
+
+/// Replies with the result of a task. Later commands wait for it.
+pub(crate) fn offload(
+    call: &mut Call<'_, '_>,
+    task: impl Future<Output = Result<Frame, ErrorReply>> + Send + 'static,
+    also: impl FnOnce(&mut Finish<'_>) + 'static,
+) -> Step {
+    let outcome = Arc::new(OnceLock::new());
+    let job = Change { outcome: Arc::clone(&outcome), also };
+    call.calls.principal.offloaded_task = Some(Box::pin(async move {
+        let result = task.await;
+        outcome.get_or_init(|| result);
     }));
     Step::Barrier(Box::new(job))
+}
+
+/// Waits until the reachable nodes run this node's metadata, since the client may use any of them next.
+pub(crate) async fn propagate(node: &(dyn NodeView + Sync)) {
+    let version = node.layout().map_or(0, |layout| layout.version());
+    let is_behind = || {
+        node.cluster().is_some_and(|cluster| {
+            cluster.view.reports.values().any(|report| report.version < version)
+        })
+    };
+    let deadline = Instant::now() + PROPAGATION_TIMEOUT;
+    while is_behind() && Instant::now() < deadline {
+        sleep(POLL).await;
+    }
 }
 
 /// A change that fails after another has succeeded leaves the command's outcome unknown.
@@ -42,9 +78,9 @@ fn combine(results: Vec<Outcome<()>>) -> Outcome<()> {
     })
 }
 
-/// A CONFIG SET that waits for the control plane.
+/// A command that waits for the control plane.
 struct Change<F> {
-    outcome: Arc<OnceLock<Outcome<()>>>,
+    outcome: Arc<OnceLock<Result<Frame, ErrorReply>>>,
     also: F,
 }
 
@@ -54,9 +90,9 @@ impl<F: FnOnce(&mut Finish<'_>)> Job for Change<F> {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        self.outcome.get().cloned().ok_or_else(ErrorReply::incomplete)??;
+        let reply = self.outcome.get().cloned().ok_or_else(ErrorReply::incomplete)??;
         (self.also)(finish);
-        finish.out.simple("OK");
+        finish.frame(reply);
         Ok(())
     }
 }

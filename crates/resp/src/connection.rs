@@ -8,8 +8,8 @@ use crate::client::{Client, Replies};
 use crate::database::name_of;
 use crate::encoder::Version;
 use crate::error::{ErrorReply, layout_unknown};
+use crate::pause::timeout_ms;
 use crate::pubsub;
-use crate::queue::Finish;
 
 /// The version of redis-server whose behaviour clients may expect; they look at it to decide
 /// which commands exist.
@@ -73,14 +73,24 @@ pub(crate) fn valid_name(name: Arg) -> Result<Arg, ErrorReply> {
 /// its consistency level is reached.
 pub(crate) fn wait(call: &mut Call<'_, '_>) -> Handled {
     call.integer(1)?;
-    let timeout = call.args.get(2).and_then(Arg::integer);
-    match timeout {
-        None => Err(ErrorReply::err("timeout is not an integer or out of range")),
-        Some(timeout) if timeout < 0 => Err(ErrorReply::err("timeout is negative")),
-        Some(_) => Ok(Step::Late(|finish: &mut Finish<'_>| {
-            finish.out.count(finish.client.last_acked as u64);
-        })),
+    timeout_ms(call.args.get(2))?;
+    Ok(Step::Late(|finish| finish.out.count(finish.client.last_acked as u64)))
+}
+
+/// `WAITAOF local replicas timeout`: a replica acknowledges a write only after it has synced it.
+pub(crate) fn waitaof(call: &mut Call<'_, '_>) -> Handled {
+    if !(0..=1).contains(&call.integer(1)?) {
+        return Err(ErrorReply::err("value is out of range, value must between 0 and 1"));
     }
+    if call.integer(2)? < 0 {
+        return Err(ErrorReply::err("value is out of range, must be positive"));
+    }
+    timeout_ms(call.args.get(3))?;
+    Ok(Step::Late(|finish| {
+        finish.out.array(2);
+        finish.out.count(1);
+        finish.out.count(finish.client.last_acked.saturating_sub(1) as u64);
+    }))
 }
 
 /// `KV.CONSISTENCY [READ level] [WRITE level]`: chooses what the commands of this connection
@@ -207,7 +217,7 @@ pub(crate) fn client_reply(call: &mut Call<'_, '_>) -> Handled {
     }
 }
 
-/// `CLIENT NO-EVICT ON|OFF`, `CLIENT NO-TOUCH ON|OFF`: accepted; nothing is evicted here.
+/// `CLIENT NO-EVICT ON|OFF`, `CLIENT NO-TOUCH ON|OFF`: accepted, to no effect.
 pub(crate) fn client_on_off(call: &mut Call<'_, '_>) -> Handled {
     match call.args.get(2) {
         Some(mode) if mode.is("ON") || mode.is("OFF") => call.simple("OK"),

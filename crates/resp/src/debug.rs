@@ -1,17 +1,8 @@
-//! DEBUG and FUNCTION, as far as Redis test suites need them.
+//! DEBUG, as far as Redis test suites need it.
 
 use crate::call::{Call, Handled, Step};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
-
-/// `FUNCTION FLUSH [ASYNC | SYNC]`: there are no functions.
-pub(crate) fn function_flush(call: &mut Call<'_, '_>) -> Handled {
-    match call.args_from(2) {
-        [] => call.simple("OK"),
-        [word] if word.is("ASYNC") || word.is("SYNC") => call.simple("OK"),
-        _ => Err(ErrorReply::err("FUNCTION FLUSH only supports SYNC|ASYNC option")),
-    }
-}
 
 /// `DEBUG SET-ACTIVE-EXPIRE 0 | 1`: has no effect, because what has expired is gone for everybody
 /// at once, and when its space is used again cannot be seen.

@@ -9,8 +9,8 @@ use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::Rejection;
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{
-    feature_level, introspection, permission, plan, pubsub, redirect, strong_only, transactions,
-    unassigned,
+    feature_level, introspection, monitor, permission, plan, pubsub, redirect, strong_only,
+    transactions, unassigned,
 };
 
 /// Bytes of an unknown command that its error repeats.
@@ -125,6 +125,8 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
         }
         Err(error) => return Err(call.client.spoil(error)),
     }
+    call.is_admitted = true;
+    monitor::observe(call);
     let server = call.server;
     let start = is_budgeted(call.command, call.client).then(|| call.calls.node().stopwatch());
     let queues = call.client.transaction.is_some() && !transactions::passes(call.command);

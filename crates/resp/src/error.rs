@@ -4,7 +4,7 @@ pub(crate) use kvorum_commands::ErrorReply;
 use kvorum_core::{Error, Reply};
 
 /// Every code this front end answers with.
-pub(crate) const CODES: [&str; 25] = [
+pub(crate) const CODES: [&str; 29] = [
     "ERR",
     "EXECABORT",
     "NOPROTO",
@@ -30,6 +30,10 @@ pub(crate) const CODES: [&str; 25] = [
     "UNBLOCKED",
     "NOTBUSY",
     "BUSY",
+    "BUSYKEY",
+    "INVALIDOBJ",
+    "OOM",
+    "NOQUORUM",
 ];
 
 /// The reply of a command that needs the layout before the node knows its cluster.

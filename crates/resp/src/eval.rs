@@ -25,13 +25,7 @@ pub(crate) fn plan(
     if by_sha && script.len() != SHA_LEN {
         return Err(no_script());
     }
-    match usize::try_from(parse_integer(count).ok_or_else(ErrorReply::not_an_integer)?) {
-        Err(_) => return Err(ErrorReply::err("Number of keys can't be negative")),
-        Ok(count) if count > rest.len() => {
-            return Err(ErrorReply::err("Number of keys can't be greater than number of args"));
-        }
-        Ok(_) => {}
-    }
+    check_key_count(parse_integer(count).ok_or_else(ErrorReply::not_an_integer)?, rest.len())?;
     let source = if by_sha {
         *script = script.to_ascii_lowercase().into();
         node.script(script).ok_or_else(no_script)?
@@ -51,4 +45,15 @@ pub(crate) fn plan(
 
 fn no_script() -> ErrorReply {
     ErrorReply::new("NOSCRIPT", "No matching script. Please use EVAL.")
+}
+
+/// Checks `numkeys` against the number of words after it.
+pub(crate) fn check_key_count(count: i64, words: usize) -> Result<(), ErrorReply> {
+    match usize::try_from(count) {
+        Err(_) => Err(ErrorReply::err("Number of keys can't be negative")),
+        Ok(count) if count > words => {
+            Err(ErrorReply::err("Number of keys can't be greater than number of args"))
+        }
+        Ok(_) => Ok(()),
+    }
 }

@@ -77,10 +77,10 @@ pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<Suspicion> {
             args.iter().any(|arg| is_flush(arg))
                 || script.as_ref().is_some_and(|source| source.windows(FLUSHDB.len()).any(is_flush))
         };
-        has_script |= &**args.first()? == b"evalsha";
+        has_script |= command.writes && command.is_script();
         match &**args.first()? {
             FLUSHDB => Some("FLUSHDB"),
-            b"evalsha" if names_flush() && may_flush(call) => Some(SCRIPT),
+            b"evalsha" | b"fcall" if names_flush() && may_flush(call) => Some(SCRIPT),
             _ => None,
         }
     });

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use kvorum_core::NodeId;
+use kvorum_core::{CachePolicy, NodeId};
 use kvorum_node::{Broker, KeyCount, Serving, Status, TopicKind};
 
+use crate::admin::cache_policy;
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::connection::REDIS_VERSION;
+use crate::role::Role;
 
 /// A section's title and writer.
 struct Section {
@@ -19,7 +21,7 @@ struct Section {
     write: fn(&Facts<'_>, &mut String) -> std::fmt::Result,
 }
 
-const SECTIONS: [Section; 11] = [
+const SECTIONS: [Section; 12] = [
     Section { name: "server", title: "Server", default: true, write: server },
     Section { name: "clients", title: "Clients", default: true, write: clients },
     Section { name: "memory", title: "Memory", default: true, write: memory },
@@ -28,6 +30,7 @@ const SECTIONS: [Section; 11] = [
     Section { name: "replication", title: "Replication", default: true, write: replication },
     Section { name: "commandstats", title: "Commandstats", default: false, write: command_stats },
     Section { name: "errorstats", title: "Errorstats", default: true, write: error_stats },
+    Section { name: "latencystats", title: "Latencystats", default: false, write: latency_stats },
     Section { name: "cluster", title: "Cluster", default: true, write: cluster },
     Section { name: "keyspace", title: "Keyspace", default: true, write: keyspace },
     Section { name: "kvorum", title: "Kvorum", default: true, write: kvorum },
@@ -40,6 +43,8 @@ struct Facts<'a> {
     broker: Option<&'a Broker>,
     max_clients: usize,
     wall_ms: u64,
+    role: Role,
+    cache: CachePolicy,
 }
 
 /// `INFO [section [section …]]`
@@ -48,7 +53,10 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
     let status = call.calls.node().status();
     let broker = call.calls.node().broker();
     let max_clients = call.calls.node().max_connections().unwrap_or_default();
-    let facts = Facts { status: &status, server: call.server, broker, max_clients, wall_ms };
+    let role = Role::of(call.server, call.client.keyspace, call.calls.node());
+    let cache = cache_policy(call);
+    let facts =
+        Facts { status: &status, server: call.server, broker, max_clients, wall_ms, role, cache };
     let wanted = call.args_from(1);
     let asked = |section: &Section| {
         let named = |word: &Arg| {
@@ -101,7 +109,8 @@ fn clients(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
         .count();
     write!(out, "connected_clients:{}\r\n", clients.len())?;
     write!(out, "maxclients:{}\r\n", facts.max_clients)?;
-    write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\ntracking_clients:0\r\n")
+    write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\n")?;
+    write!(out, "tracking_clients:{}\r\n", facts.server.tracker.stats().clients)
 }
 
 fn memory(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
@@ -113,7 +122,8 @@ fn memory(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     write!(out, "number_of_cached_scripts:{}\r\n", scripts.scripts)?;
     write!(out, "maxmemory:{index_limit_bytes}\r\n")?;
     write!(out, "maxmemory_human:{}\r\n", human(*index_limit_bytes))?;
-    write!(out, "maxmemory_policy:noeviction\r\n")
+    write!(out, "maxmemory_policy:{}\r\n", facts.cache.eviction.name())?;
+    write!(out, "keyspace_max_size:{}\r\n", facts.cache.max_bytes)
 }
 
 /// A size with one letter for its unit, as redis-server writes it.
@@ -132,17 +142,36 @@ fn persistence(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let loading = u8::from(matches!(facts.status.serving, Serving::No(_)));
     write!(out, "loading:{loading}\r\nasync_loading:0\r\n")?;
     write!(out, "rdb_changes_since_last_save:0\r\nrdb_bgsave_in_progress:0\r\n")?;
+    write!(out, "rdb_last_save_time:{}\r\n", facts.wall_ms / 1000)?;
     write!(out, "rdb_last_bgsave_status:ok\r\n")?;
     write!(out, "aof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_last_write_status:ok\r\n")?;
     write!(out, "aof_current_size:{}\r\n", facts.status.disk_bytes)
 }
 
 fn stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    let commands: u64 = facts.server.meters.commands().map(|(_, calls)| calls).sum();
+    let commands: u64 = facts.server.meters.commands().map(|(_, stats)| stats.calls()).sum();
     let errors: u64 = facts.server.meters.errors().map(|(_, count)| count).sum();
     write!(out, "total_connections_received:{}\r\n", facts.server.clients.opened())?;
     write!(out, "total_commands_processed:{commands}\r\n")?;
-    write!(out, "rejected_connections:0\r\nevicted_keys:0\r\n")?;
+    write!(out, "rejected_connections:0\r\n")?;
+    let meters = &facts.server.meters;
+    let of_node = |counter| meters.since_reset(&facts.status.key_stats, counter);
+    let tracker = facts.server.tracker.stats();
+    let counters = [
+        ("total_net_input_bytes", meters.input_bytes.get()),
+        ("total_net_output_bytes", meters.output_bytes.get()),
+        ("expired_keys", of_node(|stats| stats.expired_keys)),
+        ("expired_subkeys", of_node(|stats| stats.expired_fields)),
+        ("evicted_keys", of_node(|stats| stats.evicted_keys)),
+        ("keyspace_hits", meters.hits.get() + of_node(|stats| stats.script_hits)),
+        ("keyspace_misses", meters.misses.get() + of_node(|stats| stats.script_misses)),
+        ("tracking_total_keys", tracker.keys),
+        ("tracking_total_items", tracker.items as u64),
+        ("tracking_total_prefixes", tracker.prefixes as u64),
+    ];
+    for (name, count) in counters {
+        write!(out, "{name}:{count}\r\n")?;
+    }
     let names = ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"];
     for (name, kind) in names.into_iter().zip(TopicKind::ALL) {
         write!(out, "{name}:{}\r\n", facts.broker.map_or(0, |broker| broker.local_names(kind)))?;
@@ -151,16 +180,33 @@ fn stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
 }
 
 fn replication(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    // Every node takes writes; there are no Redis replicas.
-    write!(out, "role:master\r\nconnected_slaves:0\r\nmaster_failover_state:no-failover\r\n")?;
-    write!(out, "master_replid:{}\r\n", run_id(facts.status.id, facts.status.started_s))?;
-    write!(out, "master_repl_offset:0\r\n")
+    facts.role.describe(out)?;
+    write!(out, "master_replid:{}\r\n", run_id(facts.status.id, facts.status.started_s))
 }
 
 fn command_stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    let called = facts.server.meters.commands().filter(|(_, calls)| *calls > 0);
-    for (name, calls) in called {
-        write!(out, "cmdstat_{name}:calls={calls}\r\n")?;
+    for (name, stats) in facts.server.meters.commands() {
+        let calls = stats.calls();
+        let rejected = stats.rejected.get();
+        if calls + rejected > 0 {
+            let micros = stats.micros.get();
+            let mean = micros as f64 / calls.max(1) as f64;
+            write!(out, "cmdstat_{name}:calls={calls},usec={micros},usec_per_call={mean:.2},")?;
+            write!(out, "rejected_calls={rejected},failed_calls={}\r\n", stats.failed.get())?;
+        }
+    }
+    Ok(())
+}
+
+fn latency_stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
+    for (name, stats) in facts.server.meters.commands() {
+        let distribution = stats.distribution();
+        let Some(&(highest, total)) = distribution.last() else { continue };
+        let percentiles = [("50", 500), ("99", 990), ("99.9", 999)].map(|(label, permille)| {
+            let bucket = distribution.iter().find(|(_, calls)| calls * 1000 >= total * permille);
+            format!("p{label}={}.000", bucket.map_or(highest, |(micros, _)| *micros))
+        });
+        write!(out, "latency_percentiles_usec_{name}:{}\r\n", percentiles.join(","))?;
     }
     Ok(())
 }

@@ -158,13 +158,14 @@ pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str
     let name = command.name;
     // ACL rules must mean what they mean in redis-server, also where the flags here differ.
     let (group, flags): (&str, &[&str]) = match name {
-        "client|kill" | "client|list" | "client|unblock" | "client|no-evict" => {
-            ("connection", &["admin"])
-        }
-        "cluster|replicas" => ("cluster", &["admin"]),
+        "client|kill" | "client|list" | "client|unblock" | "client|no-evict" | "client|pause"
+        | "client|unpause" => ("connection", &["admin"]),
+        "role" | "lastsave" => ("server", &["admin", "fast"]),
+        "lolwut" => ("server", &["readonly", "fast"]),
+        "cluster|replicas" | "cluster|slaves" => ("cluster", &["admin"]),
         "readonly" | "readwrite" | "asking" => ("connection", &["fast"]),
-        "function|flush" => ("scripting", &["write"]),
-        "wait" => ("connection", &[]),
+        _ if command.changes_functions() => ("scripting", &["write"]),
+        "wait" | "waitaof" => ("connection", &[]),
         "exec" => ("transactions", &[]),
         _ if name.starts_with("command") => ("connection", &[]),
         _ if name.starts_with("cluster") => ("cluster", &[]),
@@ -172,7 +173,7 @@ pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str
     };
     let has = |flag: &str| flags.contains(&flag);
     let sorts = name.starts_with("sort");
-    let whole = matches!(name, "flushdb" | "flushall" | "keys");
+    let whole = matches!(name, "flushdb" | "flushall" | "keys" | "swapdb" | "restore");
     let candidates = [
         ((group == "generic" && !sorts) || whole || name == "dbsize", "@keyspace"),
         (has("readonly") && group != "scripting", "@read"),
@@ -183,6 +184,8 @@ pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str
         (group == "hash", "@hash"),
         (group == "string", "@string"),
         (group == "bitmap", "@bitmap"),
+        (group == "hyperloglog", "@hyperloglog"),
+        (group == "geo", "@geo"),
         (group == "stream", "@stream"),
         (group == "pubsub", "@pubsub"),
         (has("admin"), "@admin"),

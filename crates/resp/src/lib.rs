@@ -28,6 +28,7 @@
 mod acl;
 mod admin;
 mod arg;
+mod background;
 mod backlog;
 mod blocking;
 mod call;
@@ -50,8 +51,20 @@ mod eval;
 mod feature_level;
 mod flush;
 mod flush_log;
+mod functions;
 #[cfg(test)]
 mod fuzzing;
+mod latency;
+mod memory;
+mod meters;
+mod monitor;
+mod pause;
+mod pushes;
+mod role;
+mod sentinel;
+mod tracking;
+mod transfer;
+mod words;
 
 mod info;
 mod inline;
@@ -92,7 +105,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use kvorum_auth::{Authenticator, UserCertificate};
-use kvorum_node::{Protocol, Session};
+use kvorum_node::{Background, Protocol, Session};
 
 pub use mutation::Mutation;
 
@@ -142,12 +155,16 @@ impl Protocol for Resp {
         Box::new(session::Session::new(Arc::clone(&self.server), client, user))
     }
 
-    /// Has idle subscribers check their permissions after a change of users.
+    fn background(&self) -> Option<Box<dyn Background>> {
+        Some(Box::new(background::Duties::new(Arc::clone(&self.server))))
+    }
+
+    /// Has idle subscribers, monitors and tracking clients check their permissions after a change of users.
     fn tick(&mut self) {
         let generation = self.server.authenticator.generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
             let mut entries = self.server.clients.list();
-            entries.retain(|entry| entry.activity().subscriptions.any());
+            entries.retain(|entry| entry.activity().receives_pushes());
             entries.iter().for_each(|entry| entry.waker().wake());
         }
     }

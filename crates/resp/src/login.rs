@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use kvorum_auth::{HeldToken, Login};
 use kvorum_core::{Outcome, Reply};
+use kvorum_node::NodeView;
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -14,6 +15,8 @@ use crate::connection::{REDIS_VERSION, valid_name};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
+use crate::role::Role;
+use crate::server::Server;
 
 /// The user of logins that name none.
 const DEFAULT_USER: &str = "default";
@@ -93,7 +96,7 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
             Err(ErrorReply { code: "NOAUTH", text: text.into() })
         }
         None => {
-            answer.say(call.reply, call.client, call.server.mode());
+            answer.say(call.reply, call.client, call.server, call.calls.node());
             Ok(Step::Replied)
         }
     }
@@ -131,7 +134,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
                 .enter(login, generation)
                 .map_err(|full| ErrorReply::from(&full))?;
             note_user(call.client, call.calls.principal.name());
-            answer.say(call.reply, call.client, call.server.mode());
+            answer.say(call.reply, call.client, call.server, call.calls.node());
             return Ok(Step::Replied);
         }
         Err(unverified) => unverified,
@@ -150,7 +153,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
 fn select(
     keyspace: Option<&str>,
     client: &mut Client,
-    node: &dyn kvorum_node::NodeView,
+    node: &dyn NodeView,
 ) -> Result<(), ErrorReply> {
     keyspace.map_or(Ok(()), |name| client.select_named(name, node))
 }
@@ -192,13 +195,13 @@ impl Job for PendingLogin {
         finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
         finish.principal.hold(token);
         note_user(finish.client, finish.principal.name());
-        self.answer.say(finish.out, finish.client, finish.server.mode());
+        self.answer.say(finish.out, finish.client, finish.server, finish.node);
         Ok(())
     }
 }
 
 impl Answer {
-    fn say(self, out: &mut Encoder, client: &Client, mode: &str) {
+    fn say(self, out: &mut Encoder, client: &Client, server: &Server, node: &dyn NodeView) {
         let Answer::Greeting { version, name } = self else { return out.simple("OK") };
         if let Some(version) = version {
             out.version = version;
@@ -210,11 +213,11 @@ impl Answer {
                 profile.name = name;
             }
         });
-        greet(out, client.entry.id, mode);
+        greet(out, client.entry.id, server.mode(), &Role::of(server, client.keyspace, node));
     }
 }
 
-fn greet(reply: &mut Encoder, id: u64, mode: &str) {
+fn greet(reply: &mut Encoder, id: u64, mode: &str, role: &Role) {
     reply.map(7);
     reply.bulk(b"server");
     reply.bulk(b"redis");
@@ -227,7 +230,7 @@ fn greet(reply: &mut Encoder, id: u64, mode: &str) {
     reply.bulk(b"mode");
     reply.bulk(mode.as_bytes());
     reply.bulk(b"role");
-    reply.bulk(b"master");
+    reply.bulk(if role.master().is_some() { b"replica" } else { b"master" });
     reply.bulk(b"modules");
     reply.array(0);
 }

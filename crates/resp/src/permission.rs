@@ -16,13 +16,24 @@ pub(crate) fn need(command: &Command) -> Privilege {
     match (command.name, command.group) {
         ("auth" | "hello" | "quit" | "reset", _) => Privilege::Nothing,
         ("acl|setuser" | "acl|deluser" | "acl|genpass" | "acl|log", _) => Privilege::Everything,
-        ("info", _) => Privilege::Metrics,
+        // A function runs with the permissions of whoever calls it.
+        ("function|load" | "function|restore" | "swapdb", _) => Privilege::Everything,
+        ("info" | "lastsave" | "memory|stats" | "memory|doctor", _) => Privilege::Metrics,
+        (name, _) if name.starts_with("latency|") && name != "latency|reset" => Privilege::Metrics,
+        (
+            "function|list" | "function|dump" | "function|stats" | "role" | "lolwut"
+            | "module|list",
+            _,
+        )
+        | (_, "sentinel") => Privilege::User,
         ("client|list" | "config|get" | "slowlog|get" | "slowlog|len" | "acl|list", _) => {
             Privilege::Insight
         }
         ("time" | "acl|whoami" | "acl|cat", _) => Privilege::User,
         ("script|load" | "script|exists", _) | (_, "pubsub") => Privilege::User,
-        ("client|kill" | "client|unblock", _) => Privilege::Admin,
+        ("client|kill" | "client|unblock" | "client|pause" | "client|unpause", _) => {
+            Privilege::Admin
+        }
         (name, _) if name.starts_with("command") => Privilege::User,
         (_, "connection" | "transactions" | "cluster") => Privilege::User,
         _ if command.touches_data() || matches!(command.run, Run::Subcommands(_)) => {

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use kvorum_commands::{Invocation, Plan, Render, blocking_timeout};
+use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
     Action, Answer, Done, Item, Op, Outcome, Output, Reply, Slot, Step as TxnStep, Txn, Want,
 };
@@ -13,7 +14,7 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
 use crate::queue::{Calls, Finish, Job};
-use crate::{blocking, eval, flush_log};
+use crate::{blocking, eval, flush_log, functions};
 
 /// Plans and submits a command outside MULTI. The read of one value is a plain get, which every
 /// keyspace supports.
@@ -43,6 +44,9 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
     let name = spec.name.split_once('|').map_or(spec.name, |(parent, _)| parent);
     let rest = call.args.iter_mut().skip(1).map(Arg::take);
     let mut args: Vec<Bytes> = std::iter::once(name.into()).chain(rest).collect();
+    if name.starts_with("fcall") {
+        return functions::plan(args, call);
+    }
     if call.command.is_script() {
         return eval::plan(spec, args, call.max_value, call.calls.node());
     }
@@ -54,12 +58,15 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
         && !call.command.is_interpreted()
         && call.is_strong()
         && call.calls.node().request_memory().is_enabled();
-    spec.plan(Invocation {
-        args,
-        now_ms: call.calls.now().wall_ms,
-        max_value: call.max_value,
-        reads_ranges,
-    })
+    let now_ms = call.calls.now().wall_ms;
+    let plan = spec.plan(Invocation { args, now_ms, max_value: call.max_value, reads_ranges })?;
+    if name == "set"
+        && plan.txn.has_commands()
+        && call.calls.node().feature_level() < REDIS_EXTRAS_LEVEL
+    {
+        return Err(needs_upgrade("SET with a comparison").into());
+    }
+    Ok(plan)
 }
 
 /// Removes COPY's `DB number` options that name the selected database.

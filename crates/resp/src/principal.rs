@@ -358,6 +358,11 @@ impl Principal {
         }
     }
 
+    /// Drops the cached name, which a new layout may have given to another keyspace.
+    pub(crate) fn forget_keyspace(&mut self) {
+        self.keyspace.1.clear();
+    }
+
     /// Finds out how a keyspace is called, unless it is the one it used last.
     fn look_up(&mut self, keyspace: KeyspaceId, node: &dyn NodeView) {
         if self.keyspace.0 != keyspace

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
     Consistency, Denial, Frame, KeyspaceId, Mono, Now, Op, Outcome, Permissions, Reply, Request,
-    Verbs,
 };
 use kvorum_node::{CallId, NodeView, Port};
 
@@ -19,10 +19,12 @@ use crate::control_plane::ControlPlane;
 use crate::database::unassigned_number;
 use crate::encoder::{Encoder, Version};
 use crate::error::{CODES, ErrorReply};
+use crate::meters::Lookups;
 use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
 use crate::server::Server;
-use crate::unassigned;
+use crate::session::Trace;
+use crate::{tracking, unassigned};
 
 /// The most bytes of values or keys that a reply collects from several calls without a share
 /// of the memory for large requests.
@@ -50,11 +52,14 @@ pub(crate) struct Finish<'a> {
     pub(crate) principal: &'a mut Principal,
     /// The reply may be worth streaming.
     pub(crate) is_large: bool,
+    /// The last frame was an error.
+    pub(crate) has_failed: bool,
 }
 
 impl Finish<'_> {
     /// Writes a reply, and counts it if it is an error. A script's own codes count as `ERR`.
     pub(crate) fn frame(&mut self, frame: Frame) {
+        self.has_failed = matches!(frame, Frame::Error(_));
         if let Frame::Error(text) = &frame {
             let word = text.split(|byte| *byte == b' ').next();
             let code = CODES.into_iter().find(|code| word == Some(code.as_bytes()));
@@ -148,6 +153,11 @@ pub(crate) struct Entry {
     pub(crate) barrier: bool,
     /// When it arrived, if it is the last of the commands that arrived together.
     pub(crate) arrived: Option<Mono>,
+    /// `None` if it has been accounted for.
+    pub(crate) trace: Option<Trace>,
+    pub(crate) lookups: Lookups,
+    /// The version that it has written, if its connection tracks keys.
+    pub(crate) written: Option<kvorum_core::Version>,
 }
 
 impl Entry {
@@ -182,6 +192,13 @@ impl Calls<'_, '_> {
         aim.keyspace = self.resolve(aim.keyspace);
         if let Err(error) = self.principal.admit(aim.keyspace, &mut op, self.now, node) {
             return self.scheduler.finish(owner, Err(error));
+        }
+        // Older replicas of an eventual keyspace would get it without a leader's check.
+        if op.key().is_some_and(Bytes::is_empty)
+            && op.is_write()
+            && node.feature_level() < REDIS_EXTRAS_LEVEL
+        {
+            return self.scheduler.finish(owner, Err(needs_upgrade("the empty key")));
         }
         if let Some(number) = unassigned_number(aim.keyspace) {
             if let Err(error) = self.submit_unassigned(aim.keyspace, number, owner, op) {
@@ -262,16 +279,6 @@ impl Calls<'_, '_> {
         self.principal.check(keyspace, self.port.node(), check)
     }
 
-    /// Whether the user may do this with all these keys of a keyspace.
-    pub(crate) fn allow<'k>(
-        &mut self,
-        keyspace: KeyspaceId,
-        verbs: Verbs,
-        keys: impl Iterator<Item = &'k [u8]>,
-    ) -> bool {
-        self.principal.allow(keyspace, verbs, keys, self.port.node())
-    }
-
     /// The time, the same for all commands that are executed together.
     pub(crate) const fn now(&self) -> Now {
         self.now
@@ -321,6 +328,11 @@ impl Queue {
     /// The number of the next entry.
     pub(crate) fn next(&self) -> u64 {
         self.first + self.entries.len() as u64
+    }
+
+    /// The number of the first entry that has not replied.
+    pub(crate) const fn replied(&self) -> u64 {
+        self.first
     }
 
     /// How the next entry submits its calls.
@@ -423,6 +435,13 @@ impl Queue {
         let position = usize::try_from(command.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let Some(entry) = self.entries.get_mut(position) else { return };
         let mut bytes = entry.reply_bytes + value_bytes(&outcome);
+        if let (Some(trace), Ok(reply)) = (&entry.trace, &outcome) {
+            if trace.command.counts_lookups {
+                entry.lookups.count(reply);
+            } else if trace.is_tracked {
+                entry.written = tracking::written_version(trace.command, reply);
+            }
+        }
         match &mut entry.work {
             Work::Ready(_) | Work::Late(_) => {}
             Work::One(_, place) => *place = Some(outcome),

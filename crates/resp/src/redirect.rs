@@ -8,6 +8,8 @@ use kvorum_core::Slot;
 
 use crate::call::Call;
 use crate::error::ErrorReply;
+use crate::queue::Finish;
+use crate::topology::Member;
 
 /// Lets a command pass if this node serves it.
 pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
@@ -18,6 +20,7 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
         let text = "Keys in request don't hash to the same slot";
         return Err(ErrorReply { code: "CROSSSLOT", text: text.into() });
     }
+    call.slot = Some(slot);
     let client = &mut *call.client;
     let follows_redirect = client.redirected.remove(&slot);
     let in_transaction = client.transaction.is_some() || !client.watched.is_empty();
@@ -34,6 +37,31 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     };
     let Some(master) = topology.redirect(slot, any_replica) else { return Ok(()) };
     client.redirected.insert(slot);
-    let text = format!("{} {}:{}", slot.get(), master.host, master.port);
-    Err(ErrorReply { code: "MOVED", text: text.into() })
+    Err(moved(slot, master))
+}
+
+/// Turns an error into one that cluster clients retry. A node that is stopping refuses every command,
+/// so it can redirect a pipeline without changing its order.
+pub(crate) fn for_cluster_clients(
+    error: ErrorReply,
+    slot: Option<Slot>,
+    finish: &Finish<'_>,
+) -> ErrorReply {
+    if error.code == "UNAVAILABLE" {
+        return ErrorReply { code: "CLUSTERDOWN", ..error };
+    }
+    if let Some(slot) = slot
+        && error == ErrorReply::from(kvorum_node::STOPPING)
+        && let Some(topology) = finish.server.topology(finish.client.keyspace, finish.node)
+        && let Some(other) = topology
+            .redirect(slot, false)
+            .or_else(|| topology.members().find(|one| one.live && one.id != topology.me()))
+    {
+        return moved(slot, other);
+    }
+    error
+}
+
+fn moved(slot: Slot, to: &Member) -> ErrorReply {
+    ErrorReply::new("MOVED", format!("{} {}:{}", slot.get(), to.host, to.port))
 }

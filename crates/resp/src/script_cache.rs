@@ -53,3 +53,10 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
     broker.flush_scripts(call.calls.now());
     Ok(when_confirmed(call, &broker, |finish| finish.out.simple("OK")))
 }
+
+/// `SCRIPT SHOW sha`
+pub(crate) fn show(call: &mut Call<'_, '_>) -> Handled {
+    let source = call.calls.node().script(&call.arg(2).to_ascii_lowercase());
+    call.reply.bulk(&source.ok_or_else(|| ErrorReply::new("NOSCRIPT", "No matching script."))?);
+    Ok(Step::Replied)
+}

@@ -1,6 +1,8 @@
 //! One connection: bytes in, calls to the node, replies out in the order of the commands.
 
+mod delivery;
 mod fast_path;
+mod statistics;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,10 +11,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
-use kvorum_core::{Error, Now, Outcome, Reply, RequestLimits, Reservation};
+use kvorum_core::{Error, Mono, Now, Outcome, Reply, RequestLimits, Reservation};
 use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
 use self::fast_path::Packed;
+pub(crate) use self::statistics::Trace;
 use crate::arg::Arg;
 use crate::backlog::Backlog;
 use crate::blocking::Unblock;
@@ -23,14 +26,17 @@ use crate::control_plane::Waiting;
 use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
 use crate::encoder::{Encoder, STREAMED_BYTES, Version};
 use crate::error::ErrorReply;
+use crate::meters::Lookups;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
 use crate::principal::Principal;
 use crate::queue::{Entry, Finish, Queue, Target, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
-use crate::subscriptions::Eviction;
 use crate::table::Command;
+use crate::tracking::{self, Footprint};
+use crate::words::Excerpts;
+use crate::{functions, redirect, transactions, transfer};
 
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
@@ -79,6 +85,11 @@ pub(crate) struct Session {
     interrupters: Interrupters,
     /// The version of the layout that `client` and the scheduler follow.
     layout_version: u64,
+    /// Its database was swapped, so a blocking command waits in another one.
+    is_displaced: bool,
+    excerpts: Excerpts,
+    /// The start and the duration of its last command in the slow log.
+    last_logged: Option<(Mono, u64)>,
 }
 
 enum OffloadedTaskKind {
@@ -121,6 +132,9 @@ impl Session {
             aborted: false,
             interrupters: Vec::new(),
             layout_version: 0,
+            is_displaced: false,
+            excerpts: Excerpts::default(),
+            last_logged: None,
         }
     }
 
@@ -156,8 +170,21 @@ impl Session {
         if let Some(layout) = node.layout().filter(|layout| layout.version() != self.layout_version)
         {
             self.layout_version = layout.version();
+            let before = (!self.client.is_unassigned()).then_some(self.client.keyspace);
             self.client.follow(Some(&layout));
             self.queue.scheduler.follow(&layout);
+            self.principal.forget_keyspace();
+            if let Some(old) = before.filter(|old| *old != self.client.keyspace) {
+                // A swap or restore has replaced all keys of its database.
+                for watched in &mut self.client.watched {
+                    watched.invalidate(old, self.client.keyspace);
+                }
+                if let Some(tracking) = &mut self.client.tracking {
+                    tracking.invalidate_all();
+                }
+                self.is_displaced = self.queue.blocked.is_running()
+                    && layout.keyspace(old).is_some_and(|old| !old.is_staging());
+            }
         }
     }
 
@@ -184,12 +211,32 @@ impl Session {
         bytes > RequestLimits::SMALL.reply && self.memory.memory().is_enabled()
     }
 
-    /// Whether a command must not miss a database that another node has just created.
-    fn needs_metadata(&self, command: &Command, node: &dyn NodeView) -> bool {
+    /// Whether a command cannot start yet. The session then continues after a reply, a sleep or a wake-up.
+    fn must_hold(
+        &mut self,
+        command: &Command,
+        args: &[Arg],
+        now: Mono,
+        node: &dyn NodeView,
+    ) -> bool {
+        if let Some(delay) = self.server.pause.delay(command, &self.client, now) {
+            self.pause = Some(delay);
+            return true;
+        }
+        !self.queue.is_empty() && must_wait(command, &self.client)
+            || is_budgeted(command, &self.client) && self.must_pause(node)
+            || !self.principal.is_unauthenticated()
+                && tracking::must_wait(command, args, &self.client, &self.server, node)
+    }
+
+    /// Whether a command must not miss a database or function that another node has just created.
+    fn needs_metadata(&self, command: &Command, args: &[Arg], node: &dyn NodeView) -> bool {
         let affected = if command.name == "flushall" {
             node.cluster().is_some()
         } else {
             self.client.is_unassigned() && command.touches_data()
+                || functions::needs_metadata(command, args, &self.server, node)
+                || transfer::needs_metadata(command, args, node)
         };
         affected && !self.principal.is_unauthenticated()
     }
@@ -283,33 +330,6 @@ impl Session {
         self.queue.mark_arrival(first, now.mono);
     }
 
-    /// Writes the pub/sub messages that wait, as far as there is room.
-    fn deliver(&mut self, node: &dyn NodeView) {
-        if !self.client.subscriptions.needs_delivery() || self.closing {
-            return;
-        }
-        self.out.version = self.version;
-        let limit = self.budget.output_limit();
-        let node_is_full = node.client_buffers_are_full();
-        let subscriptions = &mut self.client.subscriptions;
-        let delivered =
-            subscriptions.deliver(&mut self.out, limit, &mut self.principal, node_is_full);
-        let Err(eviction) = delivered else { return };
-        let client = self.client.entry.address;
-        match eviction {
-            Eviction::Slow => {
-                self.server.meters.slow_subscriber();
-                tracing::warn!(
-                    "disconnecting the subscriber {client}: it has too many unread messages, or has missed some"
-                );
-            }
-            Eviction::Revoked => {
-                tracing::info!("disconnecting the subscriber {client}: its permission was revoked");
-            }
-        }
-        (self.closing, self.aborted) = (true, true);
-    }
-
     /// Whether a client that has not logged in makes the connection hold more than it may.
     fn holds_too_much(&self, input: &BytesMut) -> bool {
         self.parser.held() + input.len() > UNAUTHENTICATED_BYTES
@@ -318,6 +338,9 @@ impl Session {
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
         self.unpack();
+        if std::mem::take(&mut self.is_displaced) {
+            self.queue.unblock(Unblock::Error, port);
+        }
         self.advance_once(port);
         // After a split, the scheduler itself refuses transactions that span slots.
         while self.queue.hand_outcomes(port, &mut self.principal) {
@@ -383,15 +406,19 @@ impl Session {
         }
         let Arrival { now, max_value, followed, confirmed, counted } = arrival;
         let found = lookup(&parsed.args);
-        if found.command.as_ref().is_ok_and(|command| {
-            !self.queue.is_empty() && must_wait(command, &self.client)
-                || is_budgeted(command, &self.client) && self.must_pause(port.node())
-        }) {
+        if found
+            .command
+            .as_ref()
+            .is_ok_and(|command| self.must_hold(command, &parsed.args, now.mono, port.node()))
+        {
             self.held = Some(parsed);
             return;
         }
         if !confirmed
-            && found.command.as_ref().is_ok_and(|command| self.needs_metadata(command, port.node()))
+            && found
+                .command
+                .as_ref()
+                .is_ok_and(|command| self.needs_metadata(command, &parsed.args, port.node()))
         {
             return self.queue.control.confirm(parsed, port.node());
         }
@@ -418,10 +445,20 @@ impl Session {
             self.client.replies = Replies::On;
         }
         if !counted {
-            self.server.meters.command(found.index, 1);
+            self.server.meters.received(found.index, 1);
         }
         let command = found.command.as_ref().ok().copied();
         self.client.last_command = command.map(|command| command.name);
+        let mut trace = command.map(|command| self.trace(command, &parsed.args, now.mono));
+        let footprint = command
+            .filter(|_| self.client.tracking.is_some())
+            .map(|command| Footprint::of(command, &parsed.args));
+        // The time of the turn stands still during a command that replies at once.
+        let stopwatch =
+            command.is_some_and(|command| command.keys.is_empty()).then(|| port.node().stopwatch());
+        let is_queued = self.client.transaction.is_some()
+            && command.is_some_and(|command| !transactions::passes(command));
+        let mut is_admitted = false;
         let reply = if direct { &mut self.out } else { &mut self.aside };
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
@@ -438,7 +475,8 @@ impl Session {
                 let args = &mut *parsed.args;
                 let client = &mut self.client;
                 let server = &*self.server;
-                handle(&mut Call {
+                let pipelined = followed || !direct;
+                let mut call = Call {
                     command,
                     args,
                     client,
@@ -446,10 +484,25 @@ impl Session {
                     reply,
                     calls,
                     max_value,
-                    pipelined: followed || !direct,
-                })
+                    pipelined,
+                    is_admitted,
+                    slot: None,
+                };
+                let handled = handle(&mut call);
+                is_admitted = call.is_admitted;
+                trace = trace.map(|trace| Trace { slot: call.slot, ..trace });
+                handled
             }
         };
+        if let Some(trace) = trace.take_if(|_| !handled.as_ref().is_ok_and(Step::replies_later)) {
+            if is_admitted && !is_queued {
+                let micros =
+                    stopwatch.map_or(0, |start| port.node().stopwatch().0.saturating_sub(start.0));
+                self.account(trace, micros, false, handled.is_err(), port.node());
+            } else {
+                self.dismiss(trace, handled.is_err());
+            }
+        }
         if matches!(handled, Ok(Step::NeedsCollections)) {
             if skipped {
                 self.client.replies = Replies::SkipNext;
@@ -460,7 +513,22 @@ impl Session {
         self.version = if direct { self.out.version } else { self.aside.version };
         let mute = (skipped || self.client.replies == Replies::Off)
             && !(handled.is_ok() && command.is_some_and(|command| command.changes_subscriptions));
-        self.step(handled, ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD }, port);
+        let footprint = footprint.filter(|_| handled.is_ok());
+        self.step(
+            handled,
+            ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD, trace },
+            port,
+        );
+        if let Some(command) = command.filter(|_| self.client.tracking.is_some()) {
+            tracking::record(
+                command,
+                footprint.unwrap_or_default(),
+                self.queue.next(),
+                &mut self.client,
+                &self.server,
+                port.node(),
+            );
+        }
         self.parser.recycle(parsed.args);
         if self.queue.hand_outcomes(port, &mut self.principal) {
             self.write_replies(port.node());
@@ -499,8 +567,19 @@ impl Session {
     }
 
     fn entry(&self, work: Work, barrier: bool, reception: ReplyHandling) -> Entry {
-        let ReplyHandling { mute, weight, .. } = reception;
-        Entry { work, weight, reply_bytes: 0, version: self.version, mute, barrier, arrived: None }
+        let ReplyHandling { mute, weight, trace, .. } = reception;
+        Entry {
+            work,
+            weight,
+            reply_bytes: 0,
+            version: self.version,
+            mute,
+            barrier,
+            arrived: None,
+            trace,
+            lookups: Lookups::default(),
+            written: None,
+        }
     }
 
     fn push(&mut self, work: Work, barrier: bool, reception: ReplyHandling) {
@@ -529,7 +608,12 @@ impl Session {
     fn fail(&mut self, error: &ErrorReply) {
         self.server.meters.error(error.code);
         self.aside.error(error.code, &error.text);
-        self.reply_written(ReplyHandling { direct: false, mute: false, weight: ENTRY_OVERHEAD });
+        self.reply_written(ReplyHandling {
+            direct: false,
+            mute: false,
+            weight: ENTRY_OVERHEAD,
+            trace: None,
+        });
     }
 
     /// Writes the replies that are complete and in turn.
@@ -552,7 +636,8 @@ impl Session {
         let server = &*self.server;
         let client = &mut self.client;
         let principal = &mut self.principal;
-        let mut finish = Finish { out, node, server, client, principal, is_large };
+        let mut finish =
+            Finish { out, node, server, client, principal, is_large, has_failed: false };
         let written = match entry.work {
             Work::Ready(reply) => {
                 finish.out.encoded(&reply);
@@ -567,10 +652,14 @@ impl Session {
             Work::One(_, None) => Ok(()),
             Work::Job(job, _) => job.reply(&mut finish),
         };
+        let has_failed = finish.has_failed || written.is_err();
         if let Err(mut error) = written {
-            if server.cluster && error.code == "UNAVAILABLE" {
-                // The code that cluster clients retry.
-                error.code = "CLUSTERDOWN";
+            if server.cluster {
+                error = redirect::for_cluster_clients(
+                    error,
+                    entry.trace.and_then(|trace| trace.slot),
+                    &finish,
+                );
             }
             server.meters.error(error.code);
             out.error(error.code, &error.text);
@@ -583,6 +672,19 @@ impl Session {
             self.aside = Encoder::default();
         } else if entry.mute {
             self.aside.buffer().clear();
+        }
+        if let Some(trace) = entry.trace {
+            self.server.meters.looked_up(entry.lookups);
+            self.account(
+                trace,
+                node.now().mono.0.saturating_sub(trace.started.0),
+                true,
+                has_failed,
+                node,
+            );
+        }
+        if let Some(tracking) = &mut self.client.tracking {
+            tracking.note_reply(self.queue.replied(), entry.written);
         }
         if let Some(arrived) = entry.arrived {
             self.server.meters.pipeline(node.now().mono.since(arrived));
@@ -612,6 +714,7 @@ struct ReplyHandling {
     mute: bool,
     /// The memory that the command takes while it waits, in bytes.
     weight: usize,
+    trace: Option<Trace>,
 }
 
 impl kvorum_node::Session for Session {
@@ -620,6 +723,8 @@ impl kvorum_node::Session for Session {
     }
 
     fn woken(&mut self, port: &mut Port<'_>) -> Flow {
+        self.unpack();
+        self.follow_layout(port.node());
         let Some((interrupt, interrupters)) = self.client.entry.take_interrupt() else {
             return self.advance(port);
         };
@@ -646,12 +751,14 @@ impl kvorum_node::Session for Session {
     }
 
     fn receive(&mut self, input: &mut BytesMut, port: &mut Port<'_>) -> Flow {
+        let offered = input.len();
         self.queue.control.invalidate();
         self.unpack();
         if self.backlog.is_empty() {
             self.refresh(port.node());
             self.packed = self.submit_packed(input, port);
             if self.packed.is_some() {
+                self.server.meters.input_bytes.add(offered as u64);
                 self.note_activity();
                 return Flow::Continue;
             }
@@ -660,6 +767,7 @@ impl kvorum_node::Session for Session {
         if self.is_full() || !self.backlog.is_empty() {
             self.backlog.append(input);
         }
+        self.server.meters.input_bytes.add(offered.saturating_sub(input.len()) as u64);
         self.advance(port)
     }
 
@@ -682,6 +790,10 @@ impl kvorum_node::Session for Session {
         self.out.output()
     }
 
+    fn count_output(&mut self, bytes: usize) {
+        self.server.meters.output_bytes.add(bytes as u64);
+    }
+
     fn written(&mut self, port: &mut Port<'_>) -> Flow {
         self.advance(port)
     }
@@ -700,7 +812,7 @@ impl kvorum_node::Session for Session {
         let unencoded = if self.is_reserved(unencoded) { 0 } else { unencoded };
         let streamed = if self.is_reserved(self.unwritten) { 0 } else { self.out.streamed_len() };
         let replies = 2 * unencoded + streamed + self.client.subscriptions.backlog();
-        self.input_bytes() + replies
+        self.input_bytes() + replies + self.client.entry.pushes.backlog().unwrap_or(0)
     }
 
     fn buffers_input(&self) -> bool {

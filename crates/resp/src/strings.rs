@@ -64,6 +64,7 @@ pub(crate) fn set(call: &mut Call<'_, '_>) -> Handled {
     let option = match SetOptions::parse(call.args_from(3), call.calls.now().wall_ms)? {
         SetOptions { exists: Some(false), .. } => "NX",
         SetOptions { exists: Some(true), .. } => "XX",
+        SetOptions { comparison: Some(_), .. } => "a comparison",
         SetOptions { get: true, .. } => "GET",
         SetOptions { expiry: None, .. } => "KEEPTTL",
         SetOptions { expiry: Some(expiry), .. } => return put(call, 2, expiry),

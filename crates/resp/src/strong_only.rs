@@ -1,6 +1,8 @@
 //! Errors for read-modify-write commands in eventual keyspaces. A quorum read followed by a write
 //! is not atomic, so a lock built on them would be unsafe.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use kvorum_core::Mode;
 
 use crate::call::Call;
@@ -33,7 +35,7 @@ pub(crate) fn command(call: &Call<'_, '_>) -> ErrorReply {
 /// Refuses an option of a command.
 pub(crate) fn option(call: &Call<'_, '_>, option: &str) -> ErrorReply {
     let advice = match option {
-        "NX" | "XX" => "without the condition SET key value works here",
+        "NX" | "XX" | "a comparison" => "without the condition SET key value works here",
         "GET" => "use GET key and then SET key value where no other client writes the key",
         _ => "give the time to live again with SET key value EX seconds",
     };
@@ -47,6 +49,7 @@ pub(crate) fn in_transaction(call: &Call<'_, '_>) -> ErrorReply {
 }
 
 fn not_strong(call: &Call<'_, '_>, how: &str, advice: &str) -> ErrorReply {
+    note_refusal(call);
     let command = call.command.name.to_ascii_uppercase().replace('|', " ");
     let text = format!(
         "{command}{how} needs a strong keyspace; this keyspace is eventual: {}{advice}; nothing \
@@ -69,5 +72,16 @@ pub(crate) fn selection(call: &Call<'_, '_>) -> String {
             format!("SELECT {number} selects a new strong keyspace; otherwise ")
         }
         (None, None) => "create one with kvorum keyspace create; otherwise ".to_owned(),
+    }
+}
+
+/// Logs the first refusal in each database, because some libraries swallow the error. `kvorum dev`
+/// watches for the beginning of this line.
+fn note_refusal(call: &Call<'_, '_>) {
+    static LOGGED: AtomicU32 = AtomicU32::new(0);
+    let Ok(database @ ..32) = u8::try_from(call.client.entry.profile().database) else { return };
+    if LOGGED.fetch_or(1 << database, Ordering::Relaxed) & (1 << database) == 0 {
+        let command = call.command.name;
+        tracing::info!("database {database} answered NOTSTRONG to {command}: it is eventual");
     }
 }

@@ -10,7 +10,7 @@ use crate::encoder::{Encoder, Version};
 use crate::principal::Principal;
 
 /// Bytes of messages that may wait for a subscriber while the node's client buffers are full.
-const MIN_MAILBOX: usize = 1 << 20;
+pub(crate) const MIN_MAILBOX: usize = 1 << 20;
 
 /// The pub/sub state of one connection.
 #[derive(Default)]

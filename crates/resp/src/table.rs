@@ -35,8 +35,8 @@ pub(crate) struct Command {
     pub(crate) run: Run,
     /// Its definition in `kvorum_commands`, which runs in MULTI whatever `run` is.
     pub(crate) spec: Option<&'static Spec>,
-    /// Whether it starts only after the earlier commands: it blocks, may change what they notify, or
-    /// is logged with a time after theirs.
+    /// Whether it starts only after the earlier commands: it blocks, changes how they are treated,
+    /// or must see their effects outside its own partition.
     pub(crate) waits: bool,
     /// Whether it is about pub/sub or scripts, and so counts against the
     /// [time budget](crate::time_budget).
@@ -44,6 +44,12 @@ pub(crate) struct Command {
     /// Whether it subscribes or unsubscribes. Its replies are pushes, which CLIENT REPLY does not
     /// suppress.
     pub(crate) changes_subscriptions: bool,
+    /// Whether it may wait for a key.
+    pub(crate) blocks: bool,
+    /// Whether its keys count as hits and misses.
+    pub(crate) counts_lookups: bool,
+    /// Its position among all commands and subcommands.
+    pub(crate) id: usize,
 }
 
 /// How a command is executed outside MULTI.
@@ -78,9 +84,9 @@ impl Command {
         })
     }
 
-    /// Whether it is one of the EVAL family.
+    /// Whether it is one of the EVAL and FCALL families.
     pub(crate) fn is_script(&self) -> bool {
-        self.name.starts_with("eval")
+        self.name.starts_with("eval") || self.name.starts_with("fcall")
     }
 
     /// Whether its arguments may be stored, so that the keyspace decides how long they may be.
@@ -95,7 +101,19 @@ impl Command {
 
     /// Whether it may change data.
     pub(crate) fn writes(&self) -> bool {
-        self.flags.contains(&"write") || matches!(self.name, "exec" | "eval" | "evalsha")
+        self.flags.contains(&"write") || matches!(self.name, "exec" | "eval" | "evalsha" | "fcall")
+    }
+
+    /// Whether it may change data or functions, or publish.
+    pub(crate) fn changes_anything(&self) -> bool {
+        self.writes() || self.name.ends_with("publish") || self.changes_functions()
+    }
+
+    pub(crate) fn changes_functions(&self) -> bool {
+        matches!(
+            self.name,
+            "function|load" | "function|restore" | "function|delete" | "function|flush"
+        )
     }
 
     /// Whether it reads or writes keys.
@@ -135,6 +153,9 @@ const fn row(
         waits,
         uses_broker,
         changes_subscriptions,
+        blocks: false,
+        counts_lookups: false,
+        id: 0,
     }
 }
 
@@ -148,14 +169,18 @@ pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
         spec: kvorum_commands::specs().find(|spec| spec.name == row.name),
         ..*row
     };
-    derived.map(derive).chain(own().map(with_spec)).map(classify).collect()
+    let mut ids = 0..;
+    derived.map(derive).chain(own().map(with_spec)).map(|row| classify(row, &mut ids)).collect()
 });
 
 fn derive(spec: &'static Spec) -> Command {
     let Spec { name, arity, group, flags, keys, summary, run } = *spec;
     let run = match run {
         kvorum_commands::Run::Subcommands(own) => {
-            Run::Subcommands(own.iter().map(derive).collect::<Vec<_>>().leak())
+            let added = if name == "memory" { subcommands::OF_MEMORY } else { &[] };
+            Run::Subcommands(
+                own.iter().map(derive).chain(added.iter().copied()).collect::<Vec<_>>().leak(),
+            )
         }
         _ => data::run(name),
     };
@@ -163,17 +188,36 @@ fn derive(spec: &'static Spec) -> Command {
 }
 
 /// Computes the properties that dispatch asks of every command.
-fn classify(command: Command) -> Command {
+fn classify(command: Command, ids: &mut std::ops::RangeFrom<usize>) -> Command {
     let Command { name, group, flags, run, .. } = command;
     Command {
+        id: ids.next().unwrap_or_default(),
         run: match run {
-            Run::Subcommands(own) => {
-                Run::Subcommands(own.iter().copied().map(classify).collect::<Vec<_>>().leak())
-            }
+            Run::Subcommands(own) => Run::Subcommands(
+                own.iter().map(|row| classify(*row, ids)).collect::<Vec<_>>().leak(),
+            ),
             run => run,
         },
-        waits: flags.contains(&"blocking") || matches!(name, "config|set" | "flushdb" | "flushall"),
-        uses_broker: matches!(group, "pubsub" | "scripting"),
+        waits: flags.contains(&"blocking")
+            || matches!(
+                name,
+                "config|set"
+                    | "flushdb"
+                    | "flushall"
+                    | "swapdb"
+                    | "move"
+                    | "copy"
+                    | "monitor"
+                    | "client|tracking"
+                    | "config|resetstat"
+                    | "info"
+            )
+            || command.changes_functions(),
+        blocks: flags.contains(&"blocking"),
+        counts_lookups: flags.contains(&"readonly")
+            && !command.keys.is_empty()
+            && !command.is_script(),
+        uses_broker: matches!(group, "pubsub" | "scripting") && !name.starts_with("function"),
         changes_subscriptions: group == "pubsub" && name.ends_with("subscribe"),
         ..command
     }

@@ -147,13 +147,13 @@ impl Topology {
 impl Member {
     fn new(node: &NodeStatus, cluster: &ClusterState) -> Option<Member> {
         let port = node.advertised.resp_cluster_port;
-        let connected = node.up && cluster.view.reports.contains_key(&node.id);
+
         (port != 0).then(|| Member {
             id: node.id,
             // Redis writes IPv6 addresses without brackets.
             host: node.advertised.host.trim_matches(['[', ']']).to_owned(),
             port,
-            live: connected && node.pulse.is_none_or(|health| health.serving),
+            live: is_live(node, cluster),
             region: node.advertised.region.clone(),
             slots: SlotSet::default(),
             replica_of: None,
@@ -163,6 +163,13 @@ impl Member {
     pub(crate) fn is_master(&self) -> bool {
         !self.slots.ranges().is_empty()
     }
+}
+
+/// Whether a node is connected and not shutting down.
+pub(crate) fn is_live(node: &NodeStatus, cluster: &ClusterState) -> bool {
+    node.up
+        && cluster.view.reports.contains_key(&node.id)
+        && node.pulse.is_none_or(|health| health.serving)
 }
 
 /// The Redis id of a node: forty hexadecimal digits. Tools abbreviate it to a prefix.

@@ -20,6 +20,7 @@ use crate::call::{Call, Handled, Step};
 use crate::database::unassigned_number;
 use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::feature_level::{LevelNeed, need_of_interpreted};
+use crate::meters::Lookups;
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
@@ -34,6 +35,8 @@ const MAX_WATCHED: usize = limits::MAX_TXN_OPS / 2;
 #[derive(Default)]
 pub(crate) struct Transaction {
     queued: Vec<Queued>,
+    /// The row of each of them.
+    rows: Vec<&'static Command>,
     /// The slot of its keys in a sharded keyspace, once there is one.
     slot: Option<Slot>,
     /// Comparisons and steps.
@@ -77,6 +80,14 @@ impl Watched {
             self.keyspace = created.id;
         }
     }
+
+    /// Makes it count as changed if its keyspace has been replaced.
+    pub(crate) fn invalidate(&mut self, old: KeyspaceId, new: KeyspaceId) {
+        if self.keyspace == old {
+            self.keyspace = new;
+            self.unchanged.condition = Condition::Version(kvorum_core::Version::default());
+        }
+    }
 }
 
 /// Whether a command does in a transaction what it does elsewhere.
@@ -98,6 +109,13 @@ pub(crate) fn is_said_at_once(command: &Command) -> bool {
             | "config|set"
             | "script|load"
             | "script|exists"
+            | "info"
+            | "role"
+            | "lastsave"
+            | "client|getredir"
+            | "client|trackinginfo"
+            | "function|list"
+            | "function|dump"
     ) || command.name.starts_with("pubsub|")
 }
 
@@ -125,6 +143,9 @@ pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
         return Err(error);
     }
     transaction.names.insert(call.command.name);
+    if !transaction.aborted {
+        transaction.rows.push(call.command);
+    }
     transaction.interpreted = transaction.interpreted.max(need);
     call.simple("QUEUED")
 }
@@ -166,6 +187,10 @@ impl Transaction {
     /// How many commands it holds.
     pub(crate) const fn commands(&self) -> usize {
         self.queued.len()
+    }
+
+    pub(crate) fn changes_anything(&self) -> bool {
+        self.rows.iter().any(|row| row.changes_anything())
     }
 
     /// What its EXEC needs of the feature level. Older releases accept fewer steps and comparisons.
@@ -235,6 +260,7 @@ impl Transaction {
     pub(crate) fn abort(&mut self) {
         self.aborted = true;
         self.queued = Vec::new();
+        self.rows = Vec::new();
         self.memory.force(0);
     }
 }
@@ -296,6 +322,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     }
     route_keyless(&mut txn);
     let Some(slot) = txn.keys().next().map(|key| Slot::of(key)) else {
+        for (row, part) in transaction.rows.iter().zip(&parts) {
+            call.server.meters.executed(row, 1, 0, matches!(part, Part::Wrong(_)));
+        }
         return say_at_once(parts, call);
     };
     if call.is_sharded() && txn.keys().any(|key| Slot::of(key) != slot) {
@@ -304,10 +333,11 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     call.calls.check(call.client.keyspace, |permissions, keyspace| {
         permissions.check_transaction(keyspace, &txn)
     })?;
+    call.slot = Some(slot);
     let written = written(&txn);
     let flush = flush_log::action_of(&txn, call);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
-    let job = Box::new(Exec { parts, written, outcome: None });
+    let job = Box::new(Exec { parts, rows: transaction.rows, written, outcome: None });
     Ok(Step::Job(flush_log::logged_if(call, flush, job)))
 }
 
@@ -375,6 +405,7 @@ enum Part {
 /// A transaction while it is executed.
 struct Exec {
     parts: Vec<Part>,
+    rows: Vec<&'static Command>,
     /// The slot that it may change.
     written: Option<Slot>,
     outcome: Option<Outcome<Reply>>,
@@ -401,24 +432,35 @@ impl Job for Exec {
         let mut steps = steps.into_iter();
         let now_ms = finish.node.now().wall_ms;
         finish.out.array(self.parts.len());
-        for part in self.parts {
+        let mut lookups = Lookups::default();
+        for (part, row) in self.parts.into_iter().zip(self.rows) {
+            let mut render_with = |render: Render, answer: Answer| {
+                if row.counts_lookups {
+                    lookups.count_steps(&answer);
+                }
+                render(answer, now_ms)
+            };
             let rendered = match part {
                 Part::Wrong(error) => Err(error),
                 Part::Said(said) => {
                     finish.out.encoded(&said);
+                    finish.server.meters.executed(row, 1, 0, false);
                     continue;
                 }
                 Part::Step(render) => match steps.next() {
-                    Some(done) => render(Answer { held: true, steps: vec![done] }, now_ms),
+                    Some(done) => render_with(render, Answer { held: true, steps: vec![done] }),
                     None => Err(ErrorReply::incomplete()),
                 },
                 Part::Txn(render) => match steps.next().map(|done| done.output) {
-                    Some(Output::Txn(answer)) => render(*answer, now_ms),
+                    Some(Output::Txn(answer)) => render_with(render, *answer),
                     _ => Err(ErrorReply::incomplete()),
                 },
             };
             finish.frame(rendered.unwrap_or_else(Frame::from));
+            // The time belongs to EXEC, and a failure to the command.
+            finish.server.meters.executed(row, 1, 0, std::mem::take(&mut finish.has_failed));
         }
+        finish.server.meters.looked_up(lookups);
         Ok(())
     }
 }

@@ -1,11 +1,26 @@
-//! Settings of redis-server that tune its in-memory encodings and its script watchdog. Setup scripts
-//! and test suites change them, so CONFIG remembers their values, which have no effect here.
-//! Only `busy-reply-threshold` has one, once it is a setting of the cluster.
+//! The numeric settings of redis-server that CONFIG SET changes for one port.
+//!
+//! Those of Redis's in-memory encodings have no effect here, but setup scripts and test suites change
+//! them. `busy-reply-threshold` has one once it is a setting of the cluster.
 
-use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+/// The tunables that have an effect, in the order of the table.
+#[derive(Clone, Copy)]
+pub(crate) enum Tunable {
+    SlowLogMicros,
+    SlowLogLen,
+    LatencyMs,
+    TrackedKeys,
+}
 
 /// The name, the former name and the default of each.
-const TUNABLES: [(&str, Option<&str>, i64); 10] = [
+const TUNABLES: [(&str, Option<&str>, i64); 15] = [
+    ("slowlog-log-slower-than", None, 10_000),
+    ("slowlog-max-len", None, 128),
+    ("latency-monitor-threshold", None, 0),
+    ("tracking-table-max-keys", None, 1_000_000),
+    ("hll-sparse-max-bytes", None, 3000),
     ("busy-reply-threshold", Some("lua-time-limit"), 5000),
     ("hash-max-listpack-entries", Some("hash-max-ziplist-entries"), 512),
     ("hash-max-listpack-value", Some("hash-max-ziplist-value"), 64),
@@ -19,9 +34,13 @@ const TUNABLES: [(&str, Option<&str>, i64); 10] = [
 ];
 
 /// The values that were set on this port.
-#[derive(Debug, Default)]
-pub(crate) struct Tunables {
-    changed: BTreeMap<&'static str, i64>,
+#[derive(Debug)]
+pub(crate) struct Tunables([AtomicI64; TUNABLES.len()]);
+
+impl Default for Tunables {
+    fn default() -> Tunables {
+        Tunables(TUNABLES.map(|(.., default)| AtomicI64::new(default)))
+    }
 }
 
 impl Tunables {
@@ -32,8 +51,15 @@ impl Tunables {
         found.map(|(own, ..)| *own)
     }
 
-    pub(crate) fn set(&mut self, name: &'static str, value: i64) {
-        self.changed.insert(name, value);
+    pub(crate) fn set(&self, name: &str, value: i64) {
+        if let Some((_, cell)) = TUNABLES.iter().zip(&self.0).find(|((own, ..), _)| *own == name) {
+            cell.store(value, Ordering::Relaxed);
+        }
+    }
+
+    /// A value, unless it is negative.
+    pub(crate) fn get(&self, tunable: Tunable) -> Option<u64> {
+        self.0.get(tunable as usize)?.load(Ordering::Relaxed).try_into().ok()
     }
 
     /// All values, under both names. Those that `shared` knows are the cluster's.
@@ -41,8 +67,8 @@ impl Tunables {
         &self,
         shared: impl Fn(&str) -> Option<String>,
     ) -> impl Iterator<Item = (&'static str, String)> {
-        TUNABLES.into_iter().flat_map(move |(name, former, default)| {
-            let own = || self.changed.get(name).unwrap_or(&default).to_string();
+        TUNABLES.into_iter().zip(&self.0).flat_map(move |((name, former, _), cell)| {
+            let own = || cell.load(Ordering::Relaxed).to_string();
             let value = shared(name).unwrap_or_else(own);
             std::iter::once(name).chain(former).map(move |name| (name, value.clone()))
         })

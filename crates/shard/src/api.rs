@@ -306,6 +306,8 @@ pub struct GroupStats {
 /// Statistics for metrics and status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
+    /// What evaluation has done to keys.
+    pub keys: kvorum_core::KeyStats,
     /// Client requests pending.
     pub pending_requests: usize,
     /// Their bytes.

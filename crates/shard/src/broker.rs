@@ -231,6 +231,11 @@ impl Broker {
         self.lock().subscribers.deliver(publication, Some(origin), None);
     }
 
+    /// Delivers a message to the subscribers on this process only.
+    pub fn publish_locally(&self, publication: &Publication) {
+        self.lock().subscribers.deliver(publication, None, None);
+    }
+
     /// Disconnects the subscribers that may have missed notifications of a database.
     pub fn lose_notifications(&self, database: u16) {
         self.lock().subscribers.overflow(database);

@@ -104,6 +104,7 @@ impl Shard {
         let mut shard =
             Shard::without_groups(options, Arc::clone(&metadata.layout), clock, groups::by_mode);
         shard.region.clone_from(&control.info.region);
+        shard.adopt_cache_policies(&metadata);
         shard.control = Some(Box::new(Control::new(shard.options.me, control, metadata)));
         shard
     }
@@ -432,6 +433,7 @@ impl Shard {
         }
         let (pending_requests, pending_bytes) = self.router.pending();
         Stats {
+            keys: self.pace.runtime.stats,
             pending_requests,
             pending_bytes,
             waiting_for_log: self.held.count() + self.deferred.count(),

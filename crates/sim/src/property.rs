@@ -64,6 +64,8 @@ pub enum Property {
     /// S9: every command of the Redis protocol gets a reply. Up to the first error, the replies are
     /// those that Redis gives when it runs the commands in order.
     RespRepliesMatch,
+    /// S10: a value that a tracking client has cached is invalidated soon after it is overwritten.
+    CachesAreInvalidated,
     /// W1: a watcher's events are exactly the committed changes between its start and its cursor.
     FeedIsExact,
     /// W2: after healing, every watcher reaches the end of the feed, and a backup completes.
@@ -97,7 +99,7 @@ pub enum Property {
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 34] = [
+    pub const ALL: [Property; 35] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -118,6 +120,7 @@ impl Property {
         Property::RetriesGetTheirReply,
         Property::PagesHaveOwners,
         Property::RespRepliesMatch,
+        Property::CachesAreInvalidated,
         Property::FeedIsExact,
         Property::ReadersCatchUp,
         Property::CompactedIsJustified,
@@ -158,6 +161,7 @@ impl Property {
             Property::RetriesGetTheirReply => "S7",
             Property::PagesHaveOwners => "S8",
             Property::RespRepliesMatch => "S9",
+            Property::CachesAreInvalidated => "S10",
             Property::FeedIsExact => "W1",
             Property::ReadersCatchUp => "W2",
             Property::CompactedIsJustified => "W3",
@@ -199,6 +203,7 @@ impl fmt::Display for Property {
             Property::RetriesGetTheirReply => "retried writes get their reply",
             Property::PagesHaveOwners => "no page is orphaned or missing",
             Property::RespRepliesMatch => "Redis commands reply as if run in order",
+            Property::CachesAreInvalidated => "client-side caches keep no stale value",
             Property::FeedIsExact => "watchers see the committed changes",
             Property::ReadersCatchUp => "watchers and backups finish after healing",
             Property::CompactedIsJustified => "the history is kept",

@@ -4,8 +4,10 @@
 //! on one node races a push on another. Its keys are its own, so a [`model`] knows every reply.
 
 mod connection;
+mod link;
 mod model;
 mod reply;
+mod tracking;
 mod workload;
 
 use std::cell::Cell;
@@ -20,6 +22,7 @@ use kvorum_replication::Ticket;
 
 use self::connection::{Connection, View};
 use self::model::{Command, Model, Verdict};
+pub(crate) use self::tracking::TrackingClient;
 use crate::checkers::Property;
 use crate::coverage::Coverage;
 use crate::node::Caller;

@@ -33,7 +33,7 @@ use crate::journal::Journal;
 use crate::nemesis::Nemesis;
 use crate::network::{Network, Packet};
 use crate::operator::Operator;
-use crate::resp::{self, RespClient};
+use crate::resp::{self, RespClient, TrackingClient};
 use crate::rng::Rng;
 use crate::script::{self, Calls};
 use crate::settings::Settings;
@@ -66,6 +66,8 @@ pub(crate) enum Event {
     AskStrong { client: usize },
     /// A timer of the RESP client or of its sessions.
     Resp(resp::Timer),
+    /// The next step of the tracking client.
+    Track,
     /// A reader of the change feed asks.
     Poll(Poller),
     /// A frame from or to the gateway arrives.
@@ -134,6 +136,7 @@ pub struct World {
     pub(crate) clients: Clients,
     pub(crate) strong: Strong,
     pub(crate) resp: RespClient,
+    pub(crate) tracking: TrackingClient,
     pub(crate) readers: Readers,
     pub(crate) gateway: Option<Gateway>,
     journal: Rc<RefCell<Journal>>,
@@ -191,6 +194,7 @@ impl World {
         let gateway = settings.feed.gateway.then(|| Gateway::new(&settings, &layout, apart));
         Ok(World {
             resp: RespClient::new(&settings, Rng::new(seed ^ 0x0072_6564_6973)),
+            tracking: TrackingClient::new(Rng::new(seed ^ 0x0074_7261_636b)),
             readers,
             gateway: gateway.transpose()?,
             journal: Rc::default(),
@@ -230,6 +234,7 @@ impl World {
         self.after(2_000_000, Event::Operate);
         if self.settings.resp_client {
             self.after(2_000_000, Event::Resp(resp::Timer::Begin));
+            self.after(2_000_000, Event::Track);
         }
         let left = end.0.saturating_sub(self.now.0);
         self.finish(left)
@@ -300,6 +305,7 @@ impl World {
         }
         let mut coverage = self.judge_readers();
         coverage.add(&self.resp.coverage());
+        coverage.add(&self.tracking.coverage());
         coverage.add(&[("cold reads", self.cold_reads), ("suspensions", self.suspensions)].into());
         coverage.add(&[("spanning writes", self.spanning_writes)].into());
         coverage.add(&[("killed scripts", self.strong.killed())].into());
@@ -341,6 +347,7 @@ impl World {
             Event::Ask { client } => self.ask(client),
             Event::AskStrong { client } => self.ask_strong(client),
             Event::Resp(timer) => self.resp_timer(timer),
+            Event::Track => self.step_tracking(),
             Event::Poll(poller) => self.poll(poller),
             Event::GatewayFrame(frame) => self.deliver_frame(frame),
             Event::GatewayDeadline => self.gateway_deadline(),

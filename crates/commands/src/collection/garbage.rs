@@ -91,6 +91,22 @@ pub fn expire(overlay: &mut Overlay, store: &mut dyn Store, key: FullKey, versio
     delete(overlay, store, key, &old, version);
 }
 
+/// Deletes a key to make room, unless it has changed since it was `chosen`.
+pub fn evict(
+    overlay: &mut Overlay,
+    store: &mut dyn Store,
+    key: FullKey,
+    chosen: Version,
+    version: Version,
+) {
+    let Some(old) = overlay.header(store, &key).filter(|old| old.version == chosen) else { return };
+    delete(overlay, store, key, &old, version);
+    if old.live_at(version.hlc.wall_ms()) {
+        overlay.relabel_notification(NotifyEvent::Evicted);
+        overlay.note_eviction();
+    }
+}
+
 /// Deletes a key of any type.
 pub(crate) fn delete(
     overlay: &mut Overlay,

@@ -1,8 +1,9 @@
 //! OBJECT and MEMORY USAGE.
 
-use kvorum_core::{Change, Frame, ValueType};
+use kvorum_core::{Change, EvictionOrder, Frame, Header, ValueType};
 
 use crate::args::{Args, integer, is, parse_integer};
+use crate::cache::Cache;
 use crate::db::Db;
 use crate::error::{Result, fail, syntax};
 use crate::key_spec::KeySpec;
@@ -20,8 +21,8 @@ pub(super) const SPECS: &[Spec] = &[
 const OF_OBJECT: &[Spec] = &[
     row(("object|encoding", 3), OBJECT, KEY, encoding, "Returns the closest encoding of Redis."),
     row(("object|refcount", 3), OBJECT, KEY, refcount, "Returns 1: values are not shared."),
-    row(("object|idletime", 3), OBJECT, KEY, idletime, "Returns the seconds since the last write."),
-    row(("object|freq", 3), OBJECT, KEY, freq, "Fails: accesses are not counted."),
+    row(("object|idletime", 3), OBJECT, KEY, idletime, "Returns the seconds since the last use."),
+    row(("object|freq", 3), OBJECT, KEY, freq, "Returns the access counter of an LFU cache."),
 ];
 
 const OF_MEMORY: &[Spec] =
@@ -68,14 +69,25 @@ fn refcount(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn idletime(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(header) = db.header(args.at(2))? else { return Ok(Frame::Null) };
-    let written_ms =
-        header.version.hlc.wall_ms().saturating_sub(db.evaluation.environment.offset.0);
-    Ok(Frame::count(db.now_ms().saturating_sub(written_ms) / 1000))
+    let (_, used_ms) = use_of(db, args.at(2), &header);
+    Ok(Frame::count(log_now_ms(db).saturating_sub(used_ms) / 1000))
+}
+
+/// Only caches record reads, so elsewhere the last use is the last write.
+fn use_of(db: &Db<'_, '_>, key: &[u8], header: &Header) -> (u8, u64) {
+    let cache = db.evaluation.environment.runtime.caches.get(&db.keyspace);
+    cache.unwrap_or(&Cache::default()).usage(key, header, log_now_ms(db))
+}
+
+fn log_now_ms(db: &Db<'_, '_>) -> u64 {
+    db.evaluation.environment.offset.to_log_time(db.now_ms())
 }
 
 fn freq(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    if db.header(args.at(2))?.is_none() {
-        return Ok(Frame::Null);
+    let Some(header) = db.header(args.at(2))? else { return Ok(Frame::Null) };
+    let cache = db.evaluation.environment.runtime.caches.get(&db.keyspace);
+    if cache.is_some_and(|cache| cache.policy.eviction.order() == Some(EvictionOrder::Lfu)) {
+        return Ok(Frame::count(use_of(db, args.at(2), &header).0));
     }
     fail(
         "An LFU maxmemory policy is not selected, access frequency not tracked. Please note that \

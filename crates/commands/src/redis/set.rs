@@ -164,8 +164,20 @@ fn srandmember(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     Ok(if count.is_some() { Frame::bulks(picked) } else { Frame::optional(picked.pop()) })
 }
 
+/// An intset is returned whole, as by Redis.
 fn sscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    scan::scan_map(db, args, ValueType::SET, |_| None)
+    scan::cursor(args.at(2))?;
+    let Some(integers) = intset(db, args.at(1))? else {
+        return scan::scan_map(db, args, ValueType::SET, |_| None);
+    };
+    let options = scan::Options::parse(args.rest(3), Some(ValueType::SET))?;
+    let mut items = Vec::new();
+    for member in integers {
+        if options.matches(db, &member)? {
+            items.push(Frame::Bulk(member));
+        }
+    }
+    Ok(scan::reply(0, items))
 }
 
 fn list(db: &mut Db<'_, '_>, args: Args<'_>, operation: Operation) -> Result<Frame> {

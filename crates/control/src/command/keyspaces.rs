@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use kvorum_core::layout::{Assignment, Placement, RegionPolicy};
-use kvorum_core::{Consistency, Error, Keyspace, KeyspaceId, Mode, Outcome, PartitionId};
+use kvorum_core::{
+    CachePolicy, Consistency, Error, Eviction, Keyspace, KeyspaceId, Mode, Outcome, PartitionId,
+};
 
 use super::regions;
 use crate::draft::{Draft, refuse};
@@ -38,6 +40,21 @@ pub struct KeyspaceSpec {
     pub regions: Option<BTreeMap<String, u8>>,
     /// The preferred region of the leaders, or none.
     pub leader_region: Option<Option<String>>,
+    /// The size limit in bytes; zero for none.
+    pub max_size: Option<u64>,
+    /// The eviction policy.
+    pub eviction: Option<Eviction>,
+}
+
+impl KeyspaceSpec {
+    /// A policy with the changes that it asks for.
+    #[must_use]
+    pub fn cache_policy(&self, old: CachePolicy) -> CachePolicy {
+        CachePolicy {
+            max_bytes: self.max_size.unwrap_or(old.max_bytes),
+            eviction: self.eviction.unwrap_or(old.eviction),
+        }
+    }
 }
 
 pub(super) fn create(
@@ -49,7 +66,9 @@ pub(super) fn create(
     check_name(name)?;
     if let Ok((keyspace, replication, partitions)) = find(draft, name) {
         let policy = policy_of(draft, &keyspace);
+        let cache = CachePolicy::of(&draft.metadata.settings, keyspace.id);
         if with_settings(&keyspace, spec) != keyspace
+            || spec.cache_policy(cache) != cache
             || regions::policy(&policy, spec) != policy
             || spec.mode.is_some_and(|mode| mode != keyspace.mode)
             || spec.replication.is_some_and(|asked| asked != replication)
@@ -105,6 +124,7 @@ pub(super) fn add(
         Keyspace { id, name: name.to_owned(), mode, placement, database: None, read, write };
     let keyspace = with_settings(&defaults, spec);
     check_settings(draft, &keyspace)?;
+    set_cache_policy(draft, &keyspace, spec)?;
     draft.layout.keyspaces.push(keyspace);
     Ok(())
 }
@@ -151,6 +171,7 @@ pub(super) fn alter(
         refuse!("keyspace {name} is always database 0");
     }
     check_settings(draft, &new)?;
+    set_cache_policy(draft, &new, spec)?;
     let before = policy_of(draft, &old);
     let policy = regions::policy(&before, spec);
     let sum = regions::check(draft, view, old.mode, [&before, &policy], spec)?;
@@ -178,6 +199,51 @@ pub(super) fn alter(
 pub(super) fn update(draft: &mut Draft, new: Keyspace) {
     draft.layout.keyspaces.retain(|keyspace| keyspace.id != new.id);
     draft.layout.keyspaces.push(new);
+}
+
+fn set_cache_policy(draft: &mut Draft, keyspace: &Keyspace, spec: &KeyspaceSpec) -> Outcome<()> {
+    let old = CachePolicy::of(&draft.metadata.settings, keyspace.id);
+    let new = spec.cache_policy(old);
+    if new == old {
+        return Ok(());
+    }
+    if keyspace.mode != Mode::Strong {
+        refuse!("a size limit or eviction policy needs a strong keyspace");
+    }
+    if new.eviction != Eviction::Never && !keyspace.is_staging() {
+        let policy = new.eviction.name();
+        draft.note(format!(
+            "keyspace {} deletes keys by {policy} when it or a node is full",
+            keyspace.name
+        ));
+    }
+    new.store(&mut draft.metadata.settings, keyspace.id);
+    Ok(())
+}
+
+/// Exchanges the partitions of two databases. Each keeps its name, and so its permissions, its default
+/// levels and its cache policy.
+pub(super) fn swap(draft: &mut Draft, view: &ClusterView, numbers: [u16; 2]) -> Outcome<()> {
+    let holder = |draft: &Draft, number| {
+        draft.layout.keyspaces.iter().find(|one| one.database == Some(number)).cloned()
+    };
+    if numbers[0] == numbers[1] || numbers.iter().all(|number| holder(draft, *number).is_none()) {
+        return Ok(());
+    }
+    numbers.into_iter().try_for_each(|number| create_database(draft, view, number))?;
+    let [Some(one), Some(other)] = numbers.map(|number| holder(draft, number)) else {
+        refuse!("DB index is out of range")
+    };
+    if one.mode != Mode::Strong || other.mode != Mode::Strong {
+        return Err(Error::NotStrong("SWAPDB"));
+    }
+    let policies =
+        [&one, &other].map(|keyspace| CachePolicy::of(&draft.metadata.settings, keyspace.id));
+    for ((named, data), policy) in [(&one, &other), (&other, &one)].into_iter().zip(policies) {
+        policy.store(&mut draft.metadata.settings, data.id);
+        update(draft, Keyspace { id: data.id, placement: data.placement, ..named.clone() });
+    }
+    Ok(())
 }
 
 pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u16) -> Outcome<()> {
@@ -229,6 +295,7 @@ pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
 pub(super) fn delete(draft: &mut Draft, &Keyspace { id, placement, .. }: &Keyspace) {
     draft.layout.keyspaces.retain(|keyspace| keyspace.id != id);
     seal::lift(draft, id);
+    CachePolicy::default().store(&mut draft.metadata.settings, id);
     if draft.layout.keyspaces.iter().all(|keyspace| keyspace.placement != placement) {
         draft.metadata.splits.remove(&placement);
         if let Some(parent) = draft.layout.placements.remove(&placement).and_then(|one| one.parent)

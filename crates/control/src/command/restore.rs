@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_core::{Consistency, Error, Keyspace, KeyspaceId, Layout, Mode, Outcome};
+use kvorum_core::{
+    Consistency, Error, FunctionLibrary, Keyspace, KeyspaceId, Layout, Mode, Outcome,
+};
 
 use super::keyspaces::{self, KeyspaceSpec, MAX_REPLICATION};
 use crate::draft::{Draft, refuse};
@@ -24,6 +26,8 @@ pub struct Restore {
     pub drop_replaced: bool,
     /// The expected [`Metadata::access`] and its replacement.
     pub access: Option<(Bytes, Bytes)>,
+    /// Function libraries. They replace those of the cluster only with `drop_replaced`.
+    pub functions: Vec<FunctionLibrary>,
 }
 
 /// A staging keyspace and what it becomes.
@@ -101,6 +105,7 @@ pub(super) fn publish(draft: &mut Draft, restore: &Restore) -> Outcome<()> {
             publish_one(draft, restored, restore.drop_replaced)?;
         }
     }
+    super::functions::restore(draft, &restore.functions, restore.drop_replaced);
     if let Some((expected, new)) = &restore.access {
         if draft.metadata.access != *expected {
             return Err(Error::NotServing("the users were changed during the restore".into()));

@@ -32,7 +32,12 @@ fn stage(cluster: &mut Cluster, name: &str, spec: KeyspaceSpec) -> (RestoredKeys
 }
 
 fn publish(keyspaces: &[RestoredKeyspace], drop_replaced: bool) -> Command {
-    Command::Publish(Restore { keyspaces: keyspaces.to_vec(), drop_replaced, access: None })
+    Command::Publish(Restore {
+        functions: Vec::new(),
+        keyspaces: keyspaces.to_vec(),
+        drop_replaced,
+        access: None,
+    })
 }
 
 fn named(cluster: &Cluster, name: &str) -> Keyspace {
@@ -156,7 +161,12 @@ fn a_publication_with_any_fault_changes_nothing() {
     }
     let with_users = |expected| {
         let access = Some((Bytes::from_static(expected), Bytes::from_static(b"new")));
-        Command::Publish(Restore { keyspaces: vec![good.clone()], drop_replaced: true, access })
+        Command::Publish(Restore {
+            functions: Vec::new(),
+            keyspaces: vec![good.clone()],
+            drop_replaced: true,
+            access,
+        })
     };
     cluster.refuses(&with_users(b"stale"), "users were changed");
     assert_eq!(cluster.metadata.version(), version);

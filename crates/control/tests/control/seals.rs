@@ -208,7 +208,12 @@ fn unconfirmed_drop_blocks_its_name_and_number() {
     let staging = cluster.run(&Command::Stage("k".into(), spec(Mode::Strong, 1, 1))).metadata;
     let staging = staged(&staging).unwrap().name.clone();
     let keyspaces = vec![RestoredKeyspace { staging, name: "k".into(), database: None }];
-    let restore = Command::Publish(Restore { keyspaces, drop_replaced: true, access: None });
+    let restore = Command::Publish(Restore {
+        functions: Vec::new(),
+        keyspaces,
+        drop_replaced: true,
+        access: None,
+    });
     let blocked =
         [restore.clone(), creation("k", None), creation("j", Some(2)), Command::CreateDatabase(2)];
     for command in &blocked {

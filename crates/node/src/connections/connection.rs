@@ -164,7 +164,9 @@ impl Connection {
                 true
             }),
         };
-        transfer.add(unwritten - output.len());
+        let written = unwritten - output.len();
+        transfer.add(written);
+        session.count_output(written);
         match taken {
             Ok(taken) => taken,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => false,

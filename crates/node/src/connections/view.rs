@@ -101,6 +101,10 @@ impl NodeView for View {
         Some(&self.broker)
     }
 
+    fn detach(&self) -> Option<Arc<dyn NodeView + Send + Sync>> {
+        Some(Arc::new(self.node.clone()))
+    }
+
     fn client_buffers_are_full(&self) -> bool {
         self.budget.is_full()
     }

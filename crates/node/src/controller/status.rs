@@ -151,6 +151,7 @@ impl StatusPublisher {
             started_s: known.started_s,
             keys,
             key_counts,
+            key_stats: shard.keys,
             disk_bytes: store.disk_bytes,
             engine: known.engine,
             index_bytes: store.index_bytes,

@@ -9,8 +9,8 @@
 
 use kvorum_commands::{GARBAGE, Growth};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, RequestMemory, Store,
-    Version, WriteBatch,
+    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Queue, Refused, RequestMemory,
+    Store, Version, WriteBatch,
 };
 use raft::eraftpb::Entry;
 
@@ -47,6 +47,8 @@ pub(crate) struct InFlight {
     pub(crate) bytes: usize,
     /// What the followers could not commit behind them.
     pub(crate) shortage: Option<Shortage>,
+    /// Set while the keyspace is over its size limit.
+    pub(crate) size_refusal: Option<Queue>,
     /// Some replica is short of space.
     pub(crate) is_under_pressure: bool,
 }

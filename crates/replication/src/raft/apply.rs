@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kvorum_commands::Deletions;
-use kvorum_core::{Change, Hlc, Refused, RequestMemory, Reservation, Store, mutated};
+use kvorum_core::{Change, Hlc, Refused, RequestMemory, Reservation, Store, WriteBatch, mutated};
 use raft::eraftpb::Entry;
 
 use crate::Context;
@@ -19,7 +19,6 @@ use crate::raft::Mutation;
 use crate::raft::admission::entry_bytes;
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
-use crate::raft::expiry::Sweep;
 use crate::raft::history::History;
 use crate::raft::legacy::Legacy;
 use crate::raft::log::{Log, LogKeys, Payload, Position};
@@ -136,7 +135,7 @@ impl Applier {
         &mut self,
         consensus: &mut Consensus,
         sender: &mut SnapshotSender,
-        sweep: &mut Sweep,
+        observe: &mut dyn FnMut(&WriteBatch, &dyn Store),
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Result<Option<Refused>, Corrupted> {
@@ -149,7 +148,7 @@ impl Applier {
                 if self.stage(consensus.log_mut(), options, &ctx.pace.runtime.memory) {
                     continue;
                 }
-                self.prepare(consensus, sender, sweep, store, options)?;
+                self.prepare(consensus, sender, observe, store, options)?;
                 sender.record_history(&self.history_changes, options);
                 self.changes.extend(consensus.log().state_record());
             }
@@ -210,7 +209,7 @@ impl Applier {
         &mut self,
         consensus: &mut Consensus,
         sender: &mut SnapshotSender,
-        sweep: &mut Sweep,
+        observe: &mut dyn FnMut(&WriteBatch, &dyn Store),
         store: &mut dyn Store,
         options: &Options,
     ) -> Result<(), Corrupted> {
@@ -237,7 +236,7 @@ impl Applier {
                         break;
                     }
                     self.legacy = None;
-                    sweep.record(&batch);
+                    observe(&batch, store);
                     // A snapshot in progress forwards the effects, for the keys that it has already
                     // sent.
                     sender.record(&batch, options);

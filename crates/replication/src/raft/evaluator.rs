@@ -8,13 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::{
     CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, Savepoint,
-    Task, TaskPermit, TimeOffset, command_version, ends_batch, expire, find,
+    Task, TaskPermit, TimeOffset, command_version, ends_batch, evict, expire, field_expiry_op,
+    find, is_timer,
 };
 use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
     Answer, BatchOpKind, Change, Command, CommandReply, Done, Error, Executed, Frame, Hlc,
-    IdempotencyKey, Intent, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits,
-    Slot, Store, mutated,
+    IdempotencyKey, Intent, KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId,
+    RequestLimits, Slot, Store, mutated,
 };
 
 use crate::raft::Mutation;
@@ -26,6 +27,7 @@ use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
 };
 use crate::raft::error::Corrupted;
+use crate::raft::eviction::Victim;
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
 use crate::raft::spanning::{Cause, Parts, feed_marker, reserve_stamps};
@@ -287,9 +289,39 @@ impl Evaluator {
         self.overlay.roll_back(savepoint);
     }
 
-    /// Deletes a key that the sweep has found, if that is still due.
-    pub(crate) fn expire(&mut self, key: FullKey, store: &mut dyn Store) {
-        expire(&mut self.overlay, store, key, command_version(self.next.stamp, self.next.ordinal));
+    /// Deletes a key that the sweep has found, or the fields of a timer's hash, if that is still due.
+    pub(crate) fn expire(
+        &mut self,
+        key: FullKey,
+        entry: &mut EntryContext<'_>,
+        ctx: &mut Context<'_>,
+    ) {
+        if !(key.0.holds_pages() && is_timer(&key.2)) {
+            let version = command_version(self.next.stamp, self.next.ordinal);
+            return expire(&mut self.overlay, ctx.store, key, version);
+        }
+        let Some(op) = field_expiry_op(&self.overlay, ctx.store, &key) else { return };
+        // The purge is bounded, and could not be suspended. If it fails, the sweep finds the timer again.
+        let stopwatch = ctx.pace.runtime.stopwatch.take();
+        let _ = self.run((key.0.owner(), None), &op, entry, ctx);
+        ctx.pace.runtime.stopwatch = stopwatch;
+    }
+
+    pub(crate) fn evict(&mut self, (key, chosen): Victim, store: &mut dyn Store) {
+        evict(
+            &mut self.overlay,
+            store,
+            key,
+            chosen,
+            command_version(self.next.stamp, self.next.ordinal),
+        );
+        // A client's write must not share its version with the deletion.
+        self.next.ordinal += 1;
+    }
+
+    /// Takes the counts of the open entry.
+    pub(crate) fn take_stats(&mut self) -> KeyStats {
+        self.overlay.take_stats()
     }
 
     /// Whether a key has a value, expired or not.
@@ -609,6 +641,13 @@ impl Evaluator {
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
             let has_values = intent != Intent::Delete;
+            if let Some(what) = entry.in_flight.size_refusal.filter(|_| has_values)
+                && draining_intent(self.overlay.growth_since(savepoint, ctx.store), reply.weight())
+                    .is_none()
+            {
+                self.overlay.roll_back(savepoint);
+                return Err(Error::Overloaded { what, executed: Executed::No }.into());
+            }
             let intent = if matches!(op, Op::Load(_)) && bytes > 0 {
                 Intent::NewKey
             } else if has_values && entry.in_flight.is_under_pressure {

@@ -21,6 +21,7 @@ use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::evaluator::{Attempt, Closed, EntryContext, Evaluator, TaskStage};
+use crate::raft::eviction::Victim;
 use crate::raft::group_commit::{self, GroupCommit};
 use crate::raft::log::{Milestone, Position};
 use crate::raft::message::Shortage;
@@ -47,6 +48,9 @@ pub(crate) struct Proposals {
     place: Place,
     /// One page of keys to delete if they are still expired, the last one first.
     expired: Vec<FullKey>,
+    victims: Vec<Victim>,
+    /// Why writes that add data are refused, if the keyspace is over its size limit.
+    size_refusal: Option<Queue>,
     /// Reads that need log time to advance.
     late: Vec<PendingRead>,
     /// An entry is wanted even without effects.
@@ -180,14 +184,22 @@ impl Proposals {
         self.late.extract_if(.., |read| read.request.deadline <= now).collect()
     }
 
-    /// Whether the keys of the last [`Self::expire`] are still queued.
+    /// Whether the keys of the last [`Self::expire`] or [`Self::evict`] are still queued.
     pub(crate) const fn is_expiring(&self) -> bool {
-        !self.expired.is_empty()
+        !self.expired.is_empty() || !self.victims.is_empty()
     }
 
     /// Queues the deletion of expired keys.
     pub(crate) fn expire(&mut self, keys: Vec<FullKey>) {
         self.expired = keys;
+    }
+
+    pub(crate) fn evict(&mut self, victims: Vec<Victim>) {
+        self.victims.extend(victims);
+    }
+
+    pub(crate) const fn set_size_refusal(&mut self, refusal: Option<Queue>) {
+        self.size_refusal = refusal;
     }
 
     /// Asks for an entry, even an empty one.
@@ -306,6 +318,7 @@ impl Proposals {
                 entry.fail(ctx.out);
                 // Unlinked pages must be deleted in order, and the entry may have had the first.
                 self.expired.clear();
+                self.victims.clear();
                 if !drops {
                     // The evaluator is dropped with the entry, whose effects it holds.
                     return Ok(());
@@ -341,15 +354,20 @@ impl Proposals {
         evaluator.begin(position.index, time_ms, options, ctx);
         // Every entry takes at least one item, whatever its own overhead.
         let most = entry_bytes(&options.limits, ctx.store).max(evaluator.weight() + 1);
-        // Expired keys are deleted first, in the same entry as the writes.
-        while evaluator.weight() < most
-            && let Some(key) = self.expired.pop()
-        {
-            evaluator.expire(key, ctx.store);
-        }
         let offset = consensus.log().clock().offset();
         let waiters = &mut std::mem::take(&mut self.waiters);
         let entry = &mut self.entry_context(consensus, deletions, offset, waiters, options, ctx);
+        // Expired and evicted keys are deleted first, in the same entry as the writes.
+        while evaluator.weight() < most
+            && let Some(key) = self.expired.pop()
+        {
+            evaluator.expire(key, entry, ctx);
+        }
+        while evaluator.weight() < most
+            && let Some(victim) = self.victims.pop()
+        {
+            evaluator.evict(victim, ctx.store);
+        }
         let replies = Vec::with_capacity(self.queued.len().min(256));
         let mut proposed = Proposed { position, replies, reads, bytes: 0 };
         let has_kills = !self.kills.is_empty();
@@ -367,6 +385,7 @@ impl Proposals {
             self.start_task(&mut proposed, evaluator, entry, ctx);
         }
         self.waiters = std::mem::take(entry.waiters);
+        ctx.pace.runtime.stats += evaluator.take_stats();
         if self.suspended.is_some() { None } else { self.close_entry(proposed, evaluator) }
     }
 
@@ -383,6 +402,7 @@ impl Proposals {
             entries: self.proposed.len(),
             bytes: self.proposed_bytes,
             shortage: self.shortage,
+            size_refusal: self.size_refusal,
             is_under_pressure: self.has_full_follower || ctx.store.is_under_pressure(),
         };
         EntryContext {
@@ -557,6 +577,7 @@ impl Proposals {
             self.evaluator = None;
         }
         self.expired.clear();
+        self.victims.clear();
         self.abandon_spanning(out);
         self.spanning = None;
         let suspended = self.drop_suspended().map(|write| write.ticket);
@@ -591,6 +612,7 @@ impl Proposals {
     fn take_queued(&mut self) -> impl Iterator<Item = Ticket> {
         (self.renews, self.queued_bytes) = (false, 0);
         self.expired.clear();
+        self.victims.clear();
         let writes = self.drop_suspended().into_iter().chain(self.queued.drain(..));
         let writes = writes.map(|write| write.ticket).chain(self.waiters.take_all());
         let kills = std::mem::take(&mut self.kills).replies.into_iter().map(|reply| reply.ticket);

@@ -62,7 +62,7 @@ impl CommandFilter {
         }
         for step in &mut txn.then {
             if let Action::Command(command) = &mut step.action
-                && command.args.first().is_some_and(|name| name.starts_with(b"eval"))
+                && command.is_script()
                 && let Some(access) = &mut Arc::make_mut(command).access
             {
                 Arc::make_mut(access).denied_commands = self.denied_in_scripts.clone();

@@ -33,7 +33,7 @@ pub(super) fn of(rules: &Rules) -> Result<Vec<RoleGrant>, Refusal> {
     let for_reading = when(reads, Verbs::READ);
     let for_writing = when(writes, Verbs::WRITE)
         | when(any(DELETES), Verbs::DELETE)
-        | when(writes && any(&["exec", "eval", "evalsha"]), Verbs::TXN);
+        | when(writes && any(&["exec", "eval", "evalsha", "fcall"]), Verbs::TXN);
     let for_both = when(any(&["scan", "keys"]), Verbs::SCAN);
     let for_channels = when(any(&["subscribe", "psubscribe", "ssubscribe"]), Verbs::READ)
         | when(any(&["publish", "spublish"]), Verbs::WRITE);

@@ -38,7 +38,7 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Takes the outcome of an operation and returns whether it is retried after a pause.
     pub(super) fn retries(&mut self, op: &Op, outcome: &Outcome<Reply>) -> bool {
-        if !matches!(outcome, Err(Error::Overloaded { what, executed: Executed::No }) if *what != Queue::Busy)
+        if !matches!(outcome, Err(Error::Overloaded { what, executed: Executed::No }) if !matches!(what, Queue::Busy | Queue::Keyspace))
         {
             (self.pause, self.waited) = (Duration::ZERO, Duration::ZERO);
             return false;

@@ -4,16 +4,20 @@
 //! **Invariant:** a packed batch stands for the queue entries and the lane that its commands would
 //! have. Anything but its complete success unpacks it, so errors and retries have only one path.
 
+use std::mem::discriminant;
+use std::sync::LazyLock;
+
 use bytes::BytesMut;
 use kvorum_core::{KeyspaceId, Mono, Op, Outcome, Reply, Request};
 use kvorum_node::{CallId, NodeView, Port};
 
-use super::{ENTRY_OVERHEAD, ReplyHandling, Session};
+use super::{ENTRY_OVERHEAD, ReplyHandling, Session, Trace};
 use crate::client::Replies;
 use crate::encoder::STREAMED_BYTES;
+use crate::meters::Lookups;
 use crate::queue::Work;
 use crate::scheduler::timeout;
-use crate::table::index_of;
+use crate::table::{COMMANDS, Command, index_of};
 use crate::{packed, strings};
 
 /// The most bytes that the reply to a GET or SET has besides a value.
@@ -39,7 +43,12 @@ impl Session {
         port: &mut Port<'_>,
     ) -> Option<Packed> {
         let node = port.node();
-        if !self.is_idle() || !self.has_default_settings() || node.client_buffers_are_full() {
+        let now = node.now();
+        if !self.is_idle()
+            || !self.has_default_settings()
+            || self.server.pause.is_active(now.mono)
+            || node.client_buffers_are_full()
+        {
             return None;
         }
         let keyspace = self.client.keyspace;
@@ -54,7 +63,6 @@ impl Session {
         let weight = input.len() + size_of_val(op.parts());
         input.clear();
         self.count_packed(op.parts());
-        let now = node.now();
         self.client.entry.active(now.wall_ms);
         let call = port.submit(Request {
             identity: self.principal.identity().clone(),
@@ -91,8 +99,9 @@ impl Session {
         self.out.buffer().reserve(bytes + replies.len() * REPLY_OVERHEAD);
         packed::encode(replies, &mut self.out, &mut self.client.last_acked);
         self.queue.scheduler.observe_packed(replies);
-        self.server.meters.pipeline(node.now().mono.since(batch.arrived));
-        self.packed = None;
+        if let Some(batch) = self.packed.take() {
+            self.account_packed(&batch, replies, node);
+        }
         true
     }
 
@@ -106,7 +115,8 @@ impl Session {
         for op in op.parts() {
             let render = if op.is_write() { strings::render_set } else { strings::render_get };
             let weight = op.weight() + ENTRY_OVERHEAD;
-            let handling = ReplyHandling { direct: false, mute: false, weight };
+            let trace = self.trace_packed(op, arrived);
+            let handling = ReplyHandling { direct: false, mute: false, weight, trace };
             self.push(Work::One(render, None), false, handling);
         }
         self.queue.mark_arrival(first, arrived);
@@ -131,16 +141,62 @@ impl Session {
             && client.transaction.is_none()
             && client.read.or(client.write).is_none()
             && !client.by_any_replica
-            && !client.subscriptions.counts().any()
-            && !client.subscriptions.needs_delivery()
+            && !self.needs_delivery()
+            && !self.server.monitors.any()
             && client.missing_keyspace().is_none()
     }
 
     fn count_packed(&mut self, ops: &[Op]) {
-        for run in ops.chunk_by(|a, b| a.is_write() == b.is_write()) {
-            let name = if run.first().is_some_and(Op::is_write) { "set" } else { "get" };
-            self.server.meters.command(index_of(name.as_bytes()), run.len() as u64);
-            self.client.last_command = Some(name);
+        for (op, count) in runs(ops) {
+            let Some((index, command)) = command_of(op) else { continue };
+            self.server.meters.received(Some(index), count);
+            self.client.last_command = Some(command.name);
         }
     }
+
+    fn account_packed(&mut self, batch: &Packed, replies: &[Reply], node: &dyn NodeView) {
+        let took = node.now().mono.since(batch.arrived);
+        let micros = took.as_micros() as u64;
+        let meters = &self.server.meters;
+        meters.pipeline(took);
+        let mut lookups = Lookups::default();
+        replies.iter().for_each(|reply| lookups.count(reply));
+        meters.looked_up(lookups);
+        for (op, count) in runs(batch.op.parts()) {
+            if let Some((_, command)) = command_of(op) {
+                meters.executed(command, count, micros, false);
+            }
+        }
+        if self.is_slow(micros) {
+            for op in batch.op.parts() {
+                if let Some(trace) = self.trace_packed(op, batch.arrived) {
+                    self.log_if_slow(trace, micros, true, node);
+                }
+            }
+        }
+    }
+
+    fn trace_packed(&mut self, op: &Op, arrived: Mono) -> Option<Trace> {
+        let (_, command) = command_of(op)?;
+        let name = command.name.as_bytes();
+        Some(match op {
+            Op::Put { key, value, .. } => self.trace(command, &[name, key, value], arrived),
+            _ => self.trace(command, &[name, op.key()?], arrived),
+        })
+    }
+}
+
+/// The first operation and the length of each run of GETs or SETs.
+fn runs(ops: &[Op]) -> impl Iterator<Item = (&Op, u64)> {
+    ops.chunk_by(|a, b| discriminant(a) == discriminant(b))
+        .filter_map(|run| Some((run.first()?, run.len() as u64)))
+}
+
+/// The row of GET or SET, with its index in the table.
+fn command_of(op: &Op) -> Option<(usize, &'static Command)> {
+    static INDEXES: LazyLock<[Option<usize>; 2]> =
+        LazyLock::new(|| [index_of(b"get"), index_of(b"set")]);
+    let [get, set] = *INDEXES;
+    let index = if matches!(op, Op::Put { .. }) { set? } else { get? };
+    Some((index, COMMANDS.get(index)?))
 }

@@ -1,12 +1,14 @@
 //! The data commands that this crate executes itself outside MULTI.
 
+use kvorum_commands::KeySpec;
+
 use super::{Command, Kind, Run, row};
-use crate::{dbsize, flush, multi_key, object, scan, strings};
+use crate::{dbsize, flush, multi_key, object, scan, strings, transfer};
 
 const WALK: Kind = ("generic", &["readonly"]);
 const FLUSH: Kind = ("server", &["write"]);
 
-/// How a command of `kvorum_commands` runs. All but [`Run::Strong`] work in eventual keyspaces.
+/// How a command of `kvorum_commands` runs. All but COPY and [`Run::Strong`] work in eventual keyspaces.
 pub(super) fn run(name: &str) -> Run {
     Run::Handler(match name {
         "get" => strings::get,
@@ -19,6 +21,7 @@ pub(super) fn run(name: &str) -> Run {
         "pttl" => strings::pttl,
         "expiretime" => strings::expiretime,
         "pexpiretime" => strings::pexpiretime,
+        "copy" => transfer::copy,
         "mget" => multi_key::mget,
         "mset" => multi_key::mset,
         "del" | "unlink" => multi_key::del,
@@ -33,7 +36,7 @@ pub(super) fn run(name: &str) -> Run {
     })
 }
 
-/// Commands on a whole keyspace.
+/// Commands on a whole keyspace, or on two.
 pub(super) const DATA: &[Command] = &[
     row(
         ("scan", -2),
@@ -41,6 +44,20 @@ pub(super) const DATA: &[Command] = &[
         &[],
         Run::Handler(scan::scan),
         "Walks the keys of the keyspace, with MATCH, COUNT and TYPE.",
+    ),
+    row(
+        ("move", 3),
+        ("generic", &["write", "fast"]),
+        &[KeySpec::at(1, KeySpec::MODIFY)],
+        Run::Handler(transfer::move_key),
+        "Moves a key to another database.",
+    ),
+    row(
+        ("swapdb", 3),
+        ("server", &["write", "fast"]),
+        &[],
+        Run::Handler(transfer::swapdb),
+        "Exchanges the keys of two databases.",
     ),
     row(("keys", 2), WALK, &[], Run::Handler(scan::keys), "Returns all keys that match a pattern."),
     row(

@@ -3,7 +3,7 @@
 use kvorum_commands::KeySpec;
 
 use super::{Command, Kind, Run, row, subcommands};
-use crate::{admin, cluster, connection, info, login, pubsub, transactions};
+use crate::{admin, cluster, connection, info, login, monitor, pubsub, role, transactions};
 
 const TRANSACTION: Kind = ("transactions", &["noscript", "loading", "stale", "fast"]);
 const CONNECTION: Kind = ("connection", &["noscript", "loading", "stale", "fast"]);
@@ -13,6 +13,8 @@ pub(super) const ADMIN: Kind = ("server", &["admin", "noscript", "loading", "sta
 pub(super) const CLUSTER: Kind = ("cluster", &["loading", "stale", "fast"]);
 pub(super) const PUBSUB: Kind = ("pubsub", &["pubsub", "loading", "stale"]);
 pub(super) const SCRIPT: Kind = ("scripting", &["noscript", "stale"]);
+pub(super) const SENTINEL: Kind = ("sentinel", &["noscript", "loading", "stale"]);
+const STATUS: Kind = ("server", &["loading", "stale", "fast"]);
 const SUBSCRIBE: Kind = ("pubsub", &["pubsub", "noscript", "loading", "stale"]);
 const PUBLISH: Kind = ("pubsub", &["pubsub", "loading", "stale", "fast"]);
 const SHARD_CHANNELS: &[KeySpec] = &[KeySpec::range(1, -1, 1, &["not_key"])];
@@ -101,10 +103,48 @@ pub(super) const OTHER: &[Command] = &[
     ),
     row(
         ("function", -2),
-        ADMIN,
+        SCRIPT,
         &[],
         Run::Subcommands(subcommands::OF_FUNCTION),
-        "Stub: functions are not supported.",
+        "Manages the function libraries of the cluster.",
+    ),
+    row(
+        ("waitaof", 4),
+        CONNECTION,
+        &[],
+        Run::Handler(connection::waitaof),
+        "Returns how many replicas have synced the last write of the connection.",
+    ),
+    row(("role", 1), STATUS, &[], Run::Handler(role::role), "Returns the role of this node."),
+    row(
+        ("lastsave", 1),
+        STATUS,
+        &[],
+        Run::Handler(admin::lastsave),
+        "Returns the time up to which writes are durable: now.",
+    ),
+    row(("lolwut", -1), STATUS, &[], Run::Handler(admin::lolwut), "Returns the version."),
+    row(
+        ("monitor", 1),
+        ADMIN,
+        &[],
+        Run::Handler(monitor::monitor),
+        "Streams the commands that arrive on this port.",
+    ),
+    row(
+        ("latency", -2),
+        ADMIN,
+        &[],
+        Run::Subcommands(subcommands::OF_LATENCY),
+        "Reports the latencies of commands.",
+    ),
+    row(("module", -2), ADMIN, &[], Run::Subcommands(subcommands::OF_MODULE), "Lists modules."),
+    row(
+        ("sentinel", -2),
+        SENTINEL,
+        &[],
+        Run::Subcommands(subcommands::OF_SENTINEL),
+        "Names a healthy node for Sentinel clients.",
     ),
     row(("info", -1), SERVER, &[], Run::Handler(info::info), "Shows node statistics."),
     row(
@@ -112,7 +152,7 @@ pub(super) const OTHER: &[Command] = &[
         ADMIN,
         &[],
         Run::Subcommands(subcommands::OF_SLOWLOG),
-        "Lists requests that took 10 ms or longer.",
+        "Lists slow commands.",
     ),
     row(
         ("time", 1),

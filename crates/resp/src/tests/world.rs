@@ -287,6 +287,7 @@ impl NodeView for World {
 
     fn status(&self) -> Arc<Status> {
         Arc::new(Status {
+            key_stats: kvorum_core::KeyStats::default(),
             id: NodeId::new(self.me.get()).unwrap(),
             serving: Serving::Yes,
             nodes: self.nodes.borrow().clone(),

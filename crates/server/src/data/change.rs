@@ -34,6 +34,8 @@ pub struct KeyspaceSettings {
     pub database: Option<Option<u32>>,
     pub regions: Option<BTreeMap<String, u32>>,
     pub leader_region: Option<Option<String>>,
+    pub max_size: Option<u64>,
+    pub eviction: Option<String>,
 }
 
 impl Change {
@@ -89,6 +91,8 @@ impl KeyspaceSettings {
         Ok(KeyspaceSpec {
             regions: self.regions.map(replicas_by_region).transpose()?,
             leader_region: self.leader_region.map(leader).transpose()?,
+            max_size: self.max_size,
+            eviction: self.eviction.as_deref().map(str::parse).transpose()?,
             mode: self.mode.map(mode).transpose()?,
             replication: self
                 .replication_factor
@@ -173,6 +177,8 @@ impl fmt::Display for KeyspaceSettings {
             ("partitions", &number(self.partitions)),
             ("read", &self.read_consistency),
             ("write", &self.write_consistency),
+            ("max_size", &self.max_size.map(|bytes| bytes.to_string())),
+            ("eviction", &self.eviction),
             ("database", &self.database.map(|it| number(it).unwrap_or_else(|| "none".to_owned()))),
         ] {
             if let Some(value) = value {

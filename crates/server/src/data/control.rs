@@ -6,7 +6,7 @@ use std::time::Duration;
 use kvorum_auth::{Author, Erasure, RoleGrant, UsersChange};
 use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::format::SEALING_LEVEL;
-use kvorum_core::{Error, Executed, NodeId, Outcome};
+use kvorum_core::{CachePolicy, Error, Executed, KeyspaceId, NodeId, Outcome};
 
 use super::change::{Change, node_id};
 use super::report::{self, ClusterStatus, Plan, StopCheck};
@@ -121,6 +121,13 @@ impl Data {
     pub(crate) fn local_state(&self) -> Outcome<Arc<ClusterState>> {
         let waiting = || Error::NotServing("waiting for the metadata of the cluster".into());
         self.backend.cluster().ok_or_else(waiting)
+    }
+
+    pub(crate) fn cache_policy(&self, keyspace: KeyspaceId) -> CachePolicy {
+        self.backend
+            .cluster()
+            .map(|state| CachePolicy::of(&state.metadata.settings, keyspace))
+            .unwrap_or_default()
     }
 
     async fn committed_state(&self) -> Outcome<Arc<ClusterState>> {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use kvorum_auth::{Author, UsersRestore};
 use kvorum_control::{Command, Restore, RestoredKeyspace, staged};
 use kvorum_core::{
-    Consistency, Error, FeedRead, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome, Reply, Slot,
-    WriteBatch, limits,
+    Consistency, Error, FeedRead, FunctionLibrary, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome,
+    Reply, Slot, WriteBatch, limits,
 };
 use tokio::time::{Instant, sleep};
 
@@ -112,6 +112,7 @@ impl Restores<'_> {
         author: Author,
         keyspaces: Vec<RestoredKeyspace>,
         users: BackupUsers,
+        functions: Vec<FunctionLibrary>,
         replace: bool,
         accept_data_loss: bool,
     ) -> Outcome<Plan> {
@@ -145,7 +146,8 @@ impl Restores<'_> {
                 data.restores().check_replacement(&before.layout, one, replace).await?;
             }
             let access = users.merged.map(|merged| (before.access.clone(), merged));
-            let restore = Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access };
+            let restore =
+                Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access, functions };
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;

@@ -5,7 +5,7 @@ mod quarantine;
 mod repair;
 
 use kvorum_auth::Privilege;
-use kvorum_core::{Keyspace, Layout, Mono, NodeId, PartitionId};
+use kvorum_core::{CachePolicy, Keyspace, Layout, Mono, NodeId, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, PendingHints, Serving, Status};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
@@ -94,7 +94,9 @@ impl Admin for AdminService {
         _: Request<v1::ListKeyspacesRequest>,
     ) -> RpcResult<v1::ListKeyspacesResponse> {
         let layout = self.gate.data.layout().map_err(refuse)?;
-        let keyspaces = crate::data::listed(&layout).map(|one| keyspace(&layout, one)).collect();
+        let keyspaces = crate::data::listed(&layout)
+            .map(|one| keyspace(&layout, one, self.gate.data.cache_policy(one.id)))
+            .collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
     }
 
@@ -283,12 +285,14 @@ fn led(led: &Led) -> v1::Led {
     v1::Led { keyspace: led.keyspace.clone(), partitions: number(led.partitions) }
 }
 
-pub(super) fn keyspace(layout: &Layout, keyspace: &Keyspace) -> v1::Keyspace {
+pub(super) fn keyspace(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> v1::Keyspace {
     let policy = layout.placement(keyspace.placement).map(|own| own.regions.clone());
     let policy = policy.unwrap_or_default();
     v1::Keyspace {
         regions: policy.replicas.into_iter().map(|(name, count)| (name, count.into())).collect(),
         leader_region: policy.leader,
+        max_size: cache.max_bytes,
+        eviction: cache.eviction.order().map(|_| cache.eviction.name().to_owned()),
         id: keyspace.id.0,
         name: keyspace.name.clone(),
         mode: keyspace.mode.to_string(),

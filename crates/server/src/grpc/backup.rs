@@ -5,7 +5,8 @@ use std::time::Duration;
 use kvorum_auth::{Author, Privilege};
 use kvorum_control::{NodeState, RestoredKeyspace};
 use kvorum_core::{
-    Error, FeedRead, Hlc, Keyspace, KeyspaceId, Layout, Outcome, SLOTS, Slot, limits,
+    CachePolicy, Error, FeedRead, FunctionLibrary, Hlc, Keyspace, KeyspaceId, Layout, Outcome,
+    SLOTS, Slot, limits,
 };
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::backup_server::Backup;
@@ -163,8 +164,16 @@ impl Backup for BackupService {
         request: Request<v1::CommitRestoreRequest>,
     ) -> RpcResult<v1::Plan> {
         let (author, request) = self.open(request)?;
-        let v1::CommitRestoreRequest { keyspaces, users, replace, accept_data_loss, replace_users } =
-            request;
+        let v1::CommitRestoreRequest {
+            keyspaces,
+            users,
+            replace,
+            accept_data_loss,
+            replace_users,
+            functions,
+        } = request;
+        let functions = FunctionLibrary::all(&functions.into_iter().collect())
+            .map_err(|error| refuse(Error::invalid(format!("functions: {error}"))))?;
         let users = BackupUsers { stored: users, replace: replace_users };
         let keyspaces =
             keyspaces.into_iter().map(restored).collect::<Outcome<_>>().map_err(refuse)?;
@@ -172,7 +181,7 @@ impl Backup for BackupService {
             .gate
             .data
             .restores()
-            .commit(author, keyspaces, users, replace, accept_data_loss)
+            .commit(author, keyspaces, users, functions, replace, accept_data_loss)
             .await;
         outcome.map(Response::new).map_err(refuse)
     }
@@ -190,26 +199,33 @@ impl Backup for BackupService {
 fn catalog(Catalog { metadata, keyspaces, encrypted }: &Catalog, time_ms: u64) -> v1::Catalog {
     let layout = &metadata.layout;
     let keyspaces = keyspaces.iter().map(|(keyspace, keys)| v1::CatalogKeyspace {
-        definition: Some(definition(layout, keyspace)),
+        definition: Some(definition(
+            layout,
+            keyspace,
+            CachePolicy::of(&metadata.settings, keyspace.id),
+        )),
         id: keyspace.id.0,
         keys: *keys,
     });
     let states = metadata.nodes.values().map(|node| node.state);
     let nodes = states.filter(|state| matches!(state, NodeState::Joining | NodeState::Active));
     let staging = layout.keyspaces().iter().filter(|one| one.is_staging() && !one.is_retired());
+    let functions =
+        metadata.settings.iter().filter(|(name, _)| name.starts_with(FunctionLibrary::SETTING));
     v1::Catalog {
         cluster_id: format!("{:032x}", metadata.cluster_id),
         encrypted: *encrypted,
         keyspaces: keyspaces.collect(),
         users: metadata.access.clone(),
+        functions: functions.map(|(name, value)| (name.clone(), value.clone())).collect(),
         time_ms,
         nodes: u32::try_from(nodes.count()).unwrap_or(u32::MAX),
         staging: staging.map(|keyspace| keyspace.name.clone()).collect(),
     }
 }
 
-fn definition(layout: &Layout, keyspace: &Keyspace) -> v1::KeyspaceRequest {
-    let keyspace = super::admin::keyspace(layout, keyspace);
+fn definition(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> v1::KeyspaceRequest {
+    let keyspace = super::admin::keyspace(layout, keyspace, cache);
     v1::KeyspaceRequest {
         name: keyspace.name,
         mode: Some(keyspace.mode),
@@ -220,6 +236,8 @@ fn definition(layout: &Layout, keyspace: &Keyspace) -> v1::KeyspaceRequest {
         database: keyspace.database,
         regions: keyspace.regions,
         leader_region: keyspace.leader_region,
+        max_size: Some(keyspace.max_size).filter(|bytes| *bytes > 0),
+        eviction: keyspace.eviction,
         ..v1::KeyspaceRequest::default()
     }
 }

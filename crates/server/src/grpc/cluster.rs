@@ -136,6 +136,8 @@ pub(super) fn settings(request: &v1::KeyspaceRequest) -> Outcome<KeyspaceSetting
     Ok(KeyspaceSettings {
         regions,
         leader_region: request.leader_region.clone().map(Some),
+        max_size: request.max_size,
+        eviction: request.eviction.clone(),
         mode: request.mode.clone(),
         replication_factor: request.replication_factor,
         partitions: request.partitions,

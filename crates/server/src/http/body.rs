@@ -273,6 +273,12 @@ pub struct Keyspace {
     pub keys: Option<u64>,
     /// The region that leads it while it can.
     pub leader_region: Option<String>,
+    /// The size limit in bytes, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<u64>,
+    /// The eviction policy, unless it never evicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eviction: Option<String>,
     #[schemars(with = "schema::Mode")]
     pub mode: String,
     pub name: String,

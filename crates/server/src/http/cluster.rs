@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use kvorum_core::layout::RegionPolicy;
-use kvorum_core::{Error, Keyspace, Layout, NodeId};
+use kvorum_core::{CachePolicy, Error, Keyspace, Layout, NodeId};
 use kvorum_node::{HealthReport, NodeStatus};
 use serde_json::Value;
 
@@ -42,7 +42,9 @@ async fn list_nodes(State(app): State<App>) -> Json<body::Nodes> {
 
 async fn list_keyspaces(State(app): State<App>) -> Result<Json<body::Keyspaces>, Problem> {
     let layout = app.data().layout()?;
-    let keyspaces = crate::data::listed(&layout).map(|one| keyspace(&layout, one)).collect();
+    let keyspaces = crate::data::listed(&layout)
+        .map(|one| keyspace(&layout, one, app.data().cache_policy(one.id)))
+        .collect();
     Ok(Json(body::Keyspaces { keyspaces }))
 }
 
@@ -138,13 +140,15 @@ fn pulse(pulse: &HealthReport) -> body::HealthReport {
 }
 
 /// A keyspace and its defaults.
-pub fn keyspace(layout: &Layout, keyspace: &Keyspace) -> body::Keyspace {
+pub fn keyspace(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> body::Keyspace {
     let replicas = layout.partitions(keyspace.id).map(|one| layout.replicas(one).len()).max();
     let policy = layout.placement(keyspace.placement).map(|own| own.regions.clone());
     let RegionPolicy { replicas: regions, leader: leader_region } = policy.unwrap_or_default();
     body::Keyspace {
         regions,
         leader_region,
+        max_size: Some(cache.max_bytes).filter(|bytes| *bytes > 0),
+        eviction: cache.eviction.order().map(|_| cache.eviction.name().to_owned()),
         id: keyspace.id.0,
         name: keyspace.name.clone(),
         mode: keyspace.mode.to_string(),

@@ -72,7 +72,7 @@ async fn describe(
     let (layout, id) = app.data().keyspace(&name)?;
     let found = layout.keyspace(id).ok_or_else(|| Error::NoKeyspace(name.clone()))?;
     let keys = Some(app.data().count(&identity, &name).await?);
-    Ok(Json(body::Keyspace { keys, ..keyspace(&layout, found) }))
+    Ok(Json(body::Keyspace { keys, ..keyspace(&layout, found, app.data().cache_policy(id)) }))
 }
 
 #[cfg(test)]

@@ -141,7 +141,8 @@ fn message(next: Outcome<Changes>, want: Want) -> std::io::Result<Vec<u8>> {
 }
 
 fn event(event: &KeyEvent, want: Want) -> WatchEvent<'_> {
-    let (key, key_base64) = text::fields(Some(&event.key).filter(|key| !key.is_empty()));
+    let (key, key_base64) =
+        text::fields((!matches!(event.kind, EventKind::Flush { .. })).then_some(&event.key));
     let version = event.version.to_string();
     let plain = WatchEvent { key, key_base64, version, ..WatchEvent::default() };
     match &event.kind {

@@ -10,8 +10,8 @@ use kvorum_commands::{Rewind, ValueCache, paged_len, pages_of_collection};
 use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Action, Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity,
-    KeyEvent, KeyspaceId, Op, Outcome, RecallSource, Reply, RequestMemory, ValueType, Version,
-    Want,
+    KeyEvent, Keyspace, KeyspaceId, Op, Outcome, RecallSource, Reply, RequestMemory, ValueType,
+    Version, Want,
 };
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -133,7 +133,9 @@ impl Source {
             }
             return Err(Error::Compacted);
         }
-        if origin.id.0 >= metadata.next_keyspace || metadata.layout.keyspace(origin.id).is_some() {
+        // A keyspace that SWAPDB gave another name is not waited for.
+        let is_staged = metadata.layout.keyspace(origin.id).is_some_and(Keyspace::is_staging);
+        if origin.id.0 >= metadata.next_keyspace || is_staged {
             return Err(Error::NotServing("waiting for the keyspace of the cursor".into()));
         }
         Err(Error::Compacted)

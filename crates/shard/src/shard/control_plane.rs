@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kvorum_control::{ClusterState, Command};
-use kvorum_core::{Error, KeyspaceId, Mono, Op, PartitionId, mutated};
+use kvorum_control::{ClusterState, Command, Metadata};
+use kvorum_core::{CachePolicy, Error, KeyspaceId, Mono, Op, PartitionId, mutated};
 use kvorum_replication::{Input, Message, Ticket};
 
 use super::Shard;
@@ -76,6 +76,7 @@ impl Shard {
             self.time.set_nodes(&self.options, &timekeepers(metadata));
             turn.out.push(Out::Metadata(Arc::clone(metadata)));
             self.switch_layout(&metadata.layout, turn);
+            self.adopt_cache_policies(metadata);
         }
         let Some(control) = &mut self.control else { return false };
         let Some(trust) = control.finish_adoption(self.options.me, turn.store) else {
@@ -94,6 +95,20 @@ impl Shard {
             }
         }
         true
+    }
+
+    pub(super) fn adopt_cache_policies(&mut self, metadata: &Metadata) {
+        let caches = &mut self.pace.runtime.caches;
+        let mut old = std::mem::take(caches);
+        for keyspace in metadata.layout.keyspaces() {
+            let policy = CachePolicy::of(&metadata.settings, keyspace.id);
+            if policy != CachePolicy::default() {
+                caches
+                    .entry(keyspace.id)
+                    .or_insert(old.remove(&keyspace.id).unwrap_or_default())
+                    .policy = policy;
+            }
+        }
     }
 
     /// Does the control plane's work of this turn, if there is any.

@@ -9,7 +9,7 @@ use kvorum_replication::wire::reply::{get_reply, put_reply};
 use super::{get_text, put_text};
 
 /// The wire format names a queue by one of these texts. They are frozen, whatever users are shown.
-const QUEUES: [(Queue, &str); 14] = [
+const QUEUES: [(Queue, &str); 16] = [
     (Queue::Pending, "the queue of pending requests"),
     (Queue::Peer, "the queue to the coordinating node"),
     (Queue::Turn, "the queue for this node's turn"),
@@ -24,6 +24,8 @@ const QUEUES: [(Queue, &str); 14] = [
     (Queue::Busy, "the queue behind a long-running script"),
     (Queue::Repair, "the queue of requests that wait for a repair"),
     (Queue::RequestMemory, "the memory for large requests"),
+    (Queue::Keyspace, "the keyspace"),
+    (Queue::Eviction, "the queue of evictions"),
 ];
 const UNKNOWN_QUEUE: &str = "a queue of the coordinating node";
 /// [`Error::StaleLayout`] travels as [`Error::NotServing`] with this frozen text.

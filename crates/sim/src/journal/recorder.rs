@@ -78,6 +78,10 @@ fn stamps(header: &[u8]) -> (Hlc, Hlc) {
 }
 
 impl Store for Recorder {
+    fn is_crowded(&self, garbage_bytes: u64) -> bool {
+        self.store.is_crowded(garbage_bytes)
+    }
+
     fn commit(&mut self, changes: &[Change]) -> Result<Lsn, Refused> {
         self.store.commit(changes).inspect(|_| self.record(changes))
     }

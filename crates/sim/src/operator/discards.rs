@@ -33,7 +33,12 @@ impl World {
     pub(crate) fn publication(&self, name: &str) -> Option<Command> {
         let staging = self.layout.keyspaces().iter().find(|one| one.is_staging())?.name.clone();
         let keyspaces = vec![RestoredKeyspace { staging, name: name.to_owned(), database: None }];
-        Some(Command::Publish(Restore { keyspaces, drop_replaced: true, access: None }))
+        Some(Command::Publish(Restore {
+            functions: Vec::new(),
+            keyspaces,
+            drop_replaced: true,
+            access: None,
+        }))
     }
 
     /// Drops or replaces the scratch keyspace, often just as some of its replicas are cut off.

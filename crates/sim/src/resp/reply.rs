@@ -1,4 +1,4 @@
-//! Reads RESP2 replies.
+//! Reads replies and pushes.
 
 use bytes::{Buf, BytesMut};
 
@@ -11,6 +11,7 @@ pub(super) enum Reply {
     Bulk(String),
     Null,
     Array(Vec<Reply>),
+    Push(Vec<Reply>),
 }
 
 impl Reply {
@@ -46,14 +47,19 @@ fn parse(input: &mut &str) -> Result<Option<Reply>, String> {
         ("+", _) => Some(Reply::Status(body.to_owned())),
         ("-", _) => Some(Reply::Error(body.to_owned())),
         (":", Ok(number)) => Some(Reply::Integer(number)),
-        ("$" | "*", Ok(-1)) => Some(Reply::Null),
+        ("$" | "*", Ok(-1)) | ("_", _) => Some(Reply::Null),
         ("$", Ok(len)) => match next_line(input) {
             Some(text) if usize::try_from(len) != Ok(text.len()) => return Err(malformed()),
             text => text.map(|text| Reply::Bulk(text.to_owned())),
         },
-        ("*", Ok(len)) => {
+        ("*" | "%" | ">", Ok(len)) => {
+            let len = if kind == "%" { 2 * len } else { len };
             let items = (0..len).map(|_| parse(input));
-            items.collect::<Result<Option<_>, _>>()?.map(Reply::Array)
+            items.collect::<Result<Option<_>, _>>()?.map(if kind == ">" {
+                Reply::Push
+            } else {
+                Reply::Array
+            })
         }
         _ => return Err(malformed()),
     })

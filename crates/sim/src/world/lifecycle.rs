@@ -211,6 +211,7 @@ impl World {
         }
         self.answer_readers(ticket, &outcome);
         self.answer_session(ticket, &outcome);
+        self.answer_tracking(ticket, &outcome);
         self.calls.answer(ticket, outcome);
     }
 
@@ -384,6 +385,7 @@ impl World {
         }
         self.fail_readers_of(host);
         self.fail_sessions_of(host);
+        self.tracking.disconnect_from(host);
         for client in self.clients.host_lost(host, self.now) {
             let wait = self.rng.between(1_000, 100_000);
             self.after(wait, Event::Ask { client });

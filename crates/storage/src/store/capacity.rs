@@ -212,6 +212,13 @@ impl Capacity<'_> {
         index || self.space.full || self.space.pressure != Pressure::None
     }
 
+    /// See [`kvorum_core::Store::is_crowded`]. The last third of the log keeps compaction cheap.
+    pub(super) fn is_crowded(&self, live_bytes: u64) -> bool {
+        let index = self.index.table().is_none()
+            && self.index.bytes() >= self.options.index_limit_bytes / 8 * 7;
+        index || live_bytes > self.max_live_bytes() / 3 * 2
+    }
+
     /// Whether values are being rejected for lack of disk space, or soon may be.
     pub(super) fn is_nearly_full(&self) -> bool {
         self.space.full || self.space.pressure == Pressure::High

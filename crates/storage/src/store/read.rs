@@ -221,6 +221,13 @@ impl kvorum_core::Store for Store {
     fn is_under_pressure(&self) -> bool {
         self.capacity().is_short_of_space()
     }
+
+    fn is_crowded(&self, garbage_bytes: u64) -> bool {
+        self.is_under_pressure()
+            && self
+                .capacity()
+                .is_crowded(kvorum_core::Store::live_bytes(self).saturating_sub(garbage_bytes))
+    }
 }
 
 impl Store {

@@ -196,7 +196,7 @@ class ListKeyspacesResponse(_message.Message):
     def __init__(self, keyspaces: _Optional[_Iterable[_Union[Keyspace, _Mapping]]] = ...) -> None: ...
 
 class Keyspace(_message.Message):
-    __slots__ = ("id", "name", "mode", "read_consistency", "write_consistency", "partitions", "replication_factor", "database", "regions", "leader_region")
+    __slots__ = ("id", "name", "mode", "read_consistency", "write_consistency", "partitions", "replication_factor", "database", "regions", "leader_region", "max_size", "eviction")
     class RegionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -214,6 +214,8 @@ class Keyspace(_message.Message):
     DATABASE_FIELD_NUMBER: _ClassVar[int]
     REGIONS_FIELD_NUMBER: _ClassVar[int]
     LEADER_REGION_FIELD_NUMBER: _ClassVar[int]
+    MAX_SIZE_FIELD_NUMBER: _ClassVar[int]
+    EVICTION_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     mode: str
@@ -224,7 +226,9 @@ class Keyspace(_message.Message):
     database: int
     regions: _containers.ScalarMap[str, int]
     leader_region: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., mode: _Optional[str] = ..., read_consistency: _Optional[str] = ..., write_consistency: _Optional[str] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., database: _Optional[int] = ..., regions: _Optional[_Mapping[str, int]] = ..., leader_region: _Optional[str] = ...) -> None: ...
+    max_size: int
+    eviction: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., mode: _Optional[str] = ..., read_consistency: _Optional[str] = ..., write_consistency: _Optional[str] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., database: _Optional[int] = ..., regions: _Optional[_Mapping[str, int]] = ..., leader_region: _Optional[str] = ..., max_size: _Optional[int] = ..., eviction: _Optional[str] = ...) -> None: ...
 
 class LayoutRequest(_message.Message):
     __slots__ = ("keyspace",)

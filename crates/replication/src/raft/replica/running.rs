@@ -17,6 +17,7 @@ use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
 use crate::raft::dedup::{dedup_removal, has_expired};
 use crate::raft::error::Corrupted;
+use crate::raft::eviction::Evictor;
 use crate::raft::expiry::Sweep;
 use crate::raft::feed::FeedReads;
 use crate::raft::flow::AppendQueues;
@@ -62,6 +63,8 @@ pub(crate) struct Running {
     balancer: Balancer,
     ticker: Ticker,
     sweep: Sweep,
+    /// Present while it leads a partition of a cache.
+    evictor: Option<Evictor>,
     space: SpaceReporter,
     follower_space: FollowerSpace,
     random: Random,
@@ -137,6 +140,7 @@ impl Running {
             balancer: Balancer::new(options, ctx),
             ticker: Ticker::new(&options.limits, ctx.now.mono),
             sweep: Sweep::default(),
+            evictor: None,
             space: SpaceReporter::default(),
             follower_space: FollowerSpace::default(),
             random,
@@ -194,6 +198,7 @@ impl Running {
             self.feed.deadline(),
             self.balancer.deadline(),
             self.sweep.deadline(),
+            self.evictor.as_ref().and_then(Evictor::deadline),
             self.sender.deadline(),
             self.reads.lease().silent_until(),
         ];
@@ -453,6 +458,11 @@ impl Running {
         if let Some(keys) = self.sweep.run(&self.consensus, ready, floor_ms, options, ctx) {
             self.proposals.expire(keys);
         }
+        Evictor::update(&mut self.evictor, &self.consensus, options, ctx);
+        if let Some(evictor) = &mut self.evictor {
+            self.proposals.evict(evictor.run(&self.consensus, ready, shortage.is_some(), ctx));
+        }
+        self.proposals.set_size_refusal(self.evictor.as_ref().and_then(Evictor::refusal));
         self.trim_history(options, ctx);
         let mut idle_passes = 0;
         // Each pass logs, applies, replies, proposes and takes the next `Ready`. That can commit
@@ -540,7 +550,12 @@ impl Running {
         let refused = self.applier.run(
             &mut self.consensus,
             &mut self.sender,
-            &mut self.sweep,
+            &mut |batch, store| {
+                self.sweep.record(batch);
+                if let Some(evictor) = &mut self.evictor {
+                    evictor.record(batch, store);
+                }
+            },
             options,
             ctx,
         )?;

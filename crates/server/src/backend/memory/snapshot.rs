@@ -36,6 +36,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         waiting: PendingHints::default(),
     };
     Status {
+        key_stats: kvorum_core::KeyStats::default(),
         id: ids[0],
         serving: Serving::Yes,
         nodes: ids.iter().map(node).collect(),

@@ -31,6 +31,10 @@ pub struct KeyspaceRequest {
     /// The region that leads a strong keyspace while it can, or null for none.
     #[serde(default, deserialize_with = "nullable")]
     leader_region: Option<Option<String>>,
+    /// The size limit of a strong keyspace in bytes; zero for none.
+    max_size: Option<u64>,
+    /// Its eviction policy, such as `allkeys-lru` or `noeviction`.
+    eviction: Option<String>,
 }
 
 /// The target of a split.
@@ -75,6 +79,8 @@ impl From<KeyspaceRequest> for KeyspaceSettings {
             database: request.database,
             regions: request.regions.map(Option::unwrap_or_default),
             leader_region: request.leader_region,
+            max_size: request.max_size,
+            eviction: request.eviction,
         }
     }
 }

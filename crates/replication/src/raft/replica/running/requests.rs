@@ -4,11 +4,11 @@
 use kvorum_core::{Consistency, Error, Mono, Op, Request, RequestId, mutated};
 
 use super::Running;
-use crate::raft::Mutation;
 use crate::raft::options::Options;
 use crate::raft::read::{PendingRead, serve_reads};
 use crate::raft::split::own_prefix;
 use crate::raft::suspended::{BRIEF_HOLD, HELD_TOO_LONG, REFUSAL_MARGIN, Unanswered};
+use crate::raft::{Mutation, eviction};
 use crate::{Context, Event, Ticket};
 
 impl Running {
@@ -40,6 +40,12 @@ impl Running {
             let leader = self.consensus.leader();
             ctx.out.reply(ticket, Err(Error::NotLeader { leader }));
             return;
+        }
+        if self.evictor.is_some() {
+            let time_ms = self.consensus.log().clock_ms(ctx);
+            if let Some(cache) = ctx.pace.runtime.caches.get_mut(&request.keyspace) {
+                eviction::touch(cache, &request.op, time_ms);
+            }
         }
         if matches!(request.op, Op::Kill { .. }) {
             let reads = self.suspended_reads.kill(ctx.out);

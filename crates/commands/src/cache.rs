@@ -1,0 +1,110 @@
+//! What a node remembers about the use of a cache's keys, in order to choose which to evict.
+//!
+//! Accesses are neither logged nor replicated. A key without a record ranks by its last write.
+
+use kvorum_core::{CachePolicy, Eviction, EvictionOrder, Header};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A key has its record in one bucket of so many, and replaces the least recently used.
+const WAYS: usize = 4;
+const MIN_BUCKETS: usize = 1 << 10;
+/// The table then takes 64 MiB.
+const MAX_BUCKETS: usize = 1 << 20;
+
+/// Redis's logarithmic counter, with the default `lfu-log-factor` and `lfu-decay-time`.
+const INITIAL_FREQUENCY: u8 = 5;
+const LOG_FACTOR: u64 = 10;
+const DECAY_MS: u64 = 60_000;
+
+/// A keyspace that has a size limit or an eviction policy.
+#[derive(Debug, Default)]
+pub struct Cache {
+    /// Its settings.
+    pub policy: CachePolicy,
+    /// Their number is zero or a power of two.
+    buckets: Vec<[Access; WAYS]>,
+    touches: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Access {
+    fingerprint: u32,
+    at_ms: u64,
+    frequency: u8,
+}
+
+impl Access {
+    fn frequency_at(self, now_ms: u64) -> u8 {
+        let periods = (now_ms / DECAY_MS).saturating_sub(self.at_ms / DECAY_MS);
+        self.frequency.saturating_sub(u8::try_from(periods).unwrap_or(u8::MAX))
+    }
+}
+
+impl Cache {
+    /// Grows the table towards a size that suits so many keys.
+    pub fn reserve(&mut self, keys: u64) {
+        if !matches!(self.policy.eviction.order(), Some(EvictionOrder::Lru | EvictionOrder::Lfu)) {
+            self.buckets = Vec::new();
+        } else if self.buckets.is_empty() {
+            self.buckets.resize(MIN_BUCKETS, Default::default());
+        } else if self.buckets.len() < MAX_BUCKETS
+            && ((self.buckets.len() * WAYS) as u64) < 2 * keys
+        {
+            // A key's new bucket is one of the two copies of its old one.
+            self.buckets.extend_from_within(..);
+        }
+    }
+
+    /// Notes an access.
+    pub fn touch(&mut self, key: &[u8], now_ms: u64) {
+        let (index, fingerprint) = self.locate(key);
+        let bucket = self.buckets.get_mut(index).into_iter().flatten();
+        let Some(access) = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms))
+        else {
+            return;
+        };
+        let mut frequency = INITIAL_FREQUENCY;
+        if access.fingerprint == fingerprint {
+            self.touches += 1;
+            frequency = access.frequency_at(now_ms);
+            let odds = u64::from(frequency.saturating_sub(INITIAL_FREQUENCY)) * LOG_FACTOR + 1;
+            frequency = frequency
+                .saturating_add(xxh3_64(&self.touches.to_le_bytes()).is_multiple_of(odds).into());
+        }
+        *access = Access { fingerprint, at_ms: now_ms, frequency };
+    }
+
+    /// The frequency counter of a key, and the time of its last access. Times are log times.
+    pub(crate) fn usage(&self, key: &[u8], header: &Header, now_ms: u64) -> (u8, u64) {
+        let (index, fingerprint) = self.locate(key);
+        let written = Access {
+            fingerprint,
+            at_ms: header.version.hlc.wall_ms(),
+            frequency: INITIAL_FREQUENCY,
+        };
+        let mut bucket = self.buckets.get(index).into_iter().flatten();
+        let access = bucket.find(|one| one.fingerprint == fingerprint).unwrap_or(&written);
+        (access.frequency_at(now_ms), access.at_ms.max(written.at_ms))
+    }
+
+    /// The place of a key in the order of eviction, lowest first; `None` if it must stay.
+    #[must_use]
+    pub fn rank(&self, key: &[u8], header: &Header, now_ms: u64) -> Option<(u8, u64)> {
+        if matches!(self.policy.eviction, Eviction::Volatile(_)) && header.expire_ms == 0 {
+            return None;
+        }
+        Some(match self.policy.eviction.order()? {
+            _ if !header.live_at(now_ms) => (0, 0),
+            EvictionOrder::Lru => (0, self.usage(key, header, now_ms).1),
+            EvictionOrder::Lfu => self.usage(key, header, now_ms),
+            EvictionOrder::Lrm => (0, header.version.hlc.0),
+            EvictionOrder::Random => (0, xxh3_64(&(xxh3_64(key) ^ now_ms).to_le_bytes())),
+            EvictionOrder::Ttl => (0, header.expire_ms),
+        })
+    }
+
+    fn locate(&self, key: &[u8]) -> (usize, u32) {
+        let hash = xxh3_64(key);
+        (hash as usize & self.buckets.len().wrapping_sub(1), (hash >> 32) as u32)
+    }
+}

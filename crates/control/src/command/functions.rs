@@ -1,0 +1,84 @@
+//! Commands on the function libraries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_core::{Error, FunctionLibrary, Outcome};
+
+use crate::draft::{Draft, refuse};
+
+/// A change of the function libraries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FunctionChange {
+    /// Adds libraries.
+    Load {
+        /// They have been validated.
+        libraries: Vec<FunctionLibrary>,
+        /// Whether they may replace libraries of the same names.
+        replace: bool,
+        /// Whether all others are deleted.
+        flush: bool,
+    },
+    /// Deletes the library with this name.
+    Delete(String),
+    /// Deletes all.
+    Flush,
+}
+
+pub(super) fn change(draft: &mut Draft, change: &FunctionChange) -> Outcome<()> {
+    let settings = &mut draft.metadata.settings;
+    if matches!(change, FunctionChange::Flush | FunctionChange::Load { flush: true, .. }) {
+        settings.retain(|name, _| !name.starts_with(FunctionLibrary::SETTING));
+    }
+    match change {
+        FunctionChange::Load { libraries, replace, .. } => load(settings, libraries, *replace),
+        FunctionChange::Delete(name) => {
+            let removed = settings.remove(&format!("{}{name}", FunctionLibrary::SETTING));
+            removed.map(drop).ok_or_else(|| Error::invalid("Library not found"))
+        }
+        FunctionChange::Flush => Ok(()),
+    }
+}
+
+/// Adds the libraries of a backup. A conflict must not fail the restore of the data.
+pub(super) fn restore(draft: &mut Draft, libraries: &[FunctionLibrary], replace: bool) {
+    for library in libraries {
+        let (name, value) = library.to_setting();
+        if draft.metadata.settings.get(&name) == Some(&value) {
+            continue;
+        }
+        let mut settings = draft.metadata.settings.clone();
+        match load(&mut settings, std::slice::from_ref(library), replace) {
+            Ok(()) => draft.metadata.settings = settings,
+            Err(error) => {
+                draft.note(format!("function library {} was not restored: {error}", library.name))
+            }
+        }
+    }
+}
+
+fn load(
+    settings: &mut BTreeMap<String, String>,
+    libraries: &[FunctionLibrary],
+    replace: bool,
+) -> Outcome<()> {
+    for library in libraries {
+        let (name, value) = library.to_setting();
+        if settings.insert(name, value).is_some() && !replace {
+            refuse!("Library '{}' already exists", library.name);
+        }
+    }
+    let own = settings.iter().filter(|(name, _)| name.starts_with(FunctionLibrary::SETTING));
+    let bytes: usize = own.map(|(name, value)| name.len() + value.len()).sum();
+    let limit = FunctionLibrary::MAX_BYTES;
+    if bytes > limit {
+        refuse!("the function libraries would take {bytes} bytes; the limit is {limit}");
+    }
+    let all = FunctionLibrary::all(settings).map_err(|error| Error::invalid(error.to_string()))?;
+    let mut names = BTreeSet::new();
+    for function in all.iter().flat_map(|library| &library.functions) {
+        if !names.insert(function.name.to_ascii_lowercase()) {
+            refuse!("Function {} already exists", function.name.escape_ascii());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,285 @@
+//! FUNCTION and FCALL. The libraries are in the metadata, and a call carries its source to the leader.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use kvorum_commands::{Plan, parse_integer};
+use kvorum_control::FunctionChange;
+use kvorum_core::{Frame, FunctionInfo, FunctionLibrary, glob};
+use kvorum_node::NodeView;
+
+use crate::arg::Arg;
+use crate::call::{Call, Handled};
+use crate::clients::lock;
+use crate::cluster_settings::{administer, offload, propagate};
+use crate::error::{ErrorReply, layout_unknown};
+use crate::eval::check_key_count;
+use crate::server::Server;
+use crate::table::Command;
+
+/// Caches the decoded libraries.
+#[derive(Default)]
+pub(crate) struct Functions(Mutex<Arc<Registry>>);
+
+/// The libraries of one version of the metadata.
+#[derive(Default)]
+pub(crate) struct Registry {
+    version: u64,
+    libraries: Vec<FunctionLibrary>,
+    /// By name in lower case.
+    callees: BTreeMap<Vec<u8>, Callee>,
+}
+
+struct Callee {
+    /// The SHA-1 of the library, followed by the function's name.
+    id: Bytes,
+    source: Bytes,
+    is_read_only: bool,
+}
+
+impl Functions {
+    pub(crate) fn get(&self, node: &dyn NodeView) -> Result<Arc<Registry>, ErrorReply> {
+        let mut cached = lock(&self.0);
+        if let Some(cluster) =
+            node.cluster().filter(|cluster| cluster.metadata.version() > cached.version)
+        {
+            let libraries = FunctionLibrary::all(&cluster.metadata.settings)
+                .map_err(|error| ErrorReply::err(format!("{error}; nothing was executed")))?;
+            *cached = Arc::new(Registry::new(cluster.metadata.version(), libraries));
+        }
+        Ok(Arc::clone(&cached))
+    }
+}
+
+impl Registry {
+    fn new(version: u64, libraries: Vec<FunctionLibrary>) -> Registry {
+        let mut callees = BTreeMap::new();
+        for FunctionLibrary { source, functions, .. } in &libraries {
+            let sha = kvorum_script::sha1(source);
+            for function in functions {
+                let id = [sha.as_bytes(), &function.name].concat().into();
+                callees.insert(
+                    function.name.to_ascii_lowercase(),
+                    Callee { id, source: source.clone(), is_read_only: function.is_read_only() },
+                );
+            }
+        }
+        Registry { version, libraries, callees }
+    }
+
+    pub(crate) fn source_bytes(&self) -> usize {
+        self.libraries.iter().map(|library| library.source.len()).sum()
+    }
+
+    fn callee(&self, name: &[u8]) -> Option<&Callee> {
+        self.callees.get(&name.to_ascii_lowercase())
+    }
+}
+
+/// Whether a command must see the committed libraries, and not only this node's copy.
+pub(crate) fn needs_metadata(
+    command: &Command,
+    args: &[Arg],
+    server: &Server,
+    node: &dyn NodeView,
+) -> bool {
+    let is_known = |name: &Arg| {
+        server.functions.get(node).is_ok_and(|all| all.callee(name.as_slice()).is_some())
+    };
+    match command.name {
+        "function|list" | "function|dump" | "function|flush" => node.cluster().is_some(),
+        "fcall" | "fcall_ro" => node.cluster().is_some() && !args.get(1).is_none_or(is_known),
+        _ => false,
+    }
+}
+
+/// The libraries, for a command that [needs the metadata](needs_metadata).
+fn committed(call: &Call<'_, '_>) -> Result<Arc<Registry>, ErrorReply> {
+    call.calls.check_unassigned()?;
+    call.server.functions.get(call.calls.node())
+}
+
+/// Plans `FCALL function numkeys [key …] [arg …]` or FCALL_RO.
+pub(crate) fn plan(mut args: Vec<Bytes>, call: &Call<'_, '_>) -> Result<Plan, ErrorReply> {
+    let [name, function, count, rest @ ..] = &mut *args else {
+        return Err(ErrorReply::arity(call.command.name));
+    };
+    let registry = call.server.functions.get(call.calls.node())?;
+    let Some(callee) = registry.callee(function) else {
+        return committed(call).and(Err(ErrorReply::err("Function not found")));
+    };
+    check_key_count(
+        parse_integer(count).ok_or_else(|| ErrorReply::err("Bad number of keys provided"))?,
+        rest.len(),
+    )?;
+    if callee.is_read_only {
+        *name = "fcall_ro".into();
+    } else if !call.command.writes() {
+        return Err(ErrorReply::err(
+            "Can not execute a script with write flag using *_ro command.",
+        ));
+    }
+    *function = callee.id.clone();
+    let spec = kvorum_commands::find(&args).ok_or_else(ErrorReply::incomplete)?;
+    let mut command = spec.command(args, call.max_value)?;
+    command.script = Some(callee.source.clone());
+    Ok(Plan::command(command))
+}
+
+/// `FUNCTION LOAD [REPLACE] source`
+pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
+    let (source, options) = call.args_from(2).split_last().ok_or_else(ErrorReply::syntax)?;
+    if let Some(option) = options.iter().find(|option| !option.is("REPLACE")) {
+        return Err(ErrorReply::err(format!("Unknown option given: {:.128}", option.text())));
+    }
+    let limit = FunctionLibrary::MAX_BYTES;
+    if source.len() > limit {
+        return Err(ErrorReply::err(format!(
+            "a library has at most {limit} bytes; nothing was executed"
+        )));
+    }
+    let replace = !options.is_empty();
+    install(call, vec![source.clone().take()], replace, false)
+}
+
+/// `FUNCTION RESTORE payload [APPEND | REPLACE | FLUSH]`
+pub(crate) fn restore(call: &mut Call<'_, '_>) -> Handled {
+    let (replace, flush) = match call.args_from(3) {
+        [] => (false, false),
+        [word] if ["APPEND", "REPLACE", "FLUSH"].iter().any(|policy| word.is(policy)) => {
+            (word.is("REPLACE"), word.is("FLUSH"))
+        }
+        [_] => {
+            return Err(ErrorReply::err(
+                "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
+            ));
+        }
+        _ => return Err(too_many_arguments(call)),
+    };
+    let sources = kvorum_rdb::decode_libraries(call.arg(2), FunctionLibrary::MAX_BYTES);
+    install(call, sources.map_err(|error| ErrorReply::err(error.to_string()))?, replace, flush)
+}
+
+/// `FUNCTION DELETE library`
+pub(crate) fn delete(call: &mut Call<'_, '_>) -> Handled {
+    change(call, FunctionChange::Delete(String::from_utf8_lossy(call.arg(2)).into_owned()))
+}
+
+/// `FUNCTION FLUSH [ASYNC | SYNC]`
+pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
+    match call.args_from(2) {
+        [] => {}
+        [word] if word.is("ASYNC") || word.is("SYNC") => {}
+        [_] => return Err(ErrorReply::err("FUNCTION FLUSH only supports SYNC|ASYNC option")),
+        _ => return Err(too_many_arguments(call)),
+    }
+    if committed(call)?.libraries.is_empty() {
+        call.simple("OK")
+    } else {
+        change(call, FunctionChange::Flush)
+    }
+}
+
+/// `FUNCTION DUMP`
+pub(crate) fn dump(call: &mut Call<'_, '_>) -> Handled {
+    let registry = committed(call)?;
+    call.frame(&Frame::Bulk(kvorum_rdb::encode_libraries(
+        registry.libraries.iter().map(|library| &library.source),
+    )))
+}
+
+/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
+pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
+    let mut with_code = false;
+    let mut pattern = None;
+    let mut words = call.args_from(2).iter();
+    while let Some(word) = words.next() {
+        if word.is("WITHCODE") && !with_code {
+            with_code = true;
+        } else if word.is("LIBRARYNAME") && pattern.is_none() {
+            let given = words
+                .next()
+                .ok_or_else(|| ErrorReply::err("library name argument was not given"))?;
+            kvorum_core::limits::check_key_len(given.as_slice())?;
+            pattern = Some(given.as_slice().to_ascii_lowercase());
+        } else {
+            return Err(ErrorReply::err(format!("Unknown argument {:.128}", word.text())));
+        }
+    }
+    let registry = committed(call)?;
+    let matches = |library: &&FunctionLibrary| {
+        pattern.as_ref().is_none_or(|pattern| {
+            glob::matches(pattern, library.name.to_ascii_lowercase().as_bytes())
+        })
+    };
+    let rows = registry.libraries.iter().filter(matches).map(|library| {
+        let fields = [
+            ("library_name", Frame::Bulk(library.name.clone().into())),
+            ("engine", Frame::text("LUA")),
+            ("functions", Frame::Array(library.functions.iter().map(describe).collect())),
+        ];
+        map(fields
+            .into_iter()
+            .chain(with_code.then(|| ("library_code", Frame::Bulk(library.source.clone())))))
+    });
+    call.frame(&Frame::Array(rows.collect()))
+}
+
+/// `FUNCTION STATS`. No function ever keeps a node from answering, so none is reported as running.
+pub(crate) fn stats(call: &mut Call<'_, '_>) -> Handled {
+    let registry = call.server.functions.get(call.calls.node())?;
+    let counts = map([
+        ("libraries_count", Frame::count(registry.libraries.len())),
+        ("functions_count", Frame::count(registry.callees.len())),
+    ]);
+    call.frame(&map([("running_script", Frame::Null), ("engines", map([("LUA", counts)]))]))
+}
+
+/// Runs the bodies of libraries on another thread, and stores them.
+fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: bool) -> Handled {
+    let node = call.calls.node().detach().ok_or_else(layout_unknown)?;
+    let returns_name = call.command.name == "function|load";
+    call.calls.principal.note_administration(call.command.name);
+    let task = async move {
+        let load =
+            || sources.into_iter().map(kvorum_script::load_library).collect::<Result<Vec<_>, _>>();
+        let loaded =
+            tokio::task::spawn_blocking(load).await.map_err(|_| ErrorReply::incomplete())?;
+        let libraries = loaded.map_err(ErrorReply::err)?;
+        let reply = libraries
+            .first()
+            .filter(|_| returns_name)
+            .map_or(Frame::OK, |library| Frame::Bulk(library.name.clone().into()));
+        let change = FunctionChange::Load { libraries, replace, flush };
+        node.administer(kvorum_control::Command::Functions(change), false).await?;
+        propagate(&*node).await;
+        Ok(reply)
+    };
+    Ok(offload(call, task, |_| {}))
+}
+
+fn change(call: &mut Call<'_, '_>, change: FunctionChange) -> Handled {
+    call.calls.principal.note_administration(call.command.name);
+    Ok(administer(call, vec![kvorum_control::Command::Functions(change)], |_| {}))
+}
+
+fn describe(function: &FunctionInfo) -> Frame {
+    let flags = (0..).zip(FunctionInfo::FLAGS).filter(|(bit, _)| function.flags >> bit & 1 == 1);
+    map([
+        ("name", Frame::Bulk(function.name.clone())),
+        ("description", Frame::optional(function.description.clone())),
+        ("flags", Frame::Set(flags.map(|(_, name)| Frame::simple(name)).collect())),
+    ])
+}
+
+fn map(fields: impl IntoIterator<Item = (&'static str, Frame)>) -> Frame {
+    Frame::Map(fields.into_iter().map(|(name, value)| (Frame::text(name), value)).collect())
+}
+
+fn too_many_arguments(call: &Call<'_, '_>) -> ErrorReply {
+    let name = call.arg(1).escape_ascii();
+    ErrorReply::err(format!(
+        "unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP."
+    ))
+}

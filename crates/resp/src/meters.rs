@@ -1,0 +1,245 @@
+//! The counters of a port, for INFO and for metrics. CONFIG RESETSTAT resets only the former.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use kvorum_core::{Answer, KeyStats, Reply};
+use metrics::{Counter, Gauge, Histogram};
+
+use crate::clients::lock;
+use crate::error::CODES;
+use crate::introspection::every_command;
+use crate::table::{COMMANDS, Command};
+
+/// A latency histogram divides each power of two into 2^this buckets, up to about an hour.
+const PRECISION_BITS: u32 = 3;
+const BUCKETS: usize = 30 << PRECISION_BITS;
+
+#[derive(Default)]
+pub(crate) struct Count(AtomicU64);
+
+impl Count {
+    pub(crate) fn add(&self, count: u64) {
+        if count > 0 {
+            self.0.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}
+
+/// How many reads have found their key, and how many have not.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Lookups {
+    hits: u32,
+    misses: u32,
+}
+
+impl Lookups {
+    /// Counts the reply to a command that only reads.
+    pub(crate) fn count(&mut self, reply: &Reply) {
+        match reply {
+            Reply::Found(_) => self.hits += 1,
+            Reply::Missing(_) => self.misses += 1,
+            Reply::Txn(answer) => self.count_steps(answer),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn count_steps(&mut self, answer: &Answer) {
+        for done in &answer.steps {
+            self.hits += u32::from(done.existed);
+            self.misses += u32::from(!done.existed);
+        }
+    }
+}
+
+/// The statistics of one command or subcommand.
+#[derive(Default)]
+pub(crate) struct CommandStats {
+    pub(crate) micros: Count,
+    /// Calls that were refused before they ran.
+    pub(crate) rejected: Count,
+    pub(crate) failed: Count,
+    /// Allocated by the first call.
+    latencies: OnceLock<Vec<Count>>,
+}
+
+impl CommandStats {
+    /// Counts calls that have each taken so long.
+    pub(crate) fn record(&self, calls: u64, micros: u64) {
+        let shift = (micros >> PRECISION_BITS).checked_ilog2().unwrap_or(0);
+        let bucket = (shift << PRECISION_BITS) as usize + (micros >> shift) as usize;
+        let latencies =
+            self.latencies.get_or_init(|| (0..BUCKETS).map(|_| Count::default()).collect());
+        if let Some(count) = latencies.get(bucket).or(latencies.last()) {
+            count.add(calls);
+        }
+        self.micros.add(calls * micros);
+    }
+
+    pub(crate) fn calls(&self) -> u64 {
+        self.latencies.get().into_iter().flatten().map(Count::get).sum()
+    }
+
+    /// For each bucket with calls, its greatest latency in microseconds and the calls up to that.
+    pub(crate) fn distribution(&self) -> Vec<(u64, u64)> {
+        let mut total = 0;
+        let buckets = (0_u64..).zip(self.latencies.get().into_iter().flatten().map(Count::get));
+        let cumulative = buckets.filter(|(_, calls)| *calls > 0).map(|(bucket, calls)| {
+            let shift = (bucket >> PRECISION_BITS).saturating_sub(1);
+            total += calls;
+            (((bucket - (shift << PRECISION_BITS) + 1) << shift) - 1, total)
+        });
+        cumulative.collect()
+    }
+}
+
+/// The counters. The handles of the metrics are made once.
+pub(crate) struct Meters {
+    /// By [`Command::id`].
+    stats: Vec<CommandStats>,
+    /// By the index in the table, and then for unknown commands.
+    received: Vec<Counter>,
+    errors: Vec<(&'static str, Count, Counter)>,
+    pub(crate) hits: Count,
+    pub(crate) misses: Count,
+    pub(crate) input_bytes: Count,
+    pub(crate) output_bytes: Count,
+    /// The node's counters at the last reset.
+    key_stats_at_reset: Mutex<KeyStats>,
+    pipeline: Histogram,
+    connections: Gauge,
+    connections_total: Counter,
+    slow_subscribers: Counter,
+}
+
+impl Meters {
+    pub(crate) fn new() -> Meters {
+        let received = |name| metrics::counter!("kvorum_resp_commands_total", "command" => name);
+        let errors = |code| metrics::counter!("kvorum_resp_errors_total", "code" => code);
+        Meters {
+            stats: every_command().map(|_| CommandStats::default()).collect(),
+            received: COMMANDS
+                .iter()
+                .map(|row| row.name)
+                .chain(["unknown"])
+                .map(received)
+                .collect(),
+            errors: CODES.into_iter().map(|code| (code, Count::default(), errors(code))).collect(),
+            hits: Count::default(),
+            misses: Count::default(),
+            input_bytes: Count::default(),
+            output_bytes: Count::default(),
+            key_stats_at_reset: Mutex::default(),
+            pipeline: metrics::histogram!("kvorum_resp_pipeline_seconds"),
+            connections: metrics::gauge!("kvorum_resp_connections"),
+            connections_total: metrics::counter!("kvorum_resp_connections_total"),
+            slow_subscribers: metrics::counter!("kvorum_pubsub_slow_subscribers_total"),
+        }
+    }
+
+    /// Counts the arrival of a command by its index in the table; `None` for an unknown one.
+    pub(crate) fn received(&self, index: Option<usize>, count: u64) {
+        if let Some(counter) = self.received.get(index.unwrap_or(COMMANDS.len())) {
+            counter.increment(count);
+        }
+    }
+
+    /// Counts calls that have ended.
+    pub(crate) fn executed(&self, command: &Command, calls: u64, micros: u64, has_failed: bool) {
+        if let Some(stats) = self.stats.get(command.id) {
+            stats.record(calls, micros);
+            stats.failed.add(has_failed.into());
+        }
+    }
+
+    pub(crate) fn rejected(&self, command: &Command) {
+        if let Some(stats) = self.stats.get(command.id) {
+            stats.rejected.add(1);
+        }
+    }
+
+    pub(crate) fn looked_up(&self, lookups: Lookups) {
+        self.hits.add(lookups.hits.into());
+        self.misses.add(lookups.misses.into());
+    }
+
+    /// Counts an error reply.
+    pub(crate) fn error(&self, code: &str) {
+        if let Some((_, count, metric)) = self.errors.iter().find(|(own, ..)| *own == code) {
+            count.add(1);
+            metric.increment(1);
+        }
+    }
+
+    /// Notes the time from the arrival of commands that came together to the last of their replies.
+    pub(crate) fn pipeline(&self, took: Duration) {
+        self.pipeline.record(took.as_secs_f64());
+    }
+
+    pub(crate) fn connected(&self) {
+        self.connections.increment(1.0);
+        self.connections_total.increment(1);
+    }
+
+    pub(crate) fn disconnected(&self) {
+        self.connections.decrement(1.0);
+    }
+
+    /// Counts a subscriber that is disconnected for reading too slowly.
+    pub(crate) fn slow_subscriber(&self) {
+        self.slow_subscribers.increment(1);
+    }
+
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (&'static str, &CommandStats)> {
+        every_command().map(|command| command.name).zip(&self.stats)
+    }
+
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.errors.iter().map(|(code, count, _)| (*code, count.get()))
+    }
+
+    /// One of the node's counters since the last reset.
+    pub(crate) fn since_reset(&self, now: &KeyStats, counter: fn(&KeyStats) -> u64) -> u64 {
+        counter(now).saturating_sub(counter(&lock(&self.key_stats_at_reset)))
+    }
+
+    pub(crate) fn reset(&self, key_stats: KeyStats) {
+        for stats in &self.stats {
+            let latencies = stats.latencies.get().into_iter().flatten();
+            latencies.chain([&stats.micros, &stats.rejected, &stats.failed]).for_each(Count::reset);
+        }
+        let errors = self.errors.iter().map(|(_, count, _)| count);
+        errors
+            .chain([&self.hits, &self.misses, &self.input_bytes, &self.output_bytes])
+            .for_each(Count::reset);
+        *lock(&self.key_stats_at_reset) = key_stats;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_latency_is_rounded_up_by_at_most_an_eighth(bits in any::<u32>(), shift in 0..32) {
+            let micros = u64::from(bits >> shift);
+            let stats = CommandStats::default();
+            stats.record(3, micros);
+            let (bound, calls) = stats.distribution()[0];
+            prop_assert_eq!(calls, 3);
+            prop_assert!((micros..=micros + micros / 8).contains(&bound));
+        }
+    }
+}

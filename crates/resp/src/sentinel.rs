@@ -1,0 +1,209 @@
+//! SENTINEL: every node names a master, so that a client configured for Sentinel finds a healthy node.
+//!
+//! Any node serves any request, so the nodes need not agree, and a wrong answer costs only a hop. There
+//! are no replicas, since clients expect those to refuse writes. A service name that is not a keyspace's
+//! stands for database 0.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use kvorum_control::ClusterState;
+use kvorum_core::{Frame, Mode, Publication};
+use kvorum_node::{Broker, NodeStatus, NodeView, Status, Topic, TopicKind};
+
+use crate::call::{Call, Handled};
+use crate::error::{ErrorReply, layout_unknown};
+use crate::server::Server;
+use crate::topology::{is_live, redis_id};
+
+/// The cluster setting with the service names that are listed, separated by spaces.
+pub(crate) const NAMES_SETTING: &str = "sentinel-master-names";
+const DEFAULT_NAMES: &str = "mymaster default";
+const SWITCH_CHANNEL: &str = "+switch-master";
+
+pub(crate) fn names(node: &dyn NodeView) -> String {
+    let own =
+        node.cluster().and_then(|cluster| cluster.metadata.settings.get(NAMES_SETTING).cloned());
+    own.unwrap_or_else(|| DEFAULT_NAMES.to_owned())
+}
+
+/// The cluster as this node sees it.
+struct View {
+    cluster: Arc<ClusterState>,
+    status: Arc<Status>,
+}
+
+impl View {
+    fn of(node: &dyn NodeView) -> Result<View, ErrorReply> {
+        Ok(View { cluster: node.cluster().ok_or_else(layout_unknown)?, status: node.status() })
+    }
+
+    fn for_client(call: &Call<'_, '_>) -> Result<View, ErrorReply> {
+        call.server.is_sentinel.store(true, Ordering::Relaxed);
+        View::of(call.calls.node())
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.status.nodes.iter().filter(|node| node.advertised.resp_port != 0)
+    }
+
+    /// The leader, or else a live replica. `None` if this node is cut off from the majority, so that
+    /// the client asks the next one.
+    fn master(&self, service: &str) -> Option<&NodeStatus> {
+        let layout = &self.cluster.metadata.layout;
+        let keyspace = layout.keyspace_named(service).or_else(|| layout.database(0))?;
+        let partition = layout.partitions(keyspace.id).next()?;
+        let replicas = layout.replicas(partition);
+        let reached =
+            self.status.nodes.iter().filter(|node| node.up && replicas.contains(&node.id)).count();
+        if keyspace.mode == Mode::Strong && reached <= replicas.len() / 2 {
+            return None;
+        }
+        let leader = self.cluster.view.leader(partition);
+        let live = self.nodes().filter(|node| is_live(node, &self.cluster));
+        live.min_by_key(|node| (Some(node.id) != leader, !replicas.contains(&node.id)))
+    }
+
+    fn describe_master(&self, service: &str) -> Option<Frame> {
+        let nodes = self.nodes().count();
+        let more = [
+            ("role-reported", "master".to_owned()),
+            ("config-epoch", self.cluster.metadata.version().to_string()),
+            ("num-slaves", "0".to_owned()),
+            ("num-other-sentinels", nodes.saturating_sub(1).to_string()),
+            ("quorum", (nodes / 2 + 1).to_string()),
+        ];
+        Some(describe(self.master(service)?, service, "master", more))
+    }
+}
+
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME service`
+pub(crate) fn master_address(call: &mut Call<'_, '_>) -> Handled {
+    let view = View::for_client(call)?;
+    let master = view.master(&service(call));
+    call.frame(&master.map_or(Frame::NullArray, |node| Frame::bulks(address(node).map(Into::into))))
+}
+
+/// `SENTINEL MASTER service`
+pub(crate) fn master(call: &mut Call<'_, '_>) -> Handled {
+    let master = View::for_client(call)?.describe_master(&service(call));
+    call.frame(&master.ok_or_else(no_quorum)?)
+}
+
+/// `SENTINEL MASTERS`
+pub(crate) fn masters(call: &mut Call<'_, '_>) -> Handled {
+    let names = names(call.calls.node());
+    // Some clients give up on an error, and ask the next node only after an empty list.
+    let view = View::for_client(call).ok();
+    let masters = names.split_whitespace().filter_map(|name| view.as_ref()?.describe_master(name));
+    call.frame(&Frame::Array(masters.collect()))
+}
+
+/// `SENTINEL REPLICAS service`
+pub(crate) fn replicas(call: &mut Call<'_, '_>) -> Handled {
+    call.frame(&Frame::Array(Vec::new()))
+}
+
+/// `SENTINEL SENTINELS service`
+pub(crate) fn sentinels(call: &mut Call<'_, '_>) -> Handled {
+    let view = View::for_client(call)?;
+    let others = view.nodes().filter(|node| node.id != view.status.id).map(|node| {
+        describe(
+            node,
+            &redis_id(node.id),
+            if node.up { "sentinel" } else { "s_down,sentinel,disconnected" },
+            [],
+        )
+    });
+    call.frame(&Frame::Array(others.collect()))
+}
+
+/// `SENTINEL CKQUORUM service`
+pub(crate) fn check_quorum(call: &mut Call<'_, '_>) -> Handled {
+    let view = View::for_client(call)?;
+    view.master(&service(call)).ok_or_else(no_quorum)?;
+    let usable = view.nodes().filter(|node| node.up).count();
+    call.simple(&format!(
+        "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
+    ))
+}
+
+/// `SENTINEL MYID`
+pub(crate) fn myid(call: &mut Call<'_, '_>) -> Handled {
+    call.frame(&Frame::Bulk(redis_id(call.calls.node().id()).into()))
+}
+
+/// Tells this node's subscribers of `+switch-master` when it names another master.
+#[derive(Default)]
+pub(crate) struct Announcer {
+    addresses: BTreeMap<String, String>,
+}
+
+impl Announcer {
+    pub(crate) fn run(&mut self, server: &Server, node: &dyn NodeView, broker: &Broker) {
+        let Ok(view) = View::of(node) else { return };
+        let channel = Topic { kind: TopicKind::Channel, name: SWITCH_CHANNEL.into() };
+        let is_wanted =
+            || server.is_sentinel.load(Ordering::Relaxed) || broker.subscribers(&channel) > 0;
+        let names = names(node);
+        let names: BTreeSet<_> = names.split_whitespace().collect();
+        self.addresses.retain(|name, _| names.contains(name.as_str()));
+        for name in names {
+            let Some(new) = view.master(name).map(|master| address(master).join(" ")) else {
+                continue;
+            };
+            if let Some(old) = self
+                .addresses
+                .insert(name.to_owned(), new.clone())
+                .filter(|old| *old != new && is_wanted())
+            {
+                let message = format!("{name} {old} {new}").into();
+                broker.publish_locally(&Publication {
+                    channel: SWITCH_CHANNEL.into(),
+                    message,
+                    sharded: false,
+                });
+            }
+        }
+    }
+}
+
+fn service(call: &Call<'_, '_>) -> String {
+    String::from_utf8_lossy(call.arg(2)).into_owned()
+}
+
+fn address(node: &NodeStatus) -> [String; 2] {
+    [
+        node.advertised.host.trim_matches(['[', ']']).to_owned(),
+        node.advertised.resp_port.to_string(),
+    ]
+}
+
+/// Some clients find the first five fields by their positions.
+fn describe(
+    node: &NodeStatus,
+    name: &str,
+    flags: &str,
+    more: impl IntoIterator<Item = (&'static str, String)>,
+) -> Frame {
+    let [host, port] = address(node);
+    let fields = [
+        ("name", name.to_owned()),
+        ("ip", host),
+        ("port", port),
+        ("runid", redis_id(node.id)),
+        ("flags", flags.to_owned()),
+    ];
+    Frame::Map(
+        fields
+            .into_iter()
+            .chain(more)
+            .map(|(name, value)| (Frame::text(name), Frame::Bulk(value.into())))
+            .collect(),
+    )
+}
+
+fn no_quorum() -> ErrorReply {
+    ErrorReply::new("NOQUORUM", "this node does not reach a majority; nothing was executed")
+}

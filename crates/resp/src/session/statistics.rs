@@ -1,0 +1,109 @@
+//! Accounts for a command once it has replied: INFO, the slow log and the latency monitor.
+
+use kvorum_core::{KeyspaceId, Mono, Slot};
+use kvorum_node::NodeView;
+
+use super::Session;
+use crate::database::name_of;
+use crate::table::Command;
+use crate::tunables::Tunable;
+use crate::words::{Excerpts, Words};
+
+/// What is remembered of a command until it replies.
+#[derive(Clone, Copy)]
+pub(crate) struct Trace {
+    pub(crate) command: &'static Command,
+    pub(super) keyspace: KeyspaceId,
+    pub(super) started: Mono,
+    /// The length of its [excerpt](Excerpts).
+    pub(super) excerpt: u32,
+    /// On the cluster port, the slot of its keys.
+    pub(super) slot: Option<Slot>,
+    /// Its connection tracks keys, and so needs the version that it writes.
+    pub(crate) is_tracked: bool,
+}
+
+impl Session {
+    pub(super) fn trace(
+        &mut self,
+        command: &'static Command,
+        words: &[impl AsRef<[u8]>],
+        started: Mono,
+    ) -> Trace {
+        Trace {
+            command,
+            keyspace: self.client.keyspace,
+            started,
+            excerpt: self.excerpts.push(words) as u32,
+            slot: None,
+            is_tracked: self.client.tracking.is_some(),
+        }
+    }
+
+    /// Ends the trace of the newest command, which has not run. EXEC accounts for a queued one.
+    pub(super) fn dismiss(&mut self, trace: Trace, is_rejected: bool) {
+        self.excerpts.remove(trace.excerpt as usize, false, |_| {});
+        if is_rejected {
+            self.server.meters.rejected(trace.command);
+        }
+    }
+
+    /// Accounts for the oldest pending command, or for the newest if that has replied at once.
+    pub(super) fn account(
+        &mut self,
+        trace: Trace,
+        micros: u64,
+        is_oldest: bool,
+        has_failed: bool,
+        node: &dyn NodeView,
+    ) {
+        // Waiting for a push is no latency.
+        let micros = if trace.command.blocks { 0 } else { micros };
+        self.server.meters.executed(trace.command, 1, micros, has_failed);
+        self.log_if_slow(trace, micros, is_oldest, node);
+    }
+
+    /// Whether the slow log or the latency monitor records a command that has taken so long.
+    pub(super) fn is_slow(&self, micros: u64) -> bool {
+        self.is_logged(micros) || self.is_spike(micros)
+    }
+
+    /// Also removes the command's excerpt.
+    pub(super) fn log_if_slow(
+        &mut self,
+        trace: Trace,
+        micros: u64,
+        is_oldest: bool,
+        node: &dyn NodeView,
+    ) {
+        let server = &*self.server;
+        if self.is_spike(micros) {
+            server.latency.add(trace.command, node.now().wall_ms / 1000, micros / 1000);
+        }
+        // When a whole pipeline is slow, one entry says so, and more would make it slower.
+        let logs_all = server.tunables.get(Tunable::SlowLogMicros) == Some(0);
+        let batch = (trace.started, micros);
+        let is_logged =
+            self.is_logged(micros) && (self.last_logged.replace(batch) != Some(batch) || logs_all);
+        self.excerpts.remove(trace.excerpt as usize, is_oldest, |excerpt| {
+            if is_logged {
+                let keyspace =
+                    name_of(trace.keyspace, node.layout().as_deref()).unwrap_or_default();
+                let words = Words::new(trace.command, keyspace, Excerpts::words(excerpt));
+                let max_len = server.tunables.get(Tunable::SlowLogLen).unwrap_or(0);
+                server.slow_log.add(words, &self.client.entry, node.now().wall_ms, micros, max_len);
+            }
+        });
+    }
+
+    fn is_logged(&self, micros: u64) -> bool {
+        self.server.tunables.get(Tunable::SlowLogMicros).is_some_and(|least| micros >= least)
+    }
+
+    fn is_spike(&self, micros: u64) -> bool {
+        self.server
+            .tunables
+            .get(Tunable::LatencyMs)
+            .is_some_and(|least| least > 0 && micros / 1000 >= least)
+    }
+}

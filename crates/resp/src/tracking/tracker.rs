@@ -1,0 +1,224 @@
+//! Which connections must hear of which keys. Sessions and the [follower](super::Follower) share it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
+
+use bytes::Bytes;
+use kvorum_core::{KeyspaceId, Version};
+
+use crate::clients::lock;
+
+/// The most bytes of tracked keys on one port.
+const MAX_TABLE_BYTES: usize = 256 << 20;
+/// With more bytes of notices waiting for a connection, all its keys are invalidated instead.
+const MAX_MAILBOX_BYTES: usize = 4 << 20;
+/// What a tracked or changed key takes besides its bytes.
+const KEY_OVERHEAD: usize = 160;
+
+#[derive(Clone)]
+pub(super) struct Change {
+    pub(super) key: Bytes,
+    /// The version of the command that made it, if it is known to be that of one command alone.
+    pub(super) version: Option<Version>,
+}
+
+#[derive(Clone)]
+pub(super) enum Notice {
+    Keys(KeyspaceId, Arc<[Change]>),
+
+    /// Anything may have changed.
+    All,
+}
+
+/// Whether the changes of a keyspace are followed.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum FeedState {
+    #[default]
+    Starting,
+    Live,
+    Down,
+}
+
+#[derive(Default)]
+pub(crate) struct Tracker(Mutex<Table>);
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) feeds: BTreeMap<KeyspaceId, Feed>,
+    pub(super) subscribers: BTreeMap<u64, Subscriber>,
+    /// The subscribers that hear of every key.
+    pub(super) broadcasts: BTreeSet<u64>,
+    pub(super) follower: Option<Waker>,
+    /// Each tracked key with each connection that has read it.
+    readers: BTreeSet<(KeyspaceId, Bytes, u64)>,
+    keys: u64,
+    bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Feed {
+    pub(super) state: FeedState,
+    /// A command has asked for it since the follower last looked.
+    pub(super) is_wanted: bool,
+    /// The connections that have tracked its keys.
+    pub(super) readers: BTreeSet<u64>,
+    /// The connections whose commands wait for its start.
+    pub(super) waiters: BTreeMap<u64, Waker>,
+}
+
+pub(super) struct Subscriber {
+    waker: Waker,
+    mailbox: Vec<Notice>,
+    bytes: usize,
+    pub(super) prefixes: usize,
+}
+
+/// The figures of INFO.
+pub(crate) struct TrackerStats {
+    pub(crate) clients: usize,
+    pub(crate) keys: u64,
+    pub(crate) items: usize,
+    pub(crate) prefixes: usize,
+}
+
+impl Tracker {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Table> {
+        lock(&self.0)
+    }
+
+    pub(crate) fn invalidate_all(&self) {
+        self.lock().subscribers.values_mut().for_each(|one| one.send(Notice::All, 0));
+    }
+
+    pub(crate) fn stats(&self) -> TrackerStats {
+        let table = self.lock();
+        TrackerStats {
+            clients: table.subscribers.len(),
+            keys: table.keys,
+            items: table.readers.len(),
+            prefixes: table.subscribers.values().map(|one| one.prefixes).sum(),
+        }
+    }
+}
+
+impl Table {
+    pub(super) fn subscribe(&mut self, client: u64, waker: Waker, is_broadcast: bool) {
+        self.subscribers
+            .insert(client, Subscriber { waker, mailbox: Vec::new(), bytes: 0, prefixes: 0 });
+        self.broadcasts.extend(is_broadcast.then_some(client));
+    }
+
+    pub(super) fn unsubscribe(&mut self, client: u64) {
+        self.subscribers.remove(&client);
+        self.broadcasts.remove(&client);
+        self.feeds.values_mut().for_each(|feed| _ = feed.readers.remove(&client));
+    }
+
+    /// The feed of a keyspace, which is started if there is none.
+    pub(super) fn want(&mut self, keyspace: KeyspaceId) -> &mut Feed {
+        let feed = self.feeds.entry(keyspace).or_insert_with(|| {
+            self.follower.iter().for_each(Waker::wake_by_ref);
+            Feed::default()
+        });
+        feed.is_wanted = true;
+        feed
+    }
+
+    pub(super) fn is_full(&self, max_keys: u64) -> bool {
+        self.bytes >= MAX_TABLE_BYTES || (max_keys > 0 && self.keys >= max_keys)
+    }
+
+    pub(super) fn track(&mut self, keyspace: KeyspaceId, key: &Bytes, client: u64) {
+        let is_first = self.readers_of(keyspace, key).next().is_none();
+        self.keys += u64::from(is_first);
+        if self.readers.insert((keyspace, key.clone(), client)) {
+            self.bytes += key.len() + KEY_OVERHEAD;
+        }
+    }
+
+    pub(super) fn forget(&mut self, keyspace: KeyspaceId, key: &Bytes, client: u64) {
+        if self.readers.remove(&(keyspace, key.clone(), client)) {
+            self.bytes -= key.len() + KEY_OVERHEAD;
+            let was_last = self.readers_of(keyspace, key).next().is_none();
+            self.keys -= u64::from(was_last);
+        }
+    }
+
+    pub(super) fn take_notices(&mut self, client: u64) -> Vec<Notice> {
+        let Some(subscriber) = self.subscribers.get_mut(&client) else { return Vec::new() };
+        subscriber.bytes = 0;
+        std::mem::take(&mut subscriber.mailbox)
+    }
+
+    /// Tells of changed keys. They stay tracked until their sessions forget them.
+    pub(super) fn publish(&mut self, keyspace: KeyspaceId, changes: Vec<Change>) {
+        let weight =
+            |changes: &[Change]| changes.iter().map(|change| change.key.len() + KEY_OVERHEAD).sum();
+        let mut by_client: BTreeMap<u64, Vec<Change>> = BTreeMap::new();
+        for change in &changes {
+            for client in self.readers_of(keyspace, &change.key) {
+                by_client.entry(client).or_default().push(change.clone());
+            }
+        }
+        for (client, own) in by_client {
+            let bytes = weight(&own);
+            send(&mut self.subscribers, [&client], &Notice::Keys(keyspace, own.into()), bytes);
+        }
+        let bytes = weight(&changes);
+        send(
+            &mut self.subscribers,
+            &self.broadcasts,
+            &Notice::Keys(keyspace, changes.into()),
+            bytes,
+        );
+    }
+
+    /// Invalidates everything for the connections that have read from a keyspace.
+    pub(super) fn invalidate_readers(&mut self, keyspace: KeyspaceId) {
+        let readers = self
+            .feeds
+            .get(&keyspace)
+            .into_iter()
+            .flat_map(|feed| feed.readers.difference(&self.broadcasts));
+        send(&mut self.subscribers, readers, &Notice::All, 0);
+    }
+
+    pub(super) fn invalidate_broadcasts(&mut self) {
+        send(&mut self.subscribers, &self.broadcasts, &Notice::All, 0);
+    }
+
+    fn readers_of(&self, keyspace: KeyspaceId, key: &Bytes) -> impl Iterator<Item = u64> {
+        self.readers
+            .range((keyspace, key.clone(), 0)..=(keyspace, key.clone(), u64::MAX))
+            .map(|(.., client)| *client)
+    }
+}
+
+fn send<'a>(
+    subscribers: &mut BTreeMap<u64, Subscriber>,
+    clients: impl IntoIterator<Item = &'a u64>,
+    notice: &Notice,
+    bytes: usize,
+) {
+    for client in clients {
+        if let Some(subscriber) = subscribers.get_mut(client) {
+            subscriber.send(notice.clone(), bytes);
+        }
+    }
+}
+
+impl Subscriber {
+    fn send(&mut self, notice: Notice, bytes: usize) {
+        if matches!(*self.mailbox, [Notice::All]) {
+            return;
+        }
+        if self.bytes > MAX_MAILBOX_BYTES || matches!(notice, Notice::All) {
+            self.mailbox = vec![Notice::All];
+        } else {
+            self.bytes += bytes;
+            self.mailbox.push(notice);
+        }
+        self.waker.wake_by_ref();
+    }
+}
