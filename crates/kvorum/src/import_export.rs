@@ -112,7 +112,7 @@ impl Report {
 
     /// Takes note of an event.
     pub fn note(&mut self, event: Event<'_>) {
-        let is_key = !matches!(event, Event::SkippedLibrary(_) | Event::SkippedModuleData(_));
+        let is_key = !matches!(event, Event::SkippedLibrary { .. } | Event::SkippedModuleData(_));
         self.bar.inc(u64::from(is_key));
         match event {
             Event::Copied => self.copied += 1,
@@ -130,8 +130,7 @@ impl Report {
                 let document = json!({ "module": module, "reason": reason });
                 self.skip(&format!("the data of module {module}: {reason}"), &document);
             }
-            Event::SkippedLibrary(name) => {
-                let reason = "kvorum has no Redis functions";
+            Event::SkippedLibrary { name, reason } => {
                 let mut document = json!({ "reason": reason });
                 output::insert_bytes(&mut document, "library", name);
                 self.skip(&format!("library {}: {reason}", escape::field(name)), &document);

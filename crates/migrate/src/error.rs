@@ -81,9 +81,8 @@ impl Error {
         Error::Key(format!("kvorum has no type {name}"))
     }
 
-    /// A hash whose fields expire.
-    pub(crate) fn field_ttls() -> Error {
-        Error::Key("it has fields with a TTL, which kvorum lacks".to_owned())
+    pub(crate) fn exists() -> Error {
+        Error::Key("it exists already; --replace overwrites it".to_owned())
     }
 
     /// Whether the key that was being read has been deleted or replaced.

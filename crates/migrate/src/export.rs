@@ -29,7 +29,7 @@ pub async fn export(
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<(), Error> {
     let Keyspace { client, session, clock, .. } = cluster.keyspace(keyspace)?;
-    let mut fetcher = Fetcher { server: session, clock, absolute_expiry: true, field_ttls: false };
+    let mut fetcher = Fetcher { server: session, clock, absolute_expiry: true, field_ttls: true };
     let mut exporter = Exporter { keyspace, out, events, line: None, spool: None };
     let mut cursor = String::new();
     loop {

@@ -33,7 +33,7 @@ pub(crate) struct Fetcher<S> {
     /// The server has `PEXPIRETIME` and its clock agrees with `clock`. Otherwise remaining TTLs are
     /// copied.
     pub absolute_expiry: bool,
-    /// Some of its hashes have fields with a TTL.
+    /// Its hashes may have fields with a TTL.
     pub field_ttls: bool,
 }
 
@@ -88,9 +88,12 @@ impl<S: Server> Fetcher<S> {
         let checks: Vec<_> =
             records.iter().map(|one| self.field_check(&one.key, &one.value)).collect();
         let commands: Vec<Cmd> = checks.iter().flatten().cloned().collect();
+        let sent_ms = self.clock.now_ms();
         let mut replies = self.server.pipeline(&commands).await?.into_iter();
-        for (record, check) in records.into_iter().zip(checks) {
-            if check.is_some() && no_field_ttls(next(&mut replies)).is_err() {
+        for (mut record, check) in records.into_iter().zip(checks) {
+            if check.is_some()
+                && self.add_field_expiries(&mut record.value, next(&mut replies), sent_ms).is_err()
+            {
                 self.copy_alone(&record.key, sink).await?;
             } else {
                 sink.push(record).await?;
@@ -166,14 +169,15 @@ impl<S: Server> Fetcher<S> {
             Pages::new(key, value_type, if is_list { *list_count } else { Count::CAUTIOUS });
         let mut last = None;
         let mut digest = ListDigest::default();
-        while let Some(page) = pages.next(&mut self.server).await? {
+        while let Some(mut page) = pages.next(&mut self.server).await? {
             digest.add(&page);
             if page.is_void() {
                 continue;
             }
             if let Some(check) = self.field_check(key, &page) {
+                let sent_ms = self.clock.now_ms();
                 let [ttls] = self.server.call([check]).await?;
-                no_field_ttls(ttls)?;
+                self.add_field_expiries(&mut page, ttls, sent_ms)?;
             }
             if let Some(part) = last.replace(page)
                 && !sink.push(Record::part(key, part)).await?
@@ -213,13 +217,33 @@ impl<S: Server> Fetcher<S> {
 
     /// The command that reads the TTLs of a hash's fields, if they can have any.
     fn field_check(&self, key: &[u8], value: &Value) -> Option<Cmd> {
-        let (true, Value::Hash(fields)) = (self.field_ttls, value) else { return None };
-        let mut ttls = command(&[b"HPTTL", key, b"FIELDS"]);
+        let (true, Value::Hash(hash)) = (self.field_ttls, value) else { return None };
+        let fields = &hash.fields;
+        let name: &[u8] = if self.absolute_expiry { b"HPEXPIRETIME" } else { b"HPTTL" };
+        let mut ttls = command(&[name, key, b"FIELDS"]);
         ttls.arg(fields.0.len());
         for (field, _) in &fields.0 {
             ttls.arg(field.0.as_ref());
         }
         Some(ttls)
+    }
+
+    /// Takes the reply to that command.
+    fn add_field_expiries(&mut self, value: &mut Value, reply: Reply, sent_ms: u64) -> Result<()> {
+        let Value::Hash(hash) = value else { return Ok(()) };
+        if reply.error().is_some_and(|error| error.to_string().contains("unknown command")) {
+            self.field_ttls = false;
+            return Ok(());
+        }
+        for ((field, _), ttl) in hash.fields.0.iter().zip(reply.list()?) {
+            let expiry = match self.expires_at(ttl, sent_ms) {
+                // The field has expired or was deleted since it was read.
+                Err(Error::Changed) => Some(sent_ms),
+                expiry => expiry?,
+            };
+            hash.expiries.extend(expiry.map(|ms| (field.clone(), ms)));
+        }
+        Ok(())
     }
 }
 
@@ -246,13 +270,4 @@ fn probe(key: &[u8]) -> [Cmd; 2] {
 
 fn next(replies: &mut impl Iterator<Item = Reply>) -> Reply {
     replies.next().unwrap_or_default()
-}
-
-fn no_field_ttls(ttls: Reply) -> Result<()> {
-    for ttl in ttls.list()? {
-        if ttl.parse::<i64>()? >= 0 {
-            return Err(Error::field_ttls());
-        }
-    }
-    Ok(())
 }

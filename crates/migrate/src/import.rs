@@ -75,6 +75,8 @@ pub(crate) struct Importer<'a> {
     staging: Option<Staging>,
     /// Or the one that exists already, and is being compared.
     compared: Option<Digest>,
+    /// The cluster has accepted the expiry of a hash field.
+    takes_field_expiry: bool,
 }
 
 /// Whole records with distinct keys.
@@ -118,6 +120,7 @@ impl<'a> Importer<'a> {
             batch: Batch::default(),
             staging: None,
             compared: None,
+            takes_field_expiry: false,
         }
     }
 
@@ -132,7 +135,9 @@ impl<'a> Importer<'a> {
             match record {
                 _ if is_kept.is_err() => self.report(&record.key, is_kept.map(drop))?,
                 _ if matches!(is_kept, Ok(true)) => existing.push(Digest::of(&record)),
-                Record { key, value: Value::String(value), expires_at_ms, tag, .. } => {
+                Record { key, value: Value::String(value), expires_at_ms, tag, .. }
+                    if !key.is_empty() =>
+                {
                     strings.push(kvorum_client::Record { key, value: value.0, expires_at_ms, tag });
                 }
                 _ => collections.push(record),
@@ -143,21 +148,32 @@ impl<'a> Importer<'a> {
         self.write_collections(&collections).await
     }
 
-    async fn write(&mut self, record: Record) -> Result<()> {
+    async fn write(&mut self, mut record: Record) -> Result<()> {
         if self.keyspace.stop.load(Ordering::Relaxed) {
             return Err(Error::Interrupted);
         }
         self.check(&record)?;
         let now_ms = self.keyspace.clock.now_ms();
-        if record.expires_at_ms.is_some_and(|ms| ms <= now_ms) {
+        if let Value::Hash(hash) = &mut record.value {
+            hash.remove_expired(now_ms);
+        }
+        if record.value.is_void() && record.more {
+            return Ok(());
+        }
+        let has_no_fields = record.value.is_void() && !self.is_inside_key();
+        if has_no_fields || record.expires_at_ms.is_some_and(|ms| ms <= now_ms) {
             self.abandon().await;
             self.expired();
             return Ok(());
         }
         let size = record.key.len() + record.value.size();
+        let has_field_expiry =
+            matches!(&record.value, Value::Hash(hash) if !hash.expiries.is_empty());
         let is_small = match record.value {
             Value::String(_) => true,
             Value::Stream(_) => false,
+            // A cluster that refuses the expiries must not keep the fields without them.
+            Value::Hash(_) if has_field_expiry && !self.takes_field_expiry => false,
             _ => size <= MAX_SMALL_BYTES && !record.more && !self.is_inside_key(),
         };
         let Batch { records, keys, bytes } = &self.batch;
@@ -178,7 +194,7 @@ impl<'a> Importer<'a> {
     fn check(&self, record: &Record) -> Result<()> {
         let len = if let Value::String(value) = &record.value { value.0.len() } else { 0 };
         let sizes =
-            limits::check_key(&record.key).and(limits::check_value(len, HARD_MAX_STRONG_VALUE));
+            limits::check_key_len(&record.key).and(limits::check_value(len, HARD_MAX_STRONG_VALUE));
         sizes.map_err(|error| Error::Key(error.to_string()))?;
         let value_type = record.value.value_type();
         if value_type.is_collection() && self.keyspace.info.mode != "strong" {
@@ -195,12 +211,23 @@ impl<'a> Importer<'a> {
     }
 
     /// For each key, whether it exists and must not be replaced.
-    async fn are_kept(&self, keys: Vec<Bytes>) -> Result<Vec<Result<bool>>> {
+    async fn are_kept(&mut self, mut keys: Vec<Bytes>) -> Result<Vec<Result<bool>>> {
         if self.existing == Existing::Replace || keys.is_empty() {
             return Ok(keys.iter().map(|_| Ok(false)).collect());
         }
-        let found = retry(async || per_key(self.keyspace.client.keys_exist(&keys).await?));
-        found.await.map_err(fatal)
+        // Only the Redis protocol has the empty key.
+        let empty_at = keys.iter().position(Bytes::is_empty);
+        keys.retain(|key| !key.is_empty());
+        let mut kept = Vec::new();
+        if !keys.is_empty() {
+            let found = retry(async || per_key(self.keyspace.client.keys_exist(&keys).await?));
+            kept = found.await.map_err(fatal)?;
+        }
+        if let Some(at) = empty_at {
+            let [count] = self.keyspace.session.call([command(&[b"EXISTS", b""])]).await?;
+            kept.insert(at.min(kept.len()), count.parse::<u8>().map(|count| count > 0));
+        }
+        Ok(kept)
     }
 
     /// Reports keys that are kept as unchanged or as skipped.
@@ -210,7 +237,7 @@ impl<'a> Importer<'a> {
             if is_stored {
                 (self.events)(Event::Unchanged);
             } else {
-                self.report(digest.key(), Err(exists()))?;
+                self.report(digest.key(), Err(Error::exists()))?;
             }
         }
         Ok(())
@@ -268,6 +295,7 @@ impl<'a> Importer<'a> {
         let now_ms = self.keyspace.clock.now_ms();
         let staging = self.staging.get_or_insert_with(|| Staging::new(&key, now_ms));
         staging.append(&mut self.keyspace, &value).await?;
+        self.takes_field_expiry |= matches!(&value, Value::Hash(hash) if !hash.expiries.is_empty());
         if more {
             return Ok(());
         }
@@ -277,7 +305,7 @@ impl<'a> Importer<'a> {
             // Setting an expiry that has just passed deleted the temporary key.
             Err(error) if error.is_change() => self.expired(),
             Err(error) => return Err(error),
-            Ok(false) => return Err(exists()),
+            Ok(false) => return Err(Error::exists()),
             Ok(true) => (self.events)(Event::Copied),
         }
         self.staging = None;
@@ -293,10 +321,6 @@ impl<'a> Importer<'a> {
         }
         Ok(())
     }
-}
-
-fn exists() -> Error {
-    Error::Key("it exists already; --replace overwrites it".to_owned())
 }
 
 /// The error of a whole batch must not pass for that of the key that filled it.

@@ -15,6 +15,7 @@ mod cluster;
 mod error;
 mod export;
 mod fetch;
+mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod import;

@@ -10,6 +10,7 @@ use kvorum_rdb::{Item, Key, Reader};
 
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::functions::{self, Libraries};
 use crate::import::{Existing, Importer};
 use crate::sink::{Event, Sink};
 
@@ -63,9 +64,7 @@ pub async fn import_rdb(
     let Contents { keys, libraries, modules } = file.contents;
     let advice = "choose one with --source-database";
     let destinations = cluster.destinations(&keys.into_keys().collect(), keyspace, advice).await?;
-    for library in &libraries {
-        events(Event::SkippedLibrary(library.as_bytes()));
-    }
+    functions::load(&libraries, cluster, existing, events).await?;
     for module in &modules {
         events(Event::SkippedModuleData(module));
     }
@@ -99,7 +98,7 @@ pub async fn import_rdb(
 pub(crate) struct Contents {
     /// The number of keys in each database that has any.
     keys: BTreeMap<u32, u64>,
-    libraries: BTreeSet<String>,
+    libraries: Libraries,
     /// Those with data that is not the value of a key.
     modules: BTreeSet<String>,
 }
@@ -112,7 +111,7 @@ impl Contents {
         while let Some(item) = reader.next_item()? {
             match item {
                 Item::Key(key) => *contents.keys.entry(number(key.db)?).or_default() += 1,
-                Item::Library { name, .. } => contents.libraries.extend([name]),
+                Item::Library { name, code } => contents.libraries.extend([(name.into(), code)]),
                 Item::ModuleData { module } => contents.modules.extend([module]),
             }
         }

@@ -1,5 +1,6 @@
 //! A key with its value, or with a part of a large collection.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -39,7 +40,7 @@ impl Record {
 #[serde(untagged)]
 pub(crate) enum Value {
     String(Blob),
-    Hash(Pairs<Blob>),
+    Hash(Hash),
     List(Vec<Blob>),
     Set(Vec<Blob>),
     SortedSet(Pairs<Score>),
@@ -67,7 +68,9 @@ impl Value {
     pub(crate) fn size(&self) -> usize {
         match self {
             Value::String(value) => value.size(),
-            Value::Hash(fields) => fields.size(),
+            Value::Hash(hash) => {
+                hash.fields.size() + hash.expiries.keys().map(Blob::size).sum::<usize>()
+            }
             Value::List(elements) | Value::Set(elements) => elements.iter().map(Blob::size).sum(),
             Value::SortedSet(members) => members.0.iter().map(|(member, _)| member.size()).sum(),
             Value::Stream(stream) => {
@@ -81,7 +84,10 @@ impl Value {
     /// Appends the next part of the same collection.
     pub(crate) fn append(&mut self, next: Value) {
         match (self, next) {
-            (Value::Hash(fields), Value::Hash(next)) => fields.0.extend(next.0),
+            (Value::Hash(hash), Value::Hash(next)) => {
+                hash.fields.0.extend(next.fields.0);
+                hash.expiries.extend(next.expiries);
+            }
             (Value::List(elements), Value::List(next))
             | (Value::Set(elements), Value::Set(next)) => elements.extend(next),
             (Value::SortedSet(members), Value::SortedSet(next)) => members.0.extend(next.0),
@@ -91,8 +97,28 @@ impl Value {
     }
 }
 
+/// Fields of a hash, and the expiry times of those that have one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Hash {
+    pub fields: Pairs<Blob>,
+    #[serde(skip)]
+    pub expiries: BTreeMap<Blob, u64>,
+}
+
+impl Hash {
+    pub(crate) const fn new(fields: Pairs<Blob>) -> Hash {
+        Hash { fields, expiries: BTreeMap::new() }
+    }
+
+    pub(crate) fn remove_expired(&mut self, now_ms: u64) {
+        self.fields.0.retain(|(field, _)| self.expiries.get(field).is_none_or(|ms| *ms > now_ms));
+        self.expiries.retain(|_, ms| *ms > now_ms);
+    }
+}
+
 /// Any bytes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Blob(pub Bytes);
 
 impl Blob {

@@ -21,8 +21,13 @@ pub enum Event<'a> {
         /// Why.
         reason: &'a str,
     },
-    /// A library of Redis functions, with this name, was not copied.
-    SkippedLibrary(&'a [u8]),
+    /// A library of Redis functions was not copied.
+    SkippedLibrary {
+        /// Its name.
+        name: &'a [u8],
+        /// Why.
+        reason: &'a str,
+    },
     /// The data that a module with this name keeps beside the keys was not copied.
     SkippedModuleData(&'a str),
 }

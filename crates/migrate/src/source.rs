@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::cluster::{Clock, Cluster};
 use crate::error::{Error, Result};
 use crate::fetch::Fetcher;
+use crate::functions::{self, Libraries};
 use crate::import::{Existing, Importer};
 use crate::link::{Server, command};
 use crate::sink::Event;
@@ -38,13 +39,13 @@ pub async fn import_redis(
 ) -> Result<(), Error> {
     let masters = topology::masters(source).await?;
     let mut databases = BTreeSet::new();
-    let mut libraries = BTreeSet::new();
+    let mut libraries = Libraries::new();
     for master in masters.keys() {
         let mut link = source.connect(master).await?;
         if source.database.is_none() {
             databases.extend(topology::databases(&mut link).await?);
         }
-        libraries.extend(function_libraries(&mut link).await?);
+        libraries.extend(functions::list(&mut link).await?);
     }
     if let Some(database) = source.database {
         select(&mut source.connect(&url::address(&source.host, source.port)).await?, database)
@@ -53,9 +54,7 @@ pub async fn import_redis(
     }
     let destinations =
         cluster.destinations(&databases, keyspace, "end the URL with /NUMBER").await?;
-    for library in &libraries {
-        events(Event::SkippedLibrary(library));
-    }
+    functions::load(&libraries, cluster, existing, events).await?;
     for (database, name) in destinations {
         let keyspace = cluster.keyspace(&name)?;
         let clock = keyspace.clock;
@@ -110,16 +109,6 @@ async fn select(link: &mut Connection, database: u32) -> Result<()> {
         required(&format!("SELECT {database}"), reply)?;
     }
     Ok(())
-}
-
-/// The names of the function libraries; none if the server cannot list any.
-async fn function_libraries(link: &mut Connection) -> Result<Vec<Bytes>> {
-    let [libraries] = link.call([command(&[b"FUNCTION", b"LIST"])]).await?;
-    let names = libraries.list().unwrap_or_default().into_iter().map(|library| {
-        let [name] = library.fields(["library_name"])?;
-        name.bytes()
-    });
-    names.collect()
 }
 
 /// The keys that a scan returned last. It repeats keys when the server's table shrinks, from the

@@ -6,7 +6,7 @@ use redis::Cmd;
 
 use crate::error::{Error, Result};
 use crate::link::{Reply, Server, command};
-use crate::record::{Blob, Pairs, Score, Value};
+use crate::record::{Blob, Hash, Pairs, Score, Value};
 
 /// The most elements that a page asks for.
 pub(super) const MAX_COUNT: usize = 1000;
@@ -105,7 +105,7 @@ impl<'a> Pages<'a> {
                 let [cursor, elements] = reply.tuple()?;
                 self.cursor = Some(cursor.parse()?).filter(|cursor| *cursor != 0);
                 match scanned {
-                    ValueType::HASH => Value::Hash(fields(elements)?),
+                    ValueType::HASH => Value::Hash(Hash::new(fields(elements)?)),
                     ValueType::SET => Value::Set(blobs(elements)?),
                     _ => Value::SortedSet(pairs(elements, |score| score.parse().map(Score))?),
                 }

@@ -43,8 +43,21 @@ impl Builder {
     pub(super) fn commands(&mut self, value: &Value) -> Vec<Cmd> {
         match value {
             Value::String(value) => vec![command(&[b"SET", &self.key, &value.0])],
-            Value::Hash(fields) => {
-                self.variadic(b"HSET", fields.0.iter().map(|(f, v)| [f.0.clone(), v.0.clone()]))
+            Value::Hash(hash) => {
+                let fields = hash.fields.0.iter().map(|(f, v)| [f.0.clone(), v.0.clone()]);
+                let mut commands = self.variadic(b"HSET", fields);
+                for (field, ms) in &hash.expiries {
+                    let ms = ms.to_string();
+                    commands.push(command(&[
+                        b"HPEXPIREAT",
+                        &self.key,
+                        ms.as_bytes(),
+                        b"FIELDS",
+                        b"1",
+                        &field.0,
+                    ]));
+                }
+                commands
             }
             Value::List(elements) => {
                 self.variadic(b"RPUSH", elements.iter().map(|e| [e.0.clone()]))

@@ -21,7 +21,9 @@ const EXPIRY_TOLERANCE_MS: u64 = 5000;
 /// Whether each key is stored with the contents of its digest. One that cannot be read is not.
 pub(super) async fn are_stored(keyspace: &mut Keyspace, keys: &[Digest]) -> Result<Vec<bool>> {
     let names = |of_collections: bool| -> Vec<Bytes> {
-        let keys = keys.iter().filter(|one| one.value_type.is_collection() == of_collections);
+        let keys = keys
+            .iter()
+            .filter(|one| (one.value_type.is_collection() || one.key.is_empty()) == of_collections);
         keys.map(|one| one.key.clone()).collect()
     };
     let mut stored = Stored::default();
@@ -30,7 +32,7 @@ pub(super) async fn are_stored(keyspace: &mut Keyspace, keys: &[Digest]) -> Resu
     if !collections.is_empty() {
         let Keyspace { session, clock, .. } = keyspace;
         let mut fetcher =
-            Fetcher { server: session, clock: *clock, absolute_expiry: true, field_ttls: false };
+            Fetcher { server: session, clock: *clock, absolute_expiry: true, field_ttls: true };
         fetcher.copy(&collections, &mut stored).await?;
     }
     let is_stored = |one: &Digest| stored.whole.get(&one.key).is_some_and(|its| its.matches(one));
@@ -75,6 +77,8 @@ pub(super) struct Digest {
     /// Of a stream, so far.
     last_id: Id,
     last_group: Option<Blob>,
+    expiring_fields: u128,
+    field_expiry_sum: u128,
     expires_at_ms: Option<u64>,
 }
 
@@ -88,6 +92,8 @@ impl Digest {
             len: 0,
             last_id: Id::MIN,
             last_group: None,
+            expiring_fields: 0,
+            field_expiry_sum: 0,
             expires_at_ms: None,
         };
         digest.add(record);
@@ -103,7 +109,14 @@ impl Digest {
         self.expires_at_ms = record.expires_at_ms;
         match &record.value {
             Value::String(value) => self.mix((value, record.tag)),
-            Value::Hash(fields) => fields.0.iter().for_each(|field| self.mix(field)),
+            Value::Hash(hash) => {
+                hash.fields.0.iter().for_each(|field| self.mix(field));
+                for (field, ms) in &hash.expiries {
+                    self.mix(field);
+                    self.expiring_fields += 1;
+                    self.field_expiry_sum += u128::from(*ms);
+                }
+            }
             Value::Set(members) => members.iter().for_each(|member| self.mix(member)),
             Value::SortedSet(members) => {
                 for (member, score) in &members.0 {
@@ -149,7 +162,10 @@ impl Digest {
             (own, other) => own == other,
         };
         let contents = |digest: &Digest| (digest.value_type, digest.sum, digest.last_id);
-        expiries_match && contents(self) == contents(other)
+        let tolerance = self.expiring_fields * u128::from(EXPIRY_TOLERANCE_MS);
+        expiries_match
+            && self.field_expiry_sum.abs_diff(other.field_expiry_sum) <= tolerance
+            && contents(self) == contents(other)
     }
 }
 

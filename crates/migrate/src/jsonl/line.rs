@@ -1,5 +1,6 @@
 //! One record as one line of JSON.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use kvorum_core::{ValueType, limits, text};
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::elements::whole_number;
-use crate::record::{Blob, Record, Value};
+use crate::record::{Blob, Pairs, Record, Value};
 
 /// The longest reason; serde quotes the input, which may be megabytes.
 const MAX_REASON_CHARS: usize = 300;
@@ -25,6 +26,8 @@ struct Line<V> {
     value: Option<V>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    field_expires_at_ms: Option<Pairs<FieldExpiry>>,
     #[serde(default, deserialize_with = "whole_number", skip_serializing_if = "Option::is_none")]
     expires_at_ms: Option<u64>,
     #[serde(default, deserialize_with = "whole_number", skip_serializing_if = "Option::is_none")]
@@ -33,6 +36,9 @@ struct Line<V> {
     more: Option<bool>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct FieldExpiry(#[serde(deserialize_with = "whole_number")] Option<u64>);
+
 /// Writes a record and a newline.
 pub(crate) fn write(out: &mut impl Write, record: &Record) -> io::Result<()> {
     let key = Blob(record.key.clone());
@@ -40,7 +46,16 @@ pub(crate) fn write(out: &mut impl Write, record: &Record) -> io::Result<()> {
         Value::String(value) if value.text().is_none() => Some(value.base64()),
         _ => None,
     };
+    let field_expires_at_ms = match &record.value {
+        Value::Hash(hash) if !hash.expiries.is_empty() => {
+            let times =
+                hash.expiries.iter().map(|(field, ms)| (field.clone(), FieldExpiry(Some(*ms))));
+            Some(Pairs(times.collect()))
+        }
+        _ => None,
+    };
     let line = Line {
+        field_expires_at_ms,
         key: key.text().map(str::to_owned),
         key_base64: key.text().is_none().then(|| key.base64()),
         r#type: Some(record.value.value_type().name().to_owned()),
@@ -71,14 +86,14 @@ pub(super) fn parse(json: &str) -> Result<Record, String> {
         (None, Some(key)) => Blob::from_base64(&key).map_err(|why| format!("key_base64: {why}"))?.0,
         _ => return Err("expected exactly one of `key` and `key_base64`".into()),
     };
-    limits::check_key(&key).map_err(|error| error.to_string())?;
+    limits::check_key_len(&key).map_err(|error| error.to_string())?;
     let name = line.r#type.as_deref().unwrap_or("string");
     let value_type = ValueType::named(name.as_bytes()).ok_or_else(|| {
         format!("unknown type `{name:.40}`, expected string, hash, list, set, zset or stream")
     })?;
     let tag = line.tag.unwrap_or(0);
     let more = line.more.unwrap_or(false);
-    let value = match (line.value, line.value_base64) {
+    let mut value = match (line.value, line.value_base64) {
         (Some(json), None) => value(value_type, json.get())
             .map_err(|error| format!("value of a {name}: {}", reason(&error)))?,
         (None, Some(_)) if value_type.is_collection() => {
@@ -89,6 +104,9 @@ pub(super) fn parse(json: &str) -> Result<Record, String> {
         }
         _ => return Err("expected exactly one of `value` and `value_base64`".into()),
     };
+    if let Some(expiries) = line.field_expires_at_ms {
+        add_field_expiries(&mut value, expiries)?;
+    }
     let problem = match line.expires_at_ms {
         Some(0) => "`expires_at_ms` is 0; omit it for a key that does not expire",
         Some(_) if more => "`expires_at_ms` belongs on the last line of a key",
@@ -97,6 +115,20 @@ pub(super) fn parse(json: &str) -> Result<Record, String> {
         expires_at_ms => return Ok(Record { key, value, expires_at_ms, tag, more }),
     };
     Err(problem.into())
+}
+
+fn add_field_expiries(value: &mut Value, expiries: Pairs<FieldExpiry>) -> Result<(), &'static str> {
+    let Value::Hash(hash) = value else { return Err("only a hash can have `field_expires_at_ms`") };
+    hash.expiries =
+        expiries.0.into_iter().filter_map(|(field, expiry)| Some((field, expiry.0?))).collect();
+    let fields: BTreeSet<_> = hash.fields.0.iter().map(|(field, _)| field).collect();
+    if hash.expiries.keys().any(|field| !fields.contains(field)) {
+        return Err("`field_expires_at_ms` names a field that is not in this line's `value`");
+    }
+    if hash.expiries.values().any(|ms| *ms == 0) {
+        return Err("a time in `field_expires_at_ms` is 0; omit a field that does not expire");
+    }
+    Ok(())
 }
 
 fn value(value_type: ValueType, json: &str) -> serde_json::Result<Value> {

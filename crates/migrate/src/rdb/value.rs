@@ -9,7 +9,7 @@ use super::MAX_STRING_BYTES;
 use super::stream::StreamParts;
 use crate::cluster::Clock;
 use crate::error::{Error, Result};
-use crate::record::{Blob, ELEMENT_OVERHEAD, Pairs, Record, Score, Value};
+use crate::record::{Blob, ELEMENT_OVERHEAD, Hash, Pairs, Record, Score, Value};
 use crate::sink::Sink;
 
 /// A record ends once its elements have this size.
@@ -45,12 +45,6 @@ pub(super) async fn copy(
             let mut part: Option<Value> = None;
             let mut size = 0;
             while let Some(element) = next(reader)? {
-                if let Element::Field { expires_at_ms: Some(ms), .. } = element {
-                    if ms > now_ms {
-                        return Err(Error::field_ttls());
-                    }
-                    continue;
-                }
                 if let Some(full) = part.take_if(|_| size >= PART_BYTES) {
                     size = 0;
                     if !sink.push(Record::part(&key.name, full)).await? {
@@ -114,8 +108,9 @@ fn value_of(kind: &Kind, element: Element) -> Result<Value> {
         (Kind::SortedSet, Element::Scored { member, score }) => {
             Value::SortedSet(Pairs(vec![(Blob(member), Score(score))]))
         }
-        (Kind::Hash, Element::Field { name, value, .. }) => {
-            Value::Hash(Pairs(vec![(Blob(name), Blob(value))]))
+        (Kind::Hash, Element::Field { name, value, expires_at_ms }) => {
+            let expiries = expires_at_ms.map(|ms| (Blob(name.clone()), ms)).into_iter().collect();
+            Value::Hash(Hash { fields: Pairs(vec![(Blob(name), Blob(value))]), expiries })
         }
         _ => return Err(unexpected()),
     })
