@@ -7,7 +7,6 @@
 mod cases;
 mod fetch;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
@@ -25,7 +24,7 @@ const DENIED: &str = "-needs:repl -needs:config-maxmemory";
 const DENIED_WITH_DEBUG: &str = "-needs:repl -needs:config-maxmemory -needs:debug";
 
 /// The units, each with the tags that are denied in it.
-const UNITS: [(&str, &str); 20] = [
+const UNITS: [(&str, &str); 29] = [
     ("unit/type/string", DENIED),
     ("unit/type/incr", DENIED),
     ("unit/expire", DENIED),
@@ -46,6 +45,15 @@ const UNITS: [(&str, &str); 20] = [
     ("unit/scripting", DENIED_WITH_DEBUG),
     ("unit/pubsub", DENIED_WITH_DEBUG),
     ("unit/pubsubshard", DENIED_WITH_DEBUG),
+    ("unit/geo", DENIED_WITH_DEBUG),
+    ("unit/hyperloglog", DENIED_WITH_DEBUG),
+    ("unit/functions", DENIED_WITH_DEBUG),
+    ("unit/dump", DENIED_WITH_DEBUG),
+    ("unit/tracking", DENIED_WITH_DEBUG),
+    ("unit/bitops", DENIED_WITH_DEBUG),
+    ("unit/bitfield", DENIED_WITH_DEBUG),
+    ("unit/info", DENIED_WITH_DEBUG),
+    ("unit/info-command", DENIED_WITH_DEBUG),
 ];
 
 /// The cluster takes values of some megabytes, as some cases need.
@@ -99,7 +107,7 @@ fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Resul
     Ok(is_as_listed)
 }
 
-/// Prints the share of passed cases, without and with those that are out of scope.
+/// Prints the share of passed cases.
 fn summarize(reports: &[Report<'_>]) -> Result<()> {
     let count = |outcome| reports.iter().map(|report| report.count(outcome)).sum::<usize>();
     let passed = count(Outcome::Passed);
@@ -107,19 +115,9 @@ fn summarize(reports: &[Report<'_>]) -> Result<()> {
         let permille = (passed * 1000).checked_div(total).unwrap_or(0);
         format!("{passed} of {total} cases passed ({}.{} %)", permille / 10, permille % 10)
     };
-    let mut features = BTreeMap::<&str, usize>::new();
-    for (outcome, feature) in reports.iter().flat_map(|report| &report.cases) {
-        if *outcome == Outcome::OutOfScope {
-            *features.entry(feature).or_default() += 1;
-        }
-    }
     let ran = passed + count(Outcome::Failed);
     let mut out = std::io::stdout().lock();
     writeln!(out, "redis-server 7.0.15: {}", share(ran))?;
-    for (feature, cases) in features {
-        writeln!(out, "out of scope: {cases} cases of {feature}")?;
-    }
-    writeln!(out, "counting those as failed: {}", share(ran + count(Outcome::OutOfScope)))?;
     writeln!(out, "left out by their tags: {} cases or blocks", count(Outcome::Ignored))?;
     Ok(())
 }

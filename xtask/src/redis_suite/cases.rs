@@ -46,8 +46,6 @@ impl Listed {
 pub(super) enum Outcome {
     Passed,
     Failed,
-    /// It needs a feature that is out of scope, whose name stands in for the case's.
-    OutOfScope,
     /// The runner leaves it out itself, because of its tags. It can stand for several.
     Ignored,
 }
@@ -86,8 +84,7 @@ impl Report<'_> {
             let case = match status {
                 "ok" => (Outcome::Passed, without_time(text).to_owned()),
                 "err" | "exception" | "TIMEOUT" => (Outcome::Failed, text.to_owned()),
-                "skip" => (Outcome::OutOfScope, text.to_owned()),
-                "ignore" => (Outcome::Ignored, text.to_owned()),
+                "skip" | "ignore" => (Outcome::Ignored, text.to_owned()),
                 _ => continue,
             };
             report.cases.push(case);
@@ -156,7 +153,7 @@ unknown command
         let expected = [
             (Outcome::Passed, "INCR (against) nothing"),
             (Outcome::Failed, failed),
-            (Outcome::OutOfScope, "functions"),
+            (Outcome::Ignored, "functions"),
             (Outcome::Ignored, "INCR and replicas: Tag: needs:repl denied"),
         ];
         assert_eq!(report.cases, expected.map(|(outcome, name)| (outcome, name.to_owned())));

@@ -1,5 +1,5 @@
 # Loaded by Redis's test runner before a unit. It changes no case; it keeps a failure from hiding or
-# breaking the cases after it, and marks those that are out of scope.
+# breaking the cases after it.
 
 # A reply that never comes fails its case instead of the run.
 rename ::redis::redis_read_reply ::redis::read_without_timeout
@@ -27,13 +27,6 @@ proc r {args} {
 
 rename test test_unguarded
 proc test {name code {okpattern undefined} {tags {}}} {
-    # unit/scripting runs most cases twice, once through FCALL.
-    upvar 1 is_eval is_eval
-    if {[tags_acceptable [concat $::tags $tags] reason]} {
-        if {[info exists is_eval] && !$is_eval} {
-            return [send_data_packet $::test_server_fd skip "functions"]
-        }
-    }
     set failures $::num_failed
     set clients [array names ::redis::fd]
     uplevel 1 [list test_unguarded $name $code $okpattern $tags]

@@ -55,6 +55,7 @@ const ALLOWED: &[Row] = &[
             "kvorum-core",
             "kvorum-commands",
             "kvorum-script",
+            "kvorum-rdb",
             "kvorum-control",
             "kvorum-node",
             "kvorum-auth",
