@@ -61,7 +61,7 @@ pub async fn create(
 /// A complete backup.
 pub(crate) struct Created<'a> {
     pub(crate) started_ms: u64,
-    pub(crate) keyspaces: Vec<String>,
+    pub(crate) manifest: Manifest,
     pub(crate) tail: Tail<'a>,
 }
 
@@ -109,7 +109,11 @@ impl<'a> Creator<'a> {
         let mut keyspaces: Vec<_> = selected.into_iter().map(Keyspace::of).collect();
         let codec = Rc::new(codec);
 
-        let strong = keyspaces.iter().filter(|one| one.is_strong()).map(|one| one.id);
+        let strong = keyspaces
+            .iter()
+            .filter(|one| one.is_strong())
+            .map(|one| (one.id, one.name.clone()))
+            .collect();
         let reads = Rc::clone(&self.reads);
         let uploads = Uploads::new(location, Rc::clone(&self.queued));
         let mut tail =
@@ -129,10 +133,10 @@ impl<'a> Creator<'a> {
         (summary.segments, summary.consistent_ms) = (segments, tail.latest_ms());
         tail.flush().await?;
         let users = if summary.partial { String::new() } else { STANDARD.encode(&catalog.users) };
-        let names = keyspaces.iter().map(|one| one.name.clone()).collect();
+
         let functions = catalog.functions.into_iter().filter(|_| !summary.partial).collect();
-        let manifest = codec
-            .seal_manifest(&summary, &Manifest { keyspaces, users, last_segment, functions })?;
+        let body = Manifest { keyspaces, users, last_segment, functions };
+        let manifest = codec.seal_manifest(&summary, &body)?;
         // A write that fails or is cancelled may still arrive, and then needs the other files.
         self.unfinished.set(None);
         let mut writing = pin!(location.write(&manifest));
@@ -142,7 +146,7 @@ impl<'a> Creator<'a> {
             _ = tail.run(), if follows => writing.await?,
         }
         (self.observer)(Event::Created { id: &codec.id, summary: &summary });
-        Ok(Created { started_ms: summary.started_ms, keyspaces: names, tail })
+        Ok(Created { started_ms: summary.started_ms, manifest: body, tail })
     }
 
     /// `total` is an estimate of the keys.

@@ -41,6 +41,9 @@ pub enum Error {
         "the cluster was recovered from a lost majority during the backup; run the backup again"
     )]
     Recovered,
+    /// A keyspace has another name.
+    #[error("a keyspace was swapped or replaced")]
+    Swapped,
     /// The caller asked to stop.
     #[error("interrupted; nothing was changed")]
     Interrupted,
@@ -65,7 +68,7 @@ impl Error {
     pub(crate) fn is_gap(&self) -> bool {
         match self {
             Error::Cluster(error) => matches!(error.code(), "COMPACTED" | "NOKEYSPACE"),
-            error => matches!(error, Error::Abandoned | Error::Recovered),
+            error => matches!(error, Error::Abandoned | Error::Recovered | Error::Swapped),
         }
     }
 }

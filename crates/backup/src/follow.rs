@@ -8,10 +8,12 @@ use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use kvorum_client::Client;
-use kvorum_core::Keyspace;
+use kvorum_client::backup::ChangesRequest;
+use kvorum_core::{FunctionLibrary, Keyspace};
 use tokio::time::{sleep, timeout};
 
 use crate::create::{Created, Creator, OPTIONAL_STEP};
+use crate::manifest::Manifest;
 use crate::tail::Tail;
 use crate::{CreateOptions, Error, Event, Location, Observer};
 
@@ -70,7 +72,7 @@ impl<'a> Follower<'a> {
     async fn run(&self, current: &mut Option<Tail<'a>>) -> Result<Infallible, Error> {
         loop {
             let mut creating = pin!(self.create());
-            let Created { keyspaces, tail, .. } = loop {
+            let Created { manifest, tail, .. } = loop {
                 if let Some(created) = self.archive_during(current, creating.as_mut()).await? {
                     break created?;
                 }
@@ -84,7 +86,7 @@ impl<'a> Follower<'a> {
                     self.note(&error.to_string());
                 }
                 self.creator.report_following(archived_ms).await;
-                self.until_next_backup(keyspaces.into_iter().collect()).await;
+                self.until_next_backup(&manifest).await;
             };
             self.archive_during(current, pin!(waiting)).await?;
         }
@@ -150,20 +152,45 @@ impl<'a> Follower<'a> {
         }
     }
 
-    async fn until_next_backup(&self, keyspaces: BTreeSet<String>) {
+    async fn until_next_backup(&self, manifest: &Manifest) {
         let began = Instant::now();
         while let Some(left) = self.interval.checked_sub(began.elapsed()) {
             sleep(left.min(KEYSPACE_CHECK_INTERVAL)).await;
-            if !self.is_partial
-                && let Ok(listed) = self.client.keyspaces().await
-            {
-                let names = listed.into_iter().map(|one| one.name);
-                let names = names.filter(|name| !name.starts_with(Keyspace::STAGING));
-                if names.collect::<BTreeSet<_>>() != keyspaces {
-                    return self.note("the set of keyspaces has changed, so a new backup begins");
-                }
+            if let Some(what) = self.change_since(manifest).await {
+                return self.note(&format!("{what} has changed, so a new backup begins"));
             }
         }
+    }
+
+    /// A change that the feed does not carry.
+    async fn change_since(&self, manifest: &Manifest) -> Option<&'static str> {
+        let listed = self.client.keyspaces().await.ok()?;
+        for old in &manifest.keyspaces {
+            if listed.iter().any(|new| {
+                new.id == old.id && (new.max_size != old.max_size || new.eviction != old.eviction)
+            }) {
+                return Some("a cache policy");
+            }
+        }
+        if self.is_partial {
+            return None;
+        }
+        let names =
+            listed.iter().map(|one| &one.name).filter(|name| !name.starts_with(Keyspace::STAGING));
+        if names.collect::<BTreeSet<_>>()
+            != manifest.keyspaces.iter().map(|one| &one.name).collect()
+        {
+            return Some("the set of keyspaces");
+        }
+        let keyspace_id = manifest.keyspaces.iter().find(|one| one.is_strong())?.id;
+        let head = self
+            .client
+            .backup()
+            .read_changes(ChangesRequest { keyspace_id, ..ChangesRequest::default() })
+            .await
+            .ok()?;
+        (head.functions_checksum != FunctionLibrary::checksum(&manifest.functions))
+            .then_some("a function library")
     }
 
     /// Archives the last changes, and marks the backup as finished.

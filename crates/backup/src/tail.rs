@@ -36,6 +36,8 @@ pub(crate) struct Tail<'a> {
     codec: Rc<Codec>,
     reads: Rc<Reads>,
     feed: Feed,
+    /// The names of its keyspaces at the start, by id.
+    names: BTreeMap<u32, String>,
     /// The header of the next segment.
     header: SegmentHeader,
     /// The number of sealed segments.
@@ -53,7 +55,7 @@ impl<'a> Tail<'a> {
         reads: Rc<Reads>,
         uploads: Uploads<'a>,
         codec: Rc<Codec>,
-        keyspaces: impl Iterator<Item = u32>,
+        names: BTreeMap<u32, String>,
         summary: &Summary,
     ) -> Result<Tail<'a>, Error> {
         let mut tail = Tail {
@@ -61,7 +63,8 @@ impl<'a> Tail<'a> {
             cluster_id: summary.cluster_id.clone(),
             codec,
             reads,
-            feed: Feed::new(keyspaces, summary.started_ms),
+            feed: Feed::new(names.keys().copied(), summary.started_ms),
+            names,
             header: SegmentHeader { complete_ms: summary.started_ms, ..SegmentHeader::default() },
             sealed: 0,
             sealed_at: Instant::now(),
@@ -127,6 +130,14 @@ impl<'a> Tail<'a> {
             let known = self.feed.ranges.len();
             check_cluster(&self.cluster_id, &response.cluster_id)?;
             self.feed.check_recovery(response.recovery_id)?;
+            let name = self
+                .feed
+                .ranges
+                .get(index)
+                .and_then(|range: &Range| self.names.get(&range.keyspace));
+            if !response.keyspace.is_empty() && name != Some(&response.keyspace) {
+                return Err(Error::Swapped);
+            }
             if response.complete_at_ms == 0 {
                 due.push(index);
             } else {

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use kvorum_core::format::needs_upgrade;
 use kvorum_core::{
     Command, CommandReply, Cursor, Denial, DeniedCall, DeniedObject, Done, Frame, Header,
-    KeyspaceId, NotifyEvent, Output, Permissions, Publication, SLOTS, Slot, ValueType, Verbs, glob,
-    limits,
+    KeyspaceId, NotifyEvent, Output, Permissions, Publication, SLOTS, Slot, ValueType, Verbs,
+    Version, glob, limits,
 };
 
 use crate::action::Value;
@@ -35,8 +35,9 @@ pub struct Db<'e, 'a> {
     denied: Option<DeniedCall>,
     in_script: bool,
     event: Option<NotifyEvent>,
-    /// Whether the first key that it has looked up exists.
-    is_hit: Option<bool>,
+    /// Whether it has looked up a key, and the version of the first if that exists.
+    has_looked_up: bool,
+    first_version: Option<Version>,
 }
 
 /// Runs a command as the step with this key.
@@ -60,7 +61,8 @@ pub(crate) fn interpret<'a>(
         denied: None,
         in_script: false,
         event: None,
-        is_hit: None,
+        has_looked_up: false,
+        first_version: None,
     };
     let flushes = db.evaluation.overlay.flush_count();
     let frame = db.run()?;
@@ -73,9 +75,9 @@ pub(crate) fn interpret<'a>(
     };
     db.meter().reply(reply.frame.weight())?;
     Ok(Done {
-        existed: !command.writes && db.is_hit == Some(true),
+        existed: false,
         previous: None,
-        version: command.writes.then_some(db.evaluation.version),
+        version: if command.writes { Some(db.evaluation.version) } else { db.first_version },
         output: Output::Command(Box::new(reply)),
     })
 }
@@ -97,11 +99,12 @@ impl<'a> Db<'_, 'a> {
             denied: None,
             in_script: true,
             event: None,
-            is_hit: None,
+            has_looked_up: false,
+            first_version: None,
         };
         let frame = db.run()?;
-        if let Some(is_hit) = db.is_hit.filter(|_| !command.writes) {
-            db.budget.stats.count_lookup(is_hit);
+        if db.has_looked_up && !command.writes {
+            db.budget.stats.count_lookup(db.first_version.is_some());
         }
         self.published.append(&mut db.published);
         self.denied = db.denied.or(self.denied.take());
@@ -388,7 +391,9 @@ impl<'a> Db<'_, 'a> {
         self.meter().read(value.as_ref().map_or(0, |value| value.bytes.len()) + 64)?;
         let time_ms = self.evaluation.time_ms();
         let value = value.filter(|value| value.header.live_at(time_ms));
-        self.is_hit.get_or_insert(value.is_some());
+        if !std::mem::replace(&mut self.has_looked_up, true) {
+            self.first_version = value.as_ref().map(|value| value.header.version);
+        }
         Ok(value.map(|value| (key, value)))
     }
 

@@ -102,6 +102,7 @@ impl KeySpec {
     pub fn verbs(&self) -> Verbs {
         match self.flags {
             ["RO", ..] => Verbs::READ,
+            ["RM", "access", ..] => Verbs::READ | Verbs::DELETE,
             ["RM", ..] => Verbs::DELETE,
             [_, "access", ..] => Verbs::READ | Verbs::WRITE,
             _ => Verbs::WRITE,

@@ -35,6 +35,8 @@ pub struct Runtime {
     pub stats: KeyStats,
     /// The keyspaces whose policy is not the default.
     pub caches: BTreeMap<KeyspaceId, Cache>,
+    /// The most entries of a stream that approximate trimming removes as one; `None` for the default.
+    pub stream_block_entries: Option<u64>,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that the last task has used, for the next.
@@ -93,6 +95,7 @@ impl Default for Runtime {
             is_under_pressure: false,
             stats: KeyStats::default(),
             caches: BTreeMap::new(),
+            stream_block_entries: None,
             interpreter: None,
             spare_interpreter: None,
             check_interval: Runtime::CHECK_INTERVAL,
@@ -106,6 +109,15 @@ impl Default for Runtime {
 }
 
 impl Runtime {
+    /// Follows the cluster's settings.
+    pub fn configure(&mut self, settings: &BTreeMap<String, String>) {
+        self.stream_block_entries =
+            settings.get(Self::STREAM_BLOCK_SETTING).and_then(|text| text.parse().ok());
+    }
+
+    /// The cluster setting for [`Runtime::stream_block_entries`].
+    pub const STREAM_BLOCK_SETTING: &str = "stream-node-max-entries";
+
     /// The [`Runtime::check_interval`] of a server.
     pub const CHECK_INTERVAL: usize = 16 << 10;
 
@@ -122,6 +134,7 @@ impl Runtime {
             interpreter,
             memory: self.memory.clone(),
             page_sizes: self.page_sizes,
+            stream_block_entries: self.stream_block_entries,
             is_under_pressure: self.is_under_pressure,
             ..Runtime::default()
         }

@@ -26,6 +26,7 @@ mod regions;
 mod seal;
 mod split;
 mod summary;
+mod swap;
 mod unconfirmed;
 mod view;
 
@@ -40,4 +41,5 @@ pub use policy::Policy;
 pub use reconciler::Reconciler;
 pub use seal::{Barrier, Confirmation, seals};
 pub use summary::{ClusterState, MoveStatus, Summary};
+pub use swap::{SWAP_GRACE, swaps};
 pub use view::{ClusterView, NodeReport, ReplicaReport};

@@ -149,6 +149,19 @@ pub struct Publication {
 }
 
 impl Publication {
+    /// Sentinel clients connect and log in wherever a message on these channels tells them to.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`](crate::Error::Invalid) for such a channel.
+    pub fn check_channel(channel: &[u8]) -> crate::Outcome<()> {
+        match channel {
+            b"+switch-master" | b"+sentinel" | b"+reboot" => {
+                Err(crate::Error::invalid("the channel is reserved for the events of Sentinel"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Upper bound on its encoded size.
     #[must_use]
     pub const fn weight(&self) -> usize {

@@ -173,7 +173,7 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 9] = [
+    const REPLICATED: [Format; 11] = [
         RAFT_ENTRY,
         RAFT_SESSIONS,
         RAFT_CLIENTS,
@@ -183,6 +183,8 @@ mod tests {
         HISTORY,
         NOTIFICATIONS,
         UNCONFIRMED,
+        FUNCTION_LIBRARY,
+        CACHE_POLICY,
     ];
     const LOCAL: [Format; 12] = [
         CHECKPOINT,
@@ -208,7 +210,7 @@ mod tests {
         (6, 5, &[5, 2, 1, 2, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
-        (9, 5, &[6, 4, 2, 3, 1, 3, 2, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 4, 2, 3, 1, 4, 2, 2, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

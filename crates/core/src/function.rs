@@ -63,6 +63,13 @@ impl FunctionLibrary {
         own.map(|(name, value)| FunctionLibrary::decode(name, value)).collect()
     }
 
+    /// A checksum of the libraries in a cluster's settings; zero if there is none.
+    #[must_use]
+    pub fn checksum(settings: &BTreeMap<String, String>) -> u64 {
+        let own = settings.iter().filter(|(name, _)| name.starts_with(Self::SETTING));
+        own.fold(0, |seed, (_, value)| xxhash_rust::xxh3::xxh3_64_with_seed(value.as_bytes(), seed))
+    }
+
     /// The name and value of its setting.
     #[must_use]
     pub fn to_setting(&self) -> (String, String) {

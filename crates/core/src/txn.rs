@@ -401,7 +401,8 @@ pub struct Done {
     /// The previous item, if it was requested and existed. A collection has an empty value, and
     /// [`Action::Read`] always returns it; an atomic transaction refuses to read its value.
     pub previous: Option<Item>,
-    /// The version of the key now; nothing if it has no value.
+    /// The version of the key now; nothing if it has no value. For a command that may write, the version
+    /// of its writes; for any other, that of the first key that it has read.
     pub version: Option<Version>,
     /// The return value.
     pub output: Output,

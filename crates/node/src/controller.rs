@@ -11,7 +11,7 @@ mod gauges;
 mod gossip;
 mod huge_pages;
 mod moves;
-mod process_stats;
+pub(crate) mod process_stats;
 mod quarantine;
 mod readiness;
 mod repairs;

@@ -59,6 +59,7 @@ mod traces;
 mod watchdog;
 
 pub use activity::{Activity, HotKey, SlowRequest};
+pub use controller::process_stats::cpu_times;
 pub use cuts::Cuts;
 pub use handle::Node;
 pub use kvorum_cluster::health::PartitionHealth;

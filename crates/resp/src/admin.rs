@@ -1,6 +1,8 @@
 //! CONFIG, TIME and other small commands about the server.
 
+use kvorum_commands::Runtime;
 use kvorum_control::{Command, KeyspaceSpec};
+use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::limits::{BUSY_REPLY_THRESHOLD, DEFAULT_BUSY_REPLY_THRESHOLD};
 use kvorum_core::{CachePolicy, Error, Frame, NotifyFlags, glob};
 
@@ -33,6 +35,18 @@ pub(crate) fn lolwut(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
+/// `SAVE` and `BGSAVE`. Success would tell a backup script that there is a file to copy.
+pub(crate) fn save(_: &mut Call<'_, '_>) -> Handled {
+    Err(ErrorReply::err(
+        "kvorum writes no RDB file, and every acknowledged write is on disk already; use `kvorum backup create` for a backup; nothing was executed",
+    ))
+}
+
+/// `SHUTDOWN`
+pub(crate) fn shutdown(_: &mut Call<'_, '_>) -> Handled {
+    Err(ErrorReply::err("a node is stopped with SIGTERM; nothing was executed"))
+}
+
 /// `MODULE LIST`
 pub(crate) fn module_list(call: &mut Call<'_, '_>) -> Handled {
     call.frame(&Frame::Array(Vec::new()))
@@ -53,7 +67,11 @@ fn change_cache_policy(
 ) -> Result<Vec<Command>, ErrorReply> {
     let old = cache_policy(call);
     let new = spec.cache_policy(old);
-    if new == old {
+    // The policy that this node knows may be outdated, so the control plane decides if it can.
+    let can_ask = call.client.transaction.is_none()
+        && !call.client.is_unassigned()
+        && call.calls.node().cluster().is_some();
+    if spec == KeyspaceSpec::default() || new == old && !can_ask {
         return Ok(Vec::new());
     }
     if let Some(error) = call.client.missing_keyspace() {
@@ -202,6 +220,14 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             // Like any first use of a feature, a change may raise the feature level.
             shared.push((name, value));
         }
+    }
+    // Leaders trim streams. Where the cluster cannot take the setting, it stays a hint without effect.
+    if let Some((name, entries)) =
+        changes.iter().rfind(|(name, _)| *name == Runtime::STREAM_BLOCK_SETTING)
+        && call.client.transaction.is_none()
+        && call.calls.node().feature_level() >= REDIS_EXTRAS_LEVEL
+    {
+        shared.push((name, entries.max(&0).to_string()));
     }
     let tune = move |server: &Server| {
         changes.into_iter().for_each(|(name, value)| server.tunables.set(name, value));

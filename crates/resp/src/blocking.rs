@@ -27,6 +27,8 @@ use crate::queue::{Calls, Finish, Job, Target};
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long rounds may fail in a row before the client gets the error.
 const MAX_OUTAGE: Duration = Wait::GRACE;
+/// The round of XREADGROUP with CLAIM, since no write signals that an entry has become idle.
+const CLAIM_ROUND: Duration = Duration::from_millis(200);
 
 /// Why a wait ends early. The greater reason wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,8 +89,12 @@ pub(crate) fn start(
     }
     let now = call.calls.now();
     let key = command.keys.first().map_or(Command::NO_KEY, |(key, _)| key.clone());
-    let resolves_ids = call.command.name == "xread" && command.args.iter().any(|arg| arg == "$");
+    let resolves_ids =
+        call.command.name == "xread" && command.args.iter().any(|arg| arg == "$" || arg == "+");
+    let claims = call.command.name == "xreadgroup"
+        && command.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"CLAIM"));
     let mut job = Blocking {
+        round: if claims { CLAIM_ROUND } else { Wait::ROUND },
         aim: call.client.aim(call.calls.node()),
         written: command.writes.then(|| Slot::of(&key)),
         command,
@@ -124,6 +130,8 @@ struct Blocking {
     since_ms: u64,
     began: Mono,
     timeout: Duration,
+    /// The longest time for which the leader holds the command.
+    round: Duration,
     round_began: Mono,
     failing_since: Option<Mono>,
     /// The next answer only ends a pause.
@@ -163,7 +171,7 @@ impl Blocking {
         let wait = Wait {
             waiter: self.waiter,
             since_ms: self.since_ms,
-            duration: remaining.clamp(Duration::from_millis(1), Wait::ROUND),
+            duration: remaining.clamp(Duration::from_millis(1), self.round),
             renews: remaining > Wait::ROUND,
         };
         self.submit(Command { wait: Some(wait), writes: true, ..self.command.clone() }, calls);

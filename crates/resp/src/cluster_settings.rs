@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kvorum_control::Command;
-use kvorum_core::{Frame, Outcome, Reply};
+use kvorum_control::{ClusterView, Command, SWAP_GRACE};
+use kvorum_core::{Error, Frame, Outcome, Reply};
 use kvorum_node::NodeView;
 use tokio::time::{Instant, sleep};
 
@@ -40,6 +40,39 @@ pub(crate) fn administer(
     offload(call, task, also)
 }
 
+/// Replies once no node can reach either database under its old number.
+pub(crate) fn swap_databases(call: &mut Call<'_, '_>, numbers: [u16; 2]) -> Step {
+    let plan = call.calls.node().administer(Command::SwapDatabases(numbers[0], numbers[1]), false);
+    let node = call.calls.node().detach();
+    let task = async move {
+        let metadata = plan.await?.metadata;
+        let Some(node) = node.filter(|_| numbers[0] != numbers[1]) else { return Ok(Frame::OK) };
+        let layout = &metadata.layout;
+        let partitions: Vec<_> = numbers
+            .iter()
+            .filter_map(|number| layout.database(*number))
+            .flat_map(|one| layout.partitions(one.id))
+            .collect();
+        let leaders_have_it = |view: &ClusterView| {
+            partitions.iter().all(|partition| {
+                view.leader(*partition)
+                    .and_then(|leader| view.reports.get(&leader))
+                    .is_some_and(|report| report.version >= layout.version())
+            })
+        };
+        propagate(&*node).await;
+        if !wait_for(&*node, leaders_have_it).await {
+            return Err(Error::Unconfirmed(
+                "a partition has no leader that knows of the swap".to_owned(),
+            )
+            .into());
+        }
+        sleep(SWAP_GRACE).await;
+        Ok(Frame::OK)
+    };
+    offload(call, task, |_| {})
+}
+
 /// Replies with the result of a task. Later commands wait for it.
 pub(crate) fn offload(
     call: &mut Call<'_, '_>,
@@ -58,22 +91,26 @@ pub(crate) fn offload(
 /// Waits until the reachable nodes run this node's metadata, since the client may use any of them next.
 pub(crate) async fn propagate(node: &(dyn NodeView + Sync)) {
     let version = node.layout().map_or(0, |layout| layout.version());
-    let is_behind = || {
-        node.cluster().is_some_and(|cluster| {
-            cluster.view.reports.values().any(|report| report.version < version)
-        })
-    };
+    wait_for(node, |view| view.reports.values().all(|report| report.version >= version)).await;
+}
+
+/// Returns false if the reports do not meet a condition in time.
+async fn wait_for(node: &(dyn NodeView + Sync), holds: impl Fn(&ClusterView) -> bool) -> bool {
     let deadline = Instant::now() + PROPAGATION_TIMEOUT;
-    while is_behind() && Instant::now() < deadline {
+    while node.cluster().is_some_and(|cluster| !holds(&cluster.view)) {
+        if Instant::now() >= deadline {
+            return false;
+        }
         sleep(POLL).await;
     }
+    true
 }
 
 /// A change that fails after another has succeeded leaves the command's outcome unknown.
 fn combine(results: Vec<Outcome<()>>) -> Outcome<()> {
     let any_succeeded = results.iter().any(Result::is_ok);
     results.into_iter().collect::<Outcome<()>>().map_err(|error| match any_succeeded {
-        true => kvorum_core::Error::CoordinatorLost { executed: kvorum_core::Executed::Unknown },
+        true => Error::CoordinatorLost { executed: kvorum_core::Executed::Unknown },
         false => error,
     })
 }

@@ -13,7 +13,7 @@ use crate::pubsub;
 
 /// The version of redis-server whose behaviour clients may expect; they look at it to decide
 /// which commands exist.
-pub(crate) const REDIS_VERSION: &str = "7.0.15";
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// `PING [message]`
 pub(crate) fn ping(call: &mut Call<'_, '_>) -> Handled {

@@ -4,7 +4,7 @@ pub(crate) use kvorum_commands::ErrorReply;
 use kvorum_core::{Error, Reply};
 
 /// Every code this front end answers with.
-pub(crate) const CODES: [&str; 29] = [
+pub(crate) const CODES: [&str; 30] = [
     "ERR",
     "EXECABORT",
     "NOPROTO",
@@ -34,6 +34,7 @@ pub(crate) const CODES: [&str; 29] = [
     "INVALIDOBJ",
     "OOM",
     "NOQUORUM",
+    "IDONTKNOW",
 ];
 
 /// The reply of a command that needs the layout before the node knows its cluster.

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::FunctionChange;
-use kvorum_core::{Frame, FunctionInfo, FunctionLibrary, glob};
-use kvorum_node::NodeView;
+use kvorum_core::{Error, Frame, FunctionInfo, FunctionLibrary, glob};
+use kvorum_node::{NodeView, PendingPlan};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::clients::lock;
-use crate::cluster_settings::{administer, offload, propagate};
+use crate::cluster_settings::{offload, propagate};
 use crate::error::{ErrorReply, layout_unknown};
 use crate::eval::check_key_count;
 use crate::server::Server;
@@ -241,19 +241,35 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
     let node = call.calls.node().detach().ok_or_else(layout_unknown)?;
     let returns_name = call.command.name == "function|load";
     call.calls.principal.note_administration(call.command.name);
+    // Of two faults, Redis reports that the name is taken.
+    let registry = call.server.functions.get(call.calls.node())?;
+    let header = sources.first().and_then(|source| source.split(|byte| *byte == b'\n').next());
+    let name = header
+        .unwrap_or_default()
+        .strip_prefix(b"#!lua name=")
+        .filter(|_| returns_name && !replace);
+    let taken = registry
+        .libraries
+        .iter()
+        .find(|one| Some(one.name.as_bytes()) == name)
+        .map(|one| format!("Library '{}' already exists", one.name));
     let task = async move {
         let load =
             || sources.into_iter().map(kvorum_script::load_library).collect::<Result<Vec<_>, _>>();
         let loaded =
             tokio::task::spawn_blocking(load).await.map_err(|_| ErrorReply::incomplete())?;
-        let libraries = loaded.map_err(ErrorReply::err)?;
+        let libraries = loaded.map_err(|text| ErrorReply::err(taken.unwrap_or(text)))?;
         let reply = libraries
             .first()
             .filter(|_| returns_name)
             .map_or(Frame::OK, |library| Frame::Bulk(library.name.clone().into()));
         let change = FunctionChange::Load { libraries, replace, flush };
-        node.administer(kvorum_control::Command::Functions(change), false).await?;
-        propagate(&*node).await;
+        let plan = node.administer(kvorum_control::Command::Functions(change), false);
+        commit(plan, Some(node)).await.map_err(|error| match returns_name {
+            true => error,
+            // FUNCTION RESTORE names a library without quotes.
+            false => ErrorReply { text: error.text.replace('\'', "").into(), ..error },
+        })?;
         Ok(reply)
     };
     Ok(offload(call, task, |_| {}))
@@ -261,7 +277,23 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
 
 fn change(call: &mut Call<'_, '_>, change: FunctionChange) -> Handled {
     call.calls.principal.note_administration(call.command.name);
-    Ok(administer(call, vec![kvorum_control::Command::Functions(change)], |_| {}))
+    let plan = call.calls.node().administer(kvorum_control::Command::Functions(change), false);
+    let node = call.calls.node().detach();
+    Ok(offload(call, async move { commit(plan, node).await.map(|()| Frame::OK) }, |_| {}))
+}
+
+async fn commit(
+    plan: PendingPlan,
+    node: Option<Arc<dyn NodeView + Send + Sync>>,
+) -> Result<(), ErrorReply> {
+    plan.await.map_err(|error| match error {
+        Error::Invalid(text) => ErrorReply::err(text),
+        error => error.into(),
+    })?;
+    if let Some(node) = node {
+        propagate(&*node).await;
+    }
+    Ok(())
 }
 
 fn describe(function: &FunctionInfo) -> Frame {

@@ -21,13 +21,14 @@ struct Section {
     write: fn(&Facts<'_>, &mut String) -> std::fmt::Result,
 }
 
-const SECTIONS: [Section; 12] = [
+const SECTIONS: [Section; 13] = [
     Section { name: "server", title: "Server", default: true, write: server },
     Section { name: "clients", title: "Clients", default: true, write: clients },
     Section { name: "memory", title: "Memory", default: true, write: memory },
     Section { name: "persistence", title: "Persistence", default: true, write: persistence },
     Section { name: "stats", title: "Stats", default: true, write: stats },
     Section { name: "replication", title: "Replication", default: true, write: replication },
+    Section { name: "cpu", title: "CPU", default: true, write: cpu },
     Section { name: "commandstats", title: "Commandstats", default: false, write: command_stats },
     Section { name: "errorstats", title: "Errorstats", default: true, write: error_stats },
     Section { name: "latencystats", title: "Latencystats", default: false, write: latency_stats },
@@ -182,6 +183,11 @@ fn stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
 fn replication(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     facts.role.describe(out)?;
     write!(out, "master_replid:{}\r\n", run_id(facts.status.id, facts.status.started_s))
+}
+
+fn cpu(_: &Facts<'_>, out: &mut String) -> std::fmt::Result {
+    let [user, system] = kvorum_node::cpu_times().map(|time| time.as_secs_f64());
+    write!(out, "used_cpu_sys:{system:.6}\r\nused_cpu_user:{user:.6}\r\n")
 }
 
 fn command_stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {

@@ -160,6 +160,7 @@ pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str
     let (group, flags): (&str, &[&str]) = match name {
         "client|kill" | "client|list" | "client|unblock" | "client|no-evict" | "client|pause"
         | "client|unpause" => ("connection", &["admin"]),
+        "save" | "bgsave" | "shutdown" => ("server", &["admin"]),
         "role" | "lastsave" => ("server", &["admin", "fast"]),
         "lolwut" => ("server", &["readonly", "fast"]),
         "cluster|replicas" | "cluster|slaves" => ("cluster", &["admin"]),

@@ -133,7 +133,7 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
                 .principal
                 .enter(login, generation)
                 .map_err(|full| ErrorReply::from(&full))?;
-            note_user(call.client, call.calls.principal.name());
+
             answer.say(call.reply, call.client, call.server, call.calls.node());
             return Ok(Step::Replied);
         }
@@ -156,10 +156,6 @@ fn select(
     node: &dyn NodeView,
 ) -> Result<(), ErrorReply> {
     keyspace.map_or(Ok(()), |name| client.select_named(name, node))
-}
-
-fn note_user(client: &Client, name: &str) {
-    client.entry.edit(|profile| profile.user = Arg::copy(name.as_bytes()));
 }
 
 fn wrong_password() -> ErrorReply {
@@ -194,7 +190,7 @@ impl Job for PendingLogin {
         select(self.keyspace.as_deref(), finish.client, finish.node)?;
         finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
         finish.principal.hold(token);
-        note_user(finish.client, finish.principal.name());
+
         self.answer.say(finish.out, finish.client, finish.server, finish.node);
         Ok(())
     }

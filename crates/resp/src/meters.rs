@@ -1,10 +1,11 @@
 //! The counters of a port, for INFO and for metrics. CONFIG RESETSTAT resets only the former.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use kvorum_core::{Answer, KeyStats, Reply};
+use kvorum_core::{Answer, KeyStats, Output, Reply};
 use metrics::{Counter, Gauge, Histogram};
 
 use crate::clients::lock;
@@ -12,6 +13,8 @@ use crate::error::CODES;
 use crate::introspection::every_command;
 use crate::table::{COMMANDS, Command};
 
+const MAX_OTHER_CODES: usize = 128;
+const MAX_CODE_BYTES: usize = 32;
 /// A latency histogram divides each power of two into 2^this buckets, up to about an hour.
 const PRECISION_BITS: u32 = 3;
 const BUCKETS: usize = 30 << PRECISION_BITS;
@@ -55,8 +58,11 @@ impl Lookups {
 
     pub(crate) fn count_steps(&mut self, answer: &Answer) {
         for done in &answer.steps {
-            self.hits += u32::from(done.existed);
-            self.misses += u32::from(!done.existed);
+            // A command that reads returns the version of its key.
+            let is_hit =
+                done.existed || matches!(done.output, Output::Command(_)) && done.version.is_some();
+            self.hits += u32::from(is_hit);
+            self.misses += u32::from(!is_hit);
         }
     }
 }
@@ -109,6 +115,8 @@ pub(crate) struct Meters {
     /// By the index in the table, and then for unknown commands.
     received: Vec<Counter>,
     errors: Vec<(&'static str, Count, Counter)>,
+    /// The codes that scripts have made up. The metric counts them as ERR.
+    other_errors: Mutex<BTreeMap<String, u64>>,
     pub(crate) hits: Count,
     pub(crate) misses: Count,
     pub(crate) input_bytes: Count,
@@ -134,6 +142,7 @@ impl Meters {
                 .map(received)
                 .collect(),
             errors: CODES.into_iter().map(|code| (code, Count::default(), errors(code))).collect(),
+            other_errors: Mutex::default(),
             hits: Count::default(),
             misses: Count::default(),
             input_bytes: Count::default(),
@@ -174,10 +183,24 @@ impl Meters {
 
     /// Counts an error reply.
     pub(crate) fn error(&self, code: &str) {
-        if let Some((_, count, metric)) = self.errors.iter().find(|(own, ..)| *own == code) {
+        let find = |code| self.errors.iter().find(|(own, ..)| *own == code);
+        let Some((known, count, metric)) = find(code).or_else(|| find("ERR")) else { return };
+        metric.increment(1);
+        if *known == code || !self.count_other_error(code) {
             count.add(1);
-            metric.increment(1);
         }
+    }
+
+    /// Returns false if INFO cannot list the code.
+    fn count_other_error(&self, code: &str) -> bool {
+        let mut others = lock(&self.other_errors);
+        let is_code = (1..=MAX_CODE_BYTES).contains(&code.len())
+            && code.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+        let is_listed = is_code && (others.len() < MAX_OTHER_CODES || others.contains_key(code));
+        if is_listed {
+            *others.entry(code.to_owned()).or_default() += 1;
+        }
+        is_listed
     }
 
     /// Notes the time from the arrival of commands that came together to the last of their replies.
@@ -203,8 +226,9 @@ impl Meters {
         every_command().map(|command| command.name).zip(&self.stats)
     }
 
-    pub(crate) fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.errors.iter().map(|(code, count, _)| (*code, count.get()))
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (String, u64)> {
+        let known = self.errors.iter().map(|(code, count, _)| ((*code).to_owned(), count.get()));
+        known.chain(lock(&self.other_errors).clone())
     }
 
     /// One of the node's counters since the last reset.
@@ -213,6 +237,7 @@ impl Meters {
     }
 
     pub(crate) fn reset(&self, key_stats: KeyStats) {
+        lock(&self.other_errors).clear();
         for stats in &self.stats {
             let latencies = stats.latencies.get().into_iter().flatten();
             latencies.chain([&stats.micros, &stats.rejected, &stats.failed]).for_each(Count::reset);

@@ -97,7 +97,7 @@ pub(crate) fn observe(call: &Call<'_, '_>) {
     let observed = Arc::new(Observed {
         words: Words::new(call.command, keyspace.unwrap_or_default(), words),
         at_ms: call.calls.now().wall_ms,
-        database: call.client.entry.profile().database,
+        database: call.client.entry.profile().database.max(0),
         address: call.client.entry.address,
     });
     for entry in lock(&call.server.monitors.0.entries).iter() {

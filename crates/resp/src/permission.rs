@@ -18,11 +18,12 @@ pub(crate) fn need(command: &Command) -> Privilege {
         ("acl|setuser" | "acl|deluser" | "acl|genpass" | "acl|log", _) => Privilege::Everything,
         // A function runs with the permissions of whoever calls it.
         ("function|load" | "function|restore" | "swapdb", _) => Privilege::Everything,
+        ("pfselftest", _) => Privilege::Admin,
         ("info" | "lastsave" | "memory|stats" | "memory|doctor", _) => Privilege::Metrics,
         (name, _) if name.starts_with("latency|") && name != "latency|reset" => Privilege::Metrics,
         (
-            "function|list" | "function|dump" | "function|stats" | "role" | "lolwut"
-            | "module|list",
+            "function|list" | "function|dump" | "function|stats" | "role" | "lolwut" | "save"
+            | "bgsave" | "shutdown" | "module|list",
             _,
         )
         | (_, "sentinel") => Privilege::User,

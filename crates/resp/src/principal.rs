@@ -15,6 +15,7 @@ use kvorum_core::{
 use kvorum_node::{NodeView, OffloadedTask};
 
 use crate::acl::{CommandFilter, DenialRecorder};
+use crate::arg::Arg;
 use crate::clients::Entry;
 use crate::database::{name_of, unassigned_number};
 
@@ -28,6 +29,7 @@ pub(crate) struct Principal {
     pub(crate) filter: CommandFilter,
     /// Describes its denials for `ACL LOG`.
     pub(crate) recorder: DenialRecorder,
+    connection: Arc<Entry>,
     address: IpAddr,
     /// How many requests its address may still make, if that is limited.
     pace: Option<AddressLimit>,
@@ -68,7 +70,8 @@ impl Principal {
         let mut principal = Principal {
             offloaded_task: None,
             filter: CommandFilter::default(),
-            recorder: DenialRecorder::new(connection),
+            recorder: DenialRecorder::new(Arc::clone(&connection)),
+            connection,
             address,
             pace: authenticator.address_limit(address),
             login,
@@ -141,6 +144,7 @@ impl Principal {
         self.revision += 1;
         self.filter = CommandFilter::of(&login.identity);
         (self.login, self.unauthenticated, self.welcomed) = (login, false, true);
+        self.connection.edit(|profile| profile.user = Arg::copy(self.name().as_bytes()));
         Ok(())
     }
 

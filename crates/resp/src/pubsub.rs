@@ -119,6 +119,7 @@ pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
 /// connection are done.
 pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
     check_name(call.arg(1))?;
+    Publication::check_channel(call.arg(1))?;
     kvorum_core::limits::check_value(call.arg(2).len(), call.calls.node().max_value())?;
     charge(call)?;
     let broker = broker(call.calls.node())?;

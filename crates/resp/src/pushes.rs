@@ -11,8 +11,8 @@ use crate::clients::lock;
 use crate::monitor::Observed;
 
 pub(crate) enum Push {
-    /// Keys, or `None` for all of them.
-    Invalidate(Option<Vec<Bytes>>),
+    /// Keys, or `None` for all of them, and the user who has read them.
+    Invalidate(Option<Vec<Bytes>>, String),
     Monitor(Arc<Observed>),
 }
 
@@ -20,7 +20,7 @@ impl Push {
     fn weight(&self) -> usize {
         size_of::<Observed>()
             + match self {
-                Push::Invalidate(keys) => {
+                Push::Invalidate(keys, _) => {
                     keys.iter().flatten().map(|key| key.len() + size_of::<Bytes>()).sum()
                 }
                 Push::Monitor(observed) => observed.words.weight(),

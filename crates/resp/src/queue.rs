@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::control_plane::ControlPlane;
 use crate::database::unassigned_number;
 use crate::encoder::{Encoder, Version};
-use crate::error::{CODES, ErrorReply};
+use crate::error::ErrorReply;
 use crate::meters::Lookups;
 use crate::principal::Principal;
 use crate::scheduler::{Owner, Scheduler, value_bytes};
@@ -62,8 +62,7 @@ impl Finish<'_> {
         self.has_failed = matches!(frame, Frame::Error(_));
         if let Frame::Error(text) = &frame {
             let word = text.split(|byte| *byte == b' ').next();
-            let code = CODES.into_iter().find(|code| word == Some(code.as_bytes()));
-            self.server.meters.error(code.unwrap_or("ERR"));
+            self.server.meters.error(&String::from_utf8_lossy(word.unwrap_or_default()));
         }
         if self.is_large { self.out.stream(frame) } else { self.out.frame(&frame) }
     }
@@ -157,7 +156,7 @@ pub(crate) struct Entry {
     pub(crate) trace: Option<Trace>,
     pub(crate) lookups: Lookups,
     /// The version that it has written, if its connection tracks keys.
-    pub(crate) written: Option<kvorum_core::Version>,
+    pub(crate) written: Option<tracking::Written>,
 }
 
 impl Entry {

@@ -13,6 +13,7 @@ use kvorum_core::{Frame, Mode, Publication};
 use kvorum_node::{Broker, NodeStatus, NodeView, Status, Topic, TopicKind};
 
 use crate::call::{Call, Handled};
+use crate::clients::lock;
 use crate::error::{ErrorReply, layout_unknown};
 use crate::server::Server;
 use crate::topology::{is_live, redis_id};
@@ -20,6 +21,9 @@ use crate::topology::{is_live, redis_id};
 /// The cluster setting with the service names that are listed, separated by spaces.
 pub(crate) const NAMES_SETTING: &str = "sentinel-master-names";
 const DEFAULT_NAMES: &str = "mymaster default";
+/// Bounds on the unlisted names that are announced because a client has asked for them.
+const MAX_SERVICES: usize = 256;
+const MAX_SERVICE_BYTES: usize = 256;
 const SWITCH_CHANNEL: &str = "+switch-master";
 
 pub(crate) fn names(node: &dyn NodeView) -> String {
@@ -80,9 +84,19 @@ impl View {
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME service`
 pub(crate) fn master_address(call: &mut Call<'_, '_>) -> Handled {
-    let view = View::for_client(call)?;
-    let master = view.master(&service(call));
-    call.frame(&master.map_or(Frame::NullArray, |node| Frame::bulks(address(node).map(Into::into))))
+    let service = service(call);
+    let mut asked = lock(&call.server.sentinel_services);
+    if asked.len() < MAX_SERVICES
+        && service.len() <= MAX_SERVICE_BYTES
+        && !service.contains(char::is_whitespace)
+    {
+        asked.insert(service.clone());
+    }
+    drop(asked);
+    let master = View::for_client(call).ok().and_then(|view| view.master(&service).map(address));
+    // After any other refusal, Predis does not ask the next node.
+    let master = master.ok_or_else(|| ErrorReply { code: "IDONTKNOW", ..no_quorum() })?;
+    call.frame(&Frame::bulks(master.map(Into::into)))
 }
 
 /// `SENTINEL MASTER service`
@@ -147,7 +161,9 @@ impl Announcer {
         let is_wanted =
             || server.is_sentinel.load(Ordering::Relaxed) || broker.subscribers(&channel) > 0;
         let names = names(node);
-        let names: BTreeSet<_> = names.split_whitespace().collect();
+        let asked = lock(&server.sentinel_services).clone();
+        let names: BTreeSet<_> =
+            names.split_whitespace().chain(asked.iter().map(String::as_str)).collect();
         self.addresses.retain(|name, _| names.contains(name.as_str()));
         for name in names {
             let Some(new) = view.master(name).map(|master| address(master).join(" ")) else {

@@ -1,5 +1,6 @@
 //! State shared by all connections: settings, counters, cursors.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -52,6 +53,8 @@ pub(crate) struct Server {
     pub(crate) functions: Functions,
     /// A client has used it as a Sentinel. Until then, pattern subscribers get no messages of one.
     pub(crate) is_sentinel: AtomicBool,
+    /// The service names that they have asked for.
+    pub(crate) sentinel_services: Mutex<BTreeSet<String>>,
 }
 
 impl Server {
@@ -75,6 +78,7 @@ impl Server {
             pause: Pause::default(),
             tracker: Arc::default(),
             functions: Functions::default(),
+            sentinel_services: Mutex::default(),
             is_sentinel: AtomicBool::new(false),
         }
     }

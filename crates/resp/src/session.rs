@@ -76,6 +76,8 @@ pub(crate) struct Session {
     held: Option<parser::Command>,
     /// The sleep that the time budget asks for.
     pause: Option<Duration>,
+    /// CLIENT PAUSE holds its next command.
+    is_paused: bool,
     /// The offloaded task that the driver is running.
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
@@ -133,6 +135,7 @@ impl Session {
             interrupters: Vec::new(),
             layout_version: 0,
             is_displaced: false,
+            is_paused: false,
             excerpts: Excerpts::default(),
             last_logged: None,
         }
@@ -219,8 +222,10 @@ impl Session {
         now: Mono,
         node: &dyn NodeView,
     ) -> bool {
-        if let Some(delay) = self.server.pause.delay(command, &self.client, now) {
-            self.pause = Some(delay);
+        let delay = self.server.pause.delay(command, &self.client, now);
+        self.is_paused = delay.is_some();
+        if self.is_paused {
+            self.pause = delay;
             return true;
         }
         !self.queue.is_empty() && must_wait(command, &self.client)
@@ -783,6 +788,11 @@ impl kvorum_node::Session for Session {
     }
 
     fn disconnected(&mut self, port: &mut Port<'_>) -> Flow {
+        // The client has given up, and may send the command again.
+        if self.is_paused {
+            self.held = None;
+            self.closing = true;
+        }
         self.unblock(Unblock::Gone, port)
     }
 

@@ -33,6 +33,8 @@ use crate::tunables::Tunable;
 
 /// How many of its own writes a connection recognizes in the feed.
 const OWN_WRITES: usize = 1024;
+/// The most keys that it gives up at a time.
+const MAX_SHRINK: usize = 1024;
 
 /// The tracking state of a connection. Commands are known by their numbers in its queue.
 pub(crate) struct Tracking {
@@ -41,6 +43,8 @@ pub(crate) struct Tracking {
     client: u64,
     /// CLIENT CACHING has reversed the default for the next command or transaction.
     is_exception: bool,
+    /// Its last command on data was a flush, so it has nothing for the feed to invalidate.
+    has_flushed: bool,
     /// The tracked keys, each with the number after that of its last read.
     keys: BTreeMap<(KeyspaceId, Bytes), u64>,
     /// What the open transaction will do.
@@ -144,6 +148,9 @@ pub(crate) fn record(
         if command.name == "exec" { queued } else { footprint };
     let is_exception =
         !command.name.starts_with("client|") && std::mem::take(&mut tracking.is_exception);
+    if flushes || command.touches_data() {
+        tracking.has_flushed = flushes && !tracking.options.broadcast;
+    }
     if command.touches_data() && !command.blocks {
         tracking.barrier = end;
     }
@@ -151,12 +158,6 @@ pub(crate) fn record(
         written.len() == 1 || node.layout().is_some_and(|layout| !layout.is_sharded(keyspace));
     if !written.is_empty() && is_in_one_partition {
         tracking.writing.push_back((end, keyspace, written.clone()));
-    }
-    // The feed may be slower than the reply, after which the client expects to read its own write.
-    written.retain(|key| !tracking.options.no_loop && tracking.covers(keyspace, key));
-    tracking.invalidate_after(end, keyspace, written);
-    if flushes {
-        tracking.own_notices.push_back((end, Notice::All));
     }
     let is_cached = tracking.options.opt_in == is_exception;
     let max_keys = server.tunables.get(Tunable::TrackedKeys).unwrap_or(0);
@@ -167,25 +168,38 @@ pub(crate) fn record(
         is_trackable,
         max_keys,
     );
+    // The feed may be slower than the reply, after which the client expects to read its own write.
+    written.retain(|key| !tracking.options.no_loop && tracking.covers(keyspace, key));
+    tracking.invalidate_after(end, keyspace, written);
+    if flushes {
+        tracking.own_notices.push_back((end, Notice::All));
+    }
 }
 
-/// The version with which a reply proves that its command has written.
-pub(crate) fn written_version(command: &Command, reply: &Reply) -> Option<Version> {
-    let done = match reply {
-        Reply::Written { version, .. } => return Some(*version),
-        Reply::Txn(answer) => answer.steps.first()?,
+/// The version of a key after a command.
+#[derive(Clone, Copy)]
+pub(crate) struct Written {
+    version: Version,
+    /// A step that changes nothing may return the version of somebody else's write.
+    is_own: bool,
+}
+
+pub(crate) fn written_version(command: &Command, reply: &Reply) -> Option<Written> {
+    let steps = match reply {
+        Reply::Written { version, .. } => return Some(Written { version: *version, is_own: true }),
+        // These also write in another keyspace.
+        Reply::Txn(answer) if !matches!(command.name, "move" | "copy") => &answer.steps,
         _ => return None,
     };
-    match done.output {
-        Output::Refused(_) => None,
-        // These also write in another keyspace.
-        _ if matches!(command.name, "move" | "copy") => None,
-        Output::Command(_) => done.version,
-        // Any other step that changes nothing returns the version of somebody else's write.
-        _ => done
-            .version
-            .filter(|_| ["mset", "incr", "decr"].iter().any(|name| command.name.starts_with(name))),
-    }
+    let done = steps
+        .iter()
+        .filter(|done| !matches!(done.output, Output::Refused(_)))
+        .max_by_key(|done| done.version)?;
+    let always_writes = ["mset", "incr", "decr"].iter().any(|name| command.name.starts_with(name));
+    Some(Written {
+        version: done.version?,
+        is_own: always_writes || command.writes() && matches!(done.output, Output::Command(_)),
+    })
 }
 
 /// Whether every change after a read of this connection shows in a feed.
@@ -214,6 +228,7 @@ impl Tracking {
             tracker: Arc::clone(&server.tracker),
             client: entry.id,
             is_exception: false,
+            has_flushed: false,
             keys: BTreeMap::new(),
             queued: Footprint::default(),
             barrier: 0,
@@ -234,7 +249,10 @@ impl Tracking {
     }
 
     /// Notes the reply to the command before `end`. The feed need not announce what that has written.
-    pub(crate) fn note_reply(&mut self, end: u64, version: Option<Version>) {
+    pub(crate) fn note_reply(&mut self, end: u64, written: Option<Written>) {
+        // Without NOLOOP the keys are invalidated behind the reply, whoever has written that version.
+        let version =
+            written.filter(|one| one.is_own || !self.options.no_loop).map(|one| one.version);
         while let Some((own_end, keyspace, keys)) =
             self.writing.pop_front_if(|(own_end, ..)| *own_end <= end)
         {
@@ -251,6 +269,18 @@ impl Tracking {
     /// Invalidates everything, behind the pending reads.
     pub(crate) fn invalidate_all(&mut self) {
         self.arrived = (self.barrier, vec![Notice::All]);
+    }
+
+    /// Gives up keys while the port tracks more than a limit that has been lowered.
+    pub(crate) fn shrink(&mut self, max_keys: u64) {
+        for _ in 0..MAX_SHRINK {
+            if max_keys == 0 || !self.tracker.lock().is_full(max_keys.saturating_add(1)) {
+                return;
+            }
+            let Some(((keyspace, key), last_read)) = self.keys.pop_first() else { return };
+            self.tracker.lock().forget(keyspace, &key, self.client);
+            self.invalidate_after(last_read, keyspace, vec![key]);
+        }
     }
 
     /// Takes the messages that are due once the commands before `replied` have replied. Each has keys, or
@@ -286,9 +316,23 @@ impl Tracking {
                     keys.retain(|key| {
                         principal.allow(keyspace, Verbs::READ, std::iter::once(&**key), node)
                     });
-                    self.group(keys, &mut messages);
+                    // A broadcast would list the keys to a user who may only read those that it knows.
+                    if self.options.broadcast
+                        && !keys.is_empty()
+                        && !principal.allow(
+                            keyspace,
+                            Verbs::SCAN,
+                            keys.iter().map(|key| &**key),
+                            node,
+                        )
+                    {
+                        messages.push(None);
+                    } else {
+                        self.group(keys, &mut messages);
+                    }
                 }
 
+                Notice::All if !is_own && std::mem::take(&mut self.has_flushed) => {}
                 Notice::All => {
                     self.forget_all(replied);
                     messages.push(None);

@@ -205,7 +205,7 @@ impl Transaction {
     }
 
     fn add(&mut self, mut queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
-        let mut bytes = 64;
+        let mut bytes = 64 + if let Queued::Said(reply) = &queued { reply.len() } else { 0 };
         if let Queued::Plan(Plan { txn, .. }) = &mut queued {
             self.share_script(txn);
             let differs = |slot| *self.slot.get_or_insert(slot) != slot;

@@ -45,20 +45,20 @@ pub(crate) fn swapdb(call: &mut Call<'_, '_>) -> Handled {
     let one = database(one)?;
     let other = database(other)?;
     call.calls.principal.note_administration(&format!("swapdb {one} {other}"));
-    Ok(cluster_settings::administer(
-        call,
-        vec![kvorum_control::Command::SwapDatabases(one, other)],
-        |_| {},
-    ))
+    Ok(cluster_settings::swap_databases(call, [one, other]))
 }
 
 /// `MOVE key database`
 pub(crate) fn move_key(call: &mut Call<'_, '_>) -> Handled {
+    let key = call.key(1)?;
+    // A denial of a later step would leave the key in both.
+    call.calls.check(call.client.keyspace, |permissions, name| {
+        permissions.check_key(name, &key, Verbs::READ | Verbs::DELETE)
+    })?;
     let number = database(call.args.get(2).ok_or_else(ErrorReply::syntax)?)?;
     if i64::from(number) == call.client.entry.profile().database {
         return Err(ErrorReply::err("source and destination objects are the same"));
     }
-    let key = call.key(1)?;
     start(call, [key.clone(), key], number, Kind::Move)
 }
 
@@ -110,12 +110,10 @@ fn start(call: &mut Call<'_, '_>, [from, to]: [Bytes; 2], number: u16, kind: Kin
     let source = Target { read: Some(kvorum_core::Consistency::Lease), ..call.client.aim(node) };
     let keyspace = Selection::Number(number).resolve(Some(&layout)).ok_or_else(layout_unknown)?;
     if kind == Kind::Move {
-        // A denial of a later step would leave the key in both.
-        for (keyspace, verbs) in [(source.keyspace, Verbs::NONE), (keyspace, Verbs::WRITE)] {
-            call.calls.check(keyspace, |permissions, name| {
-                permissions.check_key(name, &from, verbs | Verbs::READ | Verbs::DELETE)
-            })?;
-        }
+        // It may have to withdraw its copy.
+        call.calls.check(keyspace, |permissions, name| {
+            permissions.check_key(name, &from, Verbs::READ | Verbs::WRITE | Verbs::DELETE)
+        })?;
     }
     call.calls.submit(source, Op::Txn(transfer::export(&from)?), 0);
     let destination = Target { keyspace, ..source };

@@ -22,7 +22,7 @@ const CONSTANTS: [(&str, i32); 10] = [
     ("REPL_SLAVE", 2),
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
-    ("REDIS_VERSION_NUM", 0x07_00_0f),
+    ("REDIS_VERSION_NUM", 0x07_04_00),
 ];
 
 /// The table, and the protocol version that the script has chosen.
@@ -37,7 +37,7 @@ impl Redis {
         let table = library.table().clone();
         let resp3 = Arc::new(AtomicBool::new(false));
         CONSTANTS.into_iter().try_for_each(|(name, value)| table.raw_set(name, value))?;
-        table.raw_set("REDIS_VERSION", "7.0.15")?;
+        table.raw_set("REDIS_VERSION", "7.4.0")?;
         library.add("sha1hex", sha1hex)?;
         library.add("error_reply", error_reply)?;
         library.add("status_reply", status_reply)?;

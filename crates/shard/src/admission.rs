@@ -236,7 +236,7 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
         let keyed = matches!(op, Op::Get { .. } | Op::Put { .. } | Op::Delete { .. } | Op::Txn(_));
         match op {
             Op::Get { key, .. } | Op::Delete { key } if common.is_some() => {
-                limits::check_key_len(key)?
+                limits::check_key_len(key)?;
             }
             Op::Put { key, value, .. } if common.is_some() => {
                 limits::check_value(value.len(), longest_value(keyspace))?;

@@ -96,6 +96,11 @@ pub fn messages(frame: &[u8]) -> u16 {
     frame.get(2..4).and_then(|count| count.try_into().ok()).map_or(0, u16::from_le_bytes)
 }
 
+/// The layout version of the sender of a frame.
+pub(crate) fn layout_version(frame: &[u8]) -> u64 {
+    frame.get(4..12).and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_le_bytes)
+}
+
 /// Verifies a frame and returns its header and the bytes of its envelopes.
 ///
 /// # Errors

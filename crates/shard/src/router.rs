@@ -15,6 +15,7 @@ mod relay;
 mod reroute;
 mod shedding;
 mod single;
+mod swaps;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub(crate) use self::pending::Origin;
 use self::pending::{Pending, Requests, Stage};
 use self::relay::Relays;
 use self::shedding::Shedding;
+pub(crate) use self::swaps::Swaps;
 use crate::admission::{self, Route};
 use crate::groups::Groups;
 use crate::links::Links;
@@ -49,6 +51,7 @@ pub(crate) struct Router {
     leaders: Leaders,
     relays: Relays,
     orphans: Orphans,
+    pub(crate) swaps: Swaps,
     /// Empty between steps.
     decisions: VecDeque<Decision>,
 }
@@ -113,6 +116,7 @@ impl Router {
             shedding: Shedding::new(options.max_wait, options.overload_interval, options.seed),
             leaders: Leaders::default(),
             relays: Relays::default(),
+            swaps: Swaps::default(),
             orphans: Orphans::default(),
             decisions: VecDeque::new(),
         }

@@ -104,7 +104,8 @@ impl Shard {
         let mut shard =
             Shard::without_groups(options, Arc::clone(&metadata.layout), clock, groups::by_mode);
         shard.region.clone_from(&control.info.region);
-        shard.adopt_cache_policies(&metadata);
+        shard.adopt_runtime_settings(&metadata);
+        shard.router.swaps.adopt(&metadata, Mono(0));
         shard.control = Some(Box::new(Control::new(shard.options.me, control, metadata)));
         shard
     }

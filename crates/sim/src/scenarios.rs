@@ -129,6 +129,8 @@ pub enum Scenario {
     SealedDrop,
     /// Below the sealing level, a majority confirms the announcement of a drop and misses the drop.
     UnsealedDrop,
+    /// A node misses the swap of two databases.
+    MissedSwap,
     /// A coordinator writes by the layout from before a move.
     StaleWriter,
     /// A coordinator reads from the old replicas after a move.
@@ -296,7 +298,9 @@ impl Scenario {
             Scenario::NoMetadataQuorum => scaling::configure(settings, 5, 16),
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
-            Scenario::RefusedDrop | Scenario::SealedDrop => seals::configure(settings),
+            Scenario::RefusedDrop | Scenario::SealedDrop | Scenario::MissedSwap => {
+                seals::configure(settings)
+            }
             Scenario::UnsealedDrop => seals::configure_unsealed(settings),
             Scenario::JoinCost => scaling::configure_join(settings),
             Scenario::SplitLeaderDies => majority::configure(settings, 3, 1),
@@ -388,6 +392,7 @@ impl Scenario {
             Scenario::RefusedDrop => seals::refused_drop,
             Scenario::SealedDrop => seals::sealed_drop,
             Scenario::UnsealedDrop => seals::unsealed_drop,
+            Scenario::MissedSwap => seals::missed_swap,
             Scenario::ThreeRegions => regions::three_regions,
             Scenario::DistantRegions => regions::distant_regions,
             Scenario::RegionCut => regions::region_cut,

@@ -19,6 +19,9 @@ use crate::spec::{Spec, first, row};
 /// The elements that are appended to a list at a time.
 const LIST_STEP: usize = 4096;
 
+/// The RDB type of a stream from before Redis 7.0, whose groups do not count what they have read.
+const LEGACY_STREAM: u8 = 15;
+
 pub(super) const SPECS: &[Spec] = &[
     row(("dump", 2), ("generic", &["readonly"]), first::READ, dump, "Serializes a value."),
     row(
@@ -113,7 +116,9 @@ pub(super) fn deserialize(
         (Kind::Set, _) => write_set(db, key, &elements)?,
         (Kind::SortedSet, _) => write_sorted_set(db, key, elements)?,
         (Kind::Hash, _) => write_hash(db, key, elements)?,
-        (Kind::Stream, _) => stream::import(db, key, elements)?,
+        (Kind::Stream, _) => {
+            stream::import(db, key, elements, payload.first() == Some(&LEGACY_STREAM))?
+        }
         _ => return malformed(),
     }
     // All fields of a hash may have expired.
@@ -219,7 +224,7 @@ fn write_sorted_set(db: &mut Db<'_, '_>, key: &Bytes, elements: Vec<Element>) ->
         db.work(500)?;
         match element {
             Element::Scored { member, score } if names.insert(member.clone()) => {
-                members.push(Member { name: member, score })
+                members.push(Member { name: member, score });
             }
             _ => return malformed(),
         }

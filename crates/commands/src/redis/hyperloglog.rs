@@ -47,6 +47,13 @@ pub(super) const SPECS: &[Spec] = &[
         pfdebug,
         "Shows or changes the encoding of a HyperLogLog.",
     ),
+    row(
+        ("pfselftest", 1),
+        (GROUP, &["admin", "noscript"]),
+        &[],
+        pfselftest,
+        "Checks the estimator and both encodings.",
+    ),
 ];
 
 fn pfadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -72,11 +79,17 @@ fn pfmerge(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     save(db, args.at(1), union).map(|()| Frame::OK)
 }
 
-/// `PFDEBUG ENCODING | TODENSE | GETREG key`
+/// `PFDEBUG ENCODING | DECODE | TODENSE | GETREG key`
 fn pfdebug(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(mut sketch) = open(db, args.at(2))? else {
         return fail("The specified key does not exist");
     };
+    if is(args.at(1), "DECODE") {
+        return sketch.describe_runs().map_or_else(
+            || fail("HLL encoding is not sparse"),
+            |text| Ok(Frame::Bulk(text.into())),
+        );
+    }
     let was_sparse = sketch.promote();
     let reply = match args.at(1) {
         word if is(word, "ENCODING") => {
@@ -103,6 +116,22 @@ fn pfdebug(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         save(db, args.at(2), sketch)?;
     }
     Ok(reply)
+}
+
+/// Fails if an estimate is off by more than five percent, which is six standard errors.
+fn pfselftest(db: &mut Db<'_, '_>, _: Args<'_>) -> Result<Frame> {
+    let mut sketch = Sketch::default();
+    for count in 1..=1_u64 << 16 {
+        db.work(100)?;
+        sketch.add(&count.to_le_bytes());
+        if count.is_power_of_two() {
+            sketch = Sketch::decode(&sketch.encode())?;
+            if sketch.estimate().abs_diff(count) > count / 20 {
+                return fail(format!("the estimate for {count} elements is wrong"));
+            }
+        }
+    }
+    Ok(Frame::OK)
 }
 
 fn union(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Sketch> {

@@ -41,6 +41,7 @@ fn publish<const SHARDED: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<F
     let message = args.at(2).clone();
     let limit = db.evaluation.environment.runtime.max_value;
     kvorum_core::limits::check_value(message.len().max(channel.len()), limit)
+        .and(Publication::check_channel(&channel))
         .map_err(|error| crate::ErrorReply::invalid(&error))?;
     db.authorize(|permissions, _| permissions.check_key(CHANNELS, &channel, Verbs::WRITE))?;
     // The count matches every pattern in the cluster, so the time is checked each time.

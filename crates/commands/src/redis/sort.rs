@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use kvorum_core::{Frame, Slot, ValueType, Verbs, limits};
 
+use super::hash::Hash;
 use super::set;
 use super::sorted_set::SortedSet;
 use crate::args::{Args, integer, is, parse_double};
@@ -254,7 +255,7 @@ impl<'a> Pattern<'a> {
         if db.header(&key)?.is_none_or(|header| header.value_type != ValueType::HASH) {
             return Ok(None);
         }
-        db.open(&key, ValueType::HASH)?.map_or(Ok(None), |mut hash| hash.map(db).get(field))
+        Hash::open(db, &key)?.get(db, field)
     }
 }
 

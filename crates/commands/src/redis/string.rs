@@ -29,6 +29,7 @@ const READ_SLOW: Kind = ("string", &["readonly"]);
 const WRITE: Kind = ("string", &["write", "denyoom"]);
 const MODIFY: Kind = ("string", &["write", "denyoom", "fast"]);
 const SHRINK: Kind = ("string", &["write", "fast"]);
+const COMPARE_AND_DELETE: &[KeySpec] = &[KeySpec::at(1, &["RM", "access", "delete"])];
 const READ_BIT: Kind = ("bitmap", &["readonly", "fast"]);
 const READ_BITS: Kind = ("bitmap", &["readonly"]);
 const WRITE_BITS: Kind = ("bitmap", &["write", "denyoom"]);
@@ -41,8 +42,6 @@ const SET: &[KeySpec] = &[KeySpec::at(1, &["RW", "access", "update", "variable_f
 const OVERWRITE: &[KeySpec] = &[KeySpec::at(1, KeySpec::OVERWRITE)];
 const INSPECT_ALL: &[KeySpec] = &[KeySpec::range(1, -1, 1, KeySpec::INSPECT)];
 const DELETE_ALL: &[KeySpec] = &[KeySpec::range(1, -1, 1, KeySpec::DELETE)];
-
-const DELETE: &[KeySpec] = &[KeySpec::at(1, KeySpec::DELETE)];
 
 pub(super) const SET_IF: Spec =
     row(("kv.set-if", -5), WRITE, first::MODIFY, conditional::set_if, "SET with a comparison.");
@@ -120,8 +119,20 @@ pub(super) const SPECS: &[Spec] = &[
         values::msetex,
         "Stores several values with one expiry.",
     ),
-    row(("delifeq", 3), SHRINK, DELETE, conditional::delifeq, "Deletes a key that has a value."),
-    row(("delex", -2), SHRINK, DELETE, conditional::delex, "Deletes a key if a comparison holds."),
+    row(
+        ("delifeq", 3),
+        SHRINK,
+        COMPARE_AND_DELETE,
+        conditional::delifeq,
+        "Deletes a key that has a value.",
+    ),
+    row(
+        ("delex", -2),
+        SHRINK,
+        COMPARE_AND_DELETE,
+        conditional::delex,
+        "Deletes a key if a comparison holds.",
+    ),
     row(("digest", 2), READ, first::READ, conditional::digest, "Returns the hash of a value."),
     row(("increx", -2), MODIFY, first::MODIFY, increx::increx, "Adds to a number within bounds."),
     planned(("append", 3), MODIFY, first::INSERT, values::append, "Appends to a value."),

@@ -50,7 +50,7 @@ pub(super) fn restore(draft: &mut Draft, libraries: &[FunctionLibrary], replace:
         match load(&mut settings, std::slice::from_ref(library), replace) {
             Ok(()) => draft.metadata.settings = settings,
             Err(error) => {
-                draft.note(format!("function library {} was not restored: {error}", library.name))
+                draft.note(format!("function library {} was not restored: {error}", library.name));
             }
         }
     }

@@ -20,12 +20,13 @@ fn best_view(rows: &[Row]) -> Option<&PartitionHealth> {
 pub fn summary(rows: &[Row]) -> Option<String> {
     let PartitionHealth { total, unavailable, under_replicated, quorum_lost, .. } =
         best_view(rows)?;
+    let noun = if *total == 1 { "partition" } else { "partitions" };
     let lost = match quorum_lost {
         0 => String::new(),
         count => format!(", {count} lost their quorum"),
     };
     Some(format!(
-        "{total} partitions: {unavailable} unavailable, {under_replicated} under-replicated{lost}"
+        "{total} {noun}: {unavailable} unavailable, {under_replicated} under-replicated{lost}"
     ))
 }
 

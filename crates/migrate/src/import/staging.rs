@@ -28,16 +28,21 @@ pub(super) struct Staging {
     builder: Builder,
     /// The expiry that the last step set.
     stamp: Option<u64>,
+    /// The hash has a field named like the key, which keeps it alive if all others expire.
+    has_placeholder: bool,
 }
 
 impl Staging {
     pub(super) fn new(key: &[u8], now_ms: u64) -> Staging {
         let name = temporary_name(key, now_ms);
-        Staging { builder: Builder::new(name.clone()), name, stamp: None }
+        Staging { builder: Builder::new(name.clone()), name, stamp: None, has_placeholder: false }
     }
 
     pub(super) async fn append(&mut self, keyspace: &mut Keyspace, part: &Value) -> Result<()> {
-        let mut commands = self.builder.commands(part).into_iter().peekable();
+        let expires = matches!(part, Value::Hash(hash) if !hash.expiries.is_empty());
+        let placeholder = expires.then(|| command(&[b"HSET", &self.name, &self.name, b""]));
+        self.has_placeholder |= expires;
+        let mut commands = placeholder.into_iter().chain(self.builder.commands(part)).peekable();
         while let Some(first) = commands.next() {
             let mut total = weight(&first);
             let mut step = vec![first];
@@ -61,13 +66,16 @@ impl Staging {
         existing: Existing,
     ) -> Result<bool> {
         let name = &self.name;
-        let step = vec![
+        let mut step = vec![
             expires_at_ms.map_or_else(|| command(&[b"PERSIST", name]), |ms| expire_at(name, ms)),
             command(&[if existing == Existing::Keep { b"RENAMENX" } else { b"RENAME" }, name, key]),
             command(&[b"DEL", name]),
         ];
+        if self.has_placeholder {
+            step.insert(0, command(&[b"HDEL", name, name]));
+        }
         let Some(replies) = self.step(session, step, None).await? else { return Ok(true) };
-        let [_, _, left_over] = replies.tuple()?;
+        let left_over = replies.list()?.pop().unwrap_or_default();
         Ok(left_over.parse::<u8>()? == 0)
     }
 

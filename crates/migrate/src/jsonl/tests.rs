@@ -59,7 +59,11 @@ fn bad_line_error_gives_number_and_reason() {
         (r#"{"key":"k","value":null}"#, "exactly one of `value`"),
         (r#"{"key":"k","value_base64":"a*=="}"#, "value_base64: invalid base64"),
         (r#"{"key":"k","type":"set","value":[{"base64":"a"}]}"#, "invalid base64"),
-        (r#"{"key":"","value":"v"}"#, "must not be empty"),
+        (r#"{"key":"k","value":"v","field_expires_at_ms":{}}"#, "only a hash"),
+        (
+            r#"{"key":"k","type":"hash","value":{"f":"v"},"field_expires_at_ms":{"g":1}}"#,
+            "not in this line",
+        ),
         (r#"{"key":"k","value":5}"#, "value of a string: invalid type: integer `5`"),
         (r#"{"key":"k","value":{"a":"b"}}"#, "value of a string: invalid type: object"),
         (r#"{"key":"k","type":"list","value":"v"}"#, "expected a sequence"),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rustix::param::clock_ticks_per_second;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Measures CPU usage between calls.
@@ -22,6 +23,17 @@ impl CpuMeter {
 /// The memory that the process has in use, in bytes.
 pub(super) fn memory_bytes() -> u64 {
     memory_stats::memory_stats().map_or(0, |stats| stats.physical_mem as u64)
+}
+
+/// The CPU time in user mode and in the kernel. Without procfs, all counts as the first.
+#[must_use]
+pub fn cpu_times() -> [Duration; 2] {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let mut times = fields.skip(11).map_while(|ticks| {
+        Some(Duration::from_millis(ticks.parse::<u64>().ok()? * 1000 / clock_ticks_per_second()))
+    });
+    [times.next().unwrap_or_else(cpu_time), times.next().unwrap_or_default()]
 }
 
 fn cpu_time() -> Duration {

@@ -9,11 +9,12 @@
 
 use kvorum_commands::{GARBAGE, Growth};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Queue, Refused, RequestMemory,
-    Store, Version, WriteBatch,
+    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, RequestMemory, Store,
+    Version, WriteBatch,
 };
 use raft::eraftpb::Entry;
 
+use crate::raft::eviction::SizeLimit;
 use crate::raft::log::{LogKeys, Payload};
 use crate::raft::message::Shortage;
 use crate::raft::options::{Limits, Options};
@@ -48,7 +49,7 @@ pub(crate) struct InFlight {
     /// What the followers could not commit behind them.
     pub(crate) shortage: Option<Shortage>,
     /// Set while the keyspace is over its size limit.
-    pub(crate) size_refusal: Option<Queue>,
+    pub(crate) size_limit: Option<SizeLimit>,
     /// Some replica is short of space.
     pub(crate) is_under_pressure: bool,
 }

@@ -641,9 +641,10 @@ impl Evaluator {
         if op.is_write() {
             let (intent, bytes) = self.overlay.cost_since(savepoint);
             let has_values = intent != Intent::Delete;
-            if let Some(what) = entry.in_flight.size_refusal.filter(|_| has_values)
-                && draining_intent(self.overlay.growth_since(savepoint, ctx.store), reply.weight())
-                    .is_none()
+            if let Some(limit) = entry.in_flight.size_limit.filter(|_| has_values)
+                && let Some(what) = limit.refusal(bytes, reply.weight(), || {
+                    self.overlay.growth_since(savepoint, ctx.store)
+                })
             {
                 self.overlay.roll_back(savepoint);
                 return Err(Error::Overloaded { what, executed: Executed::No }.into());

@@ -7,14 +7,16 @@ mod usage;
 
 use std::time::Duration;
 
-use kvorum_commands::{Cache, FullKey};
+use kvorum_commands::{Cache, FullKey, Growth};
 use kvorum_core::{
-    Cursor, Intent, Mono, Op, Queue, SLOTS, ScanLimit, Store, Version, Want, WriteBatch,
+    BatchOpKind, Cursor, Intent, Mono, Op, Queue, SLOTS, ScanLimit, Store, Version, Want,
+    WriteBatch,
 };
 
 use self::usage::Usage;
 use crate::Context;
 use crate::background_scan::BackgroundScan;
+use crate::raft::admission::draining_intent;
 use crate::raft::consensus::Consensus;
 use crate::raft::options::Options;
 
@@ -33,6 +35,43 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// room only once they have compacted.
 const LONG_PAUSE: Duration = Duration::from_millis(200);
 
+/// A cache with fewer keys, and less than this share of the store, is not what fills a node.
+const NEGLIGIBLE_KEYS: u64 = 4096;
+const NEGLIGIBLE_SHARE: u64 = 32;
+/// Consumers may exceed a limit by as much again, and at least by this.
+const MIN_CONSUMER_BYTES: u64 = 1 << 20;
+
+/// What the size limit of a partition lets a write add.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SizeLimit {
+    bytes: u64,
+    excess: u64,
+    refusal: Option<Queue>,
+}
+
+impl SizeLimit {
+    /// Why a write of so many bytes is refused, if it is.
+    pub(crate) fn refusal(
+        self,
+        bytes: usize,
+        reply_bytes: usize,
+        growth: impl FnOnce() -> Growth,
+    ) -> Option<Queue> {
+        if self.refusal.is_none() && bytes as u64 <= self.bytes {
+            return None;
+        }
+        let growth = growth();
+        let added = u64::try_from(growth.bytes).ok().filter(|added| *added > 0)?;
+        if self.excess <= self.bytes.max(MIN_CONSUMER_BYTES)
+            && draining_intent(growth, reply_bytes).is_some()
+        {
+            return None;
+        }
+        // It would evict every other key, and then itself.
+        if added > self.bytes { Some(Queue::Keyspace) } else { self.refusal }
+    }
+}
+
 /// A key to evict if it still has this version.
 pub(crate) type Victim = (FullKey, Version);
 
@@ -49,7 +88,7 @@ pub(crate) struct Evictor {
     /// are proposed.
     barrier: Option<u64>,
     next: Option<Mono>,
-    refusal: Option<Queue>,
+    limit: Option<SizeLimit>,
 }
 
 impl Evictor {
@@ -76,7 +115,7 @@ impl Evictor {
                 steps: BackgroundScan::default(),
                 barrier: None,
                 next: None,
-                refusal: None,
+                limit: None,
             });
         }
     }
@@ -85,14 +124,15 @@ impl Evictor {
         self.next
     }
 
-    /// Why writes that add data are refused, if they are.
-    pub(crate) const fn refusal(&self) -> Option<Queue> {
-        self.refusal
+    pub(crate) const fn limit(&self) -> Option<SizeLimit> {
+        self.limit
     }
 
     /// Follows a batch that is about to be applied.
     pub(crate) fn record(&mut self, batch: &WriteBatch, store: &dyn Store) {
         self.usage.record(batch, store);
+        // A key that gets an expiry may be evictable now.
+        if self.fruitless > 0 && batch.ops().any(|op| matches!(op.kind, BatchOpKind::Put { header, .. } if op.keyspace == self.usage.keyspace && header.expire_ms != 0)) { self.fruitless = 0; }
     }
 
     /// Takes a step if one is due. It is `ready` when the store has all recorded batches and the last
@@ -120,10 +160,11 @@ impl Evictor {
         let excess = self.usage.bytes.saturating_sub(limit);
         let evicts = cache.policy.eviction.order().is_some();
         let is_stuck = !evicts || self.fruitless >= self.usage.keys.max(1);
-        self.refusal = match excess {
+        let refusal = match excess {
             1.. if is_stuck => Some(Queue::Keyspace),
             _ => (excess > limit / OVERSHOOT_SHARE).then_some(Queue::Eviction),
         };
+        self.limit = Some(SizeLimit { bytes: limit, excess, refusal });
         if !ready {
             return Vec::new();
         }
@@ -132,8 +173,14 @@ impl Evictor {
         if self.next.is_some() || consensus.log().state().applied < barrier {
             return Vec::new();
         }
-        let is_full = excess > 0 || ctx.store.is_crowded(self.usage.garbage_bytes);
-        let must_evict = evicts && self.usage.keys > 0 && (is_full || followers_are_full);
+        let is_negligible = self.usage.keys * partitions < NEGLIGIBLE_KEYS
+            && self.usage.bytes * partitions < ctx.store.live_bytes() / NEGLIGIBLE_SHARE;
+        // The pages of earlier victims may yet free enough.
+        let makes_room =
+            !is_negligible && self.usage.garbage_bytes <= self.usage.bytes / OVERSHOOT_SHARE;
+        let is_full = excess > 0 || makes_room && ctx.store.is_crowded(self.usage.garbage_bytes);
+        let must_evict =
+            evicts && self.usage.keys > 0 && (is_full || makes_room && followers_are_full);
         if !must_evict {
             self.fruitless = 0;
             if self.usage.is_known() {

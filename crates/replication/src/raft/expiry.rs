@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::{
-    FullKey, GARBAGE, is_retained, is_unlink_marker, pages_of_garbage, unlinked_keys,
+    FullKey, GARBAGE, is_retained, is_timer, is_unlink_marker, pages_of_garbage, unlinked_keys,
 };
 use kvorum_core::{
     BatchOpKind, Cursor, Intent, KeyspaceId, Mono, ScanLimit, Slot, Store, Want, WriteBatch,
@@ -166,6 +166,10 @@ impl Sweep {
         }
         let has_missed = self.steps.end_step(ctx.store);
         let has_more = !self.due.is_empty() || !self.unlinked.is_empty();
+        // A hash with more expired fields sets its timer again.
+        if expired.iter().any(|(keyspace, _, key)| *keyspace != keyspace.owner() && is_timer(key)) {
+            self.next = now + PRESSURE_PAUSE;
+        }
         if has_more && last - committed < MAX_UNCOMMITTED {
             if has_missed {
                 self.next = now + COLD_PAUSE;

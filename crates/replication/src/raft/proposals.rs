@@ -21,7 +21,7 @@ use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
 use crate::raft::evaluator::{Attempt, Closed, EntryContext, Evaluator, TaskStage};
-use crate::raft::eviction::Victim;
+use crate::raft::eviction::{SizeLimit, Victim};
 use crate::raft::group_commit::{self, GroupCommit};
 use crate::raft::log::{Milestone, Position};
 use crate::raft::message::Shortage;
@@ -50,7 +50,7 @@ pub(crate) struct Proposals {
     expired: Vec<FullKey>,
     victims: Vec<Victim>,
     /// Why writes that add data are refused, if the keyspace is over its size limit.
-    size_refusal: Option<Queue>,
+    size_limit: Option<SizeLimit>,
     /// Reads that need log time to advance.
     late: Vec<PendingRead>,
     /// An entry is wanted even without effects.
@@ -198,8 +198,8 @@ impl Proposals {
         self.victims.extend(victims);
     }
 
-    pub(crate) const fn set_size_refusal(&mut self, refusal: Option<Queue>) {
-        self.size_refusal = refusal;
+    pub(crate) const fn set_size_limit(&mut self, limit: Option<SizeLimit>) {
+        self.size_limit = limit;
     }
 
     /// Asks for an entry, even an empty one.
@@ -402,7 +402,7 @@ impl Proposals {
             entries: self.proposed.len(),
             bytes: self.proposed_bytes,
             shortage: self.shortage,
-            size_refusal: self.size_refusal,
+            size_limit: self.size_limit,
             is_under_pressure: self.has_full_follower || ctx.store.is_under_pressure(),
         };
         EntryContext {

@@ -9,6 +9,7 @@ use super::Session;
 use crate::encoder::Version;
 use crate::pushes::Push;
 use crate::subscriptions::{Eviction, MIN_MAILBOX, begin_push};
+use crate::tunables::Tunable;
 
 /// The channel of invalidations in RESP2.
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
@@ -60,12 +61,13 @@ impl Session {
     fn deliver_invalidations(&mut self, node: &dyn NodeView) {
         let is_full = self.output_is_full();
         let Some(tracking) = self.client.tracking.as_mut().filter(|_| !is_full) else { return };
+        tracking.shrink(self.server.tunables.get(Tunable::TrackedKeys).unwrap_or(0));
         let redirect = tracking.options.redirect;
         for keys in tracking.take_messages(self.queue.replied(), &mut self.principal, node) {
             if redirect == 0 {
                 self.write_invalidation(keys);
             } else if let Some(target) = self.server.clients.get(redirect) {
-                target.push(Push::Invalidate(keys));
+                target.push(Push::Invalidate(keys, self.principal.name().to_owned()));
             } else if self.version == Version::Resp3 {
                 begin_push(&mut self.out, "tracking-redir-broken", 2);
                 self.out.count(redirect);
@@ -87,11 +89,13 @@ impl Session {
             && let Some(push) = self.client.entry.pushes.pop()
         {
             match push {
-                Push::Invalidate(keys) => {
-                    self.write_invalidation(keys.filter(|_| !self.principal.is_unauthenticated()))
+                Push::Invalidate(keys, user) => {
+                    let is_own =
+                        !self.principal.is_unauthenticated() && self.principal.name() == user;
+                    self.write_invalidation(keys.filter(|_| is_own));
                 }
                 Push::Monitor(observed) if self.client.monitor.is_some() => {
-                    self.out.simple(&observed.line(self.principal.identity()))
+                    self.out.simple(&observed.line(self.principal.identity()));
                 }
                 Push::Monitor(_) => {}
             }

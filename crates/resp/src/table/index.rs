@@ -62,7 +62,7 @@ mod tests {
             assert_eq!(index_of(command.name.as_bytes()), Some(index), "{}", command.name);
             assert_eq!(index_of(command.name.to_uppercase().as_bytes()), Some(index));
         }
-        for name in ["", "ge", "gets", "PFADD", "get\0"] {
+        for name in ["", "ge", "gets", "PSYNC", "get\0"] {
             assert_eq!(index_of(name.as_bytes()), None, "{name:?}");
         }
     }

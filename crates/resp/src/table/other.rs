@@ -123,6 +123,27 @@ pub(super) const OTHER: &[Command] = &[
         Run::Handler(admin::lastsave),
         "Returns the time up to which writes are durable: now.",
     ),
+    row(
+        ("save", 1),
+        STATUS,
+        &[],
+        Run::Handler(admin::save),
+        "Refuses, and says how to take a backup.",
+    ),
+    row(
+        ("bgsave", -1),
+        STATUS,
+        &[],
+        Run::Handler(admin::save),
+        "Refuses, and says how to take a backup.",
+    ),
+    row(
+        ("shutdown", -1),
+        STATUS,
+        &[],
+        Run::Handler(admin::shutdown),
+        "Refuses, and says how to stop a node.",
+    ),
     row(("lolwut", -1), STATUS, &[], Run::Handler(admin::lolwut), "Returns the version."),
     row(
         ("monitor", 1),

@@ -14,7 +14,7 @@ use kvorum_core::{
     ValueType, Version, Writer,
 };
 use kvorum_node::{
-    Activity, Broker, EngineKind, NodeStatus, NodeView, PendingPlan, Serving, SlowRequest, Status,
+    Activity, Broker, EngineKind, NodeStatus, NodeView, PendingPlan, Serving, Status,
 };
 use kvorum_replication::raft::Solo;
 
@@ -307,7 +307,7 @@ impl NodeView for World {
             pending_requests: 0,
             leaders: Vec::new(),
             repair: Default::default(),
-            activity: activity(),
+            activity: Activity::default(),
             encryption: None,
             certificate_until_s: None,
         })
@@ -347,22 +347,6 @@ impl NodeView for World {
     fn request_memory(&self) -> RequestMemory {
         self.request_memory.clone()
     }
-}
-
-/// Two slow requests.
-fn activity() -> Activity {
-    let slow = |number, kind, took| SlowRequest {
-        number,
-        at_ms: BEGINNING_MS,
-        keyspace: KeyspaceId::DEFAULT,
-        kind,
-        key_start: Bytes::from_static(b"user:7"),
-        key_len: 6,
-        took: std::time::Duration::from_millis(took),
-        waited: std::time::Duration::ZERO,
-        error: None,
-    };
-    Activity { slow: [slow(2, "put", 30), slow(1, "get", 12)].into(), ..Activity::default() }
 }
 
 fn number<T: std::str::FromStr>(text: &str) -> T {

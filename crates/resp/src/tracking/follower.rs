@@ -142,12 +142,13 @@ impl Follower {
 
     fn set_state(&self, keyspace: KeyspaceId, state: FeedState, table: &mut Table) {
         let Some(feed) = table.feeds.get_mut(&keyspace) else { return };
-        let was_live = std::mem::replace(&mut feed.state, state) == FeedState::Live;
+        let old = std::mem::replace(&mut feed.state, state);
         std::mem::take(&mut feed.waiters).into_values().for_each(Waker::wake);
         if mutated!(self, Mutation::KeepCachesAfterGap) {
             return;
         }
-        if was_live {
+        // Also on recovery: a client may have stored a value only after it handled its invalidation.
+        if old != FeedState::Starting && old != state {
             table.invalidate_readers(keyspace);
         }
         // These cache what other connections read, so they go on caching while the feed is down.

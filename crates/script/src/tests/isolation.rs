@@ -59,7 +59,7 @@ fn the_globals_are_those_of_redis() {
         Session::default().eval(names),
         "+ARGV KEYS _G _VERSION assert bit cjson cmsgpack collectgarbage coroutine error gcinfo \
          getmetatable ipairs load loadstring math next pairs pcall rawequal rawget rawset \
-         redis select setmetatable string struct table tonumber tostring type unpack xpcall"
+         redis select server setmetatable string struct table tonumber tostring type unpack xpcall"
     );
 }
 

@@ -122,9 +122,10 @@ impl Piece {
     }
 }
 
-/// Whether a record is metadata in a later format than the first.
+/// Whether a record is metadata in a later format than the first, or has the empty key.
 fn needs_paging(op: &BatchOp<'_>) -> bool {
     matches!(op.kind, BatchOpKind::Put { header, value: [2..=u8::MAX, ..], .. } if header.value_type.has_pages())
+        || matches!(op.kind, BatchOpKind::Put { key: [], .. } if op.keyspace == op.keyspace.owner())
 }
 
 fn check(op: &BatchOp<'_>, mode: Mode, max_value: usize) -> Outcome<()> {
@@ -288,11 +289,17 @@ mod tests {
     fn malformed_records_are_refused() {
         let page =
             BatchOp { keyspace: ID.pages(), slot: Slot::default(), ..put(b"k", b"long", 0, 0) };
-        for op in [put(b"k", b"v", 0, 0), put(b"k", b"long", 5, 0), page, clear(3, 3)] {
+        assert!(needs_paging(&put(b"", b"v", 0, 0)));
+        for op in [
+            put(b"k", b"v", 0, 0),
+            put(b"", b"v", 0, 0),
+            put(b"k", b"long", 5, 0),
+            page,
+            clear(3, 3),
+        ] {
             assert_eq!(check(&op, Mode::Strong, 2), Ok(()));
         }
         for (op, mode, reason) in [
-            (put(b"", b"v", 0, 0), Mode::Strong, "empty"),
             (put(b"k", b"long", 0, 0), Mode::Strong, "raise max_value"),
             (put(b"k", b"v", 7, 0), Mode::Strong, "unknown type 7"),
             (put(b"k", b"v", 0x80, 0), Mode::Strong, "unknown type 128"),

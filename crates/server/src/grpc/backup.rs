@@ -96,6 +96,12 @@ impl BackupService {
             complete_at_ms: page.complete_at_ms,
             cluster_id: format!("{:032x}", metadata.cluster_id),
             recovery_id: Some(recovery_id),
+            keyspace: metadata
+                .layout
+                .keyspace(keyspace.id)
+                .map(|now| now.name.clone())
+                .unwrap_or_default(),
+            functions_checksum: FunctionLibrary::checksum(&metadata.settings),
         })
     }
 }

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_control::{
-    Barrier, ClusterView, Command, Confirmation, METADATA_KEY, Metadata, Plan, Policy, Restore,
-    apply,
+    Barrier, ClusterView, Command, Confirmation, FunctionChange, METADATA_KEY, Metadata, Plan,
+    Policy, Restore, apply,
 };
 use kvorum_core::{
-    Action, Compare, Condition, Consistency, Error, Executed, Expiry, Identity, KeyspaceId, Mono,
-    Op, Outcome, Queue, Reply, Request, Step, Txn, Want, limits,
+    Action, Compare, Condition, Consistency, Error, Executed, Expiry, FunctionLibrary, Identity,
+    KeyspaceId, Mono, Op, Outcome, Queue, Reply, Request, Step, Txn, Want, limits,
 };
 use kvorum_replication::Ticket;
 
@@ -332,18 +332,23 @@ impl Updates {
 
 fn weight(update: &Update) -> usize {
     match update {
-        Update::Admin { command, .. } => OVERHEAD + access_bytes(command),
+        Update::Admin { command, .. } => OVERHEAD + payload_bytes(command),
         _ => OVERHEAD,
     }
 }
 
-fn access_bytes(command: &Command) -> usize {
+fn payload_bytes(command: &Command) -> usize {
+    let bytes_of = |libraries: &[FunctionLibrary]| {
+        libraries.iter().map(|one| one.to_setting().1.len()).sum::<usize>()
+    };
     match command {
-        Command::SetAccess { expected, new }
-        | Command::Publish(Restore { access: Some((expected, new)), .. }) => {
-            expected.len() + new.len()
+        Command::SetAccess { expected, new } => expected.len() + new.len(),
+        Command::Publish(Restore { access, functions, .. }) => {
+            access.as_ref().map_or(0, |(expected, new)| expected.len() + new.len())
+                + bytes_of(functions)
         }
-        Command::AcceptDataLoss(command) => access_bytes(command),
+        Command::Functions(FunctionChange::Load { libraries, .. }) => bytes_of(libraries),
+        Command::AcceptDataLoss(command) => payload_bytes(command),
         _ => 0,
     }
 }

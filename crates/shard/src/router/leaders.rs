@@ -26,7 +26,7 @@ use self::session::Session;
 use self::unblocked::Unblocked;
 use super::pending::{Origin, Pending, Stage};
 use super::relay::Path;
-use super::{Context, Decision, Router};
+use super::{Context, Decision, Router, Swaps};
 use crate::Mutation;
 
 /// The pause before a retry while no leader is known.
@@ -80,6 +80,11 @@ impl Router {
         ctx: &mut Context<'_>,
     ) {
         let Some(partition) = pending.strong_partition else { return };
+        // A retry would pass the fence under this node's new version.
+        let first_layout = *pending.first_layout.get_or_insert(ctx.layout.version());
+        if self.swaps.is_swapped_since(request.keyspace, first_layout) {
+            return self.answer(pending.origin, Err(pending.overall_error(Swaps::error())), ctx);
+        }
         if matches!(pending.origin, Origin::Client(_))
             && self.leaders.unblocked.note(&request.op, ctx.now)
         {

@@ -52,6 +52,8 @@ pub(crate) struct Pending {
     pub(crate) first_parked: Option<Mono>,
     /// A replica has reported that it runs.
     pub(crate) has_progress: bool,
+    /// The layout version under which it was first routed to a leader.
+    pub(crate) first_layout: Option<u64>,
 }
 
 impl Pending {
@@ -81,6 +83,7 @@ impl Pending {
             stamped: None,
             first_parked: None,
             has_progress: false,
+            first_layout: None,
         }
     }
 

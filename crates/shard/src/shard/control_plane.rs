@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_control::{ClusterState, Command, Metadata};
+use kvorum_control::{ClusterState, Command, Metadata, SWAP_GRACE};
 use kvorum_core::{CachePolicy, Error, KeyspaceId, Mono, Op, PartitionId, mutated};
 use kvorum_replication::{Input, Message, Ticket};
 
@@ -75,8 +75,9 @@ impl Shard {
         if let Some(metadata) = &next {
             self.time.set_nodes(&self.options, &timekeepers(metadata));
             turn.out.push(Out::Metadata(Arc::clone(metadata)));
+            self.router.swaps.adopt(metadata, turn.now.mono + SWAP_GRACE);
             self.switch_layout(&metadata.layout, turn);
-            self.adopt_cache_policies(metadata);
+            self.adopt_runtime_settings(metadata);
         }
         let Some(control) = &mut self.control else { return false };
         let Some(trust) = control.finish_adoption(self.options.me, turn.store) else {
@@ -97,7 +98,8 @@ impl Shard {
         true
     }
 
-    pub(super) fn adopt_cache_policies(&mut self, metadata: &Metadata) {
+    pub(super) fn adopt_runtime_settings(&mut self, metadata: &Metadata) {
+        self.pace.runtime.configure(&metadata.settings);
         let caches = &mut self.pace.runtime.caches;
         let mut old = std::mem::take(caches);
         for keyspace in metadata.layout.keyspaces() {

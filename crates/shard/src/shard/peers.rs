@@ -10,7 +10,7 @@ use kvorum_replication::{Event, Found, Input, Message, Status};
 
 use super::Shard;
 use crate::links::Received;
-use crate::router::Origin;
+use crate::router::{Origin, Swaps};
 use crate::turn::Turn;
 use crate::wire::Envelope;
 use crate::{Mutation, Out};
@@ -54,6 +54,7 @@ impl Shard {
             true => Duration::ZERO,
         };
         let mut envelopes = std::mem::take(&mut self.decoded);
+        let swapped = self.router.swaps.fenced(crate::frame::layout_version(&frame), turn.now.mono);
         let received = self.links.receive(from, frame, &mut envelopes);
         if let Received::Bad(reason) = received {
             turn.out.push(Out::BadFrame { from, reason });
@@ -77,6 +78,12 @@ impl Shard {
                 }
                 Envelope::Broker(message) => self.on_broker_message(from, message),
                 Envelope::Clock(message) => self.on_clock_message(from, message, turn),
+                // It must neither lead nor serve follower reads.
+                Envelope::Group { partition, .. }
+                    if swapped
+                        .iter()
+                        .filter_map(|id| self.layout.keyspace(*id))
+                        .any(|one| one.placement == partition.placement) => {}
                 Envelope::Group { partition, mut message } => {
                     // Time spent in the queues of this node counts against the timeout that the
                     // message carries.
@@ -116,6 +123,11 @@ impl Shard {
                     // is left.
                     request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
                     match self.capacity(from) {
+                        Capacity::Enough if swapped.contains(&request.keyspace) => {
+                            self.route(turn, |router, ctx| {
+                                router.answer(origin, Err(Swaps::error()), ctx);
+                            });
+                        }
                         Capacity::Enough => self.route(turn, |router, ctx| match relay_to {
                             None => router.submit(origin, request, attempt, ctx),
                             Some(to) => {

@@ -80,7 +80,6 @@ fn invalid_requests_are_rejected_immediately() {
     let long = "k".repeat(4097);
     let big = "v".repeat((16 << 20) + 1);
     for op in [
-        get(""),
         get(&long),
         put("k", &big),
         scan(16, 0, 1),

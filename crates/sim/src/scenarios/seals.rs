@@ -1,7 +1,7 @@
 //! Scenarios in which a keyspace is dropped or replaced while its replicas are cut off or behind.
 
 use anyhow::{Context as _, bail, ensure};
-use kvorum_control::{Command, KeyspaceSpec, seals};
+use kvorum_control::{Command, KeyspaceSpec, SWAP_GRACE, seals};
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Error, Executed, KeyspaceId, Mode, Slot};
 
@@ -103,6 +103,32 @@ pub(super) fn sealed_drop(world: &mut World) -> anyhow::Result<()> {
         clean_up(world, restores)?;
     }
     Ok(())
+}
+
+/// A node that misses a swap takes one database for the other, so it must reach neither.
+pub(super) fn missed_swap(world: &mut World) -> anyhow::Result<()> {
+    let Case { keyspace, replicas: [leader, follower, _], via, .. } =
+        prepare(world, Mode::Strong, false)?;
+    let spec = |number| KeyspaceSpec {
+        database: Some(Some(number)),
+        replication: Some(3),
+        ..KeyspaceSpec::default()
+    };
+    world.administer(via, Command::AlterKeyspace(NAME.to_owned(), spec(9)))?;
+    world.administer(via, Command::CreateKeyspace("other".to_owned(), spec(10)))?;
+    for stale in [leader, via] {
+        world.pass_ms(3_000)?;
+        world.delay_metadata(stale, true);
+        world.administer(follower, Command::SwapDatabases(9, 10))?;
+        world.pass(SWAP_GRACE * 2)?;
+        let outcome = world.call(stale, keyspace, PROBE.put())?;
+        require!(DiscardedIsFenced, outcome.is_err(), "host {stale} wrote to a swapped keyspace");
+        world.delay_metadata(stale, false);
+        world.pass_ms(5_000)?;
+        world.call(stale, keyspace, PROBE.put())??;
+    }
+    world.administer(via, Command::DropKeyspace("other".to_owned()))?;
+    clean_up(world, true)
 }
 
 /// Without seals, a command succeeds only if enough replicas have adopted the change itself.

@@ -110,7 +110,7 @@ impl<'w> Query<'w> {
             _ if is(word, "ASC") => self.is_descending = Some(false),
             _ if is(word, "DESC") => self.is_descending = Some(true),
             _ if is(word, "STOREDIST") && form == Syntax::SearchStore => {
-                self.stores_distance = true
+                self.stores_distance = true;
             }
             _ => return false,
         }

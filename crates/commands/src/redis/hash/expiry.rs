@@ -204,7 +204,7 @@ fn hgetex(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
                 is_changed = true;
             }
             (Some(_), None) if options.has("PERSIST") => {
-                is_changed |= hash.persist(db, field)?.is_some()
+                is_changed |= hash.persist(db, field)?.is_some();
             }
             _ => {}
         }
@@ -350,7 +350,7 @@ impl<'w> Options<'w> {
             }
             match TimeUnit::named(word).zip(words.split_off_first()) {
                 Some(time) if options.time.is_none_or(|(unit, _)| unit == time.0) => {
-                    options.time = Some(time)
+                    options.time = Some(time);
                 }
                 _ => return syntax(),
             }

@@ -21,37 +21,51 @@ const BY_TIME: u8 = 0;
 const BY_FIELD: u8 = 1;
 /// The length of a key of the time index without its field.
 const TIME_PREFIX: usize = 9;
+/// A purge ends after this many bytes of fields and values, so that it fits into one entry.
+const PURGE_BYTES: usize = 32 << 10;
+const SAMPLE_ATTEMPTS: usize = 8;
 
 /// An open hash.
 pub(in crate::redis) struct Hash {
     collection: Collection,
     /// The number of expired fields that are still stored.
     expired: u64,
+    /// All its fields had expired when it was opened.
+    was_expired: bool,
 }
 
 impl Hash {
     /// Opens a hash; a missing key is an empty one.
     pub(in crate::redis) fn open(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Hash> {
-        let mut hash = Hash { collection: db.open_or_create(key, ValueType::HASH)?, expired: 0 };
+        let mut hash = Hash {
+            collection: db.open_or_create(key, ValueType::HASH)?,
+            expired: 0,
+            was_expired: false,
+        };
         hash.expired = hash.expired_at(db, db.now_ms())?;
         // A later leader may have a slower clock, so the log must have passed an expiry before a read shows it.
         let logged_ms = db.evaluation.time_ms().saturating_sub(db.evaluation.environment.offset.0);
         if logged_ms < db.now_ms() && hash.expired_at(db, logged_ms)? < hash.expired {
             return Err(CommandError::LogTimeBehind.into());
         }
+        hash.was_expired = hash.expired > 0 && hash.len() == 0;
         Ok(hash)
     }
 
     /// See [`Db::create`].
     pub(in crate::redis) fn create(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Hash> {
-        Ok(Hash { collection: db.create(key, ValueType::HASH)?, expired: 0 })
+        Ok(Hash { collection: db.create(key, ValueType::HASH)?, expired: 0, was_expired: false })
     }
 
     pub(in crate::redis) const fn len(&self) -> u64 {
         self.collection.len() - self.expired
     }
 
-    pub(super) fn get(&mut self, db: &mut Db<'_, '_>, field: &[u8]) -> Result<Option<Bytes>> {
+    pub(in crate::redis) fn get(
+        &mut self,
+        db: &mut Db<'_, '_>,
+        field: &[u8],
+    ) -> Result<Option<Bytes>> {
         if self.is_expired(db, field)? { Ok(None) } else { self.collection.map(db).get(field) }
     }
 
@@ -66,6 +80,7 @@ impl Hash {
         field: &Bytes,
         value: &Bytes,
     ) -> Result<bool> {
+        self.recreate_if_expired(db)?;
         let was_expired = self.persist(db, field)?.is_some_and(|at_ms| at_ms <= db.now_ms());
         Ok(self.collection.map(db).insert(field, value)? || was_expired)
     }
@@ -77,6 +92,7 @@ impl Hash {
         field: &Bytes,
         value: &Bytes,
     ) -> Result<()> {
+        self.recreate_if_expired(db)?;
         if self.is_expired(db, field)? {
             self.persist(db, field)?;
         }
@@ -139,8 +155,18 @@ impl Hash {
             self.collection.clear(db.evaluation);
             self.expired = 0;
         } else {
-            for Element { key, .. } in self.collection.second_tree(db).range(0..most.min(before))? {
-                self.remove(db, key.get(TIME_PREFIX..).unwrap_or_default())?;
+            let mut bytes = 0;
+            for _ in 0..most.min(before) {
+                let Some(Element { key, .. }) = self.collection.second_tree(db).at(0)? else {
+                    break;
+                };
+                let field = key.get(TIME_PREFIX..).unwrap_or_default();
+                bytes +=
+                    key.len() + self.collection.map(db).get(field)?.map_or(0, |value| value.len());
+                self.remove(db, field)?;
+                if bytes >= PURGE_BYTES {
+                    break;
+                }
             }
         }
         db.budget.stats.expired_fields += before - self.expired;
@@ -166,15 +192,21 @@ impl Hash {
 
     /// See [`Map::sample`](crate::collection::Map::sample).
     pub(super) fn sample(&mut self, db: &mut Db<'_, '_>, count: i64) -> Result<Vec<Element>> {
-        let sample = self.collection.map(db).sample(count)?;
-        let wanted = sample.len();
-        let mut sample = self.visible(db, sample)?;
-        if sample.len() == wanted {
-            return Ok(sample);
+        let mut wanted = 0;
+        for _ in 0..SAMPLE_ATTEMPTS {
+            let sample = self.collection.map(db).sample(count)?;
+            wanted = sample.len();
+            let sample = self.visible(db, sample)?;
+            if sample.len() == wanted {
+                return Ok(sample);
+            }
+            if wanted > SAMPLE_ATTEMPTS {
+                break;
+            }
         }
         // It has met an expired field, and those may be most of the map.
         let mut candidates = self.all(db)?;
-        sample.clear();
+        let mut sample = Vec::new();
         while sample.len() < wanted && !candidates.is_empty() {
             let field = candidates.swap_remove(db.random(candidates.len() as u64) as usize);
             db.reserve(field.key.len() + field.value.len())?;
@@ -207,6 +239,15 @@ impl Hash {
         }
         self.purge(db, most)?;
         self.save(db)
+    }
+
+    /// A key ends with its last field, so a new field must not inherit the key's expiry.
+    fn recreate_if_expired(&mut self, db: &mut Db<'_, '_>) -> Result<()> {
+        if self.was_expired {
+            self.purge(db, 0)?;
+            *self = Hash::create(db, self.collection.key())?;
+        }
+        Ok(())
     }
 
     fn visible(&mut self, db: &mut Db<'_, '_>, fields: Vec<Element>) -> Result<Vec<Element>> {

@@ -78,6 +78,21 @@ impl Sketch {
         other.for_each(|index, rank| _ = self.raise(index, rank));
     }
 
+    /// The runs of a sparse sketch, as PFDEBUG DECODE prints them.
+    pub(super) fn describe_runs(&self) -> Option<String> {
+        let Sketch::Sparse(registers) = self else { return None };
+        let mut bytes = encode_runs(registers).into_iter();
+        let mut runs = Vec::new();
+        while let Some(byte) = bytes.next() {
+            runs.push(match byte {
+                ..0x40 => format!("z:{}", byte + 1),
+                0x40..0x80 => format!("Z:{}", u16::from_be_bytes([byte & 0x3f, bytes.next()?]) + 1),
+                _ => format!("v:{},{}", (byte >> 2 & 0x1f) + 1, (byte & 3) + 1),
+            });
+        }
+        Some(runs.join(" "))
+    }
+
     /// Makes it dense, and returns whether it was sparse.
     pub(super) fn promote(&mut self) -> bool {
         let is_sparse = matches!(self, Sketch::Sparse(_));
@@ -92,7 +107,7 @@ impl Sketch {
     pub(super) fn for_each(&self, mut visit: impl FnMut(usize, u8)) {
         match self {
             Sketch::Sparse(registers) => {
-                registers.iter().for_each(|&(index, rank)| visit(index.into(), rank))
+                registers.iter().for_each(|&(index, rank)| visit(index.into(), rank));
             }
             Sketch::Dense(body) => {
                 let ranks = body.as_chunks().0.iter().flat_map(unpack);

@@ -59,6 +59,7 @@ pub(in crate::redis) fn import(
     db: &mut Db<'_, '_>,
     key: &Bytes,
     elements: Vec<Element>,
+    lacks_counters: bool,
 ) -> Result<()> {
     let collection = db.create(key, ValueType::STREAM)?;
     let mut stream = Stream::new(db, collection)?;
@@ -72,7 +73,8 @@ pub(in crate::redis) fn import(
                 stream.append(id.into(), &words)?;
             }
             (Element::Counters { last_id, entries_added, max_deleted_id }, _)
-                if Id::from(last_id) >= stream.summary.last_id =>
+                if Id::from(last_id) >= stream.summary.last_id
+                    && entries_added >= stream.summary.len =>
             {
                 stream.summary.last_id = last_id.into();
                 stream.summary.entries_added = entries_added;
@@ -82,6 +84,11 @@ pub(in crate::redis) fn import(
                 if stream.groups().group(&name)?.is_none() =>
             {
                 let last_delivered = last_delivered_id.into();
+                let entries_read = if lacks_counters {
+                    stream.summary.added_until(last_delivered)
+                } else {
+                    entries_read
+                };
                 stream.groups().create(name.clone(), last_delivered, entries_read)?;
                 group = stream.groups().group(&name)?;
             }

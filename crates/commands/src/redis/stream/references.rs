@@ -1,5 +1,7 @@
 //! Deletion with regard to consumer groups: XDELEX, XACKDEL, and trimming with DELREF or ACKED.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use kvorum_core::{Frame, NotifyEvent};
 
@@ -9,6 +11,8 @@ use super::store::Stream;
 use crate::args::{Args, at_least, is};
 use crate::db::Db;
 use crate::error::{Result, fail, syntax};
+
+const READ_AHEAD: u64 = 256;
 
 /// The replies about one id.
 const NOT_FOUND: Frame = Frame::Integer(-1);
@@ -64,18 +68,32 @@ impl References {
         let mut left = candidates.min(stream.positions(Id::MIN..=read_by_all)?.end);
         let mut kept = 0;
         let mut removed = 0;
+        // The next pending ids of each group, read ahead.
+        let mut ahead = vec![VecDeque::new(); groups.len()];
         // Each round removes a run of acknowledged entries, or keeps one that is pending.
         while removed < count
             && left > 0
             && let Some(first) = stream.id_at(kept)?
         {
             let mut run = left.min(count - removed);
-            for group in &groups {
-                if let Some(pending) =
-                    stream.groups().select(&group.pel(), first..=Id::MAX, 1, |_| true)?.pop()
-                {
-                    let later = stream.positions(pending.id..=Id::MAX)?;
-                    run = run.min(stream.summary.len - (later.end - later.start) - kept);
+            for (group, ids) in groups.iter().zip(&mut ahead) {
+                ids.drain(..ids.partition_point(|id| *id < first));
+                if ids.is_empty() {
+                    let pending = stream.groups().select(
+                        &group.pel(),
+                        first..=Id::MAX,
+                        READ_AHEAD,
+                        |_| true,
+                    )?;
+                    ids.extend(pending.iter().map(|pending| pending.id));
+                }
+                match ids.front() {
+                    Some(id) if *id == first => run = 0,
+                    Some(id) if run > 0 => {
+                        let later = stream.positions(*id..=Id::MAX)?;
+                        run = run.min(stream.summary.len - (later.end - later.start) - kept);
+                    }
+                    _ => {}
                 }
             }
             stream.remove(kept..kept + run)?;

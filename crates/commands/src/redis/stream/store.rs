@@ -14,7 +14,7 @@ use crate::db::Db;
 use crate::error::Result;
 
 /// Redis's default `stream-node-max-entries`.
-pub(super) const BLOCK_ENTRIES: u64 = 100;
+const BLOCK_ENTRIES: u64 = 100;
 /// Redis's default `stream-node-max-bytes`.
 const BLOCK_BYTES: u64 = 4096;
 
@@ -86,6 +86,14 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         self.db.now_ms()
     }
 
+    pub(super) fn block_entries(&self) -> u64 {
+        match self.db.evaluation.environment.runtime.stream_block_entries {
+            None => BLOCK_ENTRIES,
+            Some(entries @ 1..BLOCK_BYTES) => entries,
+            Some(_) => BLOCK_BYTES,
+        }
+    }
+
     /// See [`Collection::enable_auxiliary`].
     pub(super) fn enable_auxiliary(&mut self, feature: &str) -> Result<()> {
         self.collection.enable_auxiliary(self.db, feature)
@@ -122,7 +130,7 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         let mut value = BytesMut::with_capacity(bytes + 8);
         put_size(&mut value, fields.len());
         fields.iter().for_each(|field| put_bytes(&mut value, field));
-        let block_len = (BLOCK_BYTES / value.len() as u64).clamp(1, BLOCK_ENTRIES);
+        let block_len = (BLOCK_BYTES / value.len() as u64).clamp(1, self.block_entries());
         let element = Element { key: Bytes::copy_from_slice(&id.encode()), value: value.freeze() };
         let Summary { len, first_id, entries_added, trimmed, .. } = self.summary;
         self.tree().splice(len..len, &[element])?;

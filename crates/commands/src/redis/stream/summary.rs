@@ -79,7 +79,7 @@ impl Summary {
     }
 
     /// The number of entries ever added up to `id`, in the cases in which Redis knows it.
-    fn added_until(&self, id: Id) -> Option<u64> {
+    pub(super) fn added_until(&self, id: Id) -> Option<u64> {
         if self.entries_added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
             return Some(self.entries_added);
         }

@@ -6,14 +6,14 @@ use kvorum_core::{Frame, NotifyEvent, ValueType};
 use super::id::Id;
 use super::producers::Idempotency;
 use super::references::References;
-use super::store::{BLOCK_ENTRIES, Stream};
+use super::store::Stream;
 use super::summary::Summary;
 use crate::args::{Args, integer, is};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result, fail, syntax};
 
 /// The LIMIT of approximate trimming, unless one is given.
-const DEFAULT_LIMIT: u64 = 100 * BLOCK_ENTRIES;
+const DEFAULT_LIMIT_BLOCKS: u64 = 100;
 
 pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let mut options = Trim::default();
@@ -244,8 +244,11 @@ impl Trim {
                 len - (kept.end - kept.start)
             }
         };
+        // To reach a length, later entries go in place of those that a group still needs.
+        let candidates =
+            if matches!(self.threshold, Some(Threshold::MaxLen(_))) { len } else { count };
         if self.approximate {
-            let limit = self.limit.unwrap_or(DEFAULT_LIMIT);
+            let limit = self.limit.unwrap_or(DEFAULT_LIMIT_BLOCKS * stream.block_entries());
             if limit > 0 {
                 count = count.min(limit);
             }
@@ -254,9 +257,6 @@ impl Trim {
                 count = count.saturating_sub((trimmed + count) % block_len.max(1));
             }
         }
-        // To reach a length, later entries go in place of those that a group still needs.
-        let candidates =
-            if matches!(self.threshold, Some(Threshold::MaxLen(_))) { len } else { count };
         self.references.unwrap_or_default().trim(stream, count, candidates)
     }
 }

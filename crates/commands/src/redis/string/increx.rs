@@ -120,7 +120,7 @@ impl<'w> Options<'w> {
         }
         match options.expiry {
             Some(Expiry::Never) if options.keeps_expiry => syntax(),
-            None if options.keeps_expiry => fail("ENX flag requires an expiration"),
+
             _ => Ok(options),
         }
     }
@@ -141,6 +141,9 @@ impl<'w> Options<'w> {
         }
         if numbers[1] > numbers[2] {
             return fail("LBOUND can't be greater than UBOUND");
+        }
+        if self.keeps_expiry && self.expiry.is_none() {
+            return fail("ENX flag requires an expiration");
         }
         Ok(numbers)
     }

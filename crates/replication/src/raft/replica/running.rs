@@ -460,9 +460,14 @@ impl Running {
         }
         Evictor::update(&mut self.evictor, &self.consensus, options, ctx);
         if let Some(evictor) = &mut self.evictor {
-            self.proposals.evict(evictor.run(&self.consensus, ready, shortage.is_some(), ctx));
+            self.proposals.evict(evictor.run(
+                &self.consensus,
+                ready,
+                self.follower_space.has_reports(),
+                ctx,
+            ));
         }
-        self.proposals.set_size_refusal(self.evictor.as_ref().and_then(Evictor::refusal));
+        self.proposals.set_size_limit(self.evictor.as_ref().and_then(Evictor::limit));
         self.trim_history(options, ctx);
         let mut idle_passes = 0;
         // Each pass logs, applies, replies, proposes and takes the next `Ready`. That can commit
