@@ -52,7 +52,8 @@ class Dev:
 
     def __init__(self, folder: Path) -> None:
         self.log, self.read, self.offset = folder / "dev.log", 0, 0
-        command = ["kvorum", "dev", "--console", "--auto-ports", "--base-port-offset=13000"]
+        command = ["kvorum", "dev", "--no-showcase", "--console"]
+        command += ["--auto-ports", "--base-port-offset=13000"]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=log, stderr=log)
         complaint = self.run("$ kvorum dev", "…\nCtrl-C stops all nodes.\n…")

@@ -3,6 +3,7 @@
 const assert = require("node:assert/strict");
 const { EventEmitter, once } = require("node:events");
 const { test } = require("node:test");
+const { setTimeout } = require("node:timers/promises");
 const Redis = require("ioredis");
 const { RateLimiterRedis, RateLimiterRes } = require("rate-limiter-flexible");
 const { createClient } = require("redis");
@@ -35,6 +36,19 @@ test("node-redis: transactions, collections and scans", LIMIT, async (t) => {
   for await (const page of b.sScanIterator("s")) members.push(...page);
   assert.deepEqual(members.toSorted(), ["x", "y"]);
   assert.equal(await b.eval("return redis.call('hget', KEYS[1], 'f')", { keys: ["h"] }), "3");
+});
+
+test("node-redis: a write on another node invalidates the client-side cache", LIMIT, async (t) => {
+  const [writer] = await nodeRedis(t);
+  await writer.set("k", "0");
+  const reader = await createClient({ url: urls[1], RESP: 3, clientSideCache: {} }).connect();
+  t.after(() => reader.destroy());
+  for (let n = 0; n < 10; n++) {
+    while ((await reader.get("k")) !== `${n}`) await setTimeout(1, null, { signal: t.signal });
+    assert.equal(await reader.get("k"), `${n}`);
+    await writer.incr("k");
+  }
+  assert.ok(reader.clientSideCache.stats().hitCount >= 5);
 });
 
 test("node-redis: pub/sub and blocking pops across nodes", LIMIT, async (t) => {

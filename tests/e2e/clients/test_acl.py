@@ -30,6 +30,27 @@ class Acl(unittest.TestCase):
             with self.subTest(protocol=protocol):
                 self.manage(f"app{protocol}", protocol)
 
+    def test_monitor_functions_and_tracking_obey_permissions(self):
+        root = connect(0, "root", "secret")
+        rules = {"categories": ["+@all", "-@admin"], "keys": ["own:*"], "channels": ["*"]}
+        root.acl_setuser("tenant", enabled=True, passwords=["+" + "p" * 20], **rules)
+        self.addCleanup(root.acl_deluser, "tenant")
+        tenant = connect(0, "tenant", "p" * 20, protocol=2, single_connection_client=True)
+        body = "function(_, names) return redis.call('get', names[1]) end"
+        library = f"#!lua name=lib\nredis.register_function('read', {body})"
+        root.function_load(library)
+        self.assertIsNone(tenant.fcall("read", 0, "own:1"))
+        self.assertRaises(redis.ResponseError, tenant.fcall, "read", 0, "other")
+        for line in ("MONITOR", "FUNCTION FLUSH", "SWAPDB 0 2", "MOVE other 2", "CLIENT PAUSE 1"):
+            self.assertRaises(redis.exceptions.NoPermissionError, tenant.execute_command, line)
+
+        tenant.client_tracking_on(tenant.client_id(), bcast=True)
+        tenant.execute_command("SUBSCRIBE __redis__:invalidate")
+        root.mset({"other{1}": 1, "own:{1}": 1})
+        while (keys := tenant.connection.read_response()[2]) is None:
+            root.mset({"other{1}": 1, "own:{1}": 1})
+        self.assertEqual(keys, [b"own:{1}"])
+
     def manage(self, name, protocol):
         options = {"protocol": protocol, "decode_responses": True}
         roots = [connect(node, "root", "secret", **options) for node in range(3)]

@@ -4,6 +4,7 @@ Replies must be equal byte for byte, except as this module normalises them. docs
 lists the same exceptions.
 """
 
+import re
 from collections import Counter
 
 import templates
@@ -13,6 +14,7 @@ from replies import Command, Connection, Reply
 UNORDERED = {b"SMEMBERS", b"SINTER", b"SUNION", b"SDIFF", b"HKEYS", b"HVALS", b"KEYS"}
 # Commands that return a time, and the difference allowed: the servers run them one after the other.
 TOLERANCE = {b"TTL": 10, b"EXPIRETIME": 10, b"PTTL": 10_000, b"PEXPIRETIME": 10_000}
+TOLERANCE |= {b"H" + name: tolerance for name, tolerance in TOLERANCE.items()}
 MASKED_FIELDS = {b"idle", b"seen-time", b"radix-tree-keys", b"radix-tree-nodes"}
 SCANS = {b"SCAN": 1, b"SSCAN": 2, b"HSCAN": 2, b"ZSCAN": 2}
 # For each command that chooses at random, the command that lists its candidates.
@@ -47,7 +49,8 @@ class Difference(Exception):
 class Pair:
     """A connection to each server."""
 
-    def __init__(self, redis_port: int, kvorum_port: int, protocol: int) -> None:
+    def __init__(self, redis_port: int, kvorum_port: int, protocol: int, is_newer: bool) -> None:
+        self.is_newer = is_newer
         self.redis = Connection(redis_port, protocol)
         self.kvorum = Connection(kvorum_port, protocol)
 
@@ -56,10 +59,14 @@ class Pair:
             return self.scan(step[0])
         if step[0][0] in CANDIDATES:
             return self.choose(step[0])
+        if step[0][0] == b"DUMP":
+            return self.exchange(*step)
         queued: list[Command] = []
         for command, expected, got in zip(
             step, self.redis.pipeline(step), self.kvorum.pipeline(step)
         ):
+            if self.is_newer and command[0] == b"EVAL":
+                expected, got = in_valkey_wording(expected), in_valkey_wording(got)
             if command == [b"EXEC"] and len(expected.items) == len(got.items) > 0:
                 for inner, *replies in zip(queued, expected.items, got.items, strict=True):
                     check(inner, *replies)
@@ -72,9 +79,31 @@ class Pair:
         """Steps that read every key."""
         steps = [[[b"KEYS", b"*"]]]
         for key in sorted(self.redis.call([b"KEYS", b"*"]).leaves()):
-            read = fill(CONTENTS[self.redis.call([b"TYPE", key]).data], key)
-            steps.append([read, [b"PEXPIRETIME", key]])
+            steps.append([*self.reads(key), [b"PEXPIRETIME", key]])
         return steps
+
+    def reads(self, key: bytes) -> list[Command]:
+        kind = self.redis.call([b"TYPE", key]).data
+        # Redis caches the cardinality in the header.
+        if key.startswith(b"hll:"):
+            return [fill(b"GETRANGE _ 16 -1", key), [b"PFCOUNT", key]]
+        # Later versions have more fields in XINFO.
+        if self.is_newer and kind == b"stream":
+            return [fill(b"XRANGE _ - +", key), fill(b"XPENDING _ g0 - + 1000", key)]
+        if self.is_newer and kind == b"hash":
+            fields = self.redis.call([b"HKEYS", key]).leaves()
+            expiries = [b"HPEXPIRETIME", key, b"FIELDS", b"%d" % len(fields), *fields]
+            return [fill(CONTENTS[kind], key), expiries]
+        return [fill(CONTENTS[kind], key)]
+
+    def exchange(self, dump: Command, restore: Command) -> None:
+        """Each server restores the payload of the other."""
+        theirs, ours = self.redis.call(dump), self.kvorum.call(dump)
+        check(dump, shape(theirs), shape(ours))
+        expected = self.redis.call([*restore[:3], ours.data, *restore[4:]])
+        check(restore, expected, self.kvorum.call([*restore[:3], theirs.data, *restore[4:]]))
+        if expected.kind == "+" and self.redis.call([b"EXISTS", restore[1]]).data == b"1":
+            self.run(self.reads(restore[1]))
 
     def scan(self, command: Command) -> None:
         expected, got = (full_scan(server, command) for server in (self.redis, self.kvorum))
@@ -104,6 +133,10 @@ class Pair:
 
 def check(command: Command, expected: Reply, got: Reply) -> None:
     inner = command[3:] if command[0] == b"EVAL" and command[1] in templates.WRAPPERS else command
+    if inner[0] in TOLERANCE and len(expected.items) == len(got.items) > 0:
+        for replies in zip(expected.items, got.items):
+            check(command, *replies)
+        return
     if inner[0] in TOLERANCE and expected.kind == got.kind == ":":
         times = int(expected.data), int(got.data)
         if min(times) > 0 and abs(times[0] - times[1]) <= TOLERANCE[inner[0]]:
@@ -144,6 +177,11 @@ def normalise_info(reply: Reply, is_ordered: bool) -> Reply:
     return reply._replace(items=tuple(items))
 
 
+def in_valkey_wording(reply: Reply) -> Reply:
+    """Valkey names neither Redis nor the script in the errors of scripts."""
+    return reply._replace(data=re.sub(rb"(?<=script: )[0-9a-f]{40}, |Redis ", b"", reply.data))
+
+
 def unsigned(reply: Reply) -> Reply:
     """Drops the sign of a zero, which Redis keeps in large sorted sets only."""
     data = b"0" if reply.data == b"-0" else reply.data
@@ -168,7 +206,8 @@ def full_scan(server: Connection, command: Command) -> Reply | list[tuple[bytes,
         reply = unsigned(server.call([*command[:at], cursor, *command[at + 1 :]]))
         if [item.kind for item in reply.items] != ["$", "*"]:
             return reply
-        found.update(chunks(reply.items[1].leaves(), 2 if command[0][0] in b"HZ" else 1))
+        has_pairs = command[0][0] in b"HZ" and command[-1] not in (b"NOVALUES", b"NOSCORES")
+        found.update(chunks(reply.items[1].leaves(), 2 if has_pairs else 1))
         if (cursor := reply.items[0].data) == b"0":
             return sorted(found)
 

@@ -39,9 +39,10 @@ def lines(family: str) -> list[str]:
 class Episode:
     """One family's commands, mixed with a few of all others."""
 
-    def __init__(self, seed: str, family: str) -> None:
+    def __init__(self, seed: str, family: str, families: list[str]) -> None:
         self.random = random.Random(seed)
         self.family = family
+        self.families = families
         # The number of distinct elements: few make commands collide, many make collections large.
         self.width = self.random.choice([6, 40, 1000])
         self.is_numeric = self.random.random() < (0.7 if family == templates.SORTING else 0.1)
@@ -51,7 +52,7 @@ class Episode:
 
     def steps(self) -> list[Step]:
         own = lines(self.family)
-        everything = [line for family in templates.FAMILIES for line in lines(family)]
+        everything = [line for family in self.families for line in lines(family)]
         deck = own * (STEPS_PER_EPISODE // len(own)) + self.random.sample(everything, 20)
         self.random.shuffle(deck)
         setup = [self.expand(line) for line in lines(templates.SETUP)]
@@ -176,6 +177,12 @@ class Episode:
         self.script = self.random.choice(templates.LUA)
         return self.script
 
+    def new_library(self) -> str:
+        flags = self.random.choice(["", "'no-writes'", "'allow-oom', 'no-cluster'", "'none'"])
+        callback = f"function(KEYS, ARGV) {self.random.choice(templates.LUA)} end"
+        fields = f"function_name = 'f', callback = {callback}, flags = {{{flags}}}"
+        return f"#!lua name=lib\nredis.register_function{{{fields}}}"
+
     def argument_makers(self) -> dict[str, Callable[[], bytes | str | int]]:
         pick, between = self.random.choice, self.random.randint
 
@@ -195,6 +202,15 @@ class Episode:
             "stream": lambda: self.key("stream"),
             "key": lambda: self.key(pick(TYPES)),
             "lex": lambda: Key(pick([b"lex:0", b"lex:0", b"lex:1"])),
+            "geo": lambda: Key(pick([b"geo:0", b"geo:0", b"geo:1"])),
+            "hll": lambda: Key(pick([b"hll:0", b"hll:0", b"hll:1", b"hll:2"])),
+            "empty": Key,
+            # Some commands of Valkey take any word in its place.
+            "fields": lambda: Key(b"FIELDS"),
+            "longitude": lambda: f"{self.random.uniform(*pick([(10, 14), (-180, 180)])):.6f}",
+            "latitude": lambda: f"{self.random.uniform(*pick([(40, 44), (-85, 85)])):.6f}",
+            "distance": lambda: between(0, 10 ** between(2, 5)),
+            "library": self.new_library,
             "weight": lambda: "w:" + self.element()[-20:],
             "weights": lambda: "h:" + self.element()[-20:],
             "element": self.element,

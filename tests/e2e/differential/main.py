@@ -6,6 +6,7 @@ It flushes both servers. tests/e2e/tests/e2e/differential.rs starts them.
 import argparse
 import sys
 import time
+from collections.abc import Iterator
 
 import templates
 from compare import Difference, Pair
@@ -69,8 +70,15 @@ def data_commands(port: int) -> set[bytes]:
 
     entries = Connection(port, 2).call([b"COMMAND"]).items
     found = [e for e in entries if is_data(e) or any(map(is_data, e.items[9].items))]
-    # CLUSTER reads keys, but a standalone redis-server refuses it.
-    return {entry.items[0].data.upper() for entry in found} - {b"CLUSTER"}
+    # CLUSTER reads keys, but a standalone redis-server refuses it. LOLWUT prints a version.
+    return {entry.items[0].data.upper() for entry in found} - {b"CLUSTER", b"LOLWUT"}
+
+
+def episodes(seed: str) -> Iterator[tuple[str, list[Step]]]:
+    """The steps of each family, with the name of its reference server."""
+    for reference, families in templates.BY_REFERENCE.items():
+        for number, family in enumerate(families):
+            yield reference, Episode(f"{seed}/{number}", family, families).steps()
 
 
 def main() -> int:
@@ -79,21 +87,26 @@ def main() -> int:
     parser.add_argument("--kvorum", type=int, required=True, help="port of a kvorum node")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
+    parser.add_argument("--reference", choices=templates.BY_REFERENCE, default="redis-7")
     options = parser.parse_args()
     sent: list[bytes] = []
+    generated: set[bytes] = set()
     failures = 0
     for seed in range(options.seed, options.seed + options.seeds):
         for protocol in (2, 3):
-            pair = Pair(options.redis, options.kvorum, protocol)
-            for number, family in enumerate(templates.FAMILIES):
-                steps = Episode(f"{seed}/{protocol}/{number}", family).steps()
-                sent += [command[0] for step in steps for command in step]
+            pair = Pair(options.redis, options.kvorum, protocol, options.reference != "redis-7")
+            for reference, steps in episodes(f"{seed}/{protocol}"):
+                names = [command[0] for step in steps for command in step]
+                generated.update(names)
+                if reference != options.reference:
+                    continue
+                sent += names
                 if report := run_episode(pair, steps):
                     print(f"--- seed {seed}, RESP{protocol}\n{report}", flush=True)
                     failures += 1
         if failures:
             break
-    missing = sorted(data_commands(options.kvorum) - set(sent))
+    missing = sorted(data_commands(options.kvorum) - generated)
     if missing:
         print("never generated:", b" ".join(missing).decode())
     print(f"{len(sent)} commands of {len(set(sent))} names, {failures} differences")

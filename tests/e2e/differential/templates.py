@@ -126,7 +126,8 @@ ZADD <zset> [NX|XX] [GT|LT] [CH] {{<score> <element>}}
 ZADD <zset> [NX|XX] [GT|LT] INCR <score> <element>
 ZINCRBY <zset> <score> <element>
 (ZREM|ZMSCORE) <zset> {{<element>}}+
-(ZSCORE|ZRANK|ZREVRANK) <zset> <element>
+ZSCORE <zset> <element>
+!(ZRANK|ZREVRANK) <zset> <element>
 ZCARD <zset>
 (ZCOUNT|ZREMRANGEBYSCORE) <zset> <bound> <bound>
 (ZRANGE|ZREVRANGE) <zset> <index> <index> [WITHSCORES]
@@ -200,7 +201,119 @@ SCRIPTS = """
 !EVAL <script> (-1|2|x) <string>
 """
 
+UNIT = "(m|km|km|ft|mi)"
+DETAILS = "[WITHCOORD] [WITHDIST] [WITHHASH]"
+ORDER = "[ASC|DESC] [COUNT <count> [ANY]]"
+AREA = (
+    "(FROMMEMBER <element>|FROMLONLAT <longitude> <latitude>)"
+    f" (BYRADIUS <distance>|BYBOX <distance> <distance>) {UNIT} {ORDER}"
+)
+GEO = f"""
+!(GEOADD|GEOADD) <geo> {{<longitude> <latitude> <element>}}+
+GEOADD <geo> [NX|XX] [CH] {{<longitude> <latitude> <element>}}
+(GEOPOS|GEOHASH) <geo> {{<element>}}
+GEODIST <geo> <element> <element> [{UNIT}]
+(GEORADIUS|GEORADIUS_RO) <geo> <longitude> <latitude> <distance> {UNIT} {DETAILS} {ORDER}
+(GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO) <geo> <element> <distance> {UNIT} {DETAILS} {ORDER}
+GEORADIUS <geo> <longitude> <latitude> <distance> {UNIT} {ORDER} STORE <geo>
+GEOSEARCH <geo> {AREA} {DETAILS}
+GEOSEARCHSTORE <geo> <geo> {AREA}
+!GEOSEARCHSTORE near <geo> {AREA} STOREDIST ; ZRANGE near 0 -1 ; DEL near
+"""
+
+HYPERLOGLOGS = """
+(PFADD|PFADD) <hll> [{<element>}+]
+PFADD <hll> {<text>}+
+(PFCOUNT|PFMERGE) {<hll>} [<list>]
+!PFDEBUG (ENCODING|DECODE|GETREG|TODENSE) <hll>
+!GETRANGE <hll> 16 -1
+"""
+
+FUNCTIONS = """
+!FUNCTION LOAD [REPLACE] <library>
+!FUNCTION LOAD REPLACE <library> ; (FCALL|FCALL_RO) (f|F|g) 1 <string> <value> <number>
+!(FCALL|FCALL_RO|FCALL) (f|g) (1|0|9|-1) <string> <value> <number>
+!FUNCTION (LIST [LIBRARYNAME (l*|x)] [WITHCODE]|DELETE (lib|x)|STATS)
+"""
+
+# Each server restores what the other has dumped.
+TRANSFERS = """
+!(DUMP|DUMP) <key> ; RESTORE <key> (0|<millis>|-1) _ [REPLACE|REPLACE] [IDLETIME 5|FREQ 5]
+!DUMP <key> ; RESTORE <key> <unixms> _ ABSTTL REPLACE
+RESTORE <key> 0 <value>
+!(MOVE <key>|COPY <key> <key> [REPLACE] DB) (0|2|2|3|-1|x)
+!SELECT (2|3) ; KEYS * ; PTTL <key> ; (MOVE <key> 0|COPY <key> <key> DB 0 REPLACE) ; SELECT 0
+!(SWAPDB 2 3|SWAPDB 0 2|SWAPDB 0 (0|x|-1))
+(RPUSH <list>|SADD <set>|APPEND <string>|RPUSH <empty>|APPEND <empty>) <element>
+(GET|DEL|TYPE|LPOP) <empty>
+RENAME (<empty> <key>|<key> <empty>)
+"""
+
 FAMILIES = [STRINGS, KEYS, HASHES, LISTS, SETS, SORTED_SETS, STREAM_ENTRIES, SORTING, SCRIPTS]
+FAMILIES += [GEO, HYPERLOGLOGS, FUNCTIONS, TRANSFERS]
+
+FIELDS = "<fields> (1 <element>|3 <element> <element> <element>)"
+FIELD_EXPIRY = f"""
+HSET <hash> {{<element> <value>}}+
+(HEXPIRE <hash> <seconds>|HPEXPIRE <hash> <millis>) [NX|XX|GT|LT] {FIELDS}
+(HEXPIREAT <hash> <unix>|HPEXPIREAT <hash> <unixms>) [NX|XX|GT|LT] {FIELDS}
+(HTTL|HPTTL|HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL) <hash> {FIELDS}
+HGETEX <hash> [{EXPIRY}|PERSIST] {FIELDS}
+HSETEX <hash> [NX|XX] [FNX|FXX] [{EXPIRY}|KEEPTTL] FIELDS (1|2 <element> 1) <element> <value>
+!(HINCRBY|HSETNX) <hash> <element> 1
+!(HLEN|HGETALL) <hash>
+!(HDEL <hash> <element>|COPY <hash> <hash> REPLACE|RENAME <hash> <hash>)
+!HSCAN <hash> {SCAN} NOVALUES
+"""
+
+VALKEY_ADDITIONS = f"""
+SET <string> (a|b) [IFEQ (a|b)] [GET] [{EXPIRY}|KEEPTTL]
+DELIFEQ <string> (a|b)
+MSETEX (1|2 <string> a) <string> <value> [NX|XX] [{EXPIRY}|KEEPTTL]
+!PTTL <string>
+(ZRANK|ZREVRANK) <zset> <element> [WITHSCORE]
+!ZSCAN <zset> {SCAN} NOSCORES
+!GEOADD <geo> {{<longitude> <latitude> <element>}}+
+!GEOSEARCH <geo> BYPOLYGON (3|4 12 44) 10 40 14 41 13.5 (43|44) (ASC|DESC) [WITHDIST]
+"""
+
+REDIS_8_STRINGS = f"""
+SET <string> (a|b|5) [(IFEQ|IFNE) (a|b)|(IFDEQ|IFDNE) e6c632b61e964e1f] [GET]
+DELEX <string> [(IFEQ|IFNE) (a|b)|(IFDEQ|IFDNE) e6c632b61e964e1f]
+DIGEST <string>
+!SET <string> <value>
+INCREX (n|<string>) [BYINT <index>|BYFLOAT <fraction>] [LBOUND <index>] [UBOUND <size>] \
+[SATURATE] [{EXPIRY}|PERSIST] [ENX]
+!PTTL n ; [DEL n ;] GET n
+BITOP (DIFF|DIFF1|ANDOR|ONE) <string> {{<string>}}
+!(ZUNION|ZINTER) {ZSETS} AGGREGATE COUNT WITHSCORES
+!HPEXPIREAT hash:0 4100000000000 {FIELDS}
+!DUMP hash:0 ; RESTORE hash:1 0 _ REPLACE
+"""
+
+REFERENCES = "[KEEPREF|DELREF|ACKED]"
+IDS = "IDS (1 <id>|3 <id> <id> <id>)"
+REDIS_8_STREAMS = f"""
+!{{XADD <stream> <newid> f <value> ;}} XLEN <stream>
+!XADD <stream> {REFERENCES} [{TRIM}] <newid> f v
+!XTRIM <stream> {TRIM} {REFERENCES}
+!XGROUP CREATE <stream> <group> 0
+!XREADGROUP GROUP <group> <consumer> [COUNT 2] STREAMS <stream> >
+XDELEX <stream> {REFERENCES} {IDS}
+XACKDEL <stream> <group> {REFERENCES} {IDS}
+XNACK <stream> <group> (SILENT|FAIL|FATAL) {IDS} [RETRYCOUNT <size>] [FORCE]
+!XPENDING <stream> <group> [- + 1000]
+!XREAD STREAMS <stream> +
+!XADD future 9999999999999-5 f v ; XADD future (IDMP (p|q) <element>|IDMPAUTO p) * f (a|b)
+XCFGSET future [IDMP-DURATION (1000|2000)] [IDMP-MAXSIZE (2|100)]
+"""
+
+# The families that each reference server is asked about.
+BY_REFERENCE = {
+    "redis-7": FAMILIES,
+    "valkey-9": [FIELD_EXPIRY, VALKEY_ADDITIONS],
+    "redis-8": [REDIS_8_STRINGS, REDIS_8_STREAMS],
+}
 
 # Every episode begins with keys of all types.
 SETUP = """

@@ -30,7 +30,13 @@ proc test {name code {okpattern undefined} {tags {}}} {
     set failures $::num_failed
     set clients [array names ::redis::fd]
     uplevel 1 [list test_unguarded $name $code $okpattern $tags]
-    if {$::num_failed > $failures} {
+    if {$::num_failed > $failures && [string match *tracking* $::curfile]} {
+        # Its cases share their connections, so only the unread messages are dropped.
+        after 300
+        foreach {id fd} [array get ::redis::fd] {
+            catch {fconfigure $fd -blocking 0; read $fd; fconfigure $fd -blocking 1}
+        }
+    } elseif {$::num_failed > $failures} {
         # The case may have left clients blocked, subscribed, in MULTI or with unread replies.
         foreach id [array names ::redis::fd] {
             if {$id ni $clients} {catch {::redis::redisHandle$id close}}
@@ -40,6 +46,7 @@ proc test {name code {okpattern undefined} {tags {}}} {
         reconnect
         # Or a script running, which would hold the writes of the next cases.
         catch {r_unguarded script kill}
+        catch {r_unguarded config set maxmemory 0}
     }
 }
 

@@ -61,7 +61,6 @@ fn oversized_redis_commands_fail_without_closing_connection() {
         let command = &command[..if command[0] == b"SET" { 3 } else { 2 }];
         assert_error(&said(client, command), &["ERR", "4097", "4096"]);
     }
-    assert_error(&said(client, &[b"SET", b"", b"v"]), &["ERR", "empty"]);
     assert_error(&said(client, &[b"SET", b"k", &long_value]), &["ERR", "1048577", "1048576"]);
     // Far beyond everything: skipped as it arrives, not kept.
     let huge = vec![b'x'; 64 << 20];

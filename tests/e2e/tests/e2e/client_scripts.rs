@@ -33,6 +33,18 @@ pub fn script(name: &str, libraries: &[&str]) -> Option<Command> {
     Some(command)
 }
 
+/// The command that runs a PHP script; `None` if Predis is not installed.
+pub fn predis_script(name: &str) -> Option<Command> {
+    let probe = Command::new("php").args(["-r", "require 'Predis/Autoloader.php';"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped {name}: PHP or Predis is not installed");
+        return None;
+    }
+    let mut command = Command::new("php");
+    command.arg(format!("{SCRIPTS}/{name}"));
+    Some(command)
+}
+
 /// Whether a program can be run. Says that the test is skipped if not.
 pub fn is_installed(program: &str) -> bool {
     let output = Command::new(program).arg("--version").output();

@@ -61,6 +61,7 @@ mod pipelines;
 mod protocols;
 mod pubsub;
 mod redis_clients;
+mod redis_features;
 mod reference;
 mod refusals;
 mod regions;

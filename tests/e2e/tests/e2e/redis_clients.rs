@@ -8,7 +8,7 @@ use std::thread;
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Layout, Node, Plan, Process, run_with, until};
 
-use crate::client_scripts::script;
+use crate::client_scripts::{predis_script, script};
 use crate::keyspaces::Keyspace;
 
 /// The output of redis-cli; `None` if it is not installed.
@@ -34,13 +34,16 @@ struct Client {
 
 impl Client {
     fn start(name: &str, library: &str, cluster: &Cluster) -> Option<Client> {
-        let mut command = script(name, &[library])?;
+        Some(Client::spawn(
+            name,
+            script(name, &[library])?.args(cluster.nodes().iter().map(cluster_port)),
+            cluster,
+        ))
+    }
+
+    fn spawn(name: &str, command: &mut Command, cluster: &Cluster) -> Client {
         let output = cluster.scratch().join(name);
-        command.args(cluster.nodes().iter().map(cluster_port));
-        Some(Client {
-            process: Process::start(command.stdout(File::create(&output).unwrap())),
-            output,
-        })
+        Client { process: Process::start(command.stdout(File::create(&output).unwrap())), output }
     }
 
     fn await_full_round(&mut self, after: &str) {
@@ -227,4 +230,48 @@ fn pipelines_and_scans_do_not_notice_splits() {
             rpc_scans += 1;
         }
     });
+}
+
+#[test]
+fn sentinel_clients_lose_no_write_through_ten_leader_kills() {
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let ports: Vec<_> = cluster.resp_ports().iter().map(u16::to_string).collect();
+    let scripts = [
+        ("sentinel.py", script("sentinel.py", &["redis"])),
+        ("sentinel.php", predis_script("sentinel.php")),
+    ];
+    let mut clients: Vec<_> = scripts
+        .into_iter()
+        .filter_map(|(name, command)| {
+            Some((name, Client::spawn(name, command?.args(&ports), &cluster)))
+        })
+        .collect();
+    for _ in 0..10 {
+        let leader = until("every node names the leader", || {
+            let leader = cluster.leader_of("key");
+            let address = Answer::Array(vec![
+                Answer::Bulk("127.0.0.1".into()),
+                Answer::Bulk(cluster.node(leader).ports().resp.to_string().into()),
+            ]);
+            cluster
+                .running()
+                .all(|node| {
+                    node.resp().say(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]) == address
+                })
+                .then_some(leader)
+        });
+        cluster.node_mut(leader).kill();
+        for (_, client) in &mut clients {
+            client.await_full_round("a leader kill");
+        }
+        cluster.node_mut(leader).start();
+        cluster.await_whole();
+    }
+    let mut resp = cluster.node(1).resp();
+    for (name, Client { process, output }) in clients {
+        process.kill();
+        for number in fs::read_to_string(output).unwrap().lines() {
+            assert_eq!(resp.say(&["SISMEMBER", name, number]), Answer::Integer(1), "{name}");
+        }
+    }
 }

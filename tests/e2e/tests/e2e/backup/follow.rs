@@ -103,6 +103,26 @@ fn follower_survives_restart_and_keyspace_changes() {
 }
 
 #[test]
+fn follower_begins_a_new_backup_after_a_swap_a_function_or_a_cache_policy() {
+    let cluster = Plan::nodes(1).start();
+    cluster.cli(1, &["keyspace", "create", "other", "--database", "7"]);
+    let location = Location::directory(&cluster).at(&cluster);
+    let _follower = location.start("create --follow");
+    let mut states = vec!["following"];
+    location.await_states(&states);
+    let library = "#!lua name=lib\nredis.register_function('f', function() end)";
+    for command in [
+        &["SWAPDB", "0", "7"][..],
+        &["FUNCTION", "LOAD", library],
+        &["CONFIG", "SET", "maxmemory", "1gb"],
+    ] {
+        assert_eq!(cluster.node(1).resp().say(command).error(), None);
+        states.insert(0, "complete");
+        location.await_states(&states);
+    }
+}
+
+#[test]
 fn follower_archives_available_partitions_during_outage() {
     let mut cluster = Cluster::start();
     let create = ["keyspace", "create", "lone", "--replication-factor=1", "--partitions=8"];

@@ -205,7 +205,7 @@ fn modules_are_skipped_by_name() {
 }
 
 #[test]
-fn skipped_functions_field_ttls_large_elements_are_reported() {
+fn functions_and_field_ttls_are_imported_and_large_elements_reported() {
     if !is_installed("valkey-server") {
         return;
     }
@@ -220,13 +220,26 @@ fn skipped_functions_field_ttls_large_elements_are_reported() {
     );
     redis.run("HSET ttls a 1 b 2\nHEXPIRE ttls 1000 FIELDS 1 b\nSETRANGE huge 70000000 v\nSET k v");
     let (code, text) = import(&cluster, &redis.save(), &[]);
-    assert!(code == 1 && text.starts_with("imported 1 key, skipped 4\n"), "{text}");
-    for (name, reason) in
-        [("mine", "functions"), ("ttls", "TTL"), ("half", "1048576"), ("huge", "4194304")]
-    {
+    assert!(code == 1 && text.starts_with("imported 2 keys, skipped 2\n"), "{text}");
+    for (name, reason) in [("half", "1048576"), ("huge", "4194304")] {
         assert!(text.lines().any(|line| line.contains(name) && line.contains(reason)), "{text}");
     }
-    assert_eq!(cluster.node(1).resp().say(&["DBSIZE"]), Answer::Integer(1));
+    let mut resp = cluster.node(1).resp();
+    assert_eq!(resp.say(&["DBSIZE"]), Answer::Integer(2));
+    assert_eq!(resp.say(&["FCALL", "f", "0"]).error(), None);
+    let expiries = ["HPEXPIRETIME", "ttls", "FIELDS", "2", "a", "b"];
+    assert_eq!(resp.say(&expiries), redis.resp.say(&expiries));
+
+    let export = cluster.scratch().join("keys");
+    resp.say(&["SET", "", "empty"]);
+    cluster.cli(1, &["export", export.to_str().unwrap()]);
+    resp.say(&["FLUSHALL"]);
+    for _ in 0..2 {
+        let (code, text) = import(&cluster, &export, &[]);
+        assert_eq!(code, 0, "{text}");
+    }
+    assert_eq!(resp.say(&expiries), redis.resp.say(&expiries));
+    assert_eq!(resp.say(&["STRLEN", ""]), Answer::Integer(5));
 }
 
 #[test]

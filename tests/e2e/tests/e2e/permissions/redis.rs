@@ -15,6 +15,14 @@ use super::{
 const TABLE: &[Rows] = &[
     (OPEN, &["AUTH reader password", "HELLO 2 AUTH reader password", "RESET", "QUIT"]),
     (ANY_USER, &[
+        "CLIENT TRACKING ON", "CLIENT CACHING YES => tracking mode", "CLIENT GETREDIR",
+        "CLIENT TRACKINGINFO", "CLIENT CAPA redirect", "FUNCTION LIST", "FUNCTION DUMP",
+        "FUNCTION STATS", "WAITAOF 0 0 0", "ROLE", "SAVE => backup", "BGSAVE => backup",
+        "SHUTDOWN => SIGTERM", "LOLWUT", "MODULE LIST", "CLUSTER SLAVES NODE", "CLUSTER MYSHARDID",
+        "SENTINEL GET-MASTER-ADDR-BY-NAME m", "SENTINEL GET-PRIMARY-ADDR-BY-NAME m",
+        "SENTINEL MASTER m", "SENTINEL PRIMARY m", "SENTINEL MASTERS", "SENTINEL PRIMARIES",
+        "SENTINEL REPLICAS m", "SENTINEL SLAVES m", "SENTINEL SENTINELS m", "SENTINEL CKQUORUM m",
+        "SENTINEL MYID",
         "PING", "ECHO a", "SELECT 3", "WAIT 0 0", "KV.CONSISTENCY", "TIME", "OBJECT HELP",
         "ACL WHOAMI", "ACL CAT",
         "CLIENT ID", "CLIENT GETNAME", "CLIENT SETNAME n", "CLIENT SETINFO lib-name n", "CLIENT INFO",
@@ -32,6 +40,11 @@ const TABLE: &[Rows] = &[
     (SCAN, &["KEYS @*", "SCAN 0 MATCH @*"]),
     (COUNT, &["DBSIZE"]),
     (READ, &[
+        "DIGEST @s", "DUMP @s", "PFCOUNT @new", "GEOPOS @z a", "GEOHASH @z a", "GEODIST @z a b",
+        "GEOSEARCH @z FROMMEMBER a BYRADIUS 1 m", "GEORADIUS @z 1 1 1 m", "GEORADIUS_RO @z 1 1 1 m",
+        "GEORADIUSBYMEMBER @z a 1 m", "GEORADIUSBYMEMBER_RO @z a 1 m", "FCALL_RO f 1 @s => not found",
+        "HTTL @h FIELDS 1 f", "HPTTL @h FIELDS 1 f", "HEXPIRETIME @h FIELDS 1 f",
+        "HPEXPIRETIME @h FIELDS 1 f",
         "GET @s", "MGET @s @new", "GETRANGE @s 0 1", "SUBSTR @s 0 1", "STRLEN @s", "LCS @s @new",
         "GETEX @s", "GETBIT @s 0", "BITCOUNT @s", "BITPOS @s 1", "BITFIELD_RO @s GET u4 0",
         "EXISTS @s", "TOUCH @s", "TYPE @s", "TTL @s", "PTTL @s", "EXPIRETIME @s", "PEXPIRETIME @s",
@@ -53,6 +66,12 @@ const TABLE: &[Rows] = &[
         "SUBSCRIBE @c", "PSUBSCRIBE @*", "SSUBSCRIBE @c", "PUBSUB NUMSUB @c", "PUBSUB SHARDNUMSUB @c",
     ]),
     (WRITE, &[
+        "MSETEX 1 @s 1", "XDELEX @x IDS 1 1-1", "XACKDEL @x g IDS 1 1-1", "XNACK @x g FAIL IDS 1 1-1",
+        "XCFGSET @x IDMP-MAXSIZE 5", "GEOADD @z 1 1 c",
+        "GEOSEARCHSTORE @new @z FROMMEMBER a BYRADIUS 1 m", "PFADD @new a",
+        "RESTORE @new 0 x => checksum", "HPERSIST @h FIELDS 1 f", "HSETEX @h FIELDS 1 f 2",
+        "HEXPIRE @h 9999999 FIELDS 1 f", "HPEXPIRE @h 9999999 FIELDS 1 f",
+        "HEXPIREAT @h 9999999 FIELDS 1 f", "HPEXPIREAT @h 9999999 FIELDS 1 f",
         "SET @s 1", "SETEX @s 99 1", "PSETEX @s 99000 1", "MSET @s 1 @new 1",
         "HSET @h f 2", "HMSET @h f 2", "HSETNX @h g 2", "HDEL @h f",
         "LPUSH @l 0", "RPUSH @l 3", "LPUSHX @l 0", "RPUSHX @l 3", "LSET @l 0 9", "LINSERT @l BEFORE 2 9",
@@ -67,6 +86,8 @@ const TABLE: &[Rows] = &[
         "PUBLISH @c m", "SPUBLISH @c m", "MULTI;SET @s 1;RPUSH @l 3;EXEC",
     ]),
     (MODIFY, &[
+        "INCREX @s", "PFMERGE @new", "PFDEBUG ENCODING @new => does not exist", "HGETEX @h FIELDS 1 f",
+        "HGETDEL @h FIELDS 1 f", "FCALL f 1 @s => not found",
         "SET @new 1 NX", "SET @s 1 GET", "SET @s 1 KEEPTTL", "SETNX @new 1", "GETSET @s 1",
         "GETEX @s EX 99", "APPEND @s 1", "SETRANGE @s 0 1", "INCR @s", "DECR @s", "INCRBY @s 2",
         "DECRBY @s 2", "INCRBYFLOAT @s 0.5", "SETBIT @s 0 1", "BITFIELD @s SET u4 0 1",
@@ -83,14 +104,22 @@ const TABLE: &[Rows] = &[
     ([NoLogin, Lacks("write"), Allowed, Lacks("read")], &["COPY @s @new", "SORT @l STORE @new"]),
     (WRITE, &["MSETNX @new 1"]),
     (DELETE, &["DEL @s @l", "UNLINK @s"]),
-    ([NoLogin, Lacks("delete"), Allowed, Lacks("read and delete")], &["GETDEL @s"]),
+    ([NoLogin, Lacks("delete"), Allowed, Lacks("read and delete")], &[
+        "GETDEL @s", "DELIFEQ @s 5", "DELEX @s", "MOVE @s 0 => the same",
+    ]),
     ([NoLogin, Lacks("write"), Allowed, Lacks("read and delete")], &["RENAME @s @new", "RENAMENX @s @new"]),
     (TRANSACTION, &["MULTI;INCR @s;EXPIRE @s 99;EXEC"]),
     ([NoLogin, Lacks("write"), Lacks("txn"), Lacks("write")], &[
         "EVAL return(redis.call('set',ARGV[1],1)) 0 @s",
     ]),
-    (METRICS, &["INFO"]),
+    (METRICS, &[
+        "INFO", "LASTSAVE", "MEMORY STATS", "MEMORY DOCTOR", "LATENCY LATEST", "LATENCY HISTORY command",
+        "LATENCY GRAPH command => No samples", "LATENCY DOCTOR", "LATENCY HISTOGRAM",
+    ]),
+    (EVERYTHING, &["SWAPDB 0 0", "FUNCTION LOAD x => metadata", "FUNCTION RESTORE x => payload"]),
     (ADMIN, &[
+        "CLIENT PAUSE 0", "CLIENT UNPAUSE", "FUNCTION DELETE lib => not found",
+        "FUNCTION KILL => NOTBUSY", "MONITOR", "LATENCY RESET", "SCRIPT SHOW SHA", "PFSELFTEST",
         "ACL USERS", "ACL LIST", "ACL GETUSER shop",
         "CLIENT LIST", "CLIENT KILL USER spare", "CLIENT UNBLOCK 1",
         "CONFIG GET *", "CONFIG SET notify-keyspace-events KEA", "CONFIG SET hash-max-listpack-entries 7",

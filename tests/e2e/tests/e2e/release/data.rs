@@ -385,6 +385,11 @@ fn paged_values_and_aliases_open() {
 }
 
 #[test]
+fn field_expiries_functions_and_cache_policies_open() {
+    opens_whole("log-9/extras/log");
+}
+
+#[test]
 fn undo_records_of_formats_2_and_3_give_past_values() {
     for fixture in ["log-9/undo-2/log", "log-9/undo-3/log"] {
         let (mut cluster, _) = unpack(fixture);
