@@ -19,7 +19,7 @@ pub enum Mutation {
 }
 
 const OVERTAKE: Mutation = Mutation::Resp(kvorum_resp::Mutation::OvertakeLongCommands);
-const KEEP_CACHES: Mutation = Mutation::Resp(kvorum_resp::Mutation::KeepCachesAfterGap);
+pub(crate) const KEEP_CACHES: Mutation = Mutation::Resp(kvorum_resp::Mutation::KeepCachesAfterGap);
 
 impl Mutation {
     /// All mutations.
@@ -40,14 +40,13 @@ impl Mutation {
     /// in the store's crash tests and in the groups' random histories.
     pub fn noticed_by_simulation() -> impl Iterator<Item = (Mutation, &'static [Property])> {
         use Property::{
-            AnswersAreNotTooOld as S5, CachesAreInvalidated as S10, CompactedIsJustified as W3,
-            DeletesStayDeleted as E5, DurableIsRecovered as D1, FeedIsExact as W1,
-            HintsAreBounded as E9, HorizonsHold as E8, IncrementsCountOnce as S3,
-            NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2, PagesHaveOwners as S8,
-            ReadersCatchUp as W2, ReadsNeverGoBack as E4, ReadsReturnWhatWasWritten as E6,
-            ReadsSeeAcknowledgedWrites as E3, RecoversAfterHealing as E10, ReplicasConverge as E2,
-            RespRepliesMatch as S9, StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4,
-            TurnsEnd as A6,
+            AnswersAreNotTooOld as S5, CompactedIsJustified as W3, DeletesStayDeleted as E5,
+            DurableIsRecovered as D1, FeedIsExact as W1, HintsAreBounded as E9, HorizonsHold as E8,
+            IncrementsCountOnce as S3, NoAcknowledgedWriteLost as E1, NotExecutedNeverShows as S2,
+            PagesHaveOwners as S8, ReadersCatchUp as W2, ReadsNeverGoBack as E4,
+            ReadsReturnWhatWasWritten as E6, ReadsSeeAcknowledgedWrites as E3,
+            RecoversAfterHealing as E10, ReplicasConverge as E2, RespRepliesMatch as S9,
+            StrongIsLinearizable as S1, StrongRecoversAfterHealing as S4, TurnsEnd as A6,
         };
         use kvorum_replication::leaderless::Mutation as Group;
         use kvorum_replication::raft::Mutation as Raft;
@@ -89,7 +88,7 @@ impl Mutation {
         let storage = storage.into_iter().map(|(rule, seen)| (Mutation::Storage(rule), seen));
         let groups = groups.into_iter().map(|(rule, seen)| (Mutation::Leaderless(rule), seen));
         let raft = raft.into_iter().map(|(rule, seen)| (Mutation::Raft(rule), seen));
-        storage.chain(groups).chain(raft).chain([(OVERTAKE, &[S9][..]), (KEEP_CACHES, &[S10])])
+        storage.chain(groups).chain(raft).chain([(OVERTAKE, &[S9][..])])
     }
 
     /// The name of the mutation.

@@ -28,7 +28,7 @@ use kvorum_replication::raft::Mutation as Raft;
 use kvorum_shard::Mutation as Shard;
 use kvorum_storage::Mutation as Log;
 
-use crate::mutations::Mutation;
+use crate::mutations::{KEEP_CACHES, Mutation};
 use crate::property::Property::{
     self, AvailableDuringFault as A1, BackupIsExact as W4, ClusterSettles as C1,
     CompactedIsJustified as W3, DiscardedIsFenced as C3, DurableIsRecovered as D1,
@@ -175,6 +175,8 @@ pub enum Scenario {
     FeedAfterSplits,
     /// The history ends while watchers and a backup are away.
     FeedCompacted,
+    /// The node of a tracking client is cut off.
+    CutOffCache,
 }
 
 /// Each scenario with a mutation that it catches, and the properties that are then violated.
@@ -183,6 +185,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::OldImage, Mutation::Leaderless(Eventual::KeepLeftovers), &[E2, E10]),
     (Scenario::LateWrite, Mutation::Leaderless(Eventual::NoFenceRefusal), &[E2]),
     (Scenario::LostInRound, Mutation::Leaderless(Eventual::CommitIgnoresIncarnation), &[E2]),
+    (Scenario::CutOffCache, KEEP_CACHES, &[Property::CachesAreInvalidated]),
     (Scenario::CutLink, Mutation::Shard(Shard::NoRelay), &[A1]),
     (Scenario::FlappingNode, Mutation::Raft(Raft::NoHoldDown), &[A2]),
     (Scenario::LargeValues, Mutation::Shard(Shard::AppendsOnDataLane), &[A2]),
@@ -326,7 +329,9 @@ impl Scenario {
             | Scenario::LocalLease => {
                 local_quorums::configure(settings);
             }
-            Scenario::FeedAfterSnapshot | Scenario::FeedAfterSplits => feed::keep_history(settings),
+            Scenario::FeedAfterSnapshot | Scenario::FeedAfterSplits | Scenario::CutOffCache => {
+                feed::keep_history(settings)
+            }
             Scenario::FeedCompacted => feed::shorten_history(settings),
             _ => {}
         }
@@ -405,6 +410,7 @@ impl Scenario {
             Scenario::FeedAfterSnapshot => feed::after_snapshot,
             Scenario::FeedAfterSplits => feed::after_splits,
             Scenario::FeedCompacted => feed::compacted,
+            Scenario::CutOffCache => feed::cut_off_cache,
         };
         if world.settings.scripted {
             // The first elections, moves and leadership transfers.

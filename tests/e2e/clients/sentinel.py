@@ -6,8 +6,8 @@ import time
 
 import redis
 
-sentinel = redis.Sentinel([("127.0.0.1", int(port)) for port in sys.argv[1:]])
-master = sentinel.master_for("mymaster")
+addresses = [("127.0.0.1", int(port)) for port in sys.argv[1:]]
+master = redis.Sentinel(addresses).master_for("mymaster")  # type: ignore[no-untyped-call]
 for number in itertools.count():
     try:
         master.sadd("sentinel.py", number)

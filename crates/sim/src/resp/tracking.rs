@@ -77,6 +77,11 @@ impl TrackingClient {
         [("cached keys invalidated", self.invalidations)].into()
     }
 
+    /// The reader's host, while it has cached a value.
+    pub(crate) fn caching_host(&self) -> Option<usize> {
+        self.reader.as_ref().filter(|_| !self.cache.is_empty()).map(|reader| reader.link.host)
+    }
+
     pub(crate) fn disconnect_from(&mut self, host: usize) {
         self.writer.take_if(|writer| writer.link.host == host);
         if self.reader.take_if(|reader| reader.link.host == host).is_some() {
@@ -190,7 +195,7 @@ impl World {
         if reader.is_some_and(|host| !host.paused)
             && let Err(details) = self.tracking.check(!self.operator.recoveries().is_empty())
         {
-            return self.violated(Property::CachesAreInvalidated, details);
+            self.violated(Property::CachesAreInvalidated, details);
         }
         if !self.nemesis.is_stopped() {
             let hosts = self.member_indexes();

@@ -77,3 +77,20 @@ fn write(world: &mut World, host: usize, numbers: Range<usize>) -> anyhow::Resul
     }
     Ok(())
 }
+
+/// The node of a tracking client is cut off while the keys that it has cached are overwritten.
+pub(super) fn cut_off_cache(world: &mut World) -> anyhow::Result<()> {
+    world.step_tracking();
+    for _ in 0..4 {
+        world.wait("a value is cached", |world| world.tracking.caching_host().is_some())?;
+        let host = world.tracking.caching_host().context("nothing is cached")?;
+        for other in (0..world.hosts.len()).filter(|other| *other != host) {
+            world.cut_link(host, other);
+        }
+        world.pass_ms(15_000)?;
+        world.heal_network();
+        world.pass_ms(5_000)?;
+        world.tracking.disconnect_from(host);
+    }
+    Ok(())
+}

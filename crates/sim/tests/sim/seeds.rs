@@ -81,13 +81,3 @@ fn detects_write_overtaking_long_del() {
     });
     assert!(noticed, "no client pipelines behind a long command, or nothing checks its replies");
 }
-
-#[test]
-fn detects_stale_client_cache_after_feed_gap() {
-    let mutation = Some(Mutation::named("KeepCachesAfterGap").unwrap());
-    let noticed = (1..=20).any(|seed| {
-        let violations = run(seed, 30, mutation).unwrap().violations;
-        violations.iter().any(|violation| violation.property.number() == "S10")
-    });
-    assert!(noticed, "no feed has a gap, or nothing checks the cached values");
-}
