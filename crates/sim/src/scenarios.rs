@@ -302,7 +302,7 @@ impl Scenario {
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
             Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
             Scenario::RefusedDrop | Scenario::SealedDrop | Scenario::MissedSwap => {
-                seals::configure(settings)
+                seals::configure(settings);
             }
             Scenario::UnsealedDrop => seals::configure_unsealed(settings),
             Scenario::JoinCost => scaling::configure_join(settings),
@@ -330,7 +330,7 @@ impl Scenario {
                 local_quorums::configure(settings);
             }
             Scenario::FeedAfterSnapshot | Scenario::FeedAfterSplits | Scenario::CutOffCache => {
-                feed::keep_history(settings)
+                feed::keep_history(settings);
             }
             Scenario::FeedCompacted => feed::shorten_history(settings),
             _ => {}

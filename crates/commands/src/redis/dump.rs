@@ -117,7 +117,7 @@ pub(super) fn deserialize(
         (Kind::SortedSet, _) => write_sorted_set(db, key, elements)?,
         (Kind::Hash, _) => write_hash(db, key, elements)?,
         (Kind::Stream, _) => {
-            stream::import(db, key, elements, payload.first() == Some(&LEGACY_STREAM))?
+            stream::import(db, key, elements, payload.first() == Some(&LEGACY_STREAM))?;
         }
         _ => return malformed(),
     }
