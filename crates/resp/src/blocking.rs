@@ -172,7 +172,7 @@ impl Blocking {
             waiter: self.waiter,
             since_ms: self.since_ms,
             duration: remaining.clamp(Duration::from_millis(1), self.round),
-            renews: remaining > Wait::ROUND,
+            renews: remaining > self.round,
         };
         self.submit(Command { wait: Some(wait), writes: true, ..self.command.clone() }, calls);
     }

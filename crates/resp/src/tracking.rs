@@ -195,10 +195,12 @@ pub(crate) fn written_version(command: &Command, reply: &Reply) -> Option<Writte
         .iter()
         .filter(|done| !matches!(done.output, Output::Refused(_)))
         .max_by_key(|done| done.version)?;
+    // A transaction may also have commands that only read.
+    let is_one_write = command.writes() && command.name != "exec";
     let always_writes = ["mset", "incr", "decr"].iter().any(|name| command.name.starts_with(name));
     Some(Written {
         version: done.version?,
-        is_own: always_writes || command.writes() && matches!(done.output, Output::Command(_)),
+        is_own: always_writes || is_one_write && matches!(done.output, Output::Command(_)),
     })
 }
 
@@ -274,7 +276,7 @@ impl Tracking {
     /// Gives up keys while the port tracks more than a limit that has been lowered.
     pub(crate) fn shrink(&mut self, max_keys: u64) {
         for _ in 0..MAX_SHRINK {
-            if max_keys == 0 || !self.tracker.lock().is_full(max_keys.saturating_add(1)) {
+            if max_keys == 0 || self.tracker.lock().keys <= max_keys {
                 return;
             }
             let Some(((keyspace, key), last_read)) = self.keys.pop_first() else { return };
@@ -390,7 +392,9 @@ impl Tracking {
     fn invalidate_after(&mut self, end: u64, keyspace: KeyspaceId, keys: Vec<Bytes>) {
         if !keys.is_empty() {
             let changes = keys.into_iter().map(|key| Change { key, version: None });
-            self.own_notices.push_back((end, Notice::Keys(keyspace, changes.collect())));
+            // It must not wait behind the notice of a command that blocks.
+            let at = self.own_notices.partition_point(|(other, _)| *other <= end);
+            self.own_notices.insert(at, (end, Notice::Keys(keyspace, changes.collect())));
         }
     }
 

@@ -188,6 +188,24 @@ class Tracking(Case):
             reader(command)
         self.assertEqual(self.inbox.read()[2], ["k"])
 
+    def test_noloop_does_not_take_a_version_that_it_has_read_for_its_own(self):
+        reader = self.track("NOLOOP")
+        for n in range(50):
+            key = f"k{n}"
+            reader("HLEN", key)
+            self.redis.hset(key, "f", "v")
+            lines = f"MULTI\r\nSETNX {key} x\r\nHLEN {key}\r\nEXEC\r\n"
+            reader.connection.send_packed_command([lines.encode()])
+            self.assertEqual([reader.read() for _ in range(4)][3], [0, 1])
+            self.assertEqual(self.inbox.read()[2], [key])
+
+    def test_optin_tracks_only_the_read_after_caching_yes(self):
+        reader = self.track("OPTIN")
+        for command in ("GET {k}a", "CLIENT CACHING YES", "GET {k}b"):
+            reader(command)
+        self.run_command("MSET {k}a 1 {k}b 1")
+        self.assertEqual(self.inbox.read()[2], ["{k}b"])
+
     def test_a_broadcast_names_keys_with_its_prefix_also_when_they_expire(self):
         reader = self.track("BCAST", "PREFIX", "a:")
         self.redis.set("b:1", 1)
@@ -228,6 +246,15 @@ class Monitoring(Case):
         [entry] = self.run_command("SLOWLOG GET 1")
         self.run_command("CONFIG SET slowlog-log-slower-than 10000")
         self.assertEqual((entry[3][:2], entry[5]), (["HSET", "k"], "app"))
+
+    def test_replies_about_the_node_parse(self):
+        self.run_command("SET k v")
+        self.assertEqual(self.run_command("WAITAOF 1 0 0")[0], 1)
+        self.assertEqual(self.redis.role()[0], "master")
+        self.assertGreater(self.redis.lastsave().year, 2020)
+        self.assertIn("keys.count", self.redis.memory_stats())
+        [name, histogram] = self.run_command("LATENCY HISTOGRAM set")
+        self.assertEqual((name, histogram[0]), ("set", "calls"))
 
     def test_hits_misses_and_expired_keys_are_counted(self):
         fields = ["keyspace_hits", "keyspace_misses", "expired_keys"]

@@ -132,7 +132,15 @@ impl Evictor {
     pub(crate) fn record(&mut self, batch: &WriteBatch, store: &dyn Store) {
         self.usage.record(batch, store);
         // A key that gets an expiry may be evictable now.
-        if self.fruitless > 0 && batch.ops().any(|op| matches!(op.kind, BatchOpKind::Put { header, .. } if op.keyspace == self.usage.keyspace && header.expire_ms != 0)) { self.fruitless = 0; }
+        let mut own = batch.ops().filter(|op| op.keyspace == self.usage.keyspace);
+        if self.fruitless > 0
+            && own.any(|op| match op.kind {
+                BatchOpKind::Put { header, .. } => header.expire_ms != 0,
+                _ => false,
+            })
+        {
+            self.fruitless = 0;
+        }
     }
 
     /// Takes a step if one is due. It is `ready` when the store has all recorded batches and the last

@@ -52,7 +52,7 @@ pub(super) struct Table {
     pub(super) follower: Option<Waker>,
     /// Each tracked key with each connection that has read it.
     readers: BTreeSet<(KeyspaceId, Bytes, u64)>,
-    keys: u64,
+    pub(super) keys: u64,
     bytes: usize,
 }
 
