@@ -51,6 +51,7 @@ pub enum Kind {
     Hash,
     /// The entries in order, then the counters, then the groups. A group is followed by its
     /// consumers, each with its pending entries, and then by the pending entries of no consumer.
+    /// The limits and the messages of idempotent producers come last.
     Stream,
     /// A type that is skipped, with the name that `TYPE` gives it. It has no elements.
     Unsupported(String),
@@ -120,6 +121,17 @@ pub enum Element {
         /// How often it was delivered.
         deliveries: u64,
     },
+    /// The limits of a stream's idempotent producers, unless they are the defaults.
+    IdmpLimits(IdmpLimits),
+    /// A message that `XADD IDMP` remembers. Those of a producer are adjacent, oldest first.
+    IdmpMessage {
+        /// The producer id.
+        producer: Bytes,
+        /// The idempotent id.
+        message: Bytes,
+        /// The entry that it added. The stream may no longer have it.
+        id: StreamId,
+    },
     /// Takes the place of elements that were skipped because they exceed the reader's limit.
     Oversized {
         /// The memory that they would have needed.
@@ -139,10 +151,28 @@ impl Element {
             Element::Entry { fields, .. } => {
                 fields.iter().map(|field| size_of_val(field) + field.0.len() + field.1.len()).sum()
             }
-            Element::Counters { .. } | Element::Pending { .. } | Element::Oversized { .. } => 0,
+            Element::IdmpMessage { producer, message, .. } => producer.len() + message.len(),
+            Element::IdmpLimits(_)
+            | Element::Counters { .. }
+            | Element::Pending { .. }
+            | Element::Oversized { .. } => 0,
         };
         size_of::<Element>() + bytes
     }
+}
+
+/// What `XCFGSET` sets. The reader does not check the ranges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IdmpLimits {
+    /// How long a message is remembered.
+    pub seconds: u64,
+    /// How many messages are remembered per producer.
+    pub messages: u64,
+}
+
+impl IdmpLimits {
+    /// Redis's defaults.
+    pub const DEFAULT: IdmpLimits = IdmpLimits { seconds: 100, messages: 100 };
 }
 
 /// The id of a stream entry.

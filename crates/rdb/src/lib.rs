@@ -30,7 +30,7 @@ mod value;
 
 pub use error::{Error, ErrorKind};
 pub use header::is_rdb;
-pub use item::{Element, Item, Key, Kind, StreamId};
+pub use item::{Element, IdmpLimits, Item, Key, Kind, StreamId};
 pub use payload::{
     PayloadError, Progress, decode_libraries, decode_value, encode_libraries, encode_value,
 };

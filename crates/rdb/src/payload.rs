@@ -19,6 +19,7 @@ use crate::value::{Encoding, Value};
 
 pub(crate) const REDIS_7_0: u16 = 10;
 const REDIS_7_4: u16 = 12;
+pub(crate) const REDIS_8_6: u16 = 13;
 pub(crate) const REDIS_8_8: u16 = 14;
 
 /// Is told of the bytes that are processed, and returns false to stop.

@@ -1,18 +1,20 @@
-//! The sections of a stream: its nodes of entries, its counters, and its consumer groups.
+//! The sections of a stream: its nodes of entries, its counters, its consumer groups, and its producers.
 //!
 //! Each version of the format adds to the last: 2 has more counters, 3 a consumer's active time,
 //! 4 the state of idempotent producers, and 5 pending entries without a consumer.
 
 mod group;
 mod node;
+mod producers;
 
 use std::io::Read;
 
 use self::group::Group;
 use self::node::Node;
+use self::producers::Producers;
 use crate::error::Error;
 use crate::input::Input;
-use crate::item::{Element, StreamId};
+use crate::item::{Element, IdmpLimits, StreamId};
 use crate::packed::{Format, Packed};
 
 /// The unread part of a stream.
@@ -26,6 +28,7 @@ pub(crate) struct Stream {
 enum Section {
     Entries { nodes_left: u64, node: Option<Node>, previous: Option<StreamId> },
     Groups { groups_left: u64, group: Option<Group> },
+    Producers(Producers),
     Finished,
 }
 
@@ -71,9 +74,22 @@ impl Stream {
                         *group = Some(Group::new(self.version));
                         return read_group(input, self.version).map(Some);
                     }
-                    if self.version >= 4 {
-                        skip_producers(input)?;
+                    if self.version < 4 {
+                        self.section = Section::Finished;
+                        return Ok(None);
                     }
+                    let limits = IdmpLimits { seconds: input.number()?, messages: input.number()? };
+                    self.section = Section::Producers(Producers::open(input)?);
+                    if limits != IdmpLimits::DEFAULT {
+                        return Ok(Some(Element::IdmpLimits(limits)));
+                    }
+                }
+                Section::Producers(producers) => {
+                    if let Some(message) = producers.next(input)? {
+                        return Ok(Some(message));
+                    }
+                    // The statistics of additions and of duplicates.
+                    input.skip_numbers(2)?;
                     self.section = Section::Finished;
                 }
                 Section::Finished => return Ok(None),
@@ -101,21 +117,6 @@ fn read_group(input: &mut Input<impl Read>, version: u8) -> Result<Element, Erro
     let entries_read = if version < 2 { u64::MAX } else { input.number()? };
     let entries_read = (entries_read != u64::MAX).then_some(entries_read);
     Ok(Element::Group { name, last_delivered_id, entries_read })
-}
-
-/// Skips what `XADD IDMP` remembers, for a limited time, to detect duplicates.
-fn skip_producers(input: &mut Input<impl Read>) -> Result<(), Error> {
-    // The duration and the size of that memory.
-    input.skip_numbers(2)?;
-    for _ in 0..input.number()? {
-        input.skip_string()?;
-        for _ in 0..input.number()? {
-            input.skip_string()?;
-            read_id(input)?;
-        }
-    }
-    // The numbers of additions and of duplicates.
-    input.skip_numbers(2)
 }
 
 fn read_id(input: &mut Input<impl Read>) -> Result<StreamId, Error> {

@@ -1,16 +1,15 @@
-//! Encodes a stream in the format of Redis 7.0, or in that of 8.8 if a pending entry has no consumer.
+//! Encodes a stream in the format of Redis 7.0, in that of 8.6 if it has the state of idempotent
+//! producers, or in that of 8.8 if a pending entry has no consumer.
 
 use bytes::Bytes;
 
-use crate::item::{Element, StreamId};
+use crate::item::{Element, IdmpLimits, StreamId};
 use crate::output::{Listpack, Output};
-use crate::payload::{Progress, REDIS_7_0, REDIS_8_8};
+use crate::payload::{Progress, REDIS_7_0, REDIS_8_6, REDIS_8_8};
 
 /// A node ends with so many entries, or once they weigh so much.
 const NODE_ENTRIES: usize = 100;
 const NODE_WEIGHT: usize = 64 << 10;
-/// Redis's defaults for idempotent producers, no producers, and two counters.
-const NO_PRODUCERS: [u64; 5] = [100, 100, 0, 0, 0];
 
 type Entry<'a> = (StreamId, &'a [(Bytes, Bytes)]);
 
@@ -18,7 +17,16 @@ type Entry<'a> = (StreamId, &'a [(Bytes, Bytes)]);
 pub(crate) fn write(elements: &[Element], out: &mut Output, progress: Progress<'_>) -> Option<u16> {
     let has_unowned =
         elements.iter().any(|element| matches!(element, Element::Pending { consumer: None, .. }));
-    out.raw(&[if has_unowned { 27 } else { 19 }]);
+    let idmp_start = elements.partition_point(|element| {
+        !matches!(element, Element::IdmpLimits(_) | Element::IdmpMessage { .. })
+    });
+    let (elements, idmp) = elements.split_at(idmp_start);
+    let (type_byte, version) = match idmp {
+        _ if has_unowned => (27, REDIS_8_8),
+        [] => (19, REDIS_7_0),
+        _ => (26, REDIS_8_6),
+    };
+    out.raw(&[type_byte]);
     let mut sections = elements.chunk_by(|_, next| !matches!(next, Element::Group { .. }));
     let Some((Element::Counters { last_id, entries_added, max_deleted_id }, entries)) =
         sections.next()?.split_last()
@@ -42,13 +50,13 @@ pub(crate) fn write(elements: &[Element], out: &mut Output, progress: Progress<'
 
     out.count(sections.clone().count());
     for group in sections {
-        write_group(group, has_unowned, out)?;
+        write_group(group, version, out)?;
         progress(size_of_val(group)).then_some(())?;
     }
-    if has_unowned {
-        NO_PRODUCERS.into_iter().for_each(|number| out.number(number));
+    if version >= REDIS_8_6 {
+        write_producers(idmp, out, progress)?;
     }
-    Some(if has_unowned { REDIS_8_8 } else { REDIS_7_0 })
+    Some(version)
 }
 
 fn nodes(entries: &[Element]) -> Vec<Vec<Entry<'_>>> {
@@ -101,7 +109,7 @@ fn write_node(entries: &[Entry<'_>], out: &mut Output) -> Option<()> {
     Some(())
 }
 
-fn write_group(group: &[Element], has_unowned: bool, out: &mut Output) -> Option<()> {
+fn write_group(group: &[Element], version: u16, out: &mut Output) -> Option<()> {
     let [Element::Group { name, last_delivered_id, entries_read }, members @ ..] = group else {
         return None;
     };
@@ -127,13 +135,13 @@ fn write_group(group: &[Element], has_unowned: bool, out: &mut Output) -> Option
         let [Element::Consumer { name, seen_at_ms }, pending @ ..] = consumer else { return None };
         out.string(name);
         out.raw(&seen_at_ms.to_le_bytes());
-        if has_unowned {
-            // This format also has the time of its last delivery.
+        if version >= REDIS_8_6 {
+            // These formats also have the time of its last delivery.
             out.raw(&seen_at_ms.to_le_bytes());
         }
         write_pending_ids(pending, out);
     }
-    if has_unowned {
+    if version >= REDIS_8_8 {
         write_pending_ids(unowned, out);
     }
     Some(())
@@ -147,6 +155,36 @@ fn delivery(element: &Element) -> Option<(StreamId, u64, u64)> {
 fn write_pending_ids(pending: &[Element], out: &mut Output) {
     out.count(pending.len());
     pending.iter().filter_map(delivery).for_each(|(id, ..)| out.raw(&id.to_be_bytes()));
+}
+
+fn write_producers(idmp: &[Element], out: &mut Output, progress: Progress<'_>) -> Option<()> {
+    let (limits, messages) = match idmp {
+        [Element::IdmpLimits(limits), messages @ ..] => (*limits, messages),
+        messages => (IdmpLimits::DEFAULT, messages),
+    };
+    out.number(limits.seconds);
+    out.number(limits.messages);
+    let producers = messages.chunk_by(|one, next| producer_of(one) == producer_of(next));
+    out.count(producers.clone().count());
+    for own in producers {
+        out.string(producer_of(own.first()?)?);
+        out.count(own.len());
+        for element in own {
+            let Element::IdmpMessage { message, id, .. } = element else { return None };
+            progress(element.weight()).then_some(())?;
+            out.string(message);
+            write_id(*id, out);
+        }
+    }
+    // The statistics of additions and of duplicates are not kept, so these are lower bounds.
+    out.count(messages.len());
+    out.number(0);
+    Some(())
+}
+
+fn producer_of(element: &Element) -> Option<&Bytes> {
+    let Element::IdmpMessage { producer, .. } = element else { return None };
+    Some(producer)
 }
 
 fn write_id(id: StreamId, out: &mut Output) {

@@ -166,6 +166,8 @@ fn describe_value(reader: &mut Reader<&[u8]>, key: &Key) -> Result<Vec<String>, 
                 let consumer = or_dash(consumer.as_deref().map(show));
                 format!("{group} pending {id} {consumer} {delivered_at_ms} {deliveries}")
             }
+            // No command lists a server's messages, so the tests of RESTORE cover this state.
+            Element::IdmpLimits(_) | Element::IdmpMessage { .. } => continue,
             Element::Oversized { bytes } => format!("oversized {bytes}"),
         });
     }

@@ -61,6 +61,8 @@ impl<'a> StreamParts<'a> {
                 let pending = Pending { id: id_of(id), consumer, delivered_at_ms, deliveries };
                 self.group()?.pending.push(pending);
             }
+            // An import adds entries with their ids, which `XADD IDMP` does not allow.
+            Element::IdmpLimits(_) | Element::IdmpMessage { .. } => return Ok(true),
             _ => return Err(unexpected()),
         }
         self.group_bytes += size;

@@ -83,7 +83,10 @@ pub(super) fn size_of_element(element: &Element) -> usize {
                 .map(|(name, value)| name.len() + value.len() + 2 * ELEMENT_OVERHEAD)
                 .sum(),
             Element::Pending { consumer, .. } => consumer.as_ref().map_or(0, |name| name.len()),
-            Element::Counters { .. } | Element::Oversized { .. } => 0,
+            Element::IdmpLimits(_)
+            | Element::IdmpMessage { .. }
+            | Element::Counters { .. }
+            | Element::Oversized { .. } => 0,
         }
 }
 

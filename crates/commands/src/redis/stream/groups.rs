@@ -335,7 +335,7 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
     }
 
     /// Decodes the elements with a prefix from the rest of their key and their value.
-    fn list<T>(
+    pub(super) fn list<T>(
         &mut self,
         prefix: &[u8],
         decode: impl Fn(Bytes, Bytes) -> Result<T, DecodeError>,

@@ -6,6 +6,7 @@ use kvorum_rdb::Element;
 
 use super::groups::{Pending, UNOWNED};
 use super::id::Id;
+use super::producers;
 use super::store::Stream;
 use crate::db::Db;
 use crate::error::Result;
@@ -51,6 +52,7 @@ pub(in crate::redis) fn export(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Vec<E
             }
         }
     }
+    elements.extend(producers::export(&mut stream)?);
     Ok(elements)
 }
 
@@ -106,6 +108,10 @@ pub(in crate::redis) fn import(
                     group,
                     &Pending { id: id.into(), owner, delivered_ms: delivered_at_ms, deliveries },
                 )?;
+            }
+            (Element::IdmpLimits(limits), _) => producers::import_limits(&mut stream, limits)?,
+            (Element::IdmpMessage { producer, message, id }, _) => {
+                producers::import_message(&mut stream, &producer, message, id.into())?;
             }
             _ => return malformed(),
         }

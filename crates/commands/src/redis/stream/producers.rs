@@ -10,7 +10,8 @@
 
 use bytes::Bytes;
 use kvorum_core::Frame;
-use kvorum_core::codec::get_varint;
+use kvorum_core::codec::{get_bytes, get_varint};
+use kvorum_rdb::{Element, IdmpLimits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::groups::{Groups, key, varints};
@@ -19,6 +20,7 @@ use super::store::Stream;
 use crate::args::{Args, integer, is};
 use crate::db::Db;
 use crate::error::{Result, fail, syntax};
+use crate::redis::dump::malformed;
 
 const PRODUCERS: u64 = u64::MAX;
 const LIMITS: u64 = 0;
@@ -27,27 +29,8 @@ const BY_PRODUCER: u64 = 2;
 const BY_AGE: u64 = 3;
 /// The outdated messages that each new one removes.
 const PRUNED: usize = 4;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Limits {
-    seconds: u64,
-    messages: u64,
-}
-
-impl Limits {
-    fn read(groups: &mut Groups<'_, '_, '_>) -> Result<Limits> {
-        Ok(match groups.tree.find(&varints(&[PRODUCERS, LIMITS]))?.1 {
-            Some(mut value) => {
-                Limits { seconds: get_varint(&mut value)?, messages: get_varint(&mut value)? }
-            }
-            None => Limits { seconds: 100, messages: 100 },
-        })
-    }
-
-    const fn is_outdated(self, id: Id, now_ms: u64) -> bool {
-        now_ms.saturating_sub(id.ms()) > self.seconds * 1000
-    }
-}
+const MAX_SECONDS: u64 = 86_400;
+const MAX_MESSAGES: u64 = 10_000;
 
 /// `IDMP producer message` or `IDMPAUTO producer`
 pub(super) struct Idempotency<'w> {
@@ -87,36 +70,17 @@ impl<'w> Idempotency<'w> {
         stream.enable_auxiliary("an idempotent XADD")?;
         let now_ms = stream.now_ms();
         let groups = &mut stream.groups();
-        let limits = Limits::read(groups)?;
+        let limits = read_limits(groups)?;
         let message = self.message.cloned().unwrap_or_else(|| content_hash(fields));
         let message_key = key(&prefix(BY_MESSAGE, self.producer), &message);
         if let Some(mut earlier) = groups.tree.find(&message_key)?.1 {
             let earlier = Id::decode(&mut earlier)?;
-            if !limits.is_outdated(earlier, now_ms) {
+            if !is_outdated(limits, earlier, now_ms) {
                 return Ok(Some(earlier));
             }
             forget(groups, earlier)?;
         }
-        // XSETID can make a stream use an id again.
-        forget(groups, id)?;
-        let own = prefix(BY_PRODUCER, self.producer);
-        if let Some((oldest, _)) =
-            oldest(groups, &own)?.filter(|(_, count)| *count >= limits.messages)
-        {
-            forget(groups, oldest)?;
-        }
-        let by_age = varints(&[PRODUCERS, BY_AGE]);
-        for _ in 0..PRUNED {
-            let Some((oldest, _)) =
-                oldest(groups, &by_age)?.filter(|(id, _)| limits.is_outdated(*id, now_ms))
-            else {
-                break;
-            };
-            forget(groups, oldest)?;
-        }
-        groups.put(message_key, Bytes::copy_from_slice(&id.encode()))?;
-        groups.put(key(&own, &id.encode()), message)?;
-        groups.put(key(&by_age, &id.encode()), self.producer.clone())?;
+        remember(groups, limits, self.producer, message, id, now_ms)?;
         Ok(None)
     }
 }
@@ -129,8 +93,12 @@ pub(super) fn xcfgset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     for option in args.rest(2).chunks(2) {
         let [word, value] = option else { return syntax() };
         let (name, given, most, unit) = match word {
-            _ if is(word, "IDMP-DURATION") => ("IDMP-DURATION", &mut seconds, 86_400, "seconds"),
-            _ if is(word, "IDMP-MAXSIZE") => ("IDMP-MAXSIZE", &mut messages, 10_000, "entries"),
+            _ if is(word, "IDMP-DURATION") => {
+                ("IDMP-DURATION", &mut seconds, MAX_SECONDS, "seconds")
+            }
+            _ if is(word, "IDMP-MAXSIZE") => {
+                ("IDMP-MAXSIZE", &mut messages, MAX_MESSAGES, "entries")
+            }
             _ => return syntax(),
         };
         if given.is_some() {
@@ -146,17 +114,83 @@ pub(super) fn xcfgset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     }
     stream.enable_auxiliary("XCFGSET")?;
     let mut groups = stream.groups();
-    let old = Limits::read(&mut groups)?;
-    let new = Limits {
+    let old = read_limits(&mut groups)?;
+    let new = IdmpLimits {
         seconds: seconds.unwrap_or(old.seconds),
         messages: messages.unwrap_or(old.messages),
     };
     if new != old {
         let all = groups.with_prefix(&varints(&[PRODUCERS]))?;
         groups.splice(all, &[])?;
-        groups.put(varints(&[PRODUCERS, LIMITS]), varints(&[new.seconds, new.messages]))?;
+        write_limits(&mut groups, new)?;
     }
     stream.save().map(|()| Frame::OK)
+}
+
+/// The limits, unless they are the defaults, and the messages that are not outdated.
+pub(super) fn export(stream: &mut Stream<'_, '_, '_>) -> Result<Vec<Element>> {
+    let now_ms = stream.now_ms();
+    let groups = &mut stream.groups();
+    let limits = read_limits(groups)?;
+    let messages = groups.list(&varints(&[PRODUCERS, BY_PRODUCER]), |mut rest, message| {
+        let producer = get_bytes(&mut rest)?;
+        let id = Id::decode(&mut rest)?;
+        let element = Element::IdmpMessage { producer, message, id: id.into() };
+        Ok((!is_outdated(limits, id, now_ms)).then_some(element))
+    })?;
+    let changed = (limits != IdmpLimits::DEFAULT).then_some(Element::IdmpLimits(limits));
+    Ok(changed.into_iter().chain(messages.into_iter().flatten()).collect())
+}
+
+/// Sets the limits of a payload, which precede its messages.
+pub(super) fn import_limits(stream: &mut Stream<'_, '_, '_>, limits: IdmpLimits) -> Result<()> {
+    if !(1..=MAX_SECONDS).contains(&limits.seconds)
+        || !(1..=MAX_MESSAGES).contains(&limits.messages)
+    {
+        return malformed();
+    }
+    stream.enable_auxiliary("a stream with the limits of XCFGSET")?;
+    write_limits(&mut stream.groups(), limits)
+}
+
+/// Remembers a message of a payload within the stream's limits, as XADD does.
+pub(super) fn import_message(
+    stream: &mut Stream<'_, '_, '_>,
+    producer: &Bytes,
+    message: Bytes,
+    id: Id,
+) -> Result<()> {
+    if producer.is_empty() || message.is_empty() {
+        return malformed();
+    }
+    let now_ms = stream.now_ms();
+    let limits = read_limits(&mut stream.groups())?;
+    if is_outdated(limits, id, now_ms) {
+        return Ok(());
+    }
+    stream.enable_auxiliary("a stream with the state of idempotent XADD")?;
+    let groups = &mut stream.groups();
+    if groups.tree.find(&key(&prefix(BY_MESSAGE, producer), &message))?.1.is_some() {
+        return malformed();
+    }
+    remember(groups, limits, producer, message, id, now_ms)
+}
+
+fn read_limits(groups: &mut Groups<'_, '_, '_>) -> Result<IdmpLimits> {
+    Ok(match groups.tree.find(&varints(&[PRODUCERS, LIMITS]))?.1 {
+        Some(mut value) => {
+            IdmpLimits { seconds: get_varint(&mut value)?, messages: get_varint(&mut value)? }
+        }
+        None => IdmpLimits::DEFAULT,
+    })
+}
+
+fn write_limits(groups: &mut Groups<'_, '_, '_>, limits: IdmpLimits) -> Result<()> {
+    groups.put(varints(&[PRODUCERS, LIMITS]), varints(&[limits.seconds, limits.messages]))
+}
+
+const fn is_outdated(limits: IdmpLimits, id: Id, now_ms: u64) -> bool {
+    now_ms.saturating_sub(id.ms()) > limits.seconds * 1000
 }
 
 /// A message id that does not depend on the order of the fields.
@@ -173,6 +207,37 @@ fn oldest(groups: &mut Groups<'_, '_, '_>, prefix: &[u8]) -> Result<Option<(Id, 
         return Ok(None);
     };
     Ok(Some((Id::decode(&mut first.key.slice(prefix.len()..))?, positions.end - positions.start)))
+}
+
+/// Adds a new message, and evicts others as the limits demand.
+fn remember(
+    groups: &mut Groups<'_, '_, '_>,
+    limits: IdmpLimits,
+    producer: &Bytes,
+    message: Bytes,
+    id: Id,
+    now_ms: u64,
+) -> Result<()> {
+    // XSETID can make a stream use an id again.
+    forget(groups, id)?;
+    let own = prefix(BY_PRODUCER, producer);
+    if let Some((oldest, _)) = oldest(groups, &own)?.filter(|(_, count)| *count >= limits.messages)
+    {
+        forget(groups, oldest)?;
+    }
+    let by_age = varints(&[PRODUCERS, BY_AGE]);
+    for _ in 0..PRUNED {
+        let Some((oldest, _)) =
+            oldest(groups, &by_age)?.filter(|(id, _)| is_outdated(limits, *id, now_ms))
+        else {
+            break;
+        };
+        forget(groups, oldest)?;
+    }
+    groups
+        .put(key(&prefix(BY_MESSAGE, producer), &message), Bytes::copy_from_slice(&id.encode()))?;
+    groups.put(key(&own, &id.encode()), message)?;
+    groups.put(key(&by_age, &id.encode()), producer.clone())
 }
 
 fn forget(groups: &mut Groups<'_, '_, '_>, id: Id) -> Result<()> {

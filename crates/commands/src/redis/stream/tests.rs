@@ -1,5 +1,7 @@
 //! Dialogues with streams.
 
+mod payload;
+
 use bytes::Bytes;
 
 use crate::redis::find;
