@@ -209,7 +209,10 @@ pub fn apply(
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,
         Command::RecordBackup(time_ms) => settings::record_backup(&mut draft, *time_ms),
         Command::Stage(name, spec) => restore::stage(&mut draft, view, name, spec)?,
-        Command::Publish(restore) => restore::publish(&mut draft, restore)?,
+        Command::Publish(restore) => {
+            restore::publish(&mut draft, restore)?;
+            functions::restore(&mut draft, view, &restore.functions, restore.drop_replaced);
+        }
         Command::SetAccess { expected, new } => {
             if metadata.access == *expected {
                 draft.metadata.access = new.clone();
@@ -220,6 +223,7 @@ pub fn apply(
     if !recovers && draft.peak_bytes() > size_before {
         draft.check_size(view)?;
     }
+    functions::fence_replaced(&mut draft, metadata);
     if *command == Command::Rebalance {
         placement::plan(&mut draft, view, &BTreeSet::new(), Scope::All);
     } else if places && draft.is_changed(metadata) {

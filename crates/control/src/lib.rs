@@ -12,6 +12,7 @@ mod codec;
 mod command;
 mod draft;
 mod eventual;
+mod fence;
 mod health;
 mod leaders;
 mod lifecycle;
@@ -26,7 +27,6 @@ mod regions;
 mod seal;
 mod split;
 mod summary;
-mod swap;
 mod unconfirmed;
 mod view;
 
@@ -34,6 +34,7 @@ pub use availability::PartitionHealth;
 pub use command::{
     Command, FunctionChange, KeyspaceSpec, Restore, RestoredKeyspace, apply, staged,
 };
+pub use fence::Fence;
 pub use local_lease::LOCAL_LEASE;
 pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
 pub use plan::{Loss, Plan, PlannedMove};
@@ -41,5 +42,4 @@ pub use policy::Policy;
 pub use reconciler::Reconciler;
 pub use seal::{Barrier, Confirmation, seals};
 pub use summary::{ClusterState, MoveStatus, Summary};
-pub use swap::{SWAP_GRACE, swaps};
 pub use view::{ClusterView, NodeReport, ReplicaReport};

@@ -41,6 +41,12 @@ impl Command {
         self.name_starts_with(&["eval", "fcall"])
     }
 
+    /// Whether it is FCALL or its read-only variant.
+    #[must_use]
+    pub fn is_function(&self) -> bool {
+        self.name_starts_with(&["fcall"])
+    }
+
     /// Whether it may give a key or a hash field an expiry time.
     #[must_use]
     pub fn may_set_expiry(&self) -> bool {

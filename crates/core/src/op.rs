@@ -89,6 +89,12 @@ impl Op {
         }
     }
 
+    /// Whether it contains an FCALL.
+    #[must_use]
+    pub fn calls_function(&self) -> bool {
+        self.parts().iter().any(|op| matches!(op, Op::Txn(txn) if txn.calls_function()))
+    }
+
     /// The key of a get, put or delete.
     #[must_use]
     #[inline]
@@ -208,6 +214,13 @@ pub struct Request {
     pub key: Option<Box<IdempotencyKey>>,
     /// When the caller stops waiting.
     pub deadline: Mono,
+    /// The version of the layout in which its keyspace and functions were looked up by name.
+    pub layout_version: u64,
+}
+
+impl Request {
+    /// Stands for the layout version of the node that admits a request.
+    pub const CURRENT_LAYOUT: u64 = u64::MAX;
 }
 
 /// A stored item as a client sees it.

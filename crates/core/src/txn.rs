@@ -130,6 +130,13 @@ impl Txn {
             || self.inner().any(Txn::has_commands)
     }
 
+    /// Whether any of its steps is an FCALL.
+    #[must_use]
+    pub fn calls_function(&self) -> bool {
+        self.steps()
+            .any(|step| matches!(&step.action, Action::Command(command) if command.is_function()))
+    }
+
     /// Whether its reply may hold stored values.
     #[must_use]
     pub fn may_return_values(&self) -> bool {

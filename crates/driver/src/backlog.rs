@@ -236,6 +236,7 @@ mod tests {
             min_version: None,
             key: None,
             deadline: Mono(0),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         QueuedRequest { caller: (), request, arrived: Mono(0) }
     }

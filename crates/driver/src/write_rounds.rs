@@ -165,6 +165,7 @@ mod tests {
                 min_version: None,
                 key: None,
                 deadline: Mono(0),
+                layout_version: Request::CURRENT_LAYOUT,
             };
             rounds.push(QueuedRequest { caller: Client(client), request, arrived: Mono(0) });
         }

@@ -233,6 +233,7 @@ mod tests {
             min_version: None,
             key: None,
             deadline: Mono(0),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         Arrival::Call { thread, connection: ConnectionId::default(), call: CallId(1), request }
     }

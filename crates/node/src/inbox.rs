@@ -241,6 +241,7 @@ mod tests {
             min_version: None,
             key: None,
             deadline: kvorum_core::Mono(0),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         let call = Arrival::Call {
             thread: 0,

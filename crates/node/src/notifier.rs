@@ -214,6 +214,7 @@ impl Follower {
                     min_version: None,
                     key: None,
                     deadline: node.now().mono + read.wait + DEFAULT_DEADLINE,
+                    layout_version: Request::CURRENT_LAYOUT,
                 };
                 match node.run(request).await {
                     Ok(Reply::Feed(page)) if page.redirect => read.slot = *page.slots.start(),

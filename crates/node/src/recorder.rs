@@ -255,6 +255,7 @@ mod tests {
             min_version: None,
             key: None,
             deadline: Mono(0),
+            layout_version: Request::CURRENT_LAYOUT,
         }
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Client {
     orphaned: bool,
     /// The keyspace of its commands, or the placeholder of an unassigned database.
     pub(crate) keyspace: KeyspaceId,
+    /// The version of the layout that the connection follows.
+    pub(crate) layout_version: u64,
     /// The consistency of its reads, if it chose one.
     pub(crate) read: Option<Consistency>,
     /// The consistency of its writes, if it chose one.
@@ -70,6 +72,7 @@ impl Client {
             selection: Selection::Number(0),
             orphaned: false,
             keyspace: KeyspaceId::DEFAULT,
+            layout_version: 0,
             read: None,
             write: None,
             by_any_replica: false,
@@ -128,7 +131,12 @@ impl Client {
     pub(crate) fn aim(&self, node: &dyn NodeView) -> Target {
         let follows = self.by_any_replica && self.is_strong(node);
         let read = self.read.or(follows.then_some(Consistency::Follower));
-        Target { keyspace: self.keyspace, read, write: self.write }
+        Target {
+            keyspace: self.keyspace,
+            layout_version: self.layout_version,
+            read,
+            write: self.write,
+        }
     }
 
     /// Whether the selected database has no keyspace yet.

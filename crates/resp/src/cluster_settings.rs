@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kvorum_control::{ClusterView, Command, SWAP_GRACE};
+use kvorum_control::{ClusterState, Command, Fence};
 use kvorum_core::{Error, Frame, Outcome, Reply};
 use kvorum_node::NodeView;
 use tokio::time::{Instant, sleep};
@@ -47,27 +47,9 @@ pub(crate) fn swap_databases(call: &mut Call<'_, '_>, numbers: [u16; 2]) -> Step
     let task = async move {
         let metadata = plan.await?.metadata;
         let Some(node) = node.filter(|_| numbers[0] != numbers[1]) else { return Ok(Frame::OK) };
-        let layout = &metadata.layout;
-        let partitions: Vec<_> = numbers
-            .iter()
-            .filter_map(|number| layout.database(*number))
-            .flat_map(|one| layout.partitions(one.id))
-            .collect();
-        let leaders_have_it = |view: &ClusterView| {
-            partitions.iter().all(|partition| {
-                view.leader(*partition)
-                    .and_then(|leader| view.reports.get(&leader))
-                    .is_some_and(|report| report.version >= layout.version())
-            })
-        };
-        propagate(&*node).await;
-        if !wait_for(&*node, leaders_have_it).await {
-            return Err(Error::Unconfirmed(
-                "a partition has no leader that knows of the swap".to_owned(),
-            )
-            .into());
-        }
-        sleep(SWAP_GRACE).await;
+        let swapped = numbers.iter().filter_map(|number| metadata.layout.database(*number));
+        let fences: Vec<_> = swapped.map(|one| Fence::Swap(one.id)).collect();
+        await_fences(&*node, &fences).await?;
         Ok(Frame::OK)
     };
     offload(call, task, |_| {})
@@ -88,16 +70,32 @@ pub(crate) fn offload(
     Step::Barrier(Box::new(job))
 }
 
+/// Waits until no node can execute a request that was built before one of these fences.
+pub(crate) async fn await_fences(node: &(dyn NodeView + Sync), fences: &[Fence]) -> Outcome<()> {
+    propagate(node).await;
+    let are_established = |cluster: &ClusterState| {
+        fences.iter().all(|fence| fence.is_established(&cluster.metadata, &cluster.view))
+    };
+    if !wait_for(node, are_established).await {
+        return Err(Error::Unconfirmed(
+            "a partition has no leader and majority that know of it".to_owned(),
+        ));
+    }
+    sleep(Fence::GRACE).await;
+    Ok(())
+}
+
 /// Waits until the reachable nodes run this node's metadata, since the client may use any of them next.
-pub(crate) async fn propagate(node: &(dyn NodeView + Sync)) {
+async fn propagate(node: &(dyn NodeView + Sync)) {
     let version = node.layout().map_or(0, |layout| layout.version());
-    wait_for(node, |view| view.reports.values().all(|report| report.version >= version)).await;
+    wait_for(node, |cluster| cluster.view.reports.values().all(|report| report.version >= version))
+        .await;
 }
 
 /// Returns false if the reports do not meet a condition in time.
-async fn wait_for(node: &(dyn NodeView + Sync), holds: impl Fn(&ClusterView) -> bool) -> bool {
+async fn wait_for(node: &(dyn NodeView + Sync), holds: impl Fn(&ClusterState) -> bool) -> bool {
     let deadline = Instant::now() + PROPAGATION_TIMEOUT;
-    while node.cluster().is_some_and(|cluster| !holds(&cluster.view)) {
+    while node.cluster().is_some_and(|cluster| !holds(&cluster)) {
         if Instant::now() >= deadline {
             return false;
         }

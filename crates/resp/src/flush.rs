@@ -60,6 +60,7 @@ fn start(
 ) -> Handled {
     let whole = |keyspace| Range { keyspace, from: Cursor::start_of(Slot::default()), end: SLOTS };
     let mut flush = Flush {
+        layout_version: layout.version(),
         layout,
         write: call.client.write,
         rest: keyspaces.iter().copied().rev().map(whole).collect(),
@@ -98,6 +99,8 @@ struct Lane {
 
 /// A flush while it runs.
 struct Flush {
+    /// The version in which it chose its keyspaces. `layout` follows splits.
+    layout_version: u64,
     layout: Arc<Layout>,
     write: Option<Consistency>,
     /// The ranges that no lane has taken, the next one last.
@@ -169,7 +172,7 @@ impl Flush {
         // The scan must see every key that was written at that level, which ONE would not.
         let level = write.or_else(|| Some(self.layout.keyspace(keyspace)?.write));
         let read = level.map(Consistency::majority);
-        let aim = Target { keyspace, read, write };
+        let aim = Target { keyspace, layout_version: self.layout_version, read, write };
         calls.submit(aim, op, u32::try_from(lane).unwrap_or(u32::MAX));
         self.open += 1;
     }

@@ -5,18 +5,20 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kvorum_commands::{Plan, parse_integer};
-use kvorum_control::FunctionChange;
-use kvorum_core::{Error, Frame, FunctionInfo, FunctionLibrary, glob};
+use kvorum_control::{Fence, FunctionChange};
+use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
 use kvorum_node::{NodeView, PendingPlan};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::clients::lock;
-use crate::cluster_settings::{offload, propagate};
+use crate::cluster_settings::{await_fences, offload};
 use crate::error::{ErrorReply, layout_unknown};
 use crate::eval::check_key_count;
 use crate::server::Server;
 use crate::table::Command;
+
+const SHA_DIGITS: usize = 40;
 
 /// Caches the decoded libraries.
 #[derive(Default)]
@@ -70,6 +72,28 @@ impl Registry {
 
     pub(crate) fn source_bytes(&self) -> usize {
         self.libraries.iter().map(|library| library.source.len()).sum()
+    }
+
+    /// Makes a transaction call the current version of its functions. Returns false if one is gone, or
+    /// would need other permissions.
+    pub(crate) fn rebind(&self, txn: &mut Txn) -> bool {
+        for step in &mut txn.then {
+            let Action::Command(command) = &mut step.action else { continue };
+            if !command.is_function() {
+                continue;
+            }
+            let command = Arc::make_mut(command);
+            let Some(id) = command.args.get_mut(1) else { return false };
+            let callee = id.get(SHA_DIGITS..).and_then(|name| self.callee(name));
+            let Some(callee) = callee.filter(|callee| callee.is_read_only != command.writes) else {
+                return false;
+            };
+            *id = callee.id.clone();
+            if let Some(source) = &mut command.script {
+                *source = callee.source.clone();
+            }
+        }
+        true
     }
 
     fn callee(&self, name: &[u8]) -> Option<&Callee> {
@@ -291,7 +315,7 @@ async fn commit(
         error => error.into(),
     })?;
     if let Some(node) = node {
-        propagate(&*node).await;
+        await_fences(&*node, &[Fence::Functions]).await?;
     }
     Ok(())
 }

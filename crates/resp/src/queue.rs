@@ -85,6 +85,8 @@ pub(crate) trait Job {
 /// The keyspace and optional consistency level of a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target {
+    /// The version of the layout in which the command has looked up its keyspace and functions.
+    pub(crate) layout_version: u64,
     /// The keyspace.
     pub(crate) keyspace: KeyspaceId,
     /// For reads.
@@ -214,6 +216,7 @@ impl Calls<'_, '_> {
             min_version: None,
             key: None,
             deadline: self.now.mono,
+            layout_version: aim.layout_version,
         };
         self.scheduler.push(owner, request, node);
     }

@@ -7,7 +7,7 @@
 //! starts before it.
 //!
 //! After a split, the lanes start nothing until their requests in flight are answered. What they still
-//! hold then enters new lanes, again in command order.
+//! hold then enters new lanes, again in command order. So it does after a fence has refused a request.
 
 mod backoff;
 mod context;
@@ -20,10 +20,9 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use kvorum_control::Fence;
 use kvorum_core::limits::MAX_BATCH_OPS;
-use kvorum_core::{
-    Error, Identity, KeyspaceId, Layout, Mode, Mono, Op, Outcome, Reply, Request, Slot,
-};
+use kvorum_core::{Error, KeyspaceId, Layout, Mode, Mono, Op, Outcome, Reply, Request, Slot};
 use kvorum_node::{CallId, NodeView, Port};
 
 use self::backoff::Backoff;
@@ -124,7 +123,7 @@ impl Scheduler {
     pub(crate) fn adopt(
         &mut self,
         first: u64,
-        scope: &(KeyspaceId, Identity),
+        scope: &lanes::Scope,
         partitions: usize,
         call: CallId,
         op: Op,
@@ -194,20 +193,40 @@ impl Scheduler {
         self.split |= self.lanes.were_split(layout);
     }
 
+    /// Whether the lanes wait for [`Scheduler::rebind`].
+    pub(crate) fn needs_rebinding(&self) -> bool {
+        self.context.is_fenced && !self.has_in_flight()
+    }
+
+    /// Queues the requests of the lanes again, and fails those that `update` cannot bring up to date.
+    pub(crate) fn rebind(&mut self, mut update: impl FnMut(Owner, &mut Request) -> bool) {
+        self.context.is_fenced = false;
+        let mut unsent = std::mem::take(&mut self.lanes).into_unsent();
+        for (owner, _) in unsent.extract_if(.., |(owner, request)| !update(*owner, request)) {
+            self.finish(owner, Err(Fence::ERROR));
+        }
+        self.requeue(unsent);
+    }
+
+    fn requeue(&mut self, unsent: Vec<(Owner, Request)>) {
+        self.trailing_puts.clear();
+        for (owner, request) in unsent.into_iter().rev() {
+            self.waiting.push_front((Path::Lane(owner), request));
+        }
+    }
+
     /// Starts what may start. While `congested`, too many replies are buffered behind the oldest
     /// command, so little more starts than that needs.
     pub(crate) fn dispatch(&mut self, congested: bool, port: &mut Port<'_>) {
         if self.context.backoff.pause().is_some()
+            || self.context.is_fenced
             || ((congested || self.split) && self.has_in_flight())
         {
             return;
         }
         if std::mem::take(&mut self.split) {
-            self.trailing_puts.clear();
-            for (owner, request) in std::mem::take(&mut self.lanes).into_unsent().into_iter().rev()
-            {
-                self.waiting.push_front((Path::Lane(owner), request));
-            }
+            let unsent = std::mem::take(&mut self.lanes).into_unsent();
+            self.requeue(unsent);
         }
         self.context.window.update(port.node().client_buffers_are_full(), congested);
         self.unbatched.retry(&mut self.context, port);

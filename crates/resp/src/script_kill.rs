@@ -51,7 +51,16 @@ impl Kill {
     fn submit(&mut self, calls: &mut Calls<'_, '_>) {
         while self.open < WINDOW {
             let Some((partition, keyspace)) = self.partitions.pop_first() else { break };
-            calls.submit(Target { keyspace, read: None, write: None }, Op::Kill { partition }, 0);
+            calls.submit(
+                Target {
+                    keyspace,
+                    layout_version: kvorum_core::Request::CURRENT_LAYOUT,
+                    read: None,
+                    write: None,
+                },
+                Op::Kill { partition },
+                0,
+            );
             self.open += 1;
         }
     }

@@ -2,6 +2,8 @@
 
 mod delivery;
 mod fast_path;
+mod holding;
+mod layout;
 mod statistics;
 
 use std::net::SocketAddr;
@@ -11,10 +13,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
-use kvorum_core::{Error, Mono, Now, Outcome, Reply, RequestLimits, Reservation};
+use kvorum_core::{Mono, Now, Outcome, Reply, RequestLimits, Reservation};
 use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
 use self::fast_path::Packed;
+use self::layout::Swap;
 pub(crate) use self::statistics::Trace;
 use crate::arg::Arg;
 use crate::backlog::Backlog;
@@ -22,21 +25,19 @@ use crate::blocking::Unblock;
 use crate::call::{Call, Handled, Step};
 use crate::client::{Client, Replies};
 use crate::clients::{Interrupt, Interrupters};
-use crate::control_plane::Waiting;
-use crate::dispatch::{handle, is_browser, is_budgeted, lookup, must_wait, rejected};
+use crate::dispatch::{handle, is_browser, lookup, rejected};
 use crate::encoder::{Encoder, STREAMED_BYTES, Version};
 use crate::error::ErrorReply;
 use crate::meters::Lookups;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
 use crate::principal::Principal;
-use crate::queue::{Entry, Finish, Queue, Target, Work};
+use crate::queue::{Entry, Finish, Queue, Work};
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
-use crate::table::Command;
 use crate::tracking::{self, Footprint};
 use crate::words::Excerpts;
-use crate::{functions, redirect, transactions, transfer};
+use crate::{redirect, transactions};
 
 /// Bytes of requests that may wait for answers.
 const MAX_PENDING: usize = 1 << 20;
@@ -85,8 +86,8 @@ pub(crate) struct Session {
     /// It ends at once, without its replies.
     aborted: bool,
     interrupters: Interrupters,
-    /// The version of the layout that `client` and the scheduler follow.
-    layout_version: u64,
+    /// The last swap of the selected database.
+    swap: Option<Swap>,
     /// Its database was swapped, so a blocking command waits in another one.
     is_displaced: bool,
     excerpts: Excerpts,
@@ -133,7 +134,7 @@ impl Session {
             closing: false,
             aborted: false,
             interrupters: Vec::new(),
-            layout_version: 0,
+            swap: None,
             is_displaced: false,
             is_paused: false,
             excerpts: Excerpts::default(),
@@ -159,36 +160,8 @@ impl Session {
             || self.output_is_full()
     }
 
-    /// Whether the time budget is spent; the session then continues after a sleep.
-    fn must_pause(&mut self, node: &dyn NodeView) -> bool {
-        self.pause = self.server.time_budget.pause(node.stopwatch());
-        self.pause.is_some()
-    }
-
     fn output_is_full(&self) -> bool {
         self.out.len() >= self.budget.output_limit()
-    }
-
-    fn follow_layout(&mut self, node: &dyn NodeView) {
-        if let Some(layout) = node.layout().filter(|layout| layout.version() != self.layout_version)
-        {
-            self.layout_version = layout.version();
-            let before = (!self.client.is_unassigned()).then_some(self.client.keyspace);
-            self.client.follow(Some(&layout));
-            self.queue.scheduler.follow(&layout);
-            self.principal.forget_keyspace();
-            if let Some(old) = before.filter(|old| *old != self.client.keyspace) {
-                // A swap or restore has replaced all keys of its database.
-                for watched in &mut self.client.watched {
-                    watched.invalidate(old, self.client.keyspace);
-                }
-                if let Some(tracking) = &mut self.client.tracking {
-                    tracking.invalidate_all();
-                }
-                self.is_displaced = self.queue.blocked.is_running()
-                    && layout.keyspace(old).is_some_and(|old| !old.is_staging());
-            }
-        }
     }
 
     /// Takes large commands once the cluster allows them. Its level never goes down.
@@ -212,74 +185,6 @@ impl Session {
     /// Whether replies of this size count against the budget for large requests.
     const fn is_reserved(&self, bytes: usize) -> bool {
         bytes > RequestLimits::SMALL.reply && self.memory.memory().is_enabled()
-    }
-
-    /// Whether a command cannot start yet. The session then continues after a reply, a sleep or a wake-up.
-    fn must_hold(
-        &mut self,
-        command: &Command,
-        args: &[Arg],
-        now: Mono,
-        node: &dyn NodeView,
-    ) -> bool {
-        let delay = self.server.pause.delay(command, &self.client, now);
-        self.is_paused = delay.is_some();
-        if self.is_paused {
-            self.pause = delay;
-            return true;
-        }
-        !self.queue.is_empty() && must_wait(command, &self.client)
-            || is_budgeted(command, &self.client) && self.must_pause(node)
-            || !self.principal.is_unauthenticated()
-                && tracking::must_wait(command, args, &self.client, &self.server, node)
-    }
-
-    /// Whether a command must not miss a database or function that another node has just created.
-    fn needs_metadata(&self, command: &Command, args: &[Arg], node: &dyn NodeView) -> bool {
-        let affected = if command.name == "flushall" {
-            node.cluster().is_some()
-        } else {
-            self.client.is_unassigned() && command.touches_data()
-                || functions::needs_metadata(command, args, &self.server, node)
-                || transfer::needs_metadata(command, args, node)
-        };
-        affected && !self.principal.is_unauthenticated()
-    }
-
-    /// Continues with what waited for the control plane.
-    fn resume_with_metadata(&mut self, port: &mut Port<'_>) {
-        let node = port.node();
-        self.follow_layout(node);
-        match self.queue.control.finish() {
-            Some((Waiting::Command(command), _)) => self.resume(command, true, false, port),
-            Some((Waiting::Level(command), _)) => self.resume(command, true, true, port),
-            Some((Waiting::Writes(number, writes), created)) => {
-                let aim = created.and_then(|()| {
-                    let keyspace =
-                        node.layout().and_then(|layout| Some(layout.database(number)?.id));
-                    let keyspace =
-                        keyspace.ok_or_else(|| Error::NoKeyspace(format!("db{number}")))?;
-                    Ok(Target { keyspace, ..self.client.aim(node) })
-                });
-                self.queue.resubmit(writes, &aim, port, &mut self.principal);
-            }
-            _ => {}
-        }
-    }
-
-    /// Runs a command that was held.
-    fn resume(
-        &mut self,
-        command: parser::Command,
-        confirmed: bool,
-        counted: bool,
-        port: &mut Port<'_>,
-    ) {
-        if !self.closing {
-            let now = port.node().now();
-            let max_value = port.node().max_value();
-            self.run(command, Arrival { now, max_value, followed: true, confirmed, counted }, port);
-        }
     }
 
     /// Adopts the changes of the user and the cluster.
@@ -397,6 +302,9 @@ impl Session {
         self.backlog.put_back(input);
         if self.queue.blocked.is_ending() {
             self.queue.scheduler.cancel();
+        }
+        if self.queue.scheduler.needs_rebinding() {
+            self.rebind(port.node());
         }
         let unencoded = self.queue.reply_bytes();
         if self.budget.may_grow(unencoded, self.out.len(), &self.server.large_reply) {

@@ -14,6 +14,7 @@ mod blocking;
 mod cluster;
 mod collections;
 mod databases;
+mod fences;
 mod layouts;
 mod packed;
 mod pipelines;

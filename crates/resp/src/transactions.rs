@@ -66,7 +66,9 @@ enum Queued {
 
 /// A watched key.
 pub(crate) struct Watched {
-    keyspace: KeyspaceId,
+    pub(crate) keyspace: KeyspaceId,
+    /// SWAPDB counts as a change of all keys.
+    pub(crate) is_swapped: bool,
     /// Holds until the key changes.
     unchanged: Compare,
 }
@@ -78,14 +80,6 @@ impl Watched {
             unassigned_number(self.keyspace).and_then(|number| layout.database(number))
         {
             self.keyspace = created.id;
-        }
-    }
-
-    /// Makes it count as changed if its keyspace has been replaced.
-    pub(crate) fn invalidate(&mut self, old: KeyspaceId, new: KeyspaceId) {
-        if self.keyspace == old {
-            self.keyspace = new;
-            self.unchanged.condition = Condition::Version(kvorum_core::Version::default());
         }
     }
 }
@@ -290,6 +284,10 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
     transaction.names.iter().try_for_each(|name| acl::check_name(call.calls.principal, name))?;
+    if watched.iter().any(|watched| watched.is_swapped) {
+        call.reply.null_array();
+        return Ok(Step::Replied);
+    }
     if let Some(other) = watched.iter().find(|watched| watched.keyspace != call.client.keyspace) {
         // A restore has replaced the keyspace, and so modified the watched keys.
         let is_gone =
@@ -319,6 +317,11 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
                 part
             }
         });
+    }
+    if txn.calls_function() && !call.server.functions.get(call.calls.node())?.rebind(&mut txn) {
+        let text =
+            "Transaction discarded because a function was deleted or its flags have changed.";
+        return Err(ErrorReply { code: "EXECABORT", text: text.into() });
     }
     route_keyless(&mut txn);
     let Some(slot) = txn.keys().next().map(|key| Slot::of(key)) else {
@@ -547,7 +550,11 @@ impl Job for Watch {
             return Err(failure);
         }
         let keyspace = self.keyspace;
-        let watched = self.unchanged.into_iter().map(|unchanged| Watched { keyspace, unchanged });
+        let watched = self.unchanged.into_iter().map(|unchanged| Watched {
+            keyspace,
+            is_swapped: false,
+            unchanged,
+        });
         finish.client.watched.extend(watched);
         finish.out.simple("OK");
         Ok(())

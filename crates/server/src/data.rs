@@ -227,6 +227,7 @@ impl Data {
                 min_version: None,
                 key: None,
                 deadline,
+                layout_version: layout.version(),
             };
             for answer in self.backend.run_all(some.iter().map(request).collect()).await {
                 match answer? {
@@ -322,6 +323,7 @@ impl Data {
             min_version: None,
             key: None,
             deadline: self.backend.now().mono + timeout,
+            layout_version: Request::CURRENT_LAYOUT,
         }
     }
 
@@ -358,6 +360,7 @@ impl Data {
             min_version: call.min_version,
             key: call.key.map(|key| Box::new(key.of(identity))),
             deadline: self.backend.now().mono + checked_timeout(call.timeout)?,
+            layout_version: layout.version(),
         })
     }
 }

@@ -5,6 +5,7 @@
 //! the shard carries out.
 
 mod delayed;
+mod fencing;
 mod forwarding;
 mod leaders;
 mod locality;
@@ -15,11 +16,11 @@ mod relay;
 mod reroute;
 mod shedding;
 mod single;
-mod swaps;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use kvorum_control::Fence;
 use kvorum_core::{
     Error, Executed, KeyspaceId, Layout, Mono, NodeId, Op, Outcome, PartitionId, Queue, Reply,
     Request, RequestId, RequestLimits, Store, limits, mutated,
@@ -28,13 +29,13 @@ use kvorum_replication::pace::Pace;
 use kvorum_replication::{Event, Message, Ticket};
 
 use self::delayed::{DelayedRequest, DelayedRequests};
+use self::fencing::Fences;
 use self::leaders::Leaders;
 use self::orphans::Orphans;
 pub(crate) use self::pending::Origin;
 use self::pending::{Pending, Requests, Stage};
 use self::relay::Relays;
 use self::shedding::Shedding;
-pub(crate) use self::swaps::Swaps;
 use crate::admission::{self, Route};
 use crate::groups::Groups;
 use crate::links::Links;
@@ -51,7 +52,7 @@ pub(crate) struct Router {
     leaders: Leaders,
     relays: Relays,
     orphans: Orphans,
-    pub(crate) swaps: Swaps,
+    pub(crate) fences: Fences,
     /// Empty between steps.
     decisions: VecDeque<Decision>,
 }
@@ -116,7 +117,7 @@ impl Router {
             shedding: Shedding::new(options.max_wait, options.overload_interval, options.seed),
             leaders: Leaders::default(),
             relays: Relays::default(),
-            swaps: Swaps::default(),
+            fences: Fences::default(),
             orphans: Orphans::default(),
             decisions: VecDeque::new(),
         }
@@ -173,6 +174,9 @@ impl Router {
         ctx: &mut Context<'_>,
     ) {
         request.deadline = request.deadline.min(ctx.now + limits::MAX_DEADLINE);
+        if request.layout_version == Request::CURRENT_LAYOUT {
+            request.layout_version = ctx.layout.version();
+        }
         if let Err(error) = self.admit(origin, request, attempt, ctx) {
             self.answer(origin, Err(error), ctx);
         }
@@ -279,6 +283,15 @@ impl Router {
     ) {
         let Some(pending) = self.requests.take(ticket) else { return };
         match outcome {
+            // It may have waited here for as long as this node was fenced.
+            Ok(_)
+                if pending
+                    .replica_read
+                    .as_ref()
+                    .is_some_and(|read| self.fences.is_outdated(read)) =>
+            {
+                self.answer(pending.origin, Err(Fence::ERROR), ctx);
+            }
             // A peer that misses a keyspace may only be behind; this node's layout decides.
             Err(Error::StaleLayout | Error::NoKeyspace(_)) => {
                 self.retry_stale(pending, ctx);

@@ -105,7 +105,7 @@ impl Shard {
             Shard::without_groups(options, Arc::clone(&metadata.layout), clock, groups::by_mode);
         shard.region.clone_from(&control.info.region);
         shard.adopt_runtime_settings(&metadata);
-        shard.router.swaps.adopt(&metadata, Mono(0));
+        shard.router.fences.adopt(&metadata, Mono(0));
         shard.control = Some(Box::new(Control::new(shard.options.me, control, metadata)));
         shard
     }

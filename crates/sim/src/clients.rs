@@ -401,5 +401,6 @@ fn request(op: Op, consistency: Option<Consistency>, now: Mono) -> Request {
         min_version: None,
         key: None,
         deadline: now + DEADLINE,
+        layout_version: Request::CURRENT_LAYOUT,
     }
 }

@@ -608,5 +608,6 @@ pub fn request(op: Op, consistency: Option<Consistency>, now: Mono) -> Request {
         min_version: None,
         key: None,
         deadline: now + DEADLINE,
+        layout_version: Request::CURRENT_LAYOUT,
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_core::{Error, FunctionLibrary, Outcome};
 
 use crate::draft::{Draft, refuse};
+use crate::{ClusterView, Fence, Metadata};
 
 /// A change of the function libraries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,19 +40,32 @@ pub(super) fn change(draft: &mut Draft, change: &FunctionChange) -> Outcome<()> 
     }
 }
 
-/// Adds the libraries of a backup. A conflict must not fail the restore of the data.
-pub(super) fn restore(draft: &mut Draft, libraries: &[FunctionLibrary], replace: bool) {
+/// Fences the callers of the libraries that a command has replaced or deleted.
+pub(super) fn fence_replaced(draft: &mut Draft, before: &Metadata) {
+    let mut old =
+        before.settings.iter().filter(|(name, _)| name.starts_with(FunctionLibrary::SETTING));
+    if old.any(|(name, library)| draft.metadata.settings.get(name) != Some(library)) {
+        Fence::Functions.raise(draft);
+    }
+}
+
+/// Adds the libraries of a backup. A conflict or a size limit must not fail the restore of the data.
+pub(super) fn restore(
+    draft: &mut Draft,
+    view: &ClusterView,
+    libraries: &[FunctionLibrary],
+    replace: bool,
+) {
     for library in libraries {
         let (name, value) = library.to_setting();
         if draft.metadata.settings.get(&name) == Some(&value) {
             continue;
         }
-        let mut settings = draft.metadata.settings.clone();
-        match load(&mut settings, std::slice::from_ref(library), replace) {
-            Ok(()) => draft.metadata.settings = settings,
-            Err(error) => {
-                draft.note(format!("function library {} was not restored: {error}", library.name));
-            }
+        let before = draft.metadata.settings.clone();
+        let loaded = load(&mut draft.metadata.settings, std::slice::from_ref(library), replace);
+        if let Err(error) = loaded.and_then(|()| draft.check_size(view)) {
+            draft.metadata.settings = before;
+            draft.note(format!("function library {} was not restored: {error}", library.name));
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::metadata::NodeState;
 use crate::plan::counted;
 use crate::split::{MAX_PARTITIONS, recommended_partitions};
 use crate::view::ClusterView;
-use crate::{leaders, seal, swap};
+use crate::{Fence, leaders, seal};
 
 const MAX_NAME: usize = 64;
 const MAX_DATABASE: u16 = 15;
@@ -239,7 +239,7 @@ pub(super) fn swap(draft: &mut Draft, view: &ClusterView, numbers: [u16; 2]) -> 
     }
     // The replicas go with the data, and later writes must be as safe as earlier ones.
     if find(draft, &one.name)?.1 != find(draft, &other.name)?.1
-        || policy_of(draft, &one).replicas != policy_of(draft, &other).replicas
+        || policy_of(draft, &one) != policy_of(draft, &other)
     {
         refuse!(
             "keyspaces {} and {} differ in their replication factors or regions",
@@ -251,8 +251,7 @@ pub(super) fn swap(draft: &mut Draft, view: &ClusterView, numbers: [u16; 2]) -> 
         [&one, &other].map(|keyspace| CachePolicy::of(&draft.metadata.settings, keyspace.id));
     for ((named, data), policy) in [(&one, &other), (&other, &one)].into_iter().zip(policies) {
         policy.store(&mut draft.metadata.settings, data.id);
-        let version = draft.version().to_string();
-        draft.metadata.settings.insert(swap::setting(data.id), version);
+        Fence::Swap(data.id).raise(draft);
         update(draft, Keyspace { id: data.id, placement: data.placement, ..named.clone() });
     }
     Ok(())
@@ -307,7 +306,7 @@ pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
 pub(super) fn delete(draft: &mut Draft, &Keyspace { id, placement, .. }: &Keyspace) {
     draft.layout.keyspaces.retain(|keyspace| keyspace.id != id);
     seal::lift(draft, id);
-    draft.metadata.settings.remove(&swap::setting(id));
+    draft.metadata.settings.remove(&Fence::Swap(id).setting());
     CachePolicy::default().store(&mut draft.metadata.settings, id);
     if draft.layout.keyspaces.iter().all(|keyspace| keyspace.placement != placement) {
         draft.metadata.splits.remove(&placement);

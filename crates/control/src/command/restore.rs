@@ -105,7 +105,6 @@ pub(super) fn publish(draft: &mut Draft, restore: &Restore) -> Outcome<()> {
             publish_one(draft, restored, restore.drop_replaced)?;
         }
     }
-    super::functions::restore(draft, &restore.functions, restore.drop_replaced);
     if let Some((expected, new)) = &restore.access {
         if draft.metadata.access != *expected {
             return Err(Error::NotServing("the users were changed during the restore".into()));

@@ -95,6 +95,7 @@ mod tests {
             min_version: None,
             key: None,
             deadline: Mono(0),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         RequestSummary::new(&request, Mono(0), Mono(0))
     }

@@ -98,6 +98,7 @@ impl Session for ToySession {
                 min_version: None,
                 key: None,
                 deadline: port.node().now().mono + Duration::from_secs(5),
+                layout_version: Request::CURRENT_LAYOUT,
             });
         }
         Flow::Continue

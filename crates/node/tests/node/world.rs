@@ -211,6 +211,7 @@ impl Running {
             min_version: None,
             key: None,
             deadline: self.node.now().mono + Duration::from_secs(5),
+            layout_version: Request::CURRENT_LAYOUT,
         }
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct Owner {
 pub(super) struct Context {
     pub(super) window: ReadWindow,
     pub(super) backoff: Backoff,
+    /// A fence has refused a request of the lanes.
+    pub(super) is_fenced: bool,
     pub(super) outcomes: VecDeque<(Owner, Outcome<Reply>)>,
 }
 

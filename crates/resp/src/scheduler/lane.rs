@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use kvorum_control::Fence;
 use kvorum_core::limits::MAX_BATCH_OPS;
 use kvorum_core::{Consistency, Error, Op, Outcome, Reply};
 use kvorum_node::CallId;
@@ -133,6 +134,10 @@ impl Lane {
                     context.finish(task.owner, task.values, Ok(reply));
                 }
                 (executed, if executed < sent { executed } else { doubled })
+            }
+            Err(error) if error == Fence::ERROR => {
+                context.is_fenced = true;
+                (0, sent)
             }
             Err(error @ Error::ScriptAborted(_)) => {
                 if let Some(task) = self.tasks.pop_front() {

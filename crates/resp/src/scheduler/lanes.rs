@@ -13,11 +13,14 @@ use super::backoff::timeout;
 use super::context::{Context, Owner};
 use super::lane::Lane;
 
+/// The keyspace, the layout version and the user of a request.
+pub(crate) type Scope = (KeyspaceId, u64, Identity);
+
 /// Keyed requests of one user for one strong keyspace.
 #[derive(Default)]
 pub(super) struct Lanes {
-    /// The keyspace and the user, while any operation is unanswered.
-    scope: Option<(KeyspaceId, Identity)>,
+    /// What the requests have in common, while any operation is unanswered.
+    scope: Option<Scope>,
     /// How many partitions the keyspace had when the first operation was queued.
     partition_count: usize,
     /// The partition number of each lane in use.
@@ -42,14 +45,16 @@ impl Lanes {
 
     /// Whether a request can join those that are here.
     pub(super) fn accepts(&self, request: &Request) -> bool {
-        self.scope.as_ref().is_none_or(|(keyspace, identity)| {
-            *keyspace == request.keyspace && *identity == request.identity
+        self.scope.as_ref().is_none_or(|(keyspace, version, identity)| {
+            *keyspace == request.keyspace
+                && *version == request.layout_version
+                && *identity == request.identity
         })
     }
 
     /// Whether their keyspace has more partitions in a new layout.
     pub(super) fn were_split(&self, layout: &Layout) -> bool {
-        self.scope.as_ref().is_some_and(|(keyspace, _)| {
+        self.scope.as_ref().is_some_and(|(keyspace, ..)| {
             layout.partitions(*keyspace).count() > self.partition_count
         })
     }
@@ -67,7 +72,7 @@ impl Lanes {
     /// Queues a request that it [accepts](Lanes::accepts), or the follow-up of one just answered.
     pub(super) fn push(&mut self, owner: Owner, partition_count: usize, request: Request) {
         if self.scope.is_none() {
-            self.scope = Some((request.keyspace, request.identity));
+            self.scope = Some((request.keyspace, request.layout_version, request.identity));
             self.partition_count = partition_count;
         }
         let key = first_key(&request.op).filter(|_| self.partition_count > 1);
@@ -114,7 +119,9 @@ impl Lanes {
     pub(super) fn overtake(&self, op: Op, port: &mut Port<'_>) {
         if let Some(scope) = self.scope.as_ref().filter(|_| self.has_in_flight()) {
             let deadline = port.node().now().mono + timeout(&op);
-            port.submit(request(scope, op, None, deadline));
+            // No fence may keep a blocked command from ending.
+            let layout_version = Request::CURRENT_LAYOUT;
+            port.submit(Request { layout_version, ..request(scope, op, None, deadline) });
         }
     }
 
@@ -159,11 +166,20 @@ pub(super) fn first_key(op: &Op) -> Option<&Bytes> {
 }
 
 pub(super) fn request(
-    scope: &(KeyspaceId, Identity),
+    scope: &Scope,
     op: Op,
     consistency: Option<Consistency>,
     deadline: Mono,
 ) -> Request {
-    let (keyspace, identity) = scope.clone();
-    Request { identity, keyspace, op, consistency, min_version: None, key: None, deadline }
+    let (keyspace, layout_version, identity) = scope.clone();
+    Request {
+        identity,
+        keyspace,
+        op,
+        consistency,
+        min_version: None,
+        key: None,
+        deadline,
+        layout_version,
+    }
 }

@@ -27,6 +27,7 @@ const REPLY_OVERHEAD: usize = 12;
 pub(super) struct Packed {
     call: CallId,
     keyspace: KeyspaceId,
+    layout_version: u64,
     /// The keyspace's number of partitions when the batch was sent.
     partitions: usize,
     op: Op,
@@ -52,6 +53,7 @@ impl Session {
             return None;
         }
         let keyspace = self.client.keyspace;
+        let layout_version = self.client.layout_version;
         let partitions = self.queue.scheduler.partitions(keyspace, node)?;
         let max_ops = if partitions == 1 { usize::MAX } else { 1 };
         let max_value =
@@ -72,8 +74,9 @@ impl Session {
             min_version: None,
             key: None,
             deadline: now.mono + timeout(&op),
+            layout_version,
         });
-        Some(Packed { call, keyspace, partitions, op, weight, arrived: now.mono })
+        Some(Packed { call, keyspace, layout_version, partitions, op, weight, arrived: now.mono })
     }
 
     /// Writes the replies of the packed batch if this is its complete success, and returns whether it is.
@@ -107,7 +110,8 @@ impl Session {
 
     /// Gives the commands of the packed batch, if there is one, their queue entries and their lane.
     pub(super) fn unpack(&mut self) {
-        let Some(Packed { call, keyspace, partitions, op, arrived, .. }) = self.packed.take()
+        let Some(Packed { call, keyspace, layout_version, partitions, op, arrived, .. }) =
+            self.packed.take()
         else {
             return;
         };
@@ -120,7 +124,7 @@ impl Session {
             self.push(Work::One(render, None), false, handling);
         }
         self.queue.mark_arrival(first, arrived);
-        let scope = (keyspace, self.principal.identity().clone());
+        let scope = (keyspace, layout_version, self.principal.identity().clone());
         self.queue.scheduler.adopt(first, &scope, partitions, call, op);
     }
 

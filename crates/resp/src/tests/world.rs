@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_control::{ClusterState, Command, Metadata, Plan};
+use kvorum_control::{ClusterState, Command, Fence, Metadata, Plan};
 use kvorum_core::layout::{LayoutParts, Placement};
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Expiry, Header, Hlc, Item, Keyspace, KeyspaceId, Layout,
@@ -125,6 +125,13 @@ impl World {
 
     pub(super) fn run(&self, request: &Request) -> Outcome<Reply> {
         self.seen.borrow_mut().push(request.clone());
+        if let Some(cluster) = self.cluster()
+            && Fence::all(&cluster.metadata).any(|(fence, version)| {
+                request.layout_version < version && fence.applies_to(request)
+            })
+        {
+            return Err(Fence::ERROR);
+        }
         let request = &Request { op: self.before_failure(request)?, ..request.clone() };
         let keyspace = request.keyspace;
         let wall_ms = self.now().wall_ms;

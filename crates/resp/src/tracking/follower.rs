@@ -130,6 +130,7 @@ impl Follower {
             min_version: None,
             key: None,
             deadline: node.now().mono + wait + DEFAULT_DEADLINE,
+            layout_version: Request::CURRENT_LAYOUT,
         });
         self.reads.insert(call, read);
     }

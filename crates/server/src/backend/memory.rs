@@ -109,6 +109,7 @@ impl Memory {
             min_version: None,
             key: None,
             deadline: Mono(u64::MAX),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         let Ok(Reply::Txn(answer)) = self.answer_strong(&request) else { panic!("{request:?}") };
         let Output::Command(reply) = &answer.steps[0].output else { panic!("{answer:?}") };

@@ -98,6 +98,7 @@ impl Data {
                 min_version: None,
                 key: None,
                 deadline,
+                layout_version: layout.version(),
             };
             let requests = parts.into_iter().map(request).collect();
             for reply in self.backend.run_all(requests).await {

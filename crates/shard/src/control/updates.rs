@@ -201,6 +201,7 @@ impl Updates {
             min_version: None,
             key: None,
             deadline: now + limits::DEFAULT_DEADLINE,
+            layout_version: Request::CURRENT_LAYOUT,
         })
     }
 

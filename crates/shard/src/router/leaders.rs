@@ -15,6 +15,7 @@ mod unblocked;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvorum_control::Fence;
 use kvorum_core::layout::Assignment;
 use kvorum_core::{
     Error, Executed, Hlc, Layout, Mono, NodeId, Outcome, PartitionId, Queue, Reply, Request,
@@ -26,7 +27,7 @@ use self::session::Session;
 use self::unblocked::Unblocked;
 use super::pending::{Origin, Pending, Stage};
 use super::relay::Path;
-use super::{Context, Decision, Router, Swaps};
+use super::{Context, Decision, Router};
 use crate::Mutation;
 
 /// The pause before a retry while no leader is known.
@@ -80,10 +81,9 @@ impl Router {
         ctx: &mut Context<'_>,
     ) {
         let Some(partition) = pending.strong_partition else { return };
-        // A retry would pass the fence under this node's new version.
-        let first_layout = *pending.first_layout.get_or_insert(ctx.layout.version());
-        if self.swaps.is_swapped_since(request.keyspace, first_layout) {
-            return self.answer(pending.origin, Err(pending.overall_error(Swaps::error())), ctx);
+        // It would pass the fence of a peer under this node's new version.
+        if self.fences.is_outdated(&request) {
+            return self.answer(pending.origin, Err(pending.overall_error(Fence::ERROR)), ctx);
         }
         if matches!(pending.origin, Origin::Client(_))
             && self.leaders.unblocked.note(&request.op, ctx.now)
@@ -115,6 +115,9 @@ impl Router {
                 let from_peer = matches!(pending.origin, Origin::Peer { .. });
                 pending.stage = Stage::Group(group);
                 pending.request = (!from_peer).then(|| Box::new(request.clone()));
+                let by_any_replica = !pending.is_write
+                    && request.consistency.is_some_and(|level| level.by_any_replica());
+                pending.replica_read = by_any_replica.then(|| Box::new(request.clone()));
                 let attempt = pending.attempt;
                 let ticket = self.requests.insert(pending);
                 self.decisions.push_back(Decision::Evaluate {

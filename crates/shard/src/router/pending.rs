@@ -52,8 +52,8 @@ pub(crate) struct Pending {
     pub(crate) first_parked: Option<Mono>,
     /// A replica has reported that it runs.
     pub(crate) has_progress: bool,
-    /// The layout version under which it was first routed to a leader.
-    pub(crate) first_layout: Option<u64>,
+    /// The request, if it is a read that the local replica may answer without leading.
+    pub(crate) replica_read: Option<Box<Request>>,
 }
 
 impl Pending {
@@ -83,7 +83,7 @@ impl Pending {
             stamped: None,
             first_parked: None,
             has_progress: false,
-            first_layout: None,
+            replica_read: None,
         }
     }
 
@@ -399,6 +399,7 @@ mod tests {
             min_version: None,
             key: Some(Box::new(IdempotencyKey { client: 1, seq: 1 })),
             deadline: Mono(1),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         let strong_partition = Some(PartitionId { placement: 0, number: 0 });
         Pending { attempt, strong_partition, request: Some(Box::new(request)), ..client(1) }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_control::{ClusterState, Command, Metadata, SWAP_GRACE};
+use kvorum_control::{ClusterState, Command, Fence, Metadata};
 use kvorum_core::{CachePolicy, Error, KeyspaceId, Mono, Op, PartitionId, mutated};
 use kvorum_replication::{Input, Message, Ticket};
 
@@ -75,7 +75,7 @@ impl Shard {
         if let Some(metadata) = &next {
             self.time.set_nodes(&self.options, &timekeepers(metadata));
             turn.out.push(Out::Metadata(Arc::clone(metadata)));
-            self.router.swaps.adopt(metadata, turn.now.mono + SWAP_GRACE);
+            self.router.fences.adopt(metadata, turn.now.mono + Fence::GRACE);
             self.switch_layout(&metadata.layout, turn);
             self.adopt_runtime_settings(metadata);
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_control::Fence;
 use kvorum_core::{
     Error, Executed, Mono, NodeId, PREFETCHED, PartitionId, Queue, Store, Want, limits, mutated,
 };
@@ -10,7 +11,7 @@ use kvorum_replication::{Event, Found, Input, Message, Status};
 
 use super::Shard;
 use crate::links::Received;
-use crate::router::{Origin, Swaps};
+use crate::router::Origin;
 use crate::turn::Turn;
 use crate::wire::Envelope;
 use crate::{Mutation, Out};
@@ -54,7 +55,8 @@ impl Shard {
             true => Duration::ZERO,
         };
         let mut envelopes = std::mem::take(&mut self.decoded);
-        let swapped = self.router.swaps.fenced(crate::frame::layout_version(&frame), turn.now.mono);
+        let peer_version = crate::frame::layout_version(&frame);
+        let missed = self.router.fences.missed(peer_version, turn.now.mono);
         let received = self.links.receive(from, frame, &mut envelopes);
         if let Received::Bad(reason) = received {
             turn.out.push(Out::BadFrame { from, reason });
@@ -80,9 +82,9 @@ impl Shard {
                 Envelope::Clock(message) => self.on_clock_message(from, message, turn),
                 // It must neither lead nor serve follower reads.
                 Envelope::Group { partition, .. }
-                    if swapped
+                    if missed
                         .iter()
-                        .filter_map(|id| self.layout.keyspace(*id))
+                        .flat_map(|fence| fence.keyspaces(&self.layout))
                         .any(|one| one.placement == partition.placement) => {}
                 Envelope::Group { partition, mut message } => {
                     // Time spent in the queues of this node counts against the timeout that the
@@ -122,10 +124,13 @@ impl Shard {
                     // Monotonic clocks differ between nodes, so a deadline travels as the time that
                     // is left.
                     request.deadline = arrived + timeout.min(limits::MAX_DEADLINE);
+                    request.layout_version = peer_version.max(self.layout.version());
                     match self.capacity(from) {
-                        Capacity::Enough if swapped.contains(&request.keyspace) => {
+                        Capacity::Enough
+                            if missed.iter().any(|fence| fence.applies_to(&request)) =>
+                        {
                             self.route(turn, |router, ctx| {
-                                router.answer(origin, Err(Swaps::error()), ctx);
+                                router.answer(origin, Err(Fence::ERROR), ctx);
                             });
                         }
                         Capacity::Enough => self.route(turn, |router, ctx| match relay_to {

@@ -336,6 +336,7 @@ pub(super) fn request(op: Op, deadline: Mono) -> Request {
         min_version: None,
         key: None,
         deadline,
+        layout_version: Request::CURRENT_LAYOUT,
     }
 }
 

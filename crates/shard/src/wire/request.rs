@@ -35,7 +35,16 @@ pub(super) fn decode(input: &mut Bytes) -> Result<Request, WireError> {
     let key = get_optional(input, get_idempotency_key)?.map(Box::new);
     let op = decode_op(input)?;
     let deadline = Mono::default();
-    Ok(Request { identity, keyspace, op, consistency, min_version, key, deadline })
+    Ok(Request {
+        identity,
+        keyspace,
+        op,
+        consistency,
+        min_version,
+        key,
+        deadline,
+        layout_version: Request::CURRENT_LAYOUT,
+    })
 }
 
 fn put_consistency(out: &mut BytesMut, level: Option<Consistency>) {

@@ -118,6 +118,7 @@ fn request() -> impl Strategy<Value = Request> {
             min_version,
             key: key.map(Box::new),
             deadline: Mono::default(),
+            layout_version: Request::CURRENT_LAYOUT,
         },
     )
 }

@@ -1,9 +1,10 @@
 //! Scenarios in which a keyspace is dropped or replaced while its replicas are cut off or behind.
 
 use anyhow::{Context as _, bail, ensure};
-use kvorum_control::{Command, KeyspaceSpec, SWAP_GRACE, seals};
+use kvorum_control::{Command, Fence, FunctionChange, KeyspaceSpec, seals};
 use kvorum_core::format::SEALING_LEVEL;
-use kvorum_core::{Error, Executed, KeyspaceId, Mode, Slot};
+use kvorum_core::limits::MAX_DEADLINE;
+use kvorum_core::{Consistency, Error, Executed, FunctionLibrary, KeyspaceId, Mode, Op, Slot};
 
 use super::scaling;
 use crate::script::require;
@@ -105,9 +106,10 @@ pub(super) fn sealed_drop(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A node that misses a swap takes one database for the other, so it must reach neither.
+/// A node that misses a swap takes one database for the other, so it must reach neither. Nor
+/// may a node call a function whose deletion it has missed.
 pub(super) fn missed_swap(world: &mut World) -> anyhow::Result<()> {
-    let Case { keyspace, replicas: [leader, follower, _], via, .. } =
+    let Case { keyspace, replicas: [leader, follower, third], via, .. } =
         prepare(world, Mode::Strong, false)?;
     let spec = |number| KeyspaceSpec {
         database: Some(Some(number)),
@@ -120,15 +122,59 @@ pub(super) fn missed_swap(world: &mut World) -> anyhow::Result<()> {
         world.pass_ms(3_000)?;
         world.delay_metadata(stale, true);
         world.administer(follower, Command::SwapDatabases(9, 10))?;
-        world.pass(SWAP_GRACE * 2)?;
+        world.pass(Fence::GRACE * 2)?;
         let outcome = world.call(stale, keyspace, PROBE.put())?;
         require!(DiscardedIsFenced, outcome.is_err(), "host {stale} wrote to a swapped keyspace");
         world.delay_metadata(stale, false);
         world.pass_ms(5_000)?;
         world.call(stale, keyspace, PROBE.put())??;
     }
+    // A follower read waits in its group until the node has caught up.
+    for stale in [leader, third] {
+        world.pass_ms(3_000)?;
+        world.delay_metadata(stale, true);
+        world.administer(follower, Command::SwapDatabases(9, 10))?;
+        world.pass_ms(3_000)?;
+        let target = (keyspace, Some(Consistency::Follower));
+        let read = world.send_at(stale, target, PROBE.get(), MAX_DEADLINE);
+        world.pass_ms(1)?;
+        world.delay_metadata(stale, false);
+        let outcome = world.outcome(read)?;
+        require!(DiscardedIsFenced, outcome.is_err(), "host {stale} read a swapped keyspace");
+    }
+    for stale in [leader, via] {
+        miss_function_change(world, keyspace, stale, follower)?;
+    }
     world.administer(via, Command::DropKeyspace("other".to_owned()))?;
     clean_up(world, true)
+}
+
+fn miss_function_change(
+    world: &mut World,
+    keyspace: KeyspaceId,
+    stale: usize,
+    via: usize,
+) -> anyhow::Result<()> {
+    let source = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
+    let library =
+        FunctionLibrary { name: "lib".to_owned(), source: source.into(), functions: Vec::new() };
+    let load = FunctionChange::Load { libraries: vec![library], replace: false, flush: false };
+    let id = format!("{:040}f", 0);
+    let args = vec!["fcall".into(), id.into(), "1".into(), PROBE.key()];
+    let spec = kvorum_commands::find(&args).context("there is no FCALL")?;
+    let mut command = spec.command(args, usize::MAX).ok().context("the call is invalid")?;
+    command.script = Some(source.into());
+    let call = Op::Txn(kvorum_commands::Plan::command(command).txn);
+    world.administer(via, Command::Functions(load))?;
+    world.pass_ms(5_000)?;
+    world.call(stale, keyspace, call.clone())??;
+    world.delay_metadata(stale, true);
+    world.administer(via, Command::Functions(FunctionChange::Flush))?;
+    world.pass(Fence::GRACE * 2)?;
+    let outcome = world.call(stale, keyspace, call)?;
+    require!(DiscardedIsFenced, outcome.is_err(), "host {stale} called a deleted function");
+    world.delay_metadata(stale, false);
+    world.pass_ms(5_000)
 }
 
 /// Without seals, a command succeeds only if enough replicas have adopted the change itself.

@@ -187,6 +187,7 @@ impl World {
             min_version,
             key: None,
             deadline: self.now + TIMEOUT,
+            layout_version: Request::CURRENT_LAYOUT,
         };
         self.input(node, Input::Request { ticket, request, attempt: None });
         ticket

@@ -486,6 +486,7 @@ pub(super) fn request(op: Op) -> Request {
         min_version: None,
         key: None,
         deadline: Mono(0),
+        layout_version: Request::CURRENT_LAYOUT,
     }
 }
 

@@ -43,6 +43,7 @@ fn run(solo: &mut Solo, txn: Txn) -> Answer {
         min_version: None,
         key: None,
         deadline: Mono(0),
+        layout_version: Request::CURRENT_LAYOUT,
     };
     let slot = Slot::default();
     let Ok(Reply::Txn(answer)) = solo.run(&request, &(slot..=slot), NOW_MS) else { panic!() };
@@ -141,6 +142,7 @@ fn deleting_expired_key_misses_but_lowers_count() {
             min_version: None,
             key: None,
             deadline: Mono(0),
+            layout_version: Request::CURRENT_LAYOUT,
         };
         solo.run(&request, &(slot..=slot), NOW_MS + 10)
     };

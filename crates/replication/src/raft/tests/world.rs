@@ -346,6 +346,7 @@ impl World {
             min_version: None,
             key: None,
             deadline: self.now + timeout,
+            layout_version: Request::CURRENT_LAYOUT,
         };
         (ticket, Input::Request { ticket, request, attempt: None })
     }
