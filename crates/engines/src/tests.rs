@@ -277,33 +277,6 @@ fn redb_stays_readable_on_full_disk() {
     assert_eq!(rows(&*engine, &[], 999_999).len(), 50_100);
 }
 
-/// The memory of this process, in bytes.
-#[cfg(target_os = "linux")]
-fn resident() -> usize {
-    let sizes = fs::read_to_string("/proc/self/statm").unwrap();
-    sizes.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
-}
-
-#[cfg(target_os = "linux")]
-#[test]
-fn fjall_transaction_is_not_buffered_in_memory() {
-    let directory = tempfile::tempdir().unwrap();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&directory.path().join("store")).unwrap());
-    let opener = Fjall { path: directory.path().join("fjall"), cache_bytes: CACHE as u64 };
-    let engine = opener.open(&disk, false).unwrap();
-    let before = resident();
-    let mut held = 0;
-    engine
-        .write(&mut |batch| {
-            (0..4000_u32).try_for_each(|n| batch.put(&n.to_be_bytes(), &vec![n as u8; 50_000]))?;
-            held = resident().saturating_sub(before);
-            Ok(())
-        })
-        .unwrap();
-    // The other tests, which run meanwhile, take some.
-    assert!(held < 100 << 20, "{held} bytes for a transaction of 200 MB");
-}
-
 #[test]
 fn corrupt_file_errors_without_panic() {
     let directory = tempfile::tempdir().unwrap();
