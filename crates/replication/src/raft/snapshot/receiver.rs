@@ -324,7 +324,7 @@ fn is_valid(chunk: &Chunk, options: &Options) -> bool {
     let ours = |item: &Record| {
         options.keyspaces.contains(&item.keyspace)
             && options.slots.contains(&item.slot)
-            && (1..=kvorum_core::limits::MAX_KEY).contains(&item.key.len())
+            && item.key.len() <= kvorum_core::limits::MAX_KEY
     };
     let ours = |item: &Record| ours(item) || is_dedup_record(LogKeys::of(options), lineage, item);
     numbers && bounded && is_valid_conf(conf) && chunk.records().iter().all(ours)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Change, Expiry, NodeId, Op, Reply, Slot, Store, Version, Want};
+use kvorum_core::{Change, Expiry, NodeId, Op, Reply, RequestMemory, Slot, Store, Version, Want};
 
 use super::world::{KEYSPACE, PARTITION, World, stored};
 use crate::Event;
@@ -300,4 +300,20 @@ fn long_history_of_small_writes_takes_few_chunks() {
     world.run(Duration::from_secs(5));
     assert_eq!(stored(&mut world, b"k0"), vec![Some(b"499".to_vec()); 3]);
     assert!(world.chunks < 10, "{} chunks for one key and its history", world.chunks);
+}
+
+#[test]
+fn snapshot_carries_the_empty_key() {
+    let mut world = forgetful(8);
+    world.pace.runtime.memory = RequestMemory::new(RequestMemory::DEFAULT_BYTES);
+    world.crash(node(3));
+    world.insist(put("", "empty")).unwrap();
+    for n in 0..100 {
+        world.insist(put(&format!("k{n}"), &n.to_string())).unwrap();
+    }
+    world.run(Duration::from_secs(1));
+    world.restart(node(3));
+    world.run(Duration::from_secs(5));
+    assert_eq!(stored(&mut world, b""), vec![Some(b"empty".to_vec()); 3]);
+    assert!(all_hold(&mut world, 100));
 }
