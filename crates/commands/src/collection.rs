@@ -123,6 +123,11 @@ impl Collection {
         *self = Collection { header: self.header, stored_len: self.stored_len, ..new };
     }
 
+    /// Roughly the most that the changes of its pages add to an entry. It only grows.
+    pub(crate) const fn written_bytes(&self) -> usize {
+        self.pages.written_bytes
+    }
+
     pub(crate) fn key(&self) -> &Bytes {
         &self.key.2
     }

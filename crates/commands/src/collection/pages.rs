@@ -87,6 +87,8 @@ pub(super) struct Pages {
     /// It was decoded, and is not being created.
     is_stored: bool,
     cache: BTreeMap<u64, Cached>,
+    /// Roughly the effects of the pages written or freed since it was opened, if none gets a delta.
+    pub(super) written_bytes: usize,
 }
 
 #[derive(Default)]
@@ -120,6 +122,7 @@ impl Pages {
             flags: 0,
             is_stored: false,
             cache: BTreeMap::new(),
+            written_bytes: 0,
         }
     }
 
@@ -258,6 +261,12 @@ impl Pages {
     /// Replaces a page that is in the buffer or is new. An empty one is deleted.
     pub(super) fn write(&mut self, number: u64, bytes: Bytes) {
         let cached = self.cache.entry(number).or_default();
+        self.written_bytes += if cached.is_dirty {
+            bytes.len().saturating_sub(cached.bytes.len())
+        } else {
+            // The second record is the deletion of its delta.
+            bytes.len() + 2 * (KEY_BYTES + Change::OVERHEAD)
+        };
         cached.bytes = bytes;
         cached.is_dirty = true;
     }

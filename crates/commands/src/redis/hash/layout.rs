@@ -21,8 +21,8 @@ const BY_TIME: u8 = 0;
 const BY_FIELD: u8 = 1;
 /// The length of a key of the time index without its field.
 const TIME_PREFIX: usize = 9;
-/// A purge ends after this many bytes of fields and values, so that it fits into one entry.
-const PURGE_BYTES: usize = 32 << 10;
+/// A purge ends after this many bytes of fields and rewritten pages, or fewer if entries are small.
+const PURGE_BYTES: usize = 256 << 10;
 const SAMPLE_ATTEMPTS: usize = 8;
 
 /// An open hash.
@@ -155,16 +155,21 @@ impl Hash {
             self.collection.clear(db.evaluation);
             self.expired = 0;
         } else {
-            let mut bytes = 0;
+            let room = match db.evaluation.store.max_commit_bytes() {
+                // The view of a task, whose effects may span entries.
+                0 => PURGE_BYTES,
+                bytes => PURGE_BYTES.min(bytes / 4),
+            };
+            let limit = self.collection.written_bytes() + room;
+            let mut field_bytes = 0;
             for _ in 0..most.min(before) {
                 let Some(Element { key, .. }) = self.collection.second_tree(db).at(0)? else {
                     break;
                 };
                 let field = key.get(TIME_PREFIX..).unwrap_or_default();
-                bytes +=
-                    key.len() + self.collection.map(db).get(field)?.map_or(0, |value| value.len());
+                field_bytes += field.len();
                 self.remove(db, field)?;
-                if bytes >= PURGE_BYTES {
+                if field_bytes + self.collection.written_bytes() >= limit {
                     break;
                 }
             }
@@ -282,4 +287,38 @@ fn time_key(at_ms: u64, field: &[u8]) -> Bytes {
 
 fn field_key(field: &[u8]) -> Bytes {
     [&[BY_FIELD], field].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::PageSizes;
+    use crate::testing::Client;
+
+    #[test]
+    fn purge_of_scattered_fields_fits_a_small_entry() {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        for n in 0..5120 {
+            let ttl = if n % 20 == 0 { 10 } else { 100_000 };
+            assert_eq!(client.run(&format!("hsetex h PX {ttl} FIELDS 1 f{n:04} value")), "1");
+        }
+        client.now_ms = 1000;
+        client.store.max_commit = 128 << 10;
+        client.runtime.is_under_pressure = true;
+        client.gathers = true;
+        // It may purge 256 fields, as the sweep does.
+        client.run(&format!("hexpire h 100 FIELDS 128 {}", "f0001 ".repeat(128)));
+        assert!((16 << 10..64 << 10).contains(&client.overlay.weight()));
+    }
+
+    #[test]
+    fn purge_does_not_read_values() {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        let value = "v".repeat(8 << 20);
+        assert_eq!(client.run(&format!("hsetex h PX 10 FIELDS 1 large {value}")), "1");
+        client.run("hset h small v");
+        client.now_ms = 1000;
+        // With a stopwatch, reading so many pages outside a task fails.
+        client.runtime.stopwatch = Some(|| std::time::Duration::ZERO);
+        client.check(&[("hexpire h 100 FIELDS 1 small", "[1]")]);
+    }
 }
