@@ -2,6 +2,9 @@
 //!
 //! Accesses are neither logged nor replicated. A key without a record ranks by its last write.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use kvorum_core::{CachePolicy, Eviction, EvictionOrder, Header};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,13 +19,13 @@ const INITIAL_FREQUENCY: u8 = 5;
 const LOG_FACTOR: u64 = 10;
 const DECAY_MS: u64 = 60_000;
 
-/// A keyspace that has a size limit or an eviction policy.
-#[derive(Debug, Default)]
+/// A keyspace that has a size limit or an eviction policy. Clones share the table of accesses.
+#[derive(Clone, Debug, Default)]
 pub struct Cache {
     /// Its settings.
     pub policy: CachePolicy,
     /// Their number is zero or a power of two.
-    buckets: Vec<[Access; WAYS]>,
+    buckets: Rc<RefCell<Vec<[Access; WAYS]>>>,
     touches: u64,
 }
 
@@ -43,22 +46,22 @@ impl Access {
 impl Cache {
     /// Grows the table towards a size that suits so many keys.
     pub fn reserve(&mut self, keys: u64) {
+        let mut buckets = self.buckets.borrow_mut();
         if !matches!(self.policy.eviction.order(), Some(EvictionOrder::Lru | EvictionOrder::Lfu)) {
-            self.buckets = Vec::new();
-        } else if self.buckets.is_empty() {
-            self.buckets.resize(MIN_BUCKETS, Default::default());
-        } else if self.buckets.len() < MAX_BUCKETS
-            && ((self.buckets.len() * WAYS) as u64) < 2 * keys
-        {
+            *buckets = Vec::new();
+        } else if buckets.is_empty() {
+            buckets.resize(MIN_BUCKETS, Default::default());
+        } else if buckets.len() < MAX_BUCKETS && ((buckets.len() * WAYS) as u64) < 2 * keys {
             // A key's new bucket is one of the two copies of its old one.
-            self.buckets.extend_from_within(..);
+            buckets.extend_from_within(..);
         }
     }
 
     /// Notes an access.
     pub fn touch(&mut self, key: &[u8], now_ms: u64) {
         let (index, fingerprint) = self.locate(key);
-        let bucket = self.buckets.get_mut(index).into_iter().flatten();
+        let mut buckets = self.buckets.borrow_mut();
+        let bucket = buckets.get_mut(index).into_iter().flatten();
         let Some(access) = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms))
         else {
             return;
@@ -82,7 +85,8 @@ impl Cache {
             at_ms: header.version.hlc.wall_ms(),
             frequency: INITIAL_FREQUENCY,
         };
-        let mut bucket = self.buckets.get(index).into_iter().flatten();
+        let buckets = self.buckets.borrow();
+        let mut bucket = buckets.get(index).into_iter().flatten();
         let access = bucket.find(|one| one.fingerprint == fingerprint).unwrap_or(&written);
         (access.frequency_at(now_ms), access.at_ms.max(written.at_ms))
     }
@@ -105,6 +109,6 @@ impl Cache {
 
     fn locate(&self, key: &[u8]) -> (usize, u32) {
         let hash = xxh3_64(key);
-        (hash as usize & self.buckets.len().wrapping_sub(1), (hash >> 32) as u32)
+        (hash as usize & self.buckets.borrow().len().wrapping_sub(1), (hash >> 32) as u32)
     }
 }

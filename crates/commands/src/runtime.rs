@@ -133,6 +133,7 @@ impl Runtime {
             draws,
             interpreter,
             memory: self.memory.clone(),
+            caches: self.caches.clone(),
             page_sizes: self.page_sizes,
             stream_block_entries: self.stream_block_entries,
             is_under_pressure: self.is_under_pressure,
@@ -160,5 +161,25 @@ impl Runtime {
         self.draws.1 = self.draws.1.wrapping_add(1);
         let input = [self.draws.0.to_le_bytes(), self.draws.1.to_le_bytes()];
         xxhash_rust::xxh3::xxh3_64_with_seed(input.as_flattened(), self.seed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::{Eviction, EvictionOrder, KeyspaceId};
+
+    use crate::testing::Client;
+
+    #[test]
+    fn task_sees_the_accesses_of_a_cache() {
+        let mut client = Client::default();
+        client.run("set k v");
+        let cache = client.runtime.caches.entry(KeyspaceId::DEFAULT).or_default();
+        cache.policy.eviction = Eviction::AllKeys(EvictionOrder::Lfu);
+        cache.reserve(1);
+        cache.touch(b"k", 0);
+        cache.touch(b"k", 0);
+        client.runtime = client.runtime.lend();
+        client.check(&[("object freq k", "6")]);
     }
 }
