@@ -167,13 +167,11 @@ impl<'a> Importer<'a> {
             return Ok(());
         }
         let size = record.key.len() + record.value.size();
-        let has_field_expiry =
-            matches!(&record.value, Value::Hash(hash) if !hash.expiries.is_empty());
         let is_small = match record.value {
             Value::String(_) => true,
             Value::Stream(_) => false,
             // A cluster that refuses the expiries must not keep the fields without them.
-            Value::Hash(_) if has_field_expiry && !self.takes_field_expiry => false,
+            Value::Hash(_) if record.value.has_field_expiry() && !self.takes_field_expiry => false,
             _ => size <= MAX_SMALL_BYTES && !record.more && !self.is_inside_key(),
         };
         let Batch { records, keys, bytes } = &self.batch;
@@ -295,7 +293,7 @@ impl<'a> Importer<'a> {
         let now_ms = self.keyspace.clock.now_ms();
         let staging = self.staging.get_or_insert_with(|| Staging::new(&key, now_ms));
         staging.append(&mut self.keyspace, &value).await?;
-        self.takes_field_expiry |= matches!(&value, Value::Hash(hash) if !hash.expiries.is_empty());
+        self.takes_field_expiry |= value.has_field_expiry();
         if more {
             return Ok(());
         }

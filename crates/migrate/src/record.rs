@@ -64,6 +64,10 @@ impl Value {
         !matches!(self, Value::Stream(_)) && self.size() == 0
     }
 
+    pub(crate) fn has_field_expiry(&self) -> bool {
+        matches!(self, Value::Hash(hash) if !hash.expiries.is_empty())
+    }
+
     /// Roughly its bytes in memory.
     pub(crate) fn size(&self) -> usize {
         match self {

@@ -39,7 +39,7 @@ impl Staging {
     }
 
     pub(super) async fn append(&mut self, keyspace: &mut Keyspace, part: &Value) -> Result<()> {
-        let expires = matches!(part, Value::Hash(hash) if !hash.expiries.is_empty());
+        let expires = part.has_field_expiry();
         let placeholder = expires.then(|| command(&[b"HSET", &self.name, &self.name, b""]));
         self.has_placeholder |= expires;
         let mut commands = placeholder.into_iter().chain(self.builder.commands(part)).peekable();
