@@ -48,7 +48,7 @@ pub(crate) struct InFlight {
     pub(crate) bytes: usize,
     /// What the followers could not commit behind them.
     pub(crate) shortage: Option<Shortage>,
-    /// Set while the keyspace is over its size limit.
+    /// What the size limit lets a write add.
     pub(crate) size_limit: Option<SizeLimit>,
     /// Some replica is short of space.
     pub(crate) is_under_pressure: bool,

@@ -167,7 +167,7 @@ impl Sweep {
         let has_missed = self.steps.end_step(ctx.store);
         let has_more = !self.due.is_empty() || !self.unlinked.is_empty();
         // A hash with more expired fields sets its timer again.
-        if expired.iter().any(|(keyspace, _, key)| *keyspace != keyspace.owner() && is_timer(key)) {
+        if expired.iter().any(|(keyspace, _, key)| keyspace.holds_pages() && is_timer(key)) {
             self.next = now + PRESSURE_PAUSE;
         }
         if has_more && last - committed < MAX_UNCOMMITTED {

@@ -49,7 +49,7 @@ pub(crate) struct Proposals {
     /// One page of keys to delete if they are still expired, the last one first.
     expired: Vec<FullKey>,
     victims: Vec<Victim>,
-    /// Why writes that add data are refused, if the keyspace is over its size limit.
+    /// What the size limit lets a write add.
     size_limit: Option<SizeLimit>,
     /// Reads that need log time to advance.
     late: Vec<PendingRead>,
