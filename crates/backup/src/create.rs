@@ -13,7 +13,7 @@ use kvorum_client::backup::{Catalog, CatalogKeyspace};
 use crate::dump::Dump;
 use crate::file::Codec;
 use crate::manifest::{Keyspace, Manifest};
-use crate::names::{self};
+use crate::names;
 use crate::reads::Reads;
 use crate::tail::{Tail, check_cluster};
 use crate::traffic::Traffic;
