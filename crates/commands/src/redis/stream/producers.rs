@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use kvorum_core::Frame;
 use kvorum_core::codec::{get_bytes, get_varint};
-use kvorum_rdb::{Element, IdmpLimits};
+use kvorum_rdb::{Element, IdmpLimits, StreamId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::groups::{Groups, key, varints};
@@ -140,6 +140,25 @@ pub(super) fn export(stream: &mut Stream<'_, '_, '_>) -> Result<Vec<Element>> {
     })?;
     let changed = (limits != IdmpLimits::DEFAULT).then_some(Element::IdmpLimits(limits));
     Ok(changed.into_iter().chain(messages.into_iter().flatten()).collect())
+}
+
+/// The fields of `XINFO STREAM`; none with the default limits and no current message.
+pub(super) fn info(stream: &mut Stream<'_, '_, '_>) -> Result<Vec<(&'static str, Frame)>> {
+    let now_ms = stream.now_ms();
+    let groups = &mut stream.groups();
+    let limits = read_limits(groups)?;
+    let by_age = varints(&[PRODUCERS, BY_AGE]);
+    let first = Id::from(StreamId { ms: now_ms.saturating_sub(limits.seconds * 1000), seq: 0 });
+    let (start, _) = groups.tree.find(&key(&by_age, &first.encode()))?;
+    let tracked = groups.with_prefix(&by_age)?.end - start;
+    if limits == IdmpLimits::DEFAULT && tracked == 0 {
+        return Ok(Vec::new());
+    }
+    Ok(vec![
+        ("idmp-duration", Frame::count(limits.seconds)),
+        ("idmp-maxsize", Frame::count(limits.messages)),
+        ("iids-tracked", Frame::count(tracked)),
+    ])
 }
 
 /// Sets the limits of a payload, which precede its messages.

@@ -4,6 +4,7 @@ use kvorum_core::Frame;
 
 use super::groups::{Group, Groups, Pending};
 use super::id::Id;
+use super::producers;
 use super::reply::{array, no_group, subcommand_syntax};
 use super::store::Stream;
 use super::summary::Summary;
@@ -39,6 +40,7 @@ pub(super) fn stream(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         ("entries-added", Frame::count(summary.entries_added)),
         ("recorded-first-entry-id", summary.first_id.into()),
     ];
+    fields.extend(producers::info(&mut stream)?);
     if let Some(count) = full {
         fields.push(("entries", array(stream.oldest(Id::ALL, count)?)));
         let mut groups = stream.groups();

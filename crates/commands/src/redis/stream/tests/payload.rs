@@ -137,3 +137,14 @@ fn only_live_state_needs_the_feature_level() {
     client.now_ms = NOW_MS + 101_000;
     assert_eq!(restore(&mut client, &crafted(&[message("p", "a", 1)])), "OK");
 }
+
+#[test]
+fn xinfo_shows_idempotency_state_while_there_is_any() {
+    let mut client = Client::paging(PageSizes::DEFAULT);
+    client.run("xadd s IDMP p m * a 1");
+    assert!(client.run("xinfo stream s").contains("idmp-maxsize 100 iids-tracked 1"));
+    client.now_ms = 200_000;
+    assert!(!client.run("xinfo stream s").contains("idmp"));
+    client.run("xcfgset s IDMP-MAXSIZE 2");
+    assert!(client.run("xinfo stream s").contains("idmp-maxsize 2 iids-tracked 0"));
+}
