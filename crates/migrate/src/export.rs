@@ -94,6 +94,10 @@ impl<W: Write> Sink for Exporter<'_, W> {
         (self.events)(Event::SkippedKey { keyspace: self.keyspace, key, reason });
     }
 
+    fn skip_idmp_state(&mut self, key: &[u8]) {
+        (self.events)(Event::SkippedIdmpState { keyspace: self.keyspace, key });
+    }
+
     fn expired(&mut self) {
         (self.events)(Event::Expired);
     }

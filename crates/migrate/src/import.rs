@@ -106,6 +106,10 @@ impl Sink for Importer<'_> {
         (self.events)(Event::SkippedKey { keyspace: &self.keyspace.info.name, key, reason });
     }
 
+    fn skip_idmp_state(&mut self, key: &[u8]) {
+        (self.events)(Event::SkippedIdmpState { keyspace: &self.keyspace.info.name, key });
+    }
+
     fn expired(&mut self) {
         (self.events)(Event::Expired);
     }

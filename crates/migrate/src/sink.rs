@@ -21,6 +21,13 @@ pub enum Event<'a> {
         /// Why.
         reason: &'a str,
     },
+    /// A stream's limits of `XCFGSET`, or the messages that `XADD IDMP` remembers, were not copied.
+    SkippedIdmpState {
+        /// The keyspace that is imported into, or exported.
+        keyspace: &'a str,
+        /// The key, which has an event of its own.
+        key: &'a [u8],
+    },
     /// A library of Redis functions was not copied.
     SkippedLibrary {
         /// Its name.
@@ -44,6 +51,9 @@ pub(crate) trait Sink {
 
     /// Reports a key as skipped.
     fn skip(&mut self, key: &[u8], reason: &str);
+
+    /// Reports that a stream has state of idempotent `XADD`, which records do not hold.
+    fn skip_idmp_state(&mut self, key: &[u8]);
 
     /// Reports a key as expired.
     fn expired(&mut self);

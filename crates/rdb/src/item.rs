@@ -123,6 +123,8 @@ pub enum Element {
     },
     /// The limits of a stream's idempotent producers, unless they are the defaults.
     IdmpLimits(IdmpLimits),
+    /// In place of a message whose producer id or idempotent id has so many bytes, above the limit.
+    OversizedIdmpMessage(u64),
     /// A message that `XADD IDMP` remembers. Those of a producer are adjacent, oldest first.
     IdmpMessage {
         /// The producer id.
@@ -153,6 +155,7 @@ impl Element {
             }
             Element::IdmpMessage { producer, message, .. } => producer.len() + message.len(),
             Element::IdmpLimits(_)
+            | Element::OversizedIdmpMessage(_)
             | Element::Counters { .. }
             | Element::Pending { .. }
             | Element::Oversized { .. } => 0,

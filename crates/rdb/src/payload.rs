@@ -61,7 +61,7 @@ pub fn decode_value(
     let (kind, mut value) = Value::open(&mut input, encoding)?;
     let mut elements = Vec::new();
     while let Some(element) = value.next(&mut input)? {
-        if let Element::Oversized { bytes } = element {
+        if let Element::Oversized { bytes } | Element::OversizedIdmpMessage(bytes) = element {
             return Err(PayloadError::Oversized(bytes));
         }
         if !progress.borrow_mut()(element.weight()) {

@@ -167,7 +167,9 @@ fn describe_value(reader: &mut Reader<&[u8]>, key: &Key) -> Result<Vec<String>, 
                 format!("{group} pending {id} {consumer} {delivered_at_ms} {deliveries}")
             }
             // No command lists a server's messages, so the tests of RESTORE cover this state.
-            Element::IdmpLimits(_) | Element::IdmpMessage { .. } => continue,
+            Element::IdmpLimits(_)
+            | Element::OversizedIdmpMessage(_)
+            | Element::IdmpMessage { .. } => continue,
             Element::Oversized { bytes } => format!("oversized {bytes}"),
         });
     }

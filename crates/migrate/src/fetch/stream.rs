@@ -4,6 +4,7 @@
 //! meanwhile, but misses none.
 
 use bytes::Bytes;
+use kvorum_rdb::IdmpLimits;
 
 use super::pages::{self, Count, MAX_COUNT};
 use crate::cluster::Clock;
@@ -41,8 +42,21 @@ pub(super) async fn copy(
         [info] =
             server.call([command(&[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"1"])]).await?;
     }
-    let [last_id, added, deleted] =
-        info.fields(["last-generated-id", "entries-added", "max-deleted-entry-id"])?;
+    let [last_id, added, deleted, seconds, messages, tracked] = info.fields([
+        "last-generated-id",
+        "entries-added",
+        "max-deleted-entry-id",
+        "idmp-duration",
+        "idmp-maxsize",
+        "iids-tracked",
+    ])?;
+    let differs = |field: Reply, default| field.parse::<u64>().is_ok_and(|value| value != default);
+    if differs(seconds, IdmpLimits::DEFAULT.seconds)
+        || differs(messages, IdmpLimits::DEFAULT.messages)
+        || differs(tracked, 0)
+    {
+        sink.skip_idmp_state(key);
+    }
     let last_id: Id = last_id.parse()?;
     let mut start = Some(Id::MIN);
     let mut count = Count::CAUTIOUS;

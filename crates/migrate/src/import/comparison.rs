@@ -194,5 +194,7 @@ impl Sink for Stored {
 
     fn skip(&mut self, _: &[u8], _: &str) {}
 
+    fn skip_idmp_state(&mut self, _: &[u8]) {}
+
     fn expired(&mut self) {}
 }

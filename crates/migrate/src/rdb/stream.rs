@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufReader, Seek};
-use std::mem::take;
+use std::mem::{replace, take};
 
 use bytes::Bytes;
 use kvorum_rdb::{Element, StreamId};
@@ -23,12 +23,21 @@ pub(super) struct StreamParts<'a> {
     entry_bytes: usize,
     groups: Vec<Group>,
     group_bytes: usize,
+    has_idmp_state: bool,
 }
 
 impl<'a> StreamParts<'a> {
     pub(super) fn new(key: &'a Bytes) -> StreamParts<'a> {
         let last = Stream::default();
-        StreamParts { key, spool: None, last, entry_bytes: 0, groups: Vec::new(), group_bytes: 0 }
+        StreamParts {
+            key,
+            spool: None,
+            last,
+            entry_bytes: 0,
+            groups: Vec::new(),
+            group_bytes: 0,
+            has_idmp_state: false,
+        }
     }
 
     /// Takes the next element of the file. Returns false if the sink has skipped the key.
@@ -62,7 +71,14 @@ impl<'a> StreamParts<'a> {
                 self.group()?.pending.push(pending);
             }
             // An import adds entries with their ids, which `XADD IDMP` does not allow.
-            Element::IdmpLimits(_) | Element::IdmpMessage { .. } => return Ok(true),
+            Element::IdmpLimits(_)
+            | Element::OversizedIdmpMessage(_)
+            | Element::IdmpMessage { .. } => {
+                if !replace(&mut self.has_idmp_state, true) {
+                    sink.skip_idmp_state(self.key);
+                }
+                return Ok(true);
+            }
             _ => return Err(unexpected()),
         }
         self.group_bytes += size;
@@ -131,4 +147,53 @@ fn value_of(stream: Stream) -> Value {
 
 fn id_of(id: StreamId) -> Id {
     Id::new(id.ms, id.seq)
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_rdb::Reader;
+
+    use super::*;
+
+    /// Counts the reports of dropped state.
+    struct Reports(usize);
+
+    impl Sink for Reports {
+        async fn push(&mut self, _: Record) -> Result<bool> {
+            Ok(true)
+        }
+
+        async fn abandon(&mut self) {}
+
+        fn skip(&mut self, _: &[u8], _: &str) {}
+
+        fn skip_idmp_state(&mut self, _: &[u8]) {
+            self.0 += 1;
+        }
+
+        fn expired(&mut self) {}
+    }
+
+    #[tokio::test]
+    async fn idmp_state_is_reported_once_even_with_an_oversized_producer() {
+        // An empty stream with limits, and one message of a producer whose id has 60 bytes.
+        let file = [
+            &b"REDIS0013\x1a\x01s"[..],
+            &[0; 10],
+            &[5, 5, 1, 60],
+            &[b'p'; 60],
+            b"\x01\x01m",
+            &[1; 4],
+        ]
+        .concat();
+        let mut reader = Reader::new(file.as_slice(), 50).unwrap();
+        reader.next_item().unwrap();
+        let key = Bytes::from_static(b"s");
+        let mut parts = StreamParts::new(&key);
+        let mut reports = Reports(0);
+        while let Some(element) = reader.next_element().unwrap() {
+            assert!(parts.add(element, &mut reports).await.unwrap());
+        }
+        assert_eq!(reports.0, 1);
+    }
 }

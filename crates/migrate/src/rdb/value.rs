@@ -84,6 +84,7 @@ pub(super) fn size_of_element(element: &Element) -> usize {
                 .sum(),
             Element::Pending { consumer, .. } => consumer.as_ref().map_or(0, |name| name.len()),
             Element::IdmpLimits(_)
+            | Element::OversizedIdmpMessage(_)
             | Element::IdmpMessage { .. }
             | Element::Counters { .. }
             | Element::Oversized { .. } => 0,

@@ -36,7 +36,7 @@ impl Producers {
         let id = read_id(input)?;
         Ok(Some(match (self.current.clone(), message) {
             (Ok(producer), Ok(message)) => Element::IdmpMessage { producer, message, id },
-            (Err(oversized), _) | (_, Err(oversized)) => oversized.into(),
+            (Err(oversized), _) | (_, Err(oversized)) => Element::OversizedIdmpMessage(oversized.0),
         }))
     }
 }
