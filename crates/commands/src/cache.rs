@@ -2,8 +2,7 @@
 //!
 //! Accesses are neither logged nor replicated. A key without a record ranks by its last write.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use kvorum_core::{CachePolicy, Eviction, EvictionOrder, Header};
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,7 +24,7 @@ pub struct Cache {
     /// Its settings.
     pub policy: CachePolicy,
     /// Their number is zero or a power of two.
-    buckets: Rc<RefCell<Vec<[Access; WAYS]>>>,
+    buckets: Arc<Mutex<Vec<[Access; WAYS]>>>,
     touches: u64,
 }
 
@@ -46,7 +45,7 @@ impl Access {
 impl Cache {
     /// Grows the table towards a size that suits so many keys.
     pub fn reserve(&mut self, keys: u64) {
-        let mut buckets = self.buckets.borrow_mut();
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if !matches!(self.policy.eviction.order(), Some(EvictionOrder::Lru | EvictionOrder::Lfu)) {
             *buckets = Vec::new();
         } else if buckets.is_empty() {
@@ -59,8 +58,8 @@ impl Cache {
 
     /// Notes an access.
     pub fn touch(&mut self, key: &[u8], now_ms: u64) {
-        let (index, fingerprint) = self.locate(key);
-        let mut buckets = self.buckets.borrow_mut();
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let (index, fingerprint) = locate(key, buckets.len());
         let bucket = buckets.get_mut(index).into_iter().flatten();
         let Some(access) = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms))
         else {
@@ -79,13 +78,13 @@ impl Cache {
 
     /// The frequency counter of a key, and the time of its last access. Times are log times.
     pub(crate) fn usage(&self, key: &[u8], header: &Header, now_ms: u64) -> (u8, u64) {
-        let (index, fingerprint) = self.locate(key);
+        let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let (index, fingerprint) = locate(key, buckets.len());
         let written = Access {
             fingerprint,
             at_ms: header.version.hlc.wall_ms(),
             frequency: INITIAL_FREQUENCY,
         };
-        let buckets = self.buckets.borrow();
         let mut bucket = buckets.get(index).into_iter().flatten();
         let access = bucket.find(|one| one.fingerprint == fingerprint).unwrap_or(&written);
         (access.frequency_at(now_ms), access.at_ms.max(written.at_ms))
@@ -106,9 +105,9 @@ impl Cache {
             EvictionOrder::Ttl => (0, header.expire_ms),
         })
     }
+}
 
-    fn locate(&self, key: &[u8]) -> (usize, u32) {
-        let hash = xxh3_64(key);
-        (hash as usize & self.buckets.borrow().len().wrapping_sub(1), (hash >> 32) as u32)
-    }
+fn locate(key: &[u8], buckets: usize) -> (usize, u32) {
+    let hash = xxh3_64(key);
+    (hash as usize & buckets.wrapping_sub(1), (hash >> 32) as u32)
 }
