@@ -112,18 +112,23 @@ impl Report {
 
     /// Takes note of an event.
     pub fn note(&mut self, event: Event<'_>) {
-        let is_key = !matches!(event, Event::SkippedLibrary { .. } | Event::SkippedModuleData(_));
+        let is_key = !matches!(
+            event,
+            Event::SkippedLibrary { .. }
+                | Event::SkippedModuleData(_)
+                | Event::SkippedIdmpState { .. }
+        );
         self.bar.inc(u64::from(is_key));
         match event {
             Event::Copied => self.copied += 1,
             Event::Unchanged => self.unchanged += 1,
             Event::Expired => self.expired += 1,
             Event::SkippedKey { keyspace, key, reason } => {
-                let mut document = json!({ "keyspace": keyspace, "reason": reason });
-                output::insert_bytes(&mut document, "key", key);
-                let shown = escape::field(key.get(..SHOWN_KEY_BYTES).unwrap_or(key));
-                let cut = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
-                self.skip(&format!("key \"{shown}{cut}\" ({keyspace}): {reason}"), &document);
+                self.skip_of_key("key", keyspace, key, reason);
+            }
+            Event::SkippedIdmpState { keyspace, key } => {
+                let reason = "XCFGSET limits and idempotent ids are not copied";
+                self.skip_of_key("the IDMP state of stream", keyspace, key, reason);
             }
             Event::SkippedModuleData(module) => {
                 let reason = "kvorum has no Redis modules";
@@ -168,6 +173,14 @@ impl Report {
         }
         self.print(&text, &document)?;
         Ok(if skipped == 0 { Exit::Ok } else { Exit::Failed })
+    }
+
+    fn skip_of_key(&mut self, what: &str, keyspace: &str, key: &[u8], reason: &str) {
+        let mut document = json!({ "keyspace": keyspace, "reason": reason });
+        output::insert_bytes(&mut document, "key", key);
+        let shown = escape::field(key.get(..SHOWN_KEY_BYTES).unwrap_or(key));
+        let cut = if key.len() > SHOWN_KEY_BYTES { "..." } else { "" };
+        self.skip(&format!("{what} \"{shown}{cut}\" ({keyspace}): {reason}"), &document);
     }
 
     fn skip(&mut self, text: &str, document: &Value) {
