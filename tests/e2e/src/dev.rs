@@ -1,5 +1,6 @@
 //! The cluster that `kvorum dev` runs, driven through its JSON events.
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ pub struct Dev {
     process: Process,
     stdin: Option<ChildStdin>,
     events: mpsc::Receiver<Value>,
+    seen: RefCell<Vec<Value>>,
     directory: TempDir,
 }
 
@@ -101,7 +103,7 @@ impl Dev {
                 }
             }
         });
-        Dev { process, stdin: Some(stdin), events, directory }
+        Dev { process, stdin: Some(stdin), events, seen: RefCell::default(), directory }
     }
 
     /// Waits for the next event of this kind and returns it; others before it are passed over.
@@ -113,10 +115,17 @@ impl Dev {
             let event = self.events.recv_timeout(PATIENCE);
             let event =
                 event.unwrap_or_else(|_| panic!("no event {kind:?}; {}", self.complaints()));
+            self.seen.borrow_mut().push(event.clone());
             if event.get("event").and_then(Value::as_str) == Some(kind) {
                 return event;
             }
         }
+    }
+
+    /// How many events of this kind [`Dev::event`] has returned or passed over.
+    #[must_use]
+    pub fn count(&self, kind: &str) -> usize {
+        self.seen.borrow().iter().filter(|event| event["event"] == kind).count()
     }
 
     /// Types a line into its console.

@@ -37,6 +37,15 @@ fn starts_cluster_restarts_killed_node_and_cleans_up() {
     let refused = client.say(&["INCR", "visits"]);
     let text = refused.error().unwrap_or_else(|| panic!("{refused:?}"));
     assert!(text.starts_with("NOTSTRONG ") && text.contains("SELECT 0"), "{text}");
+    assert_eq!(dev.count("hint"), 0);
+    let hint = dev.event("hint");
+    assert!(hint["text"].as_str().unwrap().contains("kvorum dev --no-showcase"), "{hint}");
+    for node in &first {
+        let mut client = Resp::connect(node.resp).unwrap();
+        client.select(1).unwrap();
+        until("every node refuses", || client.say(&["INCR", "visits"]).error()?.find("NOTSTRONG"));
+    }
+
     let pid = i32::try_from(first[1].pid).ok().and_then(Pid::from_raw).unwrap();
     kill_process(pid, Signal::KILL).unwrap();
     let died = dev.event("died");
@@ -51,6 +60,7 @@ fn starts_cluster_restarts_killed_node_and_cleans_up() {
 
     dev.signal(Signal::INT);
     dev.event("stopped");
+    assert_eq!(dev.count("hint"), 1, "the remedy is printed once");
     let (status, _directory) = dev.wait();
     assert_eq!(status.code(), Some(0));
     for pid in [first[0].pid, second_pid, first[2].pid] {

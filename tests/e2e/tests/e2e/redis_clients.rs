@@ -1,5 +1,7 @@
 //! Redis databases, and real cluster clients while the layout changes.
 
+mod failover;
+
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;

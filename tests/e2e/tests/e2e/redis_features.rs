@@ -1,7 +1,10 @@
 //! Functions, eviction, field expiry, tracking and monitoring on real clusters.
 
-use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Plan, until};
+mod faults;
+mod fences;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Node, PATIENCE, Plan, until};
 
 use crate::client_scripts::{script, succeed};
 
@@ -63,6 +66,23 @@ fn a_cache_on_a_full_disk_evicts_only_its_own_keys() {
     }
     assert_eq!(kept.say(&["DBSIZE"]), Answer::Integer(30));
     assert!(matches!(cache.say(&["DBSIZE"]), Answer::Integer(50..640)));
+}
+
+fn connect(node: &Node, database: u8) -> Resp {
+    let mut resp = node.resp();
+    resp.set_answer_limit(PATIENCE).unwrap();
+    until("the database is selected", || resp.select(database).ok());
+    resp
+}
+
+/// Repeats a command until its reply is not an error.
+fn retry(resp: &mut Resp, command: &[&str]) -> Answer {
+    until(&format!("{} succeeds", command[0]), || {
+        let answer = resp.say(command);
+        let Some(error) = answer.error() else { return Some(answer) };
+        eprintln!("{}: {error}", command[0]);
+        None
+    })
 }
 
 fn assert_restores(location: &str) {

@@ -1,0 +1,125 @@
+//! What Sentinel and cluster clients are told when the master changes.
+
+use std::thread;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Layout, Node, PATIENCE, Plan, until};
+
+use super::{cluster_port, open_cluster_port};
+
+#[test]
+fn switch_master_names_the_successor_of_a_killed_leader() {
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let [leader, follower, _] = cluster.roles("key");
+    let mut subscriber = cluster.node(follower).resp();
+    subscriber.set_answer_limit(PATIENCE).unwrap();
+    let port = cluster.node(leader).ports().resp.to_string();
+    until("the follower names the leader", || {
+        let address = subscriber.say(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+        (address.error().is_none() && text(&items(&address)[1]) == port).then_some(())
+    });
+    assert_eq!(subscriber.say(&["SUBSCRIBE", "+switch-master"]).error(), None);
+    cluster.node_mut(leader).kill();
+    // During the election, any live replica may be named.
+    until("the successor is announced", || {
+        let message = subscriber.receive().expect("an announcement");
+        let words: Vec<_> = text(&items(&message)[2]).split(' ').collect();
+        let [name, "127.0.0.1", old, "127.0.0.1", new] = words[..] else { panic!("{message:?}") };
+        assert_ne!(old, new);
+        let successor = cluster.node(cluster.leader_of("key")).ports().resp.to_string();
+        (name == "mymaster" && new == successor).then_some(())
+    });
+}
+
+#[test]
+fn cluster_port_agrees_on_roles_and_redirects_during_a_clean_stop() {
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).prepare();
+    cluster.nodes_mut().iter_mut().for_each(open_cluster_port);
+    cluster.start_all();
+    let [leader, ..] = cluster.roles("key");
+    await_roles(&cluster);
+    let writers = [1, 16].map(|depth| {
+        let mut writer = connect(cluster.node(leader));
+        until("the leader serves", || writer.say(&["SET", "key", "v"]).is_ok().then_some(()));
+        (writer, depth)
+    });
+    thread::scope(|scope| {
+        for (mut writer, depth) in writers {
+            scope.spawn(move || while write(&mut writer, depth).is_ok() {});
+        }
+        cluster.node_mut(leader).stop();
+    });
+    await_roles(&cluster);
+}
+
+fn write(resp: &mut Resp, depth: usize) -> std::io::Result<()> {
+    for _ in 0..depth {
+        resp.push(&[b"SET", b"key", b"v"]);
+    }
+    resp.flush()?;
+    for _ in 0..depth {
+        let answer = resp.receive()?;
+        let is_moved = answer.error().is_some_and(|error| error.starts_with("MOVED "));
+        assert!(answer.is_ok() || is_moved, "in a pipeline of {depth}: {answer:?}");
+    }
+    Ok(())
+}
+
+fn await_roles(cluster: &Cluster) {
+    for node in cluster.running() {
+        let mut resp = connect(node);
+        until(&format!("node {} reports the leader as the only master", node.id()), || {
+            let leader = cluster.leader_of("key");
+            let own = if node.id() == leader { ["master"; 2] } else { ["slave"; 2] };
+            let lists_all = cluster.running().all(|other| {
+                let roles = if other.id() == leader { ["master"; 2] } else { ["replica", "slave"] };
+                listed_roles(&mut resp, &cluster_port(other)).is_some_and(|found| found == roles)
+            });
+            (lists_all && own_roles(&mut resp) == own).then_some(())
+        });
+    }
+}
+
+/// The roles in ROLE and INFO, whose offsets must be positive.
+fn own_roles(resp: &mut Resp) -> [String; 2] {
+    let reply = resp.say(&["ROLE"]);
+    let role = text(&items(&reply)[0]);
+    let offset = &items(&reply)[if role == "master" { 1 } else { 4 }];
+    assert!(matches!(offset, Answer::Integer(1..)), "{reply:?}");
+    let info = resp.say(&["INFO", "replication"]);
+    let value = |name: &str| text(&info).lines().find_map(|line| line.strip_prefix(name)).unwrap();
+    assert_ne!(value(&format!("{}_repl_offset:", value("role:"))), "0");
+    [role, value("role:")].map(str::to_owned)
+}
+
+/// The roles of a node in CLUSTER SHARDS, where its offset must be positive, and CLUSTER NODES.
+fn listed_roles(resp: &mut Resp, port: &str) -> Option<[String; 2]> {
+    let shards = resp.say(&["CLUSTER", "SHARDS"]);
+    let mut members = items(&shards).iter().flat_map(|shard| items(field(shard, "nodes")));
+    let member =
+        members.find(|one| *field(one, "port") == Answer::Integer(port.parse().unwrap()))?;
+    assert!(matches!(field(member, "replication-offset"), Answer::Integer(1..)), "{member:?}");
+    let nodes = resp.say(&["CLUSTER", "NODES"]);
+    let line = text(&nodes).lines().find(|line| line.contains(&format!(":{port}@")))?;
+    let role = line.split(' ').nth(2)?.trim_start_matches("myself,");
+    Some([text(field(member, "role")), role].map(str::to_owned))
+}
+
+fn connect(node: &Node) -> Resp {
+    let resp = Resp::connect(cluster_port(node).parse().unwrap()).unwrap();
+    resp.set_answer_limit(PATIENCE).unwrap();
+    resp
+}
+
+fn field<'a>(map: &'a Answer, name: &str) -> &'a Answer {
+    &items(map).chunks(2).find(|pair| text(&pair[0]) == name).expect(name)[1]
+}
+
+fn items(answer: &Answer) -> &[Answer] {
+    let Answer::Array(items) = answer else { panic!("expected an array, got {answer:?}") };
+    items
+}
+
+fn text(answer: &Answer) -> &str {
+    str::from_utf8(answer.value().unwrap()).unwrap()
+}
