@@ -51,10 +51,12 @@ class Pair:
 
     def __init__(self, redis_port: int, kvorum_port: int, protocol: int, is_newer: bool) -> None:
         self.is_newer = is_newer
+        self.sent: list[bytes] = []
         self.redis = Connection(redis_port, protocol)
         self.kvorum = Connection(kvorum_port, protocol)
 
     def run(self, step: Step) -> None:
+        self.sent += [command[0] for command in step]
         if step[0][0] in SCANS:
             return self.scan(step[0])
         if step[0][0] in CANDIDATES:
@@ -158,9 +160,19 @@ def normalise(command: Command, reply: Reply, is_ordered: bool) -> Reply:
         return reply._replace(items=sum(sorted(zip(items[::2], items[1::2])), ()))
     if name == b"XPENDING" and len(command) > 3:
         return reply._replace(items=tuple(mask(entry, 2) for entry in items))
+    if name == b"XREADGROUP" and b"CLAIM" in command:
+        return normalise_claim(reply, is_ordered=b"COUNT" in command)
     if name == b"XINFO":
         return normalise_info(reply, is_ordered)
     return reply
+
+
+def normalise_claim(reply: Reply, is_ordered: bool) -> Reply:
+    """Masks the idle times, and sorts the entries unless the template has fixed their order."""
+    if reply.items and all([x.kind for x in item.items[2:]] == [":", ":"] for item in reply.items):
+        entries = [mask(entry, 2) for entry in reply.items]
+        return reply._replace(items=tuple(entries if is_ordered else sorted(entries)))
+    return reply._replace(items=tuple(normalise_claim(item, is_ordered) for item in reply.items))
 
 
 def normalise_info(reply: Reply, is_ordered: bool) -> Reply:

@@ -83,32 +83,40 @@ def episodes(seed: str) -> Iterator[tuple[str, list[Step]]]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--redis", type=int, required=True, help="port of redis-server")
+    for name in templates.BY_REFERENCE:
+        parser.add_argument(f"--{name}", dest=name, type=int, help="its port, if it is installed")
     parser.add_argument("--kvorum", type=int, required=True, help="port of a kvorum node")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
-    parser.add_argument("--reference", choices=templates.BY_REFERENCE, default="redis-7")
     options = parser.parse_args()
+    ports = {name: port for name in templates.BY_REFERENCE if (port := vars(options)[name])}
     sent: list[bytes] = []
-    generated: set[bytes] = set()
+    required: set[bytes] = set()
+    skipped: set[bytes] = set()
     failures = 0
     for seed in range(options.seed, options.seed + options.seeds):
         for protocol in (2, 3):
-            pair = Pair(options.redis, options.kvorum, protocol, options.reference != "redis-7")
+            pairs = {
+                name: Pair(port, options.kvorum, protocol, name != "redis-7")
+                for name, port in ports.items()
+            }
             for reference, steps in episodes(f"{seed}/{protocol}"):
-                names = [command[0] for step in steps for command in step]
-                generated.update(names)
-                if reference != options.reference:
+                names = {command[0] for step in steps for command in step}
+                if reference not in pairs:
+                    skipped |= names
                     continue
-                sent += names
-                if report := run_episode(pair, steps):
-                    print(f"--- seed {seed}, RESP{protocol}\n{report}", flush=True)
+                required |= names
+                if report := run_episode(pairs[reference], steps):
+                    print(f"--- {reference}, seed {seed}, RESP{protocol}\n{report}", flush=True)
                     failures += 1
+            sent += [name for pair in pairs.values() for name in pair.sent]
         if failures:
             break
-    missing = sorted(data_commands(options.kvorum) - generated)
-    if missing:
-        print("never generated:", b" ".join(missing).decode())
+    unsent = data_commands(options.kvorum) - set(sent)
+    if excused := unsent & (skipped - required):
+        print("skipped, their reference is not installed:", b" ".join(sorted(excused)).decode())
+    if missing := unsent - excused:
+        print("never sent:", b" ".join(sorted(missing)).decode())
     print(f"{len(sent)} commands of {len(set(sent))} names, {failures} differences")
     return 1 if failures or missing else 0
 

@@ -293,12 +293,19 @@ BITOP (DIFF|DIFF1|ANDOR|ONE) <string> {{<string>}}
 
 REFERENCES = "[KEEPREF|DELREF|ACKED]"
 IDS = "IDS (1 <id>|3 <id> <id> <id>)"
+# CLAIM's order depends on the clock, and differs after XNACK. So it has a COUNT only in a stream
+# whose delivery times are set.
 REDIS_8_STREAMS = f"""
 !{{XADD <stream> <newid> f <value> ;}} XLEN <stream>
 !XADD <stream> {REFERENCES} [{TRIM}] <newid> f v
 !XTRIM <stream> {TRIM} {REFERENCES}
 !XGROUP CREATE <stream> <group> 0
 !XREADGROUP GROUP <group> <consumer> [COUNT 2] STREAMS <stream> >
+!XREADGROUP GROUP <group> <consumer> [NOACK] CLAIM (<idle>|<idle>|-1|abc) STREAMS <stream> (>|>|0)
+!DEL idle ; XADD idle 1 f a ; XADD idle 2 f b ; XADD idle 3 f c ; XGROUP CREATE idle g0 0 ; \
+XREADGROUP GROUP g0 alice COUNT 2 STREAMS idle > ; XCLAIM idle g0 bob 0 1 TIME (1000|3000) ; \
+[XCLAIM idle g0 bob 0 2 TIME 2000 ;] \
+XREADGROUP GROUP g0 <consumer> COUNT (1|2|3) CLAIM <idle> STREAMS idle > ; XPENDING idle g0 - + 9
 XDELEX <stream> {REFERENCES} {IDS}
 XACKDEL <stream> <group> {REFERENCES} {IDS}
 XNACK <stream> <group> (SILENT|FAIL|FATAL) {IDS} [RETRYCOUNT <size>] [FORCE]

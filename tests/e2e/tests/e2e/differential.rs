@@ -53,21 +53,14 @@ fn compare(cluster: &Cluster, node: u32) {
     if !is_installed("python3") {
         return;
     }
-    if let Some((_redis, _ports, port)) = start_redis(cluster) {
-        compare_with("redis-7", port, cluster, node);
-    }
+    let mut servers = Vec::from_iter(start_redis(cluster).map(|server| ("redis-7", server)));
     for (reference, program) in [("valkey-9", "valkey-server"), ("redis-8", "redis-server-8")] {
         if is_installed(program) {
-            let (_server, _ports, port) = start_reference(program, cluster);
-            compare_with(reference, port, cluster, node);
+            servers.push((reference, start_reference(program, cluster)));
         }
     }
-}
-
-fn compare_with(reference: &str, port: u16, cluster: &Cluster, node: u32) {
-    let report = succeed(Command::new("python3").args(["-B", MAIN]).args([
-        format!("--redis={port}"),
-        format!("--reference={reference}"),
+    let ports = servers.iter().map(|(reference, (_, _, port))| format!("--{reference}={port}"));
+    let report = succeed(Command::new("python3").args(["-B", MAIN]).args(ports).args([
         format!("--kvorum={}", cluster.node(node).ports().resp),
         format!("--seed={}", size("KVORUM_E2E_SEED", 1)),
         format!("--seeds={}", size("KVORUM_E2E_SEEDS", 1)),
