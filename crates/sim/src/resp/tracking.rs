@@ -1,4 +1,4 @@
-//! A client that caches values under `CLIENT TRACKING`, while another overwrites them on any node.
+//! A client that caches values under `CLIENT TRACKING`, while it and another client overwrite them.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,6 +25,8 @@ const MAX_STALE_STEPS: u32 = 25;
 pub(crate) struct TrackingClient {
     rng: Rng,
     reader: Option<Client>,
+    /// Whether the reader tracks with `NOLOOP`.
+    is_noloop: bool,
     writer: Option<Client>,
     cache: BTreeMap<String, Cached>,
     /// The number of writes so far. They follow each other, and each writes its number.
@@ -42,7 +44,12 @@ struct Client {
 enum Pending {
     Setup,
     Get(String),
-    Set(String, u64),
+    /// Under `NOLOOP` the reader must drop its own copy, whatever the outcome.
+    Set {
+        key: String,
+        number: u64,
+        drops_copy: bool,
+    },
 }
 
 struct Cached {
@@ -53,6 +60,17 @@ struct Cached {
 }
 
 impl Client {
+    fn get(&mut self, key: &str) {
+        self.send(&format!("GET {key}"), Pending::Get(key.to_owned()));
+    }
+
+    fn set(&mut self, key: &str, number: u64, drops_copy: bool) {
+        self.send(
+            &format!("SET {key} {number}"),
+            Pending::Set { key: key.to_owned(), number, drops_copy },
+        );
+    }
+
     fn send(&mut self, command: &str, pending: Pending) {
         self.link.send(command);
         self.pending.push_back(pending);
@@ -64,6 +82,7 @@ impl TrackingClient {
         TrackingClient {
             rng,
             reader: None,
+            is_noloop: false,
             writer: None,
             cache: BTreeMap::new(),
             writes: 0,
@@ -96,7 +115,11 @@ impl TrackingClient {
     fn connect(&mut self, hosts: &[usize], mutation: Option<kvorum_resp::Mutation>) {
         self.writer.take_if(|writer| writer.pending.is_empty() && self.rng.permille(200));
         let mode = if self.rng.permille(300) { "ON BCAST PREFIX cached:" } else { "ON" };
-        for (client, mode) in [(&mut self.reader, mode), (&mut self.writer, "OFF")] {
+        if self.reader.is_none() {
+            self.is_noloop = self.rng.permille(400);
+        }
+        let mode = format!("{mode}{}", if self.is_noloop { " NOLOOP" } else { "" });
+        for (client, mode) in [(&mut self.reader, mode.as_str()), (&mut self.writer, "OFF")] {
             let (None, Some(&host)) = (&client, self.rng.pick(hosts)) else { continue };
             let client = client
                 .insert(Client { link: Link::open(host, mutation), pending: VecDeque::new() });
@@ -108,25 +131,38 @@ impl TrackingClient {
         }
     }
 
-    /// Reads a key that is not cached, and may write it at the same time.
+    /// Reads keys that are not cached in a pipeline. Either client may write one at the same time.
     fn send_commands(&mut self) {
         let key = format!("cached:{}", self.rng.index(KEYS));
-        let cached = self.cache.get(&key);
+        // The invalidation of a second write would hide that the first had none.
+        let is_stale = self.cache.get(&key).is_some_and(|cached| cached.stale_steps > 0);
+        let is_writing = self.clients().any(|client| {
+            client.pending.iter().any(|pending| matches!(pending, Pending::Set { .. }))
+        });
+        let wants_write = !is_stale && !is_writing && self.rng.permille(500);
         if let Some(reader) = &mut self.reader
             && reader.pending.is_empty()
-            && cached.is_none()
         {
-            reader.send(&format!("GET {key}"), Pending::Get(key.clone()));
+            for other in (0..KEYS).map(|number| format!("cached:{number}")) {
+                if !self.cache.contains_key(&other) && (other == key || self.rng.permille(250)) {
+                    reader.get(&other);
+                }
+            }
+            if wants_write && self.rng.permille(250) {
+                self.writes += 1;
+                reader.set(&key, self.writes, self.is_noloop);
+                if self.rng.permille(500) {
+                    reader.get(&key);
+                }
+                return;
+            }
         }
-        // The invalidation of a second write would hide that the first had none.
-        let is_stale = cached.is_some_and(|cached| cached.stale_steps > 0);
         if let Some(writer) = &mut self.writer
             && writer.pending.is_empty()
-            && !is_stale
-            && self.rng.permille(500)
+            && wants_write
         {
             self.writes += 1;
-            writer.send(&format!("SET {key} {}", self.writes), Pending::Set(key, self.writes));
+            writer.set(&key, self.writes, false);
         }
     }
 
@@ -140,12 +176,15 @@ impl TrackingClient {
         }
         let mut failed = Vec::new();
         for (host, pending, reply) in replies {
+            if let Some(Pending::Set { key, drops_copy: true, .. }) = &pending {
+                self.cache.remove(key);
+            }
             match (pending, reply) {
                 (None, Reply::Push(items)) => self.invalidate(&items),
                 (None, reply) => return Err(format!("{reply:?} answers no command")),
                 (Some(Pending::Setup), Reply::Error(_)) => failed.push(host),
                 (Some(Pending::Setup), _) | (_, Reply::Error(_)) => {}
-                (Some(Pending::Set(key, number)), _) => {
+                (Some(Pending::Set { key, number, .. }), _) => {
                     self.acknowledged.entry(key).or_default().insert(number);
                 }
                 (Some(Pending::Get(key)), reply) => {
