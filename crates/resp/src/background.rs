@@ -62,6 +62,7 @@ impl Background for Duties {
             self.follower.run(&layout, port, waker);
         }
         let now = node.now().mono;
+        self.server.tracker.send_repeats(now);
         if let Some(broker) =
             broker.filter(|_| !self.server.cluster && self.next_announcement <= now)
         {

@@ -1,7 +1,7 @@
 //! Client-side caching: the keys that one connection may have cached, and their invalidation.
 //!
 //! **Invariant:** a key is tracked, on a live feed, before its read is submitted. Otherwise it is
-//! invalidated right after the reply.
+//! invalidated right after the reply, and once more a little later.
 //!
 //! **Invariant:** an invalidation follows the replies to all reads that were pending when it arrived,
 //! because they may hold the old value.
@@ -22,7 +22,7 @@ use kvorum_node::NodeView;
 use self::commands::Options;
 pub(crate) use self::follower::Follower;
 pub(crate) use self::tracker::Tracker;
-use self::tracker::{Change, FeedState, Notice};
+use self::tracker::{Change, FeedState, Notice, Table};
 use crate::arg::Arg;
 use crate::client::Client;
 use crate::clients::Entry;
@@ -170,7 +170,7 @@ pub(crate) fn record(
     );
     // The feed may be slower than the reply, after which the client expects to read its own write.
     written.retain(|key| !tracking.options.no_loop && tracking.covers(keyspace, key));
-    tracking.invalidate_after(end, keyspace, written);
+    tracking.invalidate_after(end, keyspace, written, Notice::Keys);
     if flushes {
         tracking.own_notices.push_back((end, Notice::All));
     }
@@ -274,14 +274,14 @@ impl Tracking {
     }
 
     /// Gives up keys while the port tracks more than a limit that has been lowered.
-    pub(crate) fn shrink(&mut self, max_keys: u64) {
+    fn shrink(&mut self, table: &mut Table, max_keys: u64) {
         for _ in 0..MAX_SHRINK {
-            if max_keys == 0 || self.tracker.lock().keys <= max_keys {
+            if max_keys == 0 || table.keys <= max_keys {
                 return;
             }
             let Some(((keyspace, key), last_read)) = self.keys.pop_first() else { return };
-            self.tracker.lock().forget(keyspace, &key, self.client);
-            self.invalidate_after(last_read, keyspace, vec![key]);
+            table.forget(keyspace, &key, self.client);
+            self.invalidate_after(last_read, keyspace, vec![key], Notice::Keys);
         }
     }
 
@@ -290,6 +290,7 @@ impl Tracking {
     pub(crate) fn take_messages(
         &mut self,
         replied: u64,
+        max_keys: u64,
         principal: &mut Principal,
         node: &dyn NodeView,
     ) -> Vec<Option<Vec<Bytes>>> {
@@ -297,23 +298,33 @@ impl Tracking {
         if std::mem::replace(&mut self.revision, principal.revision()) != self.revision {
             self.invalidate_all();
         }
+        let tracker = Arc::clone(&self.tracker);
+        let mut table = tracker.lock();
+        self.shrink(&mut table, max_keys);
         let mut due = Vec::new();
         while let Some((_, notice)) = self.own_notices.pop_front_if(|(end, _)| *end <= replied) {
+            if let Notice::Uncovered(keyspace, changes) = &notice {
+                table.repeat(self.client, *keyspace, Arc::clone(changes), node.now().mono);
+            }
             due.push((notice, true));
         }
         // The second round has what arrived while the first waited.
         for _ in 0..2 {
             if self.arrived.1.is_empty() {
-                self.arrived = (self.barrier, self.tracker.lock().take_notices(self.client));
+                self.arrived = (self.barrier, table.take_notices(self.client));
             }
             if self.arrived.0 <= replied {
                 due.extend(self.arrived.1.drain(..).map(|notice| (notice, false)));
             }
         }
+        drop(table);
         let mut messages = Vec::new();
         for (notice, is_own) in due {
+            let is_own = is_own || matches!(notice, Notice::Repeated(..));
             match notice {
-                Notice::Keys(keyspace, changes) => {
+                Notice::Keys(keyspace, changes)
+                | Notice::Uncovered(keyspace, changes)
+                | Notice::Repeated(keyspace, changes) => {
                     let mut keys = self.changed_keys(keyspace, &changes, is_own, replied);
                     keys.retain(|key| {
                         principal.allow(keyspace, Verbs::READ, std::iter::once(&**key), node)
@@ -333,7 +344,6 @@ impl Tracking {
                         self.group(keys, &mut messages);
                     }
                 }
-
                 Notice::All if !is_own && std::mem::take(&mut self.has_flushed) => {}
                 Notice::All => {
                     self.forget_all(replied);
@@ -363,7 +373,7 @@ impl Tracking {
             feed.state == FeedState::Live
         };
         if !is_live {
-            return self.invalidate_after(end, keyspace, keys);
+            return self.invalidate_after(end, keyspace, keys, Notice::Uncovered);
         }
         if self.options.broadcast {
             return;
@@ -377,24 +387,31 @@ impl Tracking {
                 // It makes room among its own keys, so that it cannot empty the caches of others.
                 let next = self.keys.range((keyspace, key.clone())..).chain(&self.keys).next();
                 let Some(victim) = next.map(|(victim, _)| victim.clone()) else {
-                    self.invalidate_after(end, keyspace, vec![key]);
+                    self.invalidate_after(end, keyspace, vec![key], Notice::Uncovered);
                     continue;
                 };
-                self.keys.remove(&victim);
+                let is_of_this_read = self.keys.remove(&victim) == Some(end);
+                let notice = if is_of_this_read { Notice::Uncovered } else { Notice::Keys };
                 table.forget(victim.0, &victim.1, self.client);
-                self.invalidate_after(end, victim.0, vec![victim.1]);
+                self.invalidate_after(end, victim.0, vec![victim.1], notice);
             }
             table.track(keyspace, &key, self.client);
             self.keys.insert((keyspace, key), end);
         }
     }
 
-    fn invalidate_after(&mut self, end: u64, keyspace: KeyspaceId, keys: Vec<Bytes>) {
+    fn invalidate_after(
+        &mut self,
+        end: u64,
+        keyspace: KeyspaceId,
+        keys: Vec<Bytes>,
+        notice: fn(KeyspaceId, Arc<[Change]>) -> Notice,
+    ) {
         if !keys.is_empty() {
             let changes = keys.into_iter().map(|key| Change { key, version: None });
             // It must not wait behind the notice of a command that blocks.
             let at = self.own_notices.partition_point(|(other, _)| *other <= end);
-            self.own_notices.insert(at, (end, Notice::Keys(keyspace, changes.collect())));
+            self.own_notices.insert(at, (end, notice(keyspace, changes.collect())));
         }
     }
 

@@ -199,6 +199,12 @@ class Tracking(Case):
             self.assertEqual([reader.read() for _ in range(4)][3], [0, 1])
             self.assertEqual(self.inbox.read()[2], [key])
 
+    def test_an_uncovered_read_is_invalidated_twice(self):
+        reader = self.track()
+        reader("SELECT 13")  # It has no keyspace, and so no feed.
+        reader("GET k")
+        self.assertEqual([self.inbox.read()[2] for _ in range(2)], [["k"]] * 2)
+
     def test_optin_tracks_only_the_read_after_caching_yes(self):
         reader = self.track("OPTIN")
         for command in ("GET {k}a", "CLIENT CACHING YES", "GET {k}b"):

@@ -61,9 +61,11 @@ impl Session {
     fn deliver_invalidations(&mut self, node: &dyn NodeView) {
         let is_full = self.output_is_full();
         let Some(tracking) = self.client.tracking.as_mut().filter(|_| !is_full) else { return };
-        tracking.shrink(self.server.tunables.get(Tunable::TrackedKeys).unwrap_or(0));
+        let max_keys = self.server.tunables.get(Tunable::TrackedKeys).unwrap_or(0);
         let redirect = tracking.options.redirect;
-        for keys in tracking.take_messages(self.queue.replied(), &mut self.principal, node) {
+        for keys in
+            tracking.take_messages(self.queue.replied(), max_keys, &mut self.principal, node)
+        {
             if redirect == 0 {
                 self.write_invalidation(keys);
             } else if let Some(target) = self.server.clients.get(redirect) {

@@ -148,8 +148,9 @@ impl Follower {
         if mutated!(self, Mutation::KeepCachesAfterGap) {
             return;
         }
-        // Also on recovery: a client may have stored a value only after it handled its invalidation.
-        if old != FeedState::Starting && old != state {
+        // Also on each failed retry and on recovery: a client may have stored a value only after it
+        // handled its invalidation.
+        if old != FeedState::Starting && (old != state || state == FeedState::Down) {
             table.invalidate_readers(keyspace);
         }
         // These cache what other connections read, so they go on caching while the feed is down.

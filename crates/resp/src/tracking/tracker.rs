@@ -1,11 +1,12 @@
 //! Which connections must hear of which keys. Sessions and the [follower](super::Follower) share it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
+use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, Version};
+use kvorum_core::{KeyspaceId, Mono, Version};
 
 use crate::clients::lock;
 
@@ -13,6 +14,10 @@ use crate::clients::lock;
 const MAX_TABLE_BYTES: usize = 256 << 20;
 /// With more bytes of notices waiting for a connection, all its keys are invalidated instead.
 const MAX_MAILBOX_BYTES: usize = 4 << 20;
+/// With more bytes of repeats waiting on one port, further ones invalidate all keys of their connections.
+const MAX_REPEAT_BYTES: usize = 16 << 20;
+/// How long a client has to store a reply before its invalidation is repeated.
+const REPEAT_DELAY: Duration = Duration::from_millis(500);
 /// What a tracked or changed key takes besides its bytes.
 const KEY_OVERHEAD: usize = 160;
 
@@ -26,7 +31,10 @@ pub(super) struct Change {
 #[derive(Clone)]
 pub(super) enum Notice {
     Keys(KeyspaceId, Arc<[Change]>),
-
+    /// Keys of a read that no feed covers.
+    Uncovered(KeyspaceId, Arc<[Change]>),
+    /// The same again, for a client that has stored the reply after it handled the first.
+    Repeated(KeyspaceId, Arc<[Change]>),
     /// Anything may have changed.
     All,
 }
@@ -53,6 +61,17 @@ pub(super) struct Table {
     /// Each tracked key with each connection that has read it.
     readers: BTreeSet<(KeyspaceId, Bytes, u64)>,
     pub(super) keys: u64,
+    bytes: usize,
+    repeats: VecDeque<Repeat>,
+    repeat_bytes: usize,
+    /// The connections whose repeats did not fit, with when the first and the last of those are due.
+    overflowed: BTreeMap<u64, (Mono, Mono)>,
+}
+
+struct Repeat {
+    due: Mono,
+    client: u64,
+    notice: Notice,
     bytes: usize,
 }
 
@@ -91,6 +110,22 @@ impl Tracker {
         self.lock().subscribers.values_mut().for_each(|one| one.send(Notice::All, 0));
     }
 
+    /// Sends the repeats that are due.
+    pub(crate) fn send_repeats(&self, now: Mono) {
+        let table = &mut *self.lock();
+        while let Some(repeat) = table.repeats.pop_front_if(|repeat| repeat.due <= now) {
+            table.repeat_bytes -= repeat.bytes;
+            send(&mut table.subscribers, [&repeat.client], &repeat.notice, repeat.bytes);
+        }
+        table.overflowed.retain(|client, (first, last)| {
+            if *first <= now {
+                send(&mut table.subscribers, [client], &Notice::All, 0);
+                *first = *last;
+            }
+            *last > now
+        });
+    }
+
     pub(crate) fn stats(&self) -> TrackerStats {
         let table = self.lock();
         TrackerStats {
@@ -112,6 +147,7 @@ impl Table {
     pub(super) fn unsubscribe(&mut self, client: u64) {
         self.subscribers.remove(&client);
         self.broadcasts.remove(&client);
+        self.overflowed.remove(&client);
         self.feeds.values_mut().for_each(|feed| _ = feed.readers.remove(&client));
     }
 
@@ -151,10 +187,27 @@ impl Table {
         std::mem::take(&mut subscriber.mailbox)
     }
 
+    /// Schedules the repeat of an invalidation that is sent now.
+    pub(super) fn repeat(
+        &mut self,
+        client: u64,
+        keyspace: KeyspaceId,
+        changes: Arc<[Change]>,
+        now: Mono,
+    ) {
+        let due = now + REPEAT_DELAY;
+        let bytes = weight(&changes);
+        if self.repeat_bytes + bytes > MAX_REPEAT_BYTES {
+            self.overflowed.entry(client).or_insert((due, due)).1 = due;
+        } else {
+            let notice = Notice::Repeated(keyspace, changes);
+            self.repeat_bytes += bytes;
+            self.repeats.push_back(Repeat { due, client, notice, bytes });
+        }
+    }
+
     /// Tells of changed keys. They stay tracked until their sessions forget them.
     pub(super) fn publish(&mut self, keyspace: KeyspaceId, changes: Vec<Change>) {
-        let weight =
-            |changes: &[Change]| changes.iter().map(|change| change.key.len() + KEY_OVERHEAD).sum();
         let mut by_client: BTreeMap<u64, Vec<Change>> = BTreeMap::new();
         for change in &changes {
             for client in self.readers_of(keyspace, &change.key) {
@@ -195,6 +248,10 @@ impl Table {
     }
 }
 
+fn weight(changes: &[Change]) -> usize {
+    changes.iter().map(|change| change.key.len() + KEY_OVERHEAD).sum()
+}
+
 fn send<'a>(
     subscribers: &mut BTreeMap<u64, Subscriber>,
     clients: impl IntoIterator<Item = &'a u64>,
@@ -220,5 +277,25 @@ impl Subscriber {
             self.mailbox.push(notice);
         }
         self.waker.wake_by_ref();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeats_over_the_limit_invalidate_everything_after_the_last() {
+        let tracker = Tracker::default();
+        tracker.lock().subscribe(1, Waker::noop().clone(), false);
+        let change = Change { key: vec![0; MAX_REPEAT_BYTES].into(), version: None };
+        for now in [Mono(0), Mono(400_000)] {
+            tracker.lock().repeat(1, KeyspaceId::DEFAULT, [change.clone()].into(), now);
+        }
+        for (ms, is_due) in [(499, false), (500, true), (899, false), (900, true), (2000, false)] {
+            tracker.send_repeats(Mono(ms * 1000));
+            let notices = tracker.lock().take_notices(1);
+            assert_eq!(matches!(*notices, [Notice::All]), is_due, "{ms}");
+        }
     }
 }
