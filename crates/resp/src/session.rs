@@ -403,7 +403,8 @@ impl Session {
                 };
                 let handled = handle(&mut call);
                 is_admitted = call.is_admitted;
-                trace = trace.map(|trace| Trace { slot: call.slot, ..trace });
+                let blocks = call.calls.blocked.is_running();
+                trace = trace.map(|trace| Trace { slot: call.slot, blocks, ..trace });
                 handled
             }
         };
@@ -437,6 +438,7 @@ impl Session {
                 command,
                 footprint.unwrap_or_default(),
                 self.queue.next(),
+                self.queue.blocked.is_running(),
                 &mut self.client,
                 &self.server,
                 port.node(),

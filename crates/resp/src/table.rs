@@ -44,8 +44,6 @@ pub(crate) struct Command {
     /// Whether it subscribes or unsubscribes. Its replies are pushes, which CLIENT REPLY does not
     /// suppress.
     pub(crate) changes_subscriptions: bool,
-    /// Whether it may wait for a key.
-    pub(crate) blocks: bool,
     /// Whether its keys count as hits and misses.
     pub(crate) counts_lookups: bool,
     /// Its position among all commands and subcommands.
@@ -153,7 +151,6 @@ const fn row(
         waits,
         uses_broker,
         changes_subscriptions,
-        blocks: false,
         counts_lookups: false,
         id: 0,
     }
@@ -213,7 +210,6 @@ fn classify(command: Command, ids: &mut std::ops::RangeFrom<usize>) -> Command {
                     | "info"
             )
             || command.changes_functions(),
-        blocks: flags.contains(&"blocking"),
         counts_lookups: flags.contains(&"readonly")
             && !command.keys.is_empty()
             && !command.is_script(),

@@ -16,6 +16,7 @@ mod collections;
 mod databases;
 mod fences;
 mod layouts;
+mod monitoring;
 mod packed;
 mod pipelines;
 mod pubsub;

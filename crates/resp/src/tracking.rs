@@ -127,12 +127,13 @@ pub(crate) fn record(
     command: &Command,
     mut footprint: Footprint,
     end: u64,
+    blocks: bool,
     client: &mut Client,
     server: &Server,
     node: &dyn NodeView,
 ) {
     // Other invalidations cannot wait for a command that blocks, so what it reads is not tracked.
-    let is_trackable = has_feed(client, node) && !command.blocks;
+    let is_trackable = has_feed(client, node) && !blocks;
     let keyspace = client.keyspace;
     let Some(tracking) = &mut client.tracking else { return };
     if let Some(transaction) = &client.transaction {
@@ -151,7 +152,7 @@ pub(crate) fn record(
     if flushes || command.touches_data() {
         tracking.has_flushed = flushes && !tracking.options.broadcast;
     }
-    if command.touches_data() && !command.blocks {
+    if command.touches_data() && !blocks {
         tracking.barrier = end;
     }
     let is_in_one_partition =

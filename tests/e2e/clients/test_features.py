@@ -205,6 +205,14 @@ class Tracking(Case):
         reader("GET k")
         self.assertEqual([self.inbox.read()[2] for _ in range(2)], [["k"]] * 2)
 
+    def test_xread_without_block_is_cacheable(self):
+        reader = self.track()
+        reader("XREAD STREAMS s 0")
+        reader("GET k")
+        for command, key in (("SET k v", "k"), ("XADD s * f v", "s")):
+            self.run_command(command)
+            self.assertEqual(self.inbox.read()[2], [key])
+
     def test_optin_tracks_only_the_read_after_caching_yes(self):
         reader = self.track("OPTIN")
         for command in ("GET {k}a", "CLIENT CACHING YES", "GET {k}b"):

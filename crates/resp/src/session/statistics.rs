@@ -19,6 +19,8 @@ pub(crate) struct Trace {
     pub(super) excerpt: u32,
     /// On the cluster port, the slot of its keys.
     pub(super) slot: Option<Slot>,
+    /// This call may wait for a key.
+    pub(super) blocks: bool,
     /// Its connection tracks keys, and so needs the version that it writes.
     pub(crate) is_tracked: bool,
 }
@@ -36,6 +38,7 @@ impl Session {
             started,
             excerpt: self.excerpts.push(words) as u32,
             slot: None,
+            blocks: false,
             is_tracked: self.client.tracking.is_some(),
         }
     }
@@ -58,7 +61,7 @@ impl Session {
         node: &dyn NodeView,
     ) {
         // Waiting for a push is no latency.
-        let micros = if trace.command.blocks { 0 } else { micros };
+        let micros = if trace.blocks { 0 } else { micros };
         self.server.meters.executed(trace.command, 1, micros, has_failed);
         self.log_if_slow(trace, micros, is_oldest, node);
     }
