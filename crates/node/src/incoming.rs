@@ -12,6 +12,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -107,6 +108,8 @@ pub struct Incoming {
     silent_until: Option<Instant>,
     open: Gauge,
     refused: Counter,
+    /// The same count for the protocol, which cannot read a metric.
+    refusal_count: Arc<AtomicU64>,
     unproved: Counter,
 }
 
@@ -194,6 +197,7 @@ impl Incoming {
             silent_until: None,
             open: metrics::gauge!("kvorum_connections", "protocol" => name),
             refused: metrics::counter!("kvorum_connections_refused_total", "protocol" => name),
+            refusal_count: Arc::default(),
             unproved: metrics::counter!("kvorum_handshakes_failed_total", "protocol" => name),
         }
     }
@@ -203,6 +207,11 @@ impl Incoming {
     pub fn within(self, budget: &ConnectionBudget) -> Incoming {
         let reserve = Arc::new(Semaphore::new(budget.reserve));
         Incoming { descriptors: vec![reserve, Arc::clone(&budget.shared)], ..self }
+    }
+
+    /// Adds the connections that it refuses at a limit to a count.
+    pub(crate) fn counting(self, refusal_count: Arc<AtomicU64>) -> Incoming {
+        Incoming { refusal_count, ..self }
     }
 
     /// Lets each address have only so many of the connections; 0 for no such limit.
@@ -333,6 +342,7 @@ impl Incoming {
     /// Counts a connection over the limit and sends it the refusal, unless that would need TLS.
     fn refuse(&mut self, stream: TcpStream) {
         self.refused.increment(1);
+        self.refusal_count.fetch_add(1, Ordering::Relaxed);
         if matches!(self.guard, Guard::Tls(_)) {
             return;
         }

@@ -29,6 +29,11 @@ pub trait Protocol: Send + 'static {
     /// The bytes sent to a client over the connection limit.
     fn refusal(&self) -> &'static [u8];
 
+    /// Where the listener counts those clients. It is asked for once.
+    fn refusal_count(&self) -> Arc<AtomicU64> {
+        Arc::default()
+    }
+
     /// A session for a new connection. `user` is the client's certificate, if it has shown one.
     fn open(&mut self, client: SocketAddr, user: Option<UserCertificate>) -> Box<dyn Session>;
 

@@ -466,6 +466,7 @@ async fn bind_all(
         let name = protocol.name();
         let refusal = protocol.refusal();
         let incoming = Incoming::new(name, listener, options.max_connections, refusal)
+            .counting(protocol.refusal_count())
             .within(&options.connection_budget);
         let incoming = incoming.per_address(options.max_connections_per_address);
         let incoming = incoming.guarded(node.guard(), ListenerKind::Redis);

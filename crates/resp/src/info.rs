@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use kvorum_core::{CachePolicy, NodeId};
 use kvorum_node::{Broker, KeyCount, Serving, Status, TopicKind};
@@ -154,7 +155,8 @@ fn stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let errors: u64 = facts.server.meters.errors().map(|(_, count)| count).sum();
     write!(out, "total_connections_received:{}\r\n", facts.server.clients.opened())?;
     write!(out, "total_commands_processed:{commands}\r\n")?;
-    write!(out, "rejected_connections:0\r\n")?;
+    let rejected = facts.server.meters.refusal_count.load(Ordering::Relaxed);
+    write!(out, "rejected_connections:{rejected}\r\n")?;
     let meters = &facts.server.meters;
     let of_node = |counter| meters.since_reset(&facts.status.key_stats, counter);
     let tracker = facts.server.tracker.stats();

@@ -103,6 +103,7 @@ mod unassigned;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Background, Protocol, Session};
@@ -149,6 +150,10 @@ impl Protocol for Resp {
 
     fn refusal(&self) -> &'static [u8] {
         b"-ERR max number of clients reached\r\n"
+    }
+
+    fn refusal_count(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.server.meters.refusal_count)
     }
 
     fn open(&mut self, client: SocketAddr, user: Option<UserCertificate>) -> Box<dyn Session> {

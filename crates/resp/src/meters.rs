@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use kvorum_core::{Answer, KeyStats, Output, Reply};
@@ -121,6 +121,8 @@ pub(crate) struct Meters {
     pub(crate) misses: Count,
     pub(crate) input_bytes: Count,
     pub(crate) output_bytes: Count,
+    /// The connections that the listener has refused at a limit.
+    pub(crate) refusal_count: Arc<AtomicU64>,
     /// The node's counters at the last reset.
     key_stats_at_reset: Mutex<KeyStats>,
     pipeline: Histogram,
@@ -147,6 +149,7 @@ impl Meters {
             misses: Count::default(),
             input_bytes: Count::default(),
             output_bytes: Count::default(),
+            refusal_count: Arc::default(),
             key_stats_at_reset: Mutex::default(),
             pipeline: metrics::histogram!("kvorum_resp_pipeline_seconds"),
             connections: metrics::gauge!("kvorum_resp_connections"),
@@ -238,6 +241,7 @@ impl Meters {
 
     pub(crate) fn reset(&self, key_stats: KeyStats) {
         lock(&self.other_errors).clear();
+        self.refusal_count.store(0, Ordering::Relaxed);
         for stats in &self.stats {
             let latencies = stats.latencies.get().into_iter().flatten();
             latencies.chain([&stats.micros, &stats.rejected, &stats.failed]).for_each(Count::reset);

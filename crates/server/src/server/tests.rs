@@ -171,6 +171,11 @@ async fn connection_beyond_limit_is_rejected_with_reason() {
         let mut answer = String::new();
         second.read_to_string(&mut answer).await.unwrap();
         assert!(answer.starts_with(told), "{answer:?}");
+        if address == resp {
+            first.write_all(b"INFO stats\r\nQUIT\r\n").await.unwrap();
+            first.read_to_string(&mut answer).await.unwrap();
+            assert!(answer.contains("rejected_connections:1\r\n"), "{answer}");
+        }
         drop(first);
     }
     server.stop().await;
