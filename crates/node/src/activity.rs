@@ -47,4 +47,6 @@ pub struct SlowRequest {
     pub waited: Duration,
     /// The code of the error, if it failed.
     pub error: Option<&'static str>,
+    /// Whether it came from a [session](crate::Session), and not through a handle.
+    pub from_session: bool,
 }

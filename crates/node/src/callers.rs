@@ -69,7 +69,8 @@ impl Callers {
     }
 
     /// A ticket for a new request.
-    pub(crate) fn enter(&mut self, caller: Caller, asked: RequestSummary) -> Ticket {
+    pub(crate) fn enter(&mut self, caller: Caller, mut asked: RequestSummary) -> Ticket {
+        asked.from_session = matches!(caller, Caller::Session { .. });
         self.waiting.insert((caller, asked))
     }
 

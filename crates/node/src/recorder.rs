@@ -169,7 +169,8 @@ impl Recorder {
             self.count(Kind::of(op), is_write, error, latency);
             let summary = || RequestSummary::of(asked.keyspace, op, asked.arrived, asked.taken);
             if latency.is_some() && self.slow.is_slow(took) {
-                self.slow.add(&summary(), took, error.map(Error::code), now.wall_ms);
+                let slow = RequestSummary { from_session: asked.from_session, ..summary() };
+                self.slow.add(&slow, took, error.map(Error::code), now.wall_ms);
             }
             if let Some(context) = self.tracer.as_ref().and_then(Tracer::sample_session) {
                 let traced = Traced { context, consistency, spent: batch.spent };

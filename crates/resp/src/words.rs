@@ -56,6 +56,21 @@ impl Words {
         if is_visible { &self.words } else { self.words.get(..1).unwrap_or_default() }
     }
 
+    /// The same for the slow log. In place of hidden arguments it has the first key if the user may list
+    /// that, and otherwise an empty word.
+    pub(crate) fn logged_for(&self, user: &Identity) -> Vec<Bytes> {
+        let mut words = self.visible_to(user).to_vec();
+        if words.len() < self.words.len() {
+            let first = self.command.keys.iter().flat_map(|keys| keys.indexes(&self.words)).min();
+            let key = first.and_then(|at| self.words.get(at)).filter(|key| {
+                let start = key.get(..MAX_WORD_BYTES).unwrap_or(key);
+                self.command.group != "pubsub" && user.may(&self.keyspace, start, Verbs::SCAN)
+            });
+            words.push(key.cloned().unwrap_or_default());
+        }
+        words
+    }
+
     pub(crate) fn weight(&self) -> usize {
         self.words.iter().map(|word| word.len() + size_of::<Bytes>()).sum()
     }

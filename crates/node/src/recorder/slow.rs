@@ -58,6 +58,7 @@ impl SlowRequests {
             took,
             waited: asked.taken.since(asked.arrived),
             error,
+            from_session: asked.from_session,
         });
     }
 

@@ -5,6 +5,7 @@ use kvorum_node::NodeView;
 
 use super::Session;
 use crate::database::name_of;
+use crate::slow_log;
 use crate::table::Command;
 use crate::tunables::Tunable;
 use crate::words::{Excerpts, Words};
@@ -93,8 +94,7 @@ impl Session {
                 let keyspace =
                     name_of(trace.keyspace, node.layout().as_deref()).unwrap_or_default();
                 let words = Words::new(trace.command, keyspace, Excerpts::words(excerpt));
-                let max_len = server.tunables.get(Tunable::SlowLogLen).unwrap_or(0);
-                server.slow_log.add(words, &self.client.entry, node.now().wall_ms, micros, max_len);
+                slow_log::add(words, &self.client.entry, micros, server, node);
             }
         });
     }

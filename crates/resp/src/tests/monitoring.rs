@@ -1,5 +1,10 @@
 //! SLOWLOG and CLIENT KILL.
 
+use std::time::Duration;
+
+use kvorum_core::KeyspaceId;
+use kvorum_node::{NodeView, SlowRequest};
+
 use super::*;
 
 #[test]
@@ -13,4 +18,29 @@ fn xread_is_timed_unless_it_can_block() {
         connection.settle(&world);
         assert_eq!(connection.say("SLOWLOG LEN", &world), logged);
     }
+}
+
+#[test]
+fn slowlog_lists_the_requests_of_other_protocols_once() {
+    let world = World::new();
+    let request = |number, from_session| SlowRequest {
+        number,
+        at_ms: world.now().wall_ms,
+        keyspace: KeyspaceId::DEFAULT,
+        kind: "put",
+        key_start: "k".into(),
+        key_len: 1,
+        took: Duration::from_millis(30),
+        waited: Duration::ZERO,
+        error: None,
+        from_session,
+    };
+    world.activity.borrow_mut().slow =
+        [request(3, false), request(2, true), request(1, false)].into();
+    let mut connection = connect();
+    let log = connection.say("SLOWLOG GET", &world);
+    assert!(log.starts_with("*2 *6 :1 ") && log.contains(":30000 *2 $3 put $1 k"), "{log}");
+    assert_eq!(connection.say("SLOWLOG LEN\nSLOWLOG RESET", &world), ":2 +OK");
+    world.activity.borrow_mut().slow = [request(4, false)].into();
+    assert_eq!(connection.say("SLOWLOG LEN", &world), ":0");
 }

@@ -275,3 +275,37 @@ fn emptying_a_keyspace_is_recorded() {
         "{record}"
     );
 }
+
+/// Connections of these users to one port.
+fn on_one_port<const N: usize>(users: &Users, world: &World, names: [&str; N]) -> [Connection; N] {
+    let mut port = protocol(6379, users.authenticator.clone());
+    names.map(|name| {
+        let mut connection = Connection::open(&mut port);
+        assert_eq!(connection.say(&format!("AUTH {name} password"), world), "+OK");
+        connection
+    })
+}
+
+#[test]
+fn monitor_and_slowlog_hide_arguments_from_an_operator() {
+    let users = Users::new();
+    let world = World::new();
+    let [mut admin, mut operator, mut monitor] =
+        on_one_port(&users, &world, ["admin", "operator", "operator"]);
+    operator.say("CONFIG SET slowlog-log-slower-than 0", &world);
+    assert_eq!(monitor.say("MONITOR", &world), "+OK");
+    admin.say("APPEND secret secret", &world);
+    let log = operator.say("SLOWLOG GET", &world);
+    assert!(log.contains("*2 $6 APPEND $0 ") && !log.contains("secret"), "{log}");
+    let lines = monitor.say("PING", &world);
+    assert!(lines.contains("APPEND") && !lines.contains("secret"), "{lines}");
+}
+
+#[test]
+fn invalidations_cannot_be_redirected_to_another_user() {
+    let users = Users::new();
+    let world = World::new();
+    let [_other, _own, mut ann] = on_one_port(&users, &world, ["admin", "ann", "ann"]);
+    assert!(ann.say("CLIENT TRACKING ON REDIRECT 1", &world).ends_with("does not exist"));
+    assert_eq!(ann.say("CLIENT TRACKING ON REDIRECT 2", &world), "+OK");
+}

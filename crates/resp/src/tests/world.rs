@@ -44,6 +44,7 @@ pub(super) struct World {
     pub(super) cluster: RefCell<Option<Arc<ClusterState>>>,
     pub(super) nodes: RefCell<Vec<NodeStatus>>,
     pub(super) me: Cell<u32>,
+    pub(super) activity: RefCell<Activity>,
     broker: Broker,
     pub(super) feature_level: Cell<u16>,
 }
@@ -64,6 +65,7 @@ impl World {
             cluster: RefCell::default(),
             nodes: RefCell::default(),
             me: Cell::new(1),
+            activity: RefCell::default(),
             broker: Broker::default(),
             feature_level: Cell::new(kvorum_core::format::COLLECTIONS_LEVEL),
         }
@@ -314,7 +316,7 @@ impl NodeView for World {
             pending_requests: 0,
             leaders: Vec::new(),
             repair: Default::default(),
-            activity: Activity::default(),
+            activity: self.activity.borrow().clone(),
             encryption: None,
             certificate_until_s: None,
         })

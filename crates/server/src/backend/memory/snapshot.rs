@@ -75,6 +75,7 @@ fn activity() -> Activity {
         took: Duration::from_millis(30),
         waited: Duration::from_millis(2),
         error: None,
+        from_session: false,
     };
     let hot_keys = [HotKey { keyspace, key, per_second: 70 }].into();
     Activity { hot_keys, slow: [slow].into() }
