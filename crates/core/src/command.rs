@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::{DeniedCall, Frame, NodeId, Permissions, Verbs};
+use crate::{Denial, DeniedCall, Frame, NodeId, Permissions, Verbs};
 
 /// Upper bound on the encoding of a denial, without its object.
 const DENIAL_OVERHEAD: usize = 64;
@@ -155,14 +155,16 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Sentinel clients connect and log in wherever a message on these channels tells them to.
+    /// Checks that a user may publish on a channel. Those of Sentinel are for administrators, because its
+    /// clients connect and log in wherever a message tells them to.
     ///
     /// # Errors
-    /// [`Error::Invalid`](crate::Error::Invalid) for such a channel.
-    pub fn check_channel(channel: &[u8]) -> crate::Outcome<()> {
+    /// The permission that is missing.
+    pub fn check_channel(permissions: &Permissions, channel: &[u8]) -> Result<(), Denial> {
+        permissions.check_key(CHANNELS, channel, Verbs::WRITE)?;
         match channel {
             b"+switch-master" | b"+sentinel" | b"+reboot" => {
-                Err(crate::Error::invalid("the channel is reserved for the events of Sentinel"))
+                permissions.check_prefix("*", b"", Verbs::ADMIN)
             }
             _ => Ok(()),
         }

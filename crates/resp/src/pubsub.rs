@@ -53,6 +53,7 @@ pub(crate) fn check_channels(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> 
     let kind = kind(call.command);
     Ok(call.calls.check(call.client.keyspace, |permissions, _| {
         names.unwrap_or_default().iter().try_for_each(|name| match kind {
+            _ if verbs == Verbs::WRITE => Publication::check_channel(permissions, name.as_slice()),
             TopicKind::Pattern => {
                 let prefix = Topic { kind, name: name.clone().take() }.prefix();
                 permissions.check_prefix(CHANNELS, &prefix, verbs)
@@ -119,7 +120,6 @@ pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
 /// connection are done.
 pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
     check_name(call.arg(1))?;
-    Publication::check_channel(call.arg(1))?;
     kvorum_core::limits::check_value(call.arg(2).len(), call.calls.node().max_value())?;
     charge(call)?;
     let broker = broker(call.calls.node())?;

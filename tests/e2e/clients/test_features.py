@@ -79,13 +79,6 @@ class Streams(Case):
         self.assertEqual((entry[0], entry[3]), ("1-1", 1))
 
 
-class Sentinel(Case):
-    def test_events_of_sentinel_cannot_be_forged(self):
-        self.assertRaises(redis.ResponseError, self.redis.publish, "+switch-master", "m")
-        script = "return redis.call('publish', '+switch-master', 'm')"
-        self.assertRaises(redis.ResponseError, self.redis.eval, script, 1, "k")
-
-
 class Functions(Case):
     def test_every_node_calls_the_version_that_was_loaded_last(self):
         for n in range(6):

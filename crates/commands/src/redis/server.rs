@@ -1,6 +1,6 @@
 //! Commands without keys, as scripts and MULTI run them.
 
-use kvorum_core::{CHANNELS, Frame, Publication, Verbs};
+use kvorum_core::{Frame, Publication};
 
 use crate::args::Args;
 use crate::db::Db;
@@ -41,9 +41,8 @@ fn publish<const SHARDED: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<F
     let message = args.at(2).clone();
     let limit = db.evaluation.environment.runtime.max_value;
     kvorum_core::limits::check_value(message.len().max(channel.len()), limit)
-        .and(Publication::check_channel(&channel))
         .map_err(|error| crate::ErrorReply::invalid(&error))?;
-    db.authorize(|permissions, _| permissions.check_key(CHANNELS, &channel, Verbs::WRITE))?;
+    db.authorize(|permissions, _| Publication::check_channel(permissions, &channel))?;
     // The count matches every pattern in the cluster, so the time is checked each time.
     db.work(usize::MAX)?;
     let receivers = (db.evaluation.environment.receivers)(&channel, SHARDED);
