@@ -70,6 +70,8 @@ fn change_cache_policy(
     // The policy that this node knows may be outdated, so the control plane decides if it can.
     let can_ask = call.client.transaction.is_none()
         && !call.client.is_unassigned()
+        && call.is_strong()
+        && call.calls.node().feature_level() >= REDIS_EXTRAS_LEVEL
         && call.calls.node().cluster().is_some();
     if spec == KeyspaceSpec::default() || new == old && !can_ask {
         return Ok(Vec::new());

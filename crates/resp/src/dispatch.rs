@@ -138,8 +138,9 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
 }
 
 /// Whether a command must not start before the earlier ones have replied.
-pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
-    (command.waits && client.transaction.is_none())
+pub(crate) fn must_wait(command: &Command, args: &[Arg], client: &Client) -> bool {
+    let is_local_copy = || command.name == "copy" && !args.iter().skip(3).any(|arg| arg.is("DB"));
+    (command.waits && client.transaction.is_none() && !is_local_copy())
         || pubsub::must_wait(command, client)
         || unassigned::evaluates(command, client)
 }

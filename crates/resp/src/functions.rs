@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::{Fence, FunctionChange};
+use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
 use kvorum_node::{NodeView, PendingPlan};
 
@@ -112,6 +113,7 @@ pub(crate) fn needs_metadata(
         server.functions.get(node).is_ok_and(|all| all.callee(name.as_slice()).is_some())
     };
     match command.name {
+        "function|flush" if node.feature_level() < REDIS_EXTRAS_LEVEL => false,
         "function|list" | "function|dump" | "function|flush" => node.cluster().is_some(),
         "fcall" | "fcall_ro" => node.cluster().is_some() && !args.get(1).is_none_or(is_known),
         _ => false,
@@ -198,7 +200,9 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
         [_] => return Err(ErrorReply::err("FUNCTION FLUSH only supports SYNC|ASYNC option")),
         _ => return Err(too_many_arguments(call)),
     }
-    if committed(call)?.libraries.is_empty() {
+    if call.calls.node().feature_level() < REDIS_EXTRAS_LEVEL
+        || committed(call)?.libraries.is_empty()
+    {
         call.simple("OK")
     } else {
         change(call, FunctionChange::Flush)

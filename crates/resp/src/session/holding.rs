@@ -32,7 +32,7 @@ impl Session {
             self.pause = delay;
             return true;
         }
-        !self.queue.is_empty() && must_wait(command, &self.client)
+        !self.queue.is_empty() && must_wait(command, args, &self.client)
             || is_budgeted(command, &self.client) && self.must_pause(node)
             || !self.principal.is_unauthenticated()
                 && tracking::must_wait(command, args, &self.client, &self.server, node)

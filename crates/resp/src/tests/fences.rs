@@ -98,3 +98,12 @@ fn waiting_calls_run_the_new_function() {
     let replies = connection.say("INCR k", &world);
     assert!(replies.starts_with('-') && replies.ends_with(":1 :2"), "{replies}");
 }
+
+#[test]
+fn no_ops_stay_local_before_the_upgrade() {
+    let world = World::new();
+    publish(&world, &[], None);
+    let lines = "CONFIG SET maxmemory-policy noeviction\nCONFIG SET maxmemory 0\nFUNCTION FLUSH";
+    assert_eq!(connect().say(lines, &world), "+OK +OK +OK");
+    assert!(world.administered.borrow().is_empty());
+}

@@ -199,3 +199,15 @@ fn overload_that_lasts_is_reported() {
     assert_eq!(attempts, 21);
     assert!(connection.session.output().starts_with(b"-OVERLOAD "));
 }
+
+#[test]
+fn copy_waits_for_the_pipeline_only_with_a_database() {
+    for (option, calls) in [("", 2), ("DB 0", 1)] {
+        let world = World::new();
+        let mut connection = connect();
+        // The keys are in different partitions.
+        let lines = format!("INCR bar\r\nCOPY foo {{foo}}2 {option}\r\n");
+        connection.receive(lines.as_bytes(), &world);
+        assert_eq!(connection.calls.len(), calls);
+    }
+}
