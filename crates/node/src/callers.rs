@@ -1,11 +1,11 @@
 //! Routes the shard's replies to the sessions and batches that wait for them.
 
-use kvorum_core::{Error, Outcome, Reply};
+use kvorum_core::{Outcome, Reply};
 use kvorum_replication::Ticket;
 use slotmap::{Key, SlotMap};
 use tokio::sync::oneshot;
 
-use crate::protocol::{CallId, ConnectionId};
+use crate::protocol::{CallId, ConnectionId, STOPPING};
 use crate::recorder::RequestSummary;
 use crate::tickets::Tickets;
 use crate::traces::SpanContext;
@@ -105,8 +105,7 @@ impl Callers {
             return;
         }
         if let Some(done) = self.batches.remove(batch) {
-            let lost = || Err(Error::NotServing("stopping".into()));
-            let answers = done.answers.into_iter().map(|answer| answer.unwrap_or_else(lost));
+            let answers = done.answers.into_iter().map(|answer| answer.unwrap_or(Err(STOPPING)));
             // A caller that has gone away needs no answer.
             let _ = done.answer.send(answers.collect());
         }

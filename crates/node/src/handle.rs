@@ -89,8 +89,7 @@ impl Node {
     /// # Errors
     /// Those of the operation; a full queue is [`Error::Overloaded`].
     pub async fn run(&self, request: Request) -> Outcome<Reply> {
-        let stopped = || Err(Error::NotServing("stopping".into()));
-        self.run_all(vec![request]).await.pop().unwrap_or_else(stopped)
+        self.run_all(vec![request]).await.pop().unwrap_or(Err(crate::STOPPING))
     }
 
     /// Runs several requests at once, entering the shard together. Answers are in the order of

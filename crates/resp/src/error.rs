@@ -4,7 +4,7 @@ pub(crate) use kvorum_commands::ErrorReply;
 use kvorum_core::{Error, Reply};
 
 /// Every code this front end answers with.
-pub(crate) const CODES: [&str; 30] = [
+pub(crate) const CODES: [&str; 31] = [
     "ERR",
     "EXECABORT",
     "NOPROTO",
@@ -14,6 +14,7 @@ pub(crate) const CODES: [&str; 30] = [
     "NOTSTRONG",
     "CROSSSLOT",
     "MOVED",
+    "TRYAGAIN",
     "UNAVAILABLE",
     "TIMEOUT",
     "OVERLOAD",

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use kvorum_commands::{Invocation, Plan, Render, blocking_timeout};
 use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
-    Action, Answer, Done, Item, Op, Outcome, Output, Reply, Slot, Step as TxnStep, Txn, Want,
+    Action, Answer, Done, Item, KeyspaceId, Op, Outcome, Output, Reply, Slot, Step as TxnStep, Txn,
+    Want,
 };
 
 use crate::arg::Arg;
@@ -124,8 +125,13 @@ pub(crate) fn written(txn: &Txn) -> Option<Slot> {
 
 /// Remembers for WAIT how many replicas have what was written: a majority.
 pub(crate) fn note_write(written: Option<Slot>, finish: &mut Finish<'_>) {
+    note_write_in(finish.client.keyspace, written, finish);
+}
+
+/// The same for any keyspace.
+pub(crate) fn note_write_in(keyspace: KeyspaceId, written: Option<Slot>, finish: &mut Finish<'_>) {
     let replicas = finish.node.layout().zip(written).and_then(|(layout, slot)| {
-        let partition = layout.partition_of(finish.client.keyspace, slot)?;
+        let partition = layout.partition_of(keyspace, slot)?;
         Some(layout.replicas(partition).len())
     });
     if let Some(replicas) = replicas {

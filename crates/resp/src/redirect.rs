@@ -4,7 +4,7 @@
 //! either fail a partly redirected pipeline or repeat its commands out of order. For the same reason,
 //! the commands that follow a redirect for their slot are redirected too.
 
-use kvorum_core::Slot;
+use kvorum_core::{Command, Slot};
 
 use crate::call::Call;
 use crate::error::ErrorReply;
@@ -15,7 +15,10 @@ use crate::topology::Member;
 pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     let keys = call.command.keys.iter().flat_map(|keys| keys.indexes(call.args));
     let mut slots = keys.filter_map(|at| call.args.get(at)).map(|key| Slot::of(key.as_slice()));
-    let Some(slot) = slots.next() else { return Ok(()) };
+    let Some(slot) = slots.next() else {
+        call.slot = call.command.is_script().then(|| Slot::of(&Command::NO_KEY));
+        return Ok(());
+    };
     if slots.any(|other| other != slot) {
         let text = "Keys in request don't hash to the same slot";
         return Err(ErrorReply { code: "CROSSSLOT", text: text.into() });
@@ -50,9 +53,12 @@ pub(crate) fn for_cluster_clients(
     if error.code == "UNAVAILABLE" {
         return ErrorReply { code: "CLUSTERDOWN", ..error };
     }
-    if let Some(slot) = slot
-        && error == ErrorReply::from(kvorum_node::STOPPING)
-        && let Some(topology) = finish.server.topology(finish.client.keyspace, finish.node)
+    if error != ErrorReply::from(kvorum_node::STOPPING) {
+        return error;
+    }
+    // Another node would answer SCAN or DBSIZE for other slots.
+    let Some(slot) = slot else { return ErrorReply { code: "TRYAGAIN", ..error } };
+    if let Some(topology) = finish.server.topology(finish.client.keyspace, finish.node)
         && let Some(other) = topology
             .redirect(slot, false)
             .or_else(|| topology.members().find(|one| one.live && one.id != topology.me()))

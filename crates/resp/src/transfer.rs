@@ -11,7 +11,7 @@ use kvorum_commands::transfer::{self, Exported};
 use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
     Action, Answer, Compare, Condition, Error, Frame, Mode, NotifyEvent, Op, Outcome, Output,
-    Reply, Txn, Verbs, Version,
+    Reply, Slot, Txn, Verbs, Version,
 };
 use kvorum_node::NodeView;
 
@@ -121,6 +121,7 @@ fn start(call: &mut Call<'_, '_>, [from, to]: [Bytes; 2], number: u16, kind: Kin
         kind,
         source,
         destination,
+        number,
         from,
         to,
         attempts: 1,
@@ -143,12 +144,15 @@ enum Stage {
     Deleting(Version),
     TakingBack,
     Done(Frame),
+    Failed(ErrorReply),
 }
 
 struct Transfer {
     kind: Kind,
     source: Target,
     destination: Target,
+    /// The database of the destination, which may have no keyspace before the write.
+    number: u16,
     from: Bytes,
     to: Bytes,
     attempts: u32,
@@ -157,12 +161,12 @@ struct Transfer {
 
 impl Transfer {
     /// Submits the next step, if there is one.
-    fn advance(&mut self, answer: &Answer, calls: &mut Calls<'_, '_>) -> Result<Stage, Frame> {
+    fn advance(&mut self, answer: &Answer, calls: &mut Calls<'_, '_>) -> Result<Stage, ErrorReply> {
         let first = answer.steps.first();
         if let Some(Output::Command(reply)) = first.map(|done| &done.output)
             && matches!(reply.frame, Frame::Error(_))
         {
-            return Err(reply.frame.clone());
+            return Ok(Stage::Done(reply.frame.clone()));
         }
         let (target, txn, stage) = match self.stage {
             Stage::Reading => {
@@ -187,19 +191,18 @@ impl Transfer {
                 (self.destination, Txn { compare, ..delete }, Stage::TakingBack)
             }
             Stage::TakingBack if !answer.held => {
-                return Err(ErrorReply::err("both copies have changed").into());
+                return Err(ErrorReply::err("both copies have changed"));
             }
             Stage::TakingBack if self.attempts == MAX_ATTEMPTS => {
-                return Ok(Stage::Done(
-                    ErrorReply::err("the key keeps changing during MOVE; nothing was executed")
-                        .into(),
-                ));
+                return Ok(Stage::Failed(ErrorReply::err(
+                    "the key keeps changing during MOVE; nothing was executed",
+                )));
             }
             Stage::TakingBack => {
                 self.attempts += 1;
                 (self.source, transfer::export(&self.from)?, Stage::Reading)
             }
-            Stage::Storing(_) | Stage::Deleting(_) | Stage::Done(_) => {
+            Stage::Storing(_) | Stage::Deleting(_) | Stage::Done(_) | Stage::Failed(_) => {
                 return Ok(Stage::Done(Frame::count(answer.held)));
             }
         };
@@ -212,22 +215,31 @@ impl Job for Transfer {
     fn answer(&mut self, _: u32, outcome: Outcome<Reply>, calls: &mut Calls<'_, '_>) -> bool {
         let next = match outcome {
             Ok(Reply::Txn(answer)) => self.advance(&answer, calls),
-            Ok(other) => Err(unexpected(&other).into()),
-            Err(error) => Err(ErrorReply::from(error).into()),
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) => Err(error.into()),
         };
         self.stage = match (next, &self.stage) {
-            (Ok(stage), _) => stage,
-            (Err(_), Stage::Deleting(_) | Stage::TakingBack) => {
+            (Err(_) | Ok(Stage::Done(Frame::Error(_))), Stage::Deleting(_) | Stage::TakingBack) => {
                 let text = "MOVE was interrupted, and the key may be in both databases; the outcome is unknown";
-                Stage::Done(ErrorReply::new("TIMEOUT", text).into())
+                Stage::Failed(ErrorReply::new("TIMEOUT", text))
             }
-            (Err(error), _) => Stage::Done(error),
+            (Ok(stage), _) => stage,
+            (Err(error), _) => Stage::Failed(error),
         };
-        matches!(self.stage, Stage::Done(_))
+        matches!(self.stage, Stage::Done(_) | Stage::Failed(_))
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let Stage::Done(reply) = self.stage else { return Err(ErrorReply::incomplete()) };
+        let reply = match self.stage {
+            Stage::Done(reply) => reply,
+            Stage::Failed(error) => return Err(error),
+            _ => return Err(ErrorReply::incomplete()),
+        };
+        if let Some(layout) = finish.node.layout()
+            && let Some(keyspace) = layout.database(self.number)
+        {
+            plan::note_write_in(keyspace.id, Some(Slot::of(&self.to)), finish);
+        }
         finish.frame(reply);
         Ok(())
     }

@@ -96,6 +96,11 @@ class Databases(Case):
             self.assertEqual([reader.get("k") for reader in readers], values * 3)
             self.redis.swapdb(0, 4)
 
+    def test_wait_counts_the_replicas_of_a_move(self):
+        self.redis.set("k", "v")
+        self.assertEqual(self.run_command("MOVE k 4"), 1)
+        self.assertGreater(self.run_command("WAIT 1 0"), 0)
+
     def test_a_refused_move_keeps_the_key(self):
         full = connect(1, 5)
         full.set("k", "x" * 1000)

@@ -116,3 +116,19 @@ fn slot_master_counts_and_lists_keys() {
     assert_eq!(at(1, &world).say(sent, &world), ":0 *0");
     assert_eq!(at(1, &world).say("CLUSTER COUNTKEYSINSLOT 16384", &world), "-ERR Invalid slot");
 }
+
+#[test]
+fn a_stopping_node_answers_what_cluster_clients_retry() {
+    let world = World::new();
+    world.feature_level.set(kvorum_core::format::REDIS_EXTRAS_LEVEL);
+    publish(&world, &[1, 2, 3], [1; 4]);
+    for (line, op, reply) in [
+        ("EVAL return 0", "txn", "-MOVED 0 host:2"),
+        ("MOVE foo 2", "txn", "-MOVED 12182 host:2"),
+        ("SCAN 0", "scan", "-TRYAGAIN "),
+    ] {
+        world.obey(&format!("fail {op} with stopping after 0"));
+        let told = at(1, &world).say(line, &world);
+        assert!(told.starts_with(reply), "{line}: {told}");
+    }
+}

@@ -382,6 +382,7 @@ fn error_named(name: &str) -> Error {
         "unavailable" => Error::Unavailable { need: 2, live: 1 },
         "timeout" => Error::Timeout { need: 2, acked: 1, executed: Executed::Unknown },
         "diskfull" => Error::DiskFull { executed: Executed::No },
+        "stopping" => kvorum_node::STOPPING,
         "notserving" => Error::NotServing("starting".into()),
         _ => panic!("there is no error {name:?}"),
     }

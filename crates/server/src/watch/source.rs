@@ -13,6 +13,7 @@ use kvorum_core::{
     KeyEvent, Keyspace, KeyspaceId, Op, Outcome, RecallSource, Reply, RequestMemory, ValueType,
     Version, Want,
 };
+use kvorum_node::STOPPING;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,9 +34,6 @@ const FUTURE_MS: u64 = 60_000;
 const MAX_READERS: usize = 32;
 const HEADS_AT_ONCE: usize = 64;
 const SCAN_ITEMS: usize = 1000;
-
-/// The error that ends a watch at shutdown.
-pub const STOPPING: Error = Error::NotServing(std::borrow::Cow::Borrowed("stopping"));
 
 /// Limits the pages that a process's watchers read at once, and the values that they cache.
 /// Closed at shutdown. Clones share it.

@@ -9,6 +9,7 @@ use kvorum_core::{
     Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, ValueType, Version,
     Want,
 };
+use kvorum_node::STOPPING;
 use metrics::Counter;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -18,7 +19,7 @@ use super::expiring::Expiring;
 use super::hub::Subscription;
 use super::index::Target;
 use super::slots::{Slots, clip, divide};
-use super::source::{RETRY_INTERVAL, STOPPING, Source};
+use super::source::{RETRY_INTERVAL, Source};
 use super::subscribers::{Change, Delivery};
 
 /// The longest silence of a watch. It is below the idle timeout of the HTTP port.
