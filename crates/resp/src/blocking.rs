@@ -37,6 +37,8 @@ pub(crate) enum Unblock {
     Timeout,
     /// `CLIENT UNBLOCK id ERROR`
     Error,
+    /// SWAPDB has exchanged its database.
+    Swapped,
     /// The client has disconnected.
     Gone,
 }
@@ -233,6 +235,9 @@ impl Blocking {
             Some(Unblock::Gone) => Ok(Progress::Done(None)),
             Some(Unblock::Error) => {
                 Err(ErrorReply::new("UNBLOCKED", "client unblocked via CLIENT UNBLOCK"))
+            }
+            Some(Unblock::Swapped) => {
+                Err(ErrorReply::new("UNBLOCKED", "the database was swapped; nothing was executed"))
             }
             None if calls.principal.is_unauthenticated() => Err(no_login()),
             None if !timed_out => {

@@ -38,7 +38,7 @@ pub(crate) fn list(call: &mut Call<'_, '_>) -> Handled {
     describe(call, &entries)
 }
 
-/// `CLIENT KILL address`, or `CLIENT KILL` with `ID`, `TYPE`, `USER`, `ADDR`, `LADDR` and `SKIPME`
+/// `CLIENT KILL address`, or `CLIENT KILL` with `ID`, `TYPE`, `USER`, `ADDR`, `LADDR`, `MAXAGE` and `SKIPME`
 pub(crate) fn kill(call: &mut Call<'_, '_>) -> Handled {
     let is_old_form = call.args.len() == 3;
     let (filters, skip_me) = match call.args_from(2) {
@@ -107,6 +107,15 @@ fn filters(options: &[Arg], call: &Call<'_, '_>) -> Result<(Vec<Filter>, bool), 
                 return Err(ErrorReply::err(format!("No such user '{text}'")));
             }
             filters.push(Box::new(move |entry| entry.profile().user.as_slice() == text.as_bytes()));
+        } else if word.is("MAXAGE") {
+            let seconds = value
+                .integer()
+                .ok_or_else(|| ErrorReply::err("maxage is not an integer or out of range"))?;
+            if seconds <= 0 {
+                return Err(ErrorReply::err("maxage should be greater than 0"));
+            }
+            let wall_ms = call.calls.now().wall_ms;
+            filters.push(Box::new(move |entry| entry.age(wall_ms) >= seconds.unsigned_abs()));
         } else if word.is("SKIPME") && (value.is("YES") || value.is("NO")) {
             skip_me = value.is("YES");
         } else {

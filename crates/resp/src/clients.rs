@@ -134,6 +134,14 @@ impl Entry {
         }
     }
 
+    /// The seconds since its first bytes arrived.
+    pub(crate) fn age(&self, wall_ms: u64) -> u64 {
+        match self.opened_ms.load(Ordering::Relaxed) {
+            0 => 0,
+            opened_ms => wall_ms.saturating_sub(opened_ms) / 1000,
+        }
+    }
+
     /// Changes what the connection tells about itself.
     pub(crate) fn edit(&self, change: impl FnOnce(&mut Profile)) {
         change(&mut lock(&self.profile));

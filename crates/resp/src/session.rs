@@ -249,7 +249,7 @@ impl Session {
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
         self.unpack();
         if std::mem::take(&mut self.is_displaced) {
-            self.queue.unblock(Unblock::Error, port);
+            self.queue.unblock(Unblock::Swapped, port);
         }
         self.advance_once(port);
         // After a split, the scheduler itself refuses transactions that span slots.

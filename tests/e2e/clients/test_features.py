@@ -101,6 +101,14 @@ class Databases(Case):
         self.assertEqual(self.run_command("MOVE k 4"), 1)
         self.assertGreater(self.run_command("WAIT 1 0"), 0)
 
+    def test_a_blocked_command_learns_of_a_swap(self):
+        connect(0, 4).set("k", "v")
+        self.run_command.send("BLPOP q 0")
+        until(lambda: self.redis.info()["blocked_clients"])
+        self.redis.swapdb(0, 4)
+        self.addCleanup(self.redis.swapdb, 0, 4)
+        self.assertRaisesRegex(redis.ResponseError, "UNBLOCKED.*swapped", self.run_command.read)
+
     def test_a_refused_move_keeps_the_key(self):
         full = connect(1, 5)
         full.set("k", "x" * 1000)

@@ -44,3 +44,16 @@ fn slowlog_lists_the_requests_of_other_protocols_once() {
     world.activity.borrow_mut().slow = [request(4, false)].into();
     assert_eq!(connection.say("SLOWLOG LEN", &world), ":0");
 }
+
+#[test]
+fn kill_with_maxage_spares_younger_connections() {
+    let world = World::new();
+    let mut port = protocol(6379, Authenticator::open());
+    let mut old = Connection::open(&mut port);
+    old.say("PING", &world);
+    world.obey("advance 5000");
+    let mut young = Connection::open(&mut port);
+    assert!(young.say("CLIENT KILL MAXAGE 0", &world).starts_with("-ERR maxage"));
+    assert_eq!(young.say("CLIENT KILL MAXAGE 6", &world), ":0");
+    assert_eq!(young.say("CLIENT KILL MAXAGE 5 SKIPME NO", &world), ":1");
+}
