@@ -42,6 +42,7 @@ mod listener;
 mod notifier;
 mod options;
 mod peer;
+mod propagation;
 mod protocol;
 mod quarantine;
 mod random;
@@ -79,6 +80,7 @@ pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
 pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
 pub use peer::{IntroductionService, introduction_service};
+pub use propagation::{await_fences, propagate};
 pub use protocol::{
     Background, CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol,
     STOPPING, Session,

@@ -1,20 +1,14 @@
 //! Commands that change the metadata: CONFIG SET, SWAPDB and FUNCTION.
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use kvorum_control::{ClusterState, Command, Fence};
+use kvorum_control::{Command, Fence};
 use kvorum_core::{Error, Frame, Outcome, Reply};
-use kvorum_node::NodeView;
-use tokio::time::{Instant, sleep};
+use kvorum_node::{await_fences, propagate};
 
 use crate::call::{Call, Step};
 use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
-
-/// How long a reply waits for the other nodes to adopt a change, and how often it looks.
-const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
-const POLL: Duration = Duration::from_millis(2);
 
 /// Runs commands of the control plane in order, and then runs `also` and replies.
 pub(crate) fn administer(
@@ -68,40 +62,6 @@ pub(crate) fn offload(
         outcome.get_or_init(|| result);
     }));
     Step::Barrier(Box::new(job))
-}
-
-/// Waits until no node can execute a request that was built before one of these fences.
-pub(crate) async fn await_fences(node: &(dyn NodeView + Sync), fences: &[Fence]) -> Outcome<()> {
-    propagate(node).await;
-    let are_established = |cluster: &ClusterState| {
-        fences.iter().all(|fence| fence.is_established(&cluster.metadata, &cluster.view))
-    };
-    if !wait_for(node, are_established).await {
-        return Err(Error::Unconfirmed(
-            "a partition has no leader and majority that know of it".to_owned(),
-        ));
-    }
-    sleep(Fence::GRACE).await;
-    Ok(())
-}
-
-/// Waits until the reachable nodes run this node's metadata, since the client may use any of them next.
-async fn propagate(node: &(dyn NodeView + Sync)) {
-    let version = node.layout().map_or(0, |layout| layout.version());
-    wait_for(node, |cluster| cluster.view.reports.values().all(|report| report.version >= version))
-        .await;
-}
-
-/// Returns false if the reports do not meet a condition in time.
-async fn wait_for(node: &(dyn NodeView + Sync), holds: impl Fn(&ClusterState) -> bool) -> bool {
-    let deadline = Instant::now() + PROPAGATION_TIMEOUT;
-    while node.cluster().is_some_and(|cluster| !holds(&cluster)) {
-        if Instant::now() >= deadline {
-            return false;
-        }
-        sleep(POLL).await;
-    }
-    true
 }
 
 /// A change that fails after another has succeeded leaves the command's outcome unknown.

@@ -8,12 +8,12 @@ use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::{Fence, FunctionChange};
 use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
-use kvorum_node::{NodeView, PendingPlan};
+use kvorum_node::{NodeView, PendingPlan, await_fences};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::clients::lock;
-use crate::cluster_settings::{await_fences, offload};
+use crate::cluster_settings::offload;
 use crate::error::{ErrorReply, layout_unknown};
 use crate::eval::check_key_count;
 use crate::server::Server;

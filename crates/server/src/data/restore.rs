@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_auth::{Author, UsersRestore};
-use kvorum_control::{Command, Restore, RestoredKeyspace, staged};
+use kvorum_control::{Command, Fence, Restore, RestoredKeyspace, staged};
 use kvorum_core::{
     Consistency, Error, FeedRead, FunctionLibrary, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome,
     Reply, Slot, WriteBatch, limits,
 };
+use kvorum_node::await_fences;
 use tokio::time::{Instant, sleep};
 
 use super::backup::{BULK_TIMEOUT, current};
@@ -151,6 +152,9 @@ impl Restores<'_> {
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;
             data.await_propagation("", plan.metadata.version()).await;
+            if Fence::Functions.version(&plan.metadata) > Fence::Functions.version(&before) {
+                notes.extend(data.restores().await_functions().await);
+            }
             for one in &keyspaces {
                 notes.extend(data.restores().dispose_of_replaced(&plan.metadata.layout, one).await);
             }
@@ -206,6 +210,13 @@ impl Restores<'_> {
         }
         sleep(ahead).await;
         Ok(None)
+    }
+
+    /// Waits until no node runs a replaced function library. Returns a note if that takes too long.
+    async fn await_functions(self) -> Option<String> {
+        let fenced = await_fences(&*self.data.backend, &[Fence::Functions]).await;
+        let note = "a node that has not learned of the restore may still run the old functions";
+        fenced.is_err().then(|| note.to_owned())
     }
 
     /// Refuses to replace keys unasked, and keeps the versions rising across the replacement.
