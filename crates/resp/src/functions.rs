@@ -16,6 +16,7 @@ use crate::clients::lock;
 use crate::cluster_settings::offload;
 use crate::error::{ErrorReply, layout_unknown};
 use crate::eval::check_key_count;
+use crate::introspection::map;
 use crate::server::Server;
 use crate::table::Command;
 
@@ -331,10 +332,6 @@ fn describe(function: &FunctionInfo) -> Frame {
         ("description", Frame::optional(function.description.clone())),
         ("flags", Frame::Set(flags.map(|(_, name)| Frame::simple(name)).collect())),
     ])
-}
-
-fn map(fields: impl IntoIterator<Item = (&'static str, Frame)>) -> Frame {
-    Frame::Map(fields.into_iter().map(|(name, value)| (Frame::text(name), value)).collect())
 }
 
 fn too_many_arguments(call: &Call<'_, '_>) -> ErrorReply {

@@ -10,6 +10,11 @@ use crate::encoder::Encoder;
 use crate::error::ErrorReply;
 use crate::table::{COMMANDS, Command, Run, find};
 
+/// A map with these names as its keys.
+pub(crate) fn map(fields: impl IntoIterator<Item = (&'static str, Frame)>) -> Frame {
+    Frame::Map(fields.into_iter().map(|(name, value)| (Frame::text(name), value)).collect())
+}
+
 /// `COMMAND`
 pub(crate) fn all(call: &mut Call<'_, '_>) -> Handled {
     call.reply.array(COMMANDS.len());
@@ -226,10 +231,9 @@ fn key_range(specs: &[KeySpec]) -> ([i64; 3], bool) {
 }
 
 fn key_spec(spec: &KeySpec) -> Frame {
-    let map = |fields: Vec<(&'static str, Frame)>| {
-        Frame::Map(fields.into_iter().map(|(name, value)| (Frame::text(name), value)).collect())
+    let typed = |name, fields: Vec<(&'static str, Frame)>| {
+        map(vec![("type", Frame::text(name)), ("spec", map(fields))])
     };
-    let typed = |name, fields| map(vec![("type", Frame::text(name)), ("spec", map(fields))]);
     let begin = match spec.begin {
         BeginSearch::Index(index) => Some(typed("index", vec![("index", Frame::count(index))])),
         BeginSearch::Keyword(word, from) => Some(typed(

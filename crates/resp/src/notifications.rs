@@ -15,10 +15,6 @@ pub(crate) fn flags(node: &dyn NodeView) -> NotifyFlags {
 
 /// Checks that the flags can be changed to these.
 pub(crate) fn check_change(call: &Call<'_, '_>, new: NotifyFlags) -> Result<(), ErrorReply> {
-    if call.client.transaction.is_some() {
-        let name = NotifyFlags::SETTING;
-        return Err(ErrorReply::err(format!("{name} cannot be changed inside a transaction")));
-    }
     let node = call.calls.node();
     let layout = node.layout().ok_or_else(layout_unknown)?;
     let notifies = |one: &Keyspace| one.mode == Mode::Strong && one.database.is_some();

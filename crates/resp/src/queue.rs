@@ -57,7 +57,7 @@ pub(crate) struct Finish<'a> {
 }
 
 impl Finish<'_> {
-    /// Writes a reply, and counts it if it is an error. A script's own codes count as `ERR`.
+    /// Writes a reply, and counts it if it is an error.
     pub(crate) fn frame(&mut self, frame: Frame) {
         self.has_failed = matches!(frame, Frame::Error(_));
         if let Frame::Error(text) = &frame {

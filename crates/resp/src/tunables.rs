@@ -1,7 +1,8 @@
 //! The numeric settings of redis-server that CONFIG SET changes for one port.
 //!
 //! Those of Redis's in-memory encodings have no effect here, but setup scripts and test suites change
-//! them. `busy-reply-threshold` has one once it is a setting of the cluster.
+//! them. `busy-reply-threshold` and `stream-node-max-entries` have one once they are settings of the
+//! cluster.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
