@@ -12,6 +12,7 @@ use kvorum_node::{NodeView, SlowRequest};
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::clients::{Entry, lock};
+use crate::database::name_of;
 use crate::error::ErrorReply;
 use crate::server::Server;
 use crate::tunables::Tunable;
@@ -92,21 +93,19 @@ pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
     if wanted < -1 {
         return Err(ErrorReply::err("count should be greater than or equal to -1"));
     }
-    let node = call.calls.node();
-    let state = updated(call.server, node);
+    let state = updated(call.server, call.calls.node());
+    let layout = call.calls.node().layout();
+    let user = call.calls.principal.identity();
     let entries = state.entries.iter().take(usize::try_from(wanted).unwrap_or(usize::MAX));
     call.reply.array(entries.len());
     for slow in entries {
-        let principal = &mut *call.calls.principal;
         let (words, address, client_name) = match &slow.subject {
-            Subject::Command { words, address, client_name } => (
-                words.logged_for(principal.identity()),
-                address.to_string(),
-                client_name.as_slice(),
-            ),
+            Subject::Command { words, address, client_name } => {
+                (words.logged_for(user), address.to_string(), client_name.as_slice())
+            }
             Subject::Request(request) => {
-                let keys = std::iter::once(&*request.key_start);
-                let may_list = principal.allow(request.keyspace, Verbs::SCAN, keys, node);
+                let keyspace = name_of(request.keyspace, layout.as_deref()).unwrap_or_default();
+                let may_list = user.may(&keyspace, &request.key_start, Verbs::SCAN);
                 let key = if may_list { request.key_start.clone() } else { Bytes::new() };
                 (vec![Bytes::from(request.kind), key], String::new(), &b""[..])
             }

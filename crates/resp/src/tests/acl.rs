@@ -332,3 +332,19 @@ fn getex_always_needs_write_permission() {
     node.set("on %R~a* ~b* +@all");
     node.check(&["GET a", "GETEX b"], &["GETEX a", "GETEX a EX 0", "MULTI\nGETEX a\nEXEC"]);
 }
+
+#[test]
+fn only_administrators_publish_the_events_of_sentinel() {
+    let mut node = Node::new();
+    node.set("on ~app:* &* +@all -@admin -@dangerous");
+    for lines in [
+        "PUBLISH +switch-master m",
+        "MULTI\nPUBLISH +sentinel m\nEXEC",
+        "EVAL \"return redis.call('publish', '+reboot', 'm')\" 1 app:1",
+    ] {
+        assert!(connect().say(lines, &node.world).ends_with(":0"), "{lines}");
+        assert!(node.say(lines).ends_with(":0"), "{lines}");
+        assert!(node.app(&lines.replace('+', "")).ends_with(":0"), "{lines}");
+        assert!(!node.app(lines).ends_with(":0"), "{lines}");
+    }
+}

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
-use super::{Connection, World};
+use super::{Connection, World, connect};
 use crate::multi_key::WINDOW;
 use crate::protocol;
 use crate::scheduler::{MAX_OPEN_CALLS, MAX_VALUES};

@@ -309,19 +309,3 @@ fn invalidations_cannot_be_redirected_to_another_user() {
     assert!(ann.say("CLIENT TRACKING ON REDIRECT 1", &world).ends_with("does not exist"));
     assert_eq!(ann.say("CLIENT TRACKING ON REDIRECT 2", &world), "+OK");
 }
-
-#[test]
-fn only_administrators_publish_the_events_of_sentinel() {
-    let users = Users::new();
-    let world = World::new();
-    let [mut admin, mut ann] = on_one_port(&users, &world, ["admin", "ann"]);
-    for lines in [
-        "PUBLISH +switch-master m",
-        "MULTI\nPUBLISH +sentinel m\nEXEC",
-        "EVAL \"return redis.call('publish', '+reboot', 'm')\" 1 ann:1",
-    ] {
-        assert!(connect().say(lines, &world).ends_with(":0"), "{lines}");
-        assert!(admin.say(lines, &world).ends_with(":0"), "{lines}");
-        assert!(!ann.say(lines, &world).ends_with(":0"), "{lines}");
-    }
-}
