@@ -51,6 +51,8 @@ pub struct Pace {
     pub quarantine: quarantine::Size,
     /// Log entries that the groups of this node keep in memory.
     pub kept_logs: KeptLogs,
+    /// The history records that they keep on disk.
+    pub histories: KeptLogs,
     /// The partitions whose repairs may exceed the limits of a full store.
     pub overdraft: Overdraft,
     /// The Lua state, and the time that interpreted commands have taken.

@@ -98,7 +98,7 @@ impl Applier {
             let now = Hlc::from_wall_ms(time_ms).max(log.state().clock.next());
             history.cap_floor(now, &mut self.history_changes);
         }
-        let has_more = history.trim(time_ms, options, ctx.store, &mut self.history_changes);
+        let has_more = history.trim(time_ms, options, ctx, &mut self.history_changes);
         sender.record_history(&self.history_changes, options);
         has_more
     }

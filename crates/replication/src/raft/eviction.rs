@@ -186,7 +186,9 @@ impl Evictor {
         // The pages of earlier victims may yet free enough.
         let makes_room =
             !is_negligible && self.usage.garbage_bytes <= self.usage.bytes / OVERSHOOT_SHARE;
-        let is_full = excess > 0 || makes_room && ctx.store.is_crowded(self.usage.garbage_bytes);
+        // A full store drops the history. If it counted here, a burst of writes would evict every key.
+        let transient_bytes = self.usage.garbage_bytes + ctx.pace.histories.bytes() as u64;
+        let is_full = excess > 0 || makes_room && ctx.store.is_crowded(transient_bytes);
         let must_evict =
             evicts && self.usage.keys > 0 && (is_full || makes_room && followers_are_full);
         if !must_evict {

@@ -27,6 +27,7 @@ use kvorum_core::{
     Version, Want, WriteBatch, Writer,
 };
 
+use crate::Context;
 use crate::raft::log::PAGE;
 use crate::raft::options::Options;
 
@@ -151,15 +152,21 @@ impl History {
         }
     }
 
+    /// The size of its records.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Removes some of the records that exceed the limit. Returns whether more are due.
     pub(crate) fn trim(
         &mut self,
         time_ms: u64,
         options: &Options,
-        store: &dyn Store,
+        ctx: &Context<'_>,
         out: &mut Vec<Change>,
     ) -> bool {
         let Some(floor) = self.floor else { return false };
+        let store = &*ctx.store;
         let limits = &options.limits;
         let grace_ms = limits.history_grace.as_millis() as u64;
         // The grace runs from now, when readers can have the new records. Their timestamp may be that of
@@ -175,7 +182,10 @@ impl History {
         let (limit, grace_ms) = match store.is_under_pressure() {
             false => (limits.history_bytes, grace_ms),
             true if store.room_for(Intent::NewKey, 1, store.max_commit_bytes()).is_ok() => {
-                (limits.history_bytes / 16, grace_ms)
+                // Eviction frees nothing while the history holds the evicted values.
+                let is_cache = ctx.pace.runtime.caches.contains_key(&self.keyspace.owner());
+                let must_yield = is_cache && store.is_crowded(0);
+                (limits.history_bytes / 16, if must_yield { 0 } else { grace_ms })
             }
             true => (0, 0),
         };

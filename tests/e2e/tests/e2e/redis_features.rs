@@ -63,9 +63,12 @@ fn a_cache_on_a_full_disk_evicts_only_its_own_keys() {
         let key = number.to_string();
         let resp = if number % 50 == 0 { &mut kept } else { &mut cache };
         until("the page is stored", || resp.say(&["SET", &key, &page]).is_ok().then_some(()));
+        if number >= 500 && number % 20 == 0 {
+            let size = cache.say(&["DBSIZE"]);
+            assert!(matches!(size, Answer::Integer(100..640)), "{size:?} after {number} pages");
+        }
     }
     assert_eq!(kept.say(&["DBSIZE"]), Answer::Integer(30));
-    assert!(matches!(cache.say(&["DBSIZE"]), Answer::Integer(50..640)));
 }
 
 fn connect(node: &Node, database: u8) -> Resp {

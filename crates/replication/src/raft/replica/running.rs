@@ -21,6 +21,7 @@ use crate::raft::eviction::Evictor;
 use crate::raft::expiry::Sweep;
 use crate::raft::feed::FeedReads;
 use crate::raft::flow::AppendQueues;
+use crate::raft::history::History;
 use crate::raft::id::ReplicaId;
 use crate::raft::leadership::{Balancer, Ticker};
 use crate::raft::log::{Log, LogKeys, LogWriter, PAGE, compact};
@@ -76,6 +77,7 @@ pub(crate) struct Running {
     gathering: Option<Mono>,
     /// This group's share of the node's memory budget for log entries.
     kept_log: KeptLog,
+    kept_history: KeptLog,
     /// How many of the oldest ancestors have had their dedup records removed.
     expired_ancestors: usize,
     /// Old history is removed at the end of this turn.
@@ -148,6 +150,7 @@ impl Running {
             retry: None,
             gathering: None,
             kept_log: ctx.pace.kept_logs.group(),
+            kept_history: ctx.pace.histories.group(),
             expired_ancestors: 0,
             trims_history: false,
             partly_applied_since: None,
@@ -458,6 +461,7 @@ impl Running {
         if let Some(keys) = self.sweep.run(&self.consensus, ready, floor_ms, options, ctx) {
             self.proposals.expire(keys);
         }
+        self.kept_history.set(self.applier.history().map_or(0, History::bytes));
         Evictor::update(&mut self.evictor, &self.consensus, options, ctx);
         if let Some(evictor) = &mut self.evictor {
             self.proposals.evict(evictor.run(
