@@ -177,8 +177,8 @@ mod tests {
         let cache = client.runtime.caches.entry(KeyspaceId::DEFAULT).or_default();
         cache.policy.eviction = Eviction::AllKeys(EvictionOrder::Lfu);
         cache.reserve(1);
-        cache.touch(b"k", 0);
-        cache.touch(b"k", 0);
+        cache.touch(b"k", client.now_ms);
+        cache.touch(b"k", client.now_ms);
         client.runtime = client.runtime.lend();
         client.check(&[("object freq k", "6")]);
     }

@@ -301,7 +301,7 @@ mod tests {
             let ttl = if n % 20 == 0 { 10 } else { 100_000 };
             assert_eq!(client.run(&format!("hsetex h PX {ttl} FIELDS 1 f{n:04} value")), "1");
         }
-        client.now_ms = 1000;
+        client.now_ms += 1000;
         client.store.max_commit = 128 << 10;
         client.runtime.is_under_pressure = true;
         client.gathers = true;
@@ -316,7 +316,7 @@ mod tests {
         let value = "v".repeat(8 << 20);
         assert_eq!(client.run(&format!("hsetex h PX 10 FIELDS 1 large {value}")), "1");
         client.run("hset h small v");
-        client.now_ms = 1000;
+        client.now_ms += 1000;
         // With a stopwatch, reading so many pages outside a task fails.
         client.runtime.stopwatch = Some(|| std::time::Duration::ZERO);
         client.check(&[("hexpire h 100 FIELDS 1 small", "[1]")]);

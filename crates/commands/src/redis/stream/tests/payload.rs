@@ -143,7 +143,7 @@ fn xinfo_shows_idempotency_state_while_there_is_any() {
     let mut client = Client::paging(PageSizes::DEFAULT);
     client.run("xadd s IDMP p m * a 1");
     assert!(client.run("xinfo stream s").contains("idmp-maxsize 100 iids-tracked 1"));
-    client.now_ms = 200_000;
+    client.now_ms += 200_000;
     assert!(!client.run("xinfo stream s").contains("idmp"));
     client.run("xcfgset s IDMP-MAXSIZE 2");
     assert!(client.run("xinfo stream s").contains("idmp-maxsize 2 iids-tracked 0"));
