@@ -173,6 +173,7 @@ mod tests {
     #[test]
     fn task_sees_the_accesses_of_a_cache() {
         let mut client = Client::default();
+        client.now_ms += 1_800_000_000_000;
         client.run("set k v");
         let cache = client.runtime.caches.entry(KeyspaceId::DEFAULT).or_default();
         cache.policy.eviction = Eviction::AllKeys(EvictionOrder::Lfu);

@@ -297,6 +297,7 @@ mod tests {
     #[test]
     fn purge_of_scattered_fields_fits_a_small_entry() {
         let mut client = Client::paging(PageSizes::DEFAULT);
+        client.now_ms = 1_800_000_000_000;
         for n in 0..5120 {
             let ttl = if n % 20 == 0 { 10 } else { 100_000 };
             assert_eq!(client.run(&format!("hsetex h PX {ttl} FIELDS 1 f{n:04} value")), "1");
@@ -313,6 +314,7 @@ mod tests {
     #[test]
     fn purge_does_not_read_values() {
         let mut client = Client::paging(PageSizes::DEFAULT);
+        client.now_ms = 1_800_000_000_000;
         let value = "v".repeat(8 << 20);
         assert_eq!(client.run(&format!("hsetex h PX 10 FIELDS 1 large {value}")), "1");
         client.run("hset h small v");

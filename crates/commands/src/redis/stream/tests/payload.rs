@@ -141,6 +141,7 @@ fn only_live_state_needs_the_feature_level() {
 #[test]
 fn xinfo_shows_idempotency_state_while_there_is_any() {
     let mut client = Client::paging(PageSizes::DEFAULT);
+    client.now_ms = NOW_MS;
     client.run("xadd s IDMP p m * a 1");
     assert!(client.run("xinfo stream s").contains("idmp-maxsize 100 iids-tracked 1"));
     client.now_ms += 200_000;
