@@ -1,4 +1,4 @@
-# A cluster of three nodes and a gateway, with Prometheus, Alertmanager and Grafana. docs/docker.md has the
+# A cluster of three nodes and a gateway, with Prometheus, Alertmanager and Grafana. docs/operating/docker.md has the
 # commands.
 #
 # The nodes speak TLS and want to know who asks: the service `secrets` makes the certificates, secrets

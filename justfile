@@ -41,15 +41,15 @@ corruption-sweep TRIALS="1000":
 coverage:
     scripts/coverage.sh
 
-# Feed whatever reads bytes of others with anything; writes docs/fuzzing.md (needs cargo-fuzz).
+# Feed whatever reads bytes of others with anything (needs cargo-fuzz).
 fuzz TARGET="all" SECONDS="600" JOBS="1":
     fuzz/run.sh "{{TARGET}}" {{SECONDS}} {{JOBS}}
 
-# Measure the cluster beside Redis, Valkey and etcd; writes docs/benchmarks.md (needs them and h2load).
+# Measure the cluster beside Redis, Valkey and etcd; writes docs/reference/benchmarks.md (needs them and h2load).
 bench *ARGS:
     cargo xtask bench {{ARGS}}
 
-# Measure larger values, YCSB and more data than memory; writes a section of docs/measurements.md.
+# Measure larger values, YCSB and more data than memory; writes a section of docs/reference/benchmarks.md.
 bench-peers *ARGS:
     cargo xtask bench peers {{ARGS}}
 
@@ -57,7 +57,7 @@ bench-peers *ARGS:
 bench-regions *ARGS:
     cargo xtask bench regions {{ARGS}}
 
-# Measure a store with each engine; writes its section of docs/measurements.md.
+# Measure a store with each engine; writes its section of docs/reference/benchmarks.md.
 bench-engines:
     cargo xtask bench engines
 
@@ -65,15 +65,15 @@ bench-engines:
 bench-store *KEYS:
     cargo xtask bench store {{KEYS}}
 
-# Measure watch latency beside etcd, and the cost of idle watches; writes a section of docs/watch.md.
+# Measure watch latency beside etcd, and the cost of idle watches; writes a section of docs/reference/benchmarks.md.
 bench-watch *ARGS:
     cargo xtask bench watch {{ARGS}}
 
-# Measure backup and restore of one and of ten million keys; writes a section of docs/backup.md.
+# Measure backup and restore of one and of ten million keys; writes a section of docs/reference/benchmarks.md.
 bench-backup *KEYS:
     cargo xtask bench backup {{KEYS}}
 
-# Measure imports of one and of ten million keys; writes a section of docs/migration.md.
+# Measure imports of one and of ten million keys; writes a section of docs/reference/benchmarks.md.
 bench-import *KEYS:
     cargo xtask bench import {{KEYS}}
 
@@ -108,7 +108,7 @@ operator-e2e *SCENARIOS:
 docker-e2e:
     deploy/docker/e2e.sh
 
-# Let machines fail in every way while clients write; writes docs/fault-matrix.md (needs root).
+# Let machines fail in every way while clients write (needs root).
 faults:
     KVORUM_FAULTS=all cargo test --release --package kvorum-e2e -- --exact --nocapture faults::matrix::every_fault_loses_nothing
 
@@ -116,7 +116,7 @@ faults:
 examples:
     examples/run.sh
 
-# Build what a release consists of into dist/ (docs/releasing.md).
+# Build what a release consists of into dist/ (docs/internals/releasing.md).
 dist *ARGS:
     scripts/dist.sh {{ARGS}}
 

@@ -28,6 +28,7 @@ export PATH PYTHONPATH="$PWD/clients/python/src"
 "${CARGO:-cargo}" build --profile test --quiet --workspace --example seats
 wait "$node_client"
 
-# The operations page comes first: it expects a healthy cluster.
-"$python" examples/pages.py docs/operations.md README.md docs/quick-start.md \
-    docs/guides/{consistency,grpc,redis,rest}.md examples/README.md -- docs/guides/security.md
+# The monitoring page comes first: it expects a healthy cluster.
+"$python" examples/pages.py docs/operating/monitoring.md README.md docs/getting-started/quick-start.md \
+    docs/getting-started/consistency.md docs/using/{grpc,redis,rest}.md examples/README.md \
+    -- docs/getting-started/secure-node.md

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs a fuzz target, several ("one other"), or all of them, each for some time, and writes what came of
-# it into docs/fuzzing.md. JOBS targets run at once, of which each takes a core and up to 2 GiB.
+# Runs a fuzz target, several ("one other"), or all of them, each for some time, and prints a row of
+# results for each. JOBS targets run at once, of which each takes a core and up to 2 GiB.
 #   fuzz/run.sh [TARGETS] [SECONDS] [JOBS]
 # Inputs that reach new code are kept in target/found, and those that fail in target/failed.
 set -euo pipefail
@@ -9,7 +9,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 chosen="${1:-all}"
 seconds="${2:-600}"
 jobs="${3:-1}"
-page=../docs/fuzzing.md
 build="$(realpath --canonicalize-missing "${FUZZ_TARGET_DIR:-target}")"
 # A stable compiler has the sanitizers as well, but wants to be asked like this.
 export RUSTC_BOOTSTRAP=1
@@ -55,33 +54,11 @@ run() {
         }' "$log" || { tail -n 30 "$log" >&2; return 1; }
 }
 
-# write ROWS: the page, with the rows of this run and the older ones of other targets.
-write() {
-    local rows="$1" old="" target
-    [[ ! -f "$page" ]] || old="$(cat "$page")"
-    {
-        echo "# Fuzzing"
-        echo
-        echo "This page is written by \`just fuzz\`; [fuzz/README.md](../fuzz/README.md) says how to use it and what"
-        echo "the targets check. Each line is the last run of a target, with AddressSanitizer. Coverage counts"
-        echo "edges of the program."
-        echo
-        echo "| target | input | executions | seconds | coverage | failures | day |"
-        echo "|---|---|---|---|---|---|---|"
-        for target in $(targets); do
-            printf '%s\n%s\n' "$rows" "$old" | grep -m 1 "^| \`$target\` |" || true
-        done
-    } >"$build/page"
-    cp "$build/page" "$page"
-}
-
-# report TARGET: fuzzes it, and writes its row into the page. False if an input has failed.
+# report TARGET: fuzzes it, and prints its row. False if an input has failed.
 report() {
     local row
     echo "$1: $seconds s" >&2
     row="$(run "$1")" || return 1
-    # Others may be as far at the same time.
-    { flock 9 && write "$row"; } 9>"$build/page.lock"
     echo "$row"
     [[ "$row" == *"| 0 | "????"-"??"-"??" |" ]]
 }
@@ -90,6 +67,7 @@ mkdir -p "$build"
 # What runs in the background ignores Ctrl-C.
 trap 'trap - TERM; kill 0' INT
 [[ "$chosen" != all ]] && list="$chosen" || list="$(targets)"
+echo "| target | input | executions | seconds | coverage | failures | day |"
 status=0 running=0
 for target in $list; do
     if ((running >= jobs)); then

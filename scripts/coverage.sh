@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all tests, those with real processes as well, with a program that counts which of its lines run,
-# and writes into docs/coverage.md how many the tests reach. Needs cargo-llvm-cov, and llvm-profdata and
+# and prints how many the tests reach. Needs cargo-llvm-cov, and llvm-profdata and
 # llvm-cov of the LLVM that rustc uses (`rustc -vV`): those of rustup's component llvm-tools, or others in
 # LLVM_PROFDATA and LLVM_COV.
 set -euo pipefail

@@ -58,7 +58,7 @@ pack() {
         write_pages "$folder/kvorum" "$scratch/pages"
     fi
     cp -r "$scratch/pages/." README.md CHANGELOG.md LICENSE-MIT LICENSE-APACHE \
-        docs/kvorum.example.toml deploy/package/kvorum.{service,sysusers} "$folder"
+        docs/reference/kvorum.example.toml deploy/package/kvorum.{service,sysusers} "$folder"
     scripts/inventory.py "$machine-unknown-linux-gnu" "$folder"
     mv "$folder/kvorum.cdx.json" "dist/$name.cdx.json"
     tar --create --directory "$scratch" --sort name --format gnu --mtime "@$SOURCE_DATE_EPOCH" \

@@ -1,4 +1,4 @@
-# A tag makes a release: docs/releasing.md.
+# A tag makes a release: docs/internals/releasing.md.
 name: release
 
 on:

@@ -1,5 +1,5 @@
 # What is worth waking somebody, and what is worth a look in the morning. Each alert says what is
-# wrong and what to do; docs/operations.md has the details.
+# wrong and what to do; docs/operating/troubleshooting.md has the details.
 groups:
   - name: kvorum
     rules:
@@ -47,7 +47,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} partitions lost too many replicas to rebuild them"
-          action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/health.md."
+          action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/operating/recovery.md."
 
       - alert: KvorumPartitionsUnderReplicated
         expr: max(kvorum_under_replicated_partitions) > 0
@@ -65,7 +65,7 @@ groups:
           severity: critical
         annotations:
           summary: "The metadata group has no leader: dead nodes are not replaced, and users and keyspaces cannot change"
-          action: "Start a majority of its voters. See docs/alerts.md."
+          action: "Start a majority of its voters. See docs/operating/troubleshooting.md."
 
       - alert: KvorumMetadataStale
         expr: kvorum_metadata_version < scalar(max(kvorum_metadata_version offset 1m))
@@ -74,7 +74,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has an outdated layout and outdated users"
-          action: "Restore its connections to the other nodes, or stop it. See docs/alerts.md."
+          action: "Restore its connections to the other nodes, or stop it. See docs/operating/troubleshooting.md."
 
       - alert: KvorumMovesBlocked
         expr: max(kvorum_moves_blocked) > 0
@@ -83,7 +83,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} partition moves are blocked"
-          action: "The Nodes page of the UI gives the reason for each. See docs/alerts.md."
+          action: "The Nodes page of the UI gives the reason for each. See docs/operating/troubleshooting.md."
 
       - alert: KvorumMovesStalled
         expr: max(kvorum_move_stalled_seconds) > 600 unless max(kvorum_moves_blocked) > 0
@@ -92,7 +92,7 @@ groups:
           severity: warning
         annotations:
           summary: "Partition moves have made no progress for over 10 minutes"
-          action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
+          action: "Check the logs, disks and links of their source and target nodes. See docs/operating/troubleshooting.md."
 
       - alert: KvorumBackupOld
         expr: time() - (max(kvorum_last_backup_timestamp_seconds) > 0) > 26 * 3600
@@ -101,7 +101,7 @@ groups:
           severity: warning
         annotations:
           summary: "The last backup is more than 26 hours old"
-          action: "Check the log of the job that runs `kvorum backup create`. See docs/alerts.md."
+          action: "Check the log of the job that runs `kvorum backup create`. See docs/operating/troubleshooting.md."
 
       - alert: KvorumGatewayGone
         expr: up{job="kvorum-gateway"} == 0

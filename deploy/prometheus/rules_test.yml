@@ -176,7 +176,7 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "4 partitions lost too many replicas to rebuild them"
-              action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/health.md."
+              action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/operating/recovery.md."
       - eval_time: 45s
         alertname: KvorumPartitionsUnderReplicated
       - eval_time: 13m
@@ -221,7 +221,7 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "The metadata group has no leader: dead nodes are not replaced, and users and keyspaces cannot change"
-              action: "Start a majority of its voters. See docs/alerts.md."
+              action: "Start a majority of its voters. See docs/operating/troubleshooting.md."
       - eval_time: 7m
         alertname: KvorumMetadataNoLeader
 
@@ -243,7 +243,7 @@ tests:
           - exp_labels: { severity: warning, instance: b }
             exp_annotations:
               summary: "b has an outdated layout and outdated users"
-              action: "Restore its connections to the other nodes, or stop it. See docs/alerts.md."
+              action: "Restore its connections to the other nodes, or stop it. See docs/operating/troubleshooting.md."
 
   - name: blocked moves alert once for the cluster, and not as stalled too
     interval: 1m
@@ -263,7 +263,7 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "2 partition moves are blocked"
-              action: "The Nodes page of the UI gives the reason for each. See docs/alerts.md."
+              action: "The Nodes page of the UI gives the reason for each. See docs/operating/troubleshooting.md."
       - eval_time: 14m
         alertname: KvorumMovesStalled
       - eval_time: 16m
@@ -285,7 +285,7 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "Partition moves have made no progress for over 10 minutes"
-              action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
+              action: "Check the logs, disks and links of their source and target nodes. See docs/operating/troubleshooting.md."
       - eval_time: 16m
         alertname: KvorumMovesStalled
 
@@ -307,6 +307,6 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "The last backup is more than 26 hours old"
-              action: "Check the log of the job that runs `kvorum backup create`. See docs/alerts.md."
+              action: "Check the log of the job that runs `kvorum backup create`. See docs/operating/troubleshooting.md."
       - eval_time: 56h10m
         alertname: KvorumBackupOld

@@ -1,4 +1,4 @@
-"""The `helm install` commands of docs/aws.md. CHARTS names a directory with the unpacked charts."""
+"""The `helm install` commands of docs/operating/aws.md. CHARTS names a directory with the unpacked charts."""
 
 import os
 import re
@@ -10,12 +10,12 @@ import pytest
 import yaml
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/aws.md").read_text().replace("\\\n", " ")
+PAGE = (ROOT / "docs/operating/aws.md").read_text().replace("\\\n", " ")
 INSTALLS = {words[3]: words for words in map(shlex.split, re.findall(r"^helm install .*", PAGE, re.MULTILINE))}
 TEMPLATE = (ROOT / "infra/cloudformation/kvorum.yaml").read_text()
 KUBERNETES = re.search(r'KubernetesVersion:.*?Default: "(.*?)"', TEMPLATE, re.DOTALL)[1]
 
-needs_charts = pytest.mark.skipif("CHARTS" not in os.environ, reason="CHARTS is not set; see docs/aws.md")
+needs_charts = pytest.mark.skipif("CHARTS" not in os.environ, reason="CHARTS is not set; see docs/internals/testing.md")
 
 
 def values_of(chart, flag):

@@ -1,5 +1,5 @@
 # The infrastructure of infra/terraform/aws/dev for those who prefer CloudFormation: a VPC over three
-# zones, EKS with a managed machine in each, and a load balancer in front of Traefik. docs/aws.md has the
+# zones, EKS with a managed machine in each, and a load balancer in front of Traefik. docs/operating/aws.md has the
 # commands, and what is left to do after them.
 AWSTemplateFormatVersion: "2010-09-09"
 Description: kvorum on Amazon EKS
@@ -463,5 +463,5 @@ Outputs:
     Description: Where the names of kvorum in the DNS point to.
     Value: !GetAtt Balancer.DNSName
   TargetGroups:
-    Description: What the machines are to be added to; docs/aws.md has the command.
+    Description: What the machines are to be added to; docs/operating/aws.md has the command.
     Value: !Sub "${HttpTargets} ${HttpsTargets}"

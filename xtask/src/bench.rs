@@ -1,4 +1,4 @@
-//! Benchmarks. [`run`] writes `docs/benchmarks.md` and its chart from one run; the public modules
+//! Benchmarks. [`run`] writes `docs/reference/benchmarks.md` and its chart from one run; the public modules
 //! each measure one subsystem.
 
 pub mod backup;
@@ -104,7 +104,7 @@ impl System<'_> {
     }
 }
 
-/// Measures and writes `docs/benchmarks.md` and `docs/benchmarks.svg` below `root`.
+/// Measures and writes `docs/reference/benchmarks.md` and `docs/reference/benchmarks.svg` below `root`.
 ///
 /// # Errors
 /// If a program is missing, a server does not start, or an answer is not understood.
@@ -115,9 +115,6 @@ pub fn run(root: &Path, options: &Options) -> Result<()> {
         .and_then(|compared| Ok((compared, scale::measure(root, &scratch, options)?)));
     fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;
     let (compared, scale) = measured?;
-    fs::write(root.join("docs/benchmarks.svg"), chart::render(&compared)?)?;
-    Ok(fs::write(
-        root.join("docs/benchmarks.md"),
-        page::render(&conditions, options, &compared, &scale)?,
-    )?)
+    fs::write(root.join("docs/reference/benchmarks.svg"), chart::render(&compared)?)?;
+    section::write_comparisons(root, &page::render(&conditions, options, &compared, &scale)?)
 }

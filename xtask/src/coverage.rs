@@ -42,11 +42,7 @@ impl Lines {
     }
 }
 
-/// How the page of the figures begins.
-const HEAD: &str = "# Coverage\n\nWritten by `just coverage`, which runs all tests, those with real processes as well.\n\n";
-
-/// Reads figures in the format of lcov, and writes what they say of the product below `root` into
-/// `docs/coverage.md`.
+/// Reads figures in the format of lcov, and prints the coverage of the product below `root`.
 ///
 /// # Errors
 /// If fewer lines are reached than must be, or a file cannot be read.
@@ -56,8 +52,6 @@ pub fn run(root: &Path, figures: &Path) -> Result<()> {
     let files = by_file(&told, root)?;
     let page = render(&files);
     write!(std::io::stdout(), "{page}")?;
-    fs::write(root.join("docs/coverage.md"), format!("{HEAD}{page}"))
-        .context("docs/coverage.md")?;
     let percent = total(files.values()).percent();
     ensure!(percent >= LEAST, "the tests reach {percent:.1} % of the lines; {LEAST} % are wanted");
     Ok(())

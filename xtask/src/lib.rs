@@ -4,7 +4,7 @@
 //! a [`tidy::Rule`]. It is not a second linter: whatever rustfmt, clippy or cargo-deny can check
 //! stays with them. `cargo test` runs it too.
 //!
-//! [`bench`] measures a cluster beside redis-server and writes docs/benchmarks.md.
+//! [`bench`] measures a cluster beside redis-server and writes docs/reference/benchmarks.md.
 //!
 //! [`coverage`] tells how much of the product the tests reach.
 //!

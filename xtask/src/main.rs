@@ -14,7 +14,7 @@ cargo xtask COMMAND
   tidy            check the rules of STYLE.md; one line per violation, exit 1 if there is any
   bench [--rounds N] [--scale X] [--baseline BINARY]
                   measure a cluster beside Redis, Valkey, etcd and an earlier build, and write
-                  docs/benchmarks.md; the other benchmarks write a section of docs/measurements.md
+                  docs/reference/benchmarks.md; the other benchmarks write a section of it
   bench backup [KEYS …]
                   measure backup and restore of one and ten million keys, or as many as said, and
                   write its section there
@@ -25,7 +25,7 @@ cargo xtask COMMAND
   bench failover  kill leaders, measure how long writes stand still, and write its section there
   bench import [KEYS …]
                   measure imports of one and ten million keys, or as many as said, from an RDB file
-                  and a live redis-server, and write a section of docs/migration.md
+                  and a live redis-server, and write its section there
   bench large-requests [--rounds N]
                   measure how they delay other clients, and write its section there
   bench moves     add and kill a node, measure what the moves cost, and write its section there
@@ -50,7 +50,7 @@ cargo xtask COMMAND
   bench watch [--rounds N] [--scale X]
                   measure watch latency beside etcd and the cost of idle watches, and write its
                   section there
-  coverage FILE   write into docs/coverage.md how much of the product the tests reach: FILE has the
+  coverage FILE   print how much of the product the tests reach: FILE has the
                   figures of scripts/coverage.sh
   monitoring      write the dashboard of Grafana into deploy/
   monitoring check
@@ -58,7 +58,7 @@ cargo xtask COMMAND
                   dashboard or a rule finds nothing
   redis-suite [UNIT …]
                   run redis-server's own test suite against a cluster; exit 1 unless exactly the
-                  cases that docs/redis-compat.md lists fail
+                  cases that docs/reference/redis-compat.md lists fail
 ";
 
 fn main() -> Result<ExitCode> {

@@ -1,7 +1,7 @@
 //! Runs the test suite of redis-server against a three-node cluster.
 //!
 //! The suite comes from Debian's source package, which apt fetches and checks. Its runner is pointed
-//! at one node, unit by unit. The cases that fail must be exactly those that docs/redis-compat.md
+//! at one node, unit by unit. The cases that fail must be exactly those that docs/reference/redis-compat.md
 //! lists, each with its reason.
 
 mod cases;
@@ -69,7 +69,7 @@ pub fn run(root: &Path, only: &[&str]) -> Result<bool> {
     for unit in only {
         ensure!(names.contains(unit), "{unit} is none of {}", names.join(", "));
     }
-    let page = fs::read_to_string(root.join("docs/redis-compat.md"))?;
+    let page = fs::read_to_string(root.join("docs/reference/redis-compat.md"))?;
     let listed = Listed::read(&page)?;
     let scratch = server::scratch_directory("redis-suite")?;
     let result = run_all(root, &scratch, &listed, only);

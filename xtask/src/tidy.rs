@@ -13,6 +13,7 @@ mod names;
 mod purity;
 mod quotes;
 mod report;
+mod runbook;
 mod source;
 mod testing;
 mod text;
@@ -55,6 +56,7 @@ pub const RULES: &[&dyn Rule] = &[
     &docs::ProtoLink,
     &docs::DesignIndex,
     &quotes::Quotes,
+    &runbook::Runbook,
 ];
 
 /// Checks every rule and returns the violations, grouped by rule.

@@ -1,7 +1,7 @@
 //! The backup format, and the creation, verification and restore of backups.
 //!
 //! A backup is a dump of each keyspace, the changes made during and after the dump, and a manifest.
-//! `docs/formats.md` describes its files.
+//! `docs/internals/formats.md` describes its files.
 //!
 //! **Invariant:** the manifest is written after every file that it lists is durable. A directory
 //! without one is never restored.

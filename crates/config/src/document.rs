@@ -43,7 +43,7 @@ Under `kvorum dev`, node N uses `legacy_json_port` plus N - 1.
 |---|---|---|---|
 ";
 
-/// `docs/configuration.md`.
+/// `docs/reference/configuration.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = String::from(INTRODUCTION);
@@ -62,7 +62,7 @@ pub fn markdown() -> String {
     text
 }
 
-/// `docs/kvorum.example.toml`: every setting at its default, commented out.
+/// `docs/reference/kvorum.example.toml`: every setting at its default, commented out.
 #[must_use]
 pub fn example() -> String {
     let mut text = String::from(

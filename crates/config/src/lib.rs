@@ -1,7 +1,7 @@
 //! Node configuration. In order of precedence: flags, environment, file, defaults.
 //!
 //! One table ([`settings`]) holds every setting; the command line, `kvorum config check`, the
-//! list in `docs/configuration.md` and the example file are made from it.
+//! list in `docs/reference/configuration.md` and the example file are made from it.
 
 mod check;
 mod command;

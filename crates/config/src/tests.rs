@@ -293,7 +293,7 @@ fn unknown_prefixed_variables_only_warn() {
 
 #[test]
 fn the_documents_are_in_step_with_the_table() {
-    let docs = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs"));
+    let docs = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference"));
     for (name, made) in [("configuration.md", markdown()), ("kvorum.example.toml", example())] {
         let path = docs.join(name);
         if std::env::var_os("KVORUM_BLESS").is_some() {

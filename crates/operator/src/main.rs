@@ -1,4 +1,4 @@
-//! The Kubernetes operator of kvorum; see docs/operator.md.
+//! The Kubernetes operator of kvorum; see docs/operating/operator.md.
 //!
 //! **Invariant:** the operator keeps no state of its own. Progress is recorded in Kubernetes objects
 //! or in kvorum's metadata before it is acted on, so the process may be killed at any point.

@@ -225,11 +225,12 @@ mod tests {
 
     #[test]
     fn docs_list_every_command_and_mark_strong_only() {
-        let page = include_str!("../../../docs/protocols.md");
+        let page = include_str!("../../../docs/reference/redis-compat.md");
         for command in COMMANDS.iter() {
             let name = format!("`{}`", command.name.to_uppercase());
             let line = page.lines().find(|line| line.starts_with('|') && line.contains(&name));
-            let line = line.unwrap_or_else(|| panic!("{name} is missing in docs/protocols.md"));
+            let line = line
+                .unwrap_or_else(|| panic!("{name} is missing in docs/reference/redis-compat.md"));
             let strong = line.starts_with("| in strong keyspaces");
             let needs_strong = |row: &Command| matches!(row.run, Run::Strong);
             let refused = match command.run {

@@ -93,8 +93,7 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     if let Some(why) = &node.idle {
         let sentence = format!("node {id} does not serve: {why}");
         if node.protocol_mismatch {
-            let advice = "stop all nodes and upgrade them together (docs/operations.md, Stopping \
-                          and upgrading)";
+            let advice = "stop all nodes and upgrade them together (docs/operating/upgrades.md)";
             return found(sentence, advice, String::new());
         }
         return found(sentence, "see whether the nodes that it waits for are up", look());
@@ -102,7 +101,8 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     if node.unrecoverable {
         let sentence = format!("node {id} cannot finish its rebuild: too few replicas survive");
         let advice = "this does not heal by itself: keep every data directory, and start the \
-                      node on its original one if that is intact (docs/health.md, Lost quorum); \
+                      node on its original one if that is intact (docs/operating/recovery.md, \
+                      Lost quorum); \
                       otherwise continue from the survivors";
         let command = format!("kvorum cluster recover --accept-data-loss --endpoint {grpc}");
         return found(sentence, advice, command);

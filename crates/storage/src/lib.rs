@@ -65,7 +65,7 @@
 //! - After [`Store::seed_digests`], the digests equal a full rehash of the index; scrub verifies
 //!   this.
 //!
-//! The layout of every file is in `docs/formats.md`, the reasons in
+//! The layout of every file is in `docs/internals/formats.md`, the reasons in
 //! `docs/design/0001-the-log-is-the-store.md` and `docs/design/0013-the-index-on-disk.md`.
 
 mod cache;

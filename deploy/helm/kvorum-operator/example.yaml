@@ -1,4 +1,4 @@
-# A cluster, a keyspace and an autoscaler for the operator; see docs/operator.md.
+# A cluster, a keyspace and an autoscaler for the operator; see docs/operating/operator.md.
 apiVersion: kvorum.io/v1alpha1
 kind: KvorumCluster
 metadata:

@@ -50,7 +50,7 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $value }} partitions lost too many replicas to rebuild them"
-            action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/health.md."
+            action: "This does not heal by itself. Keep every data directory, and see Lost quorum in docs/operating/recovery.md."
         - alert: KvorumPartitionsUnderReplicated
           expr: max(kvorum_under_replicated_partitions) > 0
           for: 10m
@@ -66,7 +66,7 @@ spec:
             severity: critical
           annotations:
             summary: "The metadata group has no leader: dead nodes are not replaced, and users and keyspaces cannot change"
-            action: "Start a majority of its voters. See docs/alerts.md."
+            action: "Start a majority of its voters. See docs/operating/troubleshooting.md."
         - alert: KvorumMetadataStale
           expr: kvorum_metadata_version < scalar(max(kvorum_metadata_version offset 1m))
           for: 2m
@@ -74,7 +74,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.instance }} has an outdated layout and outdated users"
-            action: "Restore its connections to the other nodes, or stop it. See docs/alerts.md."
+            action: "Restore its connections to the other nodes, or stop it. See docs/operating/troubleshooting.md."
         - alert: KvorumMovesBlocked
           expr: max(kvorum_moves_blocked) > 0
           for: 10m
@@ -82,7 +82,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $value }} partition moves are blocked"
-            action: "The Nodes page of the UI gives the reason for each. See docs/alerts.md."
+            action: "The Nodes page of the UI gives the reason for each. See docs/operating/troubleshooting.md."
         - alert: KvorumMovesStalled
           expr: max(kvorum_move_stalled_seconds) > 600 unless max(kvorum_moves_blocked) > 0
           for: 1m
@@ -90,7 +90,7 @@ spec:
             severity: warning
           annotations:
             summary: "Partition moves have made no progress for over 10 minutes"
-            action: "Check the logs, disks and links of their source and target nodes. See docs/alerts.md."
+            action: "Check the logs, disks and links of their source and target nodes. See docs/operating/troubleshooting.md."
         - alert: KvorumBackupOld
           expr: time() - (max(kvorum_last_backup_timestamp_seconds) > 0) > 26 * 3600
           for: 5m
@@ -98,7 +98,7 @@ spec:
             severity: warning
           annotations:
             summary: "The last backup is more than 26 hours old"
-            action: "Check the log of the job that runs `kvorum backup create`. See docs/alerts.md."
+            action: "Check the log of the job that runs `kvorum backup create`. See docs/operating/troubleshooting.md."
         - alert: KvorumGatewayGone
           expr: up{job="kvorum-gateway"} == 0
           for: 30s

@@ -1,4 +1,4 @@
-# The cluster as it is everywhere; overlays/ says what a place adds. docs/kubernetes.md has the commands.
+# The cluster as it is everywhere; overlays/ says what a place adds. docs/operating/kubernetes.md has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kv

@@ -1,6 +1,6 @@
 """Runs steps on both servers and compares the replies.
 
-Replies must be equal byte for byte, except as this module normalises them. docs/redis-compat.md
+Replies must be equal byte for byte, except as this module normalises them. docs/internals/testing.md
 lists the same exceptions.
 """
 

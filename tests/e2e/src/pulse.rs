@@ -1,7 +1,7 @@
 //! A counter that is incremented all the time, and what its client saw.
 //!
 //! Increments are the strictest load: one that is lost, or executed twice, shows in the sum. A
-//! pulse follows docs/protocols.md, "When to try again": what was not executed is sent again,
+//! pulse follows docs/reference/protocols.md, "When to try again": what was not executed is sent again,
 //! through another node; what may have been is not.
 
 use std::io;

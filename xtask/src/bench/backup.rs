@@ -42,14 +42,14 @@ struct Cost {
     peak_mib: f64,
 }
 
-/// Measures with these numbers of keys, and writes a section of `docs/backup.md` below `root`.
+/// Measures with these numbers of keys, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If a cluster does not start, a command fails, or the restore lacks keys.
 pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
     let parse = |size: &&str| size.parse().with_context(|| format!("{size} is no number of keys"));
     let sizes: Vec<u32> = sizes.iter().map(parse).collect::<Result<_>>()?;
-    section::measure_into(&root.join("docs/backup.md"), "Performance", |scratch| {
+    section::measure(root, "Backup and restore", |scratch| {
         let mut text = HEAD.to_owned();
         for &keys in if sizes.is_empty() { &SIZES } else { sizes.as_slice() } {
             let dir = scratch.join(keys.to_string());

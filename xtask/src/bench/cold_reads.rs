@@ -37,7 +37,7 @@ ssize_t pread64(int fd, void *buffer, size_t len, off64_t offset) {
 }
 ";
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If there is no C compiler, the node does not start or a request fails.

@@ -22,7 +22,7 @@ const DEPTHS: [usize; 2] = [1, 16];
 /// The elements that a small collection gets before the next takes its turn.
 const PER_SMALL: u64 = 200;
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If a node does not start or a request fails.

@@ -24,7 +24,7 @@ const HEADING: &str = "Anti-entropy";
 /// How long replicas may take to become equal.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`. With a `scale` below one
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. With a `scale` below one
 /// there are fewer keys and shorter absences.
 ///
 /// # Errors

@@ -20,14 +20,14 @@ const REPLICAS: f64 = 3.0;
 /// The cheapest kind of write on the page: the worst one to add something to.
 const CHEAPEST: &str = "| eventual SET, pipelining 16 |";
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If the program cannot be built or says something else than expected, or the page does not have
 /// the CPU time of a SET.
 pub fn run(root: &Path) -> Result<()> {
     let puts = program::run(root, "kvorum-storage", "digests", &[])?;
-    let page = fs::read_to_string(root.join("docs/benchmarks.md"))?;
+    let page = fs::read_to_string(root.join("docs/reference/benchmarks.md"))?;
     let text = render(&puts, &page)?;
     write!(std::io::stdout(), "{text}")?;
     section::write(root, HEADING, &text)

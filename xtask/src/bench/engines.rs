@@ -11,7 +11,7 @@ use super::section;
 /// The heading of the section of the page.
 const HEADING: &str = "Index engines";
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If the program cannot be built or says something else than expected.

@@ -48,7 +48,7 @@ struct Measured {
 /// What a client saw: when each write that was acknowledged began and ended.
 type Writes = Vec<(Instant, Instant)>;
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If a program is missing, a node does not start, or writes do not go on.

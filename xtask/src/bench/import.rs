@@ -37,14 +37,14 @@ enum Shape {
     OneList,
 }
 
-/// Measures with these numbers of keys, and writes a section of `docs/migration.md` below `root`.
+/// Measures with these numbers of keys, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If a server does not start, or an import fails or lacks keys.
 pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
     let parse = |size: &&str| size.parse().with_context(|| format!("{size} is no number of keys"));
     let sizes: Vec<u32> = sizes.iter().map(parse).collect::<Result<_>>()?;
-    section::measure_into(&root.join("docs/migration.md"), "Performance", |scratch| {
+    section::measure(root, "Import", |scratch| {
         let mut text = HEAD.to_owned();
         for shape in [Shape::Strings, Shape::OneList] {
             for &count in if sizes.is_empty() { &SIZES } else { sizes.as_slice() } {

@@ -30,7 +30,7 @@ const FILL: &str = "for i = 1, tonumber(ARGV[2]) do redis.call('hset', KEYS[1], 
 /// A request of so many elements.
 type Request = fn(&mut Resp, usize) -> Result<()>;
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If a node does not start or a request fails.

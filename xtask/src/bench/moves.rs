@@ -21,7 +21,7 @@ const HEALED_KEYS: u32 = 100_000;
 const WINDOW: Duration = Duration::from_secs(4);
 const MIB: f64 = 1_048_576.0;
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
 ///
 /// # Errors
 /// If a node does not start, a request fails or the cluster does not settle.

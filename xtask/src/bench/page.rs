@@ -40,13 +40,13 @@ pub(super) fn render(
 
 ![Requests per second of kvorum, Redis, Valkey and etcd](benchmarks.svg)
 
-One run of `cargo xtask bench --scale {factor}{flag}` on the `dist` build, with Valkey {valkey}. [Subsystems](measurements.md) are measured separately.
+One run of `cargo xtask bench --scale {factor}{flag}` on the `dist` build, with Valkey {valkey}. [Subsystems](#subsystems) are measured separately.
 {conditions}
 
 Servers and load share the cores, so compare within a row. A cell is requests per second and, in parentheses, the CPU
 microseconds of all server processes per request, which is the steadier figure. Systems take turns, and ratios are
 taken within a round. Reads follow a warm-up round. Every system syncs a write before it acknowledges it, and kvorum adds a
-[second sync](./design/0020-corruption-repair.md#consequences). Unless a row says otherwise, there are 50
+[second sync](../design/0020-corruption-repair.md#consequences). Unless a row says otherwise, there are 50
 clients and {KEYS} keys with {VALUE_BYTES}-byte values, and kvorum is three nodes with an unsharded strong keyspace,
 reached through its leader. On a node that holds any value above 256 bytes, a read costs one more index lookup than here.
 
@@ -80,7 +80,7 @@ These are the sums of three nodes in one round, counted by `perf stat`. Log byte
 {counts}
 ## The ceiling of one node
 
-One thread owns a node's data. More cores take the other replicas, the load, gRPC and REST, and with [I/O threads](./design/0041-io-threads.md) the Redis connections.
+One thread owns a node's data. More cores take the other replicas, the load, gRPC and REST, and with [I/O threads](../design/0041-io-threads.md) the Redis connections.
 The table shows that thread's CPU time per request on the leader. The ceiling is one second divided by it: it is derived, not measured on many cores.
 
 {ceiling}
@@ -103,12 +103,11 @@ pub(super) fn work(case: &Case) -> String {
 pub(crate) fn conditions(options: &Options) -> Result<String> {
     let cores = std::thread::available_parallelism()?;
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
-    let commit = output_of("git", &["describe", "--always", "--dirty"])?;
     let redis = version("redis-server")?;
     let etcd = output_of("etcd", &["--version"])?;
     let etcd = etcd.lines().find_map(|line| line.strip_prefix("etcd Version: ")).unwrap_or("?");
     Ok(format!(
-        "Medians of {} rounds; {cores} cores, Linux {}; kvorum {commit}, redis-server {redis}, etcd \
+        "Medians of {} rounds; {cores} cores, Linux {}; redis-server {redis}, etcd \
          {etcd}.",
         options.rounds,
         kernel.trim(),

@@ -81,7 +81,7 @@ struct Figures {
     cpu_seconds: f64,
 }
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`. `scale` multiplies the time.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. `scale` multiplies the time.
 ///
 /// # Errors
 /// If a program is missing, a server does not start, or an answer is not understood.

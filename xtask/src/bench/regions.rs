@@ -16,7 +16,7 @@ time, with 100-byte values. The eventual keyspace has three replicas per region.
 one replica per region and a leader region. A rarely read partition holds no lease, which adds a round trip to its
 reads. Latencies are in milliseconds. Elections are counted in all strong partitions, including those of `default`.";
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`. `--idle SECONDS` replaces the
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. `--idle SECONDS` replaces the
 /// five idle minutes at each round trip.
 ///
 /// # Errors

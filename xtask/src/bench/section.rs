@@ -1,4 +1,4 @@
-//! The sections of the page of measurements, each written by one command.
+//! The sections of the benchmark page, each written by one command.
 
 use std::fs;
 use std::io::Write as _;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::server;
 
-const PAGE: &str = "docs/measurements.md";
+const PAGE: &str = "docs/reference/benchmarks.md";
 
 /// Measures in a directory that is removed afterwards, prints the section that comes of it, and writes it into
 /// the page.
@@ -17,32 +17,33 @@ pub(super) fn measure(
     heading: &str,
     measure: impl FnOnce(&Path) -> Result<String>,
 ) -> Result<()> {
-    measure_into(&root.join(PAGE), heading, measure)
-}
-
-/// As [`measure`], for a section of another page.
-pub(super) fn measure_into(
-    page: &Path,
-    heading: &str,
-    measure: impl FnOnce(&Path) -> Result<String>,
-) -> Result<()> {
     let scratch = server::scratch_directory("bench")?;
     let measured = measure(&scratch);
     fs::remove_dir_all(&scratch)?;
     let text = measured?;
     write!(std::io::stdout(), "{text}")?;
-    write_into(page, heading, &text)
+    write(root, heading, &text)
 }
 
-/// Writes a section of `docs/measurements.md` below `root`; the others stay as they are.
+/// Writes a section of `docs/reference/benchmarks.md` below `root`; the others stay as they are.
 pub(super) fn write(root: &Path, heading: &str, text: &str) -> Result<()> {
-    write_into(&root.join(PAGE), heading, text)
+    update(root, |page| replaced(page, heading, text))
 }
 
-fn write_into(path: &Path, heading: &str, text: &str) -> Result<()> {
-    let page = fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-    fs::write(path, replaced(&page, heading, text))
-        .with_context(|| format!("writing {}", path.display()))
+/// Writes the comparisons with which the page begins, and keeps the sections on subsystems.
+pub(super) fn write_comparisons(root: &Path, text: &str) -> Result<()> {
+    update(root, |page| with_comparisons(page, text))
+}
+
+fn with_comparisons(page: &str, text: &str) -> String {
+    let kept = page.find("\n## Subsystems\n").and_then(|at| page.get(at..)).unwrap_or_default();
+    format!("{}\n{kept}", text.trim_end())
+}
+
+fn update(root: &Path, change: impl FnOnce(&str) -> String) -> Result<()> {
+    let path = root.join(PAGE);
+    let page = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
+    fs::write(&path, change(&page)).with_context(|| format!("writing {}", path.display()))
 }
 
 /// What follows the first part of the page: all sections.
@@ -63,6 +64,12 @@ fn replaced(page: &str, heading: &str, text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_comparisons_preserve_subsystems() {
+        let page = "# Old\n\n## Redis\n\n## Subsystems\n\n## One\n";
+        assert_eq!(with_comparisons(page, "# New\n"), "# New\n\n## Subsystems\n\n## One\n");
+    }
 
     #[test]
     fn add_and_replace_preserve_other_sections() {

@@ -38,7 +38,7 @@ struct Measured {
     rounds: Vec<Vec<Figures>>,
 }
 
-/// Measures, and writes a section of `docs/measurements.md` below `root`. With a `scale` below one
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. With a `scale` below one
 /// there are fewer requests.
 ///
 /// # Errors

@@ -14,7 +14,7 @@ const HEADING: &str = "Store under load";
 /// The numbers of keys, unless others are asked for.
 const KEYS: [&str; 2] = ["1000000", "100000000"];
 
-/// Measures stores with these numbers of keys, and writes a section of `docs/measurements.md` below
+/// Measures stores with these numbers of keys, and writes a section of `docs/reference/benchmarks.md` below
 /// `root`.
 ///
 /// # Errors

@@ -21,12 +21,12 @@ type Case = (&'static str, &'static str, u32, u32);
 
 const CASES: [Case; 2] = [("one key each", "key", 1000, 1), ("one prefix", "prefix", 20, WATCHERS)];
 
-/// Measures, and writes a section of `docs/watch.md` below `root`. `scale` multiplies the time.
+/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. `scale` multiplies the time.
 ///
 /// # Errors
 /// If etcd is missing, a server does not start, or an event is not delivered.
 pub fn run(root: &Path, options: &Options) -> Result<()> {
-    section::measure_into(&root.join("docs/watch.md"), "Performance", |scratch| {
+    section::measure(root, "Watch", |scratch| {
         let binary = server::binary(root)?;
         let conditions = page::conditions(options)?;
         let cluster = Server::cluster(root, &scratch.join("cluster"), &[])?;

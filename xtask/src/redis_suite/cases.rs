@@ -9,7 +9,7 @@ struct Difference {
     case: String,
 }
 
-/// The cases that docs/redis-compat.md lists.
+/// The cases that docs/reference/redis-compat.md lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Listed {
     differences: Vec<Difference>,
@@ -25,9 +25,12 @@ impl Listed {
         for row in page.lines().filter(|line| line.starts_with("| `unit/")) {
             let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
             let [unit, case, reason] = cells.as_slice() else {
-                anyhow::bail!("a row of docs/redis-compat.md has not three cells: {row}");
+                anyhow::bail!("a row of docs/reference/redis-compat.md has not three cells: {row}");
             };
-            ensure!(!reason.is_empty(), "a row of docs/redis-compat.md has no reason: {row}");
+            ensure!(
+                !reason.is_empty(),
+                "a row of docs/reference/redis-compat.md has no reason: {row}"
+            );
             let name = |cell: &str| cell.trim_matches('`').to_owned();
             differences.push(Difference { unit: name(unit), case: name(case) });
         }

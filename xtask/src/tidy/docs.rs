@@ -95,11 +95,12 @@ const PAGES: &[Page] = &[
     Page { path: "CONTRIBUTING.md", lines: 120 },
     Page { path: "CHANGELOG.md", lines: usize::MAX },
     Page { path: "SECURITY.md", lines: 60 },
-    Page { path: "docs/guarantees.md", lines: 300 },
-    Page { path: "docs/formats.md", lines: usize::MAX },
-    Page { path: "docs/glossary.md", lines: 200 },
-    Page { path: "docs/operations.md", lines: 400 },
-    Page { path: "docs/benchmarks.md", lines: 120 },
+    Page { path: "docs/reference/guarantees.md", lines: 300 },
+    Page { path: "docs/internals/formats.md", lines: usize::MAX },
+    Page { path: "docs/reference/glossary.md", lines: 200 },
+    Page { path: "docs/operating/operations.md", lines: 400 },
+    Page { path: "docs/reference/benchmarks.md", lines: 450 },
+    Page { path: "docs/operating/troubleshooting.md", lines: 300 },
 ];
 
 /// The pages a reader expects are there, short, and ARCHITECTURE.md names every package.
@@ -195,14 +196,13 @@ mod tests {
 
     #[test]
     fn links_and_mentions_that_lead_nowhere_are_reported() {
-        let page =
-            "[a](guarantees.md#top)\n[b](gone.md)\n[c](../README.md) [d](https://x.org/y.md)\n";
+        let page = "[a](reference/guarantees.md#top)\n[b](gone.md)\n[c](../README.md) [d](https://x.org/y.md)\n";
         let code = concat!("//! See do", "cs/gone.md and do", "cs/a.md.\n// de", "sign/60 6.2\n");
         let files = [
             ("README.md", ""),
             ("crates/a/src/b.rs", code),
             ("docs/a.md", page),
-            ("docs/guarantees.md", ""),
+            ("docs/reference/guarantees.md", ""),
         ];
         let expected = ["crates/a/src/b.rs:1", "crates/a/src/b.rs:2", "docs/a.md:2"];
         assert_eq!(violations_of(&Links, &files), expected);

@@ -4,7 +4,7 @@ use super::{Report, Rule, Tree};
 
 /// The page that explains messages: each row of its tables begins with one, where `…` stands for
 /// what varies.
-const PAGE: &str = "docs/guides/troubleshooting.md";
+const PAGE: &str = "docs/operating/troubleshooting.md";
 
 /// Every message that is explained can be found in a source.
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! The command line as a whole, and the page that describes it.
 
 use std::ffi::OsStr;
+use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -16,7 +17,7 @@ fn the_definition_of_the_command_line_is_consistent() {
 
 #[test]
 fn the_page_of_commands_is_what_help_says() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md");
     let made = page();
     if std::env::var_os("KVORUM_BLESS").is_some() {
         fs::write(&path, &made).unwrap();
@@ -80,28 +81,95 @@ fn keys_and_values_may_be_any_bytes() {
     }
 }
 
-/// All help texts on one page, without the settings, which have a page of their own.
+/// Flags that the page describes once: the name of a set, a command that has it, and its flags.
+const SHARED: &[(&str, &str, &str)] = &[
+    (
+        "connection",
+        "kvorum get",
+        "--endpoint --node --user --password-file --token-file --tls-ca --tls-cert --tls-key",
+    ),
+    ("timeout", "kvorum get", "--timeout"),
+    ("output", "kvorum get", "--output"),
+    ("keyspace", "kvorum get", "--keyspace"),
+    ("consistency", "kvorum get", "--consistency"),
+    ("dry-run", "kvorum cluster drain", "--dry-run"),
+    ("yes", "kvorum cluster drain", "--yes"),
+    ("no-wait", "kvorum cluster drain", "--no-wait"),
+    ("wait-timeout", "kvorum cluster drain", "--timeout"),
+    ("users-file", "kvorum user list", "--users-file"),
+];
+
+/// All help texts on one page. A command refers to a shared set only if its help has the same lines.
 fn page() -> String {
     let mut page = "\
 # Commands
 
-What `kvorum COMMAND -h` says, made from the program by its tests. The settings of `kvorum server`
+This page is generated from `kvorum COMMAND -h`; `--help` may say more. The settings of `kvorum server`
 are in [configuration.md](configuration.md).
+
+## Shared flags
+
+Each command lists, after `Shared:`, which of these sets it takes.
+
+```text
 "
     .to_owned();
-    let mut root = Cli::command().term_width(100);
+    let mut root = Cli::command().term_width(1000);
     root.build();
-    let mut section = |command: clap::Command| {
-        let name = command.get_display_name().unwrap_or(command.get_name()).replace('-', " ");
-        let settings = |arg: clap::Arg| match arg.get_help_heading() {
-            Some("Settings") => arg.hide(true),
-            _ => arg,
+    let commands = leaves(&root);
+    let mut sets = Vec::new();
+    for &(name, source, flags) in SHARED {
+        let source = commands.iter().find(|command| full_name(command) == source).unwrap();
+        let help = help_lines(source);
+        let describe = |flag: &str| {
+            let found =
+                help.iter().find(|line| line.split_whitespace().take(2).any(|word| word == flag));
+            found.unwrap().clone()
         };
-        let help = command.mut_args(settings).render_help().to_string();
-        let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
-        page.push_str(&format!("\n## {name}\n\n```text\n{}\n```\n", lines.join("\n").trim()));
-    };
-    section(root.clone());
-    leaves(&root).into_iter().for_each(section);
+        let lines: Vec<String> = flags.split(' ').map(describe).collect();
+        writeln!(page, "{name}:\n{}", lines.join("\n")).unwrap();
+        sets.push((name, lines));
+    }
+    page.push_str("```\n");
+    for command in std::iter::once(&root).chain(&commands) {
+        let mut lines = help_lines(command);
+        let mut shared = Vec::new();
+        for (name, set) in &sets {
+            if set.iter().all(|line| lines.contains(line)) {
+                lines.retain(|line| !set.contains(line));
+                shared.push(*name);
+            }
+        }
+        if !shared.is_empty() {
+            let examples = lines.iter().position(|line| line.starts_with("Example"));
+            let at = examples.unwrap_or(lines.len());
+            lines.insert(at, format!("Shared: {}", shared.join(", ")));
+        }
+        writeln!(page, "\n## {}\n\n```text\n{}\n```", full_name(command), lines.join("\n"))
+            .unwrap();
+    }
     page
+}
+
+fn full_name(command: &clap::Command) -> &str {
+    command.get_bin_name().unwrap_or(command.get_name())
+}
+
+/// The short help without padding, `--help` and the settings, which have a page of their own.
+fn help_lines(command: &clap::Command) -> Vec<String> {
+    let settings = |arg: clap::Arg| match arg.get_help_heading() {
+        Some("Settings") => arg.hide(true),
+        _ => arg,
+    };
+    let help = command.clone().term_width(1000).mut_args(settings).render_help().to_string();
+    help.lines()
+        .filter(|line| !["", "Arguments:", "Options:"].contains(&line.trim()))
+        .filter(|line| !line.trim().starts_with("-h, --help"))
+        .map(|line| {
+            let indent = if line.starts_with(' ') { "  " } else { "" };
+            let cells: Vec<_> =
+                line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
+            format!("{indent}{}", cells.join("  "))
+        })
+        .collect()
 }

@@ -77,9 +77,11 @@ fn docs_list_exactly_the_commands_that_differ_from_valkey() {
     let (_valkey, _ports, port) = start_reference("valkey-server", &cluster);
     let theirs = command_names(Resp::connect(port).unwrap());
     let ours = command_names(cluster.node(1).resp());
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/redis-compat.md"))
-            .unwrap();
+    let page = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/redis-compat.md"
+    ))
+    .unwrap();
     for (label, only) in
         [("Only in Valkey:", &theirs - &ours), ("Only in kvorum:", &ours - &theirs)]
     {

@@ -2,7 +2,7 @@
 //! down, clocks that are wrong, networks that lose packets. No acknowledged write is lost.
 //!
 //! A fault of one node hits the leader. [`matrix`] tries these and all other faults on every kind of
-//! keyspace, and writes docs/fault-matrix.md.
+//! keyspace; docs/internals/testing.md lists them.
 
 mod matrix;
 

@@ -8,7 +8,7 @@ use kvorum_e2e::{Node, Plan, Rpc, http, increment_named, on_both_layouts, until}
 use serde_json::{Value, json};
 
 /// Adds one to a number under an idempotency key and returns what the node said, `acked` left out;
-/// nothing if it has no answer yet, for the reasons that docs/protocols.md tells to try again.
+/// nothing if it has no answer yet, for the reasons that docs/reference/protocols.md tells to try again.
 type Increment = fn(&Node, key: &str, name: &str) -> Option<String>;
 
 const PROTOCOLS: [(&str, Increment); 2] = [("http", over_http), ("grpc", over_grpc)];

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use self::Expect::{Allowed, Lacks, NoLogin};
 
-/// `shop` has the verbs of the example in docs/security.md, and `tenant` has `txn` too.
+/// `shop` has the verbs of the example in docs/operating/security.md, and `tenant` has `txn` too.
 const USERS: &str = r#"
 users.root = { password = "HASH", roles = ["admin"] }
 users.reader = { password = "HASH", roles = ["reader"] }

@@ -1,6 +1,6 @@
 //! What four small systems promise, row by row: what gives it here, and what proves that.
 //!
-//! The table is the source of docs/reference-systems.md. Most of its rows are tried against one
+//! The table is the source of docs/internals/reference-systems.md. Most of its rows are tried against one
 //! cluster; the others name a test that exists, or say that nobody has built this yet.
 
 mod a3_store;
@@ -102,14 +102,14 @@ impl Proof {
     fn cell(&self) -> String {
         match self {
             Proof::Trial { module, name, .. } => {
-                format!("[`{name}`](../tests/e2e/tests/e2e/reference/{module}.rs)")
+                format!("[`{name}`](../../tests/e2e/tests/e2e/reference/{module}.rs)")
             }
             Proof::Test { file, name } => {
                 let name =
                     if name.contains(' ') { (*name).to_owned() } else { format!("`{name}`") };
-                format!("[{name}](../{file})")
+                format!("[{name}](../../{file})")
             }
-            Proof::Script(file) => format!("[{file}](../{file})"),
+            Proof::Script(file) => format!("[{file}](../../{file})"),
             Proof::None => String::new(),
         }
     }
@@ -124,7 +124,7 @@ fn said(panic: &(dyn Any + Send)) -> String {
 const HEAD: &str = "\
 # Reference systems
 
-kvorum serves the [APIs of four small systems](protocols.md#compatibility-apis). Each row maps one of their
+kvorum serves the [APIs of four small systems](../reference/protocols.md#compatibility-apis). Each row maps one of their
 features to kvorum and names its test. This page is generated from the table in those tests:
 
 ```sh
@@ -144,11 +144,6 @@ fn page(systems: &[System]) -> String {
             writeln!(page, "| {promise} | {not_yet}{here} | {} |", proof.cell()).expect("as above");
         }
     }
-    let rows = || systems.iter().flat_map(|system| &system.rows);
-    let all = rows().count();
-    let owed = rows().filter(|row| matches!(row.proof, Proof::None)).count();
-    let proven = all - owed;
-    writeln!(page, "\nNot there yet: {owed}. {proven} of {all} rows proven.").expect("as above");
     page
 }
 
@@ -171,7 +166,7 @@ fn every_reference_system_claim_holds() {
         }
     }
     assert!(red.is_empty(), "{} rows are red:\n{}", red.len(), red.join("\n"));
-    let path = workspace().join("docs/reference-systems.md");
+    let path = workspace().join("docs/internals/reference-systems.md");
     let made = page(&systems);
     if std::env::var_os("KVORUM_BLESS").is_some() {
         fs::write(&path, &made).expect("the page can be written");

@@ -1,6 +1,5 @@
-//! Every fault on every kind of keyspace, and the page that tells how they went.
+//! Every fault on every kind of keyspace, and the page that lists them.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -107,22 +106,9 @@ const FAULTS: &[Fault] = &[
     },
 ];
 
-const HEAD: &str = "\
-# Fault matrix
-
-`just faults` injects each fault into three real nodes under load, then reads every key through every node. Each must hold
-the last acknowledged write or one of unknown outcome, never a refused one, and reads must have been monotonic. Only a
-passing run writes this page. See also the [guarantees](guarantees.md).
-
-A fault of one node hits the leader. The table counts the acknowledged writes. None of them was lost.
-
-| fault | effect | strong, unsharded | strong, 16 partitions | eventual |
-|---|---|---|---|---|
-";
-
 /// Where the page is.
 fn path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/fault-matrix.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/testing.md")
 }
 
 /// With this in the environment all faults are tried, which takes some minutes.
@@ -131,19 +117,20 @@ const ALL: &str = "KVORUM_FAULTS";
 #[test]
 fn every_fault_loses_nothing() {
     if std::env::var_os(ALL).is_some() {
-        fs::write(path(), try_all()).expect("the page can be written");
+        try_all();
     }
     let page = fs::read_to_string(path()).expect("there is a page");
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
-    let known = FAULTS.iter().map(|fault| fault.name);
-    assert!(rows.skip(1).eq(known), "the page tells of other faults: run `just faults`");
+    let section = page.split("\n## ").find(|text| text.starts_with("Fault matrix\n"));
+    let lines = section.expect("the page has a fault matrix").lines();
+    let rows: Vec<_> = lines.filter(|line| line.starts_with("| ")).skip(1).collect();
+    let known: Vec<_> =
+        FAULTS.iter().map(|fault| format!("| {} | {} |", fault.name, fault.seen)).collect();
+    assert_eq!(rows, known, "the page lists other faults");
 }
 
-/// Tries every fault on every kind of keyspace, and returns the page.
-fn try_all() -> String {
-    let mut page = HEAD.to_owned();
-    for (number, Fault { name, seen, run }) in (1..).zip(FAULTS) {
-        write!(page, "| {name} | {seen} |").expect("a text takes more");
+/// Tries every fault on every kind of keyspace, and prints the counts of acknowledged writes.
+fn try_all() {
+    for (number, Fault { name, run, .. }) in (1..).zip(FAULTS) {
         for keyspace in Keyspace::ALL {
             let began = Instant::now();
             let cell = match run(keyspace) {
@@ -152,9 +139,6 @@ fn try_all() -> String {
             };
             let took = began.elapsed().as_secs();
             eprintln!("{number} of {}: {keyspace:?}: {name}: {cell} ({took} s)", FAULTS.len());
-            write!(page, " {cell} |").expect("as above");
         }
-        page.push('\n');
     }
-    page
 }

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use kvorum_e2e::{PortBlock, Process, kvorum, run_with, until};
 use tempfile::TempDir;
 
-const GUIDE: &str = include_str!("../../../../../docs/guides/secure-cluster.md");
+const GUIDE: &str = include_str!("../../../../../docs/getting-started/secure-cluster.md");
 const HOSTS: [u32; 4] = [1, 2, 3, 4];
 
 #[test]

@@ -37,7 +37,7 @@ fn clients() -> Vec<Row> {
         ),
         tested(
             "A client for Node.js: `put(address, key, value, callback)`",
-            "[clients/node](../clients/node/README.md)",
+            "[clients/node](../../clients/node/README.md)",
             "clients/node/tests/cluster.test.mjs",
             "programs of a3.store write at one node and read at the others",
         ),

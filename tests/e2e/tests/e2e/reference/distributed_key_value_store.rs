@@ -26,7 +26,7 @@ pub fn system() -> System {
         ),
         tested(
             "A client for Python: `KVStoreClient(username)`",
-            "[clients/python](../clients/python/README.md)",
+            "[clients/python](../../clients/python/README.md)",
             "clients/python/tests/test_security.py",
             "test_kvstoreclient_shares_keys_and_tokens_with_the_json_port",
         ),
