@@ -83,6 +83,7 @@ mod pubsub;
 mod queue;
 mod redirect;
 mod reply_budget;
+mod runner;
 mod scan;
 mod scheduler;
 mod script_cache;
@@ -109,6 +110,7 @@ use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Background, Protocol, Session};
 
 pub use mutation::Mutation;
+pub use runner::{CommandCall, CommandFailure, CommandRunner};
 
 /// Its name in metrics, logs and traces.
 pub const NAME: &str = "resp";

@@ -46,6 +46,8 @@ pub(crate) struct Principal {
     suspended: Option<String>,
     /// It has not said who it is although it must.
     unauthenticated: bool,
+    /// Its identity is that of one request. Renewing it by name would lose the limits of a token.
+    is_adopted: bool,
     /// It has logged in at least once.
     pub(crate) welcomed: bool,
     /// The generation of the policy that the login is of.
@@ -81,6 +83,7 @@ impl Principal {
             revision: 0,
             suspended: None,
             unauthenticated,
+            is_adopted: false,
             welcomed: !unauthenticated,
             generation,
             place: None,
@@ -148,6 +151,17 @@ impl Principal {
         Ok(())
     }
 
+    /// Takes the identity of a request that another front end has admitted and charged to its address.
+    pub(crate) fn adopt(&mut self, identity: Identity) {
+        let known = identity.user().and_then(|user| self.authenticator.policy().log_in(user).ok());
+        self.filter = CommandFilter::of(&identity);
+        self.login = Login { identity, rate_limit: known.and_then(|login| login.rate_limit) };
+        self.pace = None;
+        self.unauthenticated = false;
+        self.is_adopted = true;
+        self.connection.edit(|profile| profile.user = Arg::copy(self.name().as_bytes()));
+    }
+
     /// Makes the login that has just begun depend on a token.
     pub(crate) fn hold(&mut self, token: Option<HeldToken>) {
         self.token = token;
@@ -174,7 +188,7 @@ impl Principal {
         let generation = self.authenticator.generation();
         let is_current = self.generation == generation
             && self.token.as_ref().is_none_or(|token| self.authenticator.is_current(token));
-        if is_current || self.unauthenticated && self.suspended.is_none() {
+        if is_current || self.is_adopted || self.unauthenticated && self.suspended.is_none() {
             return;
         }
         let user = self.suspended.take().or_else(|| self.identity().user().map(str::to_owned));

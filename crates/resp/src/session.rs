@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
-use kvorum_core::{Mono, Now, Outcome, Reply, RequestLimits, Reservation};
+use kvorum_core::{Identity, Mono, Now, Outcome, Reply, RequestLimits, Reservation};
 use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
 use self::fast_path::Packed;
@@ -140,6 +140,22 @@ impl Session {
             excerpts: Excerpts::default(),
             last_logged: None,
         }
+    }
+
+    /// Starts the only command of a session whose user another front end has authenticated.
+    pub(crate) fn execute_as(
+        &mut self,
+        identity: Identity,
+        keyspace: &str,
+        input: &mut BytesMut,
+        port: &mut Port<'_>,
+    ) -> Result<(), ErrorReply> {
+        self.principal.adopt(identity);
+        self.client.select_named(keyspace, port.node())?;
+        self.refresh(port.node());
+        self.execute(input, port);
+        self.advance(port);
+        Ok(())
     }
 
     /// Ends the wait of a blocking command, if there is one.

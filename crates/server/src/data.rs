@@ -7,6 +7,7 @@ mod batch;
 pub mod budget;
 mod change;
 mod collection;
+mod command;
 mod compat;
 mod control;
 mod cursor;
@@ -114,13 +115,19 @@ pub struct Data {
     backend: Guard,
     compat_keyspace: Arc<str>,
     budget: Budget,
+    commands: Option<command::Commands>,
 }
 
 impl Data {
     /// The data of `backend`; the interfaces of the reference systems use `compat_keyspace`.
     pub fn new(backend: Arc<dyn Backend>, compat_keyspace: &str) -> Data {
         let backend = Guard::new(backend, Authenticator::open());
-        Data { backend, compat_keyspace: compat_keyspace.into(), budget: Budget::new() }
+        Data {
+            backend,
+            compat_keyspace: compat_keyspace.into(),
+            budget: Budget::new(),
+            commands: None,
+        }
     }
 
     /// The same data, for users who may ask for so much only.

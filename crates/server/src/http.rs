@@ -11,6 +11,7 @@ mod batch;
 mod body;
 mod cluster;
 mod collections;
+mod command;
 mod compat;
 mod control;
 mod encryption;
@@ -146,6 +147,7 @@ fn every_route() -> Api {
         keys::routes,
         list::routes,
         collections::routes,
+        command::routes,
         batch::routes,
         watch::routes,
         cluster::routes,

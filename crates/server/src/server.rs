@@ -15,6 +15,7 @@ use kvorum_node::{
     Incoming, ListenerKind, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
     introduction_service,
 };
+use kvorum_resp::CommandRunner;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -182,11 +183,13 @@ impl Server {
             tracer: tracer.clone(),
             ..config.node_options()
         };
-        let node = Node::start(options, redis_listeners(config, &authenticator)).await?;
+        let redis = CommandRunner::new(config.resp_address().port(), authenticator.clone());
+        let node = Node::start(options, redis_listeners(config, &redis, &authenticator)).await?;
         audit_joins(&node, authenticator.clone());
         let signals = Signals::receive()?;
-        let data =
-            Data::new(Arc::new(node.clone()), config.compat_keyspace()).limited_by(&authenticator);
+        let data = Data::new(Arc::new(node.clone()), config.compat_keyspace())
+            .limited_by(&authenticator)
+            .with_redis(redis);
         let introduction = Routes::new(introduction_service(&node));
         let watches = Watches::new(data.clone(), authenticator.clone());
         let grpc = Grpc::new(&data, &authenticator, introduction, watches.clone())?;
@@ -324,12 +327,10 @@ impl Bound {
 /// The Redis port and, if it is set, the Redis Cluster port.
 fn redis_listeners(
     config: &Config,
+    redis: &CommandRunner,
     authenticator: &Authenticator,
 ) -> Vec<(SocketAddr, Box<dyn Protocol>)> {
-    let address = config.resp_address();
-    let plain: Box<dyn Protocol> =
-        Box::new(kvorum_resp::protocol(address.port(), authenticator.clone()));
-    let mut listeners = vec![(address, plain)];
+    let mut listeners = vec![(config.resp_address(), redis.protocol())];
     if let Some(address) = config.resp_cluster_address() {
         let cluster = kvorum_resp::cluster_protocol(address.port(), authenticator.clone());
         listeners.push((address, Box::new(cluster)));

@@ -15,6 +15,8 @@ pub struct Paging<'a> {
     pub cursor: &'a str,
     /// How many elements are wanted, at least one. For hashes and sets it is a hint, as in SCAN.
     pub limit: usize,
+    /// Whether a sorted set or stream is read from its end.
+    pub reverse: bool,
 }
 
 /// What a key holds.
@@ -96,6 +98,7 @@ struct Range {
     limit: usize,
     /// Whether the stream entry after the page is read too.
     looks_ahead: bool,
+    reverse: bool,
 }
 
 /// Where a page starts: a scan cursor, a rank or a stream id.
@@ -109,7 +112,10 @@ enum Start {
 
 impl Range {
     /// `None` for a type without elements.
-    fn of(value_type: ValueType, Paging { cursor, limit }: Paging<'_>) -> Outcome<Option<Range>> {
+    fn of(
+        value_type: ValueType,
+        Paging { cursor, limit, reverse }: Paging<'_>,
+    ) -> Outcome<Option<Range>> {
         let wrong = || Error::invalid(format!("the cursor is not one of a {}", value_type.name()));
         let number = |text: &str| match cursor {
             "" => Ok(0),
@@ -118,17 +124,21 @@ impl Range {
         // Ranks are signed in Redis, and no collection is nearly this long.
         let rank = || number(cursor).map(|rank| rank.min(1 << 62));
         let start = match value_type {
+            ValueType::HASH | ValueType::SET | ValueType::LIST if reverse => {
+                return Err(Error::invalid("reverse needs a sorted set or a stream"));
+            }
             ValueType::HASH => Start::Hash(number(cursor)?),
             ValueType::SET => Start::Set(number(cursor)?),
             ValueType::LIST => Start::List(rank()?),
             ValueType::ZSET => Start::Zset(rank()?),
+            ValueType::STREAM if reverse && cursor.is_empty() => Start::Stream(u64::MAX, u64::MAX),
             ValueType::STREAM => {
                 let (ms, sequence) = cursor.split_once('-').unwrap_or_default();
                 Start::Stream(number(ms)?, number(sequence)?)
             }
             _ => return Ok(None),
         };
-        Ok(Some(Range { start, limit, looks_ahead: value_type == ValueType::STREAM }))
+        Ok(Some(Range { start, limit, reverse, looks_ahead: value_type == ValueType::STREAM }))
     }
 
     /// Reads the header, the size and the elements in one step.
@@ -139,9 +149,15 @@ impl Range {
             Start::Set(cursor) => ("SCARD", "SSCAN", format!("{cursor} COUNT {limit}")),
             Start::List(rank) => ("LLEN", "LRANGE", format!("{rank} {}", rank + limit - 1)),
             Start::Zset(rank) => {
-                ("ZCARD", "ZRANGE", format!("{rank} {} WITHSCORES", rank + limit - 1))
+                let read = if self.reverse { "ZREVRANGE" } else { "ZRANGE" };
+                ("ZCARD", read, format!("{rank} {} WITHSCORES", rank + limit - 1))
             }
             // The entry after the page is the next cursor.
+            Start::Stream(ms, sequence) if self.reverse => (
+                "XLEN",
+                "XREVRANGE",
+                format!("{ms}-{sequence} - COUNT {}", limit + u64::from(self.looks_ahead)),
+            ),
             Start::Stream(ms, sequence) => (
                 "XLEN",
                 "XRANGE",
@@ -210,7 +226,13 @@ impl Range {
                 let page = page.map(|entry| entry.map(|(id, fields)| Element::Entry(id, fields)));
                 let page: Vec<_> = page.collect::<Option<_>>()?;
                 let next = match page.last() {
-                    Some(Element::Entry(id, _)) if !self.looks_ahead => successor(id),
+                    Some(Element::Entry(id, _)) if !self.looks_ahead => {
+                        if self.reverse {
+                            predecessor(id)
+                        } else {
+                            successor(id)
+                        }
+                    }
                     _ => entries.next().flatten().map(|(id, _)| id),
                 };
                 (page, next)
@@ -224,6 +246,13 @@ fn successor(id: &str) -> Option<String> {
     let (ms, sequence) = id.split_once('-')?;
     let (sequence, carry) = sequence.parse::<u64>().ok()?.overflowing_add(1);
     Some(format!("{}-{sequence}", ms.parse::<u64>().ok()?.checked_add(carry.into())?))
+}
+
+/// The greatest stream id below this one.
+fn predecessor(id: &str) -> Option<String> {
+    let (ms, sequence) = id.split_once('-')?;
+    let (sequence, borrow) = sequence.parse::<u64>().ok()?.overflowing_sub(1);
+    Some(format!("{}-{sequence}", ms.parse::<u64>().ok()?.checked_sub(borrow.into())?))
 }
 
 /// The reply of a command's step.

@@ -1,6 +1,7 @@
 //! The per-key RBAC check of gRPC and HTTP: denies unauthorized requests and filters scan results.
 //!
-//! **Invariant:** [`Data`](super::Data) reaches the data of the node through this and nothing else.
+//! **Invariant:** [`Data`](super::Data) reaches the data of the node through this and nothing else,
+//! except for Redis commands, which a session of the Redis front end authorizes.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -56,6 +56,11 @@ async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json
     Json(body::Problems {
         node: status.id.get(),
         build: env!("CARGO_PKG_VERSION"),
+        last_backup_ms: app
+            .data()
+            .local_state()
+            .ok()
+            .and_then(|state| state.metadata.last_backup_ms()),
         replication_factor: status.replication_factor,
         problems,
         partitions: app.data().partition_health().map(|health| body::PartitionHealth {

@@ -355,6 +355,8 @@ pub enum Replica {
 #[derive(Serialize, JsonSchema)]
 pub struct Problems {
     pub build: &'static str,
+    /// The time of the last backup in milliseconds since 1970; null if none is recorded.
+    pub last_backup_ms: Option<u64>,
     /// The answering node.
     pub node: u32,
     /// Null until the node has joined the cluster.

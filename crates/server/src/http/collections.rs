@@ -25,6 +25,7 @@ pub fn routes(api: Api) -> Api {
             "Elements per page: 1 to 1000, 100 when absent. A hint for hashes and sets.",
         )
         .query("cursor", "The cursor of the previous page.")
+        .query("reverse", "true to begin at the end of a sorted set or stream.")
         .query("max_bytes", "Return at most so many bytes of each field and value.")
         .header("If-None-Match", "304 if the collection has one of these ETags.")
         .answers::<body::Collection<'_>>("application/json");
@@ -38,10 +39,11 @@ async fn read(
     query: Query,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    query.only(&["limit", "cursor", "max_bytes"])?;
+    query.only(&["limit", "cursor", "max_bytes", "reverse"])?;
     let limit = max_bytes(&query)?.unwrap_or(usize::MAX);
     let cursor = query.text("cursor")?.unwrap_or_default();
-    let paging = Paging { cursor: &cursor, limit: list::limit(&query)? };
+    let paging =
+        Paging { cursor: &cursor, limit: list::limit(&query)?, reverse: query.flag("reverse")? };
     let op = Op::Get { key: path.bytes("key"), want: Want::Header };
     let call = RequestOptions::of(&headers)?.call(path.keyspace()?, op);
     if let Some(item) = unmodified(&app, &identity, || call.clone(), &headers).await?

@@ -1,5 +1,7 @@
 //! `GET /v1/keyspaces/{ks}/keys`.
 
+mod filter;
+
 use axum::extract::State;
 use axum::http::HeaderMap;
 use kvorum_core::{Error, Outcome, Want};
@@ -14,6 +16,7 @@ use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
 use crate::data::{Scan, decode_cursor, encode_cursor};
+use filter::Filter;
 
 /// How many keys a page has unless the client says otherwise, and at most.
 const DEFAULT_LIMIT: u64 = 100;
@@ -23,6 +26,8 @@ pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
     let doc = Doc::new("Keys that begin with a prefix, in the order of their slots, page by page.")
         .query("prefix", "The key prefix.")
+        .query("match", "A Redis glob pattern. A filtered page may be empty and have a cursor.")
+        .query("type", "Only keys of this type: string, hash, list, set, zset or stream.")
         .query("limit", "How many keys at most: 1 to 1000, 100 when absent.")
         .query("cursor", "The cursor of the previous page.")
         .query("values", "true for the values as well.")
@@ -37,19 +42,20 @@ async fn list(
     query: Query,
     headers: HeaderMap,
 ) -> Result<StreamedJson, Problem> {
-    query.only(&["prefix", "limit", "cursor", "values"])?;
+    query.only(&["prefix", "limit", "cursor", "values", "match", "type"])?;
+    let filter = Filter::of(&query)?;
     let with_values = query.flag("values")?;
     let RequestOptions { consistency, timeout, .. } = RequestOptions::of(&headers)?;
     let scan = Scan {
         keyspace: path.keyspace()?,
-        prefix: query.bytes("prefix").unwrap_or_default(),
+        prefix: filter.narrow(query.bytes("prefix").unwrap_or_default()),
         from: decode_cursor(&query.text("cursor")?.unwrap_or_default())?,
         limit: limit(&query)?,
         want: if with_values { Want::Value } else { Want::Header },
         consistency,
         timeout,
     };
-    let page = app.data().scan(&identity, &scan).await?;
+    let page = filter.apply(app.data().scan(&identity, &scan).await?);
     let keys = page.items.iter().map(|item| text::item(item, with_values)).collect();
     let cursor = page.next.as_ref().map(encode_cursor);
     Ok(StreamedJson(json!(body::Page { cursor, keys })))

@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
 use kvorum_auth::UsersError;
 use kvorum_core::{Error, Executed, Refusal, Version};
+use kvorum_resp::CommandFailure;
 use serde_json::{Value, json};
 
 use super::body;
@@ -119,6 +120,25 @@ impl From<Refusal> for Problem {
             Refusal::WrongType => Problem::wrong_type(refusal.to_string()),
             _ => Error::invalid(refusal.to_string()).into(),
         }
+    }
+}
+
+impl From<CommandFailure> for Problem {
+    fn from(CommandFailure { code, text, executed }: CommandFailure) -> Problem {
+        let status = match code {
+            "TIMEOUT" => StatusCode::GATEWAY_TIMEOUT,
+            "UNAVAILABLE" | "OVERLOAD" | "CLUSTERDOWN" | "CLOCKSKEW" | "TRYAGAIN" | "BUSY" => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            "DISKFULL" | "INDEXFULL" | "OOM" => StatusCode::INSUFFICIENT_STORAGE,
+            // A status of 4xx promises that nothing was executed.
+            _ if code == "CORRUPT" || executed != Executed::No => StatusCode::INTERNAL_SERVER_ERROR,
+            "NOPERM" => StatusCode::FORBIDDEN,
+            "NOKEYSPACE" => StatusCode::NOT_FOUND,
+            "WRONGTYPE" | "NOTSTRONG" => StatusCode::CONFLICT,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Problem { executed, ..Problem::new(status, code, text) }
     }
 }
 

@@ -191,3 +191,21 @@ async fn transaction_operation_limit_is_enforced() {
         assert_eq!(page.json("POST", &format!("{KEYSPACE}/txn"), &body).await.status, status);
     }
 }
+
+#[tokio::test]
+async fn reverse_pages_begin_at_the_end() {
+    let page = Page::new();
+    for command in ["ZADD z 1 a 2 b", "XADD x 1-0 f a", "XADD x 2-0 f b", "SADD s a"] {
+        page.memory.command(command);
+    }
+    for (key, pointer) in [("z", "/elements/0/value"), ("x", "/elements/0/fields/0/value")] {
+        let uri = format!("{KEYSPACE}/collections/{key}?reverse=true&limit=1");
+        let first = page.get(&uri).await.json();
+        assert_eq!(first.pointer(pointer).unwrap(), "b");
+        let cursor = first["cursor"].as_str().unwrap();
+        let last = page.get(&format!("{uri}&cursor={cursor}")).await.json();
+        assert_eq!(last.pointer(pointer).unwrap(), "a");
+        assert!(last["cursor"].is_null());
+    }
+    assert_eq!(page.get(&format!("{KEYSPACE}/collections/s?reverse=true")).await.status, 400);
+}

@@ -27,6 +27,7 @@ const TABLE: &[Rows] = &[
         r#"PUT /v1/keyspaces/db3/keys/@s {"value":"1"} => NOKEYSPACE"#,
     ]),
     (READ, &[
+        r#"POST /v1/keyspaces/default/command {"command":["HGETALL","@h"]}"#,
         "GET /v1/keyspaces/default/keys/@s", "GET /v1/keyspaces/default/keys/@s/replicas",
         "GET /v1/keyspaces/default/collections/@h", "GET /v1/keyspaces/default/watch?key=@s",
         "GET /api/kv/@s", "GET /kv/@s", "GET /get?key=@s",
@@ -34,17 +35,19 @@ const TABLE: &[Rows] = &[
         r#"POST /v1/keyspaces/default/txn {"then":[{"op":"get","key":"@s"}]}"#,
     ]),
     (COUNT, &["GET /v1/keyspaces/default"]),
-    (SCAN, &["GET /v1/keyspaces/default/keys?prefix=@"]),
+    (SCAN, &["GET /v1/keyspaces/default/keys?prefix=@", "GET /v1/keyspaces/default/keys?match=@*"]),
     (SCAN_VALUES, &[
         "GET /v1/keyspaces/default/keys?prefix=@&values=true", "GET /v1/keyspaces/default/watch?prefix=@",
     ]),
     (WRITE, &[
+        r#"POST /v1/keyspaces/default/command {"command":["SET","@s","1"]}"#,
         r#"PUT /v1/keyspaces/default/keys/@s {"value":"1"}"#,
         r#"POST /v1/keyspaces/default/batch {"operations":[{"op":"put","key":"@s","value":"1"}]}"#,
         r#"PUT /api/kv/@s {"value":"1"}"#, r#"POST /api/kv/@s {"value":"1"}"#,
         r#"POST /put {"key":"@s","value":"1"}"#,
     ]),
     (MODIFY, &[
+        r#"POST /v1/keyspaces/default/command {"command":["INCR","@s"]}"#,
         r#"PUT /kv/@s {"value":"1"}"#,
         r#"POST /v1/keyspaces/default/txn {"then":[{"op":"increment","key":"@s"}]}"#,
     ]),

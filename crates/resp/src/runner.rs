@@ -1,0 +1,190 @@
+//! Runs single data commands for another front end. Each gets a session of its own, so that
+//! permissions, rate limits, logs and statistics are those of the Redis port.
+
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_auth::{Authenticator, Author};
+use kvorum_commands::blocking_timeout;
+use kvorum_core::{Error, Executed, Outcome, Reply, Request};
+use kvorum_node::{NodeView, Port, Protocol, Session as _};
+
+use crate::Resp;
+use crate::arg::Arg;
+use crate::dispatch::lookup;
+use crate::error::{CODES, ErrorReply};
+use crate::server::Server;
+use crate::session::Session;
+use crate::table::Command;
+
+/// The longest reply, in bytes of RESP2.
+const MAX_REPLY: usize = 4 << 20;
+const NOT_EXECUTED: &str = "nothing was executed";
+const UNKNOWN: &str = "the outcome is unknown";
+
+/// Runs commands with the state of a Redis port. Clones share it.
+#[derive(Clone)]
+pub struct CommandRunner(Arc<Server>);
+
+/// A command of a user whom the caller has authenticated.
+pub struct CommandCall {
+    /// The user and its address, whose rate limit the caller has charged.
+    pub author: Author,
+    /// The name of the keyspace.
+    pub keyspace: String,
+    /// The name of the command and its arguments.
+    pub words: Vec<Bytes>,
+}
+
+/// The error reply of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandFailure {
+    /// The Redis error code.
+    pub code: &'static str,
+    /// The message, which ends with the outcome.
+    pub text: String,
+    /// Whether the command may have changed anything.
+    pub executed: Executed,
+}
+
+impl CommandRunner {
+    /// The runner of a Redis port; see [`crate::protocol`].
+    #[must_use]
+    pub fn new(port: u16, authenticator: Authenticator) -> CommandRunner {
+        CommandRunner(Arc::new(Server::new(port, false, authenticator)))
+    }
+
+    /// The protocol of that port.
+    #[must_use]
+    pub fn protocol(&self) -> Box<dyn Protocol> {
+        Box::new(Resp { server: Arc::clone(&self.0), generation: 0 })
+    }
+
+    /// Runs a command and returns its reply in RESP2. `submit` gets authorized requests and answers
+    /// them in order. Like every session, the future stays on one thread.
+    ///
+    /// # Errors
+    /// The command's error reply, or the refusal of one that blocks or is no data command.
+    pub async fn run<F: Future<Output = Vec<Outcome<Reply>>>>(
+        &self,
+        call: CommandCall,
+        node: &dyn NodeView,
+        submit: impl Fn(Vec<Request>) -> F,
+    ) -> Result<Bytes, CommandFailure> {
+        let CommandCall { author, keyspace, words } = call;
+        let refused =
+            |error: ErrorReply| CommandFailure::new(error.code, &error.text, Executed::No);
+        let command = data_command(&words).map_err(refused)?;
+        let address = SocketAddr::new(author.from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
+        let mut session = Session::new(Arc::clone(&self.0), address, None);
+        let mut next_call = 0;
+        let mut calls = Vec::new();
+        let mut port = Port::new(node, &mut next_call, &mut calls);
+        session
+            .execute_as(author.identity, &keyspace, &mut encode(words), &mut port)
+            .map_err(refused)?;
+        let mut executed = Executed::No;
+        while session.output().is_empty() {
+            if calls.is_empty() {
+                let stalled = || CommandFailure::new("ERR", "the command gave no reply", executed);
+                session.offloaded_task().ok_or_else(stalled)?.await;
+                session.offloaded_task_done(&mut Port::new(node, &mut next_call, &mut calls));
+                continue;
+            }
+            let (ids, requests): (Vec<_>, Vec<_>) = std::mem::take(&mut calls).into_iter().unzip();
+            let writes = requests.iter().any(|request| request.op.is_write());
+            for (id, outcome) in ids.into_iter().zip(submit(requests).await) {
+                if writes && !outcome.as_ref().is_err_and(|error| error.executed() == Executed::No)
+                {
+                    executed = Executed::Unknown;
+                }
+                session.complete(id, outcome, &mut Port::new(node, &mut next_call, &mut calls));
+            }
+        }
+        let reply = take_reply(&mut session, executed)?;
+        let Some(line) = reply.strip_prefix(b"-") else { return Ok(reply) };
+        // A script can write and then return any error, and one request of several can fail alone.
+        let is_atomic = next_call == 1 && !command.is_script();
+        Err(CommandFailure::of_line(String::from_utf8_lossy(line).trim_end(), is_atomic, executed))
+    }
+}
+
+impl fmt::Debug for CommandRunner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CommandRunner")
+    }
+}
+
+impl CommandFailure {
+    /// A failure whose text ends with its outcome.
+    #[must_use]
+    pub fn new(code: &'static str, text: &str, executed: Executed) -> CommandFailure {
+        let outcome = if executed == Executed::No { NOT_EXECUTED } else { UNKNOWN };
+        let text = text.trim_end_matches(NOT_EXECUTED).trim_end_matches(UNKNOWN);
+        let text = format!("{}; {outcome}", text.trim_end_matches([';', ' ', '.']));
+        CommandFailure { code, text, executed }
+    }
+
+    fn of_line(line: &str, is_atomic: bool, executed: Executed) -> CommandFailure {
+        let (first, rest) = line.split_once(' ').unwrap_or_default();
+        let known = CODES.into_iter().find(|code| *code == first);
+        let (code, text) = known.map_or(("ERR", line), |code| (code, rest));
+        // An error without an outcome is redis-server's text for a command that is wrong in itself.
+        let has_outcome = text.contains("executed") || text.contains("unknown");
+        let is_refusal = is_atomic && (!has_outcome || text.ends_with(NOT_EXECUTED));
+        CommandFailure::new(code, text, if is_refusal { Executed::No } else { executed })
+    }
+}
+
+impl From<Error> for CommandFailure {
+    fn from(error: Error) -> CommandFailure {
+        let reply = ErrorReply::from(&error);
+        CommandFailure::new(reply.code, &reply.text, error.executed())
+    }
+}
+
+/// Finds a command that can run without a connection.
+fn data_command(words: &[Bytes]) -> Result<&'static Command, ErrorReply> {
+    let names: Vec<Arg> = words.iter().take(2).map(|word| Arg::copy(word)).collect();
+    let command = lookup(&names).command?;
+    let reason = match command.name {
+        "ping" | "echo" | "time" => return Ok(command),
+        "evalsha" | "evalsha_ro" => "needs the script cache: use EVAL or",
+        "flushall" | "swapdb" => "changes other keyspaces: use",
+        _ if command.group == "transactions" => "needs a connection: use EVAL or",
+        _ if !command.touches_data() || command.changes_functions() => "is not a data command: use",
+        _ if command.spec.is_some_and(|spec| blocking_timeout(spec, words).is_some()) => {
+            "would block: use its non-blocking form or"
+        }
+        _ => return Ok(command),
+    };
+    let name = command.name.to_ascii_uppercase().replace('|', " ");
+    Err(ErrorReply::err(format!("{name} {reason} the Redis port")))
+}
+
+fn encode(words: Vec<Bytes>) -> BytesMut {
+    let mut input = BytesMut::from(format!("*{}\r\n", words.len()).as_bytes());
+    for word in words {
+        input.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        input.extend_from_slice(&word);
+        input.extend_from_slice(b"\r\n");
+    }
+    input
+}
+
+/// Drains the output, which a large reply fills part by part.
+fn take_reply(session: &mut Session, executed: Executed) -> Result<Bytes, CommandFailure> {
+    let mut reply = BytesMut::new();
+    while !session.output().is_empty() {
+        let part = session.output().split();
+        if reply.len() + part.len() > MAX_REPLY {
+            let text =
+                format!("the reply exceeds {MAX_REPLY} bytes: ask for less or use the Redis port");
+            return Err(CommandFailure::new("ERR", &text, executed));
+        }
+        reply.unsplit(part);
+    }
+    Ok(reply.freeze())
+}

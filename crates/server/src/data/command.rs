@@ -1,0 +1,67 @@
+//! Redis commands of HTTP clients. The Redis front end authorizes their requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kvorum_core::{Error, Executed};
+use kvorum_resp::{CommandCall, CommandFailure, CommandRunner};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::Data;
+use crate::backend::Backend;
+
+/// Each running command takes a thread, because a session cannot move between threads.
+const MAX_RUNNING: usize = 64;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The runner and its concurrency limit.
+#[derive(Clone, Debug)]
+pub(super) struct Commands {
+    runner: CommandRunner,
+    permits: Arc<Semaphore>,
+}
+
+impl Data {
+    /// The same data, which also takes Redis commands.
+    #[must_use]
+    pub fn with_redis(self, runner: CommandRunner) -> Data {
+        let permits = Arc::new(Semaphore::new(MAX_RUNNING));
+        Data { commands: Some(Commands { runner, permits }), ..self }
+    }
+
+    /// Runs a Redis data command and returns its reply in RESP2.
+    ///
+    /// # Errors
+    /// Those of [`CommandRunner::run`], `OVERLOAD` and `TIMEOUT`.
+    pub async fn redis_command(&self, call: CommandCall) -> Result<Bytes, CommandFailure> {
+        self.keyspace(&call.keyspace)?;
+        let Some(Commands { runner, permits }) = self.commands.clone() else {
+            return Err(Error::NotServing("it has no Redis port".into()).into());
+        };
+        let Ok(permit) = permits.try_acquire_owned() else {
+            let text = format!("{MAX_RUNNING} commands of HTTP clients are running already");
+            return Err(CommandFailure::new("OVERLOAD", &text, Executed::No));
+        };
+        let guard = self.backend.clone();
+        // Dropping the sender frees the thread: after the timeout, or when the client has left.
+        let (_waiting, abandoned) = oneshot::channel::<()>();
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let node: &dyn Backend = &*guard;
+            Handle::current().block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = abandoned => None,
+                    reply = runner.run(call, node, move |requests| node.run_all(requests)) => Some(reply),
+                }
+            })
+        });
+        let Ok(Ok(Some(reply))) = tokio::time::timeout(TIMEOUT, task).await else {
+            let text = format!("the command gave no reply within {TIMEOUT:?}");
+            return Err(CommandFailure::new("TIMEOUT", &text, Executed::Unknown));
+        };
+        reply
+    }
+}
