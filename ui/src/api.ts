@@ -1,6 +1,6 @@
 // Every request of the UI goes through here: one place for credentials, errors and time-outs.
 
-import { ofText } from "./bytes";
+import { ofText, visible } from "./bytes";
 
 /** What is wrong, as the server says it (RFC 9457), or as this page noticed it. */
 export class Failure extends Error {
@@ -19,6 +19,13 @@ export class Failure extends Error {
   }
 }
 
+/** The message of a failed change, with its outcome if that is unknown. */
+export function explain(error: unknown): string {
+  const message = visible((error as Error).message);
+  const isUnknown = error instanceof Failure && error.executed !== "no";
+  return isUnknown && !message.endsWith("unknown") ? `${message}; the outcome is unknown` : message;
+}
+
 const CREDENTIALS = "kvorum-credentials";
 const PATIENCE_MS = 10_000;
 /** The timeout for reading values, which may be long. */
@@ -32,6 +39,17 @@ export function logIn(user: string, secret: string): void {
   const pair = String.fromCharCode(...ofText(`${user}:${secret}`));
   credentials = user ? `Basic ${btoa(pair)}` : `Bearer ${secret}`;
   sessionStorage.setItem(CREDENTIALS, credentials);
+}
+
+/** False if the browser logs in by itself, as with a client certificate. */
+export function canLogOut(): boolean {
+  return credentials !== null;
+}
+
+/** Forgets the credentials, and by reloading all that was read with them. */
+export function logOut(): void {
+  sessionStorage.removeItem(CREDENTIALS);
+  location.reload();
 }
 
 /** Calls back when the server wants to know who asks. */
@@ -162,6 +180,7 @@ export interface Problem {
 export interface Problems {
   node: number;
   build: string;
+  last_backup_ms: number | null;
   replication_factor: number;
   problems: Problem[];
   partitions: PartitionHealth | null;
@@ -225,6 +244,7 @@ export interface Member {
   weight: number;
   replicas: number;
   vacant: boolean;
+  max_feature_level: number;
   used_bytes: number;
 }
 
@@ -267,6 +287,8 @@ export type ValueType = "string" | CollectionType;
 export interface Element {
   field?: string;
   field_base64?: string;
+  /** The whole length of a field that is cut. */
+  field_length?: number;
   value?: string;
   value_base64?: string;
   /** The whole length of a value that is cut. */

@@ -33,9 +33,14 @@ export function shown(bytes: Uint8Array): string {
     return Array.from(bytes, (byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : escaped(byte))).join("");
   }
   // Control characters, the byte order mark, and those that turn the direction of writing.
-  return text.replace(/[\u0000-\u001f\u007f-\u009f\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, (letter) => {
+  return text.replace(/[\u0000-\u001f\u007f-\u009f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, (letter) => {
     return Array.from(ofText(letter), escaped).join("");
   });
+}
+
+/** Text of several lines, escaped like `shown` except for tabs and line endings. */
+export function visible(text: string): string {
+  return text.replace(/[^\t\r\n -~]+|\r(?!\n)/gu, (part) => shown(ofText(part)));
 }
 
 function escaped(byte: number): string {

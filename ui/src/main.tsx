@@ -3,8 +3,9 @@
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import { type Caller, type Failure, type Keyspace, type Node, type Problems, get, logIn, onRefused } from "./api";
+import { type Caller, type Failure, type Keyspace, type Node, type Problems, canLogOut, get, logIn, logOut, onRefused } from "./api";
 import { ActivityPage } from "./pages/activity";
+import { ConsolePage } from "./pages/console";
 import { Keys } from "./pages/keys";
 import { Keyspaces } from "./pages/keyspaces";
 import { LogPage } from "./pages/log";
@@ -23,6 +24,7 @@ const PAGES = [
   ["nodes", "Nodes"],
   ["keyspaces", "Keyspaces"],
   ["keys", "Keys"],
+  ["console", "Console"],
   ["repair", "Repair"],
   ["activity", "Activity"],
   ["log", "Log"],
@@ -96,6 +98,7 @@ function Content({ page, cluster, keyspaces, name, caller, onKeyspaces }: {
   }
   if (keyspaces && page === "keyspaces") return <Keyspaces keyspaces={keyspaces} admin={admin} onChange={onKeyspaces} />;
   if (keyspaces && page === "keys") return <Keys keyspaces={keyspaces} />;
+  if (keyspaces && page === "console") return <ConsolePage keyspaces={keyspaces} />;
   if (PAGES.some(([known]) => known !== "" && known === page)) return <p class="empty">Loading …</p>;
   return <Overview nodes={cluster?.nodes} health={cluster?.health} />;
 }
@@ -130,6 +133,8 @@ function Head({ page, cluster, own, failure, caller }: {
         ))}
       </nav>
       <div class="corner">
+        {caller?.user && <span class="caller" title={`Logged in as ${caller.user}`}>{caller.user}</span>}
+        {canLogOut() && <button type="button" class="quiet" onClick={logOut}>Log out</button>}
         {cluster && own && cluster.nodes.length > 1 && <Others nodes={cluster.nodes} own={own} />}
         <button type="button" class="quiet theme" onClick={toggleTheme} aria-label={dark ? "Light" : "Dark"} title={dark ? "Light" : "Dark"}>
           <svg viewBox="0 0 16 16" aria-hidden="true">

@@ -70,7 +70,12 @@ export function Command({ text }: { text: string }) {
 
 /** A sentence from the server, whose commands are in backticks. */
 export function Sentence({ text }: { text: string }) {
-  return <p class="sentence">{text.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</p>;
+  return <p class="sentence"><Backticks text={text} /></p>;
+}
+
+/** Shows what is between backticks as code. */
+export function Backticks({ text }: { text: string }) {
+  return <>{text.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</>;
 }
 
 /** Says that something could not be read, in place of it or above what is old. */

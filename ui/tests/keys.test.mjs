@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { PATIENCE_MS, complaints, onEveryScreen, withBrowser } from "./browser.mjs";
+import { PATIENCE_MS, complaints, onEveryScreen, shoot, withBrowser } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
 
 const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
@@ -49,11 +49,11 @@ test("keys are grouped by prefix, level by level", async () => {
 });
 
 test("a group says when its count is incomplete", async () => {
-  assert.equal(redis("mset", ...Array.from({ length: 1200 }, (_, n) => [`many:${n}`, "v"]).flat()), "OK");
+  assert.equal(redis("mset", ...Array.from({ length: 3200 }, (_, n) => [`many:${n}`, "v"]).flat()), "OK");
   await page.goto(cluster.ui(1, "keys?prefix=many"));
-  await shows(".group span", ["at least 1\u202f000 keys"]);
+  await shows(".group span", ["at least 3\u202f000 keys"]);
   await button("Show more").click();
-  await shows(".group span", ["1\u202f200 keys"]);
+  await shows(".group span", ["3\u202f200 keys"]);
 });
 
 test("JSON is indented with its numbers, escapes and repeated keys as stored, and saved as it was", async () => {
@@ -100,8 +100,8 @@ test("each type has a badge, its size and its elements, which are no markup", as
   ]) {
     redis(command, `typed:${type}`, ...words);
     await page.goto(cluster.ui(1, `keys?prefix=typed:${type}`));
-    await page.getByRole("link", { name: `typed:${type} ${type}` }).click();
-    await shows(".elements td", cells);
+    await page.getByRole("link", { name: `typed:${type} ${count} ${type}` }).click();
+    await shows(".elements td:not(:last-child)", cells);
     await shows(".key .badge", [type]);
     await page.getByText(count, { exact: true }).waitFor();
     assert.equal(await page.locator("main img").count(), 0);
@@ -145,6 +145,82 @@ test("groups and collections fit on wide and narrow screens", async () => {
   redis("hset", "typed:hash", "long".repeat(40), "x".repeat(400), "name", "Ada");
   const opened = (type) => [`keys-${type}`, `${address(`typed:${type}`)}&prefix=typed:`];
   await onEveryScreen([["keys-groups", cluster.ui(1, "keys?prefix=app:")], ...["hash", "zset", "stream"].map(opened)]);
+});
+
+async function submit(opener, fields, action) {
+  await button(opener).last().click();
+  for (const [name, value] of Object.entries(fields)) await page.locator(`dialog [name=${name}]`).fill(value);
+  await button(action).click();
+  await page.locator("dialog").waitFor({ state: "detached" });
+}
+
+test("keys are found by pattern and type, and a TTL is set and removed", async () => {
+  await page.goto(cluster.ui(1, "keys"));
+  await page.getByRole("searchbox").fill("*ped:*set");
+  await shows(".list code", ["typed:set", "typed:zset"]);
+  await page.getByRole("combobox", { name: "Type" }).selectOption("zset");
+  await shows(".list code", ["typed:zset"]);
+  await page.locator(".list a").click();
+  await button("Highest first").click();
+  await shows("td[data-name=Score]", ["inf", "1.5"]);
+  await submit("Set TTL …", { ttl: "37000" }, "Save");
+  await shows(".list .muted", ["TTL 10 h", "2 members"]);
+  await submit("Set TTL …", {}, "Save");
+  assert.equal(redis("ttl", "typed:zset"), "-1");
+});
+
+test("elements are added, changed and removed", async () => {
+  for (const [create, words, added, changed] of [
+    ["hset", ["a", "1"], { Field: "b\\xff", Value: "2" }, { Value: "77" }],
+    ["rpush", ["a"], { Value: "a" }, { Value: "77" }],
+    ["zadd", ["1", "a"], { Score: "2", Member: "b" }, { Score: "77" }],
+    ["sadd", ["a"], { Member: "b" }],
+    ["xadd", ["*", "a", "1"], { Field: "b", Value: "2" }],
+  ]) {
+    redis(create, create, ...words);
+    await page.goto(address(create));
+    await shows(".key h2", [create]);
+    await submit("Add …", added, "Add");
+    await button("Remove …").nth(1).waitFor();
+    if (changed) {
+      await submit("Change …", changed, "Save");
+      await page.getByRole("cell", { name: "77", exact: true }).waitFor();
+    }
+    await submit("Remove …", {}, "Remove");
+    await button("Remove …").nth(1).waitFor({ state: "detached" });
+  }
+});
+
+test("a stream is newest first, with its groups and escaped control characters", async () => {
+  redis("xadd", "events", "1-0", "f", "old");
+  redis("xadd", "events", "2-0", "f", "a\u202eb\x07");
+  redis("xgroup", "create", "events", "pending", "0");
+  await page.goto(address("events"));
+  await shows(".elements pre", [String.raw`a\xe2\x80\xaeb\x07`, "old"]);
+  await shows("[aria-label='Consumer groups'] td", ["pending", "0", "0", "2", "0-0"]);
+});
+
+test("the console keeps bytes and digits, and tells the outcome of errors", async () => {
+  await page.goto(cluster.ui(1, "console"));
+  for (const [line, output] of [
+    [String.raw`SET 'a b' "\xff<b>"`, "OK"],
+    ['GET "a b"', String.raw`"\xff<b>"`],
+    ["INCRBY big 9007199254740993", "(integer) 9007199254740993"],
+    ["LPUSH big a", /WRONGTYPE.*nothing was executed/],
+    ["BLPOP q 0", /would block.*nothing was executed/],
+    [`EVAL "redis.call('DEL', KEYS[1]) return {err='ERR late'}" 1 big`, /late; the outcome is unknown/],
+    ['GET "a', "quotes must"],
+  ]) {
+    await page.getByLabel("Command").fill(line);
+    await button("Run").click();
+    await page.locator("output").first().filter({ hasText: output }).waitFor();
+  }
+  await shoot(page, "console");
+});
+
+test("the overview says that there is no backup", async () => {
+  await page.goto(cluster.ui(1));
+  await page.getByText("Last backup: none recorded").waitFor();
 });
 
 test("no page has complained", () => assert.deepEqual(complaints, []));

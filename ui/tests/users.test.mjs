@@ -157,4 +157,39 @@ test("users fit on wide and narrow screens", async () => {
   });
 });
 
+test("a role is added, changed and removed", async () => {
+  const own = await open();
+  await logIn(own, "root", PASSWORD, "users");
+  for (const [action, verb, result] of [["Add", "read", "read"], ["Grant", "scan", "read, scan"], ["Revoke", "read", "scan"], ["Remove"]]) {
+    await own.getByRole("button", { name: action === "Add" ? "New role" : `${action}: role audit` }).click();
+    const dialog = own.getByRole("dialog");
+    if (action === "Add") await dialog.getByLabel("Name").fill("audit");
+    if (verb) await dialog.getByLabel(verb).check();
+    await dialog.getByRole("button", { name: action }).click();
+    if (result) await own.getByRole("row", { name: `audit all all ${result}` }).waitFor();
+  }
+  await own.getByText("The role audit was removed.").waitFor();
+  await own.close();
+});
+
+test("the console obeys the ACL rules of its user, who can log out", async () => {
+  assert.equal(redis("root", PASSWORD, "acl", "setuser", "ada", "on", `>${PASSWORD}`, "~cart:*", "+@read", "+@write", "+eval", "-strlen"), "OK");
+  const own = await open();
+  await logIn(own, "ada", PASSWORD, "console");
+  await own.getByTitle("Logged in as ada").waitFor();
+  for (const [at, [line, output]] of [
+    ["SET cart:9 v", /^OK/], ["GET other", /NOPERM/], ["STRLEN cart:9", /NOPERM/],
+    [`EVAL "return redis.call('GET', KEYS[1])" 1 cart:9`, /^"v"/],
+    [`EVAL "return redis.call('STRLEN', KEYS[1])" 1 cart:9`, /^.error/],
+  ].entries()) {
+    await own.getByLabel("Command").fill(line);
+    await own.getByRole("button", { name: "Run" }).click();
+    await own.locator("output").nth(at).waitFor();
+    assert.match(await own.locator("output").first().textContent(), output);
+  }
+  await own.getByRole("button", { name: "Log out" }).click();
+  await own.getByLabel("Password or token").waitFor();
+  await own.close();
+});
+
 test("no page has complained", () => assert.deepEqual(complaints, []));

@@ -3,7 +3,7 @@
 import { useMemo, useRef, useState } from "preact/hooks";
 
 import { type Collection, Failure, type Item, type Keyspace, type Replica, ask, get, getIfChanged } from "../api";
-import { asText, hexDump, inPath, ofJson, ofText, shown } from "../bytes";
+import { asText, hexDump, inPath, ofJson, ofText, shown, visible } from "../bytes";
 import { type Draft, draftHint, fromDraft, toDraft } from "../draft";
 import { dateTime, exact, many, span, stampedMs } from "../format";
 import { indented } from "../json";
@@ -11,6 +11,8 @@ import { Badge, Choice, Dot, Sure, Trouble, useFocus } from "../parts";
 import { usePoll } from "../poll";
 import { go } from "../route";
 import { Elements } from "./collection";
+import { ConsumerGroups } from "./consumers";
+import { TtlDialog } from "./edit";
 
 /** What is drawn of a long value. */
 const MOST_SHOWN = 256 * 1024;
@@ -90,7 +92,8 @@ export function Key({ keyspace, name, back, address }: Props) {
             {stored?.type === "string" && <Value stored={stored} />}
             {stored && stored.type !== "string" && (
               <>
-                <Elements key={stored.type} path={pathOf(keyspace, name, "collections")} summary={stored} />
+                <Elements key={stored.type} path={pathOf(keyspace, name, "collections")} summary={stored} keyspace={keyspace.name} name={name} onChange={() => done(name)} />
+                {stored.type === "stream" && <ConsumerGroups keyspace={keyspace.name} name={name} />}
                 <Facts version={stored.version} expires={stored.expires_at_ms ?? null} />
               </>
             )}
@@ -120,7 +123,7 @@ function Value({ stored }: { stored: Stored }) {
         <Choice label="Show as" options={options} value={view} onChange={setChosen} />
         <span class="muted">{many(stored.length, "byte")}</span>
       </div>
-      <pre class="value" tabIndex={0}>{(content ?? "").slice(0, MOST_SHOWN)}</pre>
+      <pre class="value" tabIndex={0}>{visible((content ?? "").slice(0, MOST_SHOWN))}</pre>
       {(content ?? "").length > MOST_SHOWN && <p class="muted">Only the beginning is shown.</p>}
       <Facts version={stored.version} expires={stored.expiresAtMs} />
     </>
@@ -147,6 +150,7 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
   onEdit: () => void;
   onDone: () => void;
 }) {
+  const [expiring, setExpiring] = useState(false);
   const [asking, setAsking] = useState(false);
   const [failure, setFailure] = useState<string>();
   const remove = async () => {
@@ -165,6 +169,7 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
   return (
     <div class="actions">
       {failure && <p class="notice bad" role="alert">{failure}</p>}
+      {expiring && <TtlDialog keyspace={keyspace.name} name={name} onDone={onDone} onClose={() => setExpiring(false)} />}
       {asking ? (
         <Sure question="Delete this key on all nodes?" action="Delete" onYes={remove} onNo={() => setAsking(false)} />
       ) : (
@@ -174,6 +179,7 @@ function Actions({ keyspace, name, stored, onEdit, onDone }: {
               {stored ? "Edit" : "Write a value"}
             </button>
           )}
+          {stored && keyspace.mode === "strong" && <button type="button" onClick={() => setExpiring(true)}>Set TTL …</button>}
           {stored && (
             <button type="button" class="quiet" onClick={() => setAsking(true)}>
               Delete …
@@ -249,7 +255,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
             <b>Nothing was saved.</b>{" "}
             {theirs ? "Another client has written this value:" : "Another client has deleted this key."}
           </p>
-          {theirs && <pre class="value">{shownStart(theirs.bytes)}</pre>}
+          {theirs && <pre class="value">{visible(shownStart(theirs.bytes))}</pre>}
           <button type="button" onClick={() => { setBase(theirs); setTheirs(undefined); }}>
             Keep mine, I have seen theirs
           </button>
@@ -275,7 +281,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
         <button type="submit" class="primary" disabled={theirs !== undefined}>Save</button>
         <button type="button" class="quiet" onClick={onCancel}>Cancel</button>
         <span class="muted">
-          {strong ? "Saved only if the version is unchanged." : "The last write wins."}
+          {strong ? `Saved only if ${base ? "the version is unchanged" : "the key does not exist yet"}.` : "The last write wins."}
         </span>
       </div>
     </form>

@@ -1,16 +1,18 @@
-// Browse keys by prefix, and open one.
+// Browse keys by prefix, pattern and type, and open one.
 
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 
-import { Failure, type Item, type Keyspace, type Page, get } from "../api";
+import { Failure, type Item, type Keyspace } from "../api";
 import { inPath, ofJson, ofPath, ofText, shown } from "../bytes";
-import { many, size } from "../format";
+import { many, size, span } from "../format";
 import { grouped, levels, sorted } from "../groups";
 import { Badge, Choice, Empty, Search, Trouble } from "../parts";
 import { go, replace, to, useRoute } from "../route";
+import { isGlob, search } from "../search";
 import { Key } from "./key";
+import { CollectionSize } from "./size";
 
-const PAGE = 1000;
+const TYPES = ["string", "hash", "list", "set", "zset", "stream"];
 /** How long somebody must rest before what was typed is asked for. */
 const REST_MS = 150;
 
@@ -26,11 +28,14 @@ export function Keys({ keyspaces }: { keyspaces: Keyspace[] }) {
   // No fallback for a dropped keyspace: an open key would turn into its namesake in another one.
   const keyspace = wanted ? keyspaces.find((one) => one.name === wanted) : keyspaces[0];
   const prefix = parameters.get("prefix") ?? "";
+  // Apart from the prefix, because the name of a group may contain `*`.
+  const match = parameters.get("match") ?? "";
+  const type = parameters.get("type") ?? "";
   const opened = parameters.get("key");
   const creating = parameters.has("new");
   const view = parameters.get("view") === "flat" ? "flat" : undefined;
   if (!keyspace) return <Empty>There is no keyspace {wanted || "yet"}.</Empty>;
-  const address = (more: Record<string, string | undefined>) => to("keys", { ks: keyspace.name, prefix, view, ...more });
+  const address = (more: Record<string, string | undefined>) => to("keys", { ks: keyspace.name, prefix, match, type, view, ...more });
   return (
     <div class={`keys${opened || creating ? " opened" : ""}`}>
       <section class="browser" aria-label="Keys">
@@ -41,7 +46,7 @@ export function Keys({ keyspaces }: { keyspaces: Keyspace[] }) {
               label="Keyspace"
               options={keyspaces.map((one) => [one.name, one.name] as const)}
               value={keyspace.name}
-              onChange={(chosen) => go(to("keys", { ks: chosen, prefix, view }))}
+              onChange={(chosen) => go(to("keys", { ks: chosen, prefix, match, type, view }))}
             />
           )}
         </div>
@@ -49,8 +54,10 @@ export function Keys({ keyspaces }: { keyspaces: Keyspace[] }) {
           key={keyspace.name}
           keyspace={keyspace.name}
           prefix={prefix}
+          match={match}
+          type={type}
           opened={opened}
-          flat={view === "flat"}
+          flat={view === "flat" || match !== ""}
           address={(changed) => address({ key: opened ?? undefined, ...changed })}
           create={address({ new: "1" })}
         />
@@ -68,9 +75,11 @@ export function Keys({ keyspaces }: { keyspaces: Keyspace[] }) {
   );
 }
 
-function List({ keyspace, prefix, opened, flat, address, create }: {
+function List({ keyspace, prefix, match, type, opened, flat, address, create }: {
   keyspace: string;
   prefix: string;
+  match: string;
+  type: string;
   opened: string | null;
   flat: boolean;
   address: (changed: Record<string, string | undefined>) => string;
@@ -79,28 +88,34 @@ function List({ keyspace, prefix, opened, flat, address, create }: {
   const [listed, setListed] = useState<Listed>();
   const [failure, setFailure] = useState<Failure>();
   const [turn, setTurn] = useState(0);
+  const [busy, setBusy] = useState(true);
+  const ending = useRef(new AbortController());
 
-  const load = async (cursor: string, before: Item[], signal?: AbortSignal) => {
-    const query = `prefix=${inPath(ofText(prefix))}&limit=${PAGE}&cursor=${encodeURIComponent(cursor)}`;
+  const load = async (cursor: string, before: Item[]) => {
+    const { signal } = ending.current;
+    setBusy(true);
+    setFailure(undefined);
     try {
-      const page = await get<Page>(`/v1/keyspaces/${encodeURIComponent(keyspace)}/keys?${query}`, signal);
-      const loaded = { prefix, items: [...before, ...page.keys], cursor: page.cursor };
-      // A further page is dropped if the list has moved on meanwhile.
-      setListed((present) => (cursor && (present?.cursor !== cursor || present.prefix !== prefix) ? present : loaded));
-      setFailure(undefined);
+      for await (const page of search(keyspace, match || prefix, match !== "", type, cursor, signal)) {
+        setListed({ prefix, items: [...before, ...page.keys], cursor: page.cursor });
+      }
     } catch (error) {
       if (error instanceof Failure) setFailure(error);
+      // What is listed may be the result of another search.
+      if (!cursor && !signal.aborted) setListed(undefined);
     }
+    if (!signal.aborted) setBusy(false);
   };
 
   useEffect(() => {
-    const ending = new AbortController();
-    const timer = window.setTimeout(() => void load("", [], ending.signal), listed ? REST_MS : 0);
+    ending.current = new AbortController();
+    setBusy(true);
+    const timer = window.setTimeout(() => void load("", []), listed ? REST_MS : 0);
     return () => {
       window.clearTimeout(timer);
-      ending.abort();
+      ending.current.abort();
     };
-  }, [prefix, turn]);
+  }, [prefix, match, type, turn]);
 
   // What was written or deleted beside the list shows in it.
   useEffect(() => {
@@ -117,11 +132,15 @@ function List({ keyspace, prefix, opened, flat, address, create }: {
     <>
       <div class="tools">
         <Search
-          label="Key prefix"
-          placeholder="Prefix …  ( / )"
-          value={prefix}
-          onInput={(typed) => replace(address({ prefix: typed }))}
+          label="Key prefix or pattern"
+          placeholder="Prefix or user:* …  ( / )"
+          value={match || prefix}
+          onInput={(typed) => replace(address(isGlob(typed) ? { prefix: "", match: typed } : { prefix: typed, match: "" }))}
         />
+        <select aria-label="Type" value={type} onChange={(event) => replace(address({ type: event.currentTarget.value }))}>
+          <option value="">All types</option>
+          {TYPES.map((one) => <option key={one} value={one}>{one}</option>)}
+        </select>
         <button type="button" class="quiet" onClick={() => setTurn((count) => count + 1)}>
           Refresh
         </button>
@@ -131,19 +150,21 @@ function List({ keyspace, prefix, opened, flat, address, create }: {
       </div>
       <div class="heading">
         <div class="levels" role="navigation" aria-label="Prefix">
-          <a href={address({ prefix: undefined })}>All keys</a>
+          <a href={address({ prefix: undefined, match: undefined })}>All keys</a>
           {levels(prefix).map((level) => (
             <a key={level.prefix} href={address({ prefix: level.prefix })}>
               <code>{shown(ofText(level.name))}</code>
             </a>
           ))}
         </div>
-        <Choice
-          label="List"
-          options={[["grouped", "Grouped"], ["flat", "Flat"]]}
-          value={flat ? "flat" : "grouped"}
-          onChange={(chosen) => replace(address({ view: chosen === "flat" ? chosen : undefined }))}
-        />
+        {!match && (
+          <Choice
+            label="List"
+            options={[["grouped", "Grouped"], ["flat", "Flat"]]}
+            value={flat ? "flat" : "grouped"}
+            onChange={(chosen) => replace(address({ view: chosen === "flat" ? chosen : undefined }))}
+          />
+        )}
       </div>
       <Trouble failure={failure} />
       {rows && (
@@ -163,6 +184,8 @@ function List({ keyspace, prefix, opened, flat, address, create }: {
               <li key={path}>
                 <a href={address({ key: path })} aria-current={path === opened ? "true" : undefined}>
                   <code>{shown(bytes)}</code>
+                  {item.expires_at_ms && <span class="muted">TTL {span((item.expires_at_ms - Date.now()) / 1000)}</span>}
+                  {item.type !== "string" && <CollectionSize path={`/v1/keyspaces/${encodeURIComponent(keyspace)}/collections/${path}`} version={item.version} />}
                   {item.type === "string" && <span class="muted">{size(item.value_length)}</span>}
                   <Badge type={item.type} />
                 </a>
@@ -171,15 +194,15 @@ function List({ keyspace, prefix, opened, flat, address, create }: {
           })}
         </ul>
       )}
-      {listed?.items.length === 0 && (
-        <Empty>{listed.prefix ? `No key begins with “${listed.prefix}”.` : "This keyspace is empty."}</Empty>
+      {listed?.items.length === 0 && !cursor && !busy && (
+        <Empty>{match || type ? "No key matches." : listed.prefix ? `No key begins with “${listed.prefix}”.` : "This keyspace is empty."}</Empty>
       )}
       {cursor && (
         <div class="actions">
-          <button type="button" disabled={listed.prefix !== prefix} onClick={() => void load(cursor, listed.items)}>
-            Show more
+          <button type="button" disabled={busy} onClick={() => void load(cursor, listed.items)}>
+            {busy ? "Searching …" : "Show more"}
           </button>
-          <span class="muted">{many(listed.items.length, "key")} loaded; there may be other keys and groups.</span>
+          <span class="muted">{many(listed.items.length, "key")} found so far; the search has not reached the end.</span>
         </div>
       )}
     </>

@@ -57,7 +57,7 @@ export function Keyspaces({ keyspaces, admin, onChange }: { keyspaces: Keyspace[
     { name: "Writes", cell: (one) => <code>{one.write_consistency}</code> },
   ];
   if (admin) {
-    const cell = (keyspace: Keyspace) => Object.entries({ Alter, Split, Drop }).map(([action, Dialog]) => (
+    const cell = (keyspace: Keyspace) => Object.entries(keyspace.database === 0 ? { Alter, Split } : { Alter, Split, Drop }).map(([action, Dialog]) => (
       <button key={action} type="button" class="quiet" aria-label={`${action} ${keyspace.name}`} onClick={() => setOpen({ Dialog, keyspace })}>
         {action} …
       </button>

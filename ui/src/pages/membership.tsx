@@ -40,6 +40,7 @@ export function Membership({ admin }: { admin: boolean }) {
     ...(data.nodes.some((member) => member.region) ? [REGION] : []),
     { name: "Zone", cell: (member) => member.zone || "–" },
     { name: "Metadata", cell: ({ id }) => (id === data.leader ? "leader" : data.voters.includes(id) ? "voter" : "–") },
+    { name: "Max. feature level", figure: true, cell: (member) => member.max_feature_level || "–" },
     { name: "Weight", figure: true, cell: (member) => member.weight },
     { name: "Replicas", figure: true, cell: (member) => exact(member.replicas) },
     { name: "Data", figure: true, cell: (member) => (member.up ? size(member.used_bytes) : "–") },

@@ -3,7 +3,7 @@
 import { type Load, type Node, type PartitionHealth, type Problem, type Problems, type Sample, get } from "../api";
 import { Chart, Spark } from "../chart";
 import { ago, count, exact, many, micros, size, span } from "../format";
-import { Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
+import { Backticks, Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
 import { usePoll } from "../poll";
 
 const WORDS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"];
@@ -36,6 +36,7 @@ export function Overview({ nodes, health }: { nodes: Node[] | undefined; health:
       <Verdict nodes={nodes} health={health} />
       <Trouble failure={failure} />
       <Totals nodes={nodes} />
+      <p class="muted">Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}</p>
       <div class="charts">
         <Chart
           title="Requests per second"
@@ -104,8 +105,8 @@ function Partitions({ counts }: { counts: PartitionHealth }) {
 function Wrong({ problem }: { problem: Problem }) {
   return (
     <li>
-      <strong>{sentence(problem.sentence)}</strong>
-      <span>{sentence(problem.advice)}</span>
+      <strong><Backticks text={sentence(problem.sentence)} /></strong>
+      <span><Backticks text={sentence(problem.advice)} /></span>
       {problem.command && <Command text={problem.command} />}
     </li>
   );

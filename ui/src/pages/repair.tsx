@@ -65,6 +65,7 @@ export function RepairPage({ nodes }: { nodes: Node[] }) {
       <div class="halves">
         <section>
           <h2>Last 15 minutes, by chunk</h2>
+          <p class="muted">Keys are divided by hash into {CHUNKS} chunks. A chunk is marked if replicas differed in one of its keys.</p>
           <Chunks events={events ?? []} />
         </section>
         <section>

@@ -8,6 +8,7 @@ import { dateTime } from "../format";
 import { Command, type Column, Empty, Sure, Table, Trouble, useFocus } from "../parts";
 import { usePoll } from "../poll";
 import { go, to, useRoute } from "../route";
+import { RoleTable } from "./roles";
 
 const pathOf = (name: string) => `/v1/users/${encodeURIComponent(name)}`;
 
@@ -42,11 +43,7 @@ export function UsersPage({ name, caller, alone }: { name: string; caller: Calle
         {isNew && <NewUser roles={data.roles} onDone={changed} />}
         {!isNew && chosen && <OneUser key={chosen.name} user={chosen} data={data} isOwn={chosen.name === caller.user} onDone={changed} />}
       </div>
-      <h2>Roles</h2>
-      <Table label="Roles" columns={ROLES} rows={data.roles.flatMap(grantsOf)} id={(row) => row.id} />
-      <p class="muted">
-        <code>kvorum role add</code> creates a role.
-      </p>
+      <RoleTable roles={data.roles} onDone={changed} />
       <h2>Users file</h2>
       <p>
         {data.file ? <>Edits of <code>{data.file}</code> on {name} apply to the cluster.</> : `${name} has none.`}{" "}
@@ -61,26 +58,6 @@ const USERS: Column<User>[] = [
   { name: "User", cell: (user) => <a href={to("users", { user: user.name })}>{user.name}</a> },
   { name: "Roles", cell: (user) => user.roles.join(", ") || "none" },
   { name: "Login methods", cell: (user) => (user.disabled ? "disabled" : user.logins.join(", ") || "none") },
-];
-
-interface GrantRow {
-  id: string;
-  role: string;
-  keyspaces: string;
-  prefix: string;
-  verbs: string[];
-}
-
-/** A role has a row for each of its grants, and is named in the first. */
-function grantsOf({ name, grants }: Role): GrantRow[] {
-  return grants.map((grant, at) => ({ id: `${name} ${at}`, role: name, ...grant }));
-}
-
-const ROLES: Column<GrantRow>[] = [
-  { name: "Role", cell: (row) => row.role },
-  { name: "Keyspaces", cell: (row) => (row.keyspaces === "*" ? "all" : <code>{row.keyspaces}</code>) },
-  { name: "Keys", cell: (row) => (row.prefix === "" ? "all" : <code>{row.prefix}…</code>) },
-  { name: "Permissions", cell: (row) => row.verbs.join(", ") },
 ];
 
 /** A form that makes one change, and says what was wrong if it was refused. */

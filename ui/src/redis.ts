@@ -1,0 +1,45 @@
+// Redis commands over REST, and their replies as redis-cli prints them.
+
+import { ask } from "./api";
+import { ofJson, ofText, shown } from "./bytes";
+import { escape } from "./words";
+
+export type Word = string | Uint8Array;
+export type Reply = null | string | { base64: string } | { integer: string } | { status: string } | { error: string } | Reply[];
+
+/** Longer than the server's, whose error says more. */
+const TIMEOUT_MS = 35_000;
+
+export async function command(keyspace: string, words: Word[], signal?: AbortSignal): Promise<Reply> {
+  const body = ofText(JSON.stringify({ command_base64: words.map(base64) }));
+  const path = `/v1/keyspaces/${encodeURIComponent(keyspace)}/command`;
+  const headers = { "Content-Type": "application/json" };
+  return (await ask<{ reply: Reply }>(path, { method: "POST", headers, body, signal, timeoutMs: TIMEOUT_MS })).body.reply;
+}
+
+function base64(word: Word): string {
+  return btoa(Array.from(typeof word === "string" ? ofText(word) : word, (byte) => String.fromCharCode(byte)).join(""));
+}
+
+/** A string or integer without quotes or a label. */
+export function plain(reply: Reply | undefined): string {
+  if (typeof reply === "string") return shown(ofText(reply));
+  if (!reply) return "–";
+  return "integer" in reply ? reply.integer : printed(reply);
+}
+
+export function printed(reply: Reply, indent = ""): string {
+  if (reply === null) return "(nil)";
+  if (typeof reply === "string") return quoted(ofText(reply));
+  if ("base64" in reply) return quoted(ofJson(undefined, reply.base64));
+  if ("integer" in reply) return `(integer) ${reply.integer}`;
+  if ("status" in reply) return plain(reply.status);
+  if ("error" in reply) return `(error) ${plain(reply.error)}`;
+  const width = `${reply.length}) `.length;
+  const lines = reply.map((item, at) => `${at + 1}) `.padStart(width) + printed(item, indent + " ".repeat(width)));
+  return lines.join(`\n${indent}`) || "(empty array)";
+}
+
+function quoted(bytes: Uint8Array): string {
+  return `"${escape(bytes).replaceAll('"', '\\"')}"`;
+}
