@@ -103,7 +103,7 @@ test("each type has a badge, its size and its elements, which are no markup", as
     await page.getByRole("link", { name: `typed:${type} ${count} ${type}` }).click();
     await shows(".elements td:not(:last-child)", cells);
     await shows(".key .badge", [type]);
-    await page.getByText(count, { exact: true }).waitFor();
+    await page.locator(".key").getByText(count, { exact: true }).waitFor();
     assert.equal(await page.locator("main img").count(), 0);
     assert.equal(await button("Edit").count(), 0);
   }
