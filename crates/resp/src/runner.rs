@@ -86,6 +86,7 @@ impl CommandRunner {
             .execute_as(author.identity, &keyspace, &mut encode(words), &mut port)
             .map_err(refused)?;
         let mut executed = Executed::No;
+        let mut has_written_key = false;
         while session.output().is_empty() {
             if calls.is_empty() {
                 let stalled = || CommandFailure::new("ERR", "the command gave no reply", executed);
@@ -100,13 +101,14 @@ impl CommandRunner {
                 {
                     executed = Executed::Unknown;
                 }
+                has_written_key |= matches!(outcome, Ok(Reply::Written { .. } | Reply::Batch(_)));
                 session.complete(id, outcome, &mut Port::new(node, &mut next_call, &mut calls));
             }
         }
         let reply = take_reply(&mut session, executed)?;
         let Some(line) = reply.strip_prefix(b"-") else { return Ok(reply) };
         // A script can write and then return any error, and one request of several can fail alone.
-        let is_atomic = next_call == 1 && !command.is_script();
+        let is_atomic = next_call == 1 && !has_written_key && !command.is_script();
         Err(CommandFailure::of_line(String::from_utf8_lossy(line).trim_end(), is_atomic, executed))
     }
 }

@@ -20,7 +20,7 @@ use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use reply::RedisReply;
+use reply::{MAX_ELEMENTS, RedisReply};
 
 pub fn routes(api: Api) -> Api {
     let doc = Doc::new("Run one non-blocking Redis data command with the caller's permissions.")
@@ -74,8 +74,13 @@ async fn run(
     }
     let call = CommandCall { author, keyspace: path.keyspace()?, words };
     let encoded = app.data().redis_command(call).await?;
-    let malformed = || CommandFailure::new("ERR", "the reply is malformed", Executed::Unknown);
-    let reply = RedisReply::decode(&mut &*encoded).ok_or_else(malformed)?;
+    let mut left = MAX_ELEMENTS;
+    let reply = RedisReply::decode(&mut &*encoded, &mut left).ok_or_else(|| {
+        let text = format!(
+            "the reply exceeds {MAX_ELEMENTS} elements: ask for less or use the Redis port"
+        );
+        CommandFailure::new("ERR", &text, Executed::Unknown)
+    })?;
     Ok(StreamedJson(json!(RedisResult { reply })))
 }
 

@@ -5,6 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+/// Each element takes hundreds of bytes as a JSON value.
+pub const MAX_ELEMENTS: usize = 16_384;
+
 /// A Redis reply. Integers are decimal strings, because JavaScript would round them.
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
@@ -20,7 +23,8 @@ pub enum RedisReply {
 
 impl RedisReply {
     /// Consumes one reply of this node, whose depth [`kvorum_core::Frame::MAX_DEPTH`] limits.
-    pub fn decode(input: &mut &[u8]) -> Option<RedisReply> {
+    /// `None` if its arrays have more elements than are `left`.
+    pub fn decode(input: &mut &[u8], left: &mut usize) -> Option<RedisReply> {
         let end = input.windows(2).position(|pair| pair == b"\r\n")?;
         let (kind, line) = take_line(input, end)?.split_first()?;
         let line = String::from_utf8_lossy(line).into_owned();
@@ -37,7 +41,9 @@ impl RedisReply {
                 }
             }
             b'*' => {
-                let items = (0..line.parse::<usize>().ok()?).map(|_| RedisReply::decode(input));
+                let count = line.parse().ok()?;
+                *left = left.checked_sub(count)?;
+                let items = (0..count).map(|_| RedisReply::decode(input, left));
                 RedisReply::Array(items.collect::<Option<_>>()?)
             }
             _ => return None,

@@ -51,3 +51,11 @@ async fn other_sites_and_idempotency_keys_are_refused() {
     }
     assert!(page.memory.seen().is_empty());
 }
+
+#[test]
+fn nested_arrays_share_the_limit_on_elements() {
+    let decode = |mut left| {
+        super::RedisReply::decode(&mut &b"*2\r\n*1\r\n:1\r\n*1\r\n:2\r\n"[..], &mut left)
+    };
+    assert!(decode(4).is_some() && decode(3).is_none());
+}
