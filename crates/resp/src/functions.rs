@@ -8,7 +8,7 @@ use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::{Fence, FunctionChange};
 use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
-use kvorum_node::{NodeView, PendingPlan, await_fences};
+use kvorum_node::{NodeView, PendingPlan, await_fences, propagate};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
@@ -294,7 +294,7 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
             .map_or(Frame::OK, |library| Frame::Bulk(library.name.clone().into()));
         let change = FunctionChange::Load { libraries, replace, flush };
         let plan = node.administer(kvorum_control::Command::Functions(change), false);
-        commit(plan, Some(node)).await.map_err(|error| match returns_name {
+        commit(plan, Some(node), replace || flush).await.map_err(|error| match returns_name {
             true => error,
             // FUNCTION RESTORE names a library without quotes.
             false => ErrorReply { text: error.text.replace('\'', "").into(), ..error },
@@ -308,19 +308,24 @@ fn change(call: &mut Call<'_, '_>, change: FunctionChange) -> Handled {
     call.calls.principal.note_administration(call.command.name);
     let plan = call.calls.node().administer(kvorum_control::Command::Functions(change), false);
     let node = call.calls.node().detach();
-    Ok(offload(call, async move { commit(plan, node).await.map(|()| Frame::OK) }, |_| {}))
+    Ok(offload(call, async move { commit(plan, node, true).await.map(|()| Frame::OK) }, |_| {}))
 }
 
 async fn commit(
     plan: PendingPlan,
     node: Option<Arc<dyn NodeView + Send + Sync>>,
+    may_replace: bool,
 ) -> Result<(), ErrorReply> {
     plan.await.map_err(|error| match error {
         Error::Invalid(text) => ErrorReply::err(text),
         error => error.into(),
     })?;
     if let Some(node) = node {
-        await_fences(&*node, &[Fence::Functions]).await?;
+        if may_replace {
+            await_fences(&*node, &[Fence::Functions]).await?;
+        } else {
+            propagate(&*node).await;
+        }
     }
     Ok(())
 }

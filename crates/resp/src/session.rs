@@ -88,6 +88,8 @@ pub(crate) struct Session {
     interrupters: Interrupters,
     /// The last swap of the selected database.
     swap: Option<Swap>,
+    /// The layout version of the last swap of any databases.
+    last_swap_version: u64,
     /// Its database was swapped, so a blocking command waits in another one.
     is_displaced: bool,
     excerpts: Excerpts,
@@ -135,6 +137,7 @@ impl Session {
             aborted: false,
             interrupters: Vec::new(),
             swap: None,
+            last_swap_version: 0,
             is_displaced: false,
             is_paused: false,
             excerpts: Excerpts::default(),

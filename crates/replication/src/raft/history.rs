@@ -183,8 +183,9 @@ impl History {
             false => (limits.history_bytes, grace_ms),
             true if store.room_for(Intent::NewKey, 1, store.max_commit_bytes()).is_ok() => {
                 // Eviction frees nothing while the history holds the evicted values.
-                let is_cache = ctx.pace.runtime.caches.contains_key(&self.keyspace.owner());
-                let must_yield = is_cache && store.is_crowded(0);
+                let cache = ctx.pace.runtime.caches.get(&self.keyspace.owner());
+                let evicts = cache.is_some_and(|cache| cache.policy.eviction.order().is_some());
+                let must_yield = evicts && store.is_crowded(0);
                 (limits.history_bytes / 16, if must_yield { 0 } else { grace_ms })
             }
             true => (0, 0),

@@ -1,15 +1,19 @@
 //! Follows the layout, and binds the requests that a [`Fence`] has refused to the new metadata.
 
+use std::ops::RangeInclusive;
+
 use kvorum_control::Fence;
 use kvorum_core::{Condition, KeyspaceId, Op, Request};
 use kvorum_node::NodeView;
 
 use super::Session;
 
-/// The keyspace of the selected database, each with its layout version.
-#[derive(Clone, Copy)]
+/// A change of the selected database's keyspace.
 pub(super) struct Swap {
-    before: (KeyspaceId, u64),
+    old: KeyspaceId,
+    /// The layout versions in which `old` is known to have been that database.
+    old_versions: RangeInclusive<u64>,
+    /// The new keyspace and its layout version.
     after: (KeyspaceId, u64),
 }
 
@@ -25,7 +29,11 @@ impl Session {
         self.client.follow(Some(&layout));
         self.queue.scheduler.follow(&layout);
         self.principal.forget_keyspace();
+        let old_versions = self.last_swap_version..=old_version;
         if let Some(cluster) = node.cluster() {
+            let swaps =
+                Fence::all(&cluster.metadata).filter(|(fence, _)| *fence != Fence::Functions);
+            self.last_swap_version = swaps.map(|(_, version)| version).max().unwrap_or(0);
             for watched in &mut self.client.watched {
                 watched.is_swapped |=
                     Fence::Swap(watched.keyspace).version(&cluster.metadata) > old_version;
@@ -40,10 +48,8 @@ impl Session {
         }
         if layout.keyspace(old).is_some_and(|old| !old.is_staging()) {
             self.is_displaced = self.queue.blocked.is_running();
-            self.swap = Some(Swap {
-                before: (old, old_version),
-                after: (self.client.keyspace, layout.version()),
-            });
+            self.swap =
+                Some(Swap { old, old_versions, after: (self.client.keyspace, layout.version()) });
         }
     }
 
@@ -53,7 +59,7 @@ impl Session {
         let registry = self.server.functions.get(node).ok();
         // A command of several steps may already have used the old keyspace.
         let barrier = self.queue.has_barrier().then(|| self.queue.next() - 1);
-        let swap = self.swap;
+        let swap = self.swap.as_ref();
         self.queue.scheduler.rebind(|owner, request| {
             let (Some(cluster), Some(registry)) = (&cluster, &registry) else { return false };
             let metadata = &cluster.metadata;
@@ -62,7 +68,8 @@ impl Session {
                 return false;
             }
             if let Some(swap) = swap
-                && swap.before == (request.keyspace, request.layout_version)
+                && swap.old == request.keyspace
+                && swap.old_versions.contains(&request.layout_version)
                 && barrier != Some(owner.command)
                 && !has_watches(request)
             {

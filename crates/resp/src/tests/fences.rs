@@ -52,6 +52,8 @@ fn a_pipeline_stays_in_its_database_across_a_swap() {
     let world = two_databases();
     let mut connection = connect();
     connection.receive(b"SELECT 2\nGET k\nSET k new\n", &world);
+    world.edit_layout(|_| {});
+    connection.receive(b"", &world);
     swap(&world);
     assert_eq!(
         connection.say("GET k\nSELECT 3\nGET k", &world),
