@@ -1,5 +1,6 @@
 //! This test measures the memory of its process, so no other may share the binary.
-#![cfg(all(test, target_os = "linux", feature = "fjall"))]
+#![cfg(test)]
+#![cfg(all(target_os = "linux", feature = "fjall"))]
 
 use std::fs;
 use std::sync::Arc;
