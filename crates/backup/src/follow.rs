@@ -43,6 +43,7 @@ pub async fn follow(
         interval,
         is_partial: !options.keyspaces.is_empty(),
         archived_ms: Cell::new(None),
+        next_catalog_read: Cell::new(Instant::now()),
     };
     let mut current = None;
     let outcome = tokio::select! {
@@ -65,6 +66,7 @@ struct Follower<'a> {
     is_partial: bool,
     /// The time up to which the location holds every change; `None` before the first backup.
     archived_ms: Cell<Option<u64>>,
+    next_catalog_read: Cell<Instant>,
 }
 
 impl<'a> Follower<'a> {
@@ -182,15 +184,20 @@ impl<'a> Follower<'a> {
         {
             return Some("the set of keyspaces");
         }
-        let keyspace_id = manifest.keyspaces.iter().find(|one| one.is_strong())?.id;
-        let head = self
-            .client
-            .backup()
-            .read_changes(ChangesRequest { keyspace_id, ..ChangesRequest::default() })
-            .await
-            .ok()?;
-        (head.functions_checksum != FunctionLibrary::checksum(&manifest.functions))
-            .then_some("a function library")
+        let service = self.client.backup();
+        let checksum = if let Some(strong) = manifest.keyspaces.iter().find(|one| one.is_strong()) {
+            let head = ChangesRequest { keyspace_id: strong.id, ..ChangesRequest::default() };
+            service.read_changes(head).await.ok()?.functions_checksum
+        } else if self.next_catalog_read.get() <= Instant::now() {
+            // Each read of the catalog counts keys and is audited.
+            self.next_catalog_read.set(Instant::now() + REPORT_INTERVAL);
+            FunctionLibrary::checksum(
+                &service.peek_catalog().await.ok()?.functions.into_iter().collect(),
+            )
+        } else {
+            return None;
+        };
+        (checksum != FunctionLibrary::checksum(&manifest.functions)).then_some("a function library")
     }
 
     /// Archives the last changes, and marks the backup as finished.
