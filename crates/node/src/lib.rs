@@ -26,6 +26,7 @@ mod call_queue;
 mod callers;
 mod client_tls;
 mod clock;
+mod command_failure;
 mod connections;
 mod controller;
 mod cuts;
@@ -68,6 +69,7 @@ pub use kvorum_cluster::membership::{HealthReport, Load, MemberState, Secret};
 pub use kvorum_cluster::placement::MAX_DEFAULT_PARTITIONS;
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
+pub use command_failure::CommandFailure;
 pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, ConnectionBudget, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};

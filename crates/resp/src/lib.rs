@@ -110,7 +110,7 @@ use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Background, Protocol, Session};
 
 pub use mutation::Mutation;
-pub use runner::{CommandCall, CommandFailure, CommandRunner};
+pub use runner::{CommandCall, CommandRunner};
 
 /// Its name in metrics, logs and traces.
 pub const NAME: &str = "resp";

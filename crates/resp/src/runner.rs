@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_auth::{Authenticator, Author};
 use kvorum_commands::blocking_timeout;
 use kvorum_core::{Error, Executed, Outcome, Reply, Request};
-use kvorum_node::{NodeView, Port, Protocol, Session as _};
+use kvorum_node::{CommandFailure, NodeView, Port, Protocol, Session as _};
 
 use crate::Resp;
 use crate::arg::Arg;
@@ -21,8 +21,6 @@ use crate::table::Command;
 
 /// The longest reply, in bytes of RESP2.
 const MAX_REPLY: usize = 4 << 20;
-const NOT_EXECUTED: &str = "nothing was executed";
-const UNKNOWN: &str = "the outcome is unknown";
 
 /// Runs commands with the state of a Redis port. Clones share it.
 #[derive(Clone)]
@@ -38,17 +36,6 @@ pub struct CommandCall {
     pub words: Vec<Bytes>,
 }
 
-/// The error reply of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommandFailure {
-    /// The Redis error code.
-    pub code: &'static str,
-    /// The message, which ends with the outcome.
-    pub text: String,
-    /// Whether the command may have changed anything.
-    pub executed: Executed,
-}
-
 impl CommandRunner {
     /// The runner of a Redis port; see [`crate::protocol`].
     #[must_use]
@@ -60,6 +47,13 @@ impl CommandRunner {
     #[must_use]
     pub fn protocol(&self) -> Box<dyn Protocol> {
         Box::new(Resp { server: Arc::clone(&self.0), generation: 0 })
+    }
+
+    /// An error as the Redis port reports it.
+    #[must_use]
+    pub fn failure(error: &Error) -> CommandFailure {
+        let reply = ErrorReply::from(error);
+        CommandFailure::new(reply.code, &reply.text, error.executed())
     }
 
     /// Runs a command and returns its reply in RESP2. `submit` gets authorized requests and answers
@@ -109,7 +103,7 @@ impl CommandRunner {
         let Some(line) = reply.strip_prefix(b"-") else { return Ok(reply) };
         // A script can write and then return any error, and one request of several can fail alone.
         let is_atomic = next_call == 1 && !has_written_key && !command.is_script();
-        Err(CommandFailure::of_line(String::from_utf8_lossy(line).trim_end(), is_atomic, executed))
+        Err(parse_failure(String::from_utf8_lossy(line).trim_end(), is_atomic, executed))
     }
 }
 
@@ -119,32 +113,14 @@ impl fmt::Debug for CommandRunner {
     }
 }
 
-impl CommandFailure {
-    /// A failure whose text ends with its outcome.
-    #[must_use]
-    pub fn new(code: &'static str, text: &str, executed: Executed) -> CommandFailure {
-        let outcome = if executed == Executed::No { NOT_EXECUTED } else { UNKNOWN };
-        let text = text.trim_end_matches(NOT_EXECUTED).trim_end_matches(UNKNOWN);
-        let text = format!("{}; {outcome}", text.trim_end_matches([';', ' ', '.']));
-        CommandFailure { code, text, executed }
-    }
-
-    fn of_line(line: &str, is_atomic: bool, executed: Executed) -> CommandFailure {
-        let (first, rest) = line.split_once(' ').unwrap_or_default();
-        let known = CODES.into_iter().find(|code| *code == first);
-        let (code, text) = known.map_or(("ERR", line), |code| (code, rest));
-        // An error without an outcome is redis-server's text for a command that is wrong in itself.
-        let has_outcome = text.contains("executed") || text.contains("unknown");
-        let is_refusal = is_atomic && (!has_outcome || text.ends_with(NOT_EXECUTED));
-        CommandFailure::new(code, text, if is_refusal { Executed::No } else { executed })
-    }
-}
-
-impl From<Error> for CommandFailure {
-    fn from(error: Error) -> CommandFailure {
-        let reply = ErrorReply::from(&error);
-        CommandFailure::new(reply.code, &reply.text, error.executed())
-    }
+fn parse_failure(line: &str, is_atomic: bool, executed: Executed) -> CommandFailure {
+    let (first, rest) = line.split_once(' ').unwrap_or_default();
+    let known = CODES.into_iter().find(|code| *code == first);
+    let (code, text) = known.map_or(("ERR", line), |code| (code, rest));
+    // An error without an outcome is redis-server's text for a command that is wrong in itself.
+    let has_outcome = text.contains("executed") || text.contains("unknown");
+    let is_refusal = is_atomic && (!has_outcome || text.ends_with(CommandFailure::NOT_EXECUTED));
+    CommandFailure::new(code, text, if is_refusal { Executed::No } else { executed })
 }
 
 /// Finds a command that can run without a connection.

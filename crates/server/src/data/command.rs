@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_auth::Author;
 use kvorum_core::{Error, Executed};
-use kvorum_resp::{CommandCall, CommandFailure, CommandRunner};
+use kvorum_node::CommandFailure;
+use kvorum_resp::{CommandCall, CommandRunner};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -35,10 +37,16 @@ impl Data {
     ///
     /// # Errors
     /// Those of [`CommandRunner::run`], `OVERLOAD` and `TIMEOUT`.
-    pub async fn redis_command(&self, call: CommandCall) -> Result<Bytes, CommandFailure> {
-        self.keyspace(&call.keyspace)?;
+    pub async fn redis_command(
+        &self,
+        author: Author,
+        keyspace: String,
+        words: Vec<Bytes>,
+    ) -> Result<Bytes, CommandFailure> {
+        self.keyspace(&keyspace).map_err(|error| CommandRunner::failure(&error))?;
+        let call = CommandCall { author, keyspace, words };
         let Some(Commands { runner, permits }) = self.commands.clone() else {
-            return Err(Error::NotServing("it has no Redis port".into()).into());
+            return Err(CommandRunner::failure(&Error::NotServing("it has no Redis port".into())));
         };
         let Ok(permit) = permits.try_acquire_owned() else {
             let text = format!("{MAX_RUNNING} commands of HTTP clients are running already");

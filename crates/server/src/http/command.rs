@@ -7,7 +7,7 @@ use axum::http::HeaderMap;
 use bytes::Bytes;
 use kvorum_auth::{Author, Privilege};
 use kvorum_core::{Error, Executed, Outcome};
-use kvorum_resp::{CommandCall, CommandFailure};
+use kvorum_node::CommandFailure;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -72,8 +72,8 @@ async fn run(
         )
         .into());
     }
-    let call = CommandCall { author, keyspace: path.keyspace()?, words };
-    let encoded = app.data().redis_command(call).await?;
+
+    let encoded = app.data().redis_command(author, path.keyspace()?, words).await?;
     let mut left = MAX_ELEMENTS;
     let reply = RedisReply::decode(&mut &*encoded, &mut left).ok_or_else(|| {
         let text = format!(

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
 use kvorum_auth::UsersError;
 use kvorum_core::{Error, Executed, Refusal, Version};
-use kvorum_resp::CommandFailure;
+use kvorum_node::CommandFailure;
 use serde_json::{Value, json};
 
 use super::body;
