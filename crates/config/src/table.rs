@@ -415,9 +415,8 @@ pub(crate) static SETTINGS: [Setting; 51] = [
     Setting {
         name: "segment_size",
         compat: &[],
-        help: "The size of a log segment, from 256KiB to 1GiB. Below 44MiB, read-modify-write \
-               commands of strong keyspaces, such as `APPEND` and `EXPIRE`, are refused: they may \
-               write 8MiB at once.",
+        help: "The size of a log segment, from 256KiB to 1GiB. Small segments lower the \
+               limit on what one request may write.",
         default: "64MiB",
         switch: false,
         apply: |config, text| {
