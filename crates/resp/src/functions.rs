@@ -1,6 +1,7 @@
 //! FUNCTION and FCALL. The libraries are in the metadata, and a call carries its source to the leader.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -24,7 +25,11 @@ const SHA_DIGITS: usize = 40;
 
 /// Caches the decoded libraries.
 #[derive(Default)]
-pub(crate) struct Functions(Mutex<Arc<Registry>>);
+pub(crate) struct Functions {
+    registry: Mutex<Arc<Registry>>,
+    /// The version of the fence that a command on this port has last waited for.
+    awaited_fence: Arc<AtomicU64>,
+}
 
 /// The libraries of one version of the metadata.
 #[derive(Default)]
@@ -44,7 +49,7 @@ struct Callee {
 
 impl Functions {
     pub(crate) fn get(&self, node: &dyn NodeView) -> Result<Arc<Registry>, ErrorReply> {
-        let mut cached = lock(&self.0);
+        let mut cached = lock(&self.registry);
         if let Some(cluster) =
             node.cluster().filter(|cluster| cluster.metadata.version() > cached.version)
         {
@@ -282,6 +287,7 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         .iter()
         .find(|one| Some(one.name.as_bytes()) == name)
         .map(|one| format!("Library '{}' already exists", one.name));
+    let awaited_fence = Arc::clone(&call.server.functions.awaited_fence);
     let task = async move {
         let load =
             || sources.into_iter().map(kvorum_script::load_library).collect::<Result<Vec<_>, _>>();
@@ -294,10 +300,12 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
             .map_or(Frame::OK, |library| Frame::Bulk(library.name.clone().into()));
         let change = FunctionChange::Load { libraries, replace, flush };
         let plan = node.administer(kvorum_control::Command::Functions(change), false);
-        commit(plan, Some(node), replace || flush).await.map_err(|error| match returns_name {
-            true => error,
-            // FUNCTION RESTORE names a library without quotes.
-            false => ErrorReply { text: error.text.replace('\'', "").into(), ..error },
+        commit(plan, Some(node), replace || flush, &awaited_fence).await.map_err(|error| {
+            match returns_name {
+                true => error,
+                // FUNCTION RESTORE names a library without quotes.
+                false => ErrorReply { text: error.text.replace('\'', "").into(), ..error },
+            }
         })?;
         Ok(reply)
     };
@@ -308,21 +316,30 @@ fn change(call: &mut Call<'_, '_>, change: FunctionChange) -> Handled {
     call.calls.principal.note_administration(call.command.name);
     let plan = call.calls.node().administer(kvorum_control::Command::Functions(change), false);
     let node = call.calls.node().detach();
-    Ok(offload(call, async move { commit(plan, node, true).await.map(|()| Frame::OK) }, |_| {}))
+    let awaited_fence = Arc::clone(&call.server.functions.awaited_fence);
+    Ok(offload(
+        call,
+        async move { commit(plan, node, true, &awaited_fence).await.map(|()| Frame::OK) },
+        |_| {},
+    ))
 }
 
 async fn commit(
     plan: PendingPlan,
     node: Option<Arc<dyn NodeView + Send + Sync>>,
     may_replace: bool,
+    awaited_fence: &AtomicU64,
 ) -> Result<(), ErrorReply> {
-    plan.await.map_err(|error| match error {
+    let plan = plan.await.map_err(|error| match error {
         Error::Invalid(text) => ErrorReply::err(text),
         error => error.into(),
     })?;
     if let Some(node) = node {
-        if may_replace {
+        // Applications load the same code again whenever they start, which raises no new fence.
+        let version = Fence::Functions.version(&plan.metadata);
+        if may_replace && version != awaited_fence.load(Ordering::Relaxed) {
             await_fences(&*node, &[Fence::Functions]).await?;
+            awaited_fence.store(version, Ordering::Relaxed);
         } else {
             propagate(&*node).await;
         }
