@@ -26,6 +26,8 @@ const LONG_INTERVAL: usize = 16;
 const SHORT_INTERVAL: usize = 2;
 /// Bytes that the instructions between two hooks may touch, if each touches the whole heap.
 const BYTES_PER_INTERVAL: usize = 32 << 20;
+/// How often in a row a suspension may find no room on Lua's stack.
+const MAX_POSTPONED: usize = 64;
 /// The least garbage that is worth a collection.
 const MIN_GARBAGE: usize = 512 << 10;
 
@@ -46,6 +48,8 @@ pub struct Meter {
     collect_at: Cell,
     /// Bytes outside the heap that the next collection frees.
     external_garbage: Cell,
+    /// The suspensions that have failed since the last one that succeeded.
+    postponed: Cell,
 }
 
 #[derive(Default)]
@@ -68,6 +72,7 @@ impl Meter {
     ) -> Result<()> {
         *self.run() = Run { overdue, memory: memory.reservation(), ..Run::default() };
         self.work.set(0);
+        self.postponed.set(0);
         self.poll_at.set(POLL_WORK);
         let heap = lua.used_memory();
         self.memory_limit.set(heap.saturating_add(memory.limits().script));
@@ -153,6 +158,10 @@ impl Meter {
         } else if heap > self.unreserved.get() {
             self.make_room(lua, 0)?;
         }
+        if self.postponed.get() > 0 {
+            // The next hook polls again.
+            return self.set_interval(lua, SHORT_INTERVAL);
+        }
         self.poll_at.set(self.work.get() + POLL_WORK);
         self.set_interval(lua, interval_for(heap).min(self.interval.get()))
     }
@@ -166,14 +175,20 @@ impl Meter {
             return Err(self.abort(reason));
         }
         if !run.overdue.as_ref().map_or(work > MAX_WORK, |overdue| overdue()) {
+            self.postponed.set(0);
             return Ok(());
         }
         let suspend = run.suspend.clone();
         drop(run);
         match suspend.map(|suspend| suspend.call(())) {
-            Some(Ok(true)) => Ok(()),
+            Some(Ok(true)) => {
+                self.postponed.set(0);
+                Ok(())
+            }
             Some(Ok(false)) | None => Err(self.abort(Aborted::Time)),
-            // Lua's stack has no room for the call, and the script must not run on unchecked.
+            // The results of `unpack` can fill Lua's stack for a few instructions.
+            Some(Err(_)) if self.postponed.add(1) <= MAX_POSTPONED => Ok(()),
+            // The script must not run on unchecked.
             Some(Err(_)) => Err(self.abort(Aborted::Memory)),
         }
     }

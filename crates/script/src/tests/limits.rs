@@ -195,3 +195,30 @@ fn recursion_fails_within_half_of_thread_stack() {
     };
     std::thread::Builder::new().stack_size(1 << 20).spawn(test).unwrap().join().unwrap();
 }
+
+#[test]
+fn a_full_stack_only_postpones_a_suspension() {
+    // The padding moves the hook to each instruction of the loop.
+    for padding in 0..16 {
+        let source = format!(
+            "local t = {{}} for i = 1, 7999 do t[i] = i end \
+     for i = 1, 200 do {} t = {{unpack(t)}} end return #t",
+            "local a = 1 ".repeat(padding)
+        );
+        let script = crate::Script {
+            sha: b"",
+            source: source.as_bytes(),
+            keys: &[],
+            args: &[],
+            entry: crate::EntryPoint::Script,
+        };
+        let Session { mut interpreter, mut database } = Session::default();
+        let reply = interpreter.run_suspendable(
+            script,
+            &mut database,
+            Some(Box::new(|| true)),
+            Some(&|| true),
+        );
+        assert_eq!(reply, Ok(Frame::Integer(7999)), "{padding}");
+    }
+}
