@@ -76,6 +76,14 @@ impl Location {
         };
         let mut ids = dirs.map_err(|why| self.failed("list", "", &why))?;
         ids.retain(|id| names::is_id(id));
+        let last = self.name.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        if ids.is_empty() && names::is_id(last) {
+            let why = format!(
+                "this is a single backup; name the location above it, and pass --id {last} to \
+                 verify or restore"
+            );
+            return Err(self.failed("list", "", &std::io::Error::other(why)));
+        }
         ids.sort();
         Ok(ids)
     }

@@ -5,6 +5,7 @@ use std::error::Error as _;
 use std::io;
 
 use kvorum_core::Executed;
+use kvorum_proto::wrong_port_hint;
 use tonic::{Code, ConnectError, Status};
 
 /// Why a request failed.
@@ -115,6 +116,7 @@ impl Error {
         }
         // Not an answer of kvorum: the connection failed, or something stands in between.
         let never_sent = connect_error(status);
+        let message = wrong_port_hint(status).map_or(message, str::to_owned);
         match (status.code(), effect) {
             (
                 Code::InvalidArgument
@@ -124,17 +126,15 @@ impl Error {
                 _,
             ) => Error::invalid(message),
             _ if never_sent.is_some() => Error::unreachable(never_sent.unwrap_or_default()),
-            (Code::Unimplemented, _) => {
-                Error::unreachable("this is not the gRPC port of a kvorum node".to_owned())
-            }
+            (Code::Unimplemented, _) => Error::unreachable(message),
             (Code::DeadlineExceeded | Code::Cancelled, _) => Error::timeout(effect),
             (Code::Internal | Code::Unknown, Effect::Reads) => {
-                Error::unreachable(format!("no kvorum node answers gRPC here: {message}"))
+                Error::unreachable(format!("no gRPC response: {message}"))
             }
             (_, Effect::Reads) => Error::unreachable(message),
             (_, Effect::Writes | Effect::WritesOnce) => Error::Unknown {
                 code: Cow::Borrowed("COORDINATORLOST"),
-                message: format!("the connection was lost; the outcome is unknown ({message})"),
+                message: format!("the connection was lost ({message}); the outcome is unknown"),
             },
         }
     }

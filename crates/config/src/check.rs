@@ -1,6 +1,6 @@
 //! Validation across settings.
 
-use kvorum_core::limits;
+use kvorum_core::{counted, limits};
 
 use crate::{Config, ConfigError, parse};
 
@@ -85,8 +85,10 @@ impl Config {
         if let Some(total) = self.total_nodes {
             let total = usize::try_from(total).unwrap_or(usize::MAX);
             if total != listed && total != listed + 1 {
-                let why =
-                    format!("total_nodes is {total}, but the list of peers names {listed} nodes");
+                let why = format!(
+                    "total_nodes is {total}, but the list of peers names {}",
+                    counted(listed, "node")
+                );
                 return Err(ConfigError::together(why));
             }
         }

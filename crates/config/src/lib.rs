@@ -176,7 +176,7 @@ impl Config {
             insecure: false,
             resp_port: 6379,
             resp_cluster_port: None,
-            grpc_port: 50051,
+            grpc_port: transport::DEFAULT_GRPC_PORT,
             http_port: 8001,
             peer_port: 51051,
             gossip_port: None,

@@ -243,12 +243,12 @@ pub(crate) static SETTINGS: [Setting; 51] = [
     Setting {
         name: "join",
         compat: &[],
-        help: "The gRPC address of a member of the cluster to join, or a list of them. Keep it for \
-               restarts, which succeed without that member. If `peers` names this node, it only \
-               looks there for its cluster during `bootstrap_wait`.",
+        help: "The gRPC address of a member of the cluster to join, or a list of them. The port \
+               defaults to 50051. Keep it for restarts, which succeed without that member. If \
+               `peers` names this node, it only looks there for its cluster during `bootstrap_wait`.",
         default: "",
         switch: false,
-        apply: |config, text| config.parse_peers(text).map(|seeds| config.join = seeds),
+        apply: |config, text| config.parse_seeds(text).map(|seeds| config.join = seeds),
         show: |config| parse::list(&config.join),
     },
     Setting {

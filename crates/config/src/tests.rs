@@ -115,6 +115,13 @@ fn the_names_of_the_reference_systems_are_understood() {
 }
 
 #[test]
+fn join_defaults_to_the_grpc_port() {
+    let seeds = Config::defaults().parse_seeds("a, b:7").unwrap();
+    assert_eq!(seeds.iter().map(ToString::to_string).collect::<Vec<_>>(), ["a:50051", "b:7"]);
+    assert!(Config::defaults().parse_seeds("50051").is_err());
+}
+
+#[test]
 fn gossip_peers_are_fallback_for_peers() {
     let list = ("GOSSIP_PEERS", "a:8001,b:8001");
     let listed = |variables: &[(&str, &str)]| {

@@ -2,10 +2,14 @@
 
 use std::path::PathBuf;
 
+use kvorum_core::with_default_port;
 use kvorum_node::{Files, NodeTls, PeerAddress, Secret};
 use kvorum_tls::TlsError;
 
 use crate::{Config, ConfigError, Setting, optional, parse};
+
+/// The default of `grpc_port`.
+pub(crate) const DEFAULT_GRPC_PORT: u16 = 50051;
 
 /// Transport security settings.
 #[derive(Clone, Debug, Default)]
@@ -116,6 +120,16 @@ impl Config {
     pub(crate) fn parse_peers(&mut self, text: &str) -> Result<Vec<PeerAddress>, String> {
         self.transport.https_peers |= text.to_ascii_lowercase().contains("https://");
         parse::peers(text)
+    }
+
+    /// Like [`Config::parse_peers`], but a host without a port has the default gRPC port.
+    pub(crate) fn parse_seeds(&mut self, text: &str) -> Result<Vec<PeerAddress>, String> {
+        self.parse_peers(text).or_else(|error| {
+            let complete = |seed: &str| with_default_port(seed, DEFAULT_GRPC_PORT);
+            let seeds: Vec<String> =
+                text.split([',', ';']).flat_map(str::split_whitespace).map(complete).collect();
+            parse::peers(&seeds.join(",")).map_err(|_| error)
+        })
     }
 
     /// Whether the settings name another node.

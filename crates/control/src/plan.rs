@@ -104,8 +104,3 @@ pub(crate) fn split_advice(metadata: &Metadata) -> Vec<String> {
     });
     advice.collect()
 }
-
-/// "1 node" or "3 nodes".
-pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kvorum_core::layout::MoveStage;
-use kvorum_core::{Consistency, Keyspace, Mode, NodeId, PartitionId};
+use kvorum_core::{Consistency, Keyspace, Mode, NodeId, PartitionId, counted};
 
 use crate::availability::PartitionHealth;
 use crate::draft::Draft;
 use crate::health::{Health, Obstacle, majority};
 use crate::metadata::{Metadata, NodeState};
 use crate::placement::{self, Scope};
-use crate::plan::{PlannedMove, counted, planned_moves, split_advice};
+use crate::plan::{PlannedMove, planned_moves, split_advice};
 use crate::regions;
 use crate::view::ClusterView;
 
@@ -68,6 +68,13 @@ impl ClusterState {
                 layout.placement(keyspace.placement).and_then(|own| layout.placement(own.parent?));
             if parent.is_some() || self.metadata.splits.contains_key(&keyspace.placement) {
                 summary.waiting_for.push(format!("keyspace {} is being split", keyspace.name));
+            }
+            if keyspace.is_staging() && !keyspace.is_retired() {
+                let name = &keyspace.name;
+                summary.advice.push(format!(
+                    "keyspace {name} belongs to an unfinished restore; if none is running, free \
+                     its space with `kvorum keyspace drop {name}`"
+                ));
             }
         }
         if summary.waiting_for.is_empty() {

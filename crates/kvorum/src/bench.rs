@@ -56,7 +56,9 @@ Examples:
   kvorum bench --workload put --clients 50 --pipeline 16
   kvorum bench --workload b --protocol grpc --duration 30s --output json
   kvorum bench --workload mixed --read-share 80 --node 1
-  kvorum bench --workload put --protocol grpc --rate 1000 --keys 1000 --watchers 1000")]
+  kvorum bench --workload put --protocol grpc --rate 1000 --keys 1000 --watchers 1000
+
+Each client stays with one node and never retries, so a restart of that node shows as errors.")]
 pub struct Options {
     /// Workload: writes, reads, a mix, or a YCSB core workload.
     #[arg(long, short, value_enum, default_value = "mixed", value_name = "NAME")]
@@ -99,13 +101,13 @@ pub struct Options {
     #[arg(long, value_enum, value_name = "NAME")]
     distribution: Option<Distribution>,
     /// Duration of the measurement.
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = duration::seconds)]
     duration: Duration,
     /// Run this many operations instead, without a warm-up.
     #[arg(long, value_name = "N", conflicts_with_all = ["duration", "warm_up"])]
     operations: Option<u32>,
     /// Warm-up time before measuring.
-    #[arg(long, default_value = "1s", value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, default_value = "1s", value_name = "TIME", value_parser = duration::seconds)]
     warm_up: Duration,
     /// Skip preloading the keys that the workload reads.
     #[arg(long)]

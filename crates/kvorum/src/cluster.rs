@@ -12,6 +12,7 @@ use serde_json::json;
 use self::change::{ChangeFlags, WaitFlags};
 use self::progress::Goal;
 use crate::exit::{Exit, Failure};
+use crate::node_arg;
 use crate::output;
 use crate::target::Target;
 
@@ -39,7 +40,7 @@ Example:
     #[command(after_help = "\
 Examples:
   kvorum cluster drain 4 --dry-run
-  kvorum cluster drain 4 --yes")]
+  kvorum cluster drain node-4 --yes")]
     Drain(NodeOptions),
     /// Let a drained node take replicas again.
     #[command(after_help = "\
@@ -56,10 +57,10 @@ Example:
 Example:
   kvorum cluster replace 2 4")]
     Replace {
-        /// The node to remove.
-        old: u32,
+        /// Number or name of the node to remove.
+        old: String,
         /// Its replacement, which must have joined [default: the emptiest node]
-        new: Option<u32>,
+        new: Option<String>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -82,8 +83,9 @@ Example:
 
 Exit code 0 if the stop is safe, 1 if it is not, 3 if the cluster cannot tell.")]
     CanStop {
-        /// The node.
-        id: u32,
+        /// The node's number or name.
+        #[arg(value_name = "NODE")]
+        id: String,
         #[command(flatten)]
         target: Target,
     },
@@ -111,10 +113,17 @@ Example:
 /// Options of a command on one node.
 #[derive(Args, Debug)]
 pub struct NodeOptions {
-    /// The node.
-    id: u32,
+    /// The node's number or name.
+    #[arg(value_name = "NODE")]
+    id: String,
     #[command(flatten)]
     flags: ChangeFlags,
+}
+
+impl NodeOptions {
+    fn run(&self, change: fn(u32) -> Change) -> anyhow::Result<Exit> {
+        self.flags.run_with_nodes(|id_of| id_of(&self.id).map(change))
+    }
 }
 
 /// Runs `kvorum cluster`.
@@ -125,13 +134,16 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
     match command {
         Command::Status(target) => status(&target),
         Command::Layout { keyspace, target } => layout(&keyspace, &target),
-        Command::Drain(NodeOptions { id, flags }) => flags.run(&Change::Drain(id)),
-        Command::Undrain(NodeOptions { id, flags }) => flags.run(&Change::Undrain(id)),
-        Command::Remove(NodeOptions { id, flags }) => flags.run(&Change::Remove(id)),
-        Command::Replace { old, new, flags } => flags.run(&Change::Replace(old, new)),
+        Command::Drain(options) => options.run(Change::Drain),
+        Command::Undrain(options) => options.run(Change::Undrain),
+        Command::Remove(options) => options.run(Change::Remove),
+        Command::Replace { old, new, flags } => flags.run_with_nodes(|id_of| {
+            let old = id_of(&old)?;
+            Ok(Change::Replace(old, new.as_deref().map(id_of).transpose()?))
+        }),
         Command::Rebalance(flags) => flags.run(&Change::Rebalance),
         Command::Wait(flags) => wait(&flags),
-        Command::CanStop { id, target } => can_stop(id, &target),
+        Command::CanStop { id, target } => can_stop(&id, &target),
         Command::Recover { accept_data_loss, flags } => {
             flags.run(&Change::Recover { accept_data_loss })
         }
@@ -161,8 +173,9 @@ fn wait(flags: &WaitFlags) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-fn can_stop(id: u32, target: &Target) -> anyhow::Result<Exit> {
+fn can_stop(node: &str, target: &Target) -> anyhow::Result<Exit> {
     let (client, runtime) = target.connect()?;
+    let id = runtime.block_on(node_arg::resolve(node, client.cluster_status(false)))?;
     let check = runtime.block_on(client.can_stop(id)).map_err(Failure::from)?;
     let text = match &check.reason {
         None => format!("node {id} can be stopped safely"),

@@ -47,7 +47,7 @@ pub struct PutOptions {
     #[arg(allow_hyphen_values = true, value_parser = bytes())]
     value: Bytes,
     /// Time to live (250ms, 10s, 5m, 2h, 7d).
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, value_name = "TIME", value_parser = duration::seconds)]
     ttl: Option<Duration>,
     #[command(flatten)]
     access: Access,

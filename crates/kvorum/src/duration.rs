@@ -11,9 +11,29 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("invalid duration {text:?}; write 250ms, 10s, 5m, 2h or 7d"))
 }
 
+/// Like [`parse`], but a bare number is seconds. Not for flags where people think in days:
+/// `backup prune --older-than 30` would delete nearly everything.
+///
+/// # Errors
+/// As [`parse`].
+pub fn seconds(text: &str) -> Result<Duration, String> {
+    let is_bare = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    parse(&format!("{text}s")).ok().filter(|_| is_bare).map_or_else(|| parse(text), Ok)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bare_number_is_seconds() {
+        assert_eq!(seconds("10"), Ok(Duration::from_secs(10)));
+        assert_eq!(seconds("1.5"), Ok(Duration::from_millis(1500)));
+        assert_eq!(seconds("5m"), Ok(Duration::from_secs(300)));
+        for wrong in ["", ".", "-1", "1h30"] {
+            assert!(seconds(wrong).is_err(), "{wrong}");
+        }
+    }
 
     #[test]
     fn a_duration_is_a_number_and_a_unit() {

@@ -81,7 +81,7 @@ pub struct Unreachable(pub String);
 
 /// A failed request as the user reads it: what happened, its code, and whether it was executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{error} ({}; executed: {})", error.code(), error.executed())]
+#[error("{} ({}; executed: {})", reason(error), error.code(), error.executed())]
 pub struct Failure {
     error: Error,
 }
@@ -90,6 +90,15 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         Failure { error }
     }
+}
+
+/// The message without its closing statement of the outcome, which [`Failure`] makes itself.
+fn reason(error: &Error) -> String {
+    let outcome = match error {
+        Error::Invalid { .. } | Error::Unavailable { .. } => "; nothing was executed",
+        Error::Unknown { .. } => "; the outcome is unknown",
+    };
+    error.to_string().trim_end_matches(outcome).to_owned()
 }
 
 #[cfg(test)]
@@ -116,6 +125,16 @@ mod tests {
     fn a_failed_request_says_whether_it_was_executed() {
         let error = Error::Unknown { code: "TIMEOUT".into(), message: "no answer".to_owned() };
         assert_eq!(Failure::from(error).to_string(), "no answer (TIMEOUT; executed: unknown)");
+    }
+
+    #[test]
+    fn the_outcome_is_stated_once() {
+        let message = "denied; nothing was executed".to_owned();
+        let error = Error::Invalid { code: "NOPERM".into(), message };
+        assert_eq!(Failure::from(error).to_string(), "denied (NOPERM; executed: no)");
+        let message = "late; the outcome is unknown".to_owned();
+        let error = Error::Unknown { code: "TIMEOUT".into(), message };
+        assert_eq!(Failure::from(error).to_string(), "late (TIMEOUT; executed: unknown)");
     }
 
     #[test]

@@ -3,12 +3,13 @@
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kvorum_client::{Client, Consistency};
-use kvorum_core::Consistency as Level;
+use kvorum_core::{Consistency as Level, with_default_port};
 use kvorum_migrate::{Cluster, Error, Event};
 use kvorum_server::escape;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
+use crate::dev::ports::NodePorts;
 use crate::exit::{Exit, Failure, Unreachable, WrongUsage};
 use crate::output::{self, Format};
 use crate::target::Target;
@@ -20,7 +21,7 @@ const SHOWN_KEY_BYTES: usize = 200;
 /// The connection flags.
 #[derive(Args, Debug)]
 pub struct Connection {
-    /// Comma-separated addresses (host:port) of the Redis ports, which collections need
+    /// Comma-separated addresses (host or host:port) of the Redis ports, which collections need
     /// [default: those that the nodes advertise]
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     resp_endpoint: Vec<String>,
@@ -41,7 +42,8 @@ impl Connection {
         let options = kvorum_client::Options { consistency, ..client.options().clone() };
         let cluster = runtime.block_on(async {
             let client = Client::new(options)?;
-            let addresses = self.resp_endpoint.clone();
+            let complete = |address: &String| with_default_port(address, NodePorts::BASE.resp);
+            let addresses = self.resp_endpoint.iter().map(complete).collect();
             Cluster::connect(client, locality.unwrap_or_default(), addresses, tls).await
         });
         Ok((cluster.map_err(classify)?, runtime))

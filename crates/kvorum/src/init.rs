@@ -17,6 +17,7 @@ use kvorum_server::config::{Config, Inputs, file_with, quoted};
 use crate::exit::{Exit, WrongUsage};
 use crate::invite::Member;
 use crate::join_file::JoinFile;
+use crate::node_arg;
 use crate::secrets::MASTER_KEY;
 use crate::{cert, output, server};
 use answers::{Answers, Hosts, YesNo};
@@ -51,7 +52,7 @@ pub struct Options {
     #[arg(long, value_name = "HOST,HOST")]
     hosts: Option<Hosts>,
     /// Number of this node, starting at 1.
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = node_arg::number)]
     node: Option<u32>,
     /// Replicas per key.
     #[arg(long, value_name = "NUMBER")]

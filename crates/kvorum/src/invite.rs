@@ -14,6 +14,7 @@ use crate::cert::{self, CA_CERT, Kind, Readers};
 use crate::exit::{Exit, WrongUsage};
 use crate::join_file::{JoinFile, SHARED_SETTINGS};
 use crate::login::secret_in;
+use crate::node_arg;
 use crate::output;
 use crate::secrets::{YEAR, node_name};
 
@@ -60,7 +61,7 @@ pub struct Options {
     #[arg(long, default_value = "kvorum.toml", value_name = "FILE")]
     config: PathBuf,
     /// Number of the new node [default: the next one without a certificate]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "NUMBER", value_parser = node_arg::number)]
     node: Option<u32>,
     /// Directory of the CA and its key [default: that of the member's `tls_ca`]
     #[arg(long, value_name = "DIR")]

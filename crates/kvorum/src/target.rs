@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kvorum_client::{Client, ClientFiles, Consistency, Credentials};
-use kvorum_core::Consistency as Level;
+use kvorum_core::{Consistency as Level, with_default_port};
 use tokio::runtime::Runtime;
 
 use crate::dev::ports::{NodePorts, loopback};
@@ -12,13 +12,14 @@ use crate::discovery::{self, LocalNode};
 use crate::duration;
 use crate::exit::WrongUsage;
 use crate::login::LoginOptions;
+use crate::node_arg;
 use crate::output::Format;
 use crate::tls::{self, TlsFlags};
 
 /// Options of every command that talks to a cluster.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// Comma-separated node addresses (host:port) for gRPC, or for the protocol of `bench`
+    /// Comma-separated node addresses (host or host:port) for gRPC, or for the protocol of `bench`
     /// [default: the `kvorum dev` cluster, else the default port on localhost]
     #[arg(
         long,
@@ -29,14 +30,14 @@ pub struct Target {
     )]
     endpoint: Vec<String>,
     /// Connect to this node of the `kvorum dev` cluster.
-    #[arg(long, value_name = "ID", conflicts_with = "endpoint")]
+    #[arg(long, value_name = "NODE", conflicts_with = "endpoint", value_parser = node_arg::number)]
     node: Option<u32>,
     #[command(flatten)]
     login: LoginOptions,
     #[command(flatten)]
     tls: TlsFlags,
     /// Request timeout.
-    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = duration::seconds)]
     pub timeout: Duration,
     /// Output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
@@ -135,7 +136,8 @@ impl Target {
         let given = self.tls.files()?;
         if self.has_endpoint() {
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
-            return Ok(Endpoints { addresses: addresses.map(str::to_owned).collect(), tls: given });
+            let addresses = addresses.map(|address| with_default_port(address, default_port(resp)));
+            return Ok(Endpoints { addresses: addresses.collect(), tls: given });
         }
         let local = discovery::find();
         let own = local.as_ref().and_then(|cluster| cluster.tls.clone());
@@ -162,6 +164,10 @@ fn connect(options: kvorum_client::Options) -> anyhow::Result<(Client, Runtime)>
     Ok((client, runtime))
 }
 
+const fn default_port(resp: bool) -> u16 {
+    if resp { NodePorts::BASE.resp } else { NodePorts::BASE.grpc }
+}
+
 /// The addresses in a local cluster: of one node, or of all; a default where there is no cluster.
 fn choose(
     nodes: Option<Vec<LocalNode>>,
@@ -169,9 +175,8 @@ fn choose(
     resp: bool,
 ) -> Result<Vec<String>, WrongUsage> {
     let address = |node: LocalNode| if resp { node.resp } else { node.grpc };
-    let NodePorts { resp: resp_port, grpc: grpc_port, .. } = NodePorts::BASE;
     match (nodes, id) {
-        (None, None) => Ok(vec![loopback(if resp { resp_port } else { grpc_port }).to_string()]),
+        (None, None) => Ok(vec![loopback(default_port(resp)).to_string()]),
         (None, Some(_)) => {
             let text = "--node needs a cluster run by kvorum dev; use --endpoint for others";
             Err(WrongUsage(text.to_owned()))

@@ -45,7 +45,7 @@ pub struct IssueOptions {
     #[arg(value_name = "USER")]
     name: String,
     /// Validity period (10m, 2h, 7d).
-    #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration::seconds)]
     ttl: Duration,
     #[command(flatten)]
     signer: Selection<Signing>,

@@ -24,9 +24,9 @@ Examples:
   kvorum watch --prefix config/ --initial-state
   kvorum watch --prefix orders/ --output json
 
-A line has the kind (put, delete, expire or flush), the key and the value, separated by tabs. Control
-characters are escaped; JSON has the exact bytes, and a cursor in the last event of each response.
-The watch reconnects by itself, without a gap or a duplicate.")]
+A line has the kind (put, delete, expire or flush), the key and the value, separated by tabs.
+Control characters are escaped; JSON has the exact bytes, and a cursor in the last event of each
+response. The watch reconnects by itself, without a gap or a duplicate.")]
 pub struct Options {
     /// The key [default: all keys].
     #[arg(value_parser = bytes())]

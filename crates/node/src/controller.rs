@@ -31,7 +31,7 @@ use std::time::Duration;
 use kvorum_cluster::bootstrap::{Decision, Greeting, Refusal, RefusalKind};
 use kvorum_cluster::gateway::Registration;
 use kvorum_control::{Command, Metadata, Plan};
-use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, Now, Outcome, PartitionId, Queue};
+use kvorum_core::{Error, Executed, Hlc, Mono, NodeId, Now, Outcome, PartitionId, Queue, counted};
 use kvorum_driver::{Occasion, Progress, Rebuild, Step, Synced};
 use kvorum_replication::{Event, Report, Ticket};
 use kvorum_shard::{In, Shard};
@@ -275,7 +275,8 @@ impl Controller {
                 let partitions = layout.partitions_on(self.links.node().me);
                 let held = partitions.filter(|one| *one != PartitionId::METADATA).count();
                 tracing::warn!(
-                    "[REPLICATE] {held} partitions are being rebuilt from other nodes: {reason}"
+                    "[REPLICATE] replicas of {} are being rebuilt from other nodes: {reason}",
+                    counted(held, "partition")
                 );
             }
         } else if rebuild == Some(Rebuild::Resumed) {
@@ -298,13 +299,13 @@ impl Controller {
         self.publish_cluster(driver);
         let nodes = layout.nodes().len();
         if self.links.node().gateway {
-            tracing::info!("serving as a gateway of a cluster of {nodes} nodes");
+            tracing::info!("serving as a gateway of a cluster of {}", counted(nodes, "node"));
         } else {
             self.members.open(layout.nodes(), founded.nodes(), self.bootstrap.borrow().start());
             for setting in self.bootstrap.borrow().ignored_options(layout) {
                 tracing::warn!("ignoring bootstrap-only setting: {setting}");
             }
-            tracing::info!("serving in a cluster of {nodes} nodes");
+            tracing::info!("serving in a cluster of {}", counted(nodes, "node"));
         }
     }
 

@@ -278,6 +278,9 @@ async fn prove_secret(secrets: &Secrets, stream: &mut TcpStream) -> io::Result<(
         let why = "it did not ask for the cluster_secret; it may have none, use TLS or be down";
         io::Error::new(error.kind(), format!("{why} ({error})"))
     })?;
+    if answering.starts_with(b"-ERR ") {
+        return Err(io::Error::other("this is a Redis port; use the node's gRPC port"));
+    }
     let challenge = Challenge { dialling, answering };
     stream.write_all(&challenge.prove(secrets).concat()).await?;
     let mut answer = [0; PROOF_BYTES];

@@ -2,7 +2,7 @@
 
 use kvorum_cluster::health::PartitionHealth;
 use kvorum_cluster::membership::{HealthReport, MemberState};
-use kvorum_core::{KeyStats, Layout, NodeId, PartitionId};
+use kvorum_core::{KeyStats, Layout, NodeId, PartitionId, counted};
 use kvorum_storage::{EngineKind, KeyStatus};
 
 use crate::activity::Activity;
@@ -26,7 +26,9 @@ impl Serving {
     pub fn unready_reason(&self) -> Option<String> {
         match self {
             Serving::No(why) => Some(why.clone()),
-            Serving::Rebuilding(count) => Some(format!("{count} partitions are not rebuilt yet")),
+            Serving::Rebuilding(count) => {
+                Some(format!("{} not rebuilt yet", counted(count, "partition")))
+            }
             Serving::Yes => None,
         }
     }

@@ -6,6 +6,7 @@
 //! - [`convert`]: between those messages and the types of `kvorum-core`.
 //! - [`DESCRIPTORS`] and [`methods`]: service descriptors, for reflection and metrics.
 //! - [`GrpcOnly`] and [`is_grpc`]: tell gRPC calls from other HTTP requests.
+//! - [`wrong_port_hint`]: explains a call to a port that does not serve gRPC.
 //!
 //! **Invariant:** prost types stay in this crate, in the gRPC front end, in the peer streams of
 //! `node` and in the client.
@@ -14,9 +15,11 @@ mod codec;
 pub mod convert;
 mod descriptors;
 mod grpc_only;
+mod wrong_port;
 
 pub use descriptors::{DESCRIPTORS, methods};
 pub use grpc_only::{GrpcOnly, is_grpc};
+pub use wrong_port::wrong_port_hint;
 
 /// The package `kvorum`.
 pub mod kvorum {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, KeyspaceId, Layout, Mode, Op, Outcome, PartitionId,
-    Reply, SLOTS, ScanLimit, Slot, Want,
+    Reply, SLOTS, ScanLimit, Slot, Want, counted,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -238,10 +238,14 @@ impl Job for Flush {
         if let Some(ErrorReply { code, text }) = self.failure {
             let done = match (self.flushed, self.deleted) {
                 (0, 0) => return Err(ErrorReply { code, text }),
-                (0, keys) => format!("{keys} keys were deleted"),
-                (partitions, 0) => format!("{partitions} partitions were emptied"),
+                (0, keys) => format!("{} deleted", counted(keys, "key")),
+                (partitions, 0) => format!("{} emptied", counted(partitions, "partition")),
                 (partitions, keys) => {
-                    format!("{partitions} partitions were emptied and {keys} more keys deleted")
+                    format!(
+                        "{} emptied and {} deleted",
+                        counted(partitions, "partition"),
+                        counted(keys, "more key")
+                    )
                 }
             };
             let text = format!("{done}; one of the others: {text}");

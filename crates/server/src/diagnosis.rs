@@ -1,6 +1,8 @@
 //! Cluster diagnosis: a description and a remedy per problem. Shared by `kvorum status` and the
 //! admin UI, so that they agree.
 
+use kvorum_core::counted;
+
 /// The observed state of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeObservation {
@@ -128,7 +130,8 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
         let sentence = format!("node {id} cannot rebuild: it reaches too few intact replicas");
         return found(sentence, "start or reconnect the nodes that it does not reach", look());
     }
-    let sentence = format!("node {id} is still rebuilding {} partitions", node.rebuilding);
+    let sentence =
+        format!("node {id} is still rebuilding {}", counted(node.rebuilding, "partition"));
     found(sentence, "wait until it is ready before you stop another node", String::new())
 }
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use kvorum_core::layout::{Assignment, Placement, RegionPolicy};
 use kvorum_core::{
     CachePolicy, Consistency, Error, Eviction, Keyspace, KeyspaceId, Mode, Outcome, PartitionId,
+    counted,
 };
 
 use super::regions;
 use crate::draft::{Draft, refuse};
 use crate::metadata::NodeState;
-use crate::plan::counted;
 use crate::split::{MAX_PARTITIONS, recommended_partitions};
 use crate::view::ClusterView;
 use crate::{Fence, leaders, seal};
@@ -83,7 +83,7 @@ pub(super) fn create(
     }
     add(draft, view, name, spec)?;
     let (Keyspace { mode, .. }, replication, count) = find(draft, name)?;
-    let partitions = counted(count.into(), "partition");
+    let partitions = counted(count, "partition");
     draft.note(format!("keyspace {name}: {mode}, replication factor {replication}, {partitions}"));
     Ok(())
 }
@@ -259,7 +259,7 @@ pub(super) fn swap(draft: &mut Draft, view: &ClusterView, numbers: [u16; 2]) -> 
 
 pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u16) -> Outcome<()> {
     let (keyspace, _, partitions) = find_published(draft, name)?;
-    let has = counted(partitions.into(), "partition");
+    let has = counted(partitions, "partition");
     if count == partitions {
         draft.note(format!("keyspace {name} already has {has}"));
         if let Some(pending) = draft.metadata.splits.remove(&keyspace.placement) {

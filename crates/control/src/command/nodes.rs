@@ -1,12 +1,11 @@
 //! Commands on nodes.
 
-use kvorum_core::{Mode, NodeId, Outcome, PartitionId};
+use kvorum_core::{Mode, NodeId, Outcome, PartitionId, counted};
 
 use crate::draft::{Draft, refuse};
 use crate::health::Health;
 use crate::lifecycle::raise_level;
 use crate::metadata::{NodeInfo, NodeRecord, NodeState};
-use crate::plan::counted;
 use crate::unconfirmed;
 use crate::view::ClusterView;
 

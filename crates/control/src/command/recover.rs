@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use kvorum_core::layout::{Assignment, MoveStage};
-use kvorum_core::{Error, Hlc, Mode, NodeId, Outcome, PartitionId};
+use kvorum_core::{Error, Hlc, Mode, NodeId, Outcome, PartitionId, counted};
 
 use crate::draft::{Draft, refuse};
 use crate::health::{Health, majority};
 use crate::metadata::{EPOCH_SHIFT, Metadata, NodeRecord, NodeState};
-use crate::plan::{Loss, counted};
+use crate::plan::Loss;
 use crate::view::ClusterView;
 use crate::{eventual, lifecycle, moves};
 

@@ -2,12 +2,11 @@
 
 use kvorum_core::format::REGIONS_LEVEL;
 use kvorum_core::layout::{Placement, RegionPolicy};
-use kvorum_core::{Mode, Outcome};
+use kvorum_core::{Mode, Outcome, counted};
 
 use super::KeyspaceSpec;
 use crate::draft::{Draft, refuse};
 use crate::lifecycle::raise_level;
-use crate::plan::counted;
 use crate::view::ClusterView;
 
 /// The policy that a spec makes of the present one.

@@ -6,13 +6,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Consistency, Error, FunctionLibrary, Keyspace, KeyspaceId, Layout, Mode, Outcome,
+    Consistency, Error, FunctionLibrary, Keyspace, KeyspaceId, Layout, Mode, Outcome, counted,
 };
 
 use super::keyspaces::{self, KeyspaceSpec, MAX_REPLICATION};
 use crate::draft::{Draft, refuse};
 use crate::metadata::Metadata;
-use crate::plan::counted;
 use crate::seal;
 use crate::view::ClusterView;
 

@@ -45,6 +45,14 @@ fn named(cluster: &Cluster, name: &str) -> Keyspace {
 }
 
 #[test]
+fn status_names_an_unfinished_restore() {
+    let mut cluster = upgraded(3);
+    let (restored, _) = stage(&mut cluster, "a", KeyspaceSpec::default());
+    let advice = cluster.state().summary().advice.concat();
+    assert!(advice.contains(&format!("keyspace drop {}", restored.staging)), "{advice}");
+}
+
+#[test]
 fn feed_commands_refused_while_any_node_is_older() {
     let mut cluster = upgraded(3);
     cluster.node(2).info.feature_levels = (1, FEED_LEVEL - 1);

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use clap::builder::RangedU64ValueParser;
 use clap::{ArgGroup, Args};
 use kvorum_backup::{Event, Listing, Location, Retention, State, format_time};
+use kvorum_core::counted;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -152,7 +153,7 @@ pub fn prune(options: &PruneOptions) -> anyhow::Result<Exit> {
              {error}"
         )));
     }
-    let count = format!("{} of {total} backups", expired.len());
+    let count = format!("{} of {}", expired.len(), counted(total, "backup"));
     let rows = if expired.is_empty() { String::new() } else { format!("{}\n", table(&expired)) };
     if !options.dry_run && !expired.is_empty() {
         if !options.yes {
@@ -176,7 +177,13 @@ fn table(listings: &[Listing]) -> String {
         state.extend(summary.filter(|summary| summary.partial).map(|_| ", some keyspaces"));
         state.extend(summary.filter(|summary| summary.is_encrypted()).map(|_| ", encrypted"));
         let keys = summary.map(|summary| summary.keys.to_string()).unwrap_or_default();
-        let [from, to] = window(one).map(Option::unwrap_or_default);
+        let [from, to] = match (window(one), summary) {
+            ([None, None], Some(summary)) if one.state == State::Complete => {
+                let time_ms = one.complete_ms().unwrap_or(summary.started_ms);
+                [format_time(time_ms), "(this state only)".to_owned()]
+            }
+            (window, _) => window.map(Option::unwrap_or_default),
+        };
         [one.id.clone(), state, keys, output::size(one.bytes), from, to]
     });
     let table = output::table(["backup", "state", "keys", "size", "restorable from", "to"], rows);

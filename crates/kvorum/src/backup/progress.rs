@@ -2,6 +2,7 @@
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use kvorum_backup::{Error, Event, Location, format_time};
+use kvorum_core::counted;
 use serde_json::json;
 
 use crate::output::{self, Format};
@@ -48,8 +49,11 @@ impl Progress {
                 let bytes = summary.bytes;
                 let encrypted = summary.is_encrypted();
                 let suffix = if encrypted { ", encrypted" } else { "" };
-                let text =
-                    format!("created backup {id}: {keys} keys, {}{suffix}", output::size(bytes));
+                let text = format!(
+                    "created backup {id}: {}, {}{suffix}",
+                    counted(keys, "key"),
+                    output::size(bytes)
+                );
                 let time = format_time(summary.started_ms);
                 let document = json!({"id": id, "time": time, "keys": keys, "bytes": bytes, "encrypted": encrypted});
                 // Archiving goes on without a reader.

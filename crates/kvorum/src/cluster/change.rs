@@ -12,6 +12,7 @@ use super::progress::{self, Goal};
 use super::session::Session;
 use super::text;
 use crate::exit::{Exit, Failure, WrongUsage};
+use crate::node_arg;
 use crate::output::{self, Format};
 use crate::target::Target;
 
@@ -70,8 +71,19 @@ impl ChangeFlags {
     /// # Errors
     /// If it is refused or not confirmed, or the wait ends early.
     pub fn run(&self, change: &Change) -> anyhow::Result<Exit> {
+        self.run_with_nodes(|_| Ok(change.clone()))
+    }
+
+    /// Like [`ChangeFlags::run`]; `build` gets a function from a node's number or name to its id.
+    pub(super) fn run_with_nodes(
+        &self,
+        build: impl FnOnce(&mut dyn FnMut(&str) -> anyhow::Result<u32>) -> anyhow::Result<Change>,
+    ) -> anyhow::Result<Exit> {
         let format = self.wait.output();
         let (mut session, runtime) = self.wait.connect()?;
+        let mut id_of =
+            |node: &str| runtime.block_on(node_arg::resolve(node, session.local_status()));
+        let change = &build(&mut id_of)?;
         let mut plan = runtime.block_on(session.plan(change)).map_err(Failure::from)?;
         let shown = text::plan(&plan);
         if self.dry_run || (*change == Change::Rebalance && plan.moves.is_empty() && !self.yes) {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{FormattedDuration, ProgressBar, ProgressFinish};
 use kvorum_client::{Change, ClusterStatus, Error, Move};
+use kvorum_core::counted;
 use kvorum_server::escape;
 
 use super::session::Session;
@@ -165,7 +166,7 @@ impl Estimate {
             (None, Err(_)) => "ETA unknown".to_owned(),
         };
         let done = self.moves - moves.len();
-        format!("{done} of {} moves done, {} left, {outlook}", self.moves, size(bytes))
+        format!("{done} of {} done, {} left, {outlook}", counted(self.moves, "move"), size(bytes))
     }
 }
 

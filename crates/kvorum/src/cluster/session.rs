@@ -54,6 +54,17 @@ impl Session {
         status
     }
 
+    /// The status according to the first node that answers, which needs no quorum.
+    pub async fn local_status(&mut self) -> Result<ClusterStatus, Error> {
+        for _ in 0..self.others.len() {
+            match retrying(|| self.client.cluster_status(false)).await {
+                Err(Error::Unavailable { .. }) => self.fail_over(),
+                outcome => return outcome,
+            }
+        }
+        retrying(|| self.client.cluster_status(false)).await
+    }
+
     fn learn(&mut self, status: &ClusterStatus) {
         for node in status.nodes.iter().filter(|node| node.up && !node.address.is_empty()) {
             if node.id != status.node && !self.others.contains(&node.address) {
@@ -74,9 +85,9 @@ impl Session {
 }
 
 /// Retries while the node is starting, or the reports of the nodes disagree just after a failure.
-async fn retrying<F: Future<Output = Result<Plan, Error>>>(
+async fn retrying<T, F: Future<Output = Result<T, Error>>>(
     call: impl Fn() -> F,
-) -> Result<Plan, Error> {
+) -> Result<T, Error> {
     let started = Instant::now();
     loop {
         match call().await {

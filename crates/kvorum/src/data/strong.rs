@@ -50,7 +50,7 @@ pub struct CasOptions {
     #[command(flatten)]
     only: CasCondition,
     /// Time to live (250ms, 10s, 5m, 2h, 7d).
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, value_name = "TIME", value_parser = duration::seconds)]
     ttl: Option<Duration>,
     #[command(flatten)]
     access: Access,
@@ -96,7 +96,7 @@ pub struct ExpireOptions {
     #[arg(value_parser = bytes())]
     key: Bytes,
     /// Time to live (250ms, 10s, 5m, 2h, 7d).
-    #[arg(value_name = "TIME", value_parser = duration::parse, required_unless_present = "never")]
+    #[arg(value_name = "TIME", value_parser = duration::seconds, required_unless_present = "never")]
     ttl: Option<Duration>,
     /// Remove the TTL.
     #[arg(long, conflicts_with = "ttl")]

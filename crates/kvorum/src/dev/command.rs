@@ -3,6 +3,7 @@
 use super::cuts::list;
 use super::process::Action;
 use super::regions::Regions;
+use crate::node_arg;
 
 /// What `help` says.
 pub const HELP: &str = "\
@@ -19,6 +20,7 @@ What can be typed here:
   add us        with --regions: start it in this region instead of the smallest
   drain 2       move all replicas off node 2
   status        show the state of each node
+A node is given by number or by name: 2 or node-2.
 Ctrl-C, or the end of input, stops all nodes.";
 
 /// A line of the console.
@@ -84,7 +86,8 @@ pub fn parse(line: &str, nodes: &[u32], regions: &Regions) -> Result<Option<Comm
 }
 
 fn cut(arguments: &[&str], nodes: &[u32], regions: &Regions) -> Result<Command, String> {
-    let is_region = |text: &str| regions.count() > 0 && text.starts_with(char::is_alphabetic);
+    let is_word = |text: &str| text.starts_with(char::is_alphabetic) && !text.starts_with("node-");
+    let is_region = |text: &str| regions.count() > 0 && is_word(text);
     let side = |text: &str| -> Result<Vec<u32>, String> {
         let part = |part| match is_region(part) {
             true => regions.find(part).map(|name| regions.nodes_in(name)),
@@ -94,7 +97,7 @@ fn cut(arguments: &[&str], nodes: &[u32], regions: &Regions) -> Result<Command, 
     };
     let (some, others) = match arguments {
         [some, others] => (side(some)?, side(others)?),
-        [region] if region.starts_with(char::is_alphabetic) => {
+        [region] if is_word(region) => {
             let some = regions.nodes_in(regions.find(region)?);
             let others = nodes.iter().copied().filter(|node| !some.contains(node)).collect();
             (some, others)
@@ -114,7 +117,7 @@ fn cut(arguments: &[&str], nodes: &[u32], regions: &Regions) -> Result<Command, 
 }
 
 fn number(text: &str, nodes: &[u32]) -> Result<u32, String> {
-    let node = text.parse().ok().filter(|node| nodes.contains(node));
+    let node = node_arg::number(text).ok().filter(|node| nodes.contains(node));
     node.ok_or_else(|| format!("unknown node {text:?}; the nodes are {}", list(nodes)))
 }
 
@@ -132,6 +135,8 @@ mod tests {
         let cut = Command::Cut(vec![1], vec![2, 3]);
         assert_eq!(parse(" cut  1 2,3\r", &[1, 2, 3]), Ok(Some(cut)));
         assert_eq!(parse("kill 2", &[1, 2]), Ok(Some(Command::Do(Action::Kill, 2))));
+        assert_eq!(parse("kill node-2", &[1, 2]), Ok(Some(Command::Do(Action::Kill, 2))));
+        assert_eq!(parse("cut node-1 us", &[1, 2]), Ok(Some(Command::Cut(vec![1], vec![2]))));
         assert_eq!(parse(" ", &[1]), Ok(None));
     }
 

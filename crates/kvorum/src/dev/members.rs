@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use kvorum_core::counted;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
@@ -45,7 +46,7 @@ impl Members {
         if regions.is_some_and(|wanted| wanted != count) {
             let remedy = match count {
                 0 => "without regions; use".to_owned(),
-                _ => format!("with {count} regions; use --regions {count},"),
+                _ => format!("with {}; use --regions {count},", counted(count, "region")),
             };
             let reason = format!(
                 "{directory} holds the data of a cluster {remedy} --ephemeral or another --data-dir"
@@ -58,8 +59,9 @@ impl Members {
             return Ok(members);
         }
         let reason = format!(
-            "{directory} holds the data of a cluster of {present} nodes; use --nodes {present} (`add` \
-             in the console grows it) or another --data-dir"
+            "{directory} holds the data of a cluster of {}; use --nodes {present} (`add` \
+             in the console grows it) or another --data-dir",
+            counted(present, "node")
         );
         Err(Refused::because(reason).into())
     }

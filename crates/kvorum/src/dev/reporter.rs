@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kvorum_core::counted;
 use serde_json::json;
 
 use super::console::Health;
@@ -58,8 +59,8 @@ impl Reporter {
             if names.is_empty() { String::new() } else { format!(" in {}", names.join(", ")) };
         let gateway = cluster.nodes.iter().any(|node| node.gateway);
         let text = format!(
-            "starting {} nodes{}{place}, data in {}",
-            cluster.nodes.iter().filter(|node| !node.gateway).count(),
+            "starting {}{}{place}, data in {}",
+            counted(cluster.nodes.iter().filter(|node| !node.gateway).count(), "node"),
             if gateway { " and a gateway" } else { "" },
             shown(&cluster.data_dir).display()
         );

@@ -6,6 +6,7 @@ use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use kvorum_core::counted;
 use kvorum_server::config::quoted;
 
 use super::Options;
@@ -290,7 +291,7 @@ fn one_for_each(hosts: &Hosts, nodes: u32) -> Result<(), String> {
             hosts.0.iter().find(|host| host.is_empty() || host.contains(char::is_whitespace));
         return wrong.map_or(Ok(()), |host| Err(format!("invalid host {host:?}")));
     }
-    Err(format!("{named} hosts are named for {nodes} nodes"))
+    Err(format!("{} named for {}", counted(named, "host"), counted(nodes, "node")))
 }
 
 #[cfg(test)]

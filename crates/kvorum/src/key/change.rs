@@ -23,7 +23,7 @@ const STALE_FOR: Duration = Duration::from_secs(3);
 #[derive(Args, Debug)]
 pub struct Options {
     /// Maximum time to wait for completion.
-    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration::seconds)]
     wait: Duration,
     #[command(flatten)]
     target: Target,

@@ -5,6 +5,7 @@ mod listing;
 
 use clap::{Args, Subcommand};
 use kvorum_client::{Client, Error, Quarantined, Version};
+use kvorum_core::counted;
 use serde_json::json;
 
 use self::listing::{Listing, document, list, text};
@@ -216,7 +217,7 @@ fn discard(options: &DropOptions) -> anyhow::Result<Exit> {
     let (dropped, silent) = runtime.block_on(drop_each(&client, &which)).map_err(Failure::from)?;
     match target.output {
         Format::Text => {
-            let mut lines = vec![format!("{dropped} records dropped")];
+            let mut lines = vec![format!("{} dropped", counted(dropped, "record"))];
             lines.extend(listing::problems(&silent));
             output::line(&lines.join("\n"))?
         }

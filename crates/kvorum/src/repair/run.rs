@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_client::{Client, Error, NodeInfo};
+use kvorum_core::counted;
 use serde_json::{Value, json};
 
 use super::pairs::{NodeReply, PairStatus, pairs};
 use crate::exit::{Exit, Failure, WrongUsage};
 use crate::output::{self, Format, size};
 use crate::target::Target;
-use crate::{duration, nodes};
+use crate::{duration, node_arg, nodes};
 
 /// How often the nodes are asked how far they are.
 const ASK: Duration = Duration::from_millis(250);
@@ -31,11 +32,11 @@ pub struct Options {
     /// Wait for this eventual keyspace only; all are compared.
     #[arg(long, short, value_name = "NAME")]
     keyspace: Option<String>,
-    /// Only between this node and the others.
-    #[arg(long, value_name = "ID")]
-    peer: Option<u32>,
+    /// Only between this node (number or name) and the others.
+    #[arg(long, value_name = "NODE")]
+    peer: Option<String>,
     /// Maximum time to wait for completion.
-    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration::seconds)]
     wait: Duration,
     #[command(flatten)]
     target: Target,
@@ -73,8 +74,12 @@ async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
     let keyspace = options.keyspace.as_deref();
     let deadline = Instant::now() + options.wait;
     let all = nodes::in_service(client).await.map_err(Failure::from)?;
+    let only = match &options.peer {
+        Some(peer) => Some(node_arg::resolve(peer, client.cluster_status(false)).await?),
+        None => None,
+    };
     let ids: Vec<u32> = all.iter().map(|(node, _)| node.id).collect();
-    if let Some(peer) = options.peer.filter(|peer| !ids.contains(peer)) {
+    if let Some(peer) = only.filter(|peer| !ids.contains(peer)) {
         return Err(WrongUsage(format!("there is no node {peer}; the nodes are {ids:?}")).into());
     }
     let mut begun = Vec::new();
@@ -82,7 +87,7 @@ async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
     let mut silent = Vec::new();
     for (node, its_client) in all {
         // A node has no replicas to compare with its own.
-        let peer = options.peer.filter(|peer| *peer != node.id);
+        let peer = only.filter(|peer| *peer != node.id);
         let answer = match &its_client {
             Some(its_client) => begin(its_client, keyspace, peer).await,
             None => Ok(None),
@@ -96,8 +101,7 @@ async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
         }
     }
     let bar = progress_bar();
-    let about =
-        |(one, other): &(u32, u32)| options.peer.is_none_or(|peer| [*one, *other].contains(&peer));
+    let about = |(one, other): &(u32, u32)| only.is_none_or(|peer| [*one, *other].contains(&peer));
     loop {
         let mut now = pairs(&ask(&begun, keyspace).await);
         now.retain(|names, _| about(names));
@@ -214,9 +218,9 @@ fn text(outcome: &Outcome) -> String {
     let pairs = outcome.pairs.values();
     let total = |of: fn(&PairStatus) -> u64| pairs.clone().map(of).sum::<u64>();
     let mut lines = vec![format!(
-        "{} partitions were compared, {} records repaired, {} exchanged",
-        total(|pair| pair.compared.into()),
-        total(|pair| pair.sent + pair.received),
+        "{} compared, {} repaired, {} exchanged",
+        counted(total(|pair| pair.compared.into()), "partition"),
+        counted(total(|pair| pair.sent + pair.received), "record"),
         size(total(|pair| pair.bytes)),
     )];
     match outcome.problems.is_empty() {
@@ -289,7 +293,7 @@ mod tests {
         subtract(&mut pairs, &told(earlier));
         pairs.remove(&(1, 3));
         let outcome = Outcome { pairs, problems: Vec::new() };
-        let expected = "256 partitions were compared, 4 records repaired, 1.0 KiB \
+        let expected = "256 partitions compared, 4 records repaired, 1.0 KiB \
                         exchanged\nall replicas are in sync";
         assert_eq!(text(&outcome), expected);
         assert_eq!(document(&outcome)["pairs"][0]["sent"], json!(4));

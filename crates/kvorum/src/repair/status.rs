@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kvorum_client::{Client, Error, KeyspaceRepair};
+use kvorum_core::counted;
 use serde_json::{Value, json};
 
 use super::pairs::{NodeReply, PairStatus, pairs};
@@ -133,7 +134,7 @@ fn text(
 ) -> String {
     let mut lines = vec![format!(
         "  {:<8}{:>11}{:>8}  {:<13}{:<13}{:>9}{:>9}{:>11}",
-        "nodes", "partitions", "differ", "compared", "the same", "sent", "received", "bytes"
+        "nodes", "partitions", "differ", "compared", "last in sync", "sent", "received", "bytes"
     )];
     let age = |age: Option<Duration>| age.map_or_else(|| "never".to_owned(), ago);
     for ((one, other), pair) in pairs {
@@ -154,13 +155,14 @@ fn text(
             Some(age) => format!("GC horizon {}", ago(age)),
             None => "no GC horizon since the start".to_owned(),
         };
-        lines.push(format!("  keyspace {name}: {tombstones} tombstones; {floor}"));
+        lines.push(format!("  keyspace {name}: {}; {floor}", counted(tombstones, "tombstone")));
     }
     let statuses = || told.iter().filter_map(|told| told.status.as_ref());
     for status in statuses().filter(|status| status.quarantined > 0) {
         lines.push(format!(
-            "  {} records wait in quarantine on node {}: kvorum repair quarantine list",
-            status.quarantined, status.node
+            "  {} in quarantine on node {}: kvorum repair quarantine list",
+            counted(status.quarantined, "record"),
+            status.node
         ));
     }
     for status in statuses() {
@@ -274,7 +276,7 @@ mod tests {
         let mut told = [node(1, Some(Vec::new())), node(2, Some(Vec::new()))];
         told[1].status.as_mut().unwrap().quarantined = 3;
         let shown = text(&told, &pairs(&told), &[]);
-        let line = "  3 records wait in quarantine on node 2: kvorum repair quarantine list";
+        let line = "  3 records in quarantine on node 2: kvorum repair quarantine list";
         let lines = shown.lines().filter(|line| line.contains("quarantine"));
         assert_eq!(lines.collect::<Vec<_>>(), [line]);
         assert_eq!(document(&told, &pairs(&told), &[])["nodes"][1]["quarantined"], json!(3));

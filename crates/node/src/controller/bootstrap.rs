@@ -25,7 +25,7 @@ use kvorum_cluster::bootstrap::{
 use kvorum_cluster::gateway::Registration;
 use kvorum_cluster::placement::{self, BootstrapOptions};
 use kvorum_control::{Metadata, NodeInfo};
-use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now};
+use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now, counted};
 use kvorum_driver::{
     Awaited, BootstrapState, Discovery, Progress, Step, StopReason, Stored, counts_as_asked,
 };
@@ -222,7 +222,7 @@ impl Bootstrap {
         }
         match self.peers.iter().filter(|peer| peer.id.is_none()).count() {
             0 => AWAITING_CALL.to_owned(),
-            silent => format!("waiting for {silent} nodes of the list of peers"),
+            silent => format!("waiting for {} of the list of peers", counted(silent, "node")),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use kvorum_control::{Metadata, NodeState};
 use kvorum_core::layout::Assignment;
-use kvorum_core::{Layout, NodeId, PartitionId};
+use kvorum_core::{Layout, NodeId, PartitionId, counted};
 
 pub(super) fn log(me: NodeId, old: &Metadata, new: &Metadata) {
     if old.epoch() != new.epoch() {
@@ -26,7 +26,7 @@ pub(super) fn log(me: NodeId, old: &Metadata, new: &Metadata) {
     log_keyspaces(&old.layout, &new.layout);
     log_moves(me, &old.layout, &new.layout);
     match (old.targets.len(), new.targets.len()) {
-        (0, moves @ 1..) => tracing::info!("[CLUSTER] rebalancing {moves} partitions"),
+        (0, moves @ 1..) => tracing::info!("[CLUSTER] rebalancing {}", counted(moves, "partition")),
         (1.., 0) => tracing::info!("[CLUSTER] rebalancing is complete"),
         _ => {}
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kvorum_core::{Chunk, ChunkCounts, Layout, Mode, NodeId, Now, PartitionId};
+use kvorum_core::{Chunk, ChunkCounts, Layout, Mode, NodeId, Now, PartitionId, counted};
 use kvorum_replication::Report;
 use kvorum_shard::Comparison;
 use metrics::{Counter, counter};
@@ -121,8 +121,8 @@ impl Repairs {
         }
         if !differing.is_empty() {
             tracing::info!(
-                "[ANTI-ENTROPY] replicas here and on node {with} differed: {total} records were \
-                 repaired"
+                "[ANTI-ENTROPY] replicas here and on node {with} differed: {} repaired",
+                counted(total, "record")
             );
         }
     }

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use kvorum_core::{ERASURE_TARGET, KeyspaceId, Layout, MAX_TIME_MS, Mono, PartitionId, Slot};
+use kvorum_core::{
+    ERASURE_TARGET, KeyspaceId, Layout, MAX_TIME_MS, Mono, PartitionId, Slot, counted,
+};
 use kvorum_replication::Report;
 use metrics::{Counter, counter, describe_counter};
 
@@ -159,8 +161,9 @@ impl Reports {
         }
         if records > 0 {
             tracing::warn!(
-                "[REPLICATE] quarantined {records} records older than the GC horizon: kvorum \
-                 repair quarantine list"
+                "[REPLICATE] quarantined {} older than the GC horizon: kvorum \
+                 repair quarantine list",
+                counted(records, "record")
             );
         }
     }
@@ -202,7 +205,10 @@ impl Reports {
                 tracing::info!("[REPLICATE] node {to} is back: replaying {keys} hints");
             }
             Report::HintsReplayed { to, keys } => {
-                tracing::info!("[REPLICATE] hint replay to node {to} is complete: {keys} keys");
+                tracing::info!(
+                    "[REPLICATE] hint replay to node {to} is complete: {}",
+                    counted(keys, "key")
+                );
             }
             Report::HintsOverflowed { to } => {
                 tracing::warn!(

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kvorum_core::{Mono, Now};
+use kvorum_core::{Mono, Now, counted};
 use kvorum_shard::{In, Shard};
 use tokio::sync::oneshot;
 
@@ -70,7 +70,7 @@ impl Shutdown {
         driver.step(now, In::Leave);
         let left = left_to_transfer(driver);
         if left > 0 {
-            tracing::info!("transferring leadership of {left} partitions");
+            tracing::info!("transferring leadership of {}", counted(left, "partition"));
         }
         let since = now.mono;
         let progress = now.mono;
@@ -90,7 +90,7 @@ impl Shutdown {
             self.done = !transfers.goes_on(left, now.mono);
             self.transfers = Some(transfers);
             if self.done && left > 0 {
-                tracing::warn!("could not transfer leadership of {left} partitions");
+                tracing::warn!("could not transfer leadership of {}", counted(left, "partition"));
             }
         }
         if self.done {

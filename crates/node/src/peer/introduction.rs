@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_proto::kvorum::peer::v1 as wire;
+use kvorum_proto::wrong_port_hint;
 use prost::Message;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::Endpoint;
@@ -117,7 +118,7 @@ async fn attempt(
     let answer = client.hello(wire::Announcement::from(ours)).await;
     let said = answer.map_err(|status| match status.code() {
         Code::PermissionDenied => CallError::Unauthenticated(status.message().to_owned()),
-        _ => CallError::Failed(status.message().to_owned()),
+        _ => CallError::Failed(wrong_port_hint(&status).unwrap_or(status.message()).to_owned()),
     })?;
     let said = Announcement::try_from(said.into_inner()).map_err(str::to_owned)?;
     guard.check_node(&proof, &said.name)?;

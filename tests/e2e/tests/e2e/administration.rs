@@ -67,7 +67,7 @@ fn join_and_removal_rebalance_replicas() {
     assert!(cli(&cluster, 1, "cluster remove 1", 2).contains("--yes"));
     assert!(cli(&cluster, 1, "cluster remove 1 --dry-run", 0).contains("to copy"));
     assert_eq!(member(&cluster, 1, 1)["state"], "active");
-    cli(&cluster, 1, "cluster remove 1 --yes", 0);
+    cli(&cluster, 1, "cluster remove node-1 --yes", 0);
     until("/nodes and /mapping follow", || {
         let all = get(&cluster, 4, "/nodes")["workers"].to_string()
             + &get(&cluster, 4, "/mapping?key=1").to_string();
@@ -112,6 +112,10 @@ fn dead_node_eviction_restores_health() {
     });
     cli(&cluster, 1, "repair status", 0);
     cli(&cluster, 1, "cluster can-stop 3", 0);
+    assert!(cli(&cluster, 1, "cluster can-stop node-3", 0).contains("node 3 can be stopped"));
+    for line in ["cluster drain db", "cluster replace node-3 db", "repair run --peer db"] {
+        assert!(cli(&cluster, 1, line, 2).contains("there is no node \"db\""));
+    }
     cluster.node_mut(3).kill();
     verify(&cluster, 4);
     until("node 3 is missed", || (member(&cluster, 1, 3)["up"] == false).then_some(()));

@@ -136,6 +136,17 @@ fn set_stores_stdin_up_to_reported_limit() {
 }
 
 #[test]
+fn a_wrong_port_is_named() {
+    let cluster = Plan::nodes(1).start();
+    let ports = cluster.node(1).ports();
+    for (port, name) in [(ports.resp, "Redis"), (ports.peer, "peer port")] {
+        let at = format!("--endpoint=127.0.0.1:{port}");
+        let (code, error) = run_with(&["get", "k", &at], &[], "");
+        assert!(code == 3 && error.contains(name) && error.contains("gRPC port"), "{error}");
+    }
+}
+
+#[test]
 fn the_help_command_prints_what_the_flag_does() {
     for command in [&[][..], &["put"], &["set"], &["repair", "quarantine"]] {
         let (code, help) = run_with(&[&["help"], command].concat(), &[], "");

@@ -65,7 +65,7 @@ fn each_node_has_one_host() {
     let check = |text: &str| one_for_each(&text.parse().unwrap(), 3);
     assert_eq!(check("localhost"), Ok(()));
     assert_eq!(check("a, b, c"), Ok(()));
-    assert_eq!(check("a,b").unwrap_err(), "2 hosts are named for 3 nodes");
+    assert_eq!(check("a,b").unwrap_err(), "2 hosts named for 3 nodes");
     assert_eq!(check("a,,c").unwrap_err(), "invalid host \"\"");
 }
 

@@ -2,7 +2,7 @@
 
 use kvorum_cluster::bootstrap::Membership;
 use kvorum_control::Metadata;
-use kvorum_core::Layout;
+use kvorum_core::{Layout, counted};
 
 use crate::controller::replicas;
 use crate::options::{Options, PeerAddress};
@@ -38,8 +38,11 @@ pub(super) fn check_peers(peers: &[PeerAddress], metadata: &Metadata) -> Result<
     if listed <= count {
         return Ok(());
     }
-    Err(format!("the cluster has {count} nodes, but the list of peers has {listed}; {advice}")
-        .into())
+    Err(format!(
+        "the cluster has {}, but the list of peers has {listed}; {advice}",
+        counted(count, "node")
+    )
+    .into())
 }
 
 /// The bootstrap-only settings that differ from a layout.

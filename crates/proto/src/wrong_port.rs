@@ -1,0 +1,24 @@
+//! Explains the transport errors that a gRPC client gets from a port of another kind.
+
+use std::error::Error as _;
+
+use tonic::{Code, Status};
+
+/// The likely cause of a failed call, if a wrong port would give this status. It is only a hint, and
+/// says nothing about whether the call was executed.
+#[must_use]
+pub fn wrong_port_hint(status: &Status) -> Option<&'static str> {
+    let mut causes = std::iter::successors(status.source(), |&error| error.source());
+    // HTTP/2 reads the start of a text reply, such as `-ERR`, as the length of an oversized frame.
+    if causes.any(|cause| cause.to_string().contains("frame with invalid size")) {
+        Some("wrong port, probably the Redis port; use the node's gRPC port, 50051 by default")
+    } else if status.code() == Code::Unimplemented {
+        Some(
+            "this is not the gRPC port of a kvorum node, 50051 by default; it may be the peer port",
+        )
+    } else if matches!(status.message(), "transport error" | "h2 protocol error: http2 error") {
+        Some("the node has stopped, or this is its Redis or peer port instead of its gRPC port")
+    } else {
+        None
+    }
+}
