@@ -81,78 +81,140 @@ fn keys_and_values_may_be_any_bytes() {
     }
 }
 
-/// Flags that the page describes once: the name of a set, a command that has it, and its flags.
+#[test]
+fn help_texts_fit_without_rewrapping() {
+    let root = Cli::command();
+    for command in leaves(&root).iter().chain([&root]) {
+        let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        for line in after.lines() {
+            assert!(line.chars().count() <= 100, "{line}");
+        }
+    }
+}
+
+/// What the page describes once: the name of a set, a command that has it, and its members, which
+/// are flags, arguments or earlier sets.
 const SHARED: &[(&str, &str, &str)] = &[
+    ("connection", "get", "--endpoint --node --user --password-file --tls-ca --tls-cert --tls-key"),
+    ("token", "get", "--token-file"),
+    ("timeout", "get", "--timeout"),
+    ("output", "get", "--output"),
+    ("yes", "cluster drain", "--yes"),
+    ("client", "get", "@connection @token @timeout @output"),
+    ("data", "get", "@client --keyspace --consistency"),
+    ("wait", "cluster wait", "@connection @token @output --timeout"),
+    ("change", "cluster drain", "@wait @yes --dry-run --no-wait"),
+    ("node", "cluster drain", "<NODE>"),
+    ("ttl", "put", "--ttl"),
+    ("raw", "get", "--raw"),
+    ("config", "server", "--config"),
+    ("completion", "key rotate", "--wait"),
+    ("resp-endpoint", "export", "--resp-endpoint"),
     (
-        "connection",
-        "kvorum get",
-        "--endpoint --node --user --password-file --token-file --tls-ca --tls-cert --tls-key",
+        "keyspace-settings",
+        "keyspace create",
+        "--mode --replication-factor --regions --no-regions --leader-region --no-leader-region \
+         --max-size --eviction --partitions --consistency --read-consistency --write-consistency \
+         --database --no-database",
     ),
-    ("timeout", "kvorum get", "--timeout"),
-    ("output", "kvorum get", "--output"),
-    ("keyspace", "kvorum get", "--keyspace"),
-    ("consistency", "kvorum get", "--consistency"),
-    ("dry-run", "kvorum cluster drain", "--dry-run"),
-    ("yes", "kvorum cluster drain", "--yes"),
-    ("no-wait", "kvorum cluster drain", "--no-wait"),
-    ("wait-timeout", "kvorum cluster drain", "--timeout"),
-    ("users-file", "kvorum user list", "--users-file"),
+    ("location", "backup create", "<LOCATION>"),
+    ("backup-key", "backup create", "--key-file"),
+    ("feature-level", "backup create", "--raise-feature-level"),
+    ("users-file", "user list", "--users-file"),
+    ("roles", "user add", "--role"),
+    ("grant-scope", "role add", "--keyspace --prefix"),
 ];
 
-/// All help texts on one page. A command refers to a shared set only if its help has the same lines.
+/// Arguments whose description only repeats the heading.
+const OBVIOUS: &[&str] = &[
+    "<KEY>  The key",
+    "<KEYS>...  The keys",
+    "<NAME>  The keyspace",
+    "<NAME>  User name",
+    "<NAME>  Role name",
+    "<USER>  User name",
+];
+
+/// The name of a shared set, with its `@`, and the lines that it stands for.
+type Set = (String, Vec<String>);
+
+/// All help texts on one page.
 fn page() -> String {
-    let mut page = "\
-# Commands
-
-This page is generated from `kvorum COMMAND -h`; `--help` may say more. The settings of `kvorum server`
-are in [configuration.md](configuration.md).
-
-## Shared flags
-
-Each command lists, after `Shared:`, which of these sets it takes.
-
-```text
-"
-    .to_owned();
     let mut root = Cli::command().term_width(1000);
     root.build();
     let commands = leaves(&root);
+    let exit_codes = root.get_after_help().unwrap();
+    let mut page = format!(
+        "\
+# Commands
+
+This page is generated from `kvorum COMMAND -h`; `--help` or `kvorum help COMMAND` may say more.
+`kvorum --version` (`-V`) prints the version. The settings of `kvorum server` are in
+[configuration.md](configuration.md).
+
+{exit_codes}
+
+## Shared flags
+
+`@NAME` under a command stands for all the flags of that set.
+
+```text
+"
+    );
     let mut sets = Vec::new();
-    for &(name, source, flags) in SHARED {
-        let source = commands.iter().find(|command| full_name(command) == source).unwrap();
-        let help = help_lines(source);
-        let describe = |flag: &str| {
-            let found =
-                help.iter().find(|line| line.split_whitespace().take(2).any(|word| word == flag));
-            found.unwrap().clone()
+    for &(name, source, members) in SHARED {
+        let help = help_lines(commands.iter().find(|one| path_of(one) == source).unwrap());
+        let describe = |member: &str| {
+            if member.starts_with('@') {
+                return member.to_owned();
+            }
+            let defines = |line: &&String| {
+                line.starts_with(' ') && line.split_whitespace().take(2).any(|word| word == member)
+            };
+            help.iter().find(defines).unwrap().clone()
         };
-        let lines: Vec<String> = flags.split(' ').map(describe).collect();
-        writeln!(page, "{name}:\n{}", lines.join("\n")).unwrap();
-        sets.push((name, lines));
+        let lines: Vec<String> = members.split(' ').map(describe).collect();
+        writeln!(page, "@{name}\n{}", flag_list(&lines).join("\n")).unwrap();
+        sets.push((format!("@{name}"), lines));
     }
     page.push_str("```\n");
-    for command in std::iter::once(&root).chain(&commands) {
-        let mut lines = help_lines(command);
-        let mut shared = Vec::new();
-        for (name, set) in &sets {
-            if set.iter().all(|line| lines.contains(line)) {
-                lines.retain(|line| !set.contains(line));
-                shared.push(*name);
-            }
-        }
-        if !shared.is_empty() {
-            let examples = lines.iter().position(|line| line.starts_with("Example"));
-            let at = examples.unwrap_or(lines.len());
-            lines.insert(at, format!("Shared: {}", shared.join(", ")));
-        }
-        writeln!(page, "\n## {}\n\n```text\n{}\n```", full_name(command), lines.join("\n"))
-            .unwrap();
-    }
+    page.extend(commands.iter().map(|command| section(command, &sets)));
     page
 }
 
-fn full_name(command: &clap::Command) -> &str {
-    command.get_bin_name().unwrap_or(command.get_name())
+/// The help of a command under its usage. It refers to a set only if it has the same lines.
+fn section(command: &clap::Command, sets: &[Set]) -> String {
+    let mut flags = help_lines(&command.clone().after_help(""));
+    let mut lines = vec![flags.remove(0)];
+    let usage = flags.remove(0).strip_prefix("Usage: kvorum ").unwrap().replace(" [OPTIONS]", "");
+    lines.extend(command.get_visible_aliases().map(|alias| format!("Alias: {alias}")));
+    flags.retain(|line| !OBVIOUS.contains(&line.trim()));
+    for (name, set) in sets {
+        if set.iter().all(|line| flags.contains(line)) {
+            flags.retain(|line| !set.contains(line));
+            flags.push(name.clone());
+        }
+    }
+    lines.extend(flag_list(&flags));
+    let after = command.get_after_help().unwrap().to_string() + "\n";
+    // A first example that is the bare command only repeats the heading.
+    let after = after.replace(&format!(":\n  kvorum {}\n", path_of(command)), ":\n");
+    let adds_something = |line: &&str| !matches!(*line, "Example:" | "Examples:");
+    let after: Vec<&str> = after.lines().map(str::trim).filter(adds_something).collect();
+    let text = format!("{}\n\n{}", lines.join("\n"), after.join("\n").trim());
+    format!("\n## `{usage}`\n\n```text\n{}\n```\n", text.trim_end())
+}
+
+/// A line for each flag, and one for all the sets.
+fn flag_list(members: &[String]) -> Vec<String> {
+    let (sets, mut lines): (Vec<_>, Vec<_>) =
+        members.iter().cloned().partition(|member| member.starts_with('@'));
+    lines.extend((!sets.is_empty()).then(|| format!("  {}", sets.join(" "))));
+    lines
+}
+
+fn path_of(command: &clap::Command) -> &str {
+    command.get_bin_name().unwrap().trim_start_matches("kvorum ")
 }
 
 /// The short help without padding, `--help` and the settings, which have a page of their own.
