@@ -1,6 +1,6 @@
 # The image of the Kubernetes operator: one static binary.
 #
-#   docker build -f deploy/docker/operator.Dockerfile -t kvorum-operator:0.1.0 .
+#   docker build -f deploy/docker/operator.Dockerfile -t kvorum-operator:0.2.0 .
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY . .

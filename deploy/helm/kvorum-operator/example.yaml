@@ -4,7 +4,7 @@ kind: KvorumCluster
 metadata:
   name: kv
 spec:
-  image: kvorum:0.1.0
+  image: kvorum:0.2.0
   storage:
     size: 20Gi
     # Needed where there is no default StorageClass, as on EKS.

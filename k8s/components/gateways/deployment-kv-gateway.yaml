@@ -36,7 +36,7 @@ spec:
               app.kubernetes.io/name: kvorum-gateway
       containers:
         - name: kvorum
-          image: kvorum:0.1.0
+          image: kvorum:0.2.0
           imagePullPolicy: IfNotPresent
           args: [server, --weight, "0"]
           # The same settings as the nodes, their list of peers among them.

@@ -46,7 +46,7 @@ spec:
                     app.kubernetes.io/name: kvorum
       containers:
         - name: kvorum
-          image: kvorum:0.1.0
+          image: kvorum:0.2.0
           imagePullPolicy: IfNotPresent
           args: [server]
           envFrom:
