@@ -9,13 +9,11 @@ use kvorum_proto::kv::key_value_client::KeyValueClient;
 use serde_json::{Value, json};
 
 use super::world::{DASHBOARD, MISSED, World, grpc, send, wait};
-use super::{Row, System, not_yet, scripted, tested, tried};
+use super::{Row, System, scripted, tested, tried};
 
 pub fn system() -> System {
-    let about = "Leaderless replication with gossip and anti-entropy, in Python; clients in Node.js, a \
-                 REST gateway and a dashboard.";
     let rows = [clients(), gateway(), replication(), operation()].into_iter().flatten();
-    System { name: "a3.store", about, rows: rows.collect() }
+    System { name: "a3.store", rows: rows.collect() }
 }
 
 fn clients() -> Vec<Row> {
@@ -43,7 +41,7 @@ fn clients() -> Vec<Row> {
         ),
         tested(
             "Requests are spread over the nodes",
-            "every node takes every request; clients go round and leave out who fails",
+            "every node takes every request; clients use round robin and skip failed nodes",
             "crates/client/src/endpoints.rs",
             "round_robin_skips_failed_endpoint",
         ),
@@ -187,7 +185,6 @@ fn operation() -> Vec<Row> {
             "`k8s/`: its pods are run as processes; a real Kubernetes was never tried",
             "k8s/tests/run.sh",
         ),
-        not_yet("Infrastructure on AWS", "`infra/` is written and checked, and was never applied"),
         tested(
             "Rolling updates",
             "a node that is stopped hands over first; clients see no failed operation",

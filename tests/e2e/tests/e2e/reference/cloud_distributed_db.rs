@@ -85,8 +85,7 @@ pub fn system() -> System {
             "k8s/tests/operator/run.sh",
         ),
     ];
-    let about = "A controller with etcd and workers with MongoDB, in Python; REST, and gRPC between workers.";
-    System { name: "Cloud-Distributed-DB", about, rows }
+    System { name: "Cloud-Distributed-DB", rows }
 }
 
 fn every_node_tells_where_a_key_is(world: &World) {

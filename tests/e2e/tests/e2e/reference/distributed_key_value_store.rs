@@ -19,7 +19,7 @@ pub fn system() -> System {
         ),
         tried("Every request carries a token (JWT)", "`jwt_secret`", who_has_no_token_is_refused),
         tested(
-            "All clients have to say who they are",
+            "All clients must authenticate",
             "`auth=required`; `kvorum token issue` and `revoke`",
             "tests/e2e/tests/e2e/security.rs",
             "invalid_and_revoked_tokens_are_rejected",
@@ -43,7 +43,7 @@ pub fn system() -> System {
             "leader_kill_leaves_other_partitions_unaffected",
         ),
         tested(
-            "Who is too far behind gets a copy instead of the log",
+            "A lagging follower gets a snapshot",
             "also a node whose disk is new",
             "tests/e2e/tests/e2e/crashes.rs",
             "wiped_node_votes_again_in_strong_keyspace",
@@ -62,7 +62,7 @@ pub fn system() -> System {
         ),
         tested(
             "A load balancer",
-            "none is needed: every node takes every request; clients go round and leave out who fails",
+            "none is needed: every node takes every request; clients use round robin and skip failed nodes",
             "crates/client/src/endpoints.rs",
             "round_robin_skips_failed_endpoint",
         ),
@@ -78,8 +78,7 @@ pub fn system() -> System {
             "join_and_removal_rebalance_replicas",
         ),
     ];
-    let about = "Raft, a load balancer, tokens and encryption, in Python; JSON over TCP.";
-    System { name: "distributed-key-value-store", about, rows }
+    System { name: "distributed-key-value-store", rows }
 }
 
 /// What PyJWT makes of `{"username": "user1"}` with the secret of the cluster.

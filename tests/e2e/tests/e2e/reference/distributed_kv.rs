@@ -69,8 +69,7 @@ pub fn system() -> System {
             "nodes_hold_more_keys_than_their_memory_does",
         ),
     ];
-    let about = "Consistent hashing, a write-ahead log and bbolt, in Go; gRPC and HTTP.";
-    System { name: "distributed-kv", about, rows }
+    System { name: "distributed-kv", rows }
 }
 
 fn put(key: &str, value: &str) -> kv::PutRequest {

@@ -29,6 +29,5 @@ pub fn system() -> System {
             "local_quorums_and_majority_survive_region_isolation",
         ),
     ];
-    let about = "What their documents name as goals, beyond what they have built.";
-    System { name: "Goals of several of them", about, rows }
+    System { name: "Goals of several of them", rows }
 }
