@@ -12,88 +12,107 @@ pub struct Violation {
     pub details: String,
 }
 
-/// The properties, numbered as in the documentation of the simulation.
+/// The properties, each with the number under which a violation is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Property {
-    /// D1: a log recovers everything it has called durable, and nothing is wrong with it, unless
-    /// its disk was harmed. The only property that the machines tell and not the clients.
+    /// D1: A store with an unharmed disk recovers all durable records and reports no corruption.
     DurableIsRecovered,
-    /// E1: after healing, a key's version is at least that of every write acknowledged by a
-    /// quorum.
+    /// E1: After healing, no quorum-acknowledged write is lost; nor any at `ONE`, unless a disk was
+    /// destroyed or a replica of the key was evicted or removed while unreachable.
     NoAcknowledgedWriteLost,
-    /// E2: after healing, all replicas of a partition come to hold the same, and the sums by which
-    /// they are compared are those of what they hold.
+    /// E2: Replicas converge, purgeable records aside, and their digests are correct. Keys whose
+    /// newest version had one copy, now lost, are exempt.
     ReplicasConverge,
-    /// E3: a quorum read sees every write acknowledged by a quorum before it began.
+    /// E3: A quorum read or scan sees every earlier quorum write. A miss may stand for a purgeable
+    /// record.
     ReadsSeeAcknowledgedWrites,
-    /// E4: quorum reads never go back, and no read goes behind the version it names itself.
+    /// E4: Quorum reads are monotonic, and all reads honour their minimum version. A version that
+    /// was lost with an evicted or removed node may read as a miss.
     ReadsNeverGoBack,
-    /// E5: what a quorum has deleted is never seen again, unless it is written again.
+    /// E5: A value deleted by a quorum never reappears.
     DeletesStayDeleted,
-    /// E6: a version names one write, and what is read is what that write wrote, to that key, and
-    /// as long as it was to last.
+    /// E6: Versions are unique. A value read is intact, respects its expiry, and comes from a write
+    /// to that key not reported as not executed.
     ReadsReturnWhatWasWritten,
-    /// E7: a quorum write that began after another one, or a quorum read, was answered has the
-    /// larger version.
+    /// E7: A quorum write has a higher version than any quorum write or read completed before it.
     LaterWritesWin,
-    /// E8: the GC horizon and the promise of a replica never go back while its disk is kept, and
-    /// nothing that a replica did not hold appears at or below its GC horizon.
+    /// E8: On one disk the GC horizon and the write fence never decrease, and no new record appears
+    /// at or below the horizon.
     HorizonsHold,
-    /// E9: what a node remembers for members that have missed writes stays within its limits.
+    /// E9: Hints stay within their limits.
     HintsAreBounded,
-    /// E10: after healing, operations succeed.
+    /// E10: 20 s after the last fault, all nodes serve, rebuilds have finished and reads at `ALL`
+    /// succeed, except for the keys exempt in E2.
     RecoversAfterHealing,
-    /// S1: what was asked of an object of a strong keyspace could have happened one operation
-    /// after the other, each while its client waited.
+    /// S1: Each strong object's history is linearizable, and expiry is final. For a list, this
+    /// means that each element is popped at most once and none is lost.
     StrongIsLinearizable,
-    /// S2: what was reported "not executed" is never seen.
+    /// S2: A write reported as not executed is never seen.
     NotExecutedNeverShows,
-    /// S3: no acknowledged increment is lost and none is done twice.
+    /// S3: A counter lies between its acknowledged and attempted increments, and no two increments
+    /// return the same value.
     IncrementsCountOnce,
-    /// S4: after healing, every node takes strong operations, and all replicas of a group hold the
-    /// same.
+    /// S4: 20 s after the last fault, every node serves strong reads and writes, and replicas
+    /// agree.
     StrongRecoversAfterHealing,
-    /// S5: a strong read that may be old shows what was there no longer ago than it allows.
+    /// S5: Stale reads stay within their bound.
     AnswersAreNotTooOld,
-    /// S6: a pipeline executes in order, and an abandoned write never lands after a later one.
+    /// S6: A pipeline is linearizable in its own order. Of an abandoned batch only a prefix takes
+    /// effect, and never after a later write.
     PipelinesAreOrdered,
-    /// S7: a write that is retried within its deadline gets its reply, whatever the size.
+    /// S7: A write that is retried within its deadline gets its reply, whatever the size.
     RetriesGetTheirReply,
-    /// S8: after healing, every replica holds the pages of its collections and no others.
+    /// S8: Within 10 s of the cluster settling, every replica holds the pages of its collections
+    /// and no others.
     PagesHaveOwners,
-    /// S9: every command of the Redis protocol gets a reply. Up to the first error, the replies are
-    /// those that Redis gives when it runs the commands in order.
+    /// S9: Every command of the Redis client gets a reply. Up to a pipeline's first error, the
+    /// replies are those of running its commands in order. The client stops at a recovery.
     RespRepliesMatch,
-    /// S10: a value that a tracking client has cached is invalidated soon after it is overwritten.
+    /// S10: A value that a client has cached under `CLIENT TRACKING` is invalidated within five
+    /// seconds of an acknowledged overwrite, not counting the time for which its node is paused.
     CachesAreInvalidated,
-    /// W1: a watcher's events are exactly the committed changes between its start and its cursor.
+    /// W1: Between its start and its cursor, a watcher gets exactly the committed changes of each
+    /// slot, in order and in whole entries. A current position covers every acknowledged write.
     FeedIsExact,
-    /// W2: after healing, every watcher reaches the end of the feed, and a backup completes.
+    /// W2: Within 30 s of the cluster settling, every watcher has reached the end of the feed, and
+    /// the last backup is complete.
     ReadersCatchUp,
-    /// W3: the history ends only where it outgrew its limit, a disk was short of space, or a record
-    /// is damaged on several replicas.
+    /// W3: `COMPACTED` is returned only if the history after the position exceeded its limit and
+    /// its grace period, a disk was short of space, a record is damaged on several replicas, or a
+    /// recovery lost the partition.
     CompactedIsJustified,
-    /// W4: a dump and its tail give the committed state at the final positions.
+    /// W4: A dump, with its tail replayed up to the final positions, equals the committed state at
+    /// those positions, pages of collections included.
     BackupIsExact,
-    /// T1: no value expires early or late, whatever a minority of the clocks shows.
+    /// T1: Values expire neither early nor late by true time. In random runs E6 reports this for
+    /// eventual keyspaces.
     ExpiryFollowsTrueTime,
-    /// A1: every node that reaches a majority serves all keys during a partial network fault.
+    /// A1: During a partial network fault, every node that reaches a majority serves all keys.
     AvailableDuringFault,
-    /// A2: load, a cut link and a flapping node cause no repeated elections.
+    /// A2: Large values cause no election; a cut link or a flapping node causes them only at first.
     LeadershipIsStable,
-    /// A3: a value with one intact copy is served, and the other copies are repaired.
+    /// A3: A value with one intact copy is served through every node, and its other copies are
+    /// repaired.
     IntactCopyIsServed,
-    /// A4: the space of deleted and expired values can be used again within seconds.
+    /// A4: Seconds after a full quota is emptied, more than three quarters as many values fit as at
+    /// first.
     SpaceIsReclaimed,
-    /// A5: a request crosses regions no more often than its level needs.
+    /// A5: Median latency is under a quarter of a round trip between regions at local levels and
+    /// for repeated stale reads, and under 1.3 round trips for a strong write in the leader region.
     RequestsStayLocal,
-    /// A6: every turn ends by itself, without reaching the shard's bound on its passes.
+    /// A6: Every turn ends by itself, in the shard and in each Raft replica. In half of the seeds a
+    /// virtual evaluation clock makes some commands slow, so that they are suspended and others
+    /// wait, until the final check. In most of those seeds, ordinary transactions also span
+    /// entries.
     TurnsEnd,
-    /// C1: after healing, the layout reaches its target, and nodes store only their own partitions.
+    /// C1: Within 60 s of the final reads, every node's summary is settled, every partition has RF
+    /// replicas on active nodes of the right regions, and no node holds records or pages of a
+    /// partition that has left it or of a dropped keyspace.
     ClusterSettles,
-    /// C2: one metadata version has one content, and no process adopts an older one.
+    /// C2: One metadata version has one content, and no process adopts an older version.
     MetadataIsConsistent,
-    /// C3: once a drop or a replacing restore has returned, no member serves the old keyspace.
+    /// C3: Once a drop or a replacing restore has returned, no member acknowledges a quorum write
+    /// to the old keyspace, or answers a quorum, lease or follower read.
     DiscardedIsFenced,
 }
 

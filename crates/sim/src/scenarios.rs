@@ -111,13 +111,15 @@ pub enum Scenario {
     PowerCutAtEarlyFree,
     /// Data is served while the metadata group has no quorum.
     NoMetadataQuorum,
-    /// Moves and splits without faults fail no request.
+    /// A join, a drain, two splits and two RF changes fail no request in either mode.
     OnlineChanges,
     /// A single node grows to three.
     OneToThree,
-    /// A join sends little more than the new node's share.
+    /// With the history turned off, the join of a fourth node causes traffic of at most 1.3 times
+    /// its share of the data.
     JoinCost,
-    /// Fifty nodes converge after a join and after the loss of a zone.
+    /// After the fiftieth node joins and a zone of ten dies, the nodes' replica counts differ by at
+    /// most one.
     FiftyNodes,
     /// Two of three disks are wiped, and the cluster is recovered.
     TwoDisksLost,
@@ -147,15 +149,19 @@ pub enum Scenario {
     OriginalDiskReturns,
     /// Two of three nodes start on empty disks, and then one or both get their original ones back.
     OriginalDiskRescues,
-    /// A leader dies while replicas move to a node that has joined.
+    /// If a node dies during a join, every partition takes writes within 5 s.
     JoinFailover,
     /// Eventual keys are deleted while their keyspace is split.
     DeleteDuringSplit,
-    /// Three regions 80 ms apart: latencies, and five idle minutes.
+    /// Nine nodes in three regions 80 ms apart meet the latency bounds of A5, and hold no election
+    /// in five idle minutes.
     ThreeRegions,
-    /// Three regions 150 ms apart: five idle minutes, a failover, a join and a drain.
+    /// With three regions 150 ms apart, five idle minutes pass without an election, a failover
+    /// stays in the leader region, and a join and a drain fail no request.
     DistantRegions,
-    /// The leader region is cut off for longer than `evict_after`, and then another.
+    /// While the leader region, and then another, is cut off for three times `evict_after`, local
+    /// quorums and the majority keep serving, and no node is evicted. Afterwards the replicas
+    /// converge and leadership returns.
     RegionCut,
     /// A region is cut off while a keyspace moves out of it.
     RegionDropped,
