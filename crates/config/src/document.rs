@@ -10,9 +10,12 @@ const INTRODUCTION: &str = "\
 
 This page is made from the table of settings in `crates/config/src/table.rs`.
 
+The environment variable of a setting is `KVORUM_` followed by its name in capitals, such as
+`KVORUM_DATA_DIR` for `data_dir`. It wins over any other variable that the table names.
+
 Flags win over the environment, the environment over the file (`--config FILE` or `KVORUM_CONFIG`),
-the file over the defaults. In the environment a `KVORUM_` name wins over the others, and the variables
-that Kubernetes sets for Services (`KVORUM_HTTP_PORT=tcp://…`) are ignored.
+the file over the defaults. The variables that Kubernetes sets for Services
+(`KVORUM_HTTP_PORT=tcp://…`) are ignored.
 [kvorum.example.toml](kvorum.example.toml) is a file with all settings.
 
 `kvorum config check` prints every setting with its value and source. It loads the certificates,
@@ -39,8 +42,8 @@ Under `kvorum dev`, node N uses `legacy_json_port` plus N - 1.
 
 ## Settings
 
-| setting | environment | default | meaning |
-|---|---|---|---|
+| setting | default | meaning |
+|---|---|---|
 ";
 
 /// `docs/reference/configuration.md`.
@@ -48,16 +51,18 @@ Under `kvorum dev`, node N uses `legacy_json_port` plus N - 1.
 pub fn markdown() -> String {
     let mut text = String::from(INTRODUCTION);
     for setting in settings() {
-        let names: Vec<String> = setting.environment().map(|name| format!("`{name}`")).collect();
         let default = match setting.default {
             "" => "none".to_owned(),
             words if words.contains(' ') => words.to_owned(),
             value => format!("`{value}`"),
         };
         let name = setting.name;
-        let names = names.join(", ");
+        let aliases = match setting.compat {
+            [] => String::new(),
+            names => format!(" Also read from `{}`.", names.join("` or `")),
+        };
         let help = setting.help;
-        text += &format!("| `{name}` | {names} | {default} | {help} |\n");
+        text += &format!("| `{name}` | {default} | {help}{aliases} |\n");
     }
     text
 }
