@@ -38,6 +38,8 @@ mod server;
 mod settings;
 mod status;
 mod target;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod token;
 mod top;
