@@ -29,6 +29,7 @@ mod key;
 mod keyspace;
 mod login;
 mod man;
+mod node_arg;
 mod nodes;
 mod output;
 mod parent;

@@ -1,5 +1,6 @@
 //! Connection flags, and their resolution to a client.
 
+use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use clap::Args;
@@ -136,7 +137,8 @@ impl Target {
         let given = self.tls.files()?;
         if self.has_endpoint() {
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
-            let addresses = addresses.map(|address| with_default_port(address, default_port(resp)));
+            let web_port = (!resp).then_some(if given.is_some() { 443 } else { 80 });
+let addresses = addresses.map(|address| with_port(address, web_port, default_port(resp)));
             return Ok(Endpoints { addresses: addresses.collect(), tls: given });
         }
         let local = discovery::find();
@@ -162,6 +164,18 @@ fn connect(options: kvorum_client::Options) -> anyhow::Result<(Client, Runtime)>
         Client::new(options).map_err(|error| WrongUsage(error.to_string()))?
     };
     Ok((client, runtime))
+}
+
+/// Completes a bare host. Released versions connect to its HTTP or HTTPS port, where a proxy may serve
+/// gRPC, so that port comes first if it is open.
+fn with_port(address: &str, web_port: Option<u16>, default: u16) -> String {
+    let web = web_port.map(|port| with_default_port(address, port));
+    web.filter(|web| web != address && is_open(web)).unwrap_or_else(|| with_default_port(address, default))
+}
+
+fn is_open(address: &str) -> bool {
+    let mut sockets = address.to_socket_addrs().into_iter().flatten();
+    sockets.any(|socket| TcpStream::connect_timeout(&socket, Duration::from_secs(1)).is_ok())
 }
 
 const fn default_port(resp: bool) -> u16 {
@@ -196,7 +210,17 @@ fn choose(
 mod tests {
     use super::*;
 
-    fn nodes() -> Option<Vec<LocalNode>> {
+    #[test]
+fn a_bare_host_keeps_an_open_web_port() {
+let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+let web = proxy.local_addr().unwrap();
+assert_eq!(with_port("127.0.0.1", Some(web.port()), 7), web.to_string());
+assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 7), "127.0.0.1:9");
+// Nothing can listen on port 0.
+assert_eq!(with_port("127.0.0.1", Some(0), 7), "127.0.0.1:7");
+}
+
+fn nodes() -> Option<Vec<LocalNode>> {
         let node = |id: u32| LocalNode {
             id,
             pid: None,
