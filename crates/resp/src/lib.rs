@@ -111,6 +111,7 @@ use kvorum_node::{Background, Protocol, Session};
 
 pub use mutation::Mutation;
 pub use runner::{CommandCall, CommandRunner};
+pub use slow_log::SlowCommand;
 
 /// Its name in metrics, logs and traces.
 pub const NAME: &str = "resp";
@@ -122,12 +123,6 @@ pub const NAME: &str = "resp";
 #[must_use]
 pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
     Resp { server: Arc::new(server::Server::new(port, false, authenticator)), generation: 0 }
-}
-
-/// The same for cluster-aware clients: it publishes a Redis Cluster topology and redirects.
-#[must_use]
-pub fn cluster_protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
-    Resp { server: Arc::new(server::Server::new(port, true, authenticator)), generation: 0 }
 }
 
 /// The Redis protocol with a rule left out, if one is given.

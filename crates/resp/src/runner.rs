@@ -1,6 +1,7 @@
 //! Runs single data commands for another front end. Each gets a session of its own, so that
 //! permissions, rate limits, logs and statistics are those of the Redis port.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kvorum_auth::{Authenticator, Author};
 use kvorum_commands::blocking_timeout;
-use kvorum_core::{Error, Executed, Outcome, Reply, Request};
+use kvorum_core::{Error, Executed, Identity, Outcome, Reply, Request};
 use kvorum_node::{CommandFailure, NodeView, Port, Protocol, Session as _};
 
 use crate::Resp;
@@ -17,6 +18,7 @@ use crate::dispatch::lookup;
 use crate::error::{CODES, ErrorReply};
 use crate::server::Server;
 use crate::session::Session;
+use crate::slow_log::SlowCommand;
 use crate::table::Command;
 
 /// The longest reply, in bytes of RESP2.
@@ -24,7 +26,11 @@ const MAX_REPLY: usize = 4 << 20;
 
 /// Runs commands with the state of a Redis port. Clones share it.
 #[derive(Clone)]
-pub struct CommandRunner(Arc<Server>);
+pub struct CommandRunner {
+    server: Arc<Server>,
+    /// The Redis Cluster port, which has its own slow log.
+    cluster: Option<Arc<Server>>,
+}
 
 /// A command of a user whom the caller has authenticated.
 pub struct CommandCall {
@@ -40,13 +46,32 @@ impl CommandRunner {
     /// The runner of a Redis port; see [`crate::protocol`].
     #[must_use]
     pub fn new(port: u16, authenticator: Authenticator) -> CommandRunner {
-        CommandRunner(Arc::new(Server::new(port, false, authenticator)))
+        CommandRunner { server: Arc::new(Server::new(port, false, authenticator)), cluster: None }
     }
 
     /// The protocol of that port.
     #[must_use]
     pub fn protocol(&self) -> Box<dyn Protocol> {
-        Box::new(Resp { server: Arc::clone(&self.0), generation: 0 })
+        Box::new(Resp { server: Arc::clone(&self.server), generation: 0 })
+    }
+
+    /// Adds the port for cluster-aware clients, which publishes a Redis Cluster topology and redirects.
+    #[must_use]
+    pub fn cluster_protocol(&mut self, port: u16) -> impl Protocol + use<> {
+        let server = Arc::new(Server::new(port, true, self.server.authenticator.clone()));
+        self.cluster = Some(Arc::clone(&server));
+        Resp { server, generation: 0 }
+    }
+
+    /// The `limit` newest slow commands of both ports, newest first, as `user` may see them.
+    #[must_use]
+    pub fn slow_commands(&self, user: &Identity, limit: usize) -> Vec<SlowCommand> {
+        let ports = std::iter::once(&self.server).chain(&self.cluster);
+        let mut commands: Vec<_> =
+            ports.flat_map(|port| port.slow_log.commands(user, limit)).collect();
+        commands.sort_by_key(|command| Reverse(command.at_ms));
+        commands.truncate(limit);
+        commands
     }
 
     /// An error as the Redis port reports it.
@@ -72,7 +97,7 @@ impl CommandRunner {
             |error: ErrorReply| CommandFailure::new(error.code, &error.text, Executed::No);
         let command = data_command(&words).map_err(refused)?;
         let address = SocketAddr::new(author.from.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
-        let mut session = Session::new(Arc::clone(&self.0), address, None);
+        let mut session = Session::new(Arc::clone(&self.server), address, None);
         let mut next_call = 0;
         let mut calls = Vec::new();
         let mut port = Port::new(node, &mut next_call, &mut calls);

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
-use kvorum_core::Verbs;
+use kvorum_core::{Identity, Verbs};
 use kvorum_node::{NodeView, SlowRequest};
 
 use crate::arg::Arg;
@@ -25,6 +25,42 @@ const MAX_NAME: usize = 128;
 
 #[derive(Default)]
 pub(crate) struct SlowLog(Mutex<State>);
+
+impl SlowLog {
+    /// The `limit` newest commands, as `user` may see them.
+    pub(crate) fn commands(&self, user: &Identity, limit: usize) -> Vec<SlowCommand> {
+        let state = lock(&self.0);
+        let commands = state.entries.iter().filter_map(|entry| match &entry.subject {
+            Subject::Command { words, address, client_name } => Some(SlowCommand {
+                at_ms: entry.at_ms,
+                took_us: entry.micros,
+                keyspace: words.keyspace().to_owned(),
+                words: words.logged_for(user),
+                client: *address,
+                client_name: String::from_utf8_lossy(client_name.as_slice()).into_owned(),
+            }),
+            Subject::Request(_) => None,
+        });
+        commands.take(limit).collect()
+    }
+}
+
+/// A command in the slow log.
+#[derive(Clone, Debug)]
+pub struct SlowCommand {
+    /// When it replied, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Microseconds from its arrival to its reply.
+    pub took_us: u64,
+    /// The name of its keyspace.
+    pub keyspace: String,
+    /// Its name and the arguments that the reader may see, shortened.
+    pub words: Vec<Bytes>,
+    /// The client's address.
+    pub client: SocketAddr,
+    /// The name from `CLIENT SETNAME`; may be empty.
+    pub client_name: String,
+}
 
 #[derive(Default)]
 struct State {

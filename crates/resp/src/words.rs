@@ -71,6 +71,10 @@ impl Words {
         words
     }
 
+    pub(crate) fn keyspace(&self) -> &str {
+        &self.keyspace
+    }
+
     pub(crate) fn weight(&self) -> usize {
         self.words.iter().map(|word| word.len() + size_of::<Bytes>()).sum()
     }

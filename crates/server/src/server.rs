@@ -183,8 +183,8 @@ impl Server {
             tracer: tracer.clone(),
             ..config.node_options()
         };
-        let redis = CommandRunner::new(config.resp_address().port(), authenticator.clone());
-        let node = Node::start(options, redis_listeners(config, &redis, &authenticator)).await?;
+        let mut redis = CommandRunner::new(config.resp_address().port(), authenticator.clone());
+        let node = Node::start(options, redis_listeners(config, &mut redis)).await?;
         audit_joins(&node, authenticator.clone());
         let signals = Signals::receive()?;
         let data = Data::new(Arc::new(node.clone()), config.compat_keyspace())
@@ -327,12 +327,11 @@ impl Bound {
 /// The Redis port and, if it is set, the Redis Cluster port.
 fn redis_listeners(
     config: &Config,
-    redis: &CommandRunner,
-    authenticator: &Authenticator,
+    redis: &mut CommandRunner,
 ) -> Vec<(SocketAddr, Box<dyn Protocol>)> {
     let mut listeners = vec![(config.resp_address(), redis.protocol())];
     if let Some(address) = config.resp_cluster_address() {
-        let cluster = kvorum_resp::cluster_protocol(address.port(), authenticator.clone());
+        let cluster = redis.cluster_protocol(address.port());
         listeners.push((address, Box::new(cluster)));
     }
     listeners

@@ -7,7 +7,7 @@ use kvorum_core::{KeyspaceId, NodeId};
 use kvorum_node::{Advertised, MemberState, NodeStatus, NodeView};
 
 use super::*;
-use crate::cluster_protocol;
+use crate::CommandRunner;
 
 /// Sets the live nodes, and the leader of each partition of `default`.
 fn publish(world: &World, live: &[u32], leaders: [u32; 4]) {
@@ -47,7 +47,7 @@ fn publish(world: &World, live: &[u32], leaders: [u32; 4]) {
 
 fn at(node: u32, world: &World) -> Connection {
     world.me.set(node);
-    Connection::open(&mut cluster_protocol(7001, Authenticator::open()))
+    Connection::open(&mut CommandRunner::new(6379, Authenticator::open()).cluster_protocol(7001))
 }
 
 #[test]

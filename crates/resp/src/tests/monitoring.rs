@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use kvorum_core::KeyspaceId;
+use kvorum_core::{Identity, KeyspaceId};
 use kvorum_node::{NodeView, SlowRequest};
 
 use super::*;
+use crate::CommandRunner;
 
 #[test]
 fn xread_is_timed_unless_it_can_block() {
@@ -43,6 +44,18 @@ fn slowlog_lists_the_requests_of_other_protocols_once() {
     assert_eq!(connection.say("SLOWLOG LEN\nSLOWLOG RESET", &world), ":2 +OK");
     world.activity.borrow_mut().slow = [request(4, false)].into();
     assert_eq!(connection.say("SLOWLOG LEN", &world), ":0");
+}
+
+#[test]
+fn runner_lists_slow_commands_of_the_cluster_port() {
+    let world = World::new();
+    let mut runner = CommandRunner::new(6379, Authenticator::open());
+    let mut connection = Connection::open(&mut runner.cluster_protocol(7001));
+    connection.say("CONFIG SET slowlog-log-slower-than 0\nCLIENT SETNAME app\nECHO hi", &world);
+    let commands = runner.slow_commands(&Identity::ANONYMOUS, 1);
+    assert_eq!(commands.len(), 1);
+    assert_eq!(commands[0].words, ["ECHO", "hi"]);
+    assert_eq!((commands[0].client.port(), commands[0].client_name.as_str()), (50_000, "app"));
 }
 
 #[test]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_auth::Author;
-use kvorum_core::{Error, Executed};
+use kvorum_core::{Error, Executed, Identity};
 use kvorum_node::CommandFailure;
-use kvorum_resp::{CommandCall, CommandRunner};
+use kvorum_resp::{CommandCall, CommandRunner, SlowCommand};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -31,6 +31,13 @@ impl Data {
     pub fn with_redis(self, runner: CommandRunner) -> Data {
         let permits = Arc::new(Semaphore::new(MAX_RUNNING));
         Data { commands: Some(Commands { runner, permits }), ..self }
+    }
+
+    /// See [`CommandRunner::slow_commands`].
+    #[must_use]
+    pub fn slow_commands(&self, user: &Identity, limit: usize) -> Vec<SlowCommand> {
+        let commands = self.commands.as_ref();
+        commands.map(|commands| commands.runner.slow_commands(user, limit)).unwrap_or_default()
     }
 
     /// Runs a Redis data command and returns its reply in RESP2.

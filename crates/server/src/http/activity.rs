@@ -2,8 +2,11 @@
 
 use axum::Json;
 use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use kvorum_core::{Error, KeyspaceId, Outcome, Verbs};
 use kvorum_node::{HotKey, Load, SlowRequest};
+use kvorum_resp::SlowCommand;
 use tracing::Level;
 
 use super::api::{Api, Doc, Verb};
@@ -17,6 +20,7 @@ use crate::log_tail::{Line, LogFilter, TAIL};
 /// How many lines of the log are answered unless the client says otherwise, and at most.
 const DEFAULT_LINES: u64 = 200;
 const MAX_LINES: u64 = 1000;
+const MAX_SLOW_COMMANDS: usize = 30;
 
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::{Insight, User};
@@ -130,10 +134,23 @@ async fn show_activity(State(app): State<App>, Caller(identity): Caller) -> Json
     };
     let hot_keys = status.activity.hot_keys.iter();
     let hot_keys = hot_keys.filter(|hot| may_list(hot.keyspace, &hot.key)).map(hot);
+    let commands = app.data().slow_commands(&identity, MAX_SLOW_COMMANDS);
     Json(body::Activity {
         hot_keys: hot_keys.collect(),
         slow: status.activity.slow.iter().map(slow).collect(),
+        slow_commands: commands.into_iter().map(slow_command).collect(),
     })
+}
+
+fn slow_command(command: SlowCommand) -> body::SlowCommand {
+    body::SlowCommand {
+        at_ms: command.at_ms,
+        client: command.client.to_string(),
+        client_name: command.client_name,
+        command_base64: command.words.iter().map(|word| STANDARD.encode(word)).collect(),
+        keyspace: command.keyspace,
+        took_us: command.took_us,
+    }
 }
 
 async fn read_log(query: Query) -> Result<Json<body::Log>, Problem> {

@@ -420,6 +420,23 @@ pub struct Activity {
     pub hot_keys: Vec<HotKey>,
     /// Each second's slowest requests of 10 ms or more, newest first.
     pub slow: Vec<SlowRequest>,
+    /// The 30 newest commands in the `SLOWLOG` of the Redis ports, newest first.
+    pub slow_commands: Vec<SlowCommand>,
+}
+
+/// A Redis command in the slow log.
+#[derive(Serialize, JsonSchema)]
+pub struct SlowCommand {
+    pub at_ms: u64,
+    /// The client's address and port.
+    pub client: String,
+    /// From `CLIENT SETNAME`; may be empty.
+    pub client_name: String,
+    /// The name and the arguments, as `SLOWLOG GET` shows them to the caller.
+    #[schemars(with = "Vec<schema::Base64>")]
+    pub command_base64: Vec<String>,
+    pub keyspace: String,
+    pub took_us: u64,
 }
 
 /// A frequently requested key.
