@@ -30,5 +30,6 @@ wait "$node_client"
 
 # The monitoring page comes first: it expects a healthy cluster.
 "$python" examples/pages.py docs/operating/monitoring.md README.md docs/getting-started/quick-start.md \
-    docs/getting-started/consistency.md docs/using/{grpc,redis,rest}.md examples/README.md \
+    docs/getting-started/consistency.md docs/using/{grpc,redis,rest,watch,migration,keyspaces,pubsub}.md \
+    docs/reference/protocols.md examples/README.md \
     -- docs/getting-started/secure-node.md
