@@ -6,6 +6,8 @@
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /source
 COPY . .
+# The commit that `kvorum --version` shows: `--build-arg SOURCE_COMMIT="$(git rev-parse HEAD)"`.
+ARG SOURCE_COMMIT
 RUN mkdir -p /image/bin /image/data /image/secrets /image/authority /image/tmp /image/etc/ssl/certs \
     && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ \
     && deploy/program.sh "$(uname -m)" /image/bin/kvorum

@@ -14,7 +14,7 @@ use crate::{
 #[derive(Debug, Parser)]
 #[command(
     name = "kvorum",
-    version,
+    version = env!("BUILD_VERSION"),
     max_term_width = 100,
     after_help = "\
 Exit codes: 0 success; 1 not found or refused; 2 usage error; 3 unavailable or outcome unknown;
