@@ -2,6 +2,7 @@
 
 mod gateways;
 pub mod partitions;
+mod table;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -90,9 +91,11 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let cluster = runtime.block_on(nodes::cluster_status(&client));
     match options.target.output {
         Format::Text => {
+            output::line(&format!("{}\n", table::text(&rows, cluster.as_ref())))?;
             output::line(&(text(&rows, &problems) + &gateways::text(&gateways)))?;
             if let Some(status) = &cluster {
-                output::line(&format!("\n{}", cluster::text::status(status)))?;
+                output::line(&format!("\n{}", cluster::text::heading(status)))?;
+                output::line(&cluster::text::progress(status))?;
             }
         }
         Format::Json => {
@@ -222,24 +225,9 @@ fn advice(rows: &[Row]) -> Option<&'static str> {
     (replicas == Some(2)).then_some("with 2 replicas a quorum tolerates no failure; 3 are better")
 }
 
+/// The lines below the node table.
 fn text(rows: &[Row], problems: &[Problem]) -> String {
-    let mut lines = vec![format!(
-        "  {:<6}{:<16}{:<22}{:<12}{:>12}{:>11}{:>16}  leads",
-        "node", "name", "grpc", "state", "keys", "disk", "index"
-    )];
-    for row in rows {
-        let Row { node, status, .. } = row;
-        let state = row.state();
-        let figures = |s: &NodeStatus| [s.keys.to_string(), size(s.disk_bytes), index(s), leads(s)];
-        let unknown = || std::array::from_fn(|_| "-".to_owned());
-        let [keys, disk, index, leads] = status.as_ref().map_or_else(unknown, figures);
-        let grpc = if node.grpc.is_empty() { "-" } else { &node.grpc };
-        lines.push(format!(
-            "  {:<6}{:<16}{grpc:<22}{state:<12}{keys:>12}{disk:>11}{index:>16}  {leads}",
-            node.id, node.name
-        ));
-    }
-    lines.push(String::new());
+    let mut lines = Vec::new();
     lines.extend(partitions::summary(rows));
     if problems.is_empty() {
         let all = rows.iter().all(|row| row.status.is_some());
@@ -302,24 +290,10 @@ fn hints(waiting: &Waiting) -> serde_json::Value {
     json!({"node": node, "keys": keys, "bytes": bytes, "dirty_slots": dirty_slots})
 }
 
-/// The memory of the index, and its engine if it is not in memory alone.
-fn index(status: &NodeStatus) -> String {
-    let bytes = size(status.index_bytes);
-    match status.engine.as_str() {
-        "log" | "" => bytes,
-        engine => format!("{bytes} {engine}"),
-    }
-}
-
-/// How many partitions of which strong keyspaces a node leads: `strong 21`.
-fn leads(status: &NodeStatus) -> String {
-    let led = status.leads.iter().map(|(keyspace, count)| format!("{keyspace} {count}"));
-    let led: Vec<String> = led.collect();
-    if led.is_empty() { "-".to_owned() } else { led.join(", ") }
-}
-
 #[cfg(test)]
 mod tests {
+    use kvorum_client::{ClusterStatus, Member};
+
     use super::*;
 
     fn row(id: u32, status: Option<NodeStatus>) -> Row {
@@ -351,7 +325,7 @@ mod tests {
             engine: "log".to_owned(),
             index_bytes: 1536,
             index_limit_bytes: 1 << 30,
-            build: "0.1.0".to_owned(),
+            build: "1.2.3+1a2b3c4".to_owned(),
             leads: vec![("default".to_owned(), 21), ("other".to_owned(), 0)],
             waiting: Vec::new(),
             certificate_until: None,
@@ -407,12 +381,34 @@ mod tests {
 
     #[test]
     fn what_a_node_leads_is_shown_by_keyspace() {
-        assert_eq!(leads(&serving()), "default 21, other 0");
         let eventual = NodeStatus { leads: Vec::new(), ..serving() };
-        assert_eq!(leads(&eventual), "-");
+        assert!(table::text(&[row(1, Some(eventual))], None).ends_with("1.5 KiB  -"));
         let rows = [row(1, Some(serving())), row(2, None)];
-        assert!(text(&rows, &[]).contains("1.5 KiB  default 21, other 0\n"));
+        assert!(table::text(&rows, None).contains("1.5 KiB  default 21, other 0\n"));
         assert_eq!(document(&rows, &[])["nodes"][0]["status"]["leads"]["default"], 21);
+    }
+
+    #[test]
+    fn one_table_shows_version_and_membership() {
+        let mut cluster = ClusterStatus::default();
+        cluster.leader = Some(1);
+        for (id, state, replicas) in [(1, "active", 7), (2, "draining", 0)] {
+            let mut member = Member::default();
+            member.id = id;
+            member.state = state.to_owned();
+            member.zone = format!("z{id}");
+            member.replicas = replicas;
+            member.vacant = replicas == 0;
+            cluster.nodes.push(member);
+        }
+        let text = table::text(&[row(1, Some(serving())), row(2, None)], Some(&cluster));
+        let lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+        let expected = [
+            "node name grpc state version zone metadata replicas keys disk index leads",
+            "1 node-1 127.0.0.1:50051 up 1.2.3+1a2b3c4 z1 leader 7 5 64.0 MiB 1.5 KiB default 21, other 0",
+            "2 node-2 127.0.0.1:50051 suspect, drained - z2 - 0 - - - -",
+        ];
+        assert_eq!(lines.collect::<Vec<_>>(), expected);
     }
 
     #[test]

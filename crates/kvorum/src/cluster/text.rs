@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_client::{ClusterStatus, Loss, Move, Partition, Plan};
+use kvorum_client::{ClusterStatus, Loss, Member, Move, Partition, Plan};
 
 use crate::output::{size, table};
 
@@ -21,40 +21,64 @@ pub fn plan(plan: &Plan) -> String {
 
 /// Members, voters, moves and advice.
 pub fn status(status: &ClusterStatus) -> String {
-    let members = || status.nodes.iter().filter(|node| node.state != "removed");
-    let rows = members().map(|node| {
-        let role = match status.voters.contains(&node.id) {
-            _ if status.leader == Some(node.id) => "leader",
-            true => "voter",
-            false => "",
-        };
-        let drained = node.vacant && node.state == "draining";
-        let state = if drained { "drained" } else { &node.state };
+    let rows = members(status).map(|node| {
+        let state = member_state(node);
         [
             node.id.to_string(),
             if node.up { state.to_owned() } else { format!("{state}, down") },
-            match (node.region.as_str(), node.zone.as_str()) {
-                ("", only) | (only, "") => only.to_owned(),
-                (region, zone) => format!("{region}/{zone}"),
-            },
+            location(node),
             node.weight.to_string(),
             node.replicas.to_string(),
             if node.up { size(node.used_bytes) } else { String::new() },
-            role.to_owned(),
+            metadata_role(status, node.id).to_owned(),
             node.address.clone(),
         ]
     });
+    let location = location_header(status);
+    let header = ["member", "state", location, "weight", "replicas", "data", "metadata", "grpc"];
+    [heading(status), table(header, rows), progress(status)].join("\n")
+}
+
+/// The cluster's id, metadata version and feature level.
+pub fn heading(status: &ClusterStatus) -> String {
     let ClusterStatus { cluster_id, version, feature_level, .. } = status;
-    let place = if members().any(|node| !node.region.is_empty()) { "region" } else { "zone" };
-    let mut lines = vec![
-        format!("cluster {cluster_id}, metadata version {version}, feature level {feature_level}"),
-        table(["member", "state", place, "weight", "replicas", "data", "metadata", "grpc"], rows),
-    ];
-    lines.extend(moves(&status.moves));
+    format!("cluster {cluster_id}, metadata version {version}, feature level {feature_level}")
+}
+
+/// Moves, whether the cluster is settled, and advice.
+pub fn progress(status: &ClusterStatus) -> String {
+    let mut lines = moves(&status.moves);
     lines.extend(status.settled.then(|| "the cluster is settled".to_owned()));
     lines.extend(status.waiting_for.iter().map(|reason| format!("not settled: {reason}")));
     lines.extend(status.advice.iter().cloned());
     lines.join("\n")
+}
+
+/// A member's state in the metadata, or `drained` once a drain has finished.
+pub fn member_state(member: &Member) -> &str {
+    if member.vacant && member.state == "draining" { "drained" } else { &member.state }
+}
+
+/// A member's region and zone, as far as they are set.
+pub fn location(member: &Member) -> String {
+    match (member.region.as_str(), member.zone.as_str()) {
+        ("", only) | (only, "") => only.to_owned(),
+        (region, zone) => format!("{region}/{zone}"),
+    }
+}
+
+/// The column header for [`location`].
+pub fn location_header(status: &ClusterStatus) -> &'static str {
+    if members(status).any(|node| !node.region.is_empty()) { "region" } else { "zone" }
+}
+
+/// A node's role in the metadata group; empty if it has none.
+pub fn metadata_role(status: &ClusterStatus, node: u32) -> &'static str {
+    match status.voters.contains(&node) {
+        _ if status.leader == Some(node) => "leader",
+        true => "voter",
+        false => "",
+    }
 }
 
 /// One row per partition.
@@ -64,6 +88,10 @@ pub fn layout(partitions: &[Partition]) -> String {
         [number.to_string(), slots, ids(&one.replicas), ids(one.leader.as_slice())]
     });
     table(["partition", "slots", "replicas", "leader"], rows)
+}
+
+fn members(status: &ClusterStatus) -> impl Iterator<Item = &Member> {
+    status.nodes.iter().filter(|node| node.state != "removed")
 }
 
 fn moves(moves: &[Move]) -> Vec<String> {

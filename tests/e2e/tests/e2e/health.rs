@@ -281,7 +281,7 @@ fn await_problem(node: &Node, sentence: &str) {
 }
 
 #[test]
-fn status_has_one_count_of_under_replicated_partitions() {
+fn status_has_one_node_table_and_one_count() {
     let mut cluster = filled_cluster();
     cluster.node_mut(3).kill();
     await_counts(cluster.node(1), [0, PARTITIONS, 0]);
@@ -291,6 +291,7 @@ fn status_has_one_count_of_under_replicated_partitions() {
     let output = exec("status", &["--endpoint", &cluster.node(1).endpoint()]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(text.matches("under-replicated").count(), 1, "{text}");
+    assert_eq!(text.lines().filter(|line| line.starts_with("  3 ")).count(), 1, "{text}");
 }
 
 #[test]
