@@ -8,6 +8,7 @@ mod boundaries;
 mod docs;
 mod edges;
 mod headers;
+mod links;
 mod mutations;
 mod names;
 mod purity;
@@ -51,7 +52,7 @@ pub const RULES: &[&dyn Rule] = &[
     &testing::Sleeps,
     &text::MachinePaths,
     &text::OpenNotes,
-    &docs::Links,
+    &links::Links,
     &docs::Pages,
     &docs::ProtoLink,
     &docs::DesignIndex,

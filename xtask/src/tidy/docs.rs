@@ -1,86 +1,6 @@
 //! Documents that must agree with the rest of the repository.
 
-use std::collections::BTreeSet;
-
 use super::{File, Report, Rule, Tree};
-
-/// Links between documents, and mentions of documents in sources, lead somewhere.
-#[derive(Debug)]
-pub struct Links;
-
-impl Rule for Links {
-    fn name(&self) -> &'static str {
-        "links"
-    }
-
-    fn check(&self, tree: &Tree, report: &mut Report) {
-        for file in tree.files() {
-            for (line, text) in prose(file) {
-                let links = if file.path.ends_with(".md") { links(text) } else { Vec::new() };
-                let from_here = links.into_iter().map(|link| resolve(&file.path, link));
-                let targets: BTreeSet<String> = from_here.chain(mentions(text)).collect();
-                for target in targets {
-                    if !target.is_empty() && !tree.exists(&target) {
-                        let fix = "correct the path (links are relative to the document, mentions \
-                                   to the root), or write the document";
-                        report.add(&file.path, line, format!("there is no {target}"), fix);
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// What a file says in words: the comments of Rust, other files whole; numbered lines.
-fn prose(file: &File) -> Vec<(usize, &str)> {
-    match &file.source {
-        Some(source) => source.comments().collect(),
-        None => file.text.lines().enumerate().map(|(at, line)| (at + 1, line)).collect(),
-    }
-}
-
-/// The targets of Markdown links in a line that lie in the repository, without their anchors.
-fn links(line: &str) -> Vec<&str> {
-    let behind = line.split("](").skip(1);
-    behind
-        .filter_map(|rest| rest.split(')').next())
-        .filter_map(|target| target.split('#').next())
-        .filter(|target| !target.is_empty() && !target.contains(':'))
-        .collect()
-}
-
-/// The path from the root that `link` in the document `from` leads to.
-fn resolve(from: &str, link: &str) -> String {
-    let mut parts: Vec<&str> = from.split('/').collect();
-    parts.pop();
-    for part in link.split('/') {
-        match part {
-            "." | "" => {}
-            ".." => {
-                parts.pop();
-            }
-            name => parts.push(name),
-        }
-    }
-    parts.join("/")
-}
-
-/// Documents named by their path from the root, in text or code.
-fn mentions(line: &str) -> Vec<String> {
-    let is_path = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
-    let words = line.split(|c| !is_path(c)).map(|word| word.trim_end_matches('.'));
-    words
-        .filter(|word| {
-            let (directory, page) = word.split_once('/').unwrap_or_default();
-            let numbered = directory == "design" && page.starts_with(|c: char| c.is_ascii_digit());
-            numbered
-                || (directory == "docs"
-                    && page.ends_with(".md")
-                    && !page.starts_with("design/NNNN"))
-        })
-        .map(str::to_owned)
-        .collect()
-}
 
 /// A page that must exist and stay short enough to be read.
 struct Page {
@@ -193,20 +113,6 @@ fn decision_name(file: &File) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::tidy::violations_of;
-
-    #[test]
-    fn links_and_mentions_that_lead_nowhere_are_reported() {
-        let page = "[a](reference/guarantees.md#top)\n[b](gone.md)\n[c](../README.md) [d](https://x.org/y.md)\n";
-        let code = concat!("//! See do", "cs/gone.md and do", "cs/a.md.\n// de", "sign/60 6.2\n");
-        let files = [
-            ("README.md", ""),
-            ("crates/a/src/b.rs", code),
-            ("docs/a.md", page),
-            ("docs/reference/guarantees.md", ""),
-        ];
-        let expected = ["crates/a/src/b.rs:1", "crates/a/src/b.rs:2", "docs/a.md:2"];
-        assert_eq!(violations_of(&Links, &files), expected);
-    }
 
     #[test]
     fn missing_and_overlong_pages_are_reported() {
