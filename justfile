@@ -45,37 +45,9 @@ coverage:
 fuzz TARGET="all" SECONDS="600" JOBS="1":
     fuzz/run.sh "{{TARGET}}" {{SECONDS}} {{JOBS}}
 
-# Measure the cluster beside Redis, Valkey and etcd; writes docs/reference/benchmarks.md (needs them and h2load).
+# Regenerate docs/reference/benchmarks.md (an hour, as root). With arguments it only prints: see `just bench --help`.
 bench *ARGS:
     cargo xtask bench {{ARGS}}
-
-# Measure larger values, YCSB and more data than memory; writes a section of docs/reference/benchmarks.md.
-bench-peers *ARGS:
-    cargo xtask bench peers {{ARGS}}
-
-# Measure latencies and elections between three regions; writes its section there (needs root).
-bench-regions *ARGS:
-    cargo xtask bench regions {{ARGS}}
-
-# Measure a store with each engine; writes its section of docs/reference/benchmarks.md.
-bench-engines:
-    cargo xtask bench engines
-
-# Measure a store of one million and of one hundred million keys under load; writes its section there.
-bench-store *KEYS:
-    cargo xtask bench store {{KEYS}}
-
-# Measure watch latency beside etcd, and the cost of idle watches; writes a section of docs/reference/benchmarks.md.
-bench-watch *ARGS:
-    cargo xtask bench watch {{ARGS}}
-
-# Measure backup and restore of one and of ten million keys; writes a section of docs/reference/benchmarks.md.
-bench-backup *KEYS:
-    cargo xtask bench backup {{KEYS}}
-
-# Measure imports of one and of ten million keys; writes a section of docs/reference/benchmarks.md.
-bench-import *KEYS:
-    cargo xtask bench import {{KEYS}}
 
 # Run redis-server's own test suite against a cluster (needs Debian's apt, and tcl).
 redis-suite *ARGS:

@@ -1,120 +1,106 @@
-//! Benchmarks. [`run`] writes `docs/reference/benchmarks.md` and its chart from one run; the public modules
-//! each measure one subsystem.
+//! Benchmarks. [`run`] writes `docs/reference/benchmarks.md` and its chart, or prints single sections.
 
-pub mod backup;
+mod backup;
 mod ceiling;
 mod chart;
 mod cluster;
-pub mod cold_reads;
-pub mod collections;
+mod cold_reads;
+mod collections;
 mod comparisons;
-pub mod convergence;
+mod convergence;
 mod counts;
-pub mod digests;
-pub mod engines;
-pub mod failover;
+mod digests;
+mod draft;
+mod engines;
+mod eviction;
+mod failover;
 mod generator;
 mod h2load;
-pub mod import;
-pub mod large_requests;
+mod import;
+mod large_requests;
 mod load;
-pub mod moves;
+mod moves;
+mod options;
 mod page;
-pub mod peers;
+mod peers;
+mod prerequisites;
 mod program;
-pub mod regions;
+mod regions;
 mod scale;
 mod section;
-pub mod security;
+mod security;
 mod slow_syncs;
-pub mod store;
+mod store;
 mod table;
-pub mod watch;
+mod watch;
 mod writer;
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::io::Write as _;
+use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
-use crate::server::{self, Server};
+use crate::server;
+use options::Options;
+use section::{DEVELOPER, PAGE, Section};
 
-use generator::Protocol;
-
-/// How to measure.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// How often each case is measured; odd, so that there is a median.
-    pub rounds: usize,
-    /// Multiplies the number of requests of every case.
-    pub scale: f64,
-    /// An earlier build of kvorum to compare with.
-    pub baseline: Option<PathBuf>,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options { rounds: 5, scale: 1.0, baseline: None }
-    }
-}
-
-impl Options {
-    /// A number of requests or keys, scaled.
-    fn scaled(&self, count: u32) -> u32 {
-        (f64::from(count) * self.scale).max(1.0) as u32
-    }
-
-    /// Reads `--rounds N`, `--scale X` and `--baseline BINARY`.
-    ///
-    /// # Errors
-    /// Names the argument that is not understood.
-    pub fn parse(arguments: &[&str]) -> Result<Options> {
-        let mut options = Options::default();
-        for pair in arguments.chunks(2) {
-            match *pair {
-                ["--rounds", number] => options.rounds = number.parse()?,
-                ["--scale", number] => options.scale = number.parse()?,
-                ["--baseline", binary] => options.baseline = Some(binary.into()),
-                _ => bail!("not an option of bench: {}", pair.join(" ")),
-            }
-        }
-        if options.rounds % 2 == 0 || options.scale <= 0.0 {
-            bail!("--rounds is an odd number, --scale a positive one");
-        }
-        Ok(options)
-    }
-}
-
-/// The number of the eventual keyspace that the cluster has beside its default.
-const EVENTUAL: u8 = 1;
-
-/// What is measured.
-#[derive(Clone, Copy)]
-pub(crate) struct System<'a> {
-    /// Its name on the page.
-    pub(crate) name: &'static str,
-    pub(crate) server: &'a Server,
-    pub(crate) protocol: Protocol,
-}
-
-impl System<'_> {
-    /// etcd has no pipelining to compare with.
-    fn supports(&self, pipeline: u32) -> bool {
-        pipeline == 1 || !matches!(self.protocol, Protocol::Etcd)
-    }
-}
-
-/// Measures and writes `docs/reference/benchmarks.md` and `docs/reference/benchmarks.svg` below `root`.
+/// Runs `cargo xtask bench ARGUMENTS`. Only a run without arguments writes the page below `root`.
 ///
 /// # Errors
-/// If a program is missing, a server does not start, or an answer is not understood.
-pub fn run(root: &Path, options: &Options) -> Result<()> {
-    let conditions = page::conditions(options)?;
-    let scratch = server::scratch_directory("bench")?;
-    let measured = comparisons::measure(root, &scratch, options)
-        .and_then(|compared| Ok((compared, scale::measure(root, &scratch, options)?)));
-    fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;
-    let (compared, scale) = measured?;
-    fs::write(root.join("docs/reference/benchmarks.svg"), chart::render(&compared)?)?;
-    section::write_comparisons(root, &page::render(&conditions, options, &compared, &scale)?)
+/// If an argument is invalid, a prerequisite is missing, or a section fails.
+pub fn run(root: &Path, arguments: &[&str]) -> Result<()> {
+    let named = arguments.iter().take_while(|word| !word.starts_with('-')).count();
+    let (names, flags) = arguments.split_at(named);
+    let options = Options::parse(flags)?;
+    let sections: Vec<&Section> = if names.is_empty() {
+        PAGE.iter().collect()
+    } else {
+        names.iter().copied().map(find).collect::<Result<_>>()?
+    };
+    prerequisites::check(sections.iter().flat_map(|section| section.needs).copied())?;
+    if !names.is_empty() {
+        return sections.iter().try_for_each(|section| section.run(root, &options).map(drop));
+    }
+    let introduction = page::introduction(root, &options)?;
+    let binary = server::binary(root)?;
+    let modified = binary.metadata()?.modified()?;
+    let draft = draft::Draft::open(
+        &std::env::current_exe()?.with_file_name("bench-draft"),
+        &format!("{binary:?} {modified:?} {options:?}\n{introduction}"),
+    )?;
+    let measured = draft.complete(&sections, |section| {
+        ensure!(binary.metadata()?.modified()? == modified, "the binary changed during the run");
+        section.run(root, &options)
+    })?;
+    let text = introduction + &measured.text;
+    if arguments.is_empty() {
+        let directory = root.join("docs/reference");
+        std::fs::write(
+            directory.join(chart::FILE),
+            measured.chart.context("the chart is missing")?,
+        )?;
+        std::fs::write(directory.join("benchmarks.md"), text)?;
+    } else {
+        write!(std::io::stdout(), "\n{text}")?;
+    }
+    draft.remove()
+}
+
+/// Prints the names of the sections.
+///
+/// # Errors
+/// If standard output is closed.
+pub fn list() -> Result<()> {
+    for (title, sections) in [("On the page:", PAGE), ("Only printed:", DEVELOPER)] {
+        writeln!(std::io::stdout(), "{title}")?;
+        for Section { name, heading, .. } in sections {
+            writeln!(std::io::stdout(), "  {name:21}{heading}")?;
+        }
+    }
+    Ok(())
+}
+
+fn find(name: &str) -> Result<&'static Section> {
+    let found = PAGE.iter().chain(DEVELOPER).find(|section| section.name == name);
+    found.with_context(|| format!("there is no section {name}; see `bench --list`"))
 }

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
 use kvorum_e2e::resp::{Answer, Resp};
@@ -258,12 +259,17 @@ pub(crate) fn scratch_directory(purpose: &str) -> Result<PathBuf> {
     Ok(scratch)
 }
 
-/// The binary that `KVORUM_BIN` names, or else one built from what is below `root`.
+/// The binary that `KVORUM_BIN` names, or else one built once from what is below `root`.
 pub(super) fn binary(root: &Path) -> Result<PathBuf> {
-    match std::env::var_os("KVORUM_BIN") {
-        Some(binary) => Ok(PathBuf::from(binary)),
-        None => build(root),
+    static BINARY: OnceLock<PathBuf> = OnceLock::new();
+    if let Some(binary) = BINARY.get() {
+        return Ok(binary.clone());
     }
+    let binary = match std::env::var_os("KVORUM_BIN") {
+        Some(binary) => PathBuf::from(binary),
+        None => build(root)?,
+    };
+    Ok(BINARY.get_or_init(|| binary).clone())
 }
 
 /// Builds what is below `root` as images and packages have it.

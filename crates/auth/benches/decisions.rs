@@ -1,7 +1,7 @@
 //! Benchmark of RBAC decisions.
 //!
 //! Prints one tab-separated line per number of grants: a label, and the median nanoseconds to allow
-//! and to deny. `cargo xtask bench security` puts them on the benchmarks page.
+//! and to deny. `cargo xtask bench security-operations` prints the figures as a table.
 
 use std::error::Error;
 use std::fmt::Write as _;

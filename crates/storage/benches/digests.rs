@@ -4,7 +4,7 @@
 //! whatever else the machine does falls on both. One of them hashes. Prints one line per kind of
 //! put, separated by tabs: its name, the median nanoseconds of a put without hashing, and the same
 //! with the median of the differences on top.
-//! `cargo xtask bench digests` makes a section of the page of benchmarks of it.
+//! `cargo xtask bench digests` prints the figures as a table.
 
 use std::error::Error;
 use std::io::Write as _;

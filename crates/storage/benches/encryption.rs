@@ -4,7 +4,7 @@
 //! Two stores on disks in memory take the same work in turns, a small portion each, so that whatever
 //! else the machine does falls on both. Prints one line per kind of work, separated by tabs: its
 //! name, the median microseconds of one operation without encryption and with it.
-//! `cargo xtask bench security` shows them on the page of benchmarks.
+//! `cargo xtask bench security-operations` prints the figures as a table.
 
 use std::error::Error;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! Measures latency and stability of nine nodes in three regions, and prints Markdown tables.
+//! Measures latency and stability of nine nodes in three regions, and prints a Markdown table.
 //!
 //! `cargo xtask bench regions` runs it with the idle time in seconds as its argument.
 
@@ -59,28 +59,21 @@ fn main() {
     let idle = std::env::args().skip(1).find_map(|word| word.parse().ok()).unwrap_or(300);
     let runs = ROUND_TRIPS_MS.map(|ms| measure(Duration::from_millis(ms.into()), idle));
     let [near, far] = ROUND_TRIPS_MS;
-    println!(
-        "| request | p50 at {near} ms | p99 | p50 / RTT | p50 at {far} ms | p99 | p50 / RTT |"
-    );
-    println!("|---|--:|--:|--:|--:|--:|--:|");
+    println!("| request | RTT {near} ms | RTT {far} ms |\n|---|--:|--:|");
     for (index, (label, ..)) in CASES.iter().enumerate() {
         print!("| {label} |");
-        for (run, round_trip) in runs.iter().zip(ROUND_TRIPS_MS) {
+        for run in &runs {
             let ms = |percent: usize| {
                 run.latencies[index][REQUESTS * percent / 100 - 1].as_secs_f64() * 1e3
             };
-            print!(" {:.1} | {:.1} | {:.2} |", ms(50), ms(99), ms(50) / f64::from(round_trip));
+            print!(" {:.1}/{:.1} |", ms(50), ms(99));
         }
         println!();
     }
-    println!(
-        "\n| RTT, ms | failed requests | elections in {idle} idle s | nodes suspected meanwhile |"
-    );
-    println!("|--:|--:|--:|--:|");
-    for (Run { errors, elections, suspicions, .. }, round_trip) in runs.iter().zip(ROUND_TRIPS_MS) {
-        let requests = REQUESTS * CASES.len();
-        println!("| {round_trip} | {errors} of {requests} | {elections} | {suspicions} |");
-    }
+    let [near, far] = &runs;
+    println!("| failed requests | {} | {} |", near.errors, far.errors);
+    println!("| elections in {idle} idle seconds | {} | {} |", near.elections, far.elections);
+    println!("| nodes suspected meanwhile | {} | {} |", near.suspicions, far.suspicions);
 }
 
 fn measure(round_trip: Duration, idle_seconds: u64) -> Run {

@@ -36,7 +36,9 @@ def main() -> None:
     ports = vars(parser.parse_args())
     weights = [(rank + 1) ** -ZIPF_EXPONENT for rank in range(KEYS)]
     keys = [b"key:%d" % rank for rank in random.Random(1).choices(range(KEYS), weights, k=READS)]
+    print("| policy | kvorum | Redis |\n|---|--:|--:|")
     for policy in (b"allkeys-lru", b"allkeys-lfu", b"allkeys-random"):
+        rates = {}
         for name, port in ports.items():
             server = Connection(port, 2)
             server.call([b"FLUSHALL"])
@@ -45,9 +47,8 @@ def main() -> None:
             limit = b"%d" % (LIMIT_BYTES + (used if name == "redis" else 0))
             server.call([b"CONFIG", b"SET", b"maxmemory", limit, b"maxmemory-policy", policy])
             hit_rate(server, keys[: READS // 3])
-            rate = hit_rate(server, keys[READS // 3 :])
-            size = int(server.call([b"DBSIZE"]).data)
-            print(f"{policy.decode()}, {name}: {rate:.1%} hits, {size} keys", flush=True)
+            rates[name] = hit_rate(server, keys[READS // 3 :])
+        print(f"| `{policy.decode()}` | {rates['kvorum']:.1%} | {rates['redis']:.1%} |")
 
 
 if __name__ == "__main__":

@@ -4,8 +4,10 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 
-use super::comparisons::{CASES, Compared};
 use super::table::{Row, Table, thousands};
+
+/// Its name beside the page.
+pub(super) const FILE: &str = "benchmarks.svg";
 
 const PANEL_WIDTH: usize = 410;
 const LABEL_WIDTH: usize = 135;
@@ -13,8 +15,8 @@ const BAR_WIDTH: f64 = 210.0;
 const LINE_HEIGHT: usize = 20;
 
 /// Two panels side by side, each scaled to its longest bar.
-pub(super) fn render(Compared { resp, replicated, grpc, .. }: &Compared) -> Result<String> {
-    let groups = [(resp, CASES.len(), ""), (replicated, 2, ", three copies"), (grpc, 2, "")];
+pub(super) fn render(resp: &Table, replicated: &Table, grpc: &Table) -> Result<String> {
+    let groups = [(resp, 4, ""), (replicated, 2, ", three replicas"), (grpc, 2, "")];
     let mut panels = String::new();
     let mut top = 2 * LINE_HEIGHT;
     for (table, count, note) in groups {
@@ -35,7 +37,7 @@ pub(super) fn render(Compared { resp, replicated, grpc, .. }: &Compared) -> Resu
     Ok(format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{top}" font-family="sans-serif" font-size="13">
 <rect width="100%" height="100%" fill="white"/>
-<text x="10" y="22" font-size="15">Requests per second, 50 clients. kvorum and etcd write three copies, Redis and Valkey one.</text>
+<text x="10" y="22" font-size="15">Requests per second, 50 clients. kvorum and etcd write three replicas, Redis and Valkey one.</text>
 {panels}</svg>
 "#
     ))

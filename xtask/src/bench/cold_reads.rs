@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use kvorum_e2e::{Node, Plan};
 
+use super::Options;
 use super::generator::{Generator, Protocol};
 use super::load::median;
-use super::{Options, section};
 use crate::server;
 
 const KEYS: u32 = 200_000;
@@ -37,47 +37,40 @@ ssize_t pread64(int fd, void *buffer, size_t len, off64_t offset) {
 }
 ";
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If there is no C compiler, the node does not start or a request fails.
-pub fn run(root: &Path, options: &Options) -> Result<()> {
-    section::measure(root, "Cold reads", |scratch| {
-        let source = scratch.join("slow_disk.c");
-        let library = scratch.join("slow_disk.so");
-        fs::write(&source, SLOW_DISK)?;
-        succeed(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
-        let binary = server::binary(root)?;
-        let mut nodes =
-            Plan::nodes(1).below(scratch).binary(&binary).with("value_cache", "1MiB").prepare();
-        nodes.node_mut(1).start_with(&["env", &format!("LD_PRELOAD={}", library.display())]);
-        nodes.start_all();
-        let generator = || {
-            Generator::new(&binary, Protocol::Redis(0), &nodes.resp_ports())
-                .with("keys", KEYS)
-                .with("value-size", VALUE_BYTES)
-                .with("clients", CLIENTS)
-        };
-        generator().fill()?;
-        let round = |_| measure(nodes.node(1), generator());
-        let rounds: Vec<[f64; 3]> = (0..options.rounds).map(round).collect::<Result<_>>()?;
-        let [gets, reads, cached] = [0, 1, 2].map(|column| {
-            let values = rounds.iter().filter_map(|round| round.get(column));
-            median(values.copied().collect()).unwrap_or(f64::NAN)
-        });
-        Ok(format!(
-            "`cargo xtask bench cold-reads`, one node, medians of {} rounds. Its {KEYS} values of {VALUE_BYTES} bytes are evicted from the \
-             page cache, and a preloaded library adds 1 ms to every read that misses it. {CLIENTS} clients ask for {GETS_PER_SECOND} random keys a second for {} s, and one more gets a cached key.\n\n\
-             | GETs per second | disk reads per second | median GET of the cached key, ms |\n|--:|--:|--:|\n\
-             | {gets:.0} | {reads:.0} | {cached:.2} |\n",
-            options.rounds,
-            WINDOW.as_secs()
-        ))
-    })
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let source = scratch.join("slow_disk.c");
+    let library = scratch.join("slow_disk.so");
+    fs::write(&source, SLOW_DISK)?;
+    succeed(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
+    let binary = server::binary(root)?;
+    let mut nodes =
+        Plan::nodes(1).below(scratch).binary(&binary).with("value_cache", "1MiB").prepare();
+    nodes.node_mut(1).start_with(&["env", &format!("LD_PRELOAD={}", library.display())]);
+    nodes.start_all();
+    let generator = || {
+        Generator::new(&binary, Protocol::Redis(0), &nodes.resp_ports())
+            .with("keys", KEYS)
+            .with("value-size", VALUE_BYTES)
+            .with("clients", CLIENTS)
+    };
+    generator().fill()?;
+    let round = |_| measure_round(nodes.node(1), generator());
+    let rounds: Vec<[f64; 3]> = (0..options.rounds).map(round).collect::<Result<_>>()?;
+    let [gets, reads, cached] = [0, 1, 2].map(|column| {
+        let values = rounds.iter().filter_map(|round| round.get(column));
+        median(values.copied().collect()).unwrap_or(f64::NAN)
+    });
+    Ok(format!(
+        "A single node's {KEYS} values of {VALUE_BYTES} bytes are evicted from the \
+         page cache, and every disk read is delayed by 1 ms. Clients ask for {GETS_PER_SECOND} random keys a second for {} s, and one more gets a cached key.\n\n\
+         | GETs per second | disk reads per second | median GET of the cached key, ms |\n|--:|--:|--:|\n\
+         | {gets:.0} | {reads:.0} | {cached:.2} |\n",
+        WINDOW.as_secs()
+    ))
 }
 
 /// The figures of one round.
-fn measure(node: &Node, generator: Generator) -> Result<[f64; 3]> {
+fn measure_round(node: &Node, generator: Generator) -> Result<[f64; 3]> {
     let mut client = node.resp();
     ensure!(client.say(&["SET", "cached", "1"]).is_ok(), "a SET failed");
     // Lets a checkpoint finish, whose dirty pages could not be evicted.

@@ -9,52 +9,41 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use kvorum_e2e::resp::Resp;
 
+use super::Options;
 use super::load::{KEYS, VALUE_BYTES, median};
-use super::{Options, section};
 use crate::server::Server;
 
 const CLIENTS: usize = 50;
 const SMALL: u64 = 1000;
 const LARGE: u64 = 1_000_000;
 /// The requests of one measurement, and the pipeline depths.
-const REQUESTS: u64 = 40_000;
+const REQUESTS: u64 = 20_000;
 const DEPTHS: [usize; 2] = [1, 16];
 /// The elements that a small collection gets before the next takes its turn.
 const PER_SMALL: u64 = 200;
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If a node does not start or a request fails.
-pub fn run(root: &Path, options: &Options) -> Result<()> {
-    section::measure(root, "Collections", |scratch| {
-        let mut text = format!(
-            "`cargo xtask bench collections`, `dist` build, three nodes, unsharded, through node 1. {CLIENTS} clients add new \
-             elements to one collection: values of {VALUE_BYTES} bytes, members of 16, random scores. A small collection \
-             grows by {PER_SMALL} elements before the next is taken. CPU is relative to SETs on {KEYS} keys in the same \
-             round, or to one redis-server with `appendfsync always`; medians of {} rounds.\n\n\
-             | command | pipelining | SET, CPU | 1,000 elements, times SET | 1,000,000, times SET | 1,000,000, times 1,000 | 1,000, times Redis | 1,000,000, times Redis |\n\
-             |---|--:|--:|--:|--:|--:|--:|--:|\n",
-            options.rounds
-        );
-        for command in ["HSET", "LPUSH", "SADD", "ZADD"] {
-            let server = Server::cluster(root, &scratch.join(command), &[])?;
-            let redis = Server::redis(&scratch.join(format!("{command}-redis")))?;
-            for (depth, [set, small, large, growth, small_redis, large_redis]) in
-                DEPTHS.iter().zip(measure([&server, &redis], command, options)?)
-            {
-                writeln!(
-                    text,
-                    "| {command} | {depth} | {set:.1} | {small:.2} | {large:.2} | {growth:.2} | {small_redis:.1} | {large_redis:.1} |"
-                )?;
-            }
-        }
-        Ok(text)
-    })
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let mut text = format!(
+        "Clients add elements to a small collection ({SMALL} elements) or a large one ({}). \
+         Cells show CPU microseconds per request, unpipelined/pipelined. SET on the same cluster is the reference.\n\n\
+         | | kvorum SET | kvorum, small | kvorum, large | Redis, small | Redis, large |\n|---|--:|--:|--:|--:|--:|\n",
+        (LARGE as f64 * options.scale) as u64
+    );
+    for command in ["HSET", "LPUSH", "SADD", "ZADD"] {
+        let server = Server::cluster(root, &scratch.join(command), &[])?;
+        let redis = Server::redis(&scratch.join(format!("{command}-redis")))?;
+        let depths = costs([&server, &redis], command, options)?;
+        let cells = [0_usize, 1, 2, 3, 4].map(|column| {
+            let figures = depths.iter().filter_map(|figures| figures.get(column));
+            figures.map(|micros| format!("{micros:.1}")).collect::<Vec<_>>().join("/")
+        });
+        writeln!(text, "| {command} | {} |", cells.join(" | "))?;
+    }
+    Ok(text)
 }
 
 /// The figures of a row, for each depth.
-fn measure(servers: [&Server; 2], command: &str, options: &Options) -> Result<Vec<[f64; 6]>> {
+fn costs(servers: [&Server; 2], command: &str, options: &Options) -> Result<Vec<[f64; 5]>> {
     let large = (LARGE as f64 * options.scale) as u64;
     for server in servers {
         let mut clients = Clients::connect(server.port)?;
@@ -72,14 +61,7 @@ fn measure(servers: [&Server; 2], command: &str, options: &Options) -> Result<Ve
             let [own, redis] = servers.map(|server| round(server, command, depth, numbers.clone()));
             let [set, small, large] = own?;
             let [_, redis_small, redis_large] = redis?;
-            rounds.push([
-                set,
-                small / set,
-                large / set,
-                large / small,
-                small / redis_small,
-                large / redis_large,
-            ]);
+            rounds.push([set, small, large, redis_small, redis_large]);
         }
         let column =
             |at: usize| median(rounds.iter().filter_map(|round| round.get(at)).copied().collect());

@@ -10,9 +10,9 @@ use kvorum_e2e::Cluster;
 use super::generator::{Generator, Protocol};
 use super::h2load::{self, Api};
 use super::load::{self, Case, KEYS};
-use super::table::{Sample, Table};
+use super::table::{Run, Sample, Table};
 use super::writer::Client;
-use super::{Options, ceiling, cluster, counts, slow_syncs};
+use super::{Options, chart, cluster};
 use crate::server::{self, NODES, Server};
 
 /// The workloads of 50 clients.
@@ -31,25 +31,6 @@ const ONE_CLIENT: [Case; 2] = [
 /// The commands of one pipeline of alternating SET and GET, and how many pipelines make a round.
 const ALTERNATING: u32 = 2000;
 const PIPELINES: u32 = 40;
-
-/// The tables of the page.
-#[derive(Debug)]
-pub(super) struct Compared {
-    /// Leader, follower, Redis and Valkey. Its first rows are [`CASES`].
-    pub(super) resp: Table,
-    /// Leader, and Redis with replicas.
-    pub(super) replicated: Table,
-    /// Leader, follower and etcd.
-    pub(super) grpc: Table,
-    /// This build, Redis, and the baseline if there is one.
-    pub(super) modes: Table,
-    /// kvorum, Redis, Valkey and etcd on slower disks.
-    pub(super) slow_syncs: Table,
-    /// Without and with I/O threads, and the baseline if there is one.
-    pub(super) ceiling: Table,
-    /// The counts per request, in Markdown.
-    pub(super) counts: String,
-}
 
 /// A server, and the port that the load goes to.
 #[derive(Clone, Copy)]
@@ -126,28 +107,27 @@ pub(super) fn work(Case { command, clients, pipeline, .. }: &Case) -> String {
     match (clients, pipeline) {
         (1, _) => format!("{command}, one client"),
         (_, 1) => command,
-        _ => format!("{command}, pipelining {pipeline}"),
+        _ => format!("{command}, pipelined"),
     }
 }
 
-pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<Compared> {
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
     let mut nodes = server::plan(root, &scratch.join("unsharded"))?.prepare();
     nodes.start_all();
     let leader = cluster::settled_leader(&nodes);
     let resp = resp(&nodes, leader, scratch, options)?;
     let replicated = replicated(root, Target::Node(&nodes, leader), scratch, options)?;
     let grpc = grpc(&nodes, leader, scratch, options)?;
-    let counts = counts::measure(root, &nodes, leader, scratch, options)?;
-    drop(nodes);
-    Ok(Compared {
-        resp,
-        replicated,
-        grpc,
-        modes: modes(root, scratch, options)?,
-        slow_syncs: slow_syncs::measure(root, scratch, options)?,
-        ceiling: ceiling::measure(root, scratch, options)?,
-        counts,
-    })
+    std::fs::write(scratch.join(chart::FILE), chart::render(&resp, &replicated, &grpc)?)?;
+    Ok(format!(
+        "Clients connect to the leader, and caches are warm. The last row is one client's pipeline.\n\n{}\n\
+         With two replicas and `WAIT 1`, Redis also waits for two of three nodes. This load comes from `kvorum bench`.\n\n{}\n\
+         ## gRPC and REST\n\n\
+         h2load sends requests for one key to each system's leader. Reads are linearizable.\n\n{}",
+        resp.render(Some(2)),
+        replicated.render(Some(1)),
+        grpc.render(Some(2))
+    ))
 }
 
 fn resp(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Result<Table> {
@@ -231,49 +211,48 @@ fn grpc(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Resu
     Ok(table)
 }
 
-fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
-    let mut table = Table::new(if options.baseline.is_some() {
-        &["kvorum", "Redis", "baseline"]
-    } else {
-        &["kvorum", "Redis"]
-    });
-    let server = Server::redis(&scratch.join("redis-modes"))?;
-    let redis = Target::Other(&server);
-    redis.fill(KEYS)?;
-    for (name, setting, value) in
-        [("sharded", "default_partitions", "16"), ("eventual", "default_mode", "eventual")]
-    {
-        let start = |directory: String, binary: Option<&Path>| {
-            let plan = server::plan(root, &scratch.join(directory))?;
-            let mut nodes =
-                if let Some(binary) = binary { plan.binary(binary) } else { plan }.prepare();
+/// Sharded and eventual keyspaces side by side.
+pub(super) fn modes(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let mut binaries = vec![(server::binary(root)?, ["sharded", "eventual"])];
+    binaries
+        .extend(options.baseline.clone().map(|it| (it, ["sharded baseline", "eventual baseline"])));
+    let mut systems = Vec::new();
+    let mut clusters = Vec::new();
+    for (binary, names) in binaries {
+        systems.extend(names);
+        for (setting, value) in [("default_partitions", "16"), ("default_mode", "eventual")] {
+            let mut nodes = server::plan(root, scratch)?.binary(&binary).prepare();
             // Builds without `default_partitions` always have 16.
-            if binary.map_or(Ok(true), |binary| has_setting(binary, setting))? {
+            if has_setting(&binary, setting)? {
                 nodes.set(setting, value);
             }
             nodes.start_all();
-            Target::Node(&nodes, 1).fill(KEYS)?;
-            anyhow::Ok(nodes)
-        };
-        let ours = start(name.to_owned(), None)?;
-        let baseline =
-            options.baseline.as_deref().map(|it| start(format!("{name}-baseline"), Some(it)));
-        let baseline = baseline.transpose()?;
-        for case in &CASES {
-            for nodes in std::iter::once(&ours).chain(&baseline) {
-                Target::Node(nodes, 1).warm_up(case, KEYS, options)?;
-            }
-            let case = &Case { requests: case.requests / 2, ..*case };
-            let run = |nodes| move || Target::Node(nodes, 1).benchmark(case, KEYS, options);
-            let work = format!("{name} {}", work(case));
-            let theirs = || redis.benchmark(case, KEYS, options);
-            match &baseline {
-                Some(baseline) => {
-                    table.measure(&work, options.rounds, &[&run(&ours), &theirs, &run(baseline)])
-                }
-                None => table.measure(&work, options.rounds, &[&run(&ours), &theirs]),
-            }?;
+            clusters.push(nodes);
         }
+    }
+    let targets: Vec<_> = clusters.iter().map(|nodes| Target::Node(nodes, 1)).collect();
+    Ok(format!(
+        "The sharded keyspace has 16 strong partitions. The eventual one uses quorum reads and writes. \
+         Clients connect to one node.\n\n{}",
+        compare(&systems, &targets, options)?.render(None)
+    ))
+}
+
+/// Fills the targets, and measures [`CASES`] on them with half the requests.
+pub(super) fn compare(
+    systems: &[&'static str],
+    targets: &[Target<'_>],
+    options: &Options,
+) -> Result<Table> {
+    targets.iter().try_for_each(|target| target.fill(KEYS))?;
+    let mut table = Table::new(systems);
+    for case in &CASES {
+        targets.iter().try_for_each(|target| target.warm_up(case, KEYS, options))?;
+        let case = &Case { requests: case.requests / 2, ..*case };
+        let runs: Vec<_> =
+            targets.iter().map(|target| move || target.benchmark(case, KEYS, options)).collect();
+        let runs: Vec<_> = runs.iter().map(|run| run as Run<'_>).collect();
+        table.measure(&work(case), options.rounds, &runs)?;
     }
     Ok(table)
 }

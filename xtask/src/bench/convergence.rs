@@ -16,24 +16,14 @@ use anyhow::{Context, Result};
 use kvorum_e2e::{Cluster, Node, within};
 use serde_json::Value;
 
-use super::section;
+use super::Options;
 use crate::server;
 
-/// The heading of the section of the page.
-const HEADING: &str = "Anti-entropy";
 /// How long replicas may take to become equal.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. With a `scale` below one
-/// there are fewer keys and shorter absences.
-///
-/// # Errors
-/// If a node does not start, an answer is not understood, or replicas do not become equal.
-pub fn run(root: &Path, scale: f64) -> Result<()> {
-    section::measure(root, HEADING, |scratch| measure(root, scratch, scale))
-}
-
-fn measure(root: &Path, scratch: &Path, scale: f64) -> Result<String> {
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let scale = options.scale;
     let mut nodes = server::plan(root, &scratch.join("nodes"))?.prepare();
     nodes.set("default_mode", "eventual");
     let rounds = rounds::measure(&mut nodes, scale)?;

@@ -24,19 +24,12 @@ const SYNCS: &str = "syscalls:sys_enter_fdatasync";
 struct Probes(String);
 
 /// Measures, and returns a table in Markdown.
-pub(super) fn measure(
-    root: &Path,
-    nodes: &Cluster,
-    leader: u32,
-    scratch: &Path,
-    options: &Options,
-) -> Result<String> {
-    let Some(probes) = Probes::add(&server::binary(root)?) else {
-        return Ok(
-            "This run could not count, which needs `perf`, `objdump`, root and a binary with symbols.\n"
-                .to_owned(),
-        );
-    };
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let probes = Probes::add(&server::binary(root)?)
+        .context("perf cannot probe the allocator; the binary needs symbols")?;
+    let nodes = &server::plan(root, scratch)?.start();
+    let leader = cluster::settled_leader(nodes);
+    Target::Node(nodes, leader).fill(KEYS)?;
     let mut text = "| | log bytes per node | allocations | syncs | system calls |\n\
                     |---|--:|--:|--:|--:|\n"
         .to_owned();
@@ -59,6 +52,8 @@ pub(super) fn measure(
         row(&work(case), options.scaled(case.requests), &load)?;
     }
     let ports = nodes.node(leader).ports();
+    // Writes the key that is read below.
+    h2load::run(Api::Grpc, ports.grpc, true, 50, &scratch.join("body"))?;
     let requests = options.scaled(10_000).max(50);
     for (name, api, port) in
         [("gRPC get", Api::Grpc, ports.grpc), ("REST get", Api::Rest, ports.http)]

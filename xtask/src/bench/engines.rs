@@ -1,24 +1,14 @@
 //! Measures what holds the index: memory, or an engine.
 
-use std::io::Write;
 use std::path::Path;
 
 use anyhow::Result;
 
+use super::Options;
 use super::program::{self, Row};
-use super::section;
 
-/// The heading of the section of the page.
-const HEADING: &str = "Index engines";
-
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If the program cannot be built or says something else than expected.
-pub fn run(root: &Path) -> Result<()> {
-    let text = render(&program::run(root, "kvorum-engines", "engines", &[])?);
-    write!(std::io::stdout(), "{text}")?;
-    section::write(root, HEADING, &text)
+pub(super) fn measure(root: &Path, _: &Path, _: &Options) -> Result<String> {
+    Ok(render(&program::run(root, "kvorum-engines", "engines", &[])?))
 }
 
 fn render(rows: &[Row<5>]) -> String {
@@ -26,11 +16,10 @@ fn render(rows: &[Row<5>]) -> String {
         format!("| {name} | {puts:.0} | {gets:.0} | {memory:.0} | {disk:.0} | {start:.0} |\n")
     });
     format!(
-        "`just bench-engines`: one store on a real disk. 400000 keys with 100-byte values are \
+        "The storage library alone, one round: 400000 keys with 100-byte values are \
          written twice out of order, 500 per sync, then read. Their in-memory index takes 48 MiB, \
-         so `log` runs only with the larger limit. *Memory* (process) and *disk* (log and index) \
-         are MiB; *start* is the time to open the store.\n\n\
-         | engine, index_limit | puts/s | gets/s | memory | disk | start ms |\n|---|---|---|---|---|---|\n{}",
+         so `log` runs only with the larger limit.\n\n\
+         | `engine`, `index_limit` | puts/s | gets/s | memory, MiB | disk, MiB | startup, ms |\n|---|---|---|---|---|---|\n{}",
         rows.collect::<String>()
     )
 }

@@ -3,7 +3,7 @@
 //!
 //! Each of some keys in different partitions has a client that writes it all the time, one write
 //! after the other, through a node that is not killed. A write that fails is sent again at once: a
-//! SET may be. What is measured is the longest time between two acknowledgements of a key, around
+//! SET may be. What is measured is the longest pause in a key's writes around
 //! each death: of the keys that the killed node led, and of all others.
 
 use std::io::Write;
@@ -17,8 +17,8 @@ use anyhow::{Context, Result, bail};
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Node, until};
 
+use super::Options;
 use super::cluster::await_settled;
-use super::section;
 use crate::server;
 
 /// How often a leader is killed.
@@ -33,8 +33,6 @@ const CALM: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_millis(5);
 /// How long a client waits for an answer: longer than the deadline of a request.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
-/// The heading of the section of the page.
-const HEADING: &str = "Failover";
 
 /// Times that were measured.
 #[derive(Debug, Default)]
@@ -48,19 +46,16 @@ struct Measured {
 /// What a client saw: when each write that was acknowledged began and ended.
 type Writes = Vec<(Instant, Instant)>;
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If a program is missing, a node does not start, or writes do not go on.
-pub fn run(root: &Path) -> Result<()> {
-    section::measure(root, HEADING, |scratch| render(measure(root, scratch)?))
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let kills = options.scaled(KILLS);
+    render(kill_leaders(root, scratch, kills)?, kills)
 }
 
-fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
+fn kill_leaders(root: &Path, scratch: &Path, kills: u32) -> Result<Measured> {
     let mut cluster = server::plan(root, scratch)?.with("default_partitions", "16").start();
     let keys: Vec<String> = (0..KEYS).map(|n| format!("key{n}")).collect();
     let mut measured = Measured::default();
-    for round in 0..KILLS {
+    for round in 0..kills {
         let victim = round % 3 + 1;
         let witness = victim % 3 + 1;
         await_leaders(cluster.node(witness), &keys);
@@ -89,7 +84,7 @@ fn measure(root: &Path, scratch: &Path) -> Result<Measured> {
         // Its recovery competes for the disk, and is no part of the failover.
         cluster.node_mut(victim).start();
         await_settled(&cluster);
-        writeln!(std::io::stdout(), "{} of {KILLS} leaders killed", round + 1)?;
+        writeln!(std::io::stdout(), "{} of {kills} leaders killed", round + 1)?;
     }
     Ok(measured)
 }
@@ -147,7 +142,7 @@ fn leaders(witness: &Node, keys: &[String]) -> Option<Vec<u32>> {
     keys.iter().map(|key| witness.leader_of(key)).collect()
 }
 
-fn render(Measured { mut led, mut others }: Measured) -> Result<String> {
+fn render(Measured { mut led, mut others }: Measured, kills: u32) -> Result<String> {
     led.sort_unstable();
     others.sort_unstable();
     let row = |name: &str, sorted: &[Duration]| -> Result<String> {
@@ -159,13 +154,12 @@ fn render(Measured { mut led, mut others }: Measured) -> Result<String> {
         Ok(format!("| {name} | {} | {} | {} |\n", ms(&p50), ms(&p99), ms(&max)))
     };
     Ok(format!(
-        "`cargo xtask bench failover`: one of three nodes gets `kill -9`, {KILLS} times, while \
+        "A node gets `kill -9`, {kills} times, while \
          {KEYS} clients write one key each (16 partitions) through another node. \
-         Milliseconds. A killed leader's \
-         connections close at once; a silent one takes longer to detect.\n\n\
-         | longest time between two acknowledgements of a key | p50 | p99 | max |\n|---|---|---|---|\n{}{}",
-        row("that the killed node led", &led)?,
-        row("that another node leads", &others)?,
+         A killed leader's connections close at once; a silent one takes longer to detect.\n\n\
+         | longest pause in a key's writes, ms | p50 | p99 | max |\n|---|---|---|---|\n{}{}",
+        row("its leader was killed", &led)?,
+        row("a follower was killed", &others)?,
     ))
 }
 

@@ -8,27 +8,19 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use kvorum_e2e::resp::{Answer, Resp};
 
+use super::Options;
 use super::backup::peak_rss_mib;
-use super::section;
 use crate::server::{self, Server};
 
-const SIZES: [u32; 2] = [1_000_000, 10_000_000];
-/// The default limit of the index is too small for ten million keys.
+const VALUES: u32 = 1_000_000;
+/// The default limit of the index is too small with `--scale 10`.
 const SETTINGS: [(&str, &str); 1] = [("index_limit", "8GiB")];
 const VALUE_BYTES: usize = 100;
 /// The values in one command that fills the source.
 const VALUES_PER_COMMAND: usize = 1000;
-
-const HEAD: &str = "\
-`just bench-import`: three nodes, unsharded, with the source on the same machine. Every value is 100 random bytes. Each import fills an
-empty cluster, except the rerun, which finds every key there. The time of a file includes its check. Memory is the command's peak RSS.
-
-| source | keys or elements | s | µs each | MiB |
-|---|--:|--:|--:|--:|
-";
 
 /// How the values are stored in the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,24 +29,14 @@ enum Shape {
     OneList,
 }
 
-/// Measures with these numbers of keys, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If a server does not start, or an import fails or lacks keys.
-pub fn run(root: &Path, sizes: &[&str]) -> Result<()> {
-    let parse = |size: &&str| size.parse().with_context(|| format!("{size} is no number of keys"));
-    let sizes: Vec<u32> = sizes.iter().map(parse).collect::<Result<_>>()?;
-    section::measure(root, "Import", |scratch| {
-        let mut text = HEAD.to_owned();
-        for shape in [Shape::Strings, Shape::OneList] {
-            for &count in if sizes.is_empty() { &SIZES } else { sizes.as_slice() } {
-                let directory = scratch.join("run");
-                text += &rows(root, &directory, shape, count)?;
-                fs::remove_dir_all(&directory)?;
-            }
-        }
-        Ok(text)
-    })
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let count = options.scaled(VALUES);
+    let strings = rows(root, &scratch.join("strings"), Shape::Strings, count)?;
+    let list = rows(root, &scratch.join("list"), Shape::OneList, count)?;
+    Ok(format!(
+        "One round with {count} incompressible values. Each import fills an empty cluster, except the rerun.\n\n\
+         | source | seconds | command's memory, MiB |\n|---|--:|--:|\n{strings}{list}"
+    ))
 }
 
 fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<String> {
@@ -76,8 +58,7 @@ fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<Strin
         for (name, source) in imports {
             let (seconds, peak_mib) = import(&binary, &cluster, source)?;
             server::await_answer(cluster.port, question, &Answer::Integer(count.into()));
-            let micros = seconds * 1e6 / f64::from(count);
-            writeln!(text, "| {name} | {count} | {seconds:.1} | {micros:.2} | {peak_mib:.0} |")?;
+            writeln!(text, "| {name} | {seconds:.1} | {peak_mib:.0} |")?;
         }
         drop(cluster);
         fs::remove_dir_all(directory.join("cluster"))?;

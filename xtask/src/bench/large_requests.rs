@@ -10,9 +10,9 @@ use anyhow::{Context, Result, ensure};
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Plan};
 
+use super::Options;
 use super::cluster::{self, await_settled};
 use super::load::median;
-use super::{Options, section};
 use crate::server;
 
 const ELEMENT: [u8; 2000] = [b'v'; 2000];
@@ -20,7 +20,7 @@ const ELEMENT: [u8; 2000] = [b'v'; 2000];
 const ELEMENTS: usize = 100_000;
 /// The database of the probes, which is another keyspace than that of the large requests.
 const PROBED: u8 = 5;
-const PROBES: [&[&[u8]]; 3] = [&[b"PING"], &[b"GET", b"probe"], &[b"SET", b"probe", b"1"]];
+const PROBES: [&[&[u8]]; 2] = [&[b"GET", b"probe"], &[b"SET", b"probe", b"1"]];
 const PROBE_PAUSE: Duration = Duration::from_millis(10);
 const SCRIPT_TIME: Duration = Duration::from_secs(5);
 
@@ -30,47 +30,33 @@ const FILL: &str = "for i = 1, tonumber(ARGV[2]) do redis.call('hset', KEYS[1], 
 /// A request of so many elements.
 type Request = fn(&mut Resp, usize) -> Result<()>;
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If a node does not start or a request fails.
-pub fn run(root: &Path, options: &Options) -> Result<()> {
-    section::measure(root, "Large requests", |scratch| {
-        let mut text = format!(
-            "`cargo xtask bench large-requests`, medians of {} rounds. In a cluster of three, a client sends one request to the \
-             leader. Meanwhile every node gets a PING, a GET and a SET for another keyspace every 10 ms. Elements have 2,000 bytes. \
-             The first row falls into the seconds in which new nodes fill their spare segments with zeros, which delays syncs.\n\n\
-             | request | time, s | p99 of PING, ms | of GET | of SET | elections |\n|---|--:|--:|--:|--:|--:|\n",
-            options.rounds
-        );
-        let plan = || server::plan(root, scratch);
-        for (name, [time, ping, get, set, elections]) in
-            medians(options, || measure_stalls(plan()?))?
-        {
-            writeln!(
-                text,
-                "| {name} | {time:.1} | {ping:.0} | {get:.0} | {set:.0} | {elections:.0} |"
-            )?;
-        }
-        text.push_str(
-            "\nThe request below goes to a new cluster with the same probes. *Memory* is the growth of a node's peak RSS.\n\n\
-             | request | time, s | elections | most memory of a node, times the value |\n|---|--:|--:|--:|\n",
-        );
-        for (name, [time, elections, memory]) in medians(options, || measure_long_value(plan()?))? {
-            writeln!(text, "| {name} | {time:.1} | {elections:.0} | {memory:.1} |")?;
-        }
-        text.push_str(
-            "\nEach request below goes to a new single node.\n\n\
-             | request | time for 10 MB, s | for 100 MB, times that | memory for 10 MB, MiB | for 100 MB, times that |\n\
-             |---|--:|--:|--:|--:|\n",
-        );
-        let single = || Ok(Plan::nodes(1).below(scratch).binary(&server::binary(root)?));
-        for (name, [time, longer, memory, larger]) in medians(options, || measure_growth(&single))?
-        {
-            writeln!(text, "| {name} | {time:.2} | {longer:.1} | {memory:.0} | {larger:.1} |")?;
-        }
-        Ok(text)
-    })
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let mut text = "One client sends a large request to the leader. Meanwhile every node gets a GET and a SET \
+        for another keyspace every 10 ms. During the first row, the new nodes still preallocate log segments.\n\n\
+        | request | seconds | GET p99, ms | SET p99, ms | elections |\n|---|--:|--:|--:|--:|\n".to_owned();
+    let plan = || server::plan(root, scratch);
+    for (name, [time, get, set, elections]) in medians(options, || measure_stalls(plan()?))? {
+        writeln!(text, "| {name} | {time:.1} | {get:.0} | {set:.0} | {elections:.0} |")?;
+    }
+    for (name, [time, elections, mib]) in medians(options, || measure_long_value(plan()?))? {
+        writeln!(
+            text,
+            "\nA {name} takes {time:.1} s and up to {mib:.0} MiB per node (elections: {elections:.0})."
+        )?;
+    }
+    Ok(text)
+}
+
+/// The time and memory of requests of two sizes, each on a new single node.
+pub(super) fn growth(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let mut text =
+        "| request | 10 MB, s | 100 MB, s | 10 MB, MiB | 100 MB, MiB |\n|---|--:|--:|--:|--:|\n"
+            .to_owned();
+    let single = || Ok(Plan::nodes(1).below(scratch).binary(&server::binary(root)?));
+    for (name, [time, longer, memory, larger]) in medians(options, || measure_growth(&single))? {
+        writeln!(text, "| {name} | {time:.2} | {longer:.2} | {memory:.0} | {larger:.0} |")?;
+    }
+    Ok(text)
 }
 
 /// A named row of figures.
@@ -103,7 +89,7 @@ fn start_probed(plan: Plan) -> Result<(Cluster, Resp)> {
     Ok((nodes, client))
 }
 
-fn measure_stalls(plan: Plan) -> Result<Vec<Row<5>>> {
+fn measure_stalls(plan: Plan) -> Result<Vec<Row<4>>> {
     let (nodes, mut client) = start_probed(plan)?;
     // A short trial overestimates the time of an iteration, so a second one corrects it.
     let mut iterations = 100_000_000;
@@ -138,11 +124,11 @@ fn measure_long_value(plan: Plan) -> Result<Vec<Row<3>>> {
     thread::sleep(Duration::from_secs(3));
     let growth = |(id, before)| nodes.node(id).process().peak_memory().saturating_sub(before);
     let most = before.map(growth).into_iter().max().unwrap_or_default();
-    Ok(vec![("SET of 64 MiB", [time, elections, most as f64 / value.len() as f64])])
+    Ok(vec![("SET of 64 MiB", [time, elections, (most >> 20) as f64])])
 }
 
 /// The duration of a request, the p99 of each probe meanwhile, and the elections.
-fn probe_during(nodes: &Cluster, request: impl FnOnce() -> Result<()>) -> Result<[f64; 5]> {
+fn probe_during(nodes: &Cluster, request: impl FnOnce() -> Result<()>) -> Result<[f64; 4]> {
     let elections = || cluster::metric(nodes, "kvorum_raft_elections_total");
     let before = elections();
     let is_over = &AtomicBool::new(false);
@@ -157,7 +143,7 @@ fn probe_during(nodes: &Cluster, request: impl FnOnce() -> Result<()>) -> Result
         let time = started.elapsed().as_secs_f64();
         is_over.store(true, Ordering::Relaxed);
         outcome?;
-        let [ping, get, set] = probes.map(|threads| {
+        let [get, set] = probes.map(|threads| {
             let mut millis = Vec::new();
             for thread in threads {
                 millis.extend(thread.join().ok().context("a probe panicked")??);
@@ -165,7 +151,7 @@ fn probe_during(nodes: &Cluster, request: impl FnOnce() -> Result<()>) -> Result
             millis.sort_by(f64::total_cmp);
             millis.get(millis.len() * 99 / 100).copied().context("no probe was answered")
         });
-        Ok([time, ping?, get?, set?, elections() - before])
+        Ok([time, get?, set?, elections() - before])
     })
 }
 
@@ -199,7 +185,7 @@ fn measure_growth(plan: &dyn Fn() -> Result<Plan>) -> Result<Vec<Row<4>>> {
     for (name, request) in requests {
         let [time, memory] = cost(request, ELEMENTS / 20)?;
         let [large_time, large_memory] = cost(request, ELEMENTS / 2)?;
-        rows.push((name, [time, large_time / time, memory, large_memory / memory]));
+        rows.push((name, [time, large_time, memory, large_memory]));
     }
     Ok(rows)
 }

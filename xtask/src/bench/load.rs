@@ -32,8 +32,6 @@ pub(crate) struct Figures {
     pub(crate) p50_ms: f64,
     /// 99th percentile of latency in milliseconds.
     pub(crate) p99_ms: f64,
-    /// CPU seconds of all server processes per million requests.
-    pub(crate) cpu_seconds: f64,
 }
 
 /// Runs redis-benchmark with further `options`; the CPU time is not among what it tells.
@@ -73,7 +71,6 @@ fn parse(text: &str) -> Option<Figures> {
         per_second: value("rps")?,
         p50_ms: value("p50_latency_ms")?,
         p99_ms: value("p99_latency_ms")?,
-        cpu_seconds: 0.0,
     })
 }
 
@@ -92,7 +89,7 @@ mod tests {
         let text = "\"test\",\"rps\",\"avg_latency_ms\",\"min_latency_ms\",\"p50_latency_ms\",\
                     \"p95_latency_ms\",\"p99_latency_ms\",\"max_latency_ms\"\n\
                     \"SET\",\"50761.42\",\"0.1\",\"0.2\",\"0.3\",\"0.4\",\"0.5\",\"0.6\"\n";
-        let expected = Figures { per_second: 50761.42, p50_ms: 0.3, p99_ms: 0.5, cpu_seconds: 0.0 };
+        let expected = Figures { per_second: 50761.42, p50_ms: 0.3, p99_ms: 0.5 };
         assert_eq!(parse(text), Some(expected));
     }
 

@@ -1,6 +1,7 @@
 //! Measures what moves cost: traffic, latency and memory during a join, and the time to heal.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -8,40 +9,34 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use kvorum_e2e::Cluster;
 
+use super::Options;
 use super::cluster::{self, await_settled};
 use super::generator::{Generator, Protocol};
-use super::section;
 use crate::server;
 
 const VALUE_BYTES: u32 = 1000;
-/// A fourth node takes three quarters of these, which is 1 GB.
-const KEYS: u32 = 1_333_334;
+/// A fourth node takes three quarters of these, which is 500 MB.
+const KEYS: u32 = 666_667;
 const HEALED_KEYS: u32 = 100_000;
 /// The span of one latency measurement.
 const WINDOW: Duration = Duration::from_secs(4);
 const MIB: f64 = 1_048_576.0;
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`.
-///
-/// # Errors
-/// If a node does not start, a request fails or the cluster does not settle.
-pub fn run(root: &Path) -> Result<()> {
-    section::measure(root, "Moves", |scratch| {
-        let mut text = "`cargo xtask bench moves`. A fourth node joins three and receives 1 GB in values of 1,000 bytes, \
-                        while 50 clients read and write at half of their peak rate. *p99* is the median of 4 s windows. \
-                        *Memory* is the largest growth of a node's RSS beyond its index. The last two columns use \
-                        100,000 keys and no load: *traffic* is what a joining node receives over the values that it keeps \
-                        (in a strong keyspace it also receives its share of the 64 MiB of `watch_history`), \
-                        and *healed* is the time from `kill -9` to three replicas, with `evict_after=10s`.\n\n\
-                        | mode | requests/s | join, s | p99 before, ms | p99 during, times that | memory, MiB | traffic | healed, s |\n\
-                        |---|--:|--:|--:|--:|--:|--:|--:|\n".to_owned();
-        for mode in ["strong", "eventual"] {
-            let healed = heal(root, &scratch.join(mode), mode)?;
-            let joined = join_under_load(root, &scratch.join(mode), mode)?;
-            writeln!(text, "| {mode} | {joined} | {healed} |")?;
-        }
-        Ok(text)
-    })
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let keys = options.scaled(KEYS);
+    let mut text = format!(
+        "A fourth node joins three that hold {keys} values of {VALUE_BYTES} bytes in a sharded keyspace, while clients read and write \
+         at half their peak rate. *Healing* lasts from `kill -9` until {HEALED_KEYS} keys have three replicas again, \
+         without load and with `evict_after=10s`. One round.\n\n\
+         | mode | requests/s | join, s | p99 before, ms | p99 during, ms | extra memory, MiB | healing, s |\n\
+         |---|--:|--:|--:|--:|--:|--:|\n"
+    );
+    for mode in ["strong", "eventual"] {
+        let healed = heal(root, &scratch.join(mode), mode)?;
+        let joined = join_under_load(root, &scratch.join(mode), mode, keys)?;
+        writeln!(text, "| {mode} | {joined} | {healed} |")?;
+    }
+    Ok(text)
 }
 
 /// Three new nodes that hold `keys` keys, and a source of load on these keys.
@@ -75,16 +70,17 @@ fn heal(root: &Path, directory: &Path, mode: &str) -> Result<String> {
     let joined = nodes.join();
     await_settled(&nodes);
     let least = f64::from(HEALED_KEYS * VALUE_BYTES) * 0.75;
-    let traffic = nodes.node(joined).metric("kvorum_peer_received_bytes_total") / least;
+    let traffic = nodes.node(joined).metric("kvorum_peer_received_bytes_total");
+    writeln!(std::io::stdout(), "{mode}: a new node received {traffic} bytes to keep {least}")?;
     let killed = Instant::now();
     nodes.node_mut(2).kill();
     thread::sleep(Duration::from_secs(1));
     await_settled(&nodes);
-    Ok(format!("{traffic:.2} | {:.0}", killed.elapsed().as_secs_f64()))
+    Ok(format!("{:.0}", killed.elapsed().as_secs_f64()))
 }
 
-fn join_under_load(root: &Path, directory: &Path, mode: &str) -> Result<String> {
-    let (mut nodes, generator) = filled(root, directory, mode, KEYS)?;
+fn join_under_load(root: &Path, directory: &Path, mode: &str, keys: u32) -> Result<String> {
+    let (mut nodes, generator) = filled(root, directory, mode, keys)?;
     let load = || generator().without_preload().duration(WINDOW).with("warm-up", "200ms");
     let rate = (median((0..3).map(|_| Ok(load().run()?.per_second)).collect::<Result<_>>()?)?
         / 2.0)
@@ -114,9 +110,9 @@ fn join_under_load(root: &Path, directory: &Path, mode: &str) -> Result<String> 
         settled.join().ok().context("the cluster did not settle")
     })?;
     Ok(format!(
-        "{rate} | {:.0} | {before:.1} | {:.2} | {:.0}",
+        "{rate} | {:.0} | {before:.1} | {:.1} | {:.0}",
         took.as_secs_f64(),
-        median(windows)? / before,
+        median(windows)?,
         growth / MIB
     ))
 }

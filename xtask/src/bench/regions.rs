@@ -1,32 +1,23 @@
 //! Measures a cluster in three regions, with a benchmark of the end-to-end harness.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-use super::section;
+use super::Options;
 use crate::server;
 
 const METHOD: &str = "\
-`cargo xtask bench regions` (needs root): nine nodes in network namespaces, three per region, with a round trip (RTT) of
-80 or 150 ms between regions and no delay within one. One RESP client next to a node sends 100 requests per row, one at a
-time, with 100-byte values. The eventual keyspace has three replicas per region. The strong one has one partition,
-one replica per region and a leader region. A rarely read partition holds no lease, which adds a round trip to its
-reads. Latencies are in milliseconds. Elections are counted in all strong partitions, including those of `default`.";
+Nine nodes run in three simulated regions, with a round trip (RTT) of 80 or 150 ms between regions. One client sends 100 requests
+per row to a local node. The eventual keyspace has three replicas per region, the strong keyspace one. Reads of a rarely read partition
+take one more round trip, because it holds no lease. Cells show p50/p99 in milliseconds.";
 
-/// Measures, and writes a section of `docs/reference/benchmarks.md` below `root`. `--idle SECONDS` replaces the
-/// five idle minutes at each round trip.
-///
-/// # Errors
-/// If an argument is invalid, or the network or the cluster cannot be started.
-pub fn run(root: &Path, arguments: &[&str]) -> Result<()> {
-    let idle: u32 = match arguments {
-        [] => 300,
-        ["--idle", seconds] => seconds.parse().context("--idle takes a number of seconds")?,
-        _ => bail!("not an option of bench regions: {}", arguments.join(" ")),
-    };
+/// How long the idle cluster is watched for elections, at each round trip.
+const IDLE_SECONDS: u32 = 60;
+
+pub(super) fn measure(root: &Path, _: &Path, options: &Options) -> Result<String> {
+    let idle = options.scaled(IDLE_SECONDS);
     let binary = server::binary(root)?.canonicalize().context("cannot find the kvorum binary")?;
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     // The client only waits, so the build of the tests will do.
@@ -37,7 +28,5 @@ pub fn run(root: &Path, arguments: &[&str]) -> Result<()> {
         .stderr(Stdio::inherit())
         .output()?;
     ensure!(output.status.success(), "the benchmark of regions failed");
-    let text = format!("{METHOD}\n\n{}", String::from_utf8(output.stdout)?);
-    write!(std::io::stdout(), "{text}")?;
-    section::write(root, "Regions", &text)
+    Ok(format!("{METHOD}\n\n{}", String::from_utf8(output.stdout)?))
 }

@@ -13,11 +13,11 @@ use super::Options;
 use super::cluster::{self, settled_leader};
 use super::comparisons::{CASES, Target, work};
 use super::load::median;
-use super::table::{Ratio, Table};
+use super::table::Table;
 use crate::server::{self, NODES};
 
-const FEW: u32 = 1_000_000;
-const MANY: u32 = 10_000_000;
+const FEW: u32 = 300_000;
+const MANY: u32 = 3_000_000;
 
 /// How long idle nodes are watched, and how long freed memory gets to return to the system.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -38,7 +38,8 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
         let plan = if let Some(binary) = binary { plan.binary(binary) } else { plan };
         load(name, plan.prepare(), keys, options.rounds)
     };
-    let mut text = "| | keys | idle CPU, % | idle memory, MiB | bytes per key | restart, s |\n\
+    let mut text = "Memory is that of the largest node, with an empty value cache. Idle CPU is that of all nodes, as a share of one core.\n\n\
+                    | | keys | idle CPU, % | memory when empty, MiB | bytes per key | clean restart, s |\n\
                     |---|--:|--:|--:|--:|--:|\n"
         .to_owned();
     let baseline = match options.baseline.as_deref() {
@@ -63,7 +64,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
             &[&|| run(&few, of_few), &|| run(&many, of_many)],
         )?;
     }
-    Ok(text + &table.render(&[Ratio { title: "CPU ratio", of: 1, to: 0, figure: |it| it.cpu }])?)
+    Ok(text + &table.render(None))
 }
 
 fn load(name: &str, mut nodes: Cluster, keys: u32, rounds: usize) -> Result<Loaded> {

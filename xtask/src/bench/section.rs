@@ -1,84 +1,117 @@
-//! The sections of the benchmark page, each written by one command.
+//! The list of benchmarks, and how one of them is run.
 
-use std::fs;
 use std::io::Write as _;
 use std::path::Path;
+use std::time::Instant;
+use std::{fs, panic};
 
 use anyhow::{Context, Result};
 
+use super::prerequisites::{CGROUP, ROOT};
+use super::{
+    Options, backup, ceiling, chart, cold_reads, collections, comparisons, convergence, counts,
+    digests, engines, eviction, failover, import, large_requests, moves, peers, regions, scale,
+    security, slow_syncs, store, watch,
+};
 use crate::server;
 
-const PAGE: &str = "docs/reference/benchmarks.md";
+/// The sections of the page, in its order. Other pages link to their headings.
+pub(super) const PAGE: &[Section] = &[
+    section(
+        "protocols",
+        "Redis protocol",
+        comparisons::measure,
+        &[LOAD, REDIS, VALKEY, "etcd", "h2load", "setpriv"],
+    ),
+    section("modes", "Sharded and eventual keyspaces", comparisons::modes, &[LOAD]),
+    section(
+        "slow-disks",
+        "Slower disks",
+        slow_syncs::measure,
+        &[LOAD, REDIS, "etcd", "h2load", "strace"],
+    ),
+    section("values", "Larger values", peers::measure, &[REDIS, "etcd"]),
+    section("collections", "Collections", collections::measure, &[REDIS]),
+    section("security", "Security overhead", security::measure, &[LOAD]),
+    section("ceiling", "The ceiling of one node", ceiling::measure, &[LOAD]),
+    section("keys", "More keys", scale::measure, &[LOAD]),
+    section("store", "Store under load", store::measure, &[]),
+    section("engines", "Index engines", engines::measure, &[]),
+    section("memory", "More data than memory", peers::large::measure, &["etcd", ROOT, CGROUP]),
+    section("cold-reads", "Cold reads", cold_reads::measure, &["cc"]),
+    section("eviction", "Eviction", eviction::measure, &[REDIS, "python3"]),
+    section("large-requests", "Large requests", large_requests::measure, &[]),
+    section("watch", "Watch", watch::measure, &["etcd"]),
+    section("failover", "Failover", failover::measure, &[]),
+    section("moves", "Moves", moves::measure, &[]),
+    section(
+        "regions",
+        "Regions",
+        regions::measure,
+        &[ROOT, "ip", "nft", "nsenter", "unshare", "python3"],
+    ),
+    section("backup", "Backup and restore", backup::measure, &[]),
+    section("import", "Import", import::measure, &[REDIS]),
+];
 
-/// Measures in a directory that is removed afterwards, prints the section that comes of it, and writes it into
-/// the page.
-pub(super) fn measure(
-    root: &Path,
-    heading: &str,
-    measure: impl FnOnce(&Path) -> Result<String>,
-) -> Result<()> {
-    let scratch = server::scratch_directory("bench")?;
-    let measured = measure(&scratch);
-    fs::remove_dir_all(&scratch)?;
-    let text = measured?;
-    write!(std::io::stdout(), "{text}")?;
-    write(root, heading, &text)
+/// The sections that run only when they are named.
+pub(super) const DEVELOPER: &[Section] = &[
+    section("convergence", "Anti-entropy", convergence::measure, &[LOAD]),
+    section(
+        "counts",
+        "Counts per request",
+        counts::measure,
+        &[ROOT, LOAD, "h2load", "perf", "objdump"],
+    ),
+    section("digests", "Digest overhead", digests::measure, &[]),
+    section("request-growth", "Cost by request size", large_requests::growth, &[]),
+    section("security-operations", "Permission checks and encryption", security::operations, &[]),
+    section("ycsb", "YCSB", peers::ycsb::measure, &[REDIS]),
+];
+
+const LOAD: &str = "redis-benchmark";
+const REDIS: &str = "redis-server";
+const VALKEY: &str = "valkey-server";
+
+/// One benchmark.
+pub(super) struct Section {
+    /// Its name on the command line.
+    pub(super) name: &'static str,
+    pub(super) heading: &'static str,
+    pub(super) needs: &'static [&'static str],
+    measure: Measure,
 }
 
-/// Writes a section of `docs/reference/benchmarks.md` below `root`; the others stay as they are.
-pub(super) fn write(root: &Path, heading: &str, text: &str) -> Result<()> {
-    update(root, |page| replaced(page, heading, text))
+/// Takes the repository's root and a scratch directory, in which it may leave the chart. Returns Markdown.
+type Measure = fn(&Path, &Path, &Options) -> Result<String>;
+
+/// Results in Markdown, and their chart in SVG.
+pub(super) struct Measured {
+    pub(super) text: String,
+    pub(super) chart: Option<String>,
 }
 
-/// Writes the comparisons with which the page begins, and keeps the sections on subsystems.
-pub(super) fn write_comparisons(root: &Path, text: &str) -> Result<()> {
-    update(root, |page| with_comparisons(page, text))
-}
-
-fn with_comparisons(page: &str, text: &str) -> String {
-    let kept = page.find("\n## Subsystems\n").and_then(|at| page.get(at..)).unwrap_or_default();
-    format!("{}\n{kept}", text.trim_end())
-}
-
-fn update(root: &Path, change: impl FnOnce(&str) -> String) -> Result<()> {
-    let path = root.join(PAGE);
-    let page = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-    fs::write(&path, change(&page)).with_context(|| format!("writing {}", path.display()))
-}
-
-/// What follows the first part of the page: all sections.
-fn all(page: &str) -> &str {
-    page.find("\n## ").and_then(|at| page.get(at..)).unwrap_or_default()
-}
-
-/// The page with a section replaced, or added at its end.
-fn replaced(page: &str, heading: &str, text: &str) -> String {
-    let title = format!("\n## {heading}\n");
-    let section = format!("{title}\n{}\n", text.trim());
-    let Some((before, rest)) = page.split_once(&title) else {
-        return format!("{}\n{section}", page.trim_end());
-    };
-    format!("{before}{section}{}", all(rest))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn new_comparisons_preserve_subsystems() {
-        let page = "# Old\n\n## Redis\n\n## Subsystems\n\n## One\n";
-        assert_eq!(with_comparisons(page, "# New\n"), "# New\n\n## Subsystems\n\n## One\n");
+impl Section {
+    /// Measures, and prints the result.
+    pub(super) fn run(&self, root: &Path, options: &Options) -> Result<Measured> {
+        let began = Instant::now();
+        let scratch = server::scratch_directory("bench")?;
+        // The end-to-end harness reports failures by panicking.
+        let outcome = panic::catch_unwind(|| (self.measure)(root, &scratch, options));
+        let chart = fs::read_to_string(scratch.join(chart::FILE)).ok();
+        fs::remove_dir_all(&scratch)?;
+        let body = outcome.ok().context("the benchmark panicked")??;
+        let text = format!("\n## {}\n\n{}\n", self.heading, body.trim());
+        writeln!(std::io::stdout(), "{text}\n{} took {} s", self.name, began.elapsed().as_secs())?;
+        Ok(Measured { text, chart })
     }
+}
 
-    #[test]
-    fn add_and_replace_preserve_other_sections() {
-        let page = "# Page\n\nfirst\n";
-        let one = replaced(page, "One", "1\n");
-        assert_eq!(one, "# Page\n\nfirst\n\n## One\n\n1\n");
-        let two = replaced(&one, "Two", "2");
-        assert_eq!(replaced(&two, "One", "1b"), "# Page\n\nfirst\n\n## One\n\n1b\n\n## Two\n\n2\n");
-        assert_eq!(all(&two), "\n## One\n\n1\n\n## Two\n\n2\n");
-        assert_eq!(all(page), "");
-    }
+const fn section(
+    name: &'static str,
+    heading: &'static str,
+    measure: Measure,
+    needs: &'static [&'static str],
+) -> Section {
+    Section { name, heading, needs, measure }
 }

@@ -24,22 +24,20 @@ const STRACE: [&str; 8] = [
     "--inject=fsync,fdatasync:delay_exit=2ms",
 ];
 
-pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<Table> {
+pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
     let scratch = scratch.join("slow");
     let mut nodes = server::plan(root, &scratch)?.prepare();
     (1..=NODES).for_each(|node| nodes.node_mut(node).start_with(&STRACE));
     nodes.start_all();
     let leader = cluster::settled_leader(&nodes);
     let ours = Target::Node(&nodes, leader);
-    let start = |program| Server::like_redis(&STRACE, program, &scratch.join(program), &DURABLE);
-    let redis = start("redis-server")?;
-    let valkey = start("valkey-server")?;
-    let mut table = Table::new(&["kvorum", "Redis", "Valkey", "etcd"]);
+    let redis = Server::like_redis(&STRACE, "redis-server", &scratch.join("redis"), &DURABLE)?;
+    let mut table = Table::new(&["kvorum", "Redis", "etcd"]);
     for case in CASES.iter().filter(|case| case.command == "set") {
         let case = &Case { requests: case.requests / 5, ..*case };
-        let targets = [ours, Target::Other(&redis), Target::Other(&valkey)];
-        let [a, b, c] = targets.map(|target| move || target.benchmark(case, KEYS, options));
-        table.measure(&work(case), options.rounds, &[&a, &b, &c])?;
+        let targets = [ours, Target::Other(&redis)];
+        let [a, b] = targets.map(|target| move || target.benchmark(case, KEYS, options));
+        table.measure(&work(case), options.rounds, &[&a, &b])?;
     }
     let etcd = Server::etcd_under(&STRACE, &scratch.join("etcd"))?;
     let requests = options.scaled(5000).max(50);
@@ -48,10 +46,6 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     };
     let to_kvorum = || put(ours, Api::Grpc, nodes.node(leader).ports().grpc);
     let to_etcd = || put(Target::Other(&etcd), Api::Etcd, etcd.etcd_leader()?);
-    table.measure_some(
-        "gRPC put",
-        options.rounds,
-        &[Some(&to_kvorum), None, None, Some(&to_etcd)],
-    )?;
-    Ok(table)
+    table.measure_some("gRPC put", options.rounds, &[Some(&to_kvorum), None, Some(&to_etcd)])?;
+    Ok(format!("`strace` adds 2 ms to every sync, as on a cloud disk.\n\n{}", table.render(None)))
 }

@@ -1,6 +1,5 @@
 //! Paired measurements: the systems of a row take turns, so that noise falls on all of them.
 
-use std::fmt::Write as _;
 use std::io::Write as _;
 
 use anyhow::Result;
@@ -34,14 +33,6 @@ pub(super) struct Row {
     rounds: Vec<Vec<Sample>>,
 }
 
-/// A column of ratios between two systems, by their positions.
-pub(super) struct Ratio {
-    pub(super) title: &'static str,
-    pub(super) of: usize,
-    pub(super) to: usize,
-    pub(super) figure: fn(&Sample) -> f64,
-}
-
 impl Table {
     pub(super) fn new(systems: &[&'static str]) -> Table {
         Table { systems: systems.to_vec(), rows: Vec::new() }
@@ -65,31 +56,28 @@ impl Table {
                 samples.extend(run.map(|run| run()).transpose()?);
             }
         }
-        writeln!(std::io::stdout(), "{}", self.line(&row, &[]))?;
+        writeln!(std::io::stdout(), "{}", self.line(&row, None))?;
         self.rows.push(row);
         Ok(())
     }
 
-    /// The table in Markdown, with the ratios whose systems it has.
-    pub(super) fn render(&self, ratios: &[Ratio]) -> Result<String> {
-        let ratios: Vec<_> = ratios.iter().filter(|it| it.to < self.systems.len()).collect();
-        let titles = self.systems.iter().copied().chain(ratios.iter().map(|ratio| ratio.title));
-        let titles: Vec<_> = titles.collect();
-        let mut text =
-            format!("| | {} |\n|---|{}\n", titles.join(" | "), "--:|".repeat(titles.len()));
-        for row in &self.rows {
-            writeln!(text, "{}", self.line(row, &ratios))?;
-        }
-        Ok(text)
+    /// The table in Markdown. A last column divides the first system's rate by that of the system `divisor`.
+    pub(super) fn render(&self, divisor: Option<usize>) -> String {
+        let ratio = divisor
+            .and_then(|at| Some(format!("{} ÷ {}", self.systems.first()?, self.systems.get(at)?)));
+        let titles: Vec<&str> = self.systems.iter().copied().chain(ratio.as_deref()).collect();
+        let rows: String = self.rows.iter().map(|row| self.line(row, divisor) + "\n").collect();
+        format!("| | {} |\n|---|{}\n{rows}", titles.join(" | "), "--:|".repeat(titles.len()))
     }
 
-    fn line(&self, row: &Row, ratios: &[&Ratio]) -> String {
+    fn line(&self, row: &Row, divisor: Option<usize>) -> String {
         let figures = (0..self.systems.len()).map(|system| {
             let per_second = row.median(system, |it| it.per_second)?;
             Some(format!("{} ({:.1})", thousands(per_second), row.median(system, |it| it.cpu)?))
         });
-        let ratios = ratios.iter().map(|ratio| Some(format!("{:.2}", row.ratio(ratio)?)));
-        let cells = figures.chain(ratios).map(|cell| cell.unwrap_or_else(|| "–".to_owned()));
+        let ratio =
+            divisor.map(|at| Some(format!("{:.2}", row.printed_rate(0)? / row.printed_rate(at)?)));
+        let cells = figures.chain(ratio).map(|cell| cell.unwrap_or_else(|| "–".to_owned()));
         format!("| {} | {} |", row.work, cells.collect::<Vec<_>>().join(" | "))
     }
 }
@@ -99,16 +87,15 @@ impl Row {
         median(self.rounds.get(system)?.iter().map(figure).collect())
     }
 
-    /// The median of the ratios within each round.
-    pub(super) fn ratio(&self, Ratio { of, to, figure, .. }: &Ratio) -> Option<f64> {
-        let pairs = self.rounds.get(*of)?.iter().zip(self.rounds.get(*to)?);
-        median(pairs.map(|(of, to)| figure(of) / figure(to)).collect())
+    /// The rate as it is printed, so that a reader who divides gets the printed ratio.
+    fn printed_rate(&self, system: usize) -> Option<f64> {
+        thousands(self.median(system, |it| it.per_second)?).trim_end_matches('k').parse().ok()
     }
 }
 
 /// A rate in thousands.
 pub(super) fn thousands(rate: f64) -> String {
-    format!("{:.*}k", usize::from(rate < 100_000.0), rate / 1000.0)
+    format!("{:.*}k", usize::from(rate < 100_000.0) + usize::from(rate < 10_000.0), rate / 1000.0)
 }
 
 #[cfg(test)]
@@ -118,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systems_alternate_and_ratios_are_per_round() {
+    fn ratio_is_quotient_of_printed_medians() {
         let cpus = RefCell::new([2.0, 1.0, 9.0, 3.0, 4.0, 8.0].into_iter());
         let run = || {
             let cpu = cpus.borrow_mut().next().unwrap();
@@ -126,11 +113,10 @@ mod tests {
         };
         let mut table = Table::new(&["a", "b", "c"]);
         table.measure("SET", 3, &[&run, &run]).unwrap();
-        let ratio = |to| Ratio { title: "ratio", of: 0, to, figure: |it| it.cpu };
         assert_eq!(
-            table.render(&[ratio(1), ratio(3)]).unwrap(),
-            "| | a | b | c | ratio |\n|---|--:|--:|--:|--:|\n\
-             | SET | 100k (4.0) | 133k (3.0) | – | 2.00 |\n"
+            table.render(Some(1)),
+            "| | a | b | c | a ÷ b |\n|---|--:|--:|--:|--:|\n\
+             | SET | 100k (4.0) | 133k (3.0) | – | 0.75 |\n"
         );
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn measure(nodes: &mut Cluster, scale: f64) -> Result<String> {
     let one = miss(nodes, keys..keys + 1)? - start;
     let many = scaled(MANY, scale);
     let own = f64::from(many) * f64::from(VALUE_BYTES + NAME_BYTES);
-    let several = (miss(nodes, 0..many)? - start) / own;
+    let several = miss(nodes, 0..many)? - start;
     let mut during = Vec::new();
     let mut after = Vec::new();
     for _ in 0..REPAIRS {
@@ -74,16 +74,16 @@ pub(super) fn measure(nodes: &mut Cluster, scale: f64) -> Result<String> {
     let during = median(during).context("the repair was over before it was measured")?;
     let after = median(after).context("the repair did not end")?;
     let mut text = format!(
-        "`cargo xtask bench convergence`: {keys} keys with {VALUE_BYTES}-byte values on three nodes, \
+        "{keys} keys with {VALUE_BYTES}-byte values on three nodes, \
          RF 3, hints off, one round per second. Bytes are all peer traffic in both directions.\n\n\
          | comparing replicas | |\n|---|---|\n"
     );
     writeln!(text, "| a round of two equal nodes, bytes | {bytes:.0} |")?;
     writeln!(text, "| a round of two equal nodes, CPU ms of both | {cpu_ms:.2} |")?;
     writeln!(text, "| one key that one node misses, bytes until it has it | {one:.0} |")?;
-    writeln!(text, "| {many} such keys, bytes as a multiple of their own | {several:.2} |")?;
+    writeln!(text, "| {many} such keys of {own} bytes in all, bytes | {several:.0} |")?;
     writeln!(text, "| SETs per second of 50 clients while a node is repaired | {during:.0} |")?;
-    writeln!(text, "| SETs per second when it is | {after:.0} |")?;
+    writeln!(text, "| SETs per second after the repair | {after:.0} |")?;
     Ok(text)
 }
 

@@ -25,14 +25,11 @@ const WORKLOADS: [(&str, &str, bool); 6] = [
 ];
 
 /// Measures, and returns the table.
-pub(super) fn measure(
-    root: &Path,
-    cluster: &Server,
-    redis: &Server,
-    options: &Options,
-) -> Result<String> {
+pub(in crate::bench) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<String> {
+    let cluster = Server::cluster(root, &scratch.join("cluster"), &[])?;
+    let redis = Server::redis(&scratch.join("redis"))?;
     let binary = server::binary(root)?;
-    let mut text = "\n### YCSB, 50 clients, zipfian keys, values of 100 bytes\n\n\
+    let mut text = "Requests per second with Zipfian keys.\n\n\
                     | workload | kvorum strong | p50 / p99 / p99.9 ms | Redis, always | p50 / p99 / p99.9 ms |\n\
                     |---|---|---|---|---|\n"
         .to_owned();

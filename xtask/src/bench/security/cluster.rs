@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use kvorum_e2e::until;
 
 use crate::bench::load::{self, Case, Figures};
+use crate::bench::table::Sample;
 use crate::server::{self, NODES};
 
 /// What makes sure that a cluster serves: it writes to many partitions.
@@ -124,17 +125,17 @@ impl Cluster {
 
     /// Measures so many requests to the first node. What it takes to open the connections is found out
     /// just before, and is not in the CPU time.
-    pub(super) fn measure(&self, case: &Case, requests: u32) -> Result<Figures> {
+    pub(super) fn measure(&self, case: &Case, requests: u32) -> Result<Sample> {
         let processes: Vec<u32> = self.nodes.running().map(|node| node.process().id()).collect();
         // So many that each connection is used once.
         let few = case.clients * case.pipeline;
         let begun = server::cpu_seconds(&processes)?;
         self.load(1, case, few)?;
         let opened = server::cpu_seconds(&processes)?;
-        let mut figures = self.load(1, case, few + requests)?;
+        let figures = self.load(1, case, few + requests)?;
         let used = server::cpu_seconds(&processes)? - opened - (opened - begun);
-        figures.cpu_seconds = used * 1e6 / f64::from(requests);
-        Ok(figures)
+        let cpu = used * 1e6 / f64::from(requests);
+        Ok(Sample { per_second: figures.per_second, cpu, shard_cpu: 0.0 })
     }
 
     fn load(&self, node: u32, case: &Case, requests: u32) -> Result<Figures> {
