@@ -159,6 +159,8 @@ export interface Node {
   http_port: number;
   peer_port: number;
   gossip_port: number;
+  /** The version and commit; empty if unknown. */
+  build: string;
   region: string;
   up: boolean;
   state: State;
@@ -389,9 +391,24 @@ export interface SlowRequest {
   error: string | null;
 }
 
+export interface SlowCommand {
+  at_ms: number;
+  client: string;
+  client_name: string;
+  command_base64: string[];
+  keyspace: string;
+  took_us: number;
+}
+
+export interface Encryption {
+  keys: { former_bytes: number } | null;
+}
+
 export interface Activity {
   hot_keys: HotKey[];
   slow: SlowRequest[];
+  /** Absent if a load balancer has picked an older node. */
+  slow_commands?: SlowCommand[];
 }
 
 export interface LogLine {

@@ -69,7 +69,7 @@ function App() {
         <Content page={page} cluster={cluster} keyspaces={keyspaces} name={name} caller={caller} onKeyspaces={refresh} />
       </main>
       <footer>
-        kvorum {cluster?.health.build}
+        kvorum {own?.build || cluster?.health.build}
         <a href="../openapi.json">API</a>
         <a href="../metrics">Metrics</a>
       </footer>
@@ -100,7 +100,7 @@ function Content({ page, cluster, keyspaces, name, caller, onKeyspaces }: {
   if (keyspaces && page === "keys") return <Keys keyspaces={keyspaces} />;
   if (keyspaces && page === "console") return <ConsolePage keyspaces={keyspaces} />;
   if (PAGES.some(([known]) => known !== "" && known === page)) return <p class="empty">Loading …</p>;
-  return <Overview nodes={cluster?.nodes} health={cluster?.health} />;
+  return <Overview nodes={cluster?.nodes} health={cluster?.health} admin={admin} />;
 }
 
 function Head({ page, cluster, own, failure, caller }: {

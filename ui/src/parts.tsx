@@ -4,6 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import type { Failure, Node, Problems, ValueType } from "./api";
+import { visible } from "./bytes";
 
 export type Health = "good" | "warning" | "bad" | "unknown";
 
@@ -83,7 +84,7 @@ export function Trouble({ failure }: { failure: Failure | undefined }) {
   if (!failure || failure.isSilence) return null;
   return (
     <p class="notice bad" role="alert">
-      {failure.message}
+      {visible(failure.message)}
     </p>
   );
 }

@@ -40,6 +40,11 @@ export function printed(reply: Reply, indent = ""): string {
   return lines.join(`\n${indent}`) || "(empty array)";
 }
 
+/** A command as it would be typed. */
+export function commandLine(words: Uint8Array[]): string {
+  return words.map((word) => (/^[^\s"'\\]+$/.test(escape(word)) ? escape(word) : quoted(word))).join(" ");
+}
+
 function quoted(bytes: Uint8Array): string {
   return `"${escape(bytes).replaceAll('"', '\\"')}"`;
 }

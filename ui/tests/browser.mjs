@@ -55,16 +55,18 @@ export async function shoot(page, name) {
   if (directory) await page.screenshot({ path: join(directory, `${name}.png`), fullPage: true });
 }
 
-/** Opens pages wide and narrow, light and dark. With KVORUM_SHOTS=FOLDER each is also drawn there. */
+/**
+ * Opens pages wide and narrow, light and dark, and saves screenshots. A page is a name, an address and a selector
+ * of the content that loads last: a change of the fragment is no page load, so there is no load event to wait for.
+ */
 export async function onEveryScreen(pages, { first = async () => {}, last = async () => {} } = {}) {
   for (const width of [1280, 390]) {
     for (const colorScheme of ["light", "dark"]) {
       const screen = await open({ viewport: { width, height: 800 }, colorScheme });
       await first(screen);
-      for (const [name, address] of pages) {
+      for (const [name, address, content] of pages) {
         await screen.goto(address);
-        await screen.locator("main :is(h1, h2):visible").first().waitFor();
-        await screen.waitForLoadState("networkidle");
+        await screen.locator(`main ${content}:visible`).first().waitFor();
         const beyond = await screen.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
         assert.ok(beyond <= 0, `${name} is ${beyond} pixels too wide at ${width}`);
         await shoot(screen, `${name}-${width}-${colorScheme}`);

@@ -110,7 +110,7 @@ test("moves show their progress, blocked ones first, on every screen", async () 
   Object.assign(moves[10], { stage: "catch_up", copied_bytes: 1 << 20 });
   moves[11].blocked = "<b>node 4</b> is unreachable";
   const json = { ...(await get("/v1/cluster/rebalance")), settled: false, moves };
-  await onEveryScreen([["keyspaces", cluster.ui(1, "keyspaces")], ["moves", cluster.ui(1, "nodes")]], {
+  await onEveryScreen([["keyspaces", cluster.ui(1, "keyspaces"), "[aria-label=Keyspaces]"], ["moves", cluster.ui(1, "nodes"), ".moves"]], {
     first: (screen) => screen.route("**/v1/cluster/rebalance", (route) => route.fulfill({ json })),
     last: async (screen) => {
       await screen.getByText("12 moves, about 47.0 MiB to copy. 1 running, 10 queued, 1 blocked.").waitFor();

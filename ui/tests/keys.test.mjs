@@ -143,8 +143,8 @@ test("the editor never replaces a collection, which can be deleted", async () =>
 
 test("groups and collections fit on wide and narrow screens", async () => {
   redis("hset", "typed:hash", "long".repeat(40), "x".repeat(400), "name", "Ada");
-  const opened = (type) => [`keys-${type}`, `${address(`typed:${type}`)}&prefix=typed:`];
-  await onEveryScreen([["keys-groups", cluster.ui(1, "keys?prefix=app:")], ...["hash", "zset", "stream"].map(opened)]);
+  const opened = (type) => [`keys-${type}`, `${address(`typed:${type}`)}&prefix=typed:`, `.key:has(.badge.${type}):has(.replicas) .elements pre`];
+  await onEveryScreen([["keys-groups", cluster.ui(1, "keys?prefix=app:"), ".group"], ...["hash", "zset", "stream"].map(opened)]);
 });
 
 async function submit(opener, fields, action) {
@@ -191,6 +191,27 @@ test("elements are added, changed and removed", async () => {
   }
 });
 
+test("fields and members are searched beyond the first page, and a match is removed", async () => {
+  const names = [...Array.from({ length: 700 }, (_, n) => `m${n}`), "a\\b"];
+  for (const [create, words, count, rest] of [
+    ["hset", names.flatMap((name) => [name, "7"]), "hlen", ["7"]],
+    ["zadd", names.flatMap((name) => ["7", name]), "zcard", ["7"]],
+    ["sadd", names, "scard", []],
+  ]) {
+    const key = `searched:${create}`;
+    redis(create, key, ...words);
+    await page.goto(address(key));
+    await shows(".key h2", [key]);
+    for (const [typed, found] of [["*699", "m699"], ["a\\", "a\\b"]]) {
+      await page.getByRole("textbox", { name: "Search" }).fill(typed);
+      await shows(".elements td:not(:last-child)", [found, ...rest]);
+    }
+    await submit("Remove …", {}, "Remove");
+    await page.getByText("No matches on this page.", { exact: true }).waitFor();
+    assert.equal(redis(count, key), "700");
+  }
+});
+
 test("a stream is newest first, with its groups and escaped control characters", async () => {
   redis("xadd", "events", "1-0", "f", "old");
   redis("xadd", "events", "2-0", "f", "a\u202eb\x07");
@@ -218,9 +239,9 @@ test("the console keeps bytes and digits, and tells the outcome of errors", asyn
   await shoot(page, "console");
 });
 
-test("the overview says that there is no backup", async () => {
+test("the overview says that there is no backup and no encryption", async () => {
   await page.goto(cluster.ui(1));
-  await page.getByText("Last backup: none recorded").waitFor();
+  await page.getByText("Last backup: none recorded · Encryption at rest on this node: off").waitFor();
 });
 
 test("no page has complained", () => assert.deepEqual(complaints, []));

@@ -4,15 +4,27 @@
 // light and dark.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { test } from "node:test";
 
 import { PATIENCE_MS, complaints, onEveryScreen, open, shoot, withBrowser } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
 
-const PAGES = ["", "nodes", "keyspaces", "keys", "keys?ks=default&key=user%253A1", "repair", "activity", "log"];
+const PAGES = [
+  ["overview", "", "canvas"],
+  ["nodes", "nodes", "[aria-label=Membership] ~ .ring"],
+  ["keyspace-list", "keyspaces", "[aria-label=Keyspaces]"],
+  ["keys", "keys", ".list a"],
+  ["key", "keys?ks=default&key=user%253A1", ".replicas .dot"],
+  ["console", "console", ".console"],
+  ["repair", "repair", ".chunks"],
+  ["activity", "activity", "[aria-label='Slow Redis commands']"],
+  ["log", "log", ".lines li"],
+];
 
-const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
+const BINARY = process.env.KVORUM_BIN ?? "kvorum";
+const cluster = new Cluster(BINARY);
 let page;
 
 withBrowser(cluster, (opened) => {
@@ -86,6 +98,12 @@ test("the ring shows who leads and who holds what", async () => {
   });
   await page.getByRole("button", { name: "eventual" }).click();
   await page.getByText("preferred replica").waitFor();
+});
+
+test("every node shows the version of its binary", async () => {
+  const [version] = execFileSync(BINARY, ["--version"], { encoding: "utf8" }).match(/\d+\.\d+\.\d+/);
+  const cells = page.getByRole("table", { name: "Nodes" }).locator("[data-name=Version]", { hasText: version });
+  await until(`three nodes show ${version}`, PATIENCE_MS, async () => (await cells.count()) === 3);
 });
 
 test("a gateway stands beside the nodes, and shows their keys", async () => {
@@ -204,7 +222,16 @@ test("a request that had to wait is listed, however long its key is", async () =
   cluster.resume(3);
   await written;
   await page.goto(cluster.ui(1, "activity"));
-  await page.getByRole("table", { name: "Slow requests" }).getByText(key.slice(0, 16)).first().waitFor();
+  await page.getByRole("table", { name: "Slow operations" }).getByText(key.slice(0, 16)).first().waitFor();
+});
+
+test("a slow Redis command is listed as it was sent, with its client", async () => {
+  cluster.redis(1, "config", "set", "slowlog-log-slower-than", "0");
+  cluster.redis(1, "SET", "slow", "a <b>\u202e");
+  cluster.redis(1, "config", "set", "slowlog-log-slower-than", "10000");
+  await page.goto(cluster.ui(1, "activity"));
+  const row = page.getByRole("row").filter({ hasText: String.raw`SET slow "a <b>\xe2\x80\xae"` });
+  assert.match(await row.innerText(), /127\.0\.0\.1:\d+\s+default/);
 });
 
 test("the log is followed, and filtered by text", async () => {
@@ -244,7 +271,7 @@ test("when the node behind the page is gone, the page says so and leads to other
 });
 
 test("everything fits on wide and narrow screens, and can be reached by keyboard", async () => {
-  const pages = PAGES.map((name, at) => [`${at}`, cluster.ui(1, name)]);
+  const pages = PAGES.map(([name, path, content]) => [name, cluster.ui(1, path), content]);
   const last = async (screen) => {
     await screen.goto(cluster.ui(1));
     await screen.reload();

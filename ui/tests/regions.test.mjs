@@ -52,7 +52,10 @@ test("a keyspace is created with regions and a leader region", async () => {
   await confirm("Create");
   await row("Keyspaces", /^orders .* eu=2, us=1 leaders in eu/).waitFor();
   assert.equal((await keyspace("orders")).replication_factor, 3);
-  await onEveryScreen([["regions-keyspaces", cluster.ui(1, "keyspaces")], ["regions-nodes", cluster.ui(1, "nodes")]]);
+  await onEveryScreen([
+    ["regions-keyspaces", cluster.ui(1, "keyspaces"), "[aria-label=Keyspaces]"],
+    ["regions-nodes", cluster.ui(1, "nodes"), "[aria-label=Membership]"],
+  ]);
 });
 
 test("emptying the fields clears both", async () => {

@@ -106,6 +106,18 @@ test("only the admin permission shows the commands on nodes and keyspaces", asyn
   }
 });
 
+test("an operator sees a slow command without its key and value", async () => {
+  redis("root", PASSWORD, "config", "set", "slowlog-log-slower-than", "0");
+  redis("root", PASSWORD, "APPEND", "secret", "secret");
+  redis("root", PASSWORD, "config", "set", "slowlog-log-slower-than", "10000");
+  const own = await open();
+  await logIn(own, "op", PASSWORD, "activity");
+  await own.getByText('APPEND ""').waitFor();
+  const text = await own.locator("main").innerText();
+  assert.ok(!text.includes("secret") && !text.includes(PASSWORD), text);
+  await own.close();
+});
+
 test("a token that is issued lets its user in until it is revoked", async () => {
   await page.getByRole("link", { name: "bob" }).click();
   await page.getByRole("button", { name: "Issue a token" }).click();
@@ -151,8 +163,8 @@ test("what the node refuses is told where it was asked for", async () => {
 
 test("users fit on wide and narrow screens", async () => {
   kvorum(["user", "add", "a-service-with-a-name-that-is-as-long-as-names-may-be-in-all-ver", "--no-password", "--role", "shop", "--role", "metrics"]);
-  const pages = [["users", "users"], ["users-new", "users?new=1"], ["users-one", "users?user=root"]];
-  await onEveryScreen(pages.map(([name, address]) => [name, cluster.ui(1, address)]), {
+  const pages = [["users", "users", "Users"], ["users-new", "users?new=1", "New user"], ["users-one", "users?user=root", "User"]];
+  await onEveryScreen(pages.map(([name, address, label]) => [name, cluster.ui(1, address), `[aria-label="${label}"]`]), {
     first: (screen) => logIn(screen, "root", PASSWORD),
   });
 });

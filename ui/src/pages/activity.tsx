@@ -1,17 +1,21 @@
 // Which keys are asked for most, and which requests took long.
 
-import { type Activity, type HotKey, type SlowRequest, get } from "../api";
-import { inPath, ofJson, shown } from "../bytes";
+import { type Activity, type HotKey, type SlowCommand, type SlowRequest, get } from "../api";
+import { inPath, ofJson, ofText, shown } from "../bytes";
 import { count, micros, time } from "../format";
 import { type Column, Empty, Table, Trouble } from "../parts";
 import { usePoll } from "../poll";
+import { commandLine } from "../redis";
 import { to } from "../route";
 
 /** How many slow requests are listed. */
 const SHOWN = 30;
+/** Characters that are drawn of a command. */
+const MOST_SHOWN = 160;
 
 export function ActivityPage({ name }: { name: string }) {
   const { data, failure } = usePoll("activity", 2000, (signal) => get<Activity>("/v1/activity", signal));
+  const commands = data?.slow_commands ?? [];
   return (
     <>
       <h1>Activity</h1>
@@ -20,10 +24,16 @@ export function ActivityPage({ name }: { name: string }) {
       <h2>Hot keys</h2>
       {data?.hot_keys.length === 0 && <Empty>No hot keys.</Empty>}
       {data && data.hot_keys.length > 0 && <Hot keys={data.hot_keys} />}
-      <h2>Slow requests</h2>
+      <h2>Slow Redis commands</h2>
+      {data?.slow_commands?.length === 0 && <Empty>SLOWLOG has no Redis command.</Empty>}
+      {commands.length > 0 && (
+        <Table label="Slow Redis commands" columns={COMMANDS} rows={commands} id={(one) => commands.indexOf(one)} />
+      )}
+      <h2>Slow operations</h2>
+      <p class="muted">gRPC and REST requests, and the reads and writes that Redis commands are made of.</p>
       {data?.slow.length === 0 && <Empty>None took 10 ms or longer since the node started.</Empty>}
       {data && data.slow.length > 0 && (
-        <Table label="Slow requests" columns={SLOW} rows={data.slow.slice(0, SHOWN)} id={(one) => one.number} />
+        <Table label="Slow operations" columns={SLOW} rows={data.slow.slice(0, SHOWN)} id={(one) => one.number} />
       )}
     </>
   );
@@ -52,9 +62,23 @@ function Hot({ keys }: { keys: HotKey[] }) {
   );
 }
 
+const COMMANDS: Column<SlowCommand>[] = [
+  { name: "Time", cell: (one) => time(one.at_ms) },
+  {
+    name: "Command",
+    cell: (one) => {
+      const line = commandLine(one.command_base64.map((word) => ofJson(undefined, word)));
+      return <code title={line}>{line.slice(0, MOST_SHOWN)}{line.length > MOST_SHOWN && " …"}</code>;
+    },
+  },
+  { name: "Client", cell: (one) => <code>{one.client} {shown(ofText(one.client_name))}</code> },
+  { name: "Keyspace", cell: (one) => one.keyspace || "–" },
+  { name: "Duration", figure: true, cell: (one) => <b>{micros(one.took_us)}</b> },
+];
+
 const SLOW: Column<SlowRequest>[] = [
   { name: "Time", cell: (one) => time(one.at_ms) },
-  { name: "Request", cell: (one) => one.kind },
+  { name: "Operation", cell: (one) => one.kind },
   {
     name: "Key",
     cell: (one) => {

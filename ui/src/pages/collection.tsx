@@ -10,6 +10,7 @@ import { dateTime, many, size } from "../format";
 import { indented } from "../json";
 import { Choice, type Column, Empty, Table, Trouble } from "../parts";
 import { usePoll } from "../poll";
+import { type Matches, SCANS, scan } from "../scan";
 import { ElementDialog } from "./edit";
 
 const PAGE = 50;
@@ -50,9 +51,13 @@ export function Elements({ path, summary, keyspace, name, onChange }: {
   const orders = ORDERS[type];
   const [order, setOrder] = useState<Order>(type === "stream" ? "reverse" : "forward");
   const [edit, setEdit] = useState<Edit>();
-  const address = `${path}?limit=${PAGE}&max_bytes=${MOST_LOADED}&reverse=${order === "reverse"}&cursor=${encodeURIComponent(cursors.at(-1) ?? "")}`;
+  const [filter, setFilter] = useState("");
+  const cursor = cursors.at(-1) ?? "";
+  const address = `${path}?limit=${PAGE}&max_bytes=${MOST_LOADED}&reverse=${order === "reverse"}&cursor=${encodeURIComponent(cursor)}`;
   const last = useRef<{ address: string; page: Collection | undefined } | null>(null);
-  const { data: page, failure, refresh } = usePoll(address, 3000, async (signal) => {
+  // A search takes many requests, so it is repeated less often.
+  const { data: page, failure, refresh } = usePoll<Matches | undefined>(`${address} ${filter}`, filter ? 30_000 : 3000, async (signal) => {
+    if (filter) return scan(keyspace, name, type, filter, cursor, signal);
     const known = last.current?.address === address ? last.current.page : undefined;
     last.current = { address, page: (await getIfChanged<Collection>(address, known?.version, signal)) ?? known };
     return last.current.page;
@@ -69,18 +74,25 @@ export function Elements({ path, summary, keyspace, name, onChange }: {
     <>
       <div class="heading">
         <Choice<View> label="Show as" options={[["text", "Text"], ["json", "JSON"]]} value={view} onChange={setView} />
-        {orders && <Choice label="Order" options={orders} value={order} onChange={(chosen) => { setOrder(chosen); setCursors([]); }} />}
+        {orders && !filter && <Choice label="Order" options={orders} value={order} onChange={(chosen) => { setOrder(chosen); setCursors([]); }} />}
         <button type="button" onClick={() => setEdit(addition(type, name))}>Add …</button>
         <span class="muted">{many(summary.size, ...NOUNS[summary.type])}</span>
       </div>
+      {SCANS[type] && (
+        <div class="tools">
+          <input aria-label={`Search ${NOUNS[type][1]}`} placeholder={`Search ${NOUNS[type][1]}: prefix or *glob*`} spellcheck={false} autocomplete="off"
+            value={filter} onInput={(event) => { setFilter(event.currentTarget.value); setCursors([]); }} />
+        </div>
+      )}
       {edit && <ElementDialog keyspace={keyspace} edit={edit} onDone={() => { refresh(); onChange(); }} onClose={() => setEdit(undefined)} />}
       <Trouble failure={failure} />
+      {!page && !failure && <Empty>Loading …</Empty>}
       {page && page.elements.length > 0 && (
         <div key={address} class="elements" tabIndex={0}>
           <Table label="Elements" columns={[...columns(page.type, view), { name: "Actions", figure: true, cell: actions }]} rows={page.elements} id={(one) => page.elements.indexOf(one)} />
         </div>
       )}
-      {page?.elements.length === 0 && <Empty>No elements on this page.</Empty>}
+      {page?.elements.length === 0 && <Empty>No {filter ? "matches" : "elements"} on this page.{filter && next && " Next continues the search."}</Empty>}
       {(next || cursors.length > 0) && (
         <div class="actions">
           <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>

@@ -3,6 +3,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { type Log, type LogLine, get } from "../api";
+import { visible } from "../bytes";
 import { dateTime, time } from "../format";
 import { Choice, Empty, Search, Trouble } from "../parts";
 import { usePoll } from "../poll";
@@ -72,7 +73,7 @@ export function LogPage({ name }: { name: string }) {
             <li key={line.number} class={line.level}>
               <time title={dateTime(line.at_ms)}>{time(line.at_ms)}</time>
               <b>{line.level}</b>
-              <span>{line.text}</span>
+              <span>{visible(line.text)}</span>
             </li>
           ))}
         </ol>

@@ -69,6 +69,7 @@ const COLUMNS: Column<Node>[] = [
   { name: "Node", cell: (node) => <Name node={node} /> },
   { name: "State", cell: (node) => <Status node={node} /> },
   REGION,
+  { name: "Version", cell: (node) => (node.build ? <code>{node.build}</code> : "unknown") },
   { name: "Last seen", cell: (node) => (node.last_seen_s ? ago(node.last_seen_s * 1000) : "never") },
   { name: "Redis", cell: port((node) => node.resp_port) },
   { name: "gRPC", cell: port((node) => node.grpc_port) },

@@ -1,6 +1,6 @@
 // The daily look: is the cluster well, and what is wrong if it is not?
 
-import { type Load, type Node, type PartitionHealth, type Problem, type Problems, type Sample, get } from "../api";
+import { type Encryption, type Load, type Node, type PartitionHealth, type Problem, type Problems, type Sample, get } from "../api";
 import { Chart, Spark } from "../chart";
 import { ago, count, exact, many, micros, size, span } from "../format";
 import { Backticks, Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
@@ -26,7 +26,7 @@ const sum = (sample: Sample, of: (load: Load) => number) =>
 const most = (sample: Sample, of: (load: Load) => number) =>
   Object.values(sample.nodes).reduce((top, load) => Math.max(top, of(load)), 0);
 
-export function Overview({ nodes, health }: { nodes: Node[] | undefined; health: Problems | undefined }) {
+export function Overview({ nodes, health, admin }: { nodes: Node[] | undefined; health: Problems | undefined; admin: boolean }) {
   const { data, failure } = usePoll("history", 2000, history);
   if (!nodes || !health) return <p class="empty">Loading …</p>;
   const drawn = data ?? [];
@@ -36,7 +36,10 @@ export function Overview({ nodes, health }: { nodes: Node[] | undefined; health:
       <Verdict nodes={nodes} health={health} />
       <Trouble failure={failure} />
       <Totals nodes={nodes} />
-      <p class="muted">Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}</p>
+      <p class="muted">
+        Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}
+        {admin && nodes.some((node) => node.id === health.node) && <EncryptionState />}
+      </p>
       <div class="charts">
         <Chart
           title="Requests per second"
@@ -65,6 +68,13 @@ export function Overview({ nodes, health }: { nodes: Node[] | undefined; health:
       </ul>
     </>
   );
+}
+
+function EncryptionState() {
+  const { data } = usePoll("encryption", 10_000, (signal) => get<Encryption>("/v1/encryption", signal));
+  if (!data) return null;
+  const left = data.keys?.former_bytes ? `, ${size(data.keys.former_bytes)} not yet under the current key` : "";
+  return <> · Encryption at rest on this node: {data.keys ? `on${left}` : "off"}</>;
 }
 
 function Verdict({ nodes, health }: { nodes: Node[]; health: Problems }) {
