@@ -52,6 +52,7 @@ pub use self::timer::is_timer;
 pub(crate) use self::timer::{cancel_timer, timer_owner};
 pub(crate) use self::tree::Tree;
 use self::tree::TreeRoot;
+use self::unlinked::UnlinkedCells;
 pub use self::unlinked::{is_unlink_marker, unlinked_keys};
 pub use self::verify::{Defect, verify_collection};
 use crate::action::Value;
@@ -126,6 +127,11 @@ impl Collection {
     /// Roughly the most that the changes of its pages add to an entry. It only grows.
     pub(crate) const fn written_bytes(&self) -> usize {
         self.pages.written_bytes
+    }
+
+    /// From now on, an element whose deletion would add more bytes to the entry is left to the sweep.
+    pub(crate) const fn limit_deletions(&mut self, bytes: usize) {
+        self.pages.max_deletion_bytes = bytes;
     }
 
     pub(crate) fn key(&self) -> &Bytes {
@@ -217,6 +223,8 @@ impl Collection {
             overlay.note_removal();
         }
         self.pages.save(evaluation, budget)?;
+        std::mem::replace(&mut self.pages.unlinked_cells, UnlinkedCells::NONE)
+            .save(&mut self.pages, evaluation);
         self.save_unlinked(evaluation);
         self.set_timer(evaluation);
         let mut value = Value::new(evaluation.version, self.value_type, self.encode());

@@ -140,7 +140,7 @@ impl<'p> Cell<'p> {
 
     pub(super) fn free(self, pager: &mut Pager<'_, '_, '_>) {
         if let Cell::Overflow { page, len } = self {
-            overflow_pages(page, len).for_each(|(number, len)| pager.pages.free(number, len));
+            pager.free_overflow(page, len);
         }
     }
 }

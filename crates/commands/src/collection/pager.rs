@@ -1,9 +1,10 @@
 //! A command's metered access to the pages of a collection.
 
 use bytes::Bytes;
+use kvorum_core::Change;
 
-use super::entry::{MALFORMED, chunked, overflow_pages};
-use super::pages::Pages;
+use super::entry::{Cell, MALFORMED, chunked, overflow_pages};
+use super::pages::{KEY_BYTES, Pages, weight};
 use super::sizes::PageSizes;
 use crate::db::Db;
 use crate::error::{CommandError, Fault, Result};
@@ -89,6 +90,21 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
             self.allocate(chunk);
         }
         chunked(first, string_page)
+    }
+
+    /// Deletes the pages of an overflow cell, or leaves them to the sweep.
+    pub(super) fn free_overflow(&mut self, page: u64, len: usize) {
+        let chunks = overflow_pages(page, len);
+        if chunks.len() * (KEY_BYTES + Change::OVERHEAD) <= self.pages.max_deletion_bytes {
+            return chunks.for_each(|(number, len)| self.pages.free(number, len));
+        }
+        // The sweep finds a cell through a leaf, so it gets one of its own.
+        let mut leaf = Vec::new();
+        Cell::Overflow { page, len }.put(&mut leaf);
+        Cell::Inline(&[]).put(&mut leaf);
+        let bytes = weight(leaf.len()) + (len + chunks.len() * Change::OVERHEAD) as u64;
+        let number = self.allocate(leaf.into());
+        self.pages.unlinked_cells.push(number, bytes);
     }
 
     /// `None` for a miss, so that a bulk read can go on and all its misses are read together. It must

@@ -17,6 +17,7 @@ use kvorum_core::{Change, Hlc, Intent, KeyspaceId, Slot, ValueType};
 
 use super::delta;
 use super::entry::MALFORMED;
+use super::unlinked::UnlinkedCells;
 use crate::action::Value;
 use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
@@ -89,6 +90,9 @@ pub(super) struct Pages {
     cache: BTreeMap<u64, Cached>,
     /// Roughly the effects of the pages written or freed since it was opened, if none gets a delta.
     pub(super) written_bytes: usize,
+    /// A cell whose deletion would add more bytes to the entry is unlinked instead.
+    pub(super) max_deletion_bytes: usize,
+    pub(super) unlinked_cells: UnlinkedCells,
 }
 
 #[derive(Default)]
@@ -123,6 +127,8 @@ impl Pages {
             is_stored: false,
             cache: BTreeMap::new(),
             written_bytes: 0,
+            max_deletion_bytes: usize::MAX,
+            unlinked_cells: UnlinkedCells::NONE,
         }
     }
 
@@ -158,7 +164,12 @@ impl Pages {
 
     /// The same pages as they are now, which this metadata may not describe any more.
     pub(super) const fn reopened(&self) -> Pages {
-        Pages { flags: self.flags | DELTAS, cache: BTreeMap::new(), ..*self }
+        Pages {
+            flags: self.flags | DELTAS,
+            cache: BTreeMap::new(),
+            unlinked_cells: UnlinkedCells::NONE,
+            ..*self
+        }
     }
 
     pub(super) const fn id(&self) -> CollectionId {

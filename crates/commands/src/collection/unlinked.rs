@@ -1,4 +1,4 @@
-//! Subtrees that a trim has cut off unread, and the search by which the sweep finds their pages.
+//! Subtrees and long cells that were cut off unread, and the search by which the sweep finds their pages.
 //!
 //! An *unlink marker* is an already expired record with the key `0 | id | number u64`:
 //!
@@ -43,6 +43,35 @@ impl Unlinked {
         let value = marker(evaluation.version, [&[PAGING_FORMAT][..], &self.roots].concat().into());
         let key = (pages.keyspace, pages.slot, name);
         evaluation.overlay.put_deferred(key, value, Intent::Delete, false);
+    }
+}
+
+/// The leaves that hold unlinked cells, and the stored bytes of both.
+pub(super) struct UnlinkedCells {
+    leaves: Vec<u64>,
+    bytes: u64,
+}
+
+impl UnlinkedCells {
+    pub(super) const NONE: UnlinkedCells = UnlinkedCells { leaves: Vec::new(), bytes: 0 };
+
+    pub(super) fn push(&mut self, leaf: u64, bytes: u64) {
+        self.leaves.push(leaf);
+        self.bytes += bytes;
+    }
+
+    /// Writes their marker, if there are any. The collection's pages must have been saved.
+    pub(super) fn save(self, pages: &mut Pages, evaluation: &mut Evaluation<'_>) {
+        if self.leaves.is_empty() {
+            return;
+        }
+        pages.subtract_estimate(self.bytes);
+        evaluation.overlay.note_garbage(self.bytes);
+        let mut unlinked = Unlinked::default();
+        for leaf in self.leaves {
+            unlinked.push(leaf, 0, 0);
+        }
+        unlinked.save(pages, evaluation);
     }
 }
 
@@ -101,15 +130,25 @@ impl Search<'_> {
 
     fn cell(&mut self, cell: Cell<'_>) -> bool {
         let Cell::Overflow { page, len } = cell else { return true };
-        // Chunks are deleted in order.
-        let last = overflow_pages(page, len).next_back();
-        if last.is_some_and(|(number, _)| self.exists(number) == Some(false)) {
-            return true;
+        // Chunks are deleted in order, so a binary search finds the first that is left.
+        let chunks = overflow_pages(page, len);
+        let mut deleted = 0;
+        let mut end = chunks.len();
+        let first = overflow_pages(page, len).next().map_or(0, |(number, _)| number);
+        while deleted < end {
+            let middle = deleted.midpoint(end);
+            match self.exists(first + middle as u64) {
+                Some(true) => end = middle,
+                Some(false) => deleted = middle + 1,
+                None => return self.skip(),
+            }
         }
-        overflow_pages(page, len).all(|(number, _)| match self.exists(number) {
-            Some(true) => self.list(number),
-            Some(false) => true,
-            None => self.skip(),
+        (first + deleted as u64..first + chunks.len() as u64).all(|number| {
+            match self.exists(number) {
+                Some(true) => self.list(number),
+                Some(false) => true,
+                None => self.skip(),
+            }
         })
     }
 

@@ -392,3 +392,22 @@ fn records_of_format_2_match_fixture() {
     let text = lines.concat();
     assert_eq!(text, include_str!("format-2.txt"), "\n{text}");
 }
+
+#[test]
+fn purge_of_a_long_field_fits_a_small_entry_and_frees_its_pages() {
+    let long = "x".repeat(1 << 20);
+    for (field, value) in [("f", long.as_str()), (long.as_str(), "v")] {
+        let mut client = Client::paging(PageSizes::within(256));
+        client.now_ms = 1_800_000_000_000;
+        client.run("hset h small v");
+        assert_eq!(client.run(&format!("hsetex h PX 10 FIELDS 1 {field} {value}")), "1");
+        client.now_ms += 1000;
+        client.store.max_commit = 128 << 10;
+        client.gathers = true;
+        client.check(&[("hexpire h 100 FIELDS 1 small", "[1]")]);
+        assert!(client.apply() < 4 << 10);
+        collect_garbage(&mut client);
+        assert!(pages(&client).len() < 8, "only the timer and the index are left");
+        client.check(&[("hlen h", "1"), ("hstrlen h small", "1")]);
+    }
+}

@@ -160,6 +160,8 @@ impl Hash {
                 0 => PURGE_BYTES,
                 bytes => PURGE_BYTES.min(bytes / 4),
             };
+            // A field has four cells: its value, and its name in the map and in both indexes.
+            self.collection.limit_deletions(room / 4);
             let limit = self.collection.written_bytes() + room;
             let mut field_bytes = 0;
             for _ in 0..most.min(before) {
