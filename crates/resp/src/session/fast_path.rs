@@ -172,7 +172,11 @@ impl Session {
             }
         }
         if self.is_slow(micros) {
-            for op in batch.op.parts() {
+            // The first command of a run stands for the others, which took as long.
+            let logs_all = self.logs_all();
+            let runs =
+                batch.op.parts().chunk_by(|a, b| !logs_all && discriminant(a) == discriminant(b));
+            for op in runs.filter_map(<[Op]>::first) {
                 if let Some(trace) = self.trace_packed(op, batch.arrived) {
                     self.log_if_slow(trace, micros, true, node);
                 }

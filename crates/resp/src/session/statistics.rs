@@ -85,7 +85,7 @@ impl Session {
             server.latency.add(trace.command, node.now().wall_ms / 1000, micros / 1000);
         }
         // When a whole pipeline is slow, one entry says so, and more would make it slower.
-        let logs_all = server.tunables.get(Tunable::SlowLogMicros) == Some(0);
+        let logs_all = self.logs_all();
         let batch = (trace.started, micros);
         let is_logged =
             self.is_logged(micros) && (self.last_logged.replace(batch) != Some(batch) || logs_all);
@@ -97,6 +97,11 @@ impl Session {
                 slow_log::add(words, &self.client.entry, micros, server, node);
             }
         });
+    }
+
+    /// Whether the slow log records every command.
+    pub(super) fn logs_all(&self) -> bool {
+        self.server.tunables.get(Tunable::SlowLogMicros) == Some(0)
     }
 
     fn is_logged(&self, micros: u64) -> bool {
