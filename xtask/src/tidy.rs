@@ -20,6 +20,7 @@ mod testing;
 mod text;
 mod tree;
 mod unused;
+mod versions;
 
 pub use report::{Report, Violation};
 pub use source::Source;
@@ -58,6 +59,7 @@ pub const RULES: &[&dyn Rule] = &[
     &docs::DesignIndex,
     &quotes::Quotes,
     &runbook::Runbook,
+    &versions::Versions,
 ];
 
 /// Checks every rule and returns the violations, grouped by rule.
