@@ -143,6 +143,8 @@ pub struct Config {
     cuts: Option<Cuts>,
     /// No setting: how this process was started.
     start_command: String,
+    /// No setting: the version and commit of the binary.
+    build: &'static str,
     /// Where each setting came from, in the order of the table.
     sources: Vec<Source>,
     /// Names of the environment that look like settings and are none.
@@ -222,6 +224,7 @@ impl Config {
             host_name: None,
             cuts: None,
             start_command: String::new(),
+            build: env!("CARGO_PKG_VERSION"),
             sources: vec![Source::Default; settings().len()],
             unknown: Vec::new(),
         }
@@ -237,6 +240,12 @@ impl Config {
     #[must_use]
     pub fn started_by(self, start_command: String) -> Config {
         Config { start_command, ..self }
+    }
+
+    /// Sets the version and commit that the node reports.
+    #[must_use]
+    pub fn with_build(self, build: &'static str) -> Config {
+        Config { build, ..self }
     }
 
     /// The name of the node.
@@ -424,6 +433,7 @@ impl Config {
                 gossip_port: self.gossip_address().port(),
                 start_command: self.start_command.clone(),
                 region: self.region.clone(),
+                build: self.build.to_owned(),
             },
             replication_factor: self.replication_factor,
             default_mode: self.default_mode,

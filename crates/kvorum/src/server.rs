@@ -60,7 +60,7 @@ pub fn run(options: Options) -> anyhow::Result<Exit> {
     let config = Config::load(&given).map_err(|error| refused(error.into()))?;
     // `kvorum dev` starts its nodes itself.
     let by_hand = if options.cuts_from_stdin { String::new() } else { advice::start_again(&given) };
-    let mut config = config.started_by(by_hand);
+    let mut config = config.started_by(by_hand).with_build(env!("BUILD_VERSION"));
     if options.cuts_from_stdin {
         let lines = BufReader::new(std::io::stdin());
         config = config.with_cuts(Cuts::follow(lines).context("standard input cannot be read")?);

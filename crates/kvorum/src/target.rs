@@ -138,7 +138,8 @@ impl Target {
         if self.has_endpoint() {
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
             let web_port = (!resp).then_some(if given.is_some() { 443 } else { 80 });
-let addresses = addresses.map(|address| with_port(address, web_port, default_port(resp)));
+            let addresses =
+                addresses.map(|address| with_port(address, web_port, default_port(resp)));
             return Ok(Endpoints { addresses: addresses.collect(), tls: given });
         }
         let local = discovery::find();
@@ -170,7 +171,8 @@ fn connect(options: kvorum_client::Options) -> anyhow::Result<(Client, Runtime)>
 /// gRPC, so that port comes first if it is open.
 fn with_port(address: &str, web_port: Option<u16>, default: u16) -> String {
     let web = web_port.map(|port| with_default_port(address, port));
-    web.filter(|web| web != address && is_open(web)).unwrap_or_else(|| with_default_port(address, default))
+    web.filter(|web| web != address && is_open(web))
+        .unwrap_or_else(|| with_default_port(address, default))
 }
 
 fn is_open(address: &str) -> bool {
@@ -211,16 +213,16 @@ mod tests {
     use super::*;
 
     #[test]
-fn a_bare_host_keeps_an_open_web_port() {
-let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-let web = proxy.local_addr().unwrap();
-assert_eq!(with_port("127.0.0.1", Some(web.port()), 7), web.to_string());
-assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 7), "127.0.0.1:9");
-// Nothing can listen on port 0.
-assert_eq!(with_port("127.0.0.1", Some(0), 7), "127.0.0.1:7");
-}
+    fn a_bare_host_keeps_an_open_web_port() {
+        let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = proxy.local_addr().unwrap();
+        assert_eq!(with_port("127.0.0.1", Some(web.port()), 7), web.to_string());
+        assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 7), "127.0.0.1:9");
+        // Nothing can listen on port 0.
+        assert_eq!(with_port("127.0.0.1", Some(0), 7), "127.0.0.1:7");
+    }
 
-fn nodes() -> Option<Vec<LocalNode>> {
+    fn nodes() -> Option<Vec<LocalNode>> {
         let node = |id: u32| LocalNode {
             id,
             pid: None,

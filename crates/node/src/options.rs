@@ -207,6 +207,8 @@ pub struct Advertised {
     pub start_command: String,
     /// Its region; empty for none.
     pub region: String,
+    /// Its version and commit, for display only; empty if unknown.
+    pub build: String,
 }
 
 impl Advertised {

@@ -86,6 +86,7 @@ fn upgrade(plan: Plan) {
     let mut run = Run::start(plan, &old);
     run.replace(1, kvorum(), Node::stop);
     run.replace(2, kvorum(), Node::kill);
+    await_upgraded(run.cluster.node(1), &[1, 2]);
     let endpoint = run.cluster.node(1).endpoint();
     let early = exec("cluster", &["upgrade", "--yes", "--endpoint", &endpoint]);
     assert!(!early.status.success(), "node 3 runs the old release: {early:?}");
@@ -98,6 +99,7 @@ fn upgrade(plan: Plan) {
     for (id, end) in [(2, Node::kill as fn(&mut Node)), (1, Node::stop)] {
         assert_eq!(run.cluster.node(id).segment_version(), OLD_SEGMENTS);
         run.replace(id, &old, end);
+        await_upgraded(run.cluster.node(3), if id == 1 { &[2, 3] } else { &[1, 3] });
         run.replace(id, kvorum(), Node::stop);
     }
     assert_eq!(run.feature_level(), OLD_LEVEL);
@@ -114,6 +116,16 @@ fn upgrade(plan: Plan) {
         run.replace(id, kvorum(), Node::kill);
     }
     run.verify();
+}
+
+/// Waits until `observer` lists a version for exactly these nodes: the old release announces none.
+fn await_upgraded(observer: &Node, ids: &[u64]) {
+    until("the upgraded nodes have a version", || {
+        let listed = http::get(observer.ports().http, "/v1/nodes").ok()?.json();
+        let upgraded = listed["nodes"].as_array()?.iter().filter(|node| node["build"] != "");
+        let found: Vec<u64> = upgraded.filter_map(|node| node["id"].as_u64()).collect();
+        (found == ids).then_some(())
+    });
 }
 
 /// A cluster under load in both modes.

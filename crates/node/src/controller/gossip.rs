@@ -335,7 +335,6 @@ fn announced(addresses: Addresses) -> Announcement {
     let [resp_port, grpc_port, http_port, peer_port, gossip_port, resp_cluster_port] =
         addresses.ports;
     let host = addresses.host;
-    let start_command = String::new();
     let advertised = Advertised {
         host,
         resp_port,
@@ -344,8 +343,7 @@ fn announced(addresses: Addresses) -> Announcement {
         http_port,
         peer_port,
         gossip_port,
-        start_command,
-        region: String::new(),
+        ..Advertised::default()
     };
     Announcement { name: addresses.name, advertised, ..Announcement::default() }
 }

@@ -161,6 +161,7 @@ impl From<Announcement> for wire::Announcement {
             gossip_port: advertised.gossip_port.into(),
             start_command: advertised.start_command,
             region: advertised.region,
+            build: advertised.build,
         }
     }
 }
@@ -187,6 +188,7 @@ impl TryFrom<wire::Announcement> for Announcement {
         let start_command = start_command.filter(|command| {
             command.len() <= LONGEST_COMMAND && !command.chars().any(char::is_control)
         });
+        let build = Some(said.build).filter(|build| is_text(build, LONGEST_NAME));
         Ok(Announcement {
             name: said.name,
             advertised: Advertised {
@@ -199,10 +201,31 @@ impl TryFrom<wire::Announcement> for Announcement {
                 gossip_port: port(said.gossip_port)?,
                 start_command: start_command.unwrap_or_default(),
                 region: said.region,
+                build: build.unwrap_or_default(),
             },
             feature_levels: decode_levels(said.feature_levels),
             secret_proofs: said.secret_proofs.map(|sent| sent.proofs),
             body: said.body,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_build_is_dropped_not_refused() {
+        let long = "1".repeat(LONGEST_NAME + 1);
+        for (sent, kept) in
+            [("1.2.3+abc", "1.2.3+abc"), ("", ""), ("\x1b[2J", ""), (long.as_str(), "")]
+        {
+            let hello = wire::Announcement {
+                name: "node".to_owned(),
+                build: sent.to_owned(),
+                ..wire::Announcement::default()
+            };
+            assert_eq!(Announcement::try_from(hello).unwrap().advertised.build, kept);
+        }
     }
 }

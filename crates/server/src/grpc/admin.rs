@@ -47,6 +47,8 @@ impl Admin for AdminService {
             Serving::Rebuilding(count) => (true, count),
             Serving::Yes => (true, 0),
         };
+        let own = status.nodes.iter().chain(&status.gateways).find(|node| node.id == status.id);
+        let build = own.map_or(env!("CARGO_PKG_VERSION"), |node| node.advertised.build.as_str());
         Ok(Response::new(v1::StatusResponse {
             node_id: status.id.get(),
             serving,
@@ -59,7 +61,7 @@ impl Admin for AdminService {
             index_bytes: status.index_bytes,
             index_limit_bytes: status.index_limit_bytes,
             pending_requests: number(status.pending_requests),
-            build: env!("CARGO_PKG_VERSION").to_owned(),
+            build: build.to_owned(),
             leads: status.leads().iter().map(led).collect(),
             waiting: status.nodes.iter().filter_map(waiting).collect(),
             certificate_until_s: status.certificate_until_s.unwrap_or_default(),
@@ -219,6 +221,7 @@ fn node(node: &NodeStatus) -> v1::Node {
         id: node.id.get(),
         name: node.name.clone(),
         region: node.advertised.region.clone(),
+        build: node.advertised.build.clone(),
         host: node.advertised.host.clone(),
         resp_port: node.advertised.resp_port.into(),
         grpc_port: node.advertised.grpc_port.into(),

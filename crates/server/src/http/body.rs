@@ -196,6 +196,8 @@ pub struct Nodes {
 /// A node, as the answering node sees it.
 #[derive(Serialize, JsonSchema)]
 pub struct Node {
+    /// Its last known version and commit; empty if it has not been reached yet or is older than 0.2.0.
+    pub build: String,
     pub dirty_slots: usize,
     pub gossip_port: u16,
     pub grpc_port: u16,

@@ -92,6 +92,7 @@ fn node(node: &NodeStatus) -> body::Node {
         id: node.id.get(),
         name: node.name.clone(),
         region: node.advertised.region.clone(),
+        build: node.advertised.build.clone(),
         host: node.advertised.host.clone(),
         resp_port: node.advertised.resp_port,
         grpc_port: node.advertised.grpc_port,

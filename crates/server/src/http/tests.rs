@@ -517,6 +517,7 @@ async fn the_cluster_is_described() {
     let page = Page::new();
     let nodes = page.get("/v1/nodes").await.json();
     assert_eq!(nodes["nodes"][1]["grpc_port"], 50052);
+    assert_eq!(nodes["nodes"][1]["build"], "1.2.2");
     let keyspaces = page.get("/v1/keyspaces").await.json();
     assert_eq!(keyspaces["keyspaces"][1]["name"], "eventual");
     let layout = page.get("/v1/layout?keyspace=eventual").await.json();

@@ -3,7 +3,7 @@
 use std::fs;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Node, Plan, exec, http, run, until};
+use kvorum_e2e::{Cluster, Node, Plan, exec, http, run, run_with, until};
 use kvorum_proto::kv::HealthRequest;
 use kvorum_proto::kv::kv_store_client::KvStoreClient;
 use serde_json::{Value, json};
@@ -281,7 +281,7 @@ fn await_problem(node: &Node, sentence: &str) {
 }
 
 #[test]
-fn status_has_one_node_table_and_one_count() {
+fn status_has_versions_one_table_and_one_count() {
     let mut cluster = filled_cluster();
     cluster.node_mut(3).kill();
     await_counts(cluster.node(1), [0, PARTITIONS, 0]);
@@ -292,6 +292,14 @@ fn status_has_one_node_table_and_one_count() {
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(text.matches("under-replicated").count(), 1, "{text}");
     assert_eq!(text.lines().filter(|line| line.starts_with("  3 ")).count(), 1, "{text}");
+
+    let (_, version) = run_with(&["--version"], &[], "");
+    let build = version.trim().strip_prefix("kvorum ").unwrap();
+    assert_eq!(build.split('+').next(), Some(env!("CARGO_PKG_VERSION")));
+    assert_eq!(text.matches(build).count(), 2, "{text}");
+    assert_eq!(status(cluster.node(1)).1["nodes"][1]["status"]["build"], build);
+    let listed = get(cluster.node(1), "/v1/nodes").unwrap();
+    assert!((0..3).all(|at| listed["nodes"][at]["build"] == build), "{listed}");
 }
 
 #[test]

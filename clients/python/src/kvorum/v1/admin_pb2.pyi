@@ -110,7 +110,7 @@ class ListNodesResponse(_message.Message):
     def __init__(self, nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., gateways: _Optional[_Iterable[_Union[Node, _Mapping]]] = ...) -> None: ...
 
 class Node(_message.Message):
-    __slots__ = ("id", "name", "host", "resp_port", "grpc_port", "http_port", "peer_port", "up", "heartbeat", "last_seen_s", "leads", "gossip_port", "state", "waiting", "pulse", "start_command", "region")
+    __slots__ = ("id", "name", "host", "resp_port", "grpc_port", "http_port", "peer_port", "up", "heartbeat", "last_seen_s", "leads", "gossip_port", "state", "waiting", "pulse", "start_command", "region", "build")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     HOST_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +128,7 @@ class Node(_message.Message):
     PULSE_FIELD_NUMBER: _ClassVar[int]
     START_COMMAND_FIELD_NUMBER: _ClassVar[int]
     REGION_FIELD_NUMBER: _ClassVar[int]
+    BUILD_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     host: str
@@ -145,7 +146,8 @@ class Node(_message.Message):
     pulse: Pulse
     start_command: str
     region: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., host: _Optional[str] = ..., resp_port: _Optional[int] = ..., grpc_port: _Optional[int] = ..., http_port: _Optional[int] = ..., peer_port: _Optional[int] = ..., up: bool = ..., heartbeat: _Optional[int] = ..., last_seen_s: _Optional[int] = ..., leads: _Optional[_Iterable[_Union[Led, _Mapping]]] = ..., gossip_port: _Optional[int] = ..., state: _Optional[str] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., pulse: _Optional[_Union[Pulse, _Mapping]] = ..., start_command: _Optional[str] = ..., region: _Optional[str] = ...) -> None: ...
+    build: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., host: _Optional[str] = ..., resp_port: _Optional[int] = ..., grpc_port: _Optional[int] = ..., http_port: _Optional[int] = ..., peer_port: _Optional[int] = ..., up: bool = ..., heartbeat: _Optional[int] = ..., last_seen_s: _Optional[int] = ..., leads: _Optional[_Iterable[_Union[Led, _Mapping]]] = ..., gossip_port: _Optional[int] = ..., state: _Optional[str] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., pulse: _Optional[_Union[Pulse, _Mapping]] = ..., start_command: _Optional[str] = ..., region: _Optional[str] = ..., build: _Optional[str] = ...) -> None: ...
 
 class Pulse(_message.Message):
     __slots__ = ("serving", "reads_per_second", "writes_per_second", "failures_per_second", "median_us", "p99_us", "keys", "memory_bytes", "cpu_percent", "disk_bytes", "disk_percent", "disk_full", "disk_slow", "clock_ahead_ms", "index_full", "disk_limit_bytes", "index_limit_bytes")

@@ -26,6 +26,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
             gossip_port: 8000 + u16::try_from(id.get()).unwrap(),
             start_command: format!("kvorum server --node-num {id}"),
             region: String::new(),
+            build: format!("1.2.{id}"),
         },
         up: true,
         standing: MemberState::Alive,
