@@ -21,6 +21,7 @@ mod seed;
 mod shutdown;
 mod slow_disk;
 mod status;
+mod store_warnings;
 
 use std::cell::{RefCell, RefMut};
 use std::net::IpAddr;

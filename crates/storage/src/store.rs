@@ -141,6 +141,8 @@ pub struct Stats {
     pub syncs: u64,
     /// Background work that failed since the start.
     pub failures: u64,
+    /// The last of those jobs, and its error.
+    pub last_failure: Option<(&'static str, std::io::ErrorKind)>,
     /// Records found corrupt since the start.
     pub corrupt: u64,
     /// Files and table rows in which a single-bit error was corrected since the start.
@@ -175,7 +177,9 @@ impl Store {
             disk_bytes: self.capacity().used_bytes(),
             disk_limit_bytes: self.options.max_disk_bytes,
             free_bytes: self.disk.free_bytes().unwrap_or(0),
-            disk_full: self.space.full,
+            // A dormant store tries no allocation, but refuses values if it could not make its reserve.
+            disk_full: self.space.full
+                || !self.capacity().has_room_beside(capacity::Tier::Value, 0),
             segments: self.segments.len() as u64,
             spares: self.space.spares.len() as u64,
             live_bytes,
@@ -189,6 +193,7 @@ impl Store {
             logged_bytes: self.logged_bytes,
             syncs: self.syncs,
             failures: self.maintenance.failures,
+            last_failure: self.maintenance.last_failure,
             corrupt: self.maintenance.corrupt,
             corrected: self.maintenance.corrected,
             wrong_sums: self.maintenance.wrong_sums,

@@ -24,6 +24,7 @@ use super::moves::MoveGauges;
 use super::process_stats::{self, CpuMeter};
 use super::repairs::Repairs;
 use super::replicas::{self, Roles};
+use super::store_warnings::StoreWarnings;
 use crate::announcement::Announcement;
 use crate::callers::Driver;
 use crate::clock::Clock;
@@ -65,6 +66,7 @@ pub(super) struct StatusPublisher {
     recorder: Rc<RefCell<Recorder>>,
     repairs: Repairs,
     gauges: Gauges,
+    store_warnings: StoreWarnings,
     moves: MoveGauges,
     roles: Roles,
 }
@@ -99,6 +101,7 @@ impl StatusPublisher {
             ))),
             repairs: Repairs::new(),
             gauges: Gauges::new(),
+            store_warnings: StoreWarnings::default(),
             moves: MoveGauges::new(),
             roles: Roles::default(),
         }
@@ -112,6 +115,7 @@ impl StatusPublisher {
         let keys: u64 = key_counts.iter().map(|count| count.keys).sum();
         self.gauges.show_shard(self.links.node().me, shard);
         self.gauges.show_store(&store, keys, condition.disk_slow);
+        self.store_warnings.log(&store, self.clock.mono());
         let rate = driver.shard().map_or(0, |shard| shard.background_rate(self.clock.mono()));
         self.gauges.show_background_rate(rate);
         if let Some(ahead_ms) = driver.shard().and_then(kvorum_shard::Shard::clock_offset_ms) {

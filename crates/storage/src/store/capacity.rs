@@ -127,7 +127,7 @@ impl Capacity<'_> {
     }
 
     /// Whether `bytes` more can be written and records of a tier are still taken then.
-    fn has_room_beside(&self, tier: Tier, bytes: u64) -> bool {
+    pub(super) fn has_room_beside(&self, tier: Tier, bytes: u64) -> bool {
         let needed = self.left_alone(tier).saturating_add(bytes);
         let missing = needed.saturating_sub(self.room_of(tier)).div_ceil(self.usable_bytes());
         let allocatable = |segments: u64| {

@@ -46,6 +46,7 @@ pub(super) struct Maintenance {
     /// The log as this start found it ends here.
     opened_at: Lsn,
     pub(super) failures: u64,
+    pub(super) last_failure: Option<(&'static str, io::ErrorKind)>,
     pub(super) corrupt: u64,
     pub(super) corrected: u64,
     /// Slots with records found corrupt that nobody has asked for yet.
@@ -203,6 +204,8 @@ impl Store {
 
     fn task_done(&mut self, outcome: Outcome) {
         let now = self.maintenance.now;
+        let job = outcome.job();
+        let error = outcome.error();
         let failed = match outcome {
             Outcome::Spare(Ok(name)) => {
                 self.space.spares.push(name);
@@ -269,7 +272,12 @@ impl Store {
                 failed
             }
         };
-        self.maintenance.failures += u64::from(failed);
+        if failed {
+            self.maintenance.failures += 1;
+            // Without an I/O error, what the job read did not verify.
+            self.maintenance.last_failure =
+                Some((job, error.unwrap_or(io::ErrorKind::InvalidData)));
+        }
         self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
     }
 

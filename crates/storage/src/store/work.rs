@@ -110,6 +110,43 @@ pub(super) enum Outcome {
     Keyring(io::Result<()>),
 }
 
+impl Outcome {
+    /// The name of its job, for the log.
+    pub(super) const fn job(&self) -> &'static str {
+        match self {
+            Outcome::Spare(_) => "allocating a segment",
+            Outcome::Free(_) => "freeing a segment",
+            Outcome::CheckpointPart(_) | Outcome::CheckpointEnd(_) => "writing a checkpoint",
+            Outcome::CheckpointRead(_) => "verifying a checkpoint",
+            Outcome::Transaction(_)
+            | Outcome::Forgotten
+            | Outcome::Prefetched
+            | Outcome::Reclaimed(..) => "updating the index",
+            Outcome::Searched(_)
+            | Outcome::ReadLive(..)
+            | Outcome::Read(Purpose::Compaction, ..) => "compaction",
+            Outcome::Read(Purpose::Scrub, ..) => "scrubbing",
+            Outcome::Keyring(_) => "writing the keyring",
+        }
+    }
+
+    pub(super) fn error(&self) -> Option<io::ErrorKind> {
+        match self {
+            Outcome::Spare(Err(error))
+            | Outcome::Free(Err(error))
+            | Outcome::CheckpointPart(Err(error))
+            | Outcome::CheckpointEnd(Err(error))
+            | Outcome::CheckpointRead(Err(error))
+            | Outcome::Transaction(Err(error))
+            | Outcome::Searched(Err(error))
+            | Outcome::Read(_, _, Err(error))
+            | Outcome::ReadLive(_, Err(error))
+            | Outcome::Keyring(Err(error)) => Some(error.kind()),
+            _ => None,
+        }
+    }
+}
+
 /// The purpose of a segment read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {

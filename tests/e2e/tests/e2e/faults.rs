@@ -95,6 +95,9 @@ fn a_disk_fills_up(keyspace: Keyspace) -> Option<Ledger> {
     until("the leader says that its disk is full", || {
         (cluster.node(LEADER).metric("kvorum_disk_full") > 0.0).then_some(())
     });
+    until("it logs that", || {
+        cluster.node(LEADER).log().contains("[STORE] the disk is full").then_some(())
+    });
     load.await_progress(500);
     fs::remove_file(filler).unwrap();
     cluster.await_whole();

@@ -503,6 +503,24 @@ fn dormant_store_accepts_deletes_on_externally_filled_disk() {
 }
 
 #[test]
+fn dormant_store_reports_an_externally_filled_disk() {
+    let mut slow = Slow::new(&growing(small()), 1);
+    assert!(slow.put(0, Some(VALUE)));
+    (0..5000).for_each(|_| slow.turn());
+    assert!(!slow.store.stats().disk_full);
+    slow.disk.set_capacity(Some(slow.store.stats().disk_bytes));
+    assert!(slow.store.stats().disk_full);
+    slow.store.maintenance.checkpoints.want();
+    (0..5000).for_each(|_| slow.turn());
+    assert_eq!(
+        slow.store.stats().last_failure,
+        Some(("writing a checkpoint", std::io::ErrorKind::StorageFull))
+    );
+    slow.disk.set_capacity(None);
+    assert!(!slow.store.stats().disk_full);
+}
+
+#[test]
 fn pressure_begins_before_writes_are_rejected() {
     let disk = Options { max_disk_bytes: 32 * (64 << 10), ..small() };
     for options in [disk, Options { index_limit_bytes: 20_000, ..small() }] {
