@@ -1,5 +1,6 @@
 //! Recent client activity in the status: hot keys and slow requests.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,4 +50,21 @@ pub struct SlowRequest {
     pub error: Option<&'static str>,
     /// Whether it came from a [session](crate::Session), and not through a handle.
     pub from_session: bool,
+}
+
+/// A Redis command in the slow log.
+#[derive(Clone, Debug)]
+pub struct SlowCommand {
+    /// When it replied, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Microseconds from its arrival to its reply.
+    pub took_us: u64,
+    /// The name of its keyspace.
+    pub keyspace: String,
+    /// Its name and the arguments that the reader may see, shortened.
+    pub words: Vec<Bytes>,
+    /// The client's address.
+    pub client: SocketAddr,
+    /// The name from `CLIENT SETNAME`; may be empty.
+    pub client_name: String,
 }

@@ -111,7 +111,6 @@ use kvorum_node::{Background, Protocol, Session};
 
 pub use mutation::Mutation;
 pub use runner::{CommandCall, CommandRunner};
-pub use slow_log::SlowCommand;
 
 /// Its name in metrics, logs and traces.
 pub const NAME: &str = "resp";

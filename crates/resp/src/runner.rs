@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_auth::{Authenticator, Author};
 use kvorum_commands::blocking_timeout;
 use kvorum_core::{Error, Executed, Identity, Outcome, Reply, Request};
-use kvorum_node::{CommandFailure, NodeView, Port, Protocol, Session as _};
+use kvorum_node::{CommandFailure, NodeView, Port, Protocol, Session as _, SlowCommand};
 
 use crate::Resp;
 use crate::arg::Arg;
@@ -18,7 +18,6 @@ use crate::dispatch::lookup;
 use crate::error::{CODES, ErrorReply};
 use crate::server::Server;
 use crate::session::Session;
-use crate::slow_log::SlowCommand;
 use crate::table::Command;
 
 /// The longest reply, in bytes of RESP2.

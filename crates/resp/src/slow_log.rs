@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use kvorum_core::{Identity, Verbs};
-use kvorum_node::{NodeView, SlowRequest};
+use kvorum_node::{NodeView, SlowCommand, SlowRequest};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -43,23 +43,6 @@ impl SlowLog {
         });
         commands.take(limit).collect()
     }
-}
-
-/// A command in the slow log.
-#[derive(Clone, Debug)]
-pub struct SlowCommand {
-    /// When it replied, in milliseconds since 1970.
-    pub at_ms: u64,
-    /// Microseconds from its arrival to its reply.
-    pub took_us: u64,
-    /// The name of its keyspace.
-    pub keyspace: String,
-    /// Its name and the arguments that the reader may see, shortened.
-    pub words: Vec<Bytes>,
-    /// The client's address.
-    pub client: SocketAddr,
-    /// The name from `CLIENT SETNAME`; may be empty.
-    pub client_name: String,
 }
 
 #[derive(Default)]

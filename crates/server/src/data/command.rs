@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_auth::Author;
 use kvorum_core::{Error, Executed, Identity};
-use kvorum_node::CommandFailure;
-use kvorum_resp::{CommandCall, CommandRunner, SlowCommand};
+use kvorum_node::{CommandFailure, SlowCommand};
+use kvorum_resp::{CommandCall, CommandRunner};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 

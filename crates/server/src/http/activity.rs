@@ -5,8 +5,7 @@ use axum::extract::State;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kvorum_core::{Error, KeyspaceId, Outcome, Verbs};
-use kvorum_node::{HotKey, Load, SlowRequest};
-use kvorum_resp::SlowCommand;
+use kvorum_node::{HotKey, Load, SlowCommand, SlowRequest};
 use tracing::Level;
 
 use super::api::{Api, Doc, Verb};
