@@ -6,8 +6,8 @@ use bytes::Bytes;
 use kvorum_control::{
     Command, KeyspaceSpec, Metadata, NodeInfo, NodeReport, Restore, RestoredKeyspace, staged,
 };
-use kvorum_core::format::FEED_LEVEL;
-use kvorum_core::{Consistency, Keyspace, KeyspaceId, Mode};
+use kvorum_core::format::{FEED_LEVEL, REDIS_EXTRAS_LEVEL};
+use kvorum_core::{Consistency, FunctionLibrary, Keyspace, KeyspaceId, Mode};
 use proptest::prelude::*;
 
 use crate::cluster::{Cluster, info, spec};
@@ -179,6 +179,35 @@ fn a_publication_with_any_fault_changes_nothing() {
     cluster.refuses(&with_users(b"stale"), "users were changed");
     assert_eq!(cluster.metadata.version(), version);
     assert_eq!(cluster.run(&with_users(b"")).metadata.access, "new");
+}
+
+#[test]
+fn oversized_library_does_not_fail_the_restore() {
+    let library = |name: &str, bytes: usize| FunctionLibrary {
+        name: name.into(),
+        source: vec![b'-'; bytes].into(),
+        functions: Vec::new(),
+    };
+    for (bytes, reason) in
+        [(64 << 10, "raise segment_size"), (FunctionLibrary::MAX_BYTES, "libraries would take")]
+    {
+        let mut cluster = upgraded(1);
+        cluster.node(1).info.feature_levels = (1, REDIS_EXTRAS_LEVEL);
+        cluster.node(1).max_commit_bytes = 96 << 10;
+        cluster.run(&Command::Upgrade);
+        let (restored, _) = stage(&mut cluster, "a", spec(Mode::Strong, 1, 1));
+        let id = named(&cluster, &restored.staging).id;
+        let plan = cluster.run(&Command::Publish(Restore {
+            functions: vec![library("large", bytes), library("small", 10)],
+            keyspaces: vec![restored],
+            drop_replaced: true,
+            access: None,
+        }));
+        let notes = plan.notes.join("\n");
+        assert!(notes.contains("large was not restored") && notes.contains(reason), "{notes}");
+        assert_eq!(FunctionLibrary::all(&plan.metadata.settings).unwrap(), [library("small", 10)]);
+        assert_eq!(named(&cluster, "a").id, id);
+    }
 }
 
 proptest! {

@@ -41,6 +41,20 @@ async fn blocking_and_connection_commands_are_refused() {
 }
 
 #[tokio::test]
+async fn partial_mset_has_an_unknown_outcome() {
+    // At this node's feature level the session refuses the empty key, so at most one request is sent.
+    for (key, written, executed) in [("k", 1, "unknown"), ("", 0, "no")] {
+        let page = Page::new();
+        let mset = json!({ "command": ["MSET", key, "1", "", "2"] });
+        let problem = page.json("POST", "/v1/keyspaces/eventual/command", &mset).await.json();
+        let detail = problem["detail"].as_str().unwrap();
+        assert!(detail.contains(&format!("{written} of 2 keys were written")), "{problem}");
+        assert_eq!(problem["executed"], executed, "{problem}");
+        assert_eq!(page.memory.seen().len(), written);
+    }
+}
+
+#[tokio::test]
 async fn other_sites_and_idempotency_keys_are_refused() {
     let page = Page::new();
     let body = r#"{"command":["SET","k","v"]}"#;

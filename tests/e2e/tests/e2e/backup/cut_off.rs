@@ -3,7 +3,7 @@
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Cluster, Plan, http, run_with, until};
 
-use super::Location;
+use super::{Location, bulk, say};
 
 /// With five replicas of `default`, all nodes vote in the metadata group, and any two may be absent.
 fn cluster() -> Cluster {
@@ -57,6 +57,32 @@ fn drop_and_replace_are_refused_without_replica_majority() {
     assert!(text.contains("will be lost"), "{text}");
     absent.iter().for_each(|node| node.thaw());
     await_answer(&cluster, first, &["GET", "k"], &Answer::Bulk("1".into()));
+}
+
+#[test]
+fn restore_reports_an_unconfirmed_function_fence() {
+    let mut cluster = Cluster::start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let load = |reply: &str| {
+        let library = format!(
+            "#!lua name=lib\nredis.register_function('f', function() return '{reply}' end)"
+        );
+        until("the library is loaded", || {
+            let answer = cluster.node(1).resp().say(&["FUNCTION", "LOAD", "REPLACE", &library]);
+            answer.error().is_none().then_some(())
+        });
+    };
+    load("old");
+    location.run("create", 0);
+    load("new");
+
+    // The restore leaves this keyspace alone, but its partitions on node 3 cannot confirm the fence.
+    cluster.cli(1, &["keyspace", "create", "lone", "--replication-factor=1", "--partitions=8"]);
+    cluster.node_mut(3).kill();
+    until("the node is down", || (cluster.node(1).sees() == 2).then_some(()));
+    let text = location.run("restore --replace --yes", 0);
+    assert!(text.contains("may still run the old functions"), "{text}");
+    assert_eq!(say(&cluster, "FCALL f 0"), bulk("old"));
 }
 
 #[test]

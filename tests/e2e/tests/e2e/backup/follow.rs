@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, PATIENCE, Plan, until};
+use kvorum_e2e::{Cluster, PATIENCE, Plan, until, within};
 use rustix::process::Signal;
 
 use super::{Location, bulk, fill, say};
@@ -120,6 +120,24 @@ fn follower_begins_a_new_backup_after_a_swap_a_function_or_a_cache_policy() {
         states.insert(0, "complete");
         location.await_states(&states);
     }
+}
+
+#[test]
+fn follower_notices_functions_without_a_strong_keyspace() {
+    let cluster = Plan::nodes(1).with("default_mode", "eventual").start();
+    let keyspaces = cluster.cli(1, &["keyspace", "list"]);
+    assert!(!keyspaces.contains("strong"), "{keyspaces}");
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    let library = "#!lua name=lib\nredis.register_function('f', function() end)";
+    assert_eq!(cluster.node(1).resp().say(&["FUNCTION", "LOAD", library]).error(), None);
+    // The catalog is read after two seconds, and then once a minute.
+    within(Duration::from_secs(60) + PATIENCE, "the follower notices the library", || {
+        let log = fs::read_to_string(follower.log.path()).unwrap();
+        log.contains("a function library has changed").then_some(())
+    });
+    location.await_states(&["complete", "following"]);
 }
 
 #[test]
