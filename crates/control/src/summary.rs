@@ -271,7 +271,14 @@ impl ClusterState {
             } else {
                 lacks_replicas |= health.healthy(current) < wanted;
             }
-            leaderless += usize::from(keyspace.mode == Mode::Strong && health.leader().is_none());
+            if keyspace.mode == Mode::Strong && health.leader().is_none() {
+                // The other counts of partitions leave the metadata group out too.
+                if partition == PartitionId::METADATA {
+                    summary.waiting_for.push("the metadata group has no leader".to_owned());
+                } else {
+                    leaderless += 1;
+                }
+            }
         }
         for (count, noun, what) in
             [(summary.moves.len(), "move", "left"), (leaderless, "partition", "without a leader")]

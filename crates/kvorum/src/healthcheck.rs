@@ -33,7 +33,9 @@ pub struct Options {
 /// # Errors
 /// It takes no requests, or its settings make no sense.
 pub fn run(options: Options) -> anyhow::Result<Exit> {
-    let http = http_of(&Config::load(&options.settings.given())?)?;
+    let config = Config::load(&options.settings.given())
+        .context("healthcheck needs the node's own settings, such as --config kvorum.toml")?;
+    let http = http_of(&config)?;
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let answer = runtime.block_on(probe::ready(&http));
     answer.map_err(|why| anyhow!("the node at {} is not ready: {why}", http.address))?;

@@ -40,7 +40,7 @@ Example:
         #[command(flatten)]
         target: Target,
     },
-    /// Change the replication factor, regions, default consistency or database number.
+    /// Change the replication factor, regions, consistency, cache policy or database number.
     #[command(after_help = "\
 Examples:
   kvorum keyspace alter orders --rf 5
