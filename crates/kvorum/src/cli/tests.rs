@@ -202,7 +202,10 @@ fn section(command: &clap::Command, sets: &[Set]) -> String {
     let adds_something = |line: &&str| !matches!(*line, "Example:" | "Examples:");
     let after: Vec<&str> = after.lines().map(str::trim).filter(adds_something).collect();
     let text = format!("{}\n\n{}", lines.join("\n"), after.join("\n").trim());
-    format!("\n## `{usage}`\n\n```text\n{}\n```\n", text.trim_end())
+    // Other pages link to the heading, so it must not change with the arguments.
+    let path = path_of(command);
+    let usage = if usage == path { String::new() } else { format!("{usage}\n") };
+    format!("\n## kvorum {path}\n\n```text\n{usage}{}\n```\n", text.trim_end())
 }
 
 /// A line for each flag, and one for all the sets.
