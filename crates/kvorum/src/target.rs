@@ -31,7 +31,7 @@ pub struct Target {
     )]
     endpoint: Vec<String>,
     /// Connect to this node of the `kvorum dev` cluster.
-    #[arg(long, value_name = "NODE", conflicts_with = "endpoint", value_parser = node_arg::number)]
+    #[arg(long, value_name = "NODE",  value_parser = node_arg::number)]
     node: Option<u32>,
     #[command(flatten)]
     login: LoginOptions,
@@ -136,6 +136,11 @@ impl Target {
     pub fn endpoints(&self, resp: bool) -> Result<Endpoints, WrongUsage> {
         let given = self.tls.files()?;
         if self.has_endpoint() {
+            if self.node.is_some() {
+                let text = "--node picks a node of kvorum dev, and cannot be used with --endpoint \
+                            or while KVORUM_ENDPOINT is set";
+                return Err(WrongUsage(text.to_owned()));
+            }
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
             let web_port = (!resp).then_some(if given.is_some() { 443 } else { 80 });
             let addresses =

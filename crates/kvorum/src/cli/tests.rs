@@ -51,7 +51,6 @@ fn impossible_command_lines_are_wrong_usage() {
     assert_eq!(kind("kvorum frobnicate"), ErrorKind::InvalidSubcommand);
     assert_eq!(kind("kvorum put key"), ErrorKind::MissingRequiredArgument);
     assert_eq!(kind("kvorum get k --consistency most"), ErrorKind::ValueValidation);
-    assert_eq!(kind("kvorum get k --node 1 --endpoint h:1"), ErrorKind::ArgumentConflict);
     assert_eq!(kind("kvorum dev --nodes 0"), ErrorKind::ValueValidation);
     assert_eq!(kind("kvorum dev --ephemeral --data-dir d"), ErrorKind::ArgumentConflict);
     assert_eq!(kind("kvorum put k v --ttl soon"), ErrorKind::ValueValidation);

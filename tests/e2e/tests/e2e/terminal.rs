@@ -147,6 +147,18 @@ fn a_wrong_port_is_named() {
 }
 
 #[test]
+fn node_conflicts_with_endpoint_flag_and_variable() {
+    let cluster = Plan::nodes(1).start();
+    let endpoint = cluster.node(1).endpoint();
+    for (code, error) in [
+        run_with(&["get", "k", "--node=1", "--endpoint", &endpoint], &[], ""),
+        run_with(&["get", "k", "--node=1"], &[("KVORUM_ENDPOINT", &endpoint)], ""),
+    ] {
+        assert!(code == 2 && error.contains("--endpoint or while KVORUM_ENDPOINT"), "{error}");
+    }
+}
+
+#[test]
 fn the_help_command_prints_what_the_flag_does() {
     for command in [&[][..], &["put"], &["set"], &["repair", "quarantine"]] {
         let (code, help) = run_with(&[&["help"], command].concat(), &[], "");
