@@ -90,7 +90,7 @@ function unnamed({ code, details }: ServiceError, effect: Effect): KvorumError {
     case status.PERMISSION_DENIED:
       return invalid(details);
     case status.UNIMPLEMENTED:
-      return unreachable("this is not the gRPC port of a kvorum node");
+      return unreachable("this is not the gRPC port of a kvorum node, or it is too old");
     case status.DEADLINE_EXCEEDED:
     case status.CANCELLED:
       return effect === "reads"

@@ -14,7 +14,8 @@ pub fn wrong_port_hint(status: &Status) -> Option<&'static str> {
         Some("wrong port, probably the Redis port; use the node's gRPC port, 50051 by default")
     } else if status.code() == Code::Unimplemented {
         Some(
-            "this is not the gRPC port of a kvorum node, 50051 by default; it may be the peer port",
+            "this is not the gRPC port of a kvorum node, 50051 by default, but perhaps its peer port; \
+             or the node is too old for this request",
         )
     } else if matches!(status.message(), "transport error" | "h2 protocol error: http2 error") {
         Some("the node has stopped, or this is its Redis or peer port instead of its gRPC port")

@@ -66,7 +66,7 @@ def error_of_call(failed: Failed, effect: Effect, node: str) -> KvorumError:
     if failed.never_sent:
         return Unavailable(UNREACHABLE, f"cannot connect to {node}: {failed.text}")
     if failed.status == "UNIMPLEMENTED":
-        return Unavailable(UNREACHABLE, f"{node} is not the gRPC port of a kvorum node")
+        return Unavailable(UNREACHABLE, f"{node} is not the gRPC port of a kvorum node, or it is too old")
     late = failed.status in ("DEADLINE_EXCEEDED", "CANCELLED")
     if effect is Effect.READS:
         if late:
