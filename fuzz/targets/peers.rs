@@ -125,7 +125,9 @@ impl Node {
             consistency: None,
             min_version: None,
             key: None,
-            deadline: self.now + PATIENCE, layout_version: Request::CURRENT_LAYOUT };
+            deadline: self.now + PATIENCE,
+            layout_version: Request::CURRENT_LAYOUT,
+        };
         self.asked += 1;
         self.turn(In::Request { ticket: Ticket(self.asked), request });
     }

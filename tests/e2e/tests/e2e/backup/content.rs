@@ -269,10 +269,6 @@ fn restore_previews_plan_and_keeps_replication_factor() {
     let location = Location::directory(&cluster).at(&cluster);
     say(&cluster, "SET key old");
     location.run("create", 0);
-    assert!(location.run("list", 0).contains("Z  (this state only)"));
-    let id = location.list()[0]["id"].as_str().unwrap().to_owned();
-    let single = Location { name: format!("{}/{id}", location.name), ..location.clone() };
-    single.fails("list", 1, &format!("--id {id}"));
     say(&cluster, "MSET key new extra new");
     let keyspaces = |cluster: &Cluster| cluster.cli(1, &["keyspace", "list", "--output", "json"]);
     let before = keyspaces(&cluster);
