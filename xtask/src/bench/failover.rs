@@ -154,7 +154,7 @@ fn render(Measured { mut led, mut others }: Measured, kills: u32) -> Result<Stri
         Ok(format!("| {name} | {} | {} | {} |\n", ms(&p50), ms(&p99), ms(&max)))
     };
     Ok(format!(
-        "A node gets `kill -9`, {kills} times, while \
+        "In each round ({kills} in all), a node gets `kill -9` while \
          {KEYS} clients write one key each (16 partitions) through another node. \
          A killed leader's connections close at once; a silent one takes longer to detect.\n\n\
          | longest pause in a key's writes, ms | p50 | p99 | max |\n|---|---|---|---|\n{}{}",
