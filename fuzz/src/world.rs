@@ -8,7 +8,7 @@ use kvorum_core::{
     Consistency, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Now, Op, Outcome, Reply,
     Request, Slot,
 };
-use kvorum_node::{Activity, NodeView, Serving, Status};
+use kvorum_node::{NodeView, Serving, Status};
 use kvorum_replication::raft::Solo;
 
 /// 2027-01-15T08:00:00Z.
@@ -66,25 +66,13 @@ impl NodeView for World {
 
     fn status(&self) -> Arc<Status> {
         Arc::new(Status {
-            id: NodeId::FIRST,
             serving: Serving::Yes,
-            nodes: Vec::new(),
-            gateways: Vec::new(),
             replication_factor: 1,
             started_s: WALL_MS / 1000 - 100,
-            keys: 0,
-            key_counts: Vec::new(),
             disk_bytes: 1 << 20,
-            engine: kvorum_node::EngineKind::Log,
             index_bytes: 1536,
             index_limit_bytes: 1 << 30,
-            pending_requests: 0,
-            leaders: Vec::new(),
-            rebuilding: Vec::new(),
-            repair: Default::default(),
-            activity: Activity::default(),
-            encryption: None,
-            certificate_until_s: None,
+            ..Status::starting(NodeId::FIRST)
         })
     }
 
