@@ -41,8 +41,10 @@ pub struct Pace {
     pub background: Background,
     /// Hint accounting across partitions.
     pub hints: HintAccounts,
-    /// Copies of whole partitions that leave this node.
+    /// Snapshots that this node sends for moves.
     pub copies: Permits<2>,
+    /// Snapshots for current replicas, which must not queue behind rate-limited moves.
+    pub repair_copies: Permits<2>,
     /// Further ones, for partitions that can commit nothing without them.
     pub urgent_copies: Permits<2>,
     /// Sessions of anti-entropy that this node has begun.

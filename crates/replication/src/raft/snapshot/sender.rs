@@ -283,12 +283,16 @@ impl SnapshotSender {
         }
         self.behind.retain(|node| !consensus.replicas_on(*node).is_empty());
         // Permits limit the snapshots that a node sends at once. The metadata group needs none.
-        let permit =
-            ctx.pace.copies.permit().or_else(|| urgent.and(ctx.pace.urgent_copies.permit()));
-        if permit.is_none() && !options.is_metadata() {
-            return;
-        }
-        let Some(to) = urgent.or_else(|| self.behind.first().copied()) else { return };
+        let is_current = |node: &NodeId| options.assignment.current.contains(node);
+        let admit = |to: NodeId| {
+            let permits = if is_current(&to) { &ctx.pace.repair_copies } else { &ctx.pace.copies };
+            let permit = permits.permit().or_else(|| urgent.and(ctx.pace.urgent_copies.permit()));
+            (permit.is_some() || options.is_metadata()).then_some((to, permit))
+        };
+        let receivers =
+            self.behind.iter().copied().filter(|to| urgent.is_none_or(|one| one == *to));
+        let next = receivers.filter_map(admit).min_by_key(|(to, _)| !is_current(to));
+        let Some((to, permit)) = next else { return };
         self.behind.remove(&to);
         // Cached replies are part of the state, including those inherited from a split's parent.
         let ancestors =

@@ -270,11 +270,25 @@ fn quorum_critical_snapshot_overtakes_move_snapshots() {
         cluster.crash(3);
         cluster.fill("missed");
         cluster.run(1000);
-        // The moves of other partitions hold the node's permits.
-        let permits = [(); 2].map(|()| cluster.host(1).pace.copies.permit());
-        assert!(permits.iter().all(Option::is_some));
+        // The moves and repairs of other partitions hold the node's permits.
+        let pace = &cluster.host(1).pace;
+        let permits = [(); 2].map(|()| [pace.copies.permit(), pace.repair_copies.permit()]);
+        assert!(permits.iter().flatten().all(Option::is_some));
         cluster.start(3);
         cluster.crash(2);
         cluster.write("k0", "new").is_ok()
     });
+}
+
+#[test]
+fn repair_of_current_replica_does_not_wait_for_other_moves() {
+    let mut cluster = Cluster::filled(&[1, 2, 3], None);
+    cluster.crash(3);
+    cluster.fill("missed");
+    cluster.run(1000);
+    let permits = [(); 2].map(|()| cluster.host(1).pace.copies.permit());
+    assert!(permits.iter().all(Option::is_some));
+    let before = cluster.snapshots;
+    cluster.start(3);
+    assert!(cluster.until(|cluster| cluster.snapshots > before));
 }
