@@ -46,7 +46,8 @@
 //! **Invariant:** records that are younger than the settle time are writes in flight: they are not
 //! repaired. Records that may be purged are not compared: the other replica may have purged them.
 //!
-//! **Invariant:** an unreadable record is not listed, so the peer sends its own.
+//! **Invariant:** an unreadable record matches nothing, so the peer sends its own. If the peer has
+//! none as new, the session is not clean, whichever side initiated it.
 
 mod answer;
 mod diff;

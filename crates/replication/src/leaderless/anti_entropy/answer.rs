@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::{Cursor, KeyspaceId, Record, Slot, Stored, digest, mutated};
+use kvorum_core::{Cursor, Header, KeyspaceId, ReadError, Record, Slot, Stored, digest, mutated};
 
 use super::diff::{self, View};
 use super::message::{
@@ -11,6 +11,7 @@ use super::message::{
 };
 use super::newest;
 use crate::leaderless::horizon::Horizon;
+use crate::leaderless::pressure::early_horizon;
 use crate::leaderless::serve::PAGE;
 use crate::leaderless::{Mutation, Options};
 use crate::pace::Grant;
@@ -100,7 +101,7 @@ impl Responder<'_, '_> {
             if bytes > PAGE.bytes || records.len() >= PAGE.items {
                 break;
             }
-            if let Some((record, _)) = read(self.ctx, keyspace, slot, key) {
+            if let Some(record) = read(self.ctx, keyspace, slot, key) {
                 bytes += record_weight(&record);
                 records.push(record);
             }
@@ -129,30 +130,26 @@ pub(super) fn opening(options: &Options, horizon: &Horizon, ctx: &Context<'_>) -
     Opening { horizon: horizon.horizon(), fence: horizon.fence(), sums }
 }
 
-/// What is stored for a key, if it can be read.
+/// What is stored for a key, if it can be read. A corrupt record that is deleted or expired needs no
+/// value, and is read as a tombstone so that it does not hold back the GC horizon.
 pub(super) fn read(
     ctx: &mut Context<'_>,
     keyspace: KeyspaceId,
     slot: Slot,
     key: Bytes,
-) -> Option<(Record, Stored)> {
-    match ctx.store.value(keyspace, slot, &key) {
-        Ok(Some((stored, value))) => {
-            let header = stored.header;
-            let version = header.version;
-            let value_type = header.value_type;
-            let tag = header.tag;
-            let expire_ms = header.expire_ms;
-            let value = (!header.tombstone).then_some(value);
-            Some((
-                Record { keyspace, slot, key, version, value_type, tag, expire_ms, value },
-                stored,
-            ))
-        }
-        Ok(None) => None,
-        Err(_) => {
+) -> Option<Record> {
+    let (header, value) = match ctx.store.value(keyspace, slot, &key) {
+        Ok(Some((Stored { header, .. }, value))) => (header, (!header.tombstone).then_some(value)),
+        Ok(None) => return None,
+        Err(ReadError::Corrupt(header)) => {
             ctx.out.count(Event::Corrupt);
-            None
+            let expired = !ctx.clock_suspect && !header.live_at(early_horizon(ctx.now).wall_ms());
+            if !header.tombstone && !expired {
+                return None;
+            }
+            (header, None)
         }
-    }
+    };
+    let Header { version, value_type, tag, expire_ms, .. } = header;
+    Some(Record { keyspace, slot, key, version, value_type, tag, expire_ms, value })
 }

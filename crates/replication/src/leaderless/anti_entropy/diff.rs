@@ -20,7 +20,7 @@ use crate::leaderless::serve::PAGE;
 struct Held {
     item: Item,
     hash: u64,
-    /// It cannot be read: the other replica is to think that it is not here, and sends it.
+    /// It cannot be read, so it matches nothing.
     corrupt: bool,
 }
 
@@ -130,16 +130,19 @@ impl Listed {
         let mut found = vec![false; asked.prints.len()];
         let mut matched = 0_u64;
         let mut items = Vec::new();
-        for held in self.items.into_iter().filter(|held| !held.corrupt) {
+        for held in self.items {
             let print = view.print(held.hash);
             let first = asked.prints.partition_point(|other| *other < print);
             let same = asked.prints.iter().skip(first).take_while(|other| **other == print).count();
             let mut places = found.iter_mut().skip(first).take(same);
-            if let Some(place) = places.find(|place| !**place) {
-                *place = true;
-                matched = matched.wrapping_add(held.hash);
-            } else {
-                items.push(held.item);
+            match places.find(|place| !**place) {
+                // Reported as missing, so that the initiator sends its intact copy.
+                Some(_) if held.corrupt => {}
+                Some(place) => {
+                    *place = true;
+                    matched = matched.wrapping_add(held.hash);
+                }
+                None => items.push(held.item),
             }
         }
         items.sort_unstable();
@@ -156,17 +159,13 @@ pub(super) struct Difference {
     pub(super) push: Vec<Item>,
     /// Items of the other replica that are newer than what is here.
     pub(super) fetch: Vec<Item>,
-    /// The oldest item that neither replica can show to the other.
-    pub(super) stuck: Option<Hlc>,
+    /// Different items had the same fingerprint.
+    pub(super) has_collision: bool,
 }
 
 /// Compares what was listed here with the other replica's answer. `sends_older` is true for a
 /// mutation.
 pub(super) fn difference(listed: Listed, answer: Unmatched, sends_older: bool) -> Difference {
-    let mut difference = Difference::default();
-    let mut stuck = |hlc: Hlc| {
-        difference.stuck = Some(difference.stuck.map_or(hlc, |other: Hlc| other.min(hlc)));
-    };
     let Unmatched { until, matched, missing, items } = answer;
     let mut theirs: BTreeMap<Cursor, Version> =
         items.into_iter().map(|item| (item.place, item.version)).collect();
@@ -188,14 +187,10 @@ pub(super) fn difference(listed: Listed, answer: Unmatched, sends_older: bool) -
                 fetch.push(Item { version, ..item });
             }
             Some(version) if version == item.version => {}
-            Some(_) | None if corrupt => stuck(item.version.hlc),
             Some(version) if sends_older => fetch.push(Item { version, ..item }),
             Some(_) | None => push.push(item),
         }
     }
     fetch.extend(theirs.into_iter().map(|(place, version)| Item { place, version }));
-    if ours != matched {
-        stuck(Hlc::default());
-    }
-    Difference { push, fetch, ..difference }
+    Difference { push, fetch, has_collision: ours != matched }
 }

@@ -336,8 +336,8 @@ impl Session {
         let settled = at.settled();
         let difference =
             diff::difference(listed, answer, mutated!(at.options, Mutation::SendOlder));
-        if let Some(hlc) = difference.stuck {
-            self.transfer.tally.lacks(hlc);
+        if difference.has_collision {
+            self.transfer.tally.lacks(Hlc::default());
         }
         let mut differing = BTreeSet::new();
         let mut is_settled = |tally: &mut Tally, item: &Item| {

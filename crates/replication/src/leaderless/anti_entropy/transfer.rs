@@ -176,7 +176,7 @@ impl Transfer {
 
     fn send(&mut self, at: &mut SyncContext<'_, '_>, to: NodeId, keyspace: KeyspaceId, item: Item) {
         let Item { place: Cursor { slot, key }, version } = item;
-        let Some((record, _)) = read(at.ctx, keyspace, slot, key) else {
+        let Some(record) = read(at.ctx, keyspace, slot, key) else {
             // It was removed meanwhile, or cannot be read.
             self.tally.lacks(version.hlc);
             return;

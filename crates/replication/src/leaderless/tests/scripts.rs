@@ -72,6 +72,38 @@ fn leaving_out_a_rule_spoils_a_script() {
     }
 }
 
+/// Otherwise the GC horizon would pass the record, and the other replicas would report it as deleted.
+#[test]
+fn corrupt_sole_copy_prevents_clean_comparison_until_overwritten() {
+    for holder in ["n1", "n2"] {
+        let damaged = format!(
+            "> cut n1 n2\n> cut {holder} n3\n> put {holder} a 1 one\n> settle\n\
+             > damage {holder} a\n> join n1 n2\n"
+        );
+        let compare = "> pass 6000\n> compare n1 n2\n> settle\n";
+        let trace = run(&format!("{damaged}{compare}"), None);
+        assert!(trace.contains("is done with") && !trace.contains("is clean with"), "{trace}");
+        let trace = run(&format!("{damaged}> pass 1\n> put n1 a 2\n> settle\n{compare}"), None);
+        assert!(trace.contains("is clean with"), "{trace}");
+    }
+}
+
+#[test]
+fn corrupt_sole_copy_that_is_deleted_or_expired_is_sent_as_tombstone() {
+    for (holder, other) in [("n1", "n2"), ("n2", "n1")] {
+        for write in [format!("del {holder} a"), format!("expiring {holder} a 2 100")] {
+            let script = format!(
+                "> put n1 a 1\n> settle\n> cut n1 n2\n> {write}\n> settle\n> crash n3\n\
+                 > damage {holder} a\n> join n1 n2\n> pass 6000\n> compare n1 n2\n> settle\n\
+                 > get {other} a one\n"
+            );
+            let trace = run(&script, None);
+            assert!(trace.contains("is clean with"), "{trace}");
+            assert!(trace.lines().last().unwrap().contains("client  missing"), "{trace}");
+        }
+    }
+}
+
 fn scripts() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<PathBuf> =
