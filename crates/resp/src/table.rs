@@ -8,6 +8,7 @@ mod subcommands;
 
 pub(crate) use index::{find, index_of};
 
+use std::ops::RangeFrom;
 use std::sync::LazyLock;
 
 use kvorum_commands::{BeginSearch, FindKeys, KeySpec, Spec};
@@ -167,34 +168,43 @@ pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
         ..*row
     };
     let mut ids = 0..;
-    derived.map(derive).chain(own().map(with_spec)).map(|row| classify(row, &mut ids)).collect()
+    let mut commands: Vec<Command> = derived.map(|spec| derive(spec, &mut ids)).collect();
+    commands.extend(own().map(|row| register(with_spec(row), &mut ids)));
+    commands
 });
 
-fn derive(spec: &'static Spec) -> Command {
+fn derive(spec: &'static Spec, ids: &mut RangeFrom<usize>) -> Command {
     let Spec { name, arity, group, flags, keys, summary, run } = *spec;
+    let id = ids.next().unwrap_or_default();
     let run = match run {
         kvorum_commands::Run::Subcommands(own) => {
             let added = if name == "memory" { subcommands::OF_MEMORY } else { &[] };
-            Run::Subcommands(
-                own.iter().map(derive).chain(added.iter().copied()).collect::<Vec<_>>().leak(),
-            )
+            let mut rows: Vec<Command> = own.iter().map(|spec| derive(spec, ids)).collect();
+            rows.extend(added.iter().map(|row| register(*row, ids)));
+            Run::Subcommands(rows.leak())
         }
         _ => data::run(name),
     };
-    Command { spec: Some(spec), ..row((name, arity), (group, flags), keys, run, summary) }
+    let row = row((name, arity), (group, flags), keys, run, summary);
+    classify(Command { id, spec: Some(spec), ..row })
+}
+
+/// Numbers and classifies a row of this crate, and then its subcommands.
+fn register(command: Command, ids: &mut RangeFrom<usize>) -> Command {
+    let id = ids.next().unwrap_or_default();
+    let run = match command.run {
+        Run::Subcommands(own) => {
+            Run::Subcommands(own.iter().map(|row| register(*row, ids)).collect::<Vec<_>>().leak())
+        }
+        run => run,
+    };
+    classify(Command { id, run, ..command })
 }
 
 /// Computes the properties that dispatch asks of every command.
-fn classify(command: Command, ids: &mut std::ops::RangeFrom<usize>) -> Command {
-    let Command { name, group, flags, run, .. } = command;
+fn classify(command: Command) -> Command {
+    let Command { name, group, flags, .. } = command;
     Command {
-        id: ids.next().unwrap_or_default(),
-        run: match run {
-            Run::Subcommands(own) => Run::Subcommands(
-                own.iter().map(|row| classify(*row, ids)).collect::<Vec<_>>().leak(),
-            ),
-            run => run,
-        },
         waits: flags.contains(&"blocking")
             || matches!(
                 name,
