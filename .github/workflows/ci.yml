@@ -38,6 +38,9 @@ jobs:
           CARGO_TARGET_DIR: target
           # Each week also: do the checkers of the simulation notice what they are there for?
           SIM_MUTATIONS: ${{ github.event_name == 'schedule' && 'all' || '' }}
+      # The fuzz targets are a workspace of their own, which .ci/run does not build.
+      - if: github.event_name == 'schedule'
+        run: cargo check --locked --all-features --manifest-path fuzz/Cargo.toml
 
   # Apple Silicon. The end-to-end tests and xtask need Linux (/proc, namespaces, cgroups).
   macos:

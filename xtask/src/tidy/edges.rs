@@ -117,6 +117,7 @@ const ALLOWED: &[Row] = &[
         "kvorum-fuzz",
         &[
             "kvorum-backup",
+            "kvorum-commands",
             "kvorum-migrate",
             "kvorum-rdb",
             "kvorum-core",
