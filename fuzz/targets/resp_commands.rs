@@ -2,7 +2,7 @@
 #![no_main]
 
 // The parser names them, which does not lie in this folder.
-use {bytes as _, thiserror as _};
+use {bytes as _, kvorum_commands as _, thiserror as _};
 
 /// The parser alone: the crate that it belongs to takes many minutes to build.
 #[path = "../../crates/resp/src"]
