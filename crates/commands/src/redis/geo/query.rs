@@ -92,7 +92,7 @@ impl<'w> Query<'w> {
                 _ => return syntax(),
             };
         }
-        query.check(&String::from_utf8_lossy(args.at(0)), is_search)?;
+        query.check(&String::from_utf8_lossy(args.at(0)).to_uppercase(), is_search)?;
         Ok(query)
     }
 

@@ -18,8 +18,8 @@ struct Options<'w> {
     lower: Option<&'w Bytes>,
     upper: Option<&'w Bytes>,
     saturates: bool,
-    /// `Never` for PERSIST.
-    expiry: Option<Expiry>,
+    /// `Never` for PERSIST. An invalid time is reported only after the errors of the other options.
+    expiry: Option<Result<Expiry, ErrorReply>>,
     /// ENX: an expiry that the key has stays.
     keeps_expiry: bool,
 }
@@ -43,7 +43,7 @@ pub(super) fn increx(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         let has_expiry = db.header(key)?.is_some_and(|header| header.expire_ms != 0);
         store(db, key, Action::Put { value, expiry: None, tag: 0 })?;
         db.relabel(if options.is_float { NotifyEvent::IncrByFloat } else { NotifyEvent::IncrBy })?;
-        match options.expiry.filter(|_| !(has_expiry && options.keeps_expiry)) {
+        match options.expiry.transpose()?.filter(|_| !(has_expiry && options.keeps_expiry)) {
             Some(Expiry::Never) => store(db, key, persistent())?,
             Some(expiry) => store(db, key, Action::Expire { expiry, only: Vec::new() })?,
             None => {}
@@ -67,11 +67,8 @@ fn add_integer(db: &mut Db<'_, '_>, key: &Bytes, options: &Options<'_>) -> Resul
 }
 
 fn add_float(db: &mut Db<'_, '_>, key: &Bytes, options: &Options<'_>) -> Result<Sum> {
-    let [increment, lower, upper] =
+    let [_, lower, upper] =
         options.numbers(parse_double, [1.0, f64::NEG_INFINITY, f64::INFINITY], "a valid float")?;
-    if increment.is_infinite() {
-        return fail("BYFLOAT increment cannot be Infinity");
-    }
     let add = |one: &[u8], other: &[u8]| {
         decimal::add(Some(one), other).map_err(|refusal| ErrorReply::err(refusal.to_string()))
     };
@@ -92,6 +89,18 @@ fn add_float(db: &mut Db<'_, '_>, key: &Bytes, options: &Options<'_>) -> Result<
     Ok(Sum { stored: Some(new.clone()), reply: [new, applied].map(Frame::Double) })
 }
 
+/// Redis reports a bad increment before any error in the options that follow it.
+fn check_increment(word: &[u8], is_float: bool) -> Result<()> {
+    match (is_float, parse_integer(word), parse_double(word)) {
+        (false, None, _) => fail("Increment is not an integer or out of range"),
+        (true, _, None) => fail("Increment is not a valid float"),
+        (true, _, Some(number)) if number.is_infinite() => {
+            fail("BYFLOAT increment cannot be Infinity")
+        }
+        _ => Ok(()),
+    }
+}
+
 impl<'w> Options<'w> {
     fn parse(mut words: &'w [Bytes], now_ms: u64) -> Result<Options<'w>> {
         let mut options = Options::default();
@@ -102,25 +111,27 @@ impl<'w> Options<'w> {
             } else if is(word, "ENX") {
                 std::mem::replace(&mut options.keeps_expiry, true)
             } else if is(word, "PERSIST") {
-                options.expiry.replace(Expiry::Never).is_some()
+                options.expiry.replace(Ok(Expiry::Never)).is_some()
             } else if is(word, "LBOUND") {
                 options.lower.replace(operand()?).is_some()
             } else if is(word, "UBOUND") {
                 options.upper.replace(operand()?).is_some()
-            } else if is(word, "BYINT") || is(word, "BYFLOAT") {
+            } else if options.increment.is_none() && (is(word, "BYINT") || is(word, "BYFLOAT")) {
                 options.is_float = is(word, "BYFLOAT");
-                options.increment.replace(operand()?).is_some()
+                let increment = operand()?;
+                check_increment(increment, options.is_float)?;
+                options.increment = Some(increment);
+                false
             } else {
                 let unit = TimeUnit::named(word).ok_or_else(ErrorReply::syntax)?;
-                options.expiry.replace(unit.expiry(operand()?, b"increx", now_ms)?).is_some()
+                options.expiry.replace(unit.expiry(operand()?, b"increx", now_ms)).is_some()
             };
             if is_repeated {
                 return syntax();
             }
         }
         match options.expiry {
-            Some(Expiry::Never) if options.keeps_expiry => syntax(),
-
+            Some(Ok(Expiry::Never)) if options.keeps_expiry => syntax(),
             _ => Ok(options),
         }
     }
@@ -145,6 +156,31 @@ impl<'w> Options<'w> {
         if self.keeps_expiry && self.expiry.is_none() {
             return fail("ENX flag requires an expiration");
         }
+        self.expiry.clone().transpose()?;
         Ok(numbers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_have_the_precedence_of_redis() {
+        for (words, message) in [
+            ("BYFLOAT EX 5", "Increment is not a valid float"),
+            ("BYINT 1.5 EX 0", "Increment is not an integer or out of range"),
+            ("BYINT 1 BYINT x", "syntax error"),
+            ("BYFLOAT inf x", "cannot be Infinity"),
+            ("EX 0 x", "syntax error"),
+            ("EX 0 LBOUND 5 UBOUND 1", "greater than UBOUND"),
+            ("EX 0", "invalid expire time"),
+        ] {
+            let words: Vec<Bytes> = words.split(' ').map(Bytes::from).collect();
+            let numbers = Options::parse(&words, 0)
+                .and_then(|options| options.numbers(parse_integer, [1, 0, 9], "an integer"));
+            let error = format!("{numbers:?}");
+            assert!(error.contains(message), "{error}");
+        }
     }
 }
