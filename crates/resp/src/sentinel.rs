@@ -69,7 +69,9 @@ impl View {
         live.min_by_key(|node| (Some(node.id) != leader, !replicas.contains(&node.id)))
     }
 
-    fn describe_master(&self, service: &str) -> Option<Frame> {
+    fn describe_master(&self, server: &Server, service: &str) -> Option<Frame> {
+        let master = self.master(service)?;
+        remember(server, service, Some(&address(master)));
         let nodes = self.nodes().count();
         let more = [
             ("role-reported", "master".to_owned()),
@@ -78,22 +80,26 @@ impl View {
             ("num-other-sentinels", nodes.saturating_sub(1).to_string()),
             ("quorum", (nodes / 2 + 1).to_string()),
         ];
-        Some(describe(self.master(service)?, service, "master", more))
+        Some(describe(master, service, "master", more))
+    }
+}
+
+/// Records what a client was told. That master may die before the announcer has seen it.
+fn remember(server: &Server, service: &str, master: Option<&[String; 2]>) {
+    let mut asked = lock(&server.sentinel_services);
+    if (asked.len() < MAX_SERVICES || asked.contains_key(service))
+        && service.len() <= MAX_SERVICE_BYTES
+        && !service.contains(char::is_whitespace)
+    {
+        asked.entry(service.to_owned()).or_default().extend(master.map(|parts| parts.join(" ")));
     }
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME service`
 pub(crate) fn master_address(call: &mut Call<'_, '_>) -> Handled {
     let service = service(call);
-    let mut asked = lock(&call.server.sentinel_services);
-    if asked.len() < MAX_SERVICES
-        && service.len() <= MAX_SERVICE_BYTES
-        && !service.contains(char::is_whitespace)
-    {
-        asked.insert(service.clone());
-    }
-    drop(asked);
     let master = View::for_client(call).ok().and_then(|view| view.master(&service).map(address));
+    remember(call.server, &service, master.as_ref());
     // After any other refusal, Predis does not ask the next node.
     let master = master.ok_or_else(|| ErrorReply { code: "IDONTKNOW", ..no_quorum() })?;
     call.frame(&Frame::bulks(master.map(Into::into)))
@@ -101,7 +107,7 @@ pub(crate) fn master_address(call: &mut Call<'_, '_>) -> Handled {
 
 /// `SENTINEL MASTER service`
 pub(crate) fn master(call: &mut Call<'_, '_>) -> Handled {
-    let master = View::for_client(call)?.describe_master(&service(call));
+    let master = View::for_client(call)?.describe_master(call.server, &service(call));
     call.frame(&master.ok_or_else(no_quorum)?)
 }
 
@@ -110,7 +116,9 @@ pub(crate) fn masters(call: &mut Call<'_, '_>) -> Handled {
     let names = names(call.calls.node());
     // Some clients give up on an error, and ask the next node only after an empty list.
     let view = View::for_client(call).ok();
-    let masters = names.split_whitespace().filter_map(|name| view.as_ref()?.describe_master(name));
+    let masters = names
+        .split_whitespace()
+        .filter_map(|name| view.as_ref()?.describe_master(call.server, name));
     call.frame(&Frame::Array(masters.collect()))
 }
 
@@ -161,7 +169,7 @@ impl Announcer {
         let is_wanted =
             || server.is_sentinel.load(Ordering::Relaxed) || broker.subscribers(&channel) > 0;
         let names = names(node);
-        let asked = lock(&server.sentinel_services).clone();
+        let asked: Vec<String> = lock(&server.sentinel_services).keys().cloned().collect();
         let names: BTreeSet<_> =
             names.split_whitespace().chain(asked.iter().map(String::as_str)).collect();
         self.addresses.retain(|name, _| names.contains(name.as_str()));
@@ -169,11 +177,10 @@ impl Announcer {
             let Some(new) = view.master(name).map(|master| address(master).join(" ")) else {
                 continue;
             };
-            if let Some(old) = self
-                .addresses
-                .insert(name.to_owned(), new.clone())
-                .filter(|old| *old != new && is_wanted())
-            {
+            let told = lock(&server.sentinel_services).get_mut(name).map(std::mem::take);
+            let announced = self.addresses.insert(name.to_owned(), new.clone());
+            let mut known = announced.into_iter().chain(told.into_iter().flatten());
+            if let Some(old) = known.find(|old| *old != new && is_wanted()) {
                 let message = format!("{name} {old} {new}").into();
                 broker.publish_locally(&Publication {
                     channel: SWITCH_CHANNEL.into(),

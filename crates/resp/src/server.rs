@@ -1,6 +1,6 @@
 //! State shared by all connections: settings, counters, cursors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -53,8 +53,9 @@ pub(crate) struct Server {
     pub(crate) functions: Functions,
     /// A client has used it as a Sentinel. Until then, pattern subscribers get no messages of one.
     pub(crate) is_sentinel: AtomicBool,
-    /// The service names that they have asked for.
-    pub(crate) sentinel_services: Mutex<BTreeSet<String>>,
+    /// The service names that they have asked for, each with the masters that they were told
+    /// of since the last announcement.
+    pub(crate) sentinel_services: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl Server {

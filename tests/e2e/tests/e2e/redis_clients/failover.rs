@@ -19,6 +19,10 @@ fn switch_master_names_the_successor_of_a_killed_leader() {
         (address.error().is_none() && text(&items(&address)[1]) == port).then_some(())
     });
     assert_eq!(subscriber.say(&["SUBSCRIBE", "+switch-master"]).error(), None);
+    // The announcer has yet to see this service when its master dies.
+    let told = cluster.node(follower).resp().say(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "new"]);
+    assert_eq!(text(&items(&told)[1]), port);
+    let mut awaited = vec!["mymaster", "new"];
     cluster.node_mut(leader).kill();
     // During the election, any live replica may be named.
     until("the successor is announced", || {
@@ -27,7 +31,8 @@ fn switch_master_names_the_successor_of_a_killed_leader() {
         let [name, "127.0.0.1", old, "127.0.0.1", new] = words[..] else { panic!("{message:?}") };
         assert_ne!(old, new);
         let successor = cluster.node(cluster.leader_of("key")).ports().resp.to_string();
-        (name == "mymaster" && new == successor).then_some(())
+        awaited.retain(|service| *service != name || new != successor);
+        awaited.is_empty().then_some(())
     });
 }
 
