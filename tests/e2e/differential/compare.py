@@ -65,7 +65,7 @@ class Pair:
             return self.exchange(*step)
         queued: list[Command] = []
         for command, expected, got in zip(
-            step, self.redis.pipeline(list(map(for_reference, step))), self.kvorum.pipeline(step)
+            step, self.redis.pipeline(list(map(with_nx_first, step))), self.kvorum.pipeline(step)
         ):
             if self.is_newer and command[0] == b"EVAL":
                 expected, got = in_valkey_wording(expected), in_valkey_wording(got)
@@ -187,14 +187,6 @@ def normalise_info(reply: Reply, is_ordered: bool) -> Reply:
     if not is_ordered and any(item.data in (b"length", b"name") for item in items):
         items = [item for pair in sorted(zip(items[::2], items[1::2])) for item in pair]
     return reply._replace(items=tuple(items))
-
-
-def for_reference(command: Command) -> Command:
-    """An equivalent command, where Redis answers the original wrongly."""
-    # Near a pole, Redis searches too few cells. In seed 14 it misses a member at 611.7 km.
-    if command[2:6] == [b"6.983293", b"-84.736491", b"612", b"km"]:
-        return [*command[:4], b"650", *command[5:]]
-    return with_nx_first(command)
 
 
 def with_nx_first(command: Command) -> Command:
