@@ -31,7 +31,7 @@ pub struct Target {
     )]
     endpoint: Vec<String>,
     /// Connect to this node of the `kvorum dev` cluster.
-    #[arg(long, value_name = "NODE",  value_parser = node_arg::number)]
+    #[arg(long, value_name = "NODE", value_parser = node_arg::number)]
     node: Option<u32>,
     #[command(flatten)]
     login: LoginOptions,
