@@ -172,7 +172,11 @@ impl SnapshotSender {
             return;
         }
         if stream.current.is_none() {
-            stream.is_urgent = urgent.is_some();
+            let is_repair =
+                |to: &NodeId| options.assignment.current.contains(to) && ctx.peers.is_up(*to);
+            let delays_repair = self.behind.iter().any(is_repair)
+                && !mutated!(options, Mutation::QueueUrgentSnapshots);
+            stream.is_urgent = urgent.is_some() || delays_repair;
             self.deadline = stream.delay(options, ctx);
             let Some(position) = consensus.applied_position().filter(|_| self.deadline.is_none())
             else {
@@ -339,7 +343,7 @@ struct Stream {
     attempt: u64,
     /// Only so many snapshots leave a node at once.
     _permit: Option<Permit>,
-    /// The group can commit nothing without the receiver.
+    /// The group can commit nothing without the receiver, or a current replica is next in the queue.
     is_urgent: bool,
     /// A chunk has yet to be sent.
     due: bool,

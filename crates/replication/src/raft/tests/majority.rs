@@ -246,19 +246,25 @@ fn leader_crash_during_move_costs_one_election() {
     }
 }
 
+/// A throttled snapshot is under way to node 4. Node 3 is down, and will need a snapshot too.
+fn slow_move_without_node_3(mutation: Option<Mutation>) -> Cluster {
+    let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
+    cluster.crash(3);
+    // So many keys that the throttled move takes many seconds, even in large chunks.
+    for n in 0..200 {
+        cluster.write(&format!("more{n}"), "missed").unwrap();
+    }
+    let slow = BackgroundLimits { ceiling: 10, floor: 10, hints_to_one: 10, slice: 1 };
+    cluster.host(1).pace = Pace::new(slow);
+    cluster.begin_move(PARTITION, &[1, 2, 3, 4]);
+    cluster.run(1000);
+    cluster
+}
+
 #[test]
 fn quorum_critical_snapshot_overtakes_move_snapshots() {
     catches(Mutation::QueueUrgentSnapshots, |mutation| {
-        let mut cluster = Cluster::filled(&[1, 2, 3], mutation);
-        cluster.crash(3);
-        // So many keys that the throttled move takes many seconds, even in large chunks.
-        for n in 0..200 {
-            cluster.write(&format!("more{n}"), "missed").unwrap();
-        }
-        let slow = BackgroundLimits { ceiling: 10, floor: 10, hints_to_one: 10, slice: 1 };
-        cluster.host(1).pace = Pace::new(slow);
-        cluster.begin_move(PARTITION, &[1, 2, 3, 4]);
-        cluster.run(1000);
+        let mut cluster = slow_move_without_node_3(mutation);
         cluster.start(3);
         cluster.crash(2);
         let start = cluster.now;
@@ -291,4 +297,15 @@ fn repair_of_current_replica_does_not_wait_for_other_moves() {
     let before = cluster.snapshots;
     cluster.start(3);
     assert!(cluster.until(|cluster| cluster.snapshots > before));
+}
+
+#[test]
+fn repair_of_current_replica_lifts_rate_limit_of_move_ahead() {
+    catches(Mutation::QueueUrgentSnapshots, |mutation| {
+        let mut cluster = slow_move_without_node_3(mutation);
+        let before = cluster.snapshots;
+        cluster.start(3);
+        cluster.run(3000);
+        cluster.snapshots == before + 2
+    });
 }
