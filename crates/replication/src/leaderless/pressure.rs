@@ -159,12 +159,16 @@ pub(super) fn early_horizon(now: Now) -> Hlc {
 
 /// Whether a replica under pressure stores this record without its value.
 pub(super) fn may_drop_value(options: &Options, ctx: &Context<'_>, header: &Header) -> bool {
-    let time_ms = match mutated!(options, Mutation::DropValuesByOwnClock) {
-        true => ctx.now.wall_ms,
-        false if ctx.clock_suspect => return false,
-        false => early_horizon(ctx.now).wall_ms(),
+    let expired = match mutated!(options, Mutation::DropValuesByOwnClock) {
+        true => !header.live_at(ctx.now.wall_ms),
+        false => has_expired_everywhere(ctx, header),
     };
-    header.value_len >= MIN_VALUE_BYTES && !header.live_at(time_ms)
+    header.value_len >= MIN_VALUE_BYTES && expired
+}
+
+/// Whether a record has expired by every correct clock.
+pub(super) fn has_expired_everywhere(ctx: &Context<'_>, header: &Header) -> bool {
+    !ctx.clock_suspect && !header.live_at(early_horizon(ctx.now).wall_ms())
 }
 
 fn count_dead(page: &Page, now: Now) -> usize {

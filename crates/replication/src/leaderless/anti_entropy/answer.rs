@@ -11,7 +11,7 @@ use super::message::{
 };
 use super::newest;
 use crate::leaderless::horizon::Horizon;
-use crate::leaderless::pressure::early_horizon;
+use crate::leaderless::pressure::has_expired_everywhere;
 use crate::leaderless::serve::PAGE;
 use crate::leaderless::{Mutation, Options};
 use crate::pace::Grant;
@@ -143,8 +143,7 @@ pub(super) fn read(
         Ok(None) => return None,
         Err(ReadError::Corrupt(header)) => {
             ctx.out.count(Event::Corrupt);
-            let expired = !ctx.clock_suspect && !header.live_at(early_horizon(ctx.now).wall_ms());
-            if !header.tombstone && !expired {
+            if !header.tombstone && !has_expired_everywhere(ctx, &header) {
                 return None;
             }
             (header, None)
