@@ -117,7 +117,12 @@ impl Shape {
         let doublings = (HALF_EQUATOR / radius).log2().ceil() as u32;
         let polar =
             u32::from(center.latitude.abs() > 66.0) + u32::from(center.latitude.abs() > 80.0);
-        doublings.saturating_sub(1 + polar).min(BITS)
+        let bits = doublings.saturating_sub(1 + polar).min(BITS);
+        // Redis takes a coarser grid if a neighbor wraps around, which changes the order of the cells.
+        let is_inner = |degrees, limit| (1..(1 << bits) - 1).contains(&cell(degrees, limit, bits));
+        let wraps =
+            !is_inner(center.longitude, MAX_LONGITUDE) || !is_inner(center.latitude, MAX_LATITUDE);
+        bits.saturating_sub(u32::from(wraps))
     }
 }
 
@@ -165,6 +170,15 @@ mod tests {
             |limit: f64| prop_oneof![8 => -limit..=limit, 1 => Just(limit), 1 => Just(-limit)];
         (coordinate(MAX_LONGITUDE), coordinate(MAX_LATITUDE))
             .prop_map(|(longitude, latitude)| Point { longitude, latitude })
+    }
+
+    #[test]
+    fn cells_at_the_edge_of_the_grid_have_the_order_of_redis() {
+        let scores = [1_488_982_585_199_470, 1_517_599_311_451_216, 1_432_470_984_865_704_u64];
+        let cover = Shape::Circle { radius: 712_000.0 }.cover(Point::from_score(scores[0] as f64));
+        let found =
+            cover.iter().flat_map(|range| scores.into_iter().filter(|score| range.contains(score)));
+        assert_eq!(found.collect::<Vec<_>>(), scores);
     }
 
     proptest! {
