@@ -28,9 +28,12 @@ struct Seen {
     /// Its log id, and the versions at which it was added and last recovered.
     incarnation: (u128, u64, u64),
     horizon: Hlc,
-    /// What it held at or below its GC horizon, but for what may be removed.
-    settled: BTreeMap<SlotKey, Version>,
-    /// What it held there before, until what took its place is durable: a crash brings it back.
+    /// Counts the starts of its node.
+    start: u64,
+    /// What it held, but for what may be removed. A version above the GC horizon may be passed by the
+    /// horizon and overwritten before the next observation.
+    held: BTreeMap<SlotKey, Version>,
+    /// What it held before, until what took its place is durable: only a restart brings it back.
     fading: Vec<PendingPurge>,
 }
 
@@ -46,8 +49,7 @@ struct PendingPurge {
 }
 
 impl World {
-    /// Looks at the GC horizons of all nodes, periodically and whenever one has changed. Otherwise
-    /// a version could become settled and be overwritten between two observations.
+    /// Looks at the GC horizons of all nodes, periodically and whenever one has changed.
     pub(super) fn watch_horizons(&mut self) {
         if self.now < self.horizons.next && !self.has_horizon_changed() {
             return;
@@ -85,8 +87,10 @@ impl World {
         else {
             return Ok(());
         };
-        let Some((id, node)) =
-            self.hosts.get_mut(host).and_then(|host| Some((host.id, host.node.as_mut()?)))
+        let Some((id, start, node)) = self
+            .hosts
+            .get_mut(host)
+            .and_then(|host| Some((host.id, host.incarnation, host.node.as_mut()?)))
         else {
             return Ok(());
         };
@@ -111,17 +115,14 @@ impl World {
         });
         // What may be removed is gone for good when that is durable; until then a crash brings it
         // back.
-        let settled = items.filter(|(_, stored)| {
-            let header = stored.header;
-            header.version.hlc <= horizon && !header.may_be_purged(horizon)
-        });
+        let kept = items.filter(|(_, stored)| !stored.header.may_be_purged(horizon));
         let place = |record: Record| (record.slot, record.key);
-        let settled =
-            settled.map(|(record, stored)| (place(record), stored.header.version)).collect();
+        let held = kept.map(|(record, stored)| (place(record), stored.header.version)).collect();
         let mut now = Seen {
             incarnation: (node.log_id(), assignment.since(id), assignment.forced),
             horizon,
-            settled,
+            start,
+            held,
             fading: Vec::new(),
         };
         let before = self.horizons.seen.get(&(host, partition));
@@ -138,17 +139,15 @@ impl World {
 impl Seen {
     /// Takes over from an earlier look what may come back.
     fn remember(&mut self, before: &Seen, newest: Lsn, durable: Lsn) {
-        let old = before.fading.iter().filter(|fading| fading.until > durable).cloned();
-        let gone = before
-            .settled
-            .iter()
-            .filter(|(place, version)| self.settled.get(place) != Some(version));
+        let old = before.fading.iter().cloned();
+        let gone =
+            before.held.iter().filter(|(place, version)| self.held.get(place) != Some(version));
         let gone = gone.map(|(place, version)| PendingPurge {
             until: newest,
             place: place.clone(),
             version: *version,
         });
-        self.fading = old.chain(gone).collect();
+        self.fading = old.chain(gone).filter(|fading| fading.until > durable).collect();
     }
 
     /// # Errors
@@ -160,14 +159,55 @@ impl Seen {
                 before.horizon, self.horizon
             ));
         }
-        let below = self.settled.iter().filter(|(_, version)| version.hlc <= before.horizon);
+        let below = self.held.iter().filter(|(_, version)| version.hlc <= before.horizon);
         for (place, version) in below {
-            let came_back =
-                |fading: &PendingPurge| fading.place == *place && fading.version == *version;
-            if before.settled.get(place) != Some(version) && !before.fading.iter().any(came_back) {
+            let came_back = |fading: &PendingPurge| {
+                self.start != before.start && fading.place == *place && fading.version == *version
+            };
+            if before.held.get(place) != Some(version) && !before.fading.iter().any(came_back) {
                 return Err(format!("{version} of {place:?} appears below {:?}", before.horizon));
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::Writer;
+
+    use super::*;
+
+    /// Checks observations of one key: the node's start, the horizon, the version and the durable LSN.
+    fn check(observations: &[[u64; 4]]) -> Result<(), String> {
+        let mut before: Option<Seen> = None;
+        for &[start, horizon, hlc, durable] in observations {
+            let version = Version { hlc: Hlc(hlc), writer: Writer::default() };
+            let held = [(SlotKey::default(), version)].into();
+            let mut now = Seen {
+                incarnation: (0, 0, 0),
+                horizon: Hlc(horizon),
+                start,
+                held,
+                fading: Vec::new(),
+            };
+            if let Some(before) = &before {
+                now.remember(before, Lsn(2), Lsn(durable));
+                now.follows(before)?;
+            }
+            before = Some(now);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn version_returns_below_horizon_only_if_restart_loses_its_successor() {
+        let old = [0, 0, 5, 1];
+        let overwritten = [0, 7, 9, 1];
+        let synced = [0, 7, 9, 2];
+        assert_eq!(check(&[old, overwritten, [1, 7, 5, 1]]), Ok(()));
+        assert!(check(&[old, overwritten, [0, 7, 5, 1]]).is_err());
+        assert!(check(&[old, overwritten, [1, 7, 4, 1]]).is_err());
+        assert!(check(&[old, synced, [1, 7, 5, 2]]).is_err());
     }
 }
