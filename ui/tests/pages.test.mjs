@@ -141,6 +141,7 @@ test("editing keeps carriage returns and byte order marks, in values and keys", 
   for (const [value, expected] of [
     ["a\r\nb", "<a\r\nb\r\n>"],
     ["a\rb\r", "<a\rb\r\n>"],
+    ["x\u202eabc\\x41", "<x\u202eabc\\x41\n>"],
     ["\r\na\nb\r\r\nC:\\root\\\\\r\\", "<\r\na\nb\r\r\nC:\\root\\\\\r\\\n>"],
     ["\ufeffa\r\n", "\ufeff<a\r\n\r\n>"],
     ["\n\\r\0\ufeff\u0085\u2028\u00a0e\u0301😀", "<\n\\r\0\ufeff\u0085\u2028\u00a0e\u0301😀\n>"],
@@ -150,6 +151,7 @@ test("editing keeps carriage returns and byte order marks, in values and keys", 
     await page.getByRole("link", { name: "\\xef\\xbb\\xbfk\\x0d\\x0a\\x0d" }).click();
     await page.getByRole("button", { name: "Edit" }).click();
     for (const key of ["Control+Home", "<", "Control+End", "Enter", ">"]) await page.getByLabel("Value").press(key);
+    assert.doesNotMatch(await page.getByLabel("Value").inputValue(), /[\u202e\u0085]/u);
     await shoot(page, `editor-${value.length}`);
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByRole("button", { name: "Edit" }).waitFor();

@@ -231,7 +231,7 @@ function Editor({ keyspace, name, stored, onDone, onCancel }: {
       const present = strong ? base : await read(keyspace, bytes);
       if (present?.version !== base?.version) return conflict(present);
       const query = ttl ? `?ttl_ms=${Math.round(Number(ttl) * 1000)}` : "";
-      await ask(`${path}${query}`, { method: "PUT", headers, body: ofText(fromDraft(draft)) });
+      await ask(`${path}${query}`, { method: "PUT", headers, body: fromDraft(draft) });
       onDone(bytes);
     } catch (error) {
       if (error instanceof Failure && error.status === 412) conflict(await read(keyspace, bytes).catch(() => null));
