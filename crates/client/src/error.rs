@@ -116,7 +116,8 @@ impl Error {
         }
         // Not an answer of kvorum: the connection failed, or something stands in between.
         let never_sent = connect_error(status);
-        let message = wrong_port_hint(status).map_or(message, str::to_owned);
+        let hint = wrong_port_hint(status);
+        let message = hint.map_or(message, str::to_owned);
         match (status.code(), effect) {
             (
                 Code::InvalidArgument
@@ -127,7 +128,10 @@ impl Error {
             ) => Error::invalid(message),
             _ if never_sent.is_some() => Error::unreachable(never_sent.unwrap_or_default()),
             (Code::Unimplemented, _) => Error::unreachable(message),
-            (Code::DeadlineExceeded | Code::Cancelled, _) => Error::timeout(effect),
+            // A call is also cancelled when its connection closes.
+            (Code::DeadlineExceeded | Code::Cancelled, _) if hint.is_none() => {
+                Error::timeout(effect)
+            }
             (Code::Internal | Code::Unknown, Effect::Reads) => {
                 Error::unreachable(format!("no gRPC response: {message}"))
             }
@@ -202,7 +206,8 @@ fn connect_error(status: &Status) -> Option<String> {
     causes.next()?;
     let tls = causes.filter_map(|error| error.downcast_ref::<io::Error>());
     let tls = tls.filter(|error| error.kind() == io::ErrorKind::InvalidData).last();
-    Some(tls.map_or_else(|| "cannot connect".to_owned(), |why| format!("cannot connect: {why}")))
+    let why = tls.map(ToString::to_string).or_else(|| wrong_port_hint(status).map(str::to_owned));
+    Some(why.map_or_else(|| "cannot connect".to_owned(), |why| format!("cannot connect: {why}")))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Explains the transport errors that a gRPC client gets from a port of another kind.
 
 use std::error::Error as _;
+use std::io;
 
 use tonic::{Code, Status};
 
@@ -8,16 +9,32 @@ use tonic::{Code, Status};
 /// says nothing about whether the call was executed.
 #[must_use]
 pub fn wrong_port_hint(status: &Status) -> Option<&'static str> {
-    let mut causes = std::iter::successors(status.source(), |&error| error.source());
+    let causes = || std::iter::successors(status.source(), |&error| error.source());
+    // With TLS, the peer port closes the connection when it finds no node certificate.
+    let was_closed = causes().filter_map(|cause| cause.downcast_ref::<io::Error>()).any(|error| {
+        matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::BrokenPipe
+        )
+    });
     // HTTP/2 reads the start of a text reply, such as `-ERR`, as the length of an oversized frame.
-    if causes.any(|cause| cause.to_string().contains("frame with invalid size")) {
-        Some("wrong port, probably the Redis port; use the node's gRPC port, 50051 by default")
+    if causes().any(|cause| cause.to_string().contains("frame with invalid size")) {
+        Some(
+            "wrong port, probably the Redis port or a web server; use the node's gRPC port, 50051 by default",
+        )
     } else if status.code() == Code::Unimplemented {
         Some(
             "this is not the gRPC port of a kvorum node, 50051 by default, but perhaps its peer port; \
              or the node is too old for this request",
         )
-    } else if matches!(status.message(), "transport error" | "h2 protocol error: http2 error") {
+    } else if was_closed
+        || matches!(
+            status.message(),
+            "transport error" | "h2 protocol error: http2 error" | "operation was canceled"
+        )
+    {
         Some("the node has stopped, or this is its Redis or peer port instead of its gRPC port")
     } else {
         None

@@ -209,6 +209,14 @@ fn peer_ports_require_node_certificate() {
         cluster.node(1).log().contains("its certificate is for user alice").then_some(())
     });
 
+    let peer = format!("--endpoint=127.0.0.1:{}", ports.peer);
+    let ca = certs.file("ca.crt");
+    for identity in [&[][..], &["--tls-cert", &cert, "--tls-key", &key]] {
+        let get = [&["k", &peer, "--tls-ca", &ca, "--timeout", "10s"], identity].concat();
+        let told = text(&exec("get", &get).stderr);
+        assert!(told.contains("peer port"), "{told}");
+    }
+
     let introduction = cluster.scratch().join("introduction");
     // A message of three bytes: the name, which is field 2, is "x".
     fs::write(&introduction, b"\0\0\0\0\x03\x12\x01x").unwrap();
