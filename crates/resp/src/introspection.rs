@@ -8,6 +8,7 @@ use crate::call::{Call, Handled, Step};
 use crate::dispatch::lookup;
 use crate::encoder::Encoder;
 use crate::error::ErrorReply;
+use crate::since::since;
 use crate::table::{COMMANDS, Command, Run, find};
 
 /// A map with these names as its keys.
@@ -314,7 +315,7 @@ fn document(command: &Command, parent: Option<&Command>, reply: &mut Encoder) {
     reply.bulk(b"summary");
     reply.bulk(command.summary.as_bytes());
     reply.bulk(b"since");
-    reply.bulk(b"0.1.0");
+    reply.bulk(since(command.name).as_bytes());
     reply.bulk(b"group");
     reply.bulk(group.as_bytes());
     if !subcommands.is_empty() {

@@ -62,6 +62,7 @@ mod pause;
 mod pushes;
 mod role;
 mod sentinel;
+mod since;
 mod tracking;
 mod transfer;
 mod words;

@@ -209,8 +209,16 @@ fn redis_commands_are_still_served() {
     let Answer::Array(commands) = cluster.node(1).resp().say(&["COMMAND", "LIST"]) else {
         panic!("COMMAND LIST returns an array");
     };
-    let names = commands.iter().map(|name| String::from_utf8_lossy(name.value().unwrap()).into());
-    assert_kept("redis-commands.txt", &names.collect());
+    let names =
+        commands.iter().map(|name| String::from_utf8_lossy(name.value().unwrap()).into()).collect();
+    assert_kept("redis-commands.txt", &names);
+    let old = released("redis-commands.txt");
+    let mut resp = cluster.node(1).resp();
+    for name in &names {
+        let Answer::Array(docs) = resp.say(&["COMMAND", "DOCS", name]) else { panic!("{name}") };
+        let [_, Answer::Array(fields)] = &docs[..] else { panic!("{name}: {docs:?}") };
+        assert_eq!(fields[3].value().unwrap() == b"0.1.0", old.contains(name), "since of {name}");
+    }
 }
 
 /// Most error codes need a fault to appear, and some metrics and variables need a feature. The tests

@@ -1,0 +1,20 @@
+//! The release that added each command, for `COMMAND DOCS`.
+
+/// A command's name stands for its subcommands too.
+const ADDED_IN_0_2: &str = "\
+    acl|deluser acl|genpass acl|log acl|setuser bgsave client|caching client|capa \
+    client|getredir client|pause client|tracking client|trackinginfo client|unpause \
+    cluster|myshardid cluster|slaves delex delifeq digest dump fcall fcall_ro function|delete \
+    function|dump function|kill function|list function|load function|restore function|stats \
+    geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro \
+    geosearch geosearchstore hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire \
+    hpexpireat hpexpiretime hpttl hsetex httl increx lastsave latency lolwut memory|doctor \
+    memory|stats module monitor move msetex pfadd pfcount pfdebug pfmerge pfselftest restore \
+    role save script|show sentinel shutdown swapdb waitaof xackdel xcfgset xdelex xnack";
+
+/// Takes the name of a command, or `parent|name` of a subcommand.
+pub(crate) fn since(name: &str) -> &'static str {
+    let parent = name.split_once('|').map_or(name, |(parent, _)| parent);
+    let is_new = ADDED_IN_0_2.split(' ').any(|added| added == name || added == parent);
+    if is_new { "0.2.0" } else { "0.1.0" }
+}
