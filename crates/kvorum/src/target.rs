@@ -143,8 +143,8 @@ impl Target {
             }
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
             let web_port = (!resp).then_some(if given.is_some() { 443 } else { 80 });
-            let addresses =
-                addresses.map(|address| with_port(address, web_port, default_port(resp)));
+            let addresses = addresses
+                .map(|address| with_port(address, web_port, default_port(resp), given.as_ref()));
             return Ok(Endpoints { addresses: addresses.collect(), tls: given });
         }
         let local = discovery::find();
@@ -173,11 +173,30 @@ fn connect(options: kvorum_client::Options) -> anyhow::Result<(Client, Runtime)>
 }
 
 /// Completes a bare host. Released versions connect to its HTTP or HTTPS port, where a proxy may serve
-/// gRPC, so that port comes first if it is open.
-fn with_port(address: &str, web_port: Option<u16>, default: u16) -> String {
+/// gRPC, so that port comes first, unless it is an unrelated web server beside a node.
+fn with_port(
+    address: &str,
+    web_port: Option<u16>,
+    default: u16,
+    tls: Option<&ClientFiles>,
+) -> String {
+    let node = with_default_port(address, default);
     let web = web_port.map(|port| with_default_port(address, port));
-    web.filter(|web| web != address && is_open(web))
-        .unwrap_or_else(|| with_default_port(address, default))
+    web.filter(|web| web != address && is_open(web) && (!is_open(&node) || serves_grpc(web, tls)))
+        .unwrap_or(node)
+}
+
+/// Whether a node answers there, if only to ask for credentials.
+fn serves_grpc(address: &str, files: Option<&ClientFiles>) -> bool {
+    let probe = || -> anyhow::Result<bool> {
+        let mut options = kvorum_client::Options::new([address]);
+        options.tls = files.map(|files| tls::open(files, &["h2"])).transpose()?;
+        options.retries_per_ten = 0;
+        let (client, runtime) = connect(options)?;
+        Ok(!runtime.block_on(client.status()).is_err_and(|error| error.code() == "UNREACHABLE"))
+    };
+    // The caller may be within a runtime, and runtimes do not nest.
+    std::thread::scope(|scope| matches!(scope.spawn(probe).join(), Ok(Ok(true))))
 }
 
 fn is_open(address: &str) -> bool {
@@ -221,10 +240,23 @@ mod tests {
     fn a_bare_host_keeps_an_open_web_port() {
         let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let web = proxy.local_addr().unwrap();
-        assert_eq!(with_port("127.0.0.1", Some(web.port()), 7), web.to_string());
-        assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 7), "127.0.0.1:9");
+        assert_eq!(with_port("127.0.0.1", Some(web.port()), 0, None), web.to_string());
+        assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 0, None), "127.0.0.1:9");
         // Nothing can listen on port 0.
-        assert_eq!(with_port("127.0.0.1", Some(0), 7), "127.0.0.1:7");
+        assert_eq!(with_port("127.0.0.1", Some(0), 7, None), "127.0.0.1:7");
+    }
+
+    #[test]
+    fn a_bare_host_skips_a_web_server_beside_a_node() {
+        let [web, node] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let web_port = web.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            for mut stream in web.incoming().flatten() {
+                let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n");
+            }
+        });
+        let node = node.local_addr().unwrap();
+        assert_eq!(with_port("127.0.0.1", Some(web_port), node.port(), None), node.to_string());
     }
 
     fn nodes() -> Option<Vec<LocalNode>> {
