@@ -7,6 +7,7 @@ lists the same exceptions.
 import re
 from collections import Counter
 
+import quirks
 import templates
 from episodes import Step
 from replies import Command, Connection, Reply
@@ -64,9 +65,10 @@ class Pair:
         if step[0][0] == b"DUMP":
             return self.exchange(*step)
         queued: list[Command] = []
-        for command, expected, got in zip(
-            step, self.redis.pipeline(list(map(with_nx_first, step))), self.kvorum.pipeline(step)
-        ):
+        theirs = self.redis.pipeline(list(map(quirks.rephrase, step)))
+        for command, expected, got in zip(step, theirs, self.kvorum.pipeline(step)):
+            if len(step) == 1 and expected != got:
+                expected = quirks.correct(self.redis, command, expected, got)
             if self.is_newer and command[0] == b"EVAL":
                 expected, got = in_valkey_wording(expected), in_valkey_wording(got)
             if command == [b"EXEC"] and len(expected.items) == len(got.items) > 0:
@@ -187,17 +189,6 @@ def normalise_info(reply: Reply, is_ordered: bool) -> Reply:
     if not is_ordered and any(item.data in (b"length", b"name") for item in items):
         items = [item for pair in sorted(zip(items[::2], items[1::2])) for item in pair]
     return reply._replace(items=tuple(items))
-
-
-def with_nx_first(command: Command) -> Command:
-    """SET's conditions exclude each other. Valkey and kvorum refuse them in any order, but Redis 8
-    notices only if NX comes first."""
-    at = 3 if command[0] == b"EVAL" else 0
-    match command[at:]:
-        case [b"SET", _, _, b"IFEQ" | b"IFNE" | b"IFDEQ" | b"IFDNE", _, *rest, b"NX"]:
-            if rest in ([], [b"GET"]):
-                return [*command[: at + 3], b"NX", *command[at + 3 : -1]]
-    return command
 
 
 def in_valkey_wording(reply: Reply) -> Reply:

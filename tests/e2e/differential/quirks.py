@@ -1,0 +1,66 @@
+"""Gets the right answer from Redis where it has a known fault.
+
+kvorum always receives the original command, and its reply is still compared.
+"""
+
+import math
+import re
+from fractions import Fraction
+
+from replies import Command, Connection, Reply
+
+EARTH_RADIUS = 6372797.560856
+METERS = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
+SCRATCH = b"quirks:scratch"
+
+
+def rephrase(command: Command) -> Command:
+    """A form of an invalid command that Redis refuses properly."""
+    match command:
+        case [b"EVAL", script, b"0", *inner]:
+            return [b"EVAL", script, b"0", *rephrase(inner)]
+        # Valkey refuses two conditions in any order, but Redis 8 only if NX comes first.
+        case [b"SET", _, _, b"IFEQ" | b"IFNE" | b"IFDEQ" | b"IFDNE", _, *rest, b"NX"]:
+            if rest in ([], [b"GET"]):
+                return [*command[:3], b"NX", *command[3:-1]]
+        # Redis 8 sends two replies: the old value, and then the error.
+        case [b"SET", _, _, b"IFDEQ" | b"IFDNE", digest, b"GET"] if len(digest) != 16:
+            return command[:-1]
+        # Unlike later versions, Redis 7.0 ignores the unit of an empty negative range.
+        case [b"BITCOUNT", key, start, end, unit] if unit not in (b"BIT", b"BYTE"):
+            if all(re.fullmatch(rb"-[1-9][0-9]{0,17}", index) for index in (start, end)):
+                return [b"BITCOUNT", key, b"0", b"-1", unit]
+    return command
+
+
+def correct(redis: Connection, command: Command, expected: Reply, got: Reply) -> Reply:
+    """The right reply to the command that Redis has just answered with `expected`."""
+    match command:
+        case [b"GEORADIUS" | b"GEORADIUS_RO", _, _, latitude, radius, unit, *_]:
+            if expected.kind == "*":
+                degrees = math.degrees(float(radius) * METERS[unit] / EARTH_RADIUS)
+                if abs(float(latitude)) + degrees > 90:
+                    return search_exhaustively(redis, command)
+        case [b"INCRBYFLOAT", key, _] if expected.kind == got.kind == "$":
+            if to_long_double(Fraction(got.data.decode())) == Fraction(expected.data.decode()):
+                redis.call([b"SET", key, got.data, b"KEEPTTL"])
+                return got
+    return expected
+
+
+def search_exhaustively(redis: Connection, command: Command) -> Reply:
+    """Has Redis measure the distance to every member: its bounding box is wrong around a pole."""
+    name, key, longitude, latitude, radius, unit, *options = command
+    everywhere = [longitude, latitude, b"%d" % (4 * EARTH_RADIUS / METERS[unit]), unit]
+    redis.call([b"GEORADIUS", key, *everywhere, b"STOREDIST", SCRATCH])
+    redis.call([b"ZREMRANGEBYSCORE", SCRATCH, b"(" + radius, b"+inf"])
+    redis.call([b"ZINTERSTORE", SCRATCH, b"2", key, SCRATCH, b"WEIGHTS", b"1", b"0"])
+    reply = redis.call([name, SCRATCH, *everywhere, *options])
+    redis.call([b"DEL", SCRATCH])
+    return reply
+
+
+def to_long_double(number: Fraction) -> Fraction:
+    """Rounds a large number to the 64 significant bits in which Redis adds."""
+    unit = Fraction(2) ** (int(number).bit_length() - 64)
+    return round(number / unit) * unit
