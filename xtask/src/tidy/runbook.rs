@@ -3,6 +3,7 @@
 use super::{Report, Rule, Tree};
 
 const ALERTS: &str = "deploy/prometheus/rules.yml";
+const POD_ALERTS: &str = "k8s/components/monitoring/prometheusrule-kv-pods.yaml";
 const PAGE: &str = "docs/operating/troubleshooting.md";
 
 /// Every alert has a runbook entry, and every entry has an alert.
@@ -15,16 +16,19 @@ impl Rule for Runbook {
     }
 
     fn check(&self, tree: &Tree, report: &mut Report) {
-        let alerts = names(tree, ALERTS, "- alert: ");
         let entries = names(tree, PAGE, "### ");
-        for (line, alert) in &alerts {
-            if !entries.iter().any(|(_, entry)| entry == alert) {
-                let fix = format!("add a section `### {alert}` to {PAGE}");
-                report.add(ALERTS, *line, format!("{alert} has no runbook entry"), fix);
+        let mut alerts = Vec::new();
+        for path in [ALERTS, POD_ALERTS] {
+            for (line, alert) in names(tree, path, "- alert: ") {
+                if !entries.iter().any(|(_, entry)| *entry == alert) {
+                    let fix = format!("add a section `### {alert}` to {PAGE}");
+                    report.add(path, line, format!("{alert} has no runbook entry"), fix);
+                }
+                alerts.push(alert);
             }
         }
         for (line, entry) in &entries {
-            if entry.starts_with("Kvorum") && !alerts.iter().any(|(_, alert)| alert == entry) {
+            if entry.starts_with("Kvorum") && !alerts.contains(entry) {
                 let fix = "rename or remove the entry";
                 report.add(PAGE, *line, format!("there is no alert {entry}"), fix);
             }
