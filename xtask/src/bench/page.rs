@@ -29,7 +29,7 @@ pub(super) fn introduction(root: &Path, options: &Options) -> Result<String> {
 
 ![Requests per second of kvorum, Redis, Valkey and etcd](benchmarks.svg)
 
-`just bench` generates this page in one run, with kvorum {kvorum}, Redis {redis}, Valkey {valkey} and etcd {etcd}.
+`just bench` generates this page in one run, with the `dist` build of kvorum {kvorum}, Redis {redis}, Valkey {valkey} and etcd {etcd}.
 All servers and clients share one machine: {cores} cores, {gib} GiB, one disk, Linux {kernel}. Its speed varies, so compare within a table.
 
 Unless a section says otherwise:

@@ -19,7 +19,7 @@ const PAGES: &[Page] = &[
     Page { path: "docs/internals/formats.md", lines: usize::MAX },
     Page { path: "docs/reference/glossary.md", lines: 200 },
     Page { path: "docs/operating/operations.md", lines: 400 },
-    Page { path: "docs/reference/benchmarks.md", lines: 450 },
+    Page { path: "docs/reference/benchmarks.md", lines: 300 },
     Page { path: "docs/operating/troubleshooting.md", lines: 300 },
 ];
 
