@@ -42,7 +42,9 @@ def correct(redis: Connection, command: Command, expected: Reply, got: Reply) ->
                 if abs(float(latitude)) + degrees > 90:
                     return search_exhaustively(redis, command)
         case [b"INCRBYFLOAT", key, _] if expected.kind == got.kind == "$":
-            if to_long_double(Fraction(got.data.decode())) == Fraction(expected.data.decode()):
+            exact = Fraction(got.data.decode())
+            rounded = Fraction(expected.data.decode())
+            if abs(exact) >= 2**53 and exact != rounded and to_long_double(exact) == rounded:
                 redis.call([b"SET", key, got.data, b"KEEPTTL"])
                 return got
     return expected
