@@ -193,7 +193,9 @@ fn serves_grpc(address: &str, files: Option<&ClientFiles>) -> bool {
         options.tls = files.map(|files| tls::open(files, &["h2"])).transpose()?;
         options.retries_per_ten = 0;
         let (client, runtime) = connect(options)?;
-        Ok(!runtime.block_on(client.status()).is_err_and(|error| error.code() == "UNREACHABLE"))
+        // The client reports a web server's 401 or 403 as INVALID, and a node's as NOAUTH or NOPERM.
+        let foreign = ["UNREACHABLE", "INVALID", "TIMEOUT"];
+        Ok(!runtime.block_on(client.status()).is_err_and(|error| foreign.contains(&error.code())))
     };
     // The caller may be within a runtime, and runtimes do not nest.
     std::thread::scope(|scope| matches!(scope.spawn(probe).join(), Ok(Ok(true))))
@@ -234,6 +236,14 @@ fn choose(
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::future::ready;
+
+    use hyper::Response;
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+
     use super::*;
 
     #[test]
@@ -255,6 +265,47 @@ mod tests {
                 let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n");
             }
         });
+        let node = node.local_addr().unwrap();
+        assert_eq!(with_port("127.0.0.1", Some(web_port), node.port(), None), node.to_string());
+    }
+
+    /// Whether a bare host gets the port of an HTTP/2 server with this response, beside a node.
+    fn prefers_web_port(response: hyper::http::response::Builder) -> bool {
+        let runtime = Runtime::new().unwrap();
+        let web = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let address = web.local_addr().unwrap();
+        let response = response.body(String::new()).unwrap();
+        runtime.spawn(async move {
+            while let Ok((stream, _)) = web.accept().await {
+                let response = response.clone();
+                let service = service_fn(move |_| ready(Ok::<_, Infallible>(response.clone())));
+                let server = http2::Builder::new(TokioExecutor::new());
+                tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
+            }
+        });
+        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let node_port = node.local_addr().unwrap().port();
+        with_port("127.0.0.1", Some(address.port()), node_port, None) == address.to_string()
+    }
+
+    #[test]
+    fn a_bare_host_keeps_a_grpc_proxy_beside_a_node() {
+        let response =
+            Response::builder().header("grpc-status", "16").header("kvorum-code", "NOAUTH");
+        assert!(prefers_web_port(response));
+    }
+
+    #[test]
+    fn a_bare_host_skips_a_web_server_that_denies_access() {
+        for status in [401, 403] {
+            assert!(!prefers_web_port(Response::builder().status(status)), "{status}");
+        }
+    }
+
+    #[test]
+    fn a_bare_host_skips_a_silent_web_server() {
+        let [web, node] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let web_port = web.local_addr().unwrap().port();
         let node = node.local_addr().unwrap();
         assert_eq!(with_port("127.0.0.1", Some(web_port), node.port(), None), node.to_string());
     }
