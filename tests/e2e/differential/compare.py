@@ -55,6 +55,7 @@ class Pair:
         self.sent: list[bytes] = []
         self.redis = Connection(redis_port, protocol)
         self.kvorum = Connection(kvorum_port, protocol)
+        self.protocol = protocol
 
     def run(self, step: Step) -> None:
         self.sent += [command[0] for command in step]
@@ -72,10 +73,10 @@ class Pair:
             if self.is_newer and command[0] == b"EVAL":
                 expected, got = in_valkey_wording(expected), in_valkey_wording(got)
             if command == [b"EXEC"] and len(expected.items) == len(got.items) > 0:
-                for inner, *replies in zip(queued, expected.items, got.items, strict=True):
-                    check(inner, *replies)
+                for inner, reference, ours in zip(queued, expected.items, got.items, strict=True):
+                    check(inner, quirks.restore_get(inner, reference, self.protocol), ours)
             else:
-                check(command, expected, got)
+                check(command, quirks.restore_get(command, expected, self.protocol), got)
             if expected == Reply("+", b"QUEUED"):
                 queued.append(command)
 

@@ -33,6 +33,13 @@ def rephrase(command: Command) -> Command:
     return command
 
 
+def restore_get(command: Command, reply: Reply, protocol: int) -> Reply:
+    """The reply to a SET whose GET `rephrase` has dropped. It succeeds only on a missing key."""
+    if reply == Reply("+", b"OK") and rephrase(command) == command[:-1]:
+        return Reply("_" if protocol == 3 else "$-1")
+    return reply
+
+
 def correct(redis: Connection, command: Command, expected: Reply, got: Reply) -> Reply:
     """The right reply to the command that Redis has just answered with `expected`."""
     match command:
