@@ -32,16 +32,14 @@ features() {
 run() {
     local target="$1" log="$build/$1.log" found="$build/found/$1" failed="$build/failed/$1"
     mkdir -p "$found" "$failed"
-    local before after
-    before="$(find "$failed" -type f | wc -l)"
+    local failures=0
     # shellcheck disable=SC2046
     cargo fuzz run --fuzz-dir . --target-dir "$build" $(features "$target") "$target" "$found" "corpus/$target" \
         -- -max_total_time="$seconds" -timeout=10 -rss_limit_mb=2048 -print_final_stats=1 \
         -print_funcs=0 -detect_leaks=0 \
-        -artifact_prefix="$failed/" >"$log" 2>&1 || true
-    after="$(find "$failed" -type f | wc -l)"
+        -artifact_prefix="$failed/" >"$log" 2>&1 || failures=1
     awk -v target="$target" -v what="$(sed -n '1s/^\/\/! //p' "targets/$target.rs")" \
-        -v crashes="$((after - before))" -v day="$(date -u +%F)" '
+        -v crashes="$failures" -v day="$(date -u +%F)" '
         /INITED +cov:/ { first = $4 }
         / cov: / { for (i = 1; i < NF; i++) if ($i == "cov:") last = $(i + 1) }
         /^Done [0-9]+ runs in/ { took = $5 }
