@@ -469,9 +469,15 @@ impl<'a> Replay<'a> {
 
     fn register(&mut self, found: &Found, frames: &[Frame], end: u32) {
         let mut segment = found.segment();
-        segment.end = end.min(u32::try_from(found.end).unwrap_or(u32::MAX));
         segment.last = frames.last().map_or(Lsn(0), |frame| frame.summary.last());
         let number = found.header.number;
+        // The checkpoint may point into damaged frames after these. Records have their own checksums,
+        // so the intact ones stay readable, as in a segment that is not replayed.
+        let checkpointed_end = match self.base.segments.get(&number) {
+            Some(known) if segment.last < known.last.min(self.base.max()) => known.end,
+            _ => 0,
+        };
+        segment.end = end.max(checkpointed_end).min(u32::try_from(found.end).unwrap_or(u32::MAX));
         self.last_end = Some(PrevEnd { segment: number, end, last: segment.last });
         self.out.segments.insert(number, segment);
     }
