@@ -64,8 +64,14 @@ pub fn structs(input: &[u8]) {
         local fixed, size = pcall(struct.size, format)
         local consumed = values[#values] - 1
         if consumed > #data or (fixed and size ~= consumed) then return false end
-        return format:find('c0') ~= nil
-          or same(values, {struct.unpack(format, struct.pack(format, unpack(values)))})";
+        if format:find('c0') then return true end
+        local again = {struct.unpack(format, struct.pack(format, unpack(values)))}
+        -- As in Redis, the largest integers of 7 and 8 bytes round up to a double that overflows.
+        local wrapped = {[2^55] = -2^55, [2^56] = 0, [2^63] = -2^63}
+        for at, value in ipairs(values) do
+          if again[at] and again[at] == wrapped[value] then again[at] = value end
+        end
+        return same(values, again)";
     holds("struct", property, &input.splitn(2, |&byte| byte == b'\n').collect::<Vec<_>>());
 }
 
