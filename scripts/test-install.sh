@@ -164,8 +164,10 @@ git -C "$clone" add --all --force
 git -C "$clone" -c user.name=test -c user.email=test@example.org commit --quiet --no-gpg-sign -m HEAD
 
 if [[ " $* " == *" server "* ]]; then
-    # A build that looks for protoc fails on this one.
-    (cd "$scratch" && PROTOC=/nonexistent "$cargo" install --locked --git "$url" --root . kvorum)
+    # A build that looks for protoc fails on this one. In a shared target directory, cargo would take
+    # an earlier build for this commit's and compile nothing.
+    (cd "$scratch" && PROTOC=/nonexistent "$cargo" install --locked --git "$url" --root . \
+        --target-dir target kvorum)
     binary="$scratch/bin/kvorum"
 else
     binary="$(realpath "${KVORUM_BIN:-$CARGO_TARGET_DIR/release/kvorum}")"
