@@ -244,17 +244,24 @@ impl<'a> Replay<'a> {
             }
         }
         let opening = frames.first().and_then(|frame| frame.opening);
-        match frames.get(..carry).unwrap_or_default().last() {
+        let kept = frames.get(..carry).unwrap_or_default();
+        // A gap before the carried frames sets no marker if the checkpoint covers it. It must then stay
+        // in the chain, so that a replay without that checkpoint reports it.
+        let before_carried = frames
+            .get(carry)
+            .filter(|frame| frame.opening.is_none())
+            .map(|frame| (frame.offset, Lsn(frame.summary.first.0.saturating_sub(1))))
+            .filter(|(_, last)| *last <= self.base.min());
+        match before_carried.or_else(|| kept.last().map(|frame| (frame.end, frame.summary.last())))
+        {
             None => {
                 self.out.prev = opening.map_or(self.last_end, |opening| opening.prev);
                 self.out.carried_over.push(link.number);
                 self.out.corrected += u64::from(found.incarnation.corrected.get());
             }
-            Some(last) => {
-                let end = u32::try_from(last.end).unwrap_or(u32::MAX);
-                let last = last.summary.last();
+            Some((end, last)) => {
+                let end = u32::try_from(end).unwrap_or(u32::MAX);
                 self.out.prev = Some(PrevEnd { segment: link.number, end, last });
-                let kept = frames.get(..carry).unwrap_or_default();
                 self.register(found, kept, end);
             }
         }
