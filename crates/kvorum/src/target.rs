@@ -182,8 +182,9 @@ fn with_port(
 ) -> String {
     let node = with_default_port(address, default);
     let web = web_port.map(|port| with_default_port(address, port));
-    web.filter(|web| web != address && is_open(web) && (!is_open(&node) || serves_grpc(web, tls)))
-        .unwrap_or(node)
+    let hides_node =
+        |web: &str| is_open(&node) && !serves_grpc(web, tls) && serves_grpc(&node, tls);
+    web.filter(|web| web != address && is_open(web) && !hides_node(web)).unwrap_or(node)
 }
 
 /// Whether a node answers there, if only to ask for credentials.
@@ -238,8 +239,9 @@ fn choose(
 mod tests {
     use std::convert::Infallible;
     use std::future::ready;
+    use std::net::SocketAddr;
 
-    use hyper::Response;
+    use hyper::http::response::Builder;
     use hyper::server::conn::http2;
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -256,58 +258,61 @@ mod tests {
         assert_eq!(with_port("127.0.0.1", Some(0), 7, None), "127.0.0.1:7");
     }
 
-    #[test]
-    fn a_bare_host_skips_a_web_server_beside_a_node() {
-        let [web, node] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let web_port = web.local_addr().unwrap().port();
-        std::thread::spawn(move || {
-            for mut stream in web.incoming().flatten() {
-                let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n");
-            }
-        });
-        let node = node.local_addr().unwrap();
-        assert_eq!(with_port("127.0.0.1", Some(web_port), node.port(), None), node.to_string());
-    }
-
-    /// Whether a bare host gets the port of an HTTP/2 server with this response, beside a node.
-    fn prefers_web_port(response: hyper::http::response::Builder) -> bool {
-        let runtime = Runtime::new().unwrap();
-        let web = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let address = web.local_addr().unwrap();
+    /// Starts an HTTP/2 server with a fixed response, and returns its port.
+    fn serve(runtime: &Runtime, response: Builder) -> u16 {
+        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let port = listener.local_addr().unwrap().port();
         let response = response.body(String::new()).unwrap();
         runtime.spawn(async move {
-            while let Ok((stream, _)) = web.accept().await {
+            while let Ok((stream, _)) = listener.accept().await {
                 let response = response.clone();
                 let service = service_fn(move |_| ready(Ok::<_, Infallible>(response.clone())));
                 let server = http2::Builder::new(TokioExecutor::new());
                 tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
             }
         });
-        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let node_port = node.local_addr().unwrap().port();
-        with_port("127.0.0.1", Some(address.port()), node_port, None) == address.to_string()
+        port
+    }
+
+    fn serve_node(runtime: &Runtime) -> u16 {
+        serve(runtime, Builder::new().header("grpc-status", "16").header("kvorum-code", "NOAUTH"))
+    }
+
+    fn chosen_port(web: u16, node: u16) -> u16 {
+        with_port("127.0.0.1", Some(web), node, None).parse::<SocketAddr>().unwrap().port()
+    }
+
+    #[test]
+    fn a_bare_host_skips_a_web_server_beside_a_node() {
+        let runtime = Runtime::new().unwrap();
+        let node = serve_node(&runtime);
+        let http1 = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let http1_port = http1.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            for mut stream in http1.incoming().flatten() {
+                let _ = std::io::Write::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n");
+            }
+        });
+        assert_eq!(chosen_port(http1_port, node), node);
+        for status in [401, 403] {
+            assert_eq!(chosen_port(serve(&runtime, Builder::new().status(status)), node), node);
+        }
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        assert_eq!(chosen_port(silent.local_addr().unwrap().port(), node), node);
     }
 
     #[test]
     fn a_bare_host_keeps_a_grpc_proxy_beside_a_node() {
-        let response =
-            Response::builder().header("grpc-status", "16").header("kvorum-code", "NOAUTH");
-        assert!(prefers_web_port(response));
+        let runtime = Runtime::new().unwrap();
+        let proxy = serve_node(&runtime);
+        assert_eq!(chosen_port(proxy, serve_node(&runtime)), proxy);
     }
 
     #[test]
-    fn a_bare_host_skips_a_web_server_that_denies_access() {
-        for status in [401, 403] {
-            assert!(!prefers_web_port(Response::builder().status(status)), "{status}");
-        }
-    }
-
-    #[test]
-    fn a_bare_host_skips_a_silent_web_server() {
-        let [web, node] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let web_port = web.local_addr().unwrap().port();
-        let node = node.local_addr().unwrap();
-        assert_eq!(with_port("127.0.0.1", Some(web_port), node.port(), None), node.to_string());
+    fn a_bare_host_keeps_an_authenticating_proxy_if_no_node_answers() {
+        let runtime = Runtime::new().unwrap();
+        let proxy = serve(&runtime, Builder::new().status(401));
+        assert_eq!(chosen_port(proxy, serve(&runtime, Builder::new().status(404))), proxy);
     }
 
     fn nodes() -> Option<Vec<LocalNode>> {
