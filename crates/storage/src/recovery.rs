@@ -20,7 +20,7 @@ use crate::encryption::Blocks;
 use crate::error::OpenError;
 use crate::index::{Address, Entry, Index, SlotId, Tally};
 use crate::inventory::{Found, Inventory};
-use crate::log::frame::{self, Frame, Item, PrevEnd};
+use crate::log::frame::{self, Frame, Item, Preamble, PrevEnd};
 use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::{self, Segment};
 use crate::log::{MAX_LSN, batch};
@@ -87,6 +87,7 @@ pub(crate) fn recover(
     replay.check_durable(new);
     replay.mark_corrupt();
     replay.finish(&links, new);
+    replay.extend_to_checkpoint();
     Ok(replay.out)
 }
 
@@ -231,7 +232,8 @@ impl<'a> Replay<'a> {
         let mut bytes = self.load(found, None)?;
         let mut frames = self.scan_newest(&mut bytes, found);
         let corruption_before = self.out.corruption;
-        self.begin(found, &mut bytes, frames.first());
+        let opening = self.begin(found, &mut bytes, frames.first());
+        let seen_before = self.seen;
         self.cut_tail(link.number, &mut frames);
         self.check_end(found, &frames, &mut bytes);
         let whole = corruption_before == self.out.corruption && frames.iter().all(Frame::is_intact);
@@ -243,7 +245,6 @@ impl<'a> Replay<'a> {
                 self.carry(link.number, frame, &bytes, new);
             }
         }
-        let opening = frames.first().and_then(|frame| frame.opening);
         let kept = frames.get(..carry).unwrap_or_default();
         // A gap before the carried frames sets no marker if the checkpoint covers it. It must then stay
         // in the chain, so that a replay without that checkpoint reports it.
@@ -252,10 +253,14 @@ impl<'a> Replay<'a> {
             .filter(|frame| frame.opening.is_none())
             .map(|frame| (frame.offset, Lsn(frame.summary.first.0.saturating_sub(1))))
             .filter(|(_, last)| *last <= self.base.min());
-        match before_carried.or_else(|| kept.last().map(|frame| (frame.end, frame.summary.last())))
-        {
+        let after_kept = kept.last().map(|frame| (frame.end, frame.summary.last()));
+        // Even without a valid frame, the segment stays if the checkpoint may point into it.
+        let checkpointed = self.base.segments.contains_key(&link.number)
+            && opening.is_none_or(|(_, first)| first <= self.base.max());
+        let without_frames = checkpointed.then_some((segment::DATA, seen_before));
+        match before_carried.or(after_kept).or(without_frames) {
             None => {
-                self.out.prev = opening.map_or(self.last_end, |opening| opening.prev);
+                self.out.prev = opening.map_or(self.last_end, |(opening, _)| opening.prev);
                 self.out.carried_over.push(link.number);
                 self.out.corrected += u64::from(found.incarnation.corrected.get());
             }
@@ -270,8 +275,14 @@ impl<'a> Replay<'a> {
     }
 
     /// Takes over what the first frame of a segment says about the log. If only its records are
-    /// unreadable, they are a gap like any other, which the checkpoint may cover.
-    fn begin(&mut self, found: &Found, blocks: &mut Blocks, first: Option<&Frame>) {
+    /// unreadable, they are a gap like any other, which the checkpoint may cover. Returns that frame's
+    /// preamble and first LSN.
+    fn begin(
+        &mut self,
+        found: &Found,
+        blocks: &mut Blocks,
+        first: Option<&Frame>,
+    ) -> Option<(Preamble, Lsn)> {
         let number = found.header.number;
         let opening = frame::peek_opening(blocks, segment::DATA, &found.incarnation);
         let Some((opening, first_lsn)) = opening else {
@@ -279,7 +290,7 @@ impl<'a> Replay<'a> {
             let to = first.map_or(from, |frame| Lsn(frame.summary.first.0.saturating_sub(1)));
             self.note(Cause::Frames, number, from, to);
             self.expected = first.map(|frame| frame.summary.first);
-            return;
+            return None;
         };
         let proved = opening.prev.map_or(Lsn(0), |prev| prev.last);
         match self.expected {
@@ -293,6 +304,7 @@ impl<'a> Replay<'a> {
             self.marker_start = opening.start;
         }
         self.out.log_id = Some(opening.log_id);
+        Some((opening, first_lsn))
     }
 
     /// Compares a frame with what should come next. A hole that took no records is harmless.
@@ -527,6 +539,21 @@ impl<'a> Replay<'a> {
         let known = &self.base.segments;
         if let Some(segment) = self.out.index.settle(&mut self.out.segments, known, covered) {
             self.note(Cause::Address, segment, Lsn(0), covered);
+        }
+    }
+
+    /// Counts damaged frames that the checkpoint covers as part of the log, so that the next
+    /// checkpoint keeps their records and a replay without one reports the gap. This follows
+    /// [`Index::settle`], which recognizes a damaged segment by its short LSN.
+    fn extend_to_checkpoint(&mut self) {
+        let covered = self.base.max();
+        if let Some(prev) = &mut self.out.prev {
+            prev.last = prev.last.max(covered);
+        }
+        for (number, known) in &self.base.segments {
+            if let Some(segment) = self.out.segments.get_mut(number) {
+                segment.last = segment.last.max(known.last.min(covered));
+            }
         }
     }
 }

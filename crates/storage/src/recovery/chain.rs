@@ -36,6 +36,10 @@ impl Replay<'_> {
     fn newest_initialized(&mut self) -> Result<Option<u32>, OpenError> {
         let inventory = self.inventory;
         for (number, found) in inventory.segments.iter().rev() {
+            // A checkpoint lists a segment only once its first frame is durable.
+            if self.base.segments.contains_key(number) {
+                return Ok(Some(*number));
+            }
             let mut bytes = self.load(found, None)?;
             let first = Frame::expected_at(&mut bytes, segment::DATA, &found.incarnation);
             let initialized = first.is_some_and(|frame| frame.is_intact())

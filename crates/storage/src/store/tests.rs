@@ -5,6 +5,7 @@ mod batches;
 mod bit_rot;
 mod blocks;
 mod cache;
+mod checkpointed_tail;
 mod cold;
 mod commits;
 mod compaction;

@@ -4,7 +4,7 @@
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, Store as _};
 
 use super::rig::{
-    KEYSPACE, all, any, both, get, header, is_checkpoint, open, put, record, seeds, small, sync,
+    KEYSPACE, all, any, both, get, header, is_checkpoint, open, put, record, seeds, sync,
 };
 use super::world::{Checked, Tolerated, World, check};
 use crate::store::work::Task;
@@ -449,46 +449,6 @@ fn checkpoint_ahead_of_log_is_corruption() {
         disk.remove(newest).unwrap();
         let (_store, recovery) = open(&disk, options, 2);
         assert!(recovery.corruption.is_some());
-    }
-}
-
-#[test]
-fn covered_gap_before_carried_frame_is_reported_once_checkpoint_is_lost() {
-    // In the second segment, the gap is the first frame.
-    for number in [1, 2] {
-        let options = small();
-        let disk = SimDisk::new();
-        let (mut store, _) = open(&disk, &options, 1);
-        let mut version = 0;
-        while version == 0 || store.tail.segment < number {
-            version += 1;
-            put(&mut store, b"damaged", version, Some(b"value")).unwrap();
-            put(&mut store, b"intact", version, Some(b"value")).unwrap();
-            sync(&mut store);
-        }
-        store.maintenance.checkpoints.want();
-        while store.stats().checkpoint < store.durable() {
-            let work = store.maintain(Mono(0)).unwrap();
-            store.work_done(work.run());
-        }
-        put(&mut store, b"carried", version, Some(b"value")).unwrap();
-        sync(&mut store);
-        drop(store);
-        // This takes the proof of the last frame, so that the next start carries it.
-        disk.power_cycle(Survival::Nothing);
-        let segment = &crate::log::segment::name(number);
-        let bytes = disk.contents(segment).unwrap();
-        let key = bytes.windows(7).position(|window| window == b"damaged").unwrap();
-        disk.invert(segment, key as u64);
-
-        let (mut store, first) = open(&disk, &options, 2);
-        assert_eq!(first.corruption, None);
-        assert_eq!(get(&mut store, b"intact").unwrap().1, "value");
-        drop(store);
-        for name in disk.list().unwrap().iter().filter(|name| is_checkpoint(name)) {
-            disk.remove(name).unwrap();
-        }
-        assert!(open(&disk, &options, 3).1.corruption.is_some());
     }
 }
 
