@@ -44,9 +44,18 @@ impl LoginOptions {
         if let Some(path) = &self.token_file {
             return secret_in(path).map(Credentials::Token);
         }
-        let token = std::env::var("KVORUM_TOKEN").ok().filter(|token| !token.is_empty());
-        Ok(token.map_or(Credentials::None, Credentials::Token))
+        Ok(token_from_env().map_or(Credentials::None, Credentials::Token))
     }
+
+    /// Whether there are credentials, without reading a file or prompting.
+    #[must_use]
+    pub fn has_credentials(&self) -> bool {
+        self.user.is_some() || self.token_file.is_some() || token_from_env().is_some()
+    }
+}
+
+fn token_from_env() -> Option<String> {
+    std::env::var("KVORUM_TOKEN").ok().filter(|token| !token.is_empty())
 }
 
 /// The secret that a file holds, without white space around it. A BOM stays: whoever verifies the

@@ -143,8 +143,13 @@ impl Target {
             }
             let addresses = self.endpoint.iter().flat_map(|list| list.split_whitespace());
             let web_port = (!resp).then_some(if given.is_some() { 443 } else { 80 });
-            let addresses = addresses
-                .map(|address| with_port(address, web_port, default_port(resp), given.as_ref()));
+            let probe = Probe {
+                tls: given.as_ref(),
+                timeout: self.timeout,
+                has_credentials: self.login.has_credentials(),
+            };
+            let addresses =
+                addresses.map(|address| with_port(address, web_port, default_port(resp), probe));
             return Ok(Endpoints { addresses: addresses.collect(), tls: given });
         }
         let local = discovery::find();
@@ -174,32 +179,62 @@ fn connect(options: kvorum_client::Options) -> anyhow::Result<(Client, Runtime)>
 
 /// Completes a bare host. Released versions connect to its HTTP or HTTPS port, where a proxy may serve
 /// gRPC, so that port comes first, unless it is an unrelated web server beside a node.
-fn with_port(
-    address: &str,
-    web_port: Option<u16>,
-    default: u16,
-    tls: Option<&ClientFiles>,
-) -> String {
+fn with_port(address: &str, web_port: Option<u16>, default: u16, probe: Probe<'_>) -> String {
     let node = with_default_port(address, default);
     let web = web_port.map(|port| with_default_port(address, port));
-    let hides_node =
-        |web: &str| is_open(&node) && !serves_grpc(web, tls) && serves_grpc(&node, tls);
+    let hides_node = |web: &str| {
+        is_open(&node) && !probe.may_be_proxy(web) && probe.identify(&node) == Listener::Node
+    };
     web.filter(|web| web != address && is_open(web) && !hides_node(web)).unwrap_or(node)
 }
 
-/// Whether a node answers there, if only to ask for credentials.
-fn serves_grpc(address: &str, files: Option<&ClientFiles>) -> bool {
-    let probe = || -> anyhow::Result<bool> {
-        let mut options = kvorum_client::Options::new([address]);
-        options.tls = files.map(|files| tls::open(files, &["h2"])).transpose()?;
-        options.retries_per_ten = 0;
-        let (client, runtime) = connect(options)?;
-        // The client reports a web server's 401 or 403 as INVALID, and a node's as NOAUTH or NOPERM.
-        let foreign = ["UNREACHABLE", "INVALID", "TIMEOUT"];
-        Ok(!runtime.block_on(client.status()).is_err_and(|error| foreign.contains(&error.code())))
-    };
-    // The caller may be within a runtime, and runtimes do not nest.
-    std::thread::scope(|scope| matches!(scope.spawn(probe).join(), Ok(Ok(true))))
+/// An anonymous status request with the command's TLS settings and timeout.
+#[derive(Clone, Copy)]
+struct Probe<'a> {
+    tls: Option<&'a ClientFiles>,
+    timeout: Duration,
+    /// The command itself will send credentials.
+    has_credentials: bool,
+}
+
+/// What answers a [`Probe`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listener {
+    /// A node, if only to ask for credentials.
+    Node,
+    /// A proxy or web server that answers 401 or 403.
+    Authenticating,
+    Other,
+}
+
+impl Probe<'_> {
+    fn may_be_proxy(self, address: &str) -> bool {
+        match self.identify(address) {
+            Listener::Node => true,
+            Listener::Authenticating => self.has_credentials,
+            Listener::Other => false,
+        }
+    }
+
+    fn identify(self, address: &str) -> Listener {
+        let request = || -> anyhow::Result<Listener> {
+            let mut options = kvorum_client::Options::new([address]);
+            options.tls = self.tls.map(|files| tls::open(files, &["h2"])).transpose()?;
+            options.timeout = self.timeout;
+            options.retries_per_ten = 0;
+            let (client, runtime) = connect(options)?;
+            let Err(error) = runtime.block_on(client.status()) else { return Ok(Listener::Node) };
+            // The client reports an HTTP 401 or 403 as INVALID, and a node's refusal as NOAUTH or NOPERM.
+            Ok(match error.code() {
+                "INVALID" => Listener::Authenticating,
+                "UNREACHABLE" | "TIMEOUT" => Listener::Other,
+                _ => Listener::Node,
+            })
+        };
+        // The caller may be within a runtime, and runtimes do not nest.
+        let outcome = std::thread::scope(|scope| scope.spawn(request).join());
+        outcome.ok().and_then(Result::ok).unwrap_or(Listener::Other)
+    }
 }
 
 fn is_open(address: &str) -> bool {
@@ -248,14 +283,17 @@ mod tests {
 
     use super::*;
 
+    const ANONYMOUS: Probe<'_> =
+        Probe { tls: None, timeout: Duration::from_secs(2), has_credentials: false };
+
     #[test]
     fn a_bare_host_keeps_an_open_web_port() {
         let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let web = proxy.local_addr().unwrap();
-        assert_eq!(with_port("127.0.0.1", Some(web.port()), 0, None), web.to_string());
-        assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 0, None), "127.0.0.1:9");
+        assert_eq!(with_port("127.0.0.1", Some(web.port()), 0, ANONYMOUS), web.to_string());
+        assert_eq!(with_port("127.0.0.1:9", Some(web.port()), 0, ANONYMOUS), "127.0.0.1:9");
         // Nothing can listen on port 0.
-        assert_eq!(with_port("127.0.0.1", Some(0), 7, None), "127.0.0.1:7");
+        assert_eq!(with_port("127.0.0.1", Some(0), 7, ANONYMOUS), "127.0.0.1:7");
     }
 
     /// Starts an HTTP/2 server with a fixed response, and returns its port.
@@ -279,7 +317,7 @@ mod tests {
     }
 
     fn chosen_port(web: u16, node: u16) -> u16 {
-        with_port("127.0.0.1", Some(web), node, None).parse::<SocketAddr>().unwrap().port()
+        with_port("127.0.0.1", Some(web), node, ANONYMOUS).parse::<SocketAddr>().unwrap().port()
     }
 
     #[test]
@@ -313,6 +351,18 @@ mod tests {
         let runtime = Runtime::new().unwrap();
         let proxy = serve(&runtime, Builder::new().status(401));
         assert_eq!(chosen_port(proxy, serve(&runtime, Builder::new().status(404))), proxy);
+    }
+
+    #[test]
+    fn a_bare_host_with_credentials_keeps_an_authenticating_proxy_beside_a_node() {
+        let runtime = Runtime::new().unwrap();
+        let node = serve_node(&runtime);
+        let probe = Probe { has_credentials: true, ..ANONYMOUS };
+        for status in [401, 403, 404] {
+            let web = serve(&runtime, Builder::new().status(status));
+            let port = if status == 404 { node } else { web };
+            assert_eq!(with_port("127.0.0.1", Some(web), node, probe), format!("127.0.0.1:{port}"));
+        }
     }
 
     fn nodes() -> Option<Vec<LocalNode>> {
