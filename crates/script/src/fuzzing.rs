@@ -67,9 +67,15 @@ pub fn structs(input: &[u8]) {
         if format:find('c0') then return true end
         local again = {struct.unpack(format, struct.pack(format, unpack(values)))}
         -- As in Redis, the largest integers of 7 and 8 bytes round up to a double that overflows.
-        local wrapped = {[2^55] = -2^55, [2^56] = 0, [2^63] = -2^63}
-        for at, value in ipairs(values) do
-          if again[at] and again[at] == wrapped[value] then again[at] = value end
+        local overflows = {
+          i7 = {[2^55] = -2^55}, I7 = {[2^56] = 0}, i8 = {[2^63] = -2^63}, l = {[2^63] = -2^63},
+        }
+        local at = 0
+        for option, digits in format:match('^%Z*'):gmatch('([bBhHlLTiIfdcs])(%d*)') do
+          at = at + 1
+          local width = digits == '' and '' or math.min(tonumber(digits), 8)
+          local wrapped = overflows[option .. width] or {}
+          values[at] = wrapped[values[at]] or values[at]
         end
         return same(values, again)";
     holds("struct", property, &input.splitn(2, |&byte| byte == b'\n').collect::<Vec<_>>());
