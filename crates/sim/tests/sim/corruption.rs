@@ -13,7 +13,7 @@ fn sweep(test: &str, trials: u64, trial: fn(u64) -> anyhow::Result<()>) -> anyho
     let failures: Vec<_> =
         seeds.filter_map(|seed| Some(format!("{:#}", trial(seed).err()?))).collect();
     let replay = "KVORUM_FIRST_TRIAL=N KVORUM_TRIALS=1 cargo test -p kvorum-sim corruption::";
-    assert!(failures.is_empty(), "{}\nreplay: {replay} {test}", failures.join("\n"));
+    assert!(failures.is_empty(), "{}\nreplay: {replay}{test}", failures.join("\n"));
     Ok(())
 }
 
@@ -29,7 +29,7 @@ fn one_bad_block_per_node_loses_nothing() {
 
 #[test]
 fn bad_block_with_disk_index_loses_nothing() {
-    sweep("under_an_on_disk_index", TABLE_COMBINATIONS, table_trial).unwrap();
+    sweep("bad_block_with_disk_index", TABLE_COMBINATIONS, table_trial).unwrap();
 }
 
 #[test]
