@@ -200,11 +200,16 @@ impl<'a> Replay<'a> {
     /// Checks that the log reaches the durable LSN, also if its newest segment is gone or blank.
     fn check_durable(&mut self, new: &Segment) {
         let durable = self.inventory.durable.filter(|it| it.store_id == new.header.store_id);
-        let Some(durable) = durable.filter(|_| !self.inventory.is_blank()) else { return };
+        let durable = durable.filter(|_| !self.inventory.is_blank()).map(|it| it.lsn);
+        // The checkpoint's segment list also proves the frames synced while it was written.
+        let listed = self.base.segments.values().map(|known| known.last).max();
+        let Some(durable) = durable.max(listed.filter(|last| *last > self.base.max())) else {
+            return;
+        };
         let expected = self.expected.unwrap_or(Lsn(1));
-        if expected <= durable.lsn {
-            self.missing(self.inventory.highest(), expected, durable.lsn);
-            self.seen = self.seen.max(durable.lsn);
+        if expected <= durable {
+            self.missing(self.inventory.highest(), expected, durable);
+            self.seen = self.seen.max(durable);
         }
     }
 
@@ -292,7 +297,8 @@ impl<'a> Replay<'a> {
             self.expected = first.map(|frame| frame.summary.first);
             return None;
         };
-        let proved = opening.prev.map_or(Lsn(0), |prev| prev.last);
+        // A log that begins above LSN 1 has lost all of its earlier segments.
+        let proved = opening.prev.map_or(Lsn(first_lsn.0.saturating_sub(1)), |prev| prev.last);
         match self.expected {
             Some(expected) if expected <= proved => self.missing(number, expected, proved),
             _ => {}
@@ -549,6 +555,10 @@ impl<'a> Replay<'a> {
         let covered = self.base.max();
         if let Some(prev) = &mut self.out.prev {
             prev.last = prev.last.max(covered);
+            // The segment must not be freed while replay follows this link.
+            if let Some(segment) = self.out.segments.get_mut(&prev.segment) {
+                segment.last = segment.last.max(prev.last);
+            }
         }
         for (number, known) in &self.base.segments {
             if let Some(segment) = self.out.segments.get_mut(number) {

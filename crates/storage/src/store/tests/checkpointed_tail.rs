@@ -2,7 +2,7 @@
 
 use kvorum_core::{Mono, Slot};
 
-use super::rig::{KEYSPACE, all, get, is_checkpoint, open, put, rest, sync};
+use super::rig::{KEYSPACE, all, get, is_checkpoint, open, put, rest, small, sync};
 use crate::log::segment;
 use crate::{Disk as _, Options, SimDisk, Store, Survival};
 
@@ -37,6 +37,11 @@ fn damaged(options: &Options, number: u32, later_frame: bool) -> SimDisk {
         put(&mut store, b"carried", version, Some(b"value")).unwrap();
         sync(&mut store);
     }
+    cut_power_and_damage(store, &disk, number);
+    disk
+}
+
+fn cut_power_and_damage(store: Store, disk: &SimDisk, number: u32) {
     let entry = store.index.get(KEYSPACE, Slot::of(b"damaged"), b"damaged").unwrap();
     let address = entry.address();
     assert_eq!(address.segment, number);
@@ -46,7 +51,6 @@ fn damaged(options: &Options, number: u32, later_frame: bool) -> SimDisk {
     for byte in 0..32 {
         disk.invert(&segment::name(number), u64::from(address.offset) + byte);
     }
-    disk
 }
 
 fn remove_checkpoints(disk: &SimDisk) {
@@ -105,21 +109,60 @@ fn covered_gap_before_carried_frame_is_reported_once_checkpoint_is_lost() {
     }
 }
 
+fn assert_gap_outlasts_rebuild(disk: &SimDisk, options: &Options) {
+    let (mut store, _) = open(disk, options, 2);
+    put(&mut store, b"damaged", 100, Some(b"repaired")).unwrap();
+    sync(&mut store);
+    checkpoint(&mut store);
+    store.rebuilt();
+    while store.corruption().is_some() {
+        if let Some(work) = store.maintain(Mono(0)) {
+            store.work_done(work.run());
+        }
+        sync(&mut store);
+    }
+    drop(store);
+    assert_eq!(open(disk, options, 3).1.corruption, None);
+    remove_checkpoints(disk);
+    assert!(open(disk, options, 4).1.corruption.is_some());
+}
+
 #[test]
 fn damaged_tail_is_reported_again_if_checkpoint_is_lost_after_a_rebuild() {
     for (options, number) in cases() {
         let disk = damaged(&options, number, false);
-        let (mut store, _) = open(&disk, &options, 2);
-        store.rebuilt();
-        while store.corruption().is_some() {
-            if let Some(work) = store.maintain(Mono(0)) {
-                store.work_done(work.run());
-            }
-            sync(&mut store);
-        }
-        drop(store);
-        assert_eq!(open(&disk, &options, 3).1.corruption, None);
-        remove_checkpoints(&disk);
-        assert!(open(&disk, &options, 4).1.corruption.is_some());
+        assert_gap_outlasts_rebuild(&disk, &options);
     }
+}
+
+#[test]
+fn lost_log_is_reported_again_if_checkpoint_is_lost_after_a_rebuild() {
+    for options in &all() {
+        let disk = damaged(options, 1, false);
+        disk.remove(&segment::name(1)).unwrap();
+        assert_gap_outlasts_rebuild(&disk, options);
+    }
+}
+
+#[test]
+fn checkpoint_footer_proves_a_frame_after_the_last_block() {
+    let options = small();
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, &options, 1);
+    put(&mut store, b"covered", 1, Some(b"value")).unwrap();
+    store.maintenance.checkpoints.want();
+    // The footer waits until the blocks' records are durable.
+    while let Some(work) = store.maintain(Mono(0)) {
+        store.work_done(work.run());
+    }
+    let covered = sync(&mut store);
+    put(&mut store, b"damaged", 1, Some(b"value")).unwrap();
+    sync(&mut store);
+    while store.stats().checkpoint < covered {
+        let work = store.maintain(Mono(0)).unwrap();
+        store.work_done(work.run());
+    }
+    assert_eq!(store.stats().checkpoint, covered);
+    cut_power_and_damage(store, &disk, 1);
+    assert!(open(&disk, &options, 2).1.corruption.is_some());
 }
