@@ -88,7 +88,9 @@ impl Loaded {
         let starts = inventory.segments.values().map(|found| found.header.start);
         let last_start = starts.max().unwrap_or(0).max(base.start);
         let start = if mutated!(options, Mutation::RepeatStart) { 1 } else { last_start + 1 };
-        let number = inventory.highest() + 1;
+        // The checkpoint's addresses in a lost segment must not resolve to the new one.
+        let listed = base.segments.keys().copied().rfind(|number| *number < u32::MAX - 1);
+        let number = inventory.highest().max(listed.unwrap_or(0)) + 1;
         let versions = inventory.segments.values().map(|found| found.header.version);
         let header = SegmentHeader {
             version: versions.max().unwrap_or(BASE_SEGMENT_VERSION),
