@@ -1,5 +1,5 @@
-# Loaded by Redis's test runner before a unit. It changes no case; it keeps a failure from hiding or
-# breaking the cases after it.
+# Loaded by Redis's test runner before a unit. It changes no assertion. It removes a race, and keeps a
+# failure from hiding or breaking the cases after it.
 
 # A reply that never comes fails its case instead of the run.
 rename ::redis::redis_read_reply ::redis::read_without_timeout
@@ -27,6 +27,11 @@ proc r {args} {
 
 rename test test_unguarded
 proc test {name code {okpattern undefined} {tags {}}} {
+    # These cases write to the key on a second connection, which can overtake XREAD. Later versions
+    # of the suite also wait here.
+    if {[string match {Blocking XREAD: key *} $name]} {
+        regsub -line {XREAD BLOCK 0 .*} $code {&; wait_for_blocked_clients_count 1} code
+    }
     set failures $::num_failed
     set clients [array names ::redis::fd]
     uplevel 1 [list test_unguarded $name $code $okpattern $tags]
