@@ -84,9 +84,10 @@ docker-e2e:
 faults:
     KVORUM_FAULTS=all cargo test --release --package kvorum-e2e -- --exact --nocapture faults::matrix::every_fault_loses_nothing
 
-# Run the examples, and every command that the documents show, on a cluster of their own.
+# Run the examples, and the commands that the documents show, on a cluster of their own.
 examples:
     examples/run.sh
+    tests/docs/run.sh
 
 # Build what a release consists of into dist/ (docs/internals/releasing.md).
 dist *ARGS:
