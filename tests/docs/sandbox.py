@@ -12,6 +12,8 @@ from pathlib import Path
 
 TIMEOUT_S = 180
 DEFAULT_PORTS = {"RESP": 6379, "GRPC": 50051, "HTTP": 8001, "PEER": 51051, "RESP_CLUSTER": 7001}
+# If pytest is killed, timeout passes the parent-death signal on to the script's process group.
+SUPERVISOR = ["setpriv", "--pdeathsig", "TERM", "timeout", "--kill-after", "10s", "1h"]
 
 
 class Sandbox:
@@ -61,7 +63,7 @@ class Sandbox:
         path = self.directory / f"{len(self.logs)}.log"
         with path.open("wb") as log:
             process = subprocess.Popen(
-                ["bash", "-euo", "pipefail", "-c", self.localize(script)],
+                [*SUPERVISOR, "bash", "-euo", "pipefail", "-c", self.localize(script)],
                 cwd=directory,
                 env=self.env,
                 stdin=subprocess.DEVNULL,

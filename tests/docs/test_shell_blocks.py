@@ -1,5 +1,6 @@
 """Runs the manual's `sh` blocks in the situations that their pages describe, and checks the effects."""
 
+import json
 import os
 import re
 import shutil
@@ -46,6 +47,10 @@ def start_node(shell, command="kvorum server"):
     shell.until("kvorum put greeting hello")
 
 
+def members(shell):
+    return json.loads(shell.run("kvorum cluster status --output json"))["nodes"]
+
+
 def test_every_block_has_a_test():
     assert {section for section in BLOCKS if not section.startswith(DEPLOYMENT)} == TESTED
 
@@ -76,7 +81,7 @@ def test_rescued_administrator_replaces_a_leaked_key(shell, issue, rescue, revok
     shell.run(administrator + revoke)
     assert shell.run(f"kvorum get greeting {login('kvorum-certs/user-ann')}") == "hello"
     assert "NOAUTH" in shell.attempt(f"kvorum get greeting {login('leaked/user-ann')}")[1]
-    assert shell.run("cat leaked/user-ann.key") != shell.run("cat kvorum-certs/user-ann.key")
+    assert shell.run("sha256sum <leaked/user-ann.key") != shell.run("sha256sum <kvorum-certs/user-ann.key")
 
 
 @runs(create="operating/regions.md#Replicas", remove="operating/regions.md#Losing a region")
@@ -102,6 +107,7 @@ def test_cluster_settles_after_losing_a_region(shell, create, remove):
     for n in (7, 8, 9):
         shell.run(remove_node.replace("7", str(n)))
     assert "the cluster is settled" in shell.run(wait)
+    assert [node["id"] for node in members(shell) if node["state"] == "removed"] == [7, 8, 9]
     for keyspace in ("carts", "orders"):
         assert shell.run(f"kvorum get greeting --keyspace {keyspace}") == "hello"
 
@@ -120,9 +126,11 @@ def start_cluster(shell, first):
 )
 def test_new_node_and_gateway_serve_the_data(shell, first, gateway, add):
     start_cluster(shell, first)
+    shell.run("kvorum keyspace create sharded --partitions 8")
     join, wait = add.splitlines()
     shell.start(join, "db4")
     assert "the cluster is settled" in shell.run(wait)
+    assert [node["id"] for node in members(shell) if node["replicas"]] == [1, 2, 3, 4]
     assert shell.run("kvorum get greeting --endpoint 10.0.0.4:50051") == "hello"
     shell.start(gateway, "gateway")
     assert shell.until("kvorum get greeting --endpoint 10.0.0.9:50051") == "hello"
@@ -138,7 +146,8 @@ def test_survivor_serves_after_recovery(shell, first, recover):
     shell.until(f"kvorum get greeting --consistency follower {survivor}")
     for node in nodes[:2]:
         shell.kill(node)
-    assert shell.attempt(f"kvorum put other value {survivor}")[0] != 0
+    for n in (1, 2):
+        shell.until(f"kvorum cluster recover --dry-run {survivor} 2>&1 | grep 'node {n} is removed'")
     # There is no terminal to confirm in.
     shell.run(f"{recover.strip()} --yes")
     shell.until(f"kvorum put other value {survivor}")
@@ -149,9 +158,10 @@ def test_survivor_serves_after_recovery(shell, first, recover):
 def test_restore_brings_back_a_deleted_key(shell, commands):
     start_node(shell)
     create, rest = commands.split("\n", 1)
-    shell.run(create)
+    for _ in range(8):
+        shell.run(create)
     shell.run("kvorum del greeting")
-    shell.run(rest)
+    assert "deleted 1 of 8" in shell.run(rest)
     assert shell.run("kvorum get greeting") == "hello"
 
 
