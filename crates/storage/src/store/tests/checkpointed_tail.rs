@@ -72,6 +72,7 @@ fn intact_records_survive_restarts_and_compaction() {
             if start > 2 {
                 store.segments.entry(number).and_modify(|segment| segment.rewrite = true);
                 rest(&mut store);
+                assert!(!store.segments.contains_key(&number), "segment {number} is compacted");
             }
         }
     }
