@@ -17,6 +17,7 @@ mod error;
 mod event;
 mod feature_level;
 mod file;
+mod flushes;
 mod follow;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -41,6 +42,7 @@ pub use dump::Rate;
 pub use encryption::Keys;
 pub use error::Error;
 pub use event::{Event, Observer};
+pub use flushes::{Flush, find_flushes};
 pub use follow::follow;
 pub use inventory::{Listing, State, list};
 pub use location::Location;

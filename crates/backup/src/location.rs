@@ -80,7 +80,7 @@ impl Location {
         if ids.is_empty() && names::is_id(last) {
             let why = format!(
                 "this is a single backup; name the location above it, and pass --id {last} to \
-                 verify or restore"
+                 list, verify or restore"
             );
             return Err(self.failed("list", "", &std::io::Error::other(why)));
         }

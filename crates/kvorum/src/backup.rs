@@ -8,6 +8,7 @@ mod restore;
 use std::io;
 use std::path::PathBuf;
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use kvorum_backup::{Error, Keys};
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,7 +28,7 @@ Examples:
     #[command(after_help = "\
 Example:
   kvorum backup list s3://backups/kvorum")]
-    List(inventory::Offline),
+    List(inventory::ListOptions),
     /// Read and check every file of the backups, without a cluster.
     #[command(after_help = "\
 Example:
@@ -77,11 +78,16 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
 struct KeyFlag {
     /// A file with the backup's encryption key, in the format of the nodes' master key file.
     #[arg(long, env = "KVORUM_BACKUP_KEY_FILE", hide_env_values = true, value_name = "FILE")]
+    // An empty variable must not fail the commands that need no key.
+    #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     key_file: Option<PathBuf>,
 }
 
 impl KeyFlag {
     fn read(&self) -> Result<Option<Keys>, WrongUsage> {
+        if self.key_file.as_ref().is_some_and(|path| path.as_os_str().is_empty()) {
+            return Err(WrongUsage("--key-file or KVORUM_BACKUP_KEY_FILE is empty".to_owned()));
+        }
         let keys = self.key_file.as_deref().map(Keys::read).transpose();
         keys.map_err(|error| WrongUsage(error.to_string()))
     }

@@ -26,6 +26,21 @@ pub struct Offline {
     output: Format,
 }
 
+/// Options of `kvorum backup list`.
+#[derive(Args, Debug)]
+pub struct ListOptions {
+    /// Also list flushes, which reads all archived changes.
+    #[arg(long)]
+    flushes: bool,
+    /// List only this backup.
+    #[arg(long)]
+    id: Option<String>,
+    #[command(flatten)]
+    key: KeyFlag,
+    #[command(flatten)]
+    offline: Offline,
+}
+
 /// Options of `kvorum backup verify`.
 #[derive(Args, Debug)]
 pub struct VerifyOptions {
@@ -78,12 +93,64 @@ impl Offline {
 ///
 /// # Errors
 /// If the location cannot be read.
-pub fn list(options: &Offline) -> anyhow::Result<Exit> {
-    let (location, listings, _) = options.open(None, &Progress::new(options.output))?;
+pub fn list(options: &ListOptions) -> anyhow::Result<Exit> {
+    let format = options.offline.output;
+    let progress = Progress::new(format);
+    let (location, listings, runtime) = options.offline.open(options.id.as_deref(), &progress)?;
+    if let Some(id) = &options.id {
+        anyhow::ensure!(!listings.is_empty(), "there is no backup {id} in {location}");
+    }
     let text =
         if listings.is_empty() { format!("no backups in {location}") } else { table(&listings) };
-    output::print(options.output, &text, &json!({ "backups": documents(&listings) }))?;
-    Ok(Exit::Ok)
+    let backups = documents(&listings);
+    if !options.flushes {
+        output::print(format, &text, &json!({ "backups": backups }))?;
+        return Ok(Exit::Ok);
+    }
+    let keys = options.key.read()?;
+    let observer = &|event: Event<'_>| progress.show(event);
+    let mut flushes = Vec::new();
+    let mut errors = Vec::new();
+    for listing in listings.iter().filter(|one| one.state != State::Unfinished) {
+        let search = kvorum_backup::find_flushes(&location, listing, keys.as_ref(), observer);
+        let (found, error) = runtime.block_on(search);
+        progress.clear();
+        flushes.extend(found.into_iter().map(|flush| FlushRow {
+            backup: listing.id.clone(),
+            keyspace: flush.keyspace,
+            time: format_time(flush.time_ms),
+            restore_at: flush.restore_at_ms.map(format_time),
+        }));
+        errors.extend(error.map(|error| format!("flushes may be missing: {error}")));
+    }
+    let document = json!({ "backups": backups, "flushes": flushes, "errors": errors });
+    let exit = if errors.is_empty() { Exit::Ok } else { Exit::Failed };
+    let mut lines = vec![text, String::new()];
+    if !flushes.is_empty() || errors.is_empty() {
+        lines.push(flush_table(flushes));
+    }
+    lines.extend(errors);
+    output::print(format, &lines.join("\n"), &document)?;
+    Ok(exit)
+}
+
+#[derive(serde::Serialize)]
+struct FlushRow {
+    backup: String,
+    keyspace: String,
+    time: String,
+    restore_at: Option<String>,
+}
+
+fn flush_table(flushes: Vec<FlushRow>) -> String {
+    if flushes.is_empty() {
+        return "no flush was found; only `backup create --follow` archives them, and only for strong keyspaces".to_owned();
+    }
+    let rows = flushes.into_iter().map(|flush| {
+        let restore_at = flush.restore_at.unwrap_or_else(|| "(not covered)".to_owned());
+        [flush.backup, flush.keyspace, flush.time, restore_at]
+    });
+    output::table(["backup", "keyspace", "flushed", "restore with --at"], rows)
 }
 
 /// Verifies backups; the exit code says whether all are intact.

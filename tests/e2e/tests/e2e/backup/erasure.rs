@@ -204,3 +204,44 @@ fn leader_logs_script_flush_before_commit() {
     until("the leader logs it", || cluster.node(leader).log().contains(fields).then_some(()));
     cluster.node_mut(leader).kill();
 }
+
+#[test]
+fn listed_time_undoes_a_sharded_flush() {
+    let cluster = Plan::nodes(3).with("default_partitions", "4").start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    assert!(location.run("list --flushes", 0).contains("no flush"));
+    let without_key = location.with("KVORUM_BACKUP_KEY_FILE", "");
+    without_key.run("list", 0);
+    without_key.fails("create", 2, "is empty");
+    let keys = ["a", "b", "c", "d"];
+    let commands = ["FLUSHDB", "FLUSHALL"];
+    for command in commands {
+        for key in keys {
+            say(&cluster, &format!("SET {key} {command}"));
+        }
+        // The leaders' clocks may differ by a few milliseconds.
+        let written = std::time::Instant::now();
+        until("the writes are in the past", || (written.elapsed().as_millis() > 200).then_some(()));
+        say(&cluster, command);
+    }
+    follower.process.signal(Signal::TERM);
+    follower.finish(0);
+    let listed = location.run("list --flushes --output json", 0);
+    let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
+    let flushes = listed["flushes"].as_array().unwrap();
+    assert_eq!(flushes.len(), 2, "{listed}");
+    for (flush, command) in flushes.iter().zip(commands) {
+        assert_eq!(flush["keyspace"], "default");
+        location.run(
+            &format!("restore --replace --yes --at {}", flush["restore_at"].as_str().unwrap()),
+            0,
+        );
+        for key in keys {
+            assert_eq!(say(&cluster, &format!("GET {key}")), bulk(command));
+        }
+    }
+    std::fs::write(location.newest().join("changes-00000001"), "damaged").unwrap();
+    location.fails("list --flushes", 1, "flushes may be missing");
+}
