@@ -135,7 +135,8 @@ impl<'a> Creator<'a> {
         let users = if summary.partial { String::new() } else { STANDARD.encode(&catalog.users) };
 
         let functions = catalog.functions.into_iter().filter(|_| !summary.partial).collect();
-        let body = Manifest { keyspaces, users, last_segment, functions };
+        let settings = catalog.settings.into_iter().filter(|_| !summary.partial).collect();
+        let body = Manifest { keyspaces, users, last_segment, functions, settings };
         let manifest = codec.seal_manifest(&summary, &body)?;
         // A write that fails or is cancelled may still arrive, and then needs the other files.
         self.unfinished.set(None);

@@ -20,22 +20,22 @@ pub(crate) async fn check(client: &Client, may_raise: bool) -> Result<(), Error>
     if may_raise {
         return Ok(());
     }
-    let Some(level) = too_low(client).await? else { return Ok(()) };
+    let Some(level) = too_low(client, FEED_LEVEL).await? else { return Ok(()) };
     Err(Error::Invalid(format!("{}. Nothing was changed", advice(level))))
 }
 
 /// For the plan of a restore: a note if the level would have to rise.
 pub(crate) async fn note(client: &Client) -> Result<Option<String>, Error> {
-    let level = too_low(client).await?;
+    let level = too_low(client, FEED_LEVEL).await?;
     Ok(level.map(|level| format!("the feature level would have to rise: {}", advice(level))))
 }
 
-/// The cluster's level, if it is below that of the change feed.
-async fn too_low(client: &Client) -> Result<Option<u32>, Error> {
+/// The cluster's level, if it is below `needed`.
+pub(crate) async fn too_low(client: &Client, needed: u16) -> Result<Option<u32>, Error> {
     let deadline = Instant::now() + NEW_CLUSTER_TIMEOUT;
     loop {
         let level = client.cluster_status(false).await?.feature_level;
-        if level >= FEED_LEVEL.into() {
+        if level >= needed.into() {
             return Ok(None);
         }
         if Instant::now() >= deadline {

@@ -23,6 +23,8 @@ const VERSION: u16 = 1;
 const MID_WRITE_VERSION: u16 = 2;
 /// Of a manifest with functions or a cache policy, which an older reader would leave out.
 const REDIS_EXTRAS_VERSION: u16 = 3;
+/// Of a manifest with settings, for the same reason.
+const SETTINGS_VERSION: u16 = 4;
 const MAX_HEADER: usize = 64 << 10;
 const COMPRESSION_LEVEL: i32 = 1;
 /// A chunk or segment is written once its body has this size.
@@ -55,7 +57,9 @@ impl Codec {
     ) -> Result<File, Error> {
         let has_cache =
             manifest.keyspaces.iter().any(|one| one.max_size.is_some() || one.eviction.is_some());
-        let version = if has_cache || !manifest.functions.is_empty() {
+        let version = if !manifest.settings.is_empty() {
+            SETTINGS_VERSION
+        } else if has_cache || !manifest.functions.is_empty() {
             REDIS_EXTRAS_VERSION
         } else {
             VERSION
@@ -144,7 +148,8 @@ impl File {
         let mut input = Reader::new(&content);
         let malformed = |error| Error::malformed(&path, error);
         let version = input.bytes(MAGIC.len()).and_then(|_| input.u16()).map_err(malformed)?;
-        if !matches!(version, VERSION | MID_WRITE_VERSION | REDIS_EXTRAS_VERSION) {
+        if !matches!(version, VERSION | MID_WRITE_VERSION | REDIS_EXTRAS_VERSION | SETTINGS_VERSION)
+        {
             return Err(Error::Unsupported { file: path, version });
         }
         let header = input.u32().and_then(|len| input.bytes(len as usize)).map_err(malformed)?;

@@ -47,6 +47,9 @@ pub(crate) struct Manifest {
     /// The function libraries in their stored format.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) functions: BTreeMap<String, String>,
+    /// The cluster-wide values of `CONFIG SET`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) settings: BTreeMap<String, String>,
 }
 
 /// The definition and the dump of a keyspace.

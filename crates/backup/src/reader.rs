@@ -95,6 +95,10 @@ impl<'a> Reader<'a> {
         &self.manifest.functions
     }
 
+    pub(crate) const fn settings(&self) -> &BTreeMap<String, String> {
+        &self.manifest.settings
+    }
+
     /// The pages of a keyspace's dump.
     pub(crate) fn dump(&self, keyspace: &Keyspace) -> impl Stream<Item = Result<Block, Error>> {
         let read = move |(&number, digest): (&u64, &String)| {

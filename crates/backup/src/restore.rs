@@ -1,6 +1,7 @@
 //! Restore: a backup is loaded into staging keyspaces, which one call then publishes.
 
 mod selection;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -12,6 +13,7 @@ use kvorum_client::backup::{
     Backup, BeginRestoreRequest, Catalog, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
 };
 
+use self::settings::Settings;
 use crate::manifest::Keyspace;
 use crate::reader::Reader;
 use crate::{Error, Event, Keys, Listing, Location, Observer, feature_level, format_time};
@@ -57,6 +59,7 @@ pub struct Restore<'a> {
     keyspaces: Vec<Keyspace>,
     users: Bytes,
     cluster_users: Bytes,
+    settings: Settings,
     occupied: Vec<(String, u64)>,
     is_compared: bool,
     /// In a dry run, if the feature level would have to rise.
@@ -118,6 +121,7 @@ impl<'a> Restore<'a> {
         for name in &catalog.staging {
             observer(Event::Note(&leftover(name)));
         }
+        let settings = Settings::plan(client, reader.settings(), &catalog, options).await?;
         let existing = catalog.keyspaces.into_iter();
         let occupied: Vec<_> = existing
             .filter_map(|one| Some((one.definition?.name, one.keys)))
@@ -140,6 +144,7 @@ impl<'a> Restore<'a> {
             keyspaces,
             users,
             cluster_users: catalog.users,
+            settings,
             occupied,
             is_compared,
             level_note,
@@ -210,6 +215,9 @@ impl<'a> Restore<'a> {
             notes.push(text.to_owned());
             return Ok(self.result(notes));
         }
+        for (name, value) in &self.settings.changes {
+            notes.push(format!("it would set {name} to {value:?}"));
+        }
         for keyspace in &self.keyspaces {
             match self.service.plan_restore(keyspace.definition()).await {
                 Ok(planned) => notes.extend(planned.notes),
@@ -230,6 +238,7 @@ impl<'a> Restore<'a> {
             let time = format_time(started_ms);
             format!("eventual keyspace {name} has no change feed; it is as of the dump at {time}")
         }));
+        notes.extend_from_slice(&self.settings.notes);
         Restored {
             id: self.listing.id.clone(),
             keyspaces: self.keyspaces.iter().map(|one| one.name.clone()).collect(),
@@ -277,6 +286,7 @@ impl<'a> Restore<'a> {
             accept_data_loss,
             replace_users,
             functions,
+            settings: self.settings.changes.iter().cloned().collect(),
         };
         notes.extend(self.service.commit_restore(request).await.map_err(|error| match error {
             kvorum_client::Error::Invalid { .. } => Error::Cluster(error),

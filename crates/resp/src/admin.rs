@@ -250,6 +250,19 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     call.simple("OK")
 }
 
+/// Whether `CONFIG SET` stores this setting in the cluster's metadata, and could have given it this value.
+#[must_use]
+pub fn is_cluster_setting(name: &str, value: &str) -> bool {
+    match name {
+        NotifyFlags::SETTING => NotifyFlags::parse(value).is_some(),
+        sentinel::NAMES_SETTING => value.bytes().all(|byte| (b' '..=b'~').contains(&byte)),
+        BUSY_REPLY_THRESHOLD | Runtime::STREAM_BLOCK_SETTING => {
+            value.parse::<i64>().is_ok_and(|number| number >= 0)
+        }
+        _ => false,
+    }
+}
+
 /// `CONFIG RESETSTAT`
 pub(crate) fn config_resetstat(call: &mut Call<'_, '_>) -> Handled {
     call.server.meters.reset(call.calls.node().status().key_stats);

@@ -111,6 +111,7 @@ use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Background, Protocol, Session};
 
 pub use mutation::Mutation;
+pub use admin::is_cluster_setting;
 pub use runner::{CommandCall, CommandRunner};
 
 /// Its name in metrics, logs and traces.

@@ -57,7 +57,7 @@ pub use json_chunks::JsonChunks;
 pub use parts::{Pair, Part, PartReader, sixteenth};
 pub use quarantine::QuarantinedRecord;
 pub use repair::{KeyspaceStatus, PeerStatus, RepairStatus};
-pub use restore::BackupUsers;
+pub use restore::{BackupUsers, RedisState};
 pub use scan::{Scan, ScanPage};
 pub use txn::{StepResult, Stored, TxnOutcome, put};
 

@@ -1,15 +1,18 @@
 //! The reading side of a backup: the catalog, and dumps of keyspaces. The callers check permissions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_auth::Author;
 use kvorum_control::{Command, Metadata};
+use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{
     BatchOp, BatchOpKind, Consistency, Cursor, Dump, Error, Identity, Keyspace, KeyspaceId, Layout,
     Mode, Op, Outcome, Reply, Slot, Want, limits,
 };
+use kvorum_resp::is_cluster_setting;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -39,6 +42,8 @@ pub struct Catalog {
     pub keyspaces: Vec<(Keyspace, u64)>,
     /// Whether any connected node encrypts its data.
     pub encrypted: bool,
+    /// The cluster-wide values of `CONFIG SET`.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// What a backup reads from the cluster and records in it.
@@ -84,7 +89,12 @@ impl Backups<'_> {
             return Err(Error::NotServing("waiting for the reports of the nodes".into()));
         }
         let encrypted = reports.values().any(|report| report.encrypted);
-        Ok(Catalog { metadata, keyspaces, encrypted })
+        let mut settings = metadata.settings.clone();
+        // They raise the backup's format, which a release that may still rejoin could not read.
+        settings.retain(|name, value| {
+            metadata.feature_level >= REDIS_EXTRAS_LEVEL && is_cluster_setting(name, value)
+        });
+        Ok(Catalog { metadata, keyspaces, encrypted, settings })
     }
 
     /// Records as a write batch, and the cursor after them. An empty cursor is the start or the end.

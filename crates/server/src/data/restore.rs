@@ -4,16 +4,19 @@
 //! **Invariant:** unless the operator asks for a replacement, a keyspace is dropped only if it is
 //! found empty after it has stopped taking writes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_auth::{Author, UsersRestore};
 use kvorum_control::{Command, Fence, Restore, RestoredKeyspace, staged};
+use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{
     Consistency, Error, FeedRead, FunctionLibrary, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome,
     Reply, Slot, WriteBatch, limits,
 };
 use kvorum_node::await_fences;
+use kvorum_resp::is_cluster_setting;
 use tokio::time::{Instant, sleep};
 
 use super::backup::{BULK_TIMEOUT, current};
@@ -36,6 +39,14 @@ pub struct BackupUsers {
     pub stored: Bytes,
     /// Whether they win over the cluster's later changes.
     pub replace: bool,
+}
+
+/// What Redis commands have stored in the metadata of a backup's cluster.
+pub struct RedisState {
+    /// From `FUNCTION LOAD`.
+    pub functions: Vec<FunctionLibrary>,
+    /// From `CONFIG SET`.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// The steps of a restore.
@@ -113,11 +124,18 @@ impl Restores<'_> {
         author: Author,
         keyspaces: Vec<RestoredKeyspace>,
         users: BackupUsers,
-        functions: Vec<FunctionLibrary>,
+        RedisState { functions, settings }: RedisState,
         replace: bool,
         accept_data_loss: bool,
     ) -> Outcome<Plan> {
         check_count(keyspaces.len())?;
+        if let Some((name, _)) =
+            settings.iter().find(|(name, value)| !is_cluster_setting(name, value))
+        {
+            return Err(Error::invalid(format!(
+                "the setting {name:.64} is unknown or has an invalid value"
+            )));
+        }
         for one in &keyspaces {
             bounded("name", format!("{}{}", one.staging, one.name))?;
         }
@@ -142,6 +160,11 @@ impl Restores<'_> {
             if let Some(role) = &users.acl_role {
                 check_acl_level(&format!("the backup's role {role}"), before.feature_level)?;
             }
+            if !settings.is_empty() && before.feature_level < REDIS_EXTRAS_LEVEL {
+                return Err(Error::invalid(format!(
+                    "settings need feature level {REDIS_EXTRAS_LEVEL}"
+                )));
+            }
             let mut notes = users.notes();
             for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
                 data.restores().check_replacement(&before.layout, one, replace).await?;
@@ -151,7 +174,21 @@ impl Restores<'_> {
                 Restore { keyspaces: keyspaces.clone(), drop_replaced: replace, access, functions };
             let command = accepting(accept_data_loss, Command::Publish(restore));
             let mut plan = data.backend.administer(command, false).await?;
-            data.await_propagation("", plan.metadata.version()).await;
+            let mut version = plan.metadata.version();
+            for (name, value) in settings {
+                let setting = format!("{name} to {value:?}");
+                // The data is published, so a failure must not fail the call.
+                match data.backend.administer(Command::Set { name, value }, false).await {
+                    Ok(set) => {
+                        version = set.metadata.version();
+                        notes.push(format!("set {setting}"));
+                    }
+                    Err(error) => {
+                        notes.push(format!("could not set {setting}, so use CONFIG SET: {error}"));
+                    }
+                }
+            }
+            data.await_propagation("", version).await;
             if Fence::Functions.version(&plan.metadata) > Fence::Functions.version(&before) {
                 notes.extend(data.restores().await_functions().await);
             }

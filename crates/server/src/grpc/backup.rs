@@ -16,7 +16,7 @@ use super::RpcResult;
 use super::caller::Gate;
 use super::cluster::settings;
 use super::status::refuse;
-use crate::data::{BackupUsers, Catalog};
+use crate::data::{BackupUsers, Catalog, RedisState};
 
 /// A backup reads all data and password hashes, and a restore writes them.
 pub(super) const PRIVILEGE: Privilege = Privilege::Everything;
@@ -177,6 +177,7 @@ impl Backup for BackupService {
             accept_data_loss,
             replace_users,
             functions,
+            settings,
         } = request;
         let functions = FunctionLibrary::all(&functions.into_iter().collect())
             .map_err(|error| refuse(Error::invalid(format!("functions: {error}"))))?;
@@ -187,7 +188,14 @@ impl Backup for BackupService {
             .gate
             .data
             .restores()
-            .commit(author, keyspaces, users, functions, replace, accept_data_loss)
+            .commit(
+                author,
+                keyspaces,
+                users,
+                RedisState { functions, settings: settings.into_iter().collect() },
+                replace,
+                accept_data_loss,
+            )
             .await;
         outcome.map(Response::new).map_err(refuse)
     }
@@ -202,7 +210,10 @@ impl Backup for BackupService {
     }
 }
 
-fn catalog(Catalog { metadata, keyspaces, encrypted }: &Catalog, time_ms: u64) -> v1::Catalog {
+fn catalog(
+    Catalog { metadata, keyspaces, encrypted, settings }: &Catalog,
+    time_ms: u64,
+) -> v1::Catalog {
     let layout = &metadata.layout;
     let keyspaces = keyspaces.iter().map(|(keyspace, keys)| v1::CatalogKeyspace {
         definition: Some(definition(
@@ -224,6 +235,7 @@ fn catalog(Catalog { metadata, keyspaces, encrypted }: &Catalog, time_ms: u64) -
         keyspaces: keyspaces.collect(),
         users: metadata.access.clone(),
         functions: functions.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        settings: settings.clone().into_iter().collect(),
         time_ms,
         nodes: u32::try_from(nodes.count()).unwrap_or(u32::MAX),
         staging: staging.map(|keyspace| keyspace.name.clone()).collect(),

@@ -8,6 +8,7 @@ mod follow;
 mod proxy;
 mod retention;
 mod s3;
+mod settings;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
