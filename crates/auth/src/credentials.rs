@@ -93,12 +93,16 @@ tokio::task_local! {
 }
 
 /// Answers a request that comes from there.
-pub async fn on_behalf_of<T>(client: Option<IpAddr>, answer: impl Future<Output = T>) -> T {
-    CLIENT.scope(client, answer).await
+pub fn on_behalf_of<F: Future>(
+    client: Option<IpAddr>,
+    answer: F,
+) -> impl Future<Output = F::Output> {
+    CLIENT.scope(client, answer)
 }
 
 /// Where the client is whose request this task answers, if it answers one.
-pub(crate) fn present_client() -> Option<IpAddr> {
+#[must_use]
+pub fn present_client() -> Option<IpAddr> {
     CLIENT.try_with(|client| *client).ok().flatten()
 }
 

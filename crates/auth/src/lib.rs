@@ -50,7 +50,7 @@ pub use authenticator::testing;
 pub use authenticator::{
     Authenticator, Author, HeldToken, LOGIN_TIMEOUT, Settings, UnverifiedPassword, UsersError,
 };
-pub use credentials::{Credentials, client_of, on_behalf_of};
+pub use credentials::{Credentials, client_of, on_behalf_of, present_client};
 pub use denials::{DenialEntry, DenialGroup, DenialReason, Denials};
 pub use directory::{AccessSnapshot, AccessStore, PendingSnapshot};
 pub use editor::{EditError, Editor, RoleGrant};

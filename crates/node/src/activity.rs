@@ -1,6 +1,6 @@
 //! Recent client activity in the status: hot keys and slow requests.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +50,8 @@ pub struct SlowRequest {
     pub error: Option<&'static str>,
     /// Whether it came from a [session](crate::Session), and not through a handle.
     pub from_session: bool,
+    /// The address of its gRPC or HTTP client. Redis commands have theirs in [`SlowCommand`].
+    pub client: Option<IpAddr>,
 }
 
 /// A Redis command in the slow log.

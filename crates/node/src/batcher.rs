@@ -1,5 +1,6 @@
 //! Collects the requests of concurrent gRPC and REST calls, so that they wake the shard thread once.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -25,6 +26,7 @@ pub(crate) struct Batch {
     pub(crate) requests: Vec<Request>,
     /// The span that they belong to, if they are traced.
     pub(crate) span: Option<SpanContext>,
+    pub(crate) client: Option<IpAddr>,
     pub(crate) answer: oneshot::Sender<Vec<Outcome<Reply>>>,
     pub(crate) weight: usize,
     _share: Share,
@@ -78,10 +80,11 @@ impl Batcher {
         self: &Arc<Self>,
         requests: Vec<Request>,
         span: Option<SpanContext>,
+        client: Option<IpAddr>,
     ) -> Outcome<oneshot::Receiver<Vec<Outcome<Reply>>>> {
         let weight = requests.iter().map(kvorum_driver::weight).sum();
         let (answer, answered) = oneshot::channel();
-        let batch = Batch { requests, span, answer, weight, _share: self.reserve(weight)? };
+        let batch = Batch { requests, span, client, answer, weight, _share: self.reserve(weight)? };
         let mut waiting = self.lock();
         waiting.push(batch);
         let is_first = waiting.len() == 1;
@@ -151,7 +154,8 @@ mod tests {
         let (commands, mut taken) = mpsc::channel(8);
         let batcher = Batcher::new(commands, RequestMemory::NONE);
         for count in [5, 1] {
-            let _answers: Vec<_> = (0..count).map(|_| batcher.push(Vec::new(), None)).collect();
+            let _answers: Vec<_> =
+                (0..count).map(|_| batcher.push(Vec::new(), None, None)).collect();
             assert!(
                 matches!(taken.recv().await, Some(Arrival::Batches(all)) if all.len() == count)
             );

@@ -1,5 +1,7 @@
 //! Routes the shard's replies to the sessions and batches that wait for them.
 
+use std::net::IpAddr;
+
 use kvorum_core::{Outcome, Reply};
 use kvorum_replication::Ticket;
 use slotmap::{Key, SlotMap};
@@ -53,6 +55,7 @@ struct Batch {
     missing: usize,
     /// The span it belongs to, if it is traced.
     span: Option<SpanContext>,
+    client: Option<IpAddr>,
     answer: oneshot::Sender<Vec<Outcome<Reply>>>,
 }
 
@@ -71,6 +74,9 @@ impl Callers {
     /// A ticket for a new request.
     pub(crate) fn enter(&mut self, caller: Caller, mut asked: RequestSummary) -> Ticket {
         asked.from_session = matches!(caller, Caller::Session { .. });
+        if let Caller::Batch { batch, .. } = caller {
+            asked.client = self.batches.get(batch).and_then(|batch| batch.client);
+        }
         self.waiting.insert((caller, asked))
     }
 
@@ -84,9 +90,10 @@ impl Callers {
         &mut self,
         len: usize,
         span: Option<SpanContext>,
+        client: Option<IpAddr>,
         answer: oneshot::Sender<Vec<Outcome<Reply>>>,
     ) -> BatchId {
-        self.batches.insert(Batch { answers: vec![None; len], missing: len, span, answer })
+        self.batches.insert(Batch { answers: vec![None; len], missing: len, span, client, answer })
     }
 
     /// The span that a batch belongs to, if it is traced.

@@ -12,13 +12,14 @@ use kvorum_core::{
     Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
-use kvorum_shard::TimeBase;
+use kvorum_shard::{Broker, TimeBase};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::administer;
 use crate::announcement::Announcement;
 use crate::batcher::Batcher;
 use crate::clock::Clock;
+use crate::cuts::{Cuts, Gate};
 use crate::guard::Guard;
 use crate::inbox::{Arrival, Control};
 use crate::keys::{KeyChange, MasterKeySource};
@@ -63,6 +64,8 @@ pub(crate) struct Shared {
     /// The transport authentication method.
     pub(crate) guard: Guard,
     pub(crate) knocks: Arc<Knocks>,
+    pub(crate) broker: Broker,
+    pub(crate) cuts: Option<Cuts>,
     /// Set if requests are traced.
     pub(crate) tracer: Option<Tracer>,
     /// Why the shard thread has ended, once it has.
@@ -95,13 +98,22 @@ impl Node {
     /// Runs several requests at once, entering the shard together. Answers are in the order of
     /// the requests.
     pub async fn run_all(&self, requests: Vec<Request>) -> Vec<Outcome<Reply>> {
+        self.run_for(None, requests).await
+    }
+
+    /// As [`Node::run_all`], with the client's address for the slow log.
+    pub async fn run_for(
+        &self,
+        client: Option<IpAddr>,
+        requests: Vec<Request>,
+    ) -> Vec<Outcome<Reply>> {
         if requests.is_empty() {
             return Vec::new();
         }
         let lost: Vec<Error> = requests.iter().map(lost).collect();
         let deadline = requests.iter().map(|request| request.deadline).max();
         let span = self.shared.tracer.as_ref().and_then(|_| SpanContext::current());
-        let answered = match self.shared.batcher.push(requests, span) {
+        let answered = match self.shared.batcher.push(requests, span, client) {
             Ok(answered) => answered,
             Err(error) => return vec![Err(error); lost.len()],
         };
@@ -118,10 +130,15 @@ impl Node {
     /// # Errors
     /// Those of the read; [`Error::Invalid`] if that node holds no replica of the key,
     /// [`Error::Unavailable`] if it is not connected.
-    pub async fn read_at(&self, node: NodeId, request: Request) -> Outcome<Reply> {
+    pub async fn read_at(
+        &self,
+        client: Option<IpAddr>,
+        node: NodeId,
+        request: Request,
+    ) -> Outcome<Reply> {
         let stopped = || Error::NotServing("stopped".into());
         let (answer, answered) = oneshot::channel();
-        let command = Arrival::ReadAt { node, request, answer };
+        let command = Arrival::ReadAt { client, node, request, answer };
         let call = async {
             self.shared.commands.send(command).await.map_err(|_| stopped())?;
             answered
@@ -294,6 +311,19 @@ impl Node {
         &self.shared.knocks
     }
 
+    /// Has the shard send what a session on the caller's thread has given the broker.
+    pub fn flush_broker(&self) {
+        if self.shared.broker.needs_turn() {
+            // If the queue is full, a turn is due anyway.
+            let _ = self.shared.commands.try_send(Arrival::Broker);
+        }
+    }
+
+    /// The fault injection gate for a peer, if cuts are enabled.
+    pub(crate) fn gate(&self, peer: NodeId) -> Option<Gate> {
+        Some(Gate { cuts: self.shared.cuts.clone()?, peer })
+    }
+
     pub(crate) async fn greet(
         &self,
         announcement: Announcement,
@@ -338,6 +368,10 @@ impl NodeView for Node {
 
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         self.shared.cluster()
+    }
+
+    fn broker(&self) -> Option<&Broker> {
+        Some(&self.shared.broker)
     }
 
     fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {

@@ -43,7 +43,12 @@ pub(crate) enum Arrival {
     /// Calls of `Node` handles.
     Batches(Vec<Batch>),
     /// A read of what one node holds.
-    ReadAt { node: NodeId, request: Request, answer: oneshot::Sender<Vec<Outcome<Reply>>> },
+    ReadAt {
+        client: Option<IpAddr>,
+        node: NodeId,
+        request: Request,
+        answer: oneshot::Sender<Vec<Outcome<Reply>>>,
+    },
     /// A frame of a peer.
     Frame { from: NodeId, epoch: u64, class: Class, body: Bytes },
     /// The streams with a process of a peer are complete.

@@ -81,7 +81,9 @@ pub use kvorum_shard::{
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
 pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
-pub use peer::{IntroductionService, introduction_service};
+pub use peer::{
+    IntroductionService, LogFilter, ReportKind, diagnostics_service, introduction_service,
+};
 pub use propagation::{await_fences, propagate};
 pub use protocol::{
     Background, CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol,

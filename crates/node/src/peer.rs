@@ -10,6 +10,7 @@
 
 mod accept;
 mod channel;
+mod diagnostics;
 mod dial;
 mod framed;
 mod grpc;
@@ -22,6 +23,7 @@ mod tests;
 
 pub(crate) use accept::listen;
 pub(crate) use channel::CallError;
+pub use diagnostics::{LogFilter, ReportKind, diagnostics_service};
 pub(crate) use dial::connect;
 pub(crate) use handshake::LocalNode;
 pub use introduction::{IntroductionService, introduction_service};

@@ -169,7 +169,11 @@ impl Recorder {
             self.count(Kind::of(op), is_write, error, latency);
             let summary = || RequestSummary::of(asked.keyspace, op, asked.arrived, asked.taken);
             if latency.is_some() && self.slow.is_slow(took) {
-                let slow = RequestSummary { from_session: asked.from_session, ..summary() };
+                let slow = RequestSummary {
+                    from_session: asked.from_session,
+                    client: asked.client,
+                    ..summary()
+                };
                 self.slow.add(&slow, took, error.map(Error::code), now.wall_ms);
             }
             if let Some(context) = self.tracer.as_ref().and_then(Tracer::sample_session) {

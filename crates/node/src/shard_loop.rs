@@ -17,6 +17,7 @@ mod wal;
 
 use std::cell::RefCell;
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -199,8 +200,8 @@ impl ShardLoop {
             Arrival::Batches(batches) => {
                 batches.into_iter().for_each(|one| self.batch(arrived, one));
             }
-            Arrival::ReadAt { node, request, answer } => {
-                self.read_at(now, arrived, node, request, answer);
+            Arrival::ReadAt { client, node, request, answer } => {
+                self.read_at(now, arrived, client, node, request, answer);
             }
             Arrival::Frame { from, epoch, class, body } => {
                 if self.links.is_current(from, epoch) {
@@ -295,11 +296,13 @@ impl ShardLoop {
         &mut self,
         now: Now,
         arrived: Mono,
+        client: Option<IpAddr>,
         node: NodeId,
         request: Request,
         answer: oneshot::Sender<Vec<Outcome<Reply>>>,
     ) {
-        let caller = Caller::Batch { batch: self.callers.open(1, None, answer), position: 0 };
+        let caller =
+            Caller::Batch { batch: self.callers.open(1, None, client, answer), position: 0 };
         if !self.controller.accepts_requests(&self.driver) {
             return self.answer(caller, Err(self.controller.rejection()));
         }
@@ -308,8 +311,8 @@ impl ShardLoop {
     }
 
     /// Appends the requests of a batch to the backlog.
-    fn batch(&mut self, arrived: Mono, Batch { requests, span, answer, .. }: Batch) {
-        let batch = self.callers.open(requests.len(), span, answer);
+    fn batch(&mut self, arrived: Mono, Batch { requests, span, client, answer, .. }: Batch) {
+        let batch = self.callers.open(requests.len(), span, client, answer);
         for (position, request) in requests.into_iter().enumerate() {
             let caller = Caller::Batch { batch, position };
             self.driver.push_request(QueuedRequest { caller, request, arrived });

@@ -175,7 +175,7 @@ async fn prepare(
     let inbox = Rc::new(Inbox::default());
     spawn_local(Rc::clone(&inbox).forward_commands(taken));
     spawn_local(Rc::clone(&inbox).generate_ticks(clock));
-    let broker = Broker::default();
+    let broker = shared.broker.clone();
     spawn_local(crate::notifier::run(node.clone(), broker.clone()));
     let no_thread = |error| StartError::Failed(format!("cannot start a thread: {error}"));
     let io_threads = IoThreads::start(&options, &node, &broker, &inbox).await.map_err(no_thread)?;
@@ -245,6 +245,8 @@ fn share(
 ) -> Arc<Shared> {
     let clock = Clock::start();
     Arc::new(Shared {
+        broker: Broker::default(),
+        cuts: options.cuts.clone(),
         clock,
         batcher: Batcher::new(commands.clone(), options.request_memory.clone()),
         commands,

@@ -81,7 +81,8 @@ pub(crate) fn in_turn(reply: impl FnOnce(&mut Finish<'_>) + 'static) -> Step {
     Step::InTurn(Box::new(Deferred(reply)))
 }
 
-struct Signal(Notify);
+/// A waker that a task can await.
+pub(crate) struct Signal(pub(crate) Notify);
 
 impl Signal {
     /// A signal, if `waits` has kept its waker.

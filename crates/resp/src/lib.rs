@@ -110,9 +110,9 @@ use std::sync::atomic::AtomicU64;
 use kvorum_auth::{Authenticator, UserCertificate};
 use kvorum_node::{Background, Protocol, Session};
 
-pub use mutation::Mutation;
 pub use admin::is_cluster_setting;
-pub use runner::{CommandCall, CommandRunner};
+pub use mutation::Mutation;
+pub use runner::{CommandCall, CommandRunner, Subscription};
 
 /// Its name in metrics, logs and traces.
 pub const NAME: &str = "resp";

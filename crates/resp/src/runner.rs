@@ -1,6 +1,8 @@
 //! Runs single data commands for another front end. Each gets a session of its own, so that
 //! permissions, rate limits, logs and statistics are those of the Redis port.
 
+mod subscription;
+
 use std::cmp::Reverse;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,6 +21,8 @@ use crate::error::{CODES, ErrorReply};
 use crate::server::Server;
 use crate::session::Session;
 use crate::table::Command;
+
+pub use subscription::Subscription;
 
 /// The longest reply, in bytes of RESP2.
 const MAX_REPLY: usize = 4 << 20;
@@ -101,7 +105,7 @@ impl CommandRunner {
         let mut calls = Vec::new();
         let mut port = Port::new(node, &mut next_call, &mut calls);
         session
-            .execute_as(author.identity, &keyspace, &mut encode(words), &mut port)
+            .execute_as(author.identity, Some(&keyspace), &mut encode(words), &mut port)
             .map_err(refused)?;
         let mut executed = Executed::No;
         let mut has_written_key = false;
@@ -152,8 +156,8 @@ fn data_command(words: &[Bytes]) -> Result<&'static Command, ErrorReply> {
     let names: Vec<Arg> = words.iter().take(2).map(|word| Arg::copy(word)).collect();
     let command = lookup(&names).command?;
     let reason = match command.name {
-        "ping" | "echo" | "time" => return Ok(command),
-        "evalsha" | "evalsha_ro" => "needs the script cache: use EVAL or",
+        "ping" | "echo" | "time" | "publish" | "spublish" => return Ok(command),
+        name if name.starts_with("pubsub|") => return Ok(command),
         "flushall" | "swapdb" => "changes other keyspaces: use",
         _ if command.group == "transactions" => "needs a connection: use EVAL or",
         _ if !command.touches_data() || command.changes_functions() => "is not a data command: use",

@@ -150,12 +150,14 @@ impl Session {
     pub(crate) fn execute_as(
         &mut self,
         identity: Identity,
-        keyspace: &str,
+        keyspace: Option<&str>,
         input: &mut BytesMut,
         port: &mut Port<'_>,
     ) -> Result<(), ErrorReply> {
         self.principal.adopt(identity);
-        self.client.select_named(keyspace, port.node())?;
+        if let Some(keyspace) = keyspace {
+            self.client.select_named(keyspace, port.node())?;
+        }
         self.refresh(port.node());
         self.execute(input, port);
         self.advance(port);

@@ -126,7 +126,8 @@ pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
                 let keyspace = name_of(request.keyspace, layout.as_deref()).unwrap_or_default();
                 let may_list = user.may(&keyspace, &request.key_start, Verbs::SCAN);
                 let key = if may_list { request.key_start.clone() } else { Bytes::new() };
-                (vec![Bytes::from(request.kind), key], String::new(), &b""[..])
+                let address = request.client.map(|ip| SocketAddr::new(ip, 0).to_string());
+                (vec![Bytes::from(request.kind), key], address.unwrap_or_default(), &b""[..])
             }
         };
         call.reply.array(6);

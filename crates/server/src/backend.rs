@@ -5,8 +5,9 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 
+use kvorum_auth::present_client;
 use kvorum_core::{NodeId, Outcome, Reply, Request, ScanLimit, Version};
-use kvorum_node::{KeyChange, Node, NodeView, QuarantinePage};
+use kvorum_node::{KeyChange, Node, NodeStatus, NodeView, QuarantinePage, ReportKind, STOPPING};
 
 #[cfg(test)]
 pub mod memory;
@@ -35,6 +36,18 @@ pub trait Backend: NodeView + Send + Sync {
     fn discard(&self, versions: RangeInclusive<Version>) -> Pending<'_, Outcome<u64>>;
     /// Changes the keys of the node's data, as [`Node::change_keys`] does.
     fn change_keys(&self, change: KeyChange) -> Pending<'_, Outcome<()>>;
+
+    /// See [`Node::flush_broker`].
+    fn flush_broker(&self) {}
+
+    /// See [`Node::fetch_report`].
+    fn fetch_report<'a>(
+        &'a self,
+        _peer: &'a NodeStatus,
+        _kind: ReportKind,
+    ) -> Pending<'a, Result<String, String>> {
+        Box::pin(async { Err("this node has no peer transport".to_owned()) })
+    }
 }
 
 impl fmt::Debug for dyn Backend {
@@ -45,15 +58,17 @@ impl fmt::Debug for dyn Backend {
 
 impl Backend for Node {
     fn run(&self, request: Request) -> Pending<'_, Outcome<Reply>> {
-        Box::pin(Node::run(self, request))
+        Box::pin(async move {
+            self.run_for(present_client(), vec![request]).await.pop().unwrap_or(Err(STOPPING))
+        })
     }
 
     fn run_all(&self, requests: Vec<Request>) -> Pending<'_, Vec<Outcome<Reply>>> {
-        Box::pin(Node::run_all(self, requests))
+        Box::pin(self.run_for(present_client(), requests))
     }
 
     fn read_at(&self, node: NodeId, request: Request) -> Pending<'_, Outcome<Reply>> {
-        Box::pin(Node::read_at(self, node, request))
+        Box::pin(Node::read_at(self, present_client(), node, request))
     }
 
     fn repair(&self, with: Option<NodeId>) -> Pending<'_, Outcome<()>> {
@@ -70,5 +85,17 @@ impl Backend for Node {
 
     fn change_keys(&self, change: KeyChange) -> Pending<'_, Outcome<()>> {
         Box::pin(Node::change_keys(self, change))
+    }
+
+    fn flush_broker(&self) {
+        Node::flush_broker(self);
+    }
+
+    fn fetch_report<'a>(
+        &'a self,
+        peer: &'a NodeStatus,
+        kind: ReportKind,
+    ) -> Pending<'a, Result<String, String>> {
+        Box::pin(Node::fetch_report(self, peer, kind))
     }
 }

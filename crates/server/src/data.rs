@@ -37,7 +37,7 @@ use kvorum_core::{
     Consistency, Error, Identity, Keyspace, KeyspaceId, Layout, Mono, NodeId, Op, Outcome,
     PartitionId, Reply, Request, RequestMemory, Slot, Version, limits,
 };
-use kvorum_node::{KeyChange, NodeStatus, Status};
+use kvorum_node::{KeyChange, NodeStatus, ReportKind, Status};
 
 use crate::backend::Backend;
 
@@ -128,6 +128,18 @@ impl Data {
             budget: Budget::new(),
             commands: None,
         }
+    }
+
+    /// Fetches the report of a node or gateway, in JSON.
+    ///
+    /// # Errors
+    /// Those of [`kvorum_node::Node::fetch_report`].
+    pub async fn fetch_report(
+        &self,
+        peer: &NodeStatus,
+        kind: ReportKind,
+    ) -> Result<String, String> {
+        self.backend.fetch_report(peer, kind).await
     }
 
     /// The same data, for users who may ask for so much only.

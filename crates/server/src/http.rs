@@ -14,6 +14,7 @@ mod collections;
 mod command;
 mod compat;
 mod control;
+mod diagnostics;
 mod encryption;
 mod event_source;
 mod health;
@@ -31,6 +32,7 @@ mod replicas;
 mod schema;
 mod slashes;
 mod streamed;
+mod subscribe;
 mod text;
 mod ui;
 mod unsupported;
@@ -59,6 +61,7 @@ use crate::watch::Watches;
 
 use api::Api;
 use app::App;
+pub use diagnostics::local_report;
 pub use event_source::MEDIA_TYPE as EVENT_STREAM;
 
 /// What a client is told that connects when too many are connected.
@@ -150,10 +153,12 @@ fn every_route() -> Api {
         command::routes,
         batch::routes,
         watch::routes,
+        subscribe::routes,
         cluster::routes,
         control::routes,
         replicas::routes,
         activity::routes,
+        diagnostics::routes,
         repair::routes,
         quarantine::routes,
         encryption::routes,

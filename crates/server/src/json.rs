@@ -70,7 +70,8 @@ impl Json {
                 (connection, client) = incoming.accept() => {
                     let json = self.clone();
                     open.spawn(async move {
-                        if let Err(error) = json.converse(connection, client.ip()).await {
+                        let served = json.converse(connection, client.ip());
+                        if let Err(error) = kvorum_auth::on_behalf_of(Some(client.ip()), served).await {
                             tracing::debug!(%error, "a connection of the JSON interface ended");
                         }
                     });

@@ -34,6 +34,7 @@ mod json;
 mod listen;
 mod log_tail;
 mod server;
+mod stream_login;
 mod telemetry;
 mod traces;
 mod users;

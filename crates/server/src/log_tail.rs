@@ -5,6 +5,7 @@ use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kvorum_node::LogFilter;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
@@ -40,19 +41,6 @@ pub struct Line {
     pub level: Level,
     /// What it says.
     pub text: String,
-}
-
-/// A filter on log lines.
-#[derive(Clone, Debug)]
-pub struct LogFilter {
-    /// Those behind this number.
-    pub after: u64,
-    /// Of this level or a more serious one.
-    pub level: Level,
-    /// Those that contain this, whatever the case; all if it is empty.
-    pub text: String,
-    /// At most so many, the newest.
-    pub limit: usize,
 }
 
 impl LogTail {

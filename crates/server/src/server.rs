@@ -13,7 +13,7 @@ use kvorum_config::{Config, ConfigError, DEFAULT_KEYSPACE, TokenSecret};
 use kvorum_core::{Error, Identity, KeyspaceId};
 use kvorum_node::{
     Incoming, ListenerKind, Node, Options, Protocol, Refusal, Remedy, Serving, StartError,
-    introduction_service,
+    diagnostics_service, introduction_service,
 };
 use kvorum_resp::CommandRunner;
 use tokio::net::TcpListener;
@@ -190,9 +190,9 @@ impl Server {
         let data = Data::new(Arc::new(node.clone()), config.compat_keyspace())
             .limited_by(&authenticator)
             .with_redis(redis);
-        let introduction = Routes::new(introduction_service(&node));
+        let peer_services = peer_services(&node, data.clone(), &authenticator);
         let watches = Watches::new(data.clone(), authenticator.clone());
-        let grpc = Grpc::new(&data, &authenticator, introduction, watches.clone())?;
+        let grpc = Grpc::new(&data, &authenticator, peer_services, watches.clone())?;
         let grpc = grpc.traced(tracer.as_ref())?;
         let http = Http::new(data.clone(), authenticator.clone(), metrics.clone(), watches.clone());
         let http = opened(http, config).traced(tracer.as_ref());
@@ -335,6 +335,14 @@ fn redis_listeners(
         listeners.push((address, Box::new(cluster)));
     }
     listeners
+}
+
+/// The services that other nodes call on the gRPC port.
+fn peer_services(node: &Node, data: Data, authenticator: &Authenticator) -> Routes {
+    let diagnostics = diagnostics_service(node, authenticator.is_required(), move |kind| {
+        http::local_report(&data, kind).to_string()
+    });
+    Routes::new(introduction_service(node)).add_service(diagnostics)
 }
 
 fn audit_joins(node: &Node, authenticator: Authenticator) {

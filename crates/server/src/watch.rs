@@ -99,6 +99,11 @@ impl Watches {
         self.readers.close();
     }
 
+    /// Whether the server is stopping.
+    pub fn is_closed(&self) -> bool {
+        self.readers.is_closed()
+    }
+
     fn hub(&self, source: &Source) -> Arc<Hub> {
         let mut hubs = self.hubs.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(hub) = hubs.get(&source.origin()).and_then(Weak::upgrade) {

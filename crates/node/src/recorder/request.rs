@@ -1,5 +1,7 @@
 //! The summary of a request that is kept until it is answered.
 
+use std::net::IpAddr;
+
 use kvorum_core::{Action, Consistency, KeyspaceId, Mono, Op, Request, Step};
 
 use super::times::Spent;
@@ -19,6 +21,7 @@ pub(crate) struct RequestSummary {
     pub(super) is_write: bool,
     pub(super) blocks: bool,
     pub(crate) from_session: bool,
+    pub(crate) client: Option<IpAddr>,
     pub(super) key_len: u16,
     pub(super) key_start: [u8; KEY_START],
     pub(super) traced: Option<Box<Traced>>,
@@ -46,6 +49,7 @@ impl RequestSummary {
             is_write: op.is_write(),
             blocks: blocks(op),
             from_session: false,
+            client: None,
             key_len: u16::try_from(key.len()).unwrap_or(u16::MAX),
             key_start,
             traced: None,

@@ -59,6 +59,7 @@ impl SlowRequests {
             waited: asked.taken.since(asked.arrived),
             error,
             from_session: asked.from_session,
+            client: asked.client,
         });
     }
 

@@ -35,12 +35,16 @@ fn slowlog_lists_the_requests_of_other_protocols_once() {
         waited: Duration::ZERO,
         error: None,
         from_session,
+        client: Some([10, 0, 0, 7].into()),
     };
     world.activity.borrow_mut().slow =
         [request(3, false), request(2, true), request(1, false)].into();
     let mut connection = connect();
     let log = connection.say("SLOWLOG GET", &world);
-    assert!(log.starts_with("*2 *6 :1 ") && log.contains(":30000 *2 $3 put $1 k"), "{log}");
+    assert!(
+        log.starts_with("*2 *6 :1 ") && log.contains(":30000 *2 $3 put $1 k $10 10.0.0.7:0"),
+        "{log}"
+    );
     assert_eq!(connection.say("SLOWLOG LEN\nSLOWLOG RESET", &world), ":2 +OK");
     world.activity.borrow_mut().slow = [request(4, false)].into();
     assert_eq!(connection.say("SLOWLOG LEN", &world), ":0");

@@ -1,28 +1,37 @@
 //! Redis commands of HTTP clients. The Redis front end authorizes their requests.
 
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_auth::Author;
+use kvorum_auth::{Author, on_behalf_of};
 use kvorum_core::{Error, Executed, Identity};
-use kvorum_node::{CommandFailure, SlowCommand};
-use kvorum_resp::{CommandCall, CommandRunner};
+use kvorum_node::{CommandFailure, SlowCommand, Topic};
+use kvorum_resp::{CommandCall, CommandRunner, Subscription};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::Data;
 use crate::backend::Backend;
 
 /// Each running command takes a thread, because a session cannot move between threads.
 const MAX_RUNNING: usize = 64;
+/// So does each subscription.
+const MAX_SUBSCRIPTIONS: usize = 64;
+/// The mailbox of a subscriber that is not reading. `client_buffer_limit` does not cover it.
+const MAX_BACKLOG: usize = 4 << 20;
+const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The runner and its concurrency limit.
+/// The runner and its concurrency limits.
 #[derive(Clone, Debug)]
 pub(super) struct Commands {
     runner: CommandRunner,
     permits: Arc<Semaphore>,
+    subscriptions: Arc<Semaphore>,
 }
 
 impl Data {
@@ -30,7 +39,8 @@ impl Data {
     #[must_use]
     pub fn with_redis(self, runner: CommandRunner) -> Data {
         let permits = Arc::new(Semaphore::new(MAX_RUNNING));
-        Data { commands: Some(Commands { runner, permits }), ..self }
+        let subscriptions = Arc::new(Semaphore::new(MAX_SUBSCRIPTIONS));
+        Data { commands: Some(Commands { runner, permits, subscriptions }), ..self }
     }
 
     /// See [`CommandRunner::slow_commands`].
@@ -52,9 +62,7 @@ impl Data {
     ) -> Result<Bytes, CommandFailure> {
         self.keyspace(&keyspace).map_err(|error| CommandRunner::failure(&error))?;
         let call = CommandCall { author, keyspace, words };
-        let Some(Commands { runner, permits }) = self.commands.clone() else {
-            return Err(CommandRunner::failure(&Error::NotServing("it has no Redis port".into())));
-        };
+        let Commands { runner, permits, .. } = self.commands()?;
         let Ok(permit) = permits.try_acquire_owned() else {
             let text = format!("{MAX_RUNNING} commands of HTTP clients are running already");
             return Err(CommandFailure::new("OVERLOAD", &text, Executed::No));
@@ -65,7 +73,7 @@ impl Data {
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let node: &dyn Backend = &*guard;
-            Handle::current().block_on(async {
+            run_session(node, call.author.from, async {
                 tokio::select! {
                     biased;
                     _ = abandoned => None,
@@ -79,4 +87,84 @@ impl Data {
         };
         reply
     }
+
+    /// Subscribes to a topic. Returns the first replies in RESP2, and a receiver of the later ones. That
+    /// closes when the subscriber is disconnected; dropping it unsubscribes.
+    ///
+    /// # Errors
+    /// Those of `SUBSCRIBE`, `OVERLOAD` and `TIMEOUT`.
+    pub async fn subscribe(
+        &self,
+        author: Author,
+        topic: Topic,
+    ) -> Result<(Bytes, mpsc::Receiver<Bytes>), CommandFailure> {
+        let Commands { runner, subscriptions, .. } = self.commands()?;
+        let Ok(permit) = subscriptions.try_acquire_owned() else {
+            let text = format!("HTTP clients have {MAX_SUBSCRIPTIONS} subscriptions already");
+            return Err(CommandFailure::new("OVERLOAD", &text, Executed::No));
+        };
+        let guard = self.backend.clone();
+        // The session's output limit bounds an item. The backlog waits in the broker's mailbox.
+        let (sender, mut receiver) = mpsc::channel(1);
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let node: &dyn Backend = &*guard;
+            run_session(node, author.from, async {
+                let mut subscription = runner.subscribe(author, topic, node)?;
+                while let Some(slot) = await_reader(&sender, &subscription).await {
+                    let replies = tokio::select! {
+                        () = sender.closed() => None,
+                        replies = subscription.receive() => replies?,
+                    };
+                    let Some(replies) = replies else { break };
+                    slot.send(replies);
+                }
+                Ok(())
+            })
+        });
+        let unconfirmed =
+            |code| CommandFailure::new(code, "the subscription was not confirmed", Executed::No);
+        match tokio::time::timeout(TIMEOUT, receiver.recv()).await {
+            Ok(Some(first)) => Ok((first, receiver)),
+            Ok(None) => {
+                Err(task.await.ok().and_then(Result::err).unwrap_or_else(|| unconfirmed("ERR")))
+            }
+            Err(_) => Err(unconfirmed("TIMEOUT")),
+        }
+    }
+
+    fn commands(&self) -> Result<Commands, CommandFailure> {
+        let missing = || CommandRunner::failure(&Error::NotServing("it has no Redis port".into()));
+        self.commands.clone().ok_or_else(missing)
+    }
+}
+
+/// Waits until the client has taken the last replies. `None` if it has left or is too far behind.
+async fn await_reader<'a>(
+    sender: &'a mpsc::Sender<Bytes>,
+    subscription: &Subscription<'_>,
+) -> Option<mpsc::Permit<'a, Bytes>> {
+    let started = tokio::time::Instant::now();
+    loop {
+        if let Ok(slot) = tokio::time::timeout(BACKLOG_CHECK_INTERVAL, sender.reserve()).await {
+            return slot.ok();
+        }
+        if subscription.backlog() > MAX_BACKLOG || started.elapsed() > TIMEOUT {
+            return None;
+        }
+    }
+}
+
+/// Blocks this thread on a session, and flushes the broker after each of its steps.
+fn run_session<T>(
+    node: &dyn Backend,
+    client: Option<IpAddr>,
+    session: impl Future<Output = T>,
+) -> T {
+    let mut session = pin!(on_behalf_of(client, session));
+    Handle::current().block_on(poll_fn(|context| {
+        let polled = session.as_mut().poll(context);
+        node.flush_broker();
+        polled
+    }))
 }

@@ -27,7 +27,7 @@ pub async fn admit<F: Future<Output = Response>>(
         return refuse(error).into_http();
     }
     if !authenticator.is_required() {
-        return next(request).await;
+        return on_behalf_of(client_of(request.extensions()), next(request)).await;
     }
     // Before it is asked who this is: what changes from now on is noticed later.
     let generation = Generation(authenticator.generation());
@@ -57,7 +57,10 @@ fn need(path: &str) -> Privilege {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     match (service, method) {
         // Nodes prove themselves by their certificates.
-        ("grpc.health.v1.Health" | "kvorum.peer.v1.Introduction", _) => Privilege::Nothing,
+        (
+            "grpc.health.v1.Health" | "kvorum.peer.v1.Introduction" | "kvorum.peer.v1.Diagnostics",
+            _,
+        ) => Privilege::Nothing,
         ("kvorum.v1.Kv" | "kv.KeyValue" | "kv.KVStore" | "kv.Replicator", _) => Privilege::User,
         ("kvorum.v1.Admin", method) => admin::privilege(method),
         ("kvorum.v1.Cluster", method) => cluster::privilege(method),

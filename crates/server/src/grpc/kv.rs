@@ -4,6 +4,7 @@ mod calls;
 mod txn;
 pub(super) mod watch;
 
+use kvorum_auth::{on_behalf_of, present_client};
 use kvorum_core::{Error, Reply};
 use kvorum_node::SpanContext;
 use kvorum_proto::convert::{self, wire_version};
@@ -85,7 +86,7 @@ impl Kv for KvService {
         // One page waits while the client reads the one before: the bound in bytes of a scan.
         let (pages, stream) = rendezvous::channel();
         let sending = send_pages(self.gate.clone(), caller, scan, left, pages);
-        tokio::spawn(SpanContext::carry(sending));
+        tokio::spawn(on_behalf_of(present_client(), SpanContext::carry(sending)));
         Ok(Response::new(stream))
     }
 

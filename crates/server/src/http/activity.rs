@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kvorum_core::{Error, KeyspaceId, Outcome, Verbs};
-use kvorum_node::{HotKey, Load, SlowCommand, SlowRequest};
+use kvorum_core::{Error, Identity, KeyspaceId, Outcome, Verbs};
+use kvorum_node::{HotKey, LogFilter, SlowCommand, SlowRequest};
 use tracing::Level;
 
 use super::api::{Api, Doc, Verb};
@@ -14,7 +14,9 @@ use super::body;
 use super::problem::Problem;
 use super::text;
 use super::uri::Query;
-use crate::log_tail::{Line, LogFilter, TAIL};
+use crate::data::Data;
+use crate::history::{Load, Resolution};
+use crate::log_tail::{Line, TAIL};
 
 /// How many lines of the log are answered unless the client says otherwise, and at most.
 const DEFAULT_LINES: u64 = 200;
@@ -26,21 +28,27 @@ pub fn routes(api: Api) -> Api {
     let json = "application/json";
     let problems =
         Doc::new("Cluster problems, as this node sees them.").answers::<body::Problems>(json);
-    let history = Doc::new("The load of the nodes during the last ten minutes.")
+    let history = Doc::new("The recent load of the nodes, since this node started.")
+        .query("resolution", "2s (the default) for ten minutes, or 1m for 24 hours.")
         .query("after", "Only samples after this time, in milliseconds since 1970.")
         .answers::<body::History>(json);
     let activity =
         Doc::new("Hot keys and slow requests of this node.").answers::<body::Activity>(json);
-    let log = Doc::new("The last lines of this node's log.")
+    let log = log_doc("The last lines of this node's log.")
         .query("after", "Only lines after this number.")
-        .query("level", "The minimum level: error, warn, info, debug or trace.")
-        .query("text", "Only lines that contain this.")
-        .query("limit", "How many lines at most, the newest: 1 to 1000, 200 when absent.")
         .answers::<body::Log>(json);
     api.route(Verb::Get, "/v1/problems", User, list_problems, &problems)
         .route(Verb::Get, "/v1/history", User, show_history, &history)
         .route(Verb::Get, "/v1/activity", Insight, show_activity, &activity)
         .route(Verb::Get, "/v1/log", Insight, read_log, &log)
+}
+
+/// Documents the parameters of [`log_filter`].
+pub fn log_doc(summary: &'static str) -> Doc {
+    Doc::new(summary)
+        .query("level", "The minimum level: error, warn, info, debug or trace.")
+        .query("text", "Only lines that contain this.")
+        .query("limit", "How many lines at most, the newest: 1 to 1000, 200 when absent.")
 }
 
 async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json<body::Problems> {
@@ -79,8 +87,15 @@ async fn show_history(
     State(app): State<App>,
     query: Query,
 ) -> Result<Json<body::History>, Problem> {
-    query.only(&["after"])?;
-    let samples = app.history().after(query.number("after")?.unwrap_or_default());
+    query.only(&["after", "resolution"])?;
+    let resolution = match query.text("resolution")?.as_deref() {
+        None | Some("2s") => Resolution::Seconds,
+        Some("1m") => Resolution::Minutes,
+        Some(other) => {
+            return Err(Error::invalid(format!("resolution is {other:?}; it is 2s or 1m")).into());
+        }
+    };
+    let samples = app.history().after(resolution, query.number("after")?.unwrap_or_default());
     let sample = |sample: &crate::history::Sample| {
         let nodes = sample.nodes.iter().map(|(id, one)| (id.to_string(), load(one)));
         body::Sample { at_ms: sample.at_ms, nodes: nodes.collect() }
@@ -89,7 +104,6 @@ async fn show_history(
     Ok(Json(body::History { samples }))
 }
 
-/// The statistics of a load that belong in a chart.
 fn load(load: &Load) -> body::Load {
     body::Load {
         reads: load.reads,
@@ -100,10 +114,14 @@ fn load(load: &Load) -> body::Load {
     }
 }
 
-/// The names of keys are told to those who may list them.
 async fn show_activity(State(app): State<App>, Caller(identity): Caller) -> Json<body::Activity> {
-    let status = app.data().status();
-    let layout = app.data().layout().ok();
+    Json(activity(app.data(), &identity))
+}
+
+/// This node's activity, with only those keys that the user may list.
+pub fn activity(data: &Data, identity: &Identity) -> body::Activity {
+    let status = data.status();
+    let layout = data.layout().ok();
     let name = |id: KeyspaceId| {
         let keyspace = layout.as_ref().and_then(|layout| layout.keyspace(id));
         keyspace.map(|keyspace| keyspace.name.clone())
@@ -129,16 +147,17 @@ async fn show_activity(State(app): State<App>, Caller(identity): Caller) -> Json
             took_us: slow.took.as_micros(),
             waited_us: slow.waited.as_micros(),
             error: slow.error,
+            client: slow.client.map(|ip| ip.to_string()),
         }
     };
     let hot_keys = status.activity.hot_keys.iter();
     let hot_keys = hot_keys.filter(|hot| may_list(hot.keyspace, &hot.key)).map(hot);
-    let commands = app.data().slow_commands(&identity, MAX_SLOW_COMMANDS);
-    Json(body::Activity {
+    let commands = data.slow_commands(identity, MAX_SLOW_COMMANDS);
+    body::Activity {
         hot_keys: hot_keys.collect(),
         slow: status.activity.slow.iter().map(slow).collect(),
         slow_commands: commands.into_iter().map(slow_command).collect(),
-    })
+    }
 }
 
 fn slow_command(command: SlowCommand) -> body::SlowCommand {
@@ -152,25 +171,41 @@ fn slow_command(command: SlowCommand) -> body::SlowCommand {
     }
 }
 
-async fn read_log(query: Query) -> Result<Json<body::Log>, Problem> {
+async fn read_log(State(app): State<App>, query: Query) -> Result<Json<body::Log>, Problem> {
+    let filter = log_filter(&query)?;
+    let after = query.number("after")?.unwrap_or_default();
+    Ok(Json(log(app.data(), &LogFilter { after, ..filter })))
+}
+
+/// Parses the parameters of a log route, except `after`.
+pub fn log_filter(query: &Query) -> Outcome<LogFilter> {
     query.only(&["after", "level", "text", "limit"])?;
     let limit = query.number("limit")?.unwrap_or(DEFAULT_LINES);
     let known = usize::try_from(limit).ok().filter(|_| (1..=MAX_LINES).contains(&limit));
     let wrong =
         || Error::invalid(format!("limit is {limit}; it must be between 1 and {MAX_LINES}"));
-    let (lines, newest) = TAIL.read(&LogFilter {
-        after: query.number("after")?.unwrap_or_default(),
+    Ok(LogFilter {
+        after: 0,
         level: level(query.text("level")?.as_deref())?,
         text: query.text("text")?.unwrap_or_default(),
         limit: known.ok_or_else(wrong)?,
-    });
+    })
+}
+
+/// The tail of this node's log.
+pub fn log(data: &Data, filter: &LogFilter) -> body::Log {
+    let (lines, newest) = TAIL.read(filter);
     let line = |line: &Line| body::LogLine {
         number: line.number,
         at_ms: line.at_ms,
         level: line.level.as_str().to_ascii_lowercase(),
         text: line.text.clone(),
     };
-    Ok(Json(body::Log { lines: lines.iter().map(line).collect(), newest }))
+    body::Log {
+        lines: lines.iter().map(line).collect(),
+        newest,
+        started_s: data.status().started_s,
+    }
 }
 
 fn level(name: Option<&str>) -> Outcome<Level> {
@@ -216,6 +251,7 @@ mod tests {
         let slow = json!({
             "number": 3, "at_ms": WALL_MS, "keyspace": "default", "kind": "get", "key_start": "user:",
             "key_length": 400, "took_us": 30_000, "waited_us": 2_000, "error": null,
+            "client": "10.0.0.7",
         });
         assert_eq!(activity["slow"], json!([slow]));
     }
@@ -230,5 +266,6 @@ mod tests {
             assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{wrong}");
         }
         assert_eq!(page.get("/v1/history?after=5").await.json(), json!({ "samples": [] }));
+        assert_eq!(page.get("/v1/history?resolution=1h").await.status, StatusCode::BAD_REQUEST);
     }
 }

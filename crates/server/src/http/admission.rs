@@ -28,7 +28,7 @@ pub async fn admit<F: Future<Output = Response>>(
         return Problem::from(error).into_response();
     }
     if !app.authenticator().is_required() {
-        return next(request).await;
+        return on_behalf_of(client_of(request.extensions()), next(request)).await;
     }
     // Never the path itself: it holds keys.
     let what = format!("{} {}", request.method(), path.unwrap_or("a path that does not exist"));

@@ -458,6 +458,8 @@ pub struct HotKey {
 #[derive(Serialize, JsonSchema)]
 pub struct SlowRequest {
     pub at_ms: u64,
+    /// The IP address of its gRPC or HTTP client; null for Redis clients and the node's own requests.
+    pub client: Option<String>,
     /// The error code, if it failed.
     pub error: Option<&'static str>,
     pub key_length: usize,
@@ -484,6 +486,8 @@ pub struct Log {
     pub lines: Vec<LogLine>,
     /// The number of the newest line, to pass as `after`.
     pub newest: u64,
+    /// When the process started, in seconds since 1970. Its lines are numbered from 1.
+    pub started_s: u64,
 }
 
 /// A log line.

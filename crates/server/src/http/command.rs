@@ -20,7 +20,8 @@ use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use reply::{MAX_ELEMENTS, RedisReply};
+use reply::MAX_ELEMENTS;
+pub use reply::RedisReply;
 
 pub fn routes(api: Api) -> Api {
     let doc = Doc::new("Run one non-blocking Redis data command with the caller's permissions.")

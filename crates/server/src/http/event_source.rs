@@ -10,13 +10,18 @@ use http::StatusCode;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 
 pub const MEDIA_TYPE: &str = "text/event-stream";
+/// The headers of a stream. The last one keeps nginx from buffering it.
+pub const HEADERS: [(&str, &str); 3] =
+    [("content-type", MEDIA_TYPE), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
 /// No problem document is longer.
 const MAX_PROBLEM: usize = 64 << 10;
 
-/// Whether a request asks for a watch as an `EventSource` does.
+/// Whether a request asks for a watch or a subscription as an `EventSource` does.
 pub fn is_sent_by_one(request: &Request) -> bool {
     let route = request.uri().path().strip_prefix("/v1/keyspaces/");
-    route.and_then(|route| route.split_once('/')).is_some_and(|(_, rest)| rest == "watch")
+    let is_watch =
+        route.and_then(|route| route.split_once('/')).is_some_and(|(_, rest)| rest == "watch");
+    (is_watch || request.uri().path() == "/v1/subscribe")
         && request.headers().get(ACCEPT).is_some_and(|accept| accept == MEDIA_TYPE)
 }
 

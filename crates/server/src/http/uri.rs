@@ -83,6 +83,11 @@ impl Query {
         }
     }
 
+    /// The number of parameters, including repeated ones.
+    pub const fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// A parameter as bytes, if it is there.
     pub fn bytes(&self, name: &str) -> Option<Bytes> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, bytes)| bytes.clone())

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
-use super::event_source::MEDIA_TYPE;
+use super::event_source::{HEADERS, MEDIA_TYPE};
 use super::problem::Problem;
 use super::uri::{Path, Query};
 use super::{schema, text};
@@ -108,10 +108,7 @@ async fn watch(
     let credentials = Credentials::of_request(&headers, &extensions);
     let watcher = app.watches().open(identity, credentials, request).await?;
     let body = Body::from_stream(watcher.into_stream().map(move |next| message(next, want)));
-    // The last one keeps nginx from buffering the stream.
-    let headers =
-        [("content-type", MEDIA_TYPE), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
-    Ok((headers, body).into_response())
+    Ok((HEADERS, body).into_response())
 }
 
 fn last_event_id(headers: &HeaderMap) -> Outcome<Option<String>> {

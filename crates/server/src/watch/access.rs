@@ -1,25 +1,18 @@
 //! The permissions of a watch: those of a get or a scan, checked again while it runs.
 
-use std::time::Duration;
-
 use kvorum_auth::{Authenticator, Credentials};
 use kvorum_core::{EventKind, Identity, KeyEvent, Mono, Outcome, Verbs, Want};
-use tokio::time::Instant;
 
 use super::index::Target;
-
-/// How often a busy watch checks that its token has not expired.
-const TOKEN_INTERVAL: Duration = Duration::from_secs(1);
+use crate::stream_login::StreamLogin;
 
 /// The caller of a watch.
 #[derive(Debug)]
 pub struct Access {
     authenticator: Authenticator,
     identity: Identity,
-    credentials: Credentials,
+    login: StreamLogin,
     want: Want,
-    /// The policy generation and time of the last check.
-    checked: Option<(u64, Instant)>,
 }
 
 impl Access {
@@ -29,7 +22,7 @@ impl Access {
         credentials: Credentials,
         want: Want,
     ) -> Access {
-        Access { authenticator, identity, credentials, want, checked: None }
+        Access { authenticator, identity, login: StreamLogin::new(credentials), want }
     }
 
     pub const fn identity(&self) -> &Identity {
@@ -50,16 +43,8 @@ impl Access {
 
     /// Authenticates and authorizes again if users have changed or a token may have expired.
     pub async fn renew(&mut self, keyspace: &str, target: &Target) -> Outcome<()> {
-        let current = self.authenticator.generation();
-        let expires = matches!(self.credentials, Credentials::Bearer(_));
-        let holds = |(generation, at): (u64, Instant)| {
-            generation == current && !(expires && at.elapsed() >= TOKEN_INTERVAL)
-        };
-        if !self.authenticator.is_required() || self.checked.is_some_and(holds) {
-            return Ok(());
-        }
-        self.identity = self.authenticator.identify(self.credentials.clone(), None).await?.identity;
-        self.checked = Some((current, Instant::now()));
+        let Some(identity) = self.login.renew(&self.authenticator).await? else { return Ok(()) };
+        self.identity = identity;
         self.authorize(keyspace, target)
     }
 

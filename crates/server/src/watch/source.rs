@@ -52,6 +52,10 @@ impl Readers {
         self.permits.close();
     }
 
+    pub fn is_closed(&self) -> bool {
+        self.permits.is_closed()
+    }
+
     async fn run<T>(&self, read: impl Future<Output = Outcome<T>>) -> Outcome<T> {
         let _permit = self.permits.acquire().await.map_err(|_| STOPPING)?;
         read.await
@@ -70,7 +74,7 @@ pub struct Source {
 impl Source {
     /// Enables the feed of a keyspace.
     pub async fn open(data: Data, name: &str, readers: Readers) -> Outcome<Source> {
-        if readers.permits.is_closed() {
+        if readers.is_closed() {
             return Err(STOPPING);
         }
         data.enable_feed().await?;

@@ -1,9 +1,11 @@
 //! Every Redis command, HTTP route and RPC, tried by users with few permissions. The node's own lists
 //! say which there are, so a new one fails these tests until it has a row.
 
+mod diagnostics;
 mod grpc;
 mod redis;
 mod rest;
+mod subscriptions;
 
 use std::collections::BTreeSet;
 

@@ -142,3 +142,18 @@ fn assert_every_node_answers(cluster: &Cluster, keys: &[String]) {
         }
     }
 }
+
+#[test]
+fn slow_grpc_request_is_logged_with_its_client() {
+    let cluster = Cluster::start();
+    let [leader, followers @ ..] = cluster.roles("slow");
+    let node = cluster.node(leader);
+    followers.iter().for_each(|id| cluster.node(*id).freeze());
+    let words = ["put", "slow", "v", "--timeout", "300ms", "--endpoint", &node.endpoint()];
+    assert_eq!(kvorum_e2e::run_with(&words, &[], "").0, 3);
+    let slow = kvorum_e2e::until("the put is listed", || {
+        let activity = kvorum_e2e::http::get(node.ports().http, "/v1/activity").unwrap().json();
+        activity["slow"].as_array()?.iter().find(|one| one["key_start"] == "slow").cloned()
+    });
+    assert_eq!(slow["client"], "127.0.0.1");
+}

@@ -225,6 +225,9 @@ fn peer_ports_require_node_certificate() {
     let path = "/kvorum.peer.v1.Introduction/Hello";
     let refused = curl(&certs, ports.grpc, path, &[&grpc[..], &alice].concat());
     assert!(text(&refused.stdout).contains("grpc-status: 7"), "{refused:?}");
+    let path = "/kvorum.peer.v1.Diagnostics/GetLog";
+    let refused = curl(&certs, ports.grpc, path, &[&grpc[..], &alice].concat());
+    assert!(text(&refused.stdout).contains("grpc-status: 7"), "{refused:?}");
     // The same certificate is good for what users do.
     assert!(curl(&certs, ports.http, "/readyz", &alice).status.success());
 }

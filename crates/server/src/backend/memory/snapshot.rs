@@ -77,6 +77,7 @@ fn activity() -> Activity {
         waited: Duration::from_millis(2),
         error: None,
         from_session: false,
+        client: Some([10, 0, 0, 7].into()),
     };
     let hot_keys = [HotKey { keyspace, key, per_second: 70 }].into();
     Activity { hot_keys, slow: [slow].into() }

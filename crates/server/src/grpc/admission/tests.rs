@@ -31,7 +31,7 @@ async fn code(grpc: &Grpc, path: &str, authorization: Option<&str>) -> Code {
 }
 
 #[tokio::test]
-async fn only_health_and_introduction_need_no_permissions() {
+async fn only_health_and_peer_services_need_no_permissions() {
     let world = World::new();
     let data = Data::new(Memory::new() as Arc<_>, "default");
     let watches = Watches::new(data.clone(), world.authenticator.clone());
@@ -40,7 +40,11 @@ async fn only_health_and_introduction_need_no_permissions() {
     for descriptors in DESCRIPTORS {
         for path in kvorum_proto::methods(descriptors).unwrap().into_iter().map(|(path, _)| path) {
             if need(&path) == Privilege::Nothing {
-                let open = ["/grpc.health.v1.Health/", "/kvorum.peer.v1.Introduction/"];
+                let open = [
+                    "/grpc.health.v1.Health/",
+                    "/kvorum.peer.v1.Introduction/",
+                    "/kvorum.peer.v1.Diagnostics/",
+                ];
                 assert!(open.iter().any(|service| path.starts_with(service)), "{path}");
                 continue;
             }

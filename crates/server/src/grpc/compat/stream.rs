@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use kvorum_auth::{on_behalf_of, present_client};
 use kvorum_node::SpanContext;
 use tokio::time::timeout;
 use tonic::Status;
@@ -33,14 +34,15 @@ pub fn stream<T: Send + 'static>(
 ) -> rendezvous::Receiver<Result<T, Status>> {
     // One pair waits while the client reads the one before.
     let (messages, stream) = rendezvous::channel();
-    tokio::spawn(SpanContext::carry(async move {
+    let sending = async move {
         let sent = timeout(LONGEST, send(reader, message, &messages)).await;
         drop(permit);
         if sent.is_err() {
             // Whoever reads on learns that this is not all; a client that has gone need not.
             messages.send(Err(too_long())).await;
         }
-    }));
+    };
+    tokio::spawn(on_behalf_of(present_client(), SpanContext::carry(sending)));
     stream
 }
 

@@ -23,8 +23,10 @@ use super::{
 const TABLE: &[Rows] = &[
     (OPEN, &[
         "grpc.health.v1.Health/Check", "grpc.health.v1.Health/Watch",
-        // It is for nodes, which have credentials of their own.
+        // These are for nodes, which have credentials of their own.
         "kvorum.peer.v1.Introduction/Hello => not authenticated as a node",
+        "kvorum.peer.v1.Diagnostics/GetActivity => not authenticated as a node",
+        "kvorum.peer.v1.Diagnostics/GetLog => not authenticated as a node",
     ]),
     (ANY_USER, &[
         "kvorum.v1.Admin/Status", "kvorum.v1.Admin/ListNodes", "kvorum.v1.Admin/ListKeyspaces",
@@ -154,6 +156,10 @@ fn message(path: &str, prefix: &'static str, port: u32, staging: String) -> Vec<
     }
 }
 
+fn is_for_nodes(path: &str) -> bool {
+    path.ends_with("/Hello") || path.starts_with("kvorum.peer.v1.Diagnostics/")
+}
+
 struct Grpc {
     runtime: Runtime,
     channel: Channel,
@@ -198,7 +204,7 @@ impl Protocol for Grpc {
             Ok(_) => Got::Done,
             Err(status) => match status.code() {
                 Code::Unauthenticated => Got::NoLogin,
-                Code::PermissionDenied if !path.ends_with("/Hello") => {
+                Code::PermissionDenied if !is_for_nodes(path) => {
                     Got::Denied(status.message().to_owned())
                 }
                 code => Got::Failed(format!("{code:?} {}", status.message())),

@@ -30,6 +30,8 @@ const TABLE: &[Rows] = &[
         r#"POST /v1/keyspaces/default/command {"command":["HGETALL","@h"]}"#,
         "GET /v1/keyspaces/default/keys/@s", "GET /v1/keyspaces/default/keys/@s/replicas",
         "GET /v1/keyspaces/default/collections/@h", "GET /v1/keyspaces/default/watch?key=@s",
+        "GET /v1/subscribe?channel=@c", "GET /v1/subscribe?pattern=@*", "GET /v1/subscribe?shard_channel=@c",
+        r#"POST /v1/keyspaces/default/command {"command":["PUBSUB","NUMSUB","@c"]}"#,
         "GET /api/kv/@s", "GET /kv/@s", "GET /get?key=@s",
         r#"POST /v1/keyspaces/default/batch {"operations":[{"op":"get","key":"@s"}]}"#,
         r#"POST /v1/keyspaces/default/txn {"then":[{"op":"get","key":"@s"}]}"#,
@@ -40,6 +42,7 @@ const TABLE: &[Rows] = &[
         "GET /v1/keyspaces/default/keys?prefix=@&values=true", "GET /v1/keyspaces/default/watch?prefix=@",
     ]),
     (WRITE, &[
+        r#"POST /v1/keyspaces/default/command {"command":["PUBLISH","@c","1"]}"#,
         r#"POST /v1/keyspaces/default/command {"command":["SET","@s","1"]}"#,
         r#"PUT /v1/keyspaces/default/keys/@s {"value":"1"}"#,
         r#"POST /v1/keyspaces/default/batch {"operations":[{"op":"put","key":"@s","value":"1"}]}"#,
@@ -60,7 +63,7 @@ const TABLE: &[Rows] = &[
         "GET /api/nodes/resources", "GET /api/cluster/pod-lifecycle",
     ]),
     (ADMIN, &[
-        "GET /v1/activity", "GET /v1/log", "POST /v1/repair",
+        "GET /v1/activity", "GET /v1/log", "GET /v1/cluster/activity", "GET /v1/cluster/log", "POST /v1/repair",
         "GET /v1/repair/quarantine", "DELETE /v1/repair/quarantine?all=true",
         "GET /v1/repair/quarantine/VERSION => 404", "DELETE /v1/repair/quarantine/VERSION => 404",
         "POST /v1/repair/quarantine/VERSION/restore => 404",
@@ -93,7 +96,8 @@ impl Protocol for Rest {
         let [method, path, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
         let mut headers = vec![("content-type", "application/json")];
         headers.extend(caller.user.map(|user| ("authorization", authorization(user))));
-        if path.contains("/watch") && opens_stream(self.0, path, &headers) {
+        let is_stream = path.contains("/watch") || path.starts_with("/v1/subscribe");
+        if is_stream && opens_stream(self.0, path, &headers) {
             return Got::Done;
         }
         let response = http::request(self.0, method, path, &headers, body.as_bytes()).unwrap();

@@ -1,0 +1,109 @@
+//! A session that holds one pub/sub subscription for another front end.
+
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_auth::Author;
+use kvorum_core::Executed;
+use kvorum_node::{
+    CommandFailure, Flow, NodeView, OffloadedTask, Port, Session as _, Topic, TopicKind,
+};
+use tokio::sync::Notify;
+
+use super::{CommandRunner, encode, parse_failure};
+use crate::confirmation::Signal;
+use crate::session::Session;
+
+/// A subscription, which ends when it is dropped. Like every session, it stays on one thread.
+pub struct Subscription<'a> {
+    node: &'a dyn NodeView,
+    session: Session,
+    woken: Arc<Signal>,
+    task: Option<OffloadedTask>,
+}
+
+impl CommandRunner {
+    /// Starts a subscription. The caller must end it if the user's permissions change.
+    ///
+    /// # Errors
+    /// The session cannot start. A refusal of the topic comes from [`Subscription::receive`].
+    pub fn subscribe<'a>(
+        &self,
+        author: Author,
+        topic: Topic,
+        node: &'a dyn NodeView,
+    ) -> Result<Subscription<'a>, CommandFailure> {
+        let command = match topic.kind {
+            TopicKind::Channel => "SUBSCRIBE",
+            TopicKind::Pattern => "PSUBSCRIBE",
+            TopicKind::Shard => "SSUBSCRIBE",
+        };
+        let unspecified = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
+        let address = author.from.map_or(unspecified, |ip| SocketAddr::new(ip, 0));
+        let mut session = Session::new(Arc::clone(&self.server), address, None);
+        let woken = Arc::new(Signal(Notify::new()));
+        session.attach(Arc::clone(&woken).into(), unspecified);
+        let mut input = encode(vec![command.into(), topic.name]);
+        let mut subscription = Subscription { node, session, woken, task: None };
+        subscription
+            .step(|session, port| session.execute_as(author.identity, None, &mut input, port))
+            .map_err(|error| CommandFailure::new(error.code, &error.text, Executed::No))?;
+        Ok(subscription)
+    }
+}
+
+impl Subscription<'_> {
+    /// Waits for whole RESP2 replies: first the confirmation, then messages. It is cancel safe.
+    /// `None` once the session is closed, by `CLIENT KILL` or because it has missed messages.
+    ///
+    /// # Errors
+    /// The refusal of the subscription.
+    pub async fn receive(&mut self) -> Result<Option<Bytes>, CommandFailure> {
+        while self.step(Session::woken) == Flow::Continue {
+            let mut replies = BytesMut::new();
+            while !self.session.output().is_empty() {
+                replies.unsplit(self.session.output().split());
+            }
+            if let Some(line) = replies.strip_prefix(b"-") {
+                return Err(parse_failure(
+                    String::from_utf8_lossy(line).trim_end(),
+                    true,
+                    Executed::No,
+                ));
+            }
+            if !replies.is_empty() {
+                return Ok(Some(replies.freeze()));
+            }
+            if let Some(task) = self.session.offloaded_task() {
+                self.task = Some(task.into_future());
+            }
+            if let Some(task) = &mut self.task {
+                task.await;
+                self.task = None;
+                self.step(Session::offloaded_task_done);
+            } else {
+                self.woken.0.notified().await;
+            }
+        }
+        Ok(None)
+    }
+
+    /// The bytes of the messages that wait in its mailbox.
+    #[must_use]
+    pub fn backlog(&self) -> usize {
+        self.session.buffered_bytes()
+    }
+
+    /// A subscriber submits no request, so the port's calls stay empty.
+    fn step<T>(&mut self, step: impl FnOnce(&mut Session, &mut Port<'_>) -> T) -> T {
+        step(&mut self.session, &mut Port::new(self.node, &mut 0, &mut Vec::new()))
+    }
+}
+
+impl fmt::Debug for Subscription<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Subscription")
+    }
+}
