@@ -75,10 +75,7 @@ export interface Request {
 
 /** Asks the node that served this page. Paths are relative to `/ui/`, so that a proxy may add a prefix. */
 export async function ask<T>(path: string, request: Request = {}): Promise<Answer<T>> {
-  const headers = new Headers(request.headers);
-  if (credentials) headers.set("Authorization", credentials);
-  // The browser would ask for a password before this page can.
-  headers.set("X-Requested-With", "XMLHttpRequest");
+  const headers = withCredentials(request.headers);
   const patience = AbortSignal.timeout(request.timeoutMs ?? PATIENCE_MS);
   const signal = request.signal ? AbortSignal.any([request.signal, patience]) : patience;
   let response: Response;
@@ -91,14 +88,23 @@ export async function ask<T>(path: string, request: Request = {}): Promise<Answe
     if (request.signal?.aborted) throw error;
     throw new Failure("the node does not answer", 0, "SILENCE", "unknown");
   }
-  if (response.status === 401) refused.forEach((call) => call());
-  const body = parsed(text);
-  if (!response.ok) {
-    const { detail, code, executed } = (body ?? {}) as Record<string, string | undefined>;
-    const message = detail ?? `the node answered ${response.status}`;
-    throw new Failure(message, response.status, code ?? "", executed ?? "unknown");
-  }
-  return { body: body as T, etag: response.headers.get("ETag") };
+  if (!response.ok) throw failureOf(response.status, text);
+  return { body: parsed(text) as T, etag: response.headers.get("ETag") };
+}
+
+export function withCredentials(given?: Record<string, string>): Headers {
+  const headers = new Headers(given);
+  if (credentials) headers.set("Authorization", credentials);
+  // The browser would ask for a password before this page can.
+  headers.set("X-Requested-With", "XMLHttpRequest");
+  return headers;
+}
+
+/** Reads a problem document. Status 401 also opens the login page. */
+export function failureOf(status: number, text: string): Failure {
+  if (status === 401) refused.forEach((call) => call());
+  const { detail, code, executed } = (parsed(text) ?? {}) as Record<string, string | undefined>;
+  return new Failure(detail ?? `the node answered ${status}`, status, code ?? "", executed ?? "unknown");
 }
 
 function parsed(text: string): unknown {
@@ -388,6 +394,7 @@ export interface SlowRequest {
   key_length: number;
   took_us: number;
   waited_us: number;
+  client: string | null;
   error: string | null;
 }
 
@@ -407,8 +414,7 @@ export interface Encryption {
 export interface Activity {
   hot_keys: HotKey[];
   slow: SlowRequest[];
-  /** Absent if a load balancer has picked an older node. */
-  slow_commands?: SlowCommand[];
+  slow_commands: SlowCommand[];
 }
 
 export interface LogLine {
@@ -421,6 +427,7 @@ export interface LogLine {
 export interface Log {
   lines: LogLine[];
   newest: number;
+  started_s: number;
 }
 
 export interface Caller {

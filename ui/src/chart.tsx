@@ -1,4 +1,4 @@
-// Lines over the last ten minutes.
+// Lines over time.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
@@ -18,16 +18,18 @@ interface Props {
   title: string;
   /** In seconds since 1970, rising. */
   times: number[];
+  /** The longest time span that is drawn. */
+  seconds: number;
   lines: Line[];
   format: (value: number) => string;
 }
 
 const HEIGHT = 168;
-/** The times that are drawn, in seconds: what there is, up to ten minutes. */
-const [LEAST, MOST] = [60, 600];
+/** The shortest time span that is drawn, in seconds. */
+const LEAST = 60;
 /** Distances between ticks. Labels show whole numbers and whole seconds, so finer ones would repeat. */
 const VALUE_STEPS = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((step) => step * 10 ** power)).flat();
-const TIME_STEPS = [1, 5, 10, 15, 30, 60, 120, 300, 600];
+const TIME_STEPS = [1, 5, 10, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 10_800, 21_600, 43_200];
 
 /** A colour of the style sheet as the canvas wants it. */
 function colour(name: string): string {
@@ -45,7 +47,7 @@ function clock(at: number, splits: number[]): string {
   return splits.every((split) => split % 60 === 0) ? full.slice(0, 5) : full;
 }
 
-export function Chart({ title, times, lines, format }: Props) {
+export function Chart({ title, times, seconds, lines, format }: Props) {
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
   const [at, setAt] = useState<number | null>(null);
@@ -66,7 +68,7 @@ export function Chart({ title, times, lines, format }: Props) {
       legend: { show: false },
       padding: [8, 26, 0, 0],
       scales: {
-        x: { range: (_, start, end) => [end - Math.min(Math.max(end - start, LEAST), MOST), end] },
+        x: { range: (_, start, end) => [end - Math.min(Math.max(end - start, LEAST), seconds), end] },
         y: { range: (_, __, most) => [0, Math.max(most * 1.15, 1)] },
       },
       axes: [
@@ -92,7 +94,7 @@ export function Chart({ title, times, lines, format }: Props) {
       drawn.destroy();
       plot.current = null;
     };
-  }, [dark, names]);
+  }, [dark, names, seconds]);
 
   useEffect(() => plot.current?.setData(latest.current), [times]);
 

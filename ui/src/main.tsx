@@ -11,6 +11,7 @@ import { Keyspaces } from "./pages/keyspaces";
 import { LogPage } from "./pages/log";
 import { Nodes } from "./pages/nodes";
 import { Overview } from "./pages/overview";
+import { PubSubPage } from "./pages/pubsub";
 import { RepairPage } from "./pages/repair";
 import { UsersPage } from "./pages/users";
 import { Dot, Empty, type Health, toneOf, uiOf, useFocus } from "./parts";
@@ -25,6 +26,7 @@ const PAGES = [
   ["keyspaces", "Keyspaces"],
   ["keys", "Keys"],
   ["console", "Console"],
+  ["pubsub", "Pub/Sub"],
   ["repair", "Repair"],
   ["activity", "Activity"],
   ["log", "Log"],
@@ -86,8 +88,8 @@ function Content({ page, cluster, keyspaces, name, caller, onKeyspaces }: {
   onKeyspaces: () => void;
 }) {
   const admin = caller?.may_administer ?? false;
-  if (page === "log") return <LogPage name={name} />;
-  if (page === "activity") return <ActivityPage name={name} />;
+  if (page === "log") return <LogPage />;
+  if (page === "activity") return <ActivityPage />;
   if (page === "users" && caller && !caller.may_change_users) {
     return <Empty>Managing users requires admin permissions and a node with authentication enabled.</Empty>;
   }
@@ -99,6 +101,7 @@ function Content({ page, cluster, keyspaces, name, caller, onKeyspaces }: {
   if (keyspaces && page === "keyspaces") return <Keyspaces keyspaces={keyspaces} admin={admin} onChange={onKeyspaces} />;
   if (keyspaces && page === "keys") return <Keys keyspaces={keyspaces} />;
   if (keyspaces && page === "console") return <ConsolePage keyspaces={keyspaces} />;
+  if (keyspaces && page === "pubsub") return <PubSubPage keyspace={keyspaces[0]?.name ?? "default"} />;
   if (PAGES.some(([known]) => known !== "" && known === page)) return <p class="empty">Loading …</p>;
   return <Overview nodes={cluster?.nodes} health={cluster?.health} admin={admin} />;
 }

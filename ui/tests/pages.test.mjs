@@ -18,6 +18,7 @@ const PAGES = [
   ["keys", "keys", ".list a"],
   ["key", "keys?ks=default&key=user%253A1", ".replicas .dot"],
   ["console", "console", ".console"],
+  ["pubsub", "pubsub", "textarea"],
   ["repair", "repair", ".chunks"],
   ["activity", "activity", "[aria-label='Slow Redis commands']"],
   ["log", "log", ".lines li"],
@@ -223,8 +224,9 @@ test("a request that had to wait is listed, however long its key is", async () =
   cluster.resume(2);
   cluster.resume(3);
   await written;
-  await page.goto(cluster.ui(1, "activity"));
-  await page.getByRole("table", { name: "Slow operations" }).getByText(key.slice(0, 16)).first().waitFor();
+  await page.goto(cluster.ui(2, "activity"));
+  const row = page.getByRole("table", { name: "Slow operations" }).getByRole("row").filter({ hasText: key.slice(0, 16) });
+  assert.match(await row.first().innerText(), /node-1\s[^]*127\.0\.0\.1/);
 });
 
 test("a slow Redis command is listed as it was sent, with its client", async () => {
@@ -243,6 +245,63 @@ test("the log is followed, and filtered by text", async () => {
   await page.locator(".lines li", { hasText: "node 2 is alive" }).first().waitFor();
   await page.getByRole("searchbox").fill("nobody says this");
   await page.getByText("No such line").waitFor();
+});
+
+test("the log merges all nodes, names a missing one, and follows it through a restart", async () => {
+  await page.getByRole("searchbox").fill("");
+  const nodes = async () => [...new Set(await page.locator(".lines time + b").allInnerTexts())].sort().join();
+  await until("all nodes have lines", PATIENCE_MS, async () => (await nodes()) === "node-1,node-2,node-3");
+  await page.getByLabel("Shown nodes").selectOption("node-3");
+  await until("only node 3 has lines", PATIENCE_MS, async () => (await nodes()) === "node-3");
+  await cluster.kill(3);
+  await page.getByText("No report from node-3").waitFor();
+  const before = await page.locator(".lines li").count();
+  cluster.launch(3);
+  await cluster.serves(3);
+  await until("the lines of both processes are shown once", PATIENCE_MS, async () => {
+    const { lines } = await (await fetch(`http://127.0.0.1:${cluster.ports(3).http}/v1/log?level=info&limit=1000`)).json();
+    return (await page.locator(".lines li").count()) === before + lines.length;
+  });
+});
+
+test("the overview draws a day of history", async () => {
+  const day = await open();
+  const samples = Array.from({ length: 1440 }, (_, at) => {
+    const load = { reads: at, writes: at % 200, failures: 0, median_us: 300, p99_us: 900 };
+    return { at_ms: Date.now() - (1440 - at) * 60_000, nodes: { 1: load } };
+  });
+  await day.route(/resolution=1m/, (route) => route.fulfill({ json: { samples: route.request().url().endsWith("=0") ? samples : [] } }));
+  await day.goto(cluster.ui(1));
+  for (const [name, points] of [["3 h", 180], ["24 h", 1440]]) {
+    await day.getByRole("button", { name }).click();
+    await until(`${name} has ${points} points`, PATIENCE_MS, async () => (await day.locator(".spark polyline").first().evaluate((line) => line.points.length)) === points);
+  }
+  await shoot(day, "overview-day");
+  await day.close();
+});
+
+test("pub/sub shows messages of other nodes as text, publishes, and unsubscribes", async () => {
+  await page.goto(cluster.ui(1, "pubsub"));
+  await page.getByLabel("Subscribe to").fill("news.*");
+  await page.getByRole("button", { name: "Subscribe" }).click();
+  await page.getByText(/^Subscribed/).waitFor();
+  assert.equal(cluster.redis(2, "publish", "news.a", "<img src=x>\u202e\n\ndata: 1"), "1");
+  await page.getByText(String.raw`<img src=x>\xe2\x80\xae\x0a\x0adata: 1`).waitFor();
+  await page.getByRole("textbox", { name: "Channel" }).fill("news.b");
+  await page.getByRole("textbox", { name: "Message" }).fill("long".repeat(600));
+  await page.getByRole("button", { name: "Publish" }).click();
+  await page.getByText("Published to 1 subscriber.").waitFor();
+  await page.getByRole("cell", { name: "long …" }).waitFor();
+  await shoot(page, "pubsub-messages");
+  cluster.redis(3, "-r", "800", "publish", "news.c", "busy");
+  await page.getByText("802 messages, of which the last 500 are shown").waitFor();
+  assert.equal(await page.locator("tbody tr").count(), 500);
+  assert.equal(cluster.redis(1, "client", "kill", "type", "pubsub"), "1");
+  await page.getByRole("alert").getByText("the subscription has ended").waitFor();
+  await page.getByRole("button", { name: "Subscribe" }).click();
+  await page.getByText(/^Subscribed/).waitFor();
+  await page.getByRole("link", { name: "Console" }).click();
+  await until("leaving the page unsubscribes", PATIENCE_MS, async () => cluster.redis(2, "pubsub", "numpat") === "0");
 });
 
 test("a node that is killed turns red within ten seconds, and recovers", async () => {

@@ -1,14 +1,15 @@
-// The last lines of the node's log, as they are written.
+// The last lines of all nodes' logs, as they are written.
 
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
-import { type Log, type LogLine, get } from "../api";
+import { type Log, type LogLine } from "../api";
 import { visible } from "../bytes";
 import { dateTime, time } from "../format";
 import { Choice, Empty, Search, Trouble } from "../parts";
 import { usePoll } from "../poll";
+import { MissingReports, NodeFilter, type NodeReport, gather, useNodeFilter } from "../reports";
 
-/** How many lines are kept in the page. */
+/** How many lines are kept per node, and shown at once. */
 const KEPT = 1000;
 
 const LEVELS = [
@@ -19,34 +20,51 @@ const LEVELS = [
 ] as const;
 type Level = (typeof LEVELS)[number][0];
 
-export function LogPage({ name }: { name: string }) {
+interface Line extends LogLine {
+  key: string;
+  node: string;
+}
+
+/** The lines that were read from one node, and where to continue. */
+interface Tail {
+  lines: Line[];
+  after: number;
+  started_s: number;
+}
+
+function extend(tails: Map<number, Tail>, { id, name, report }: NodeReport<Log>): void {
+  if (!report) return;
+  const { started_s, newest } = report;
+  const tail = tails.get(id) ?? { lines: [], after: 0, started_s };
+  // A restarted node numbers its lines from one, so it is read again from the start.
+  if (started_s !== tail.started_s) {
+    tails.set(id, { lines: tail.lines, after: 0, started_s });
+    return;
+  }
+  const added = report.lines.filter((line) => line.number > tail.after).map((line) => ({ ...line, key: `${id} ${started_s} ${line.number}`, node: name }));
+  tails.set(id, { lines: [...tail.lines, ...added].slice(-KEPT), after: Math.max(tail.after, newest), started_s });
+}
+
+export function LogPage() {
   const [level, setLevel] = useState<Level>("info");
   const [text, setText] = useState("");
   const [follow, setFollow] = useState(true);
-  const [lines, setLines] = useState<LogLine[]>([]);
-  const seen = useRef(0);
   const list = useRef<HTMLOListElement>(null);
   const filter = `${level} ${text}`;
-
-  useEffect(() => {
-    seen.current = 0;
-    setLines([]);
-  }, [filter]);
+  const tails = useMemo(() => new Map<number, Tail>(), [filter]);
+  const isShown = useNodeFilter();
 
   const { data, failure } = usePoll(`log ${filter}`, 1000, async (signal) => {
-    const query = `after=${seen.current}&level=${level}&text=${encodeURIComponent(text)}&limit=${KEPT}`;
-    const log = await get<Log>(`/v1/log?${query}`, signal);
-    // A node that was started again counts from one.
-    const restarted = log.newest < seen.current;
-    seen.current = restarted ? 0 : log.newest;
-    if (restarted) setLines([]);
-    else if (log.lines.length > 0) setLines((before) => [...before, ...log.lines].slice(-KEPT));
-    return log.newest;
+    const after = [...tails].map(([id, tail]) => `${id}:${tail.after}`).join();
+    const nodes = await gather<Log>(`log?after=${after}&level=${level}&text=${encodeURIComponent(text)}&limit=${KEPT}`, signal);
+    nodes.forEach((node) => extend(tails, node));
+    return nodes;
   });
+  const lines = [...tails].flatMap(([id, tail]) => (isShown(id) ? tail.lines : [])).sort((a, b) => a.at_ms - b.at_ms).slice(-KEPT);
 
   useLayoutEffect(() => {
     if (follow && list.current) list.current.scrollTop = list.current.scrollHeight;
-  }, [lines, follow]);
+  }, [lines.length, lines.at(-1), follow]);
 
   const onScroll = () => {
     const element = list.current;
@@ -56,22 +74,25 @@ export function LogPage({ name }: { name: string }) {
   return (
     <div class="log">
       <div class="heading">
-        <h1>Log of {name}</h1>
+        <h1>Log</h1>
         <Choice label="Minimum level" options={LEVELS} value={level} onChange={setLevel} />
       </div>
       <div class="tools">
         <Search label="Lines that contain" placeholder="Contains …  ( / )" value={text} onInput={setText} />
+        <NodeFilter nodes={data ?? []} />
         <button type="button" class="quiet" aria-pressed={follow} onClick={() => setFollow(!follow)}>
           {follow ? "Following" : "Follow"}
         </button>
       </div>
       <Trouble failure={failure} />
+      <MissingReports nodes={data?.filter(({ id }) => isShown(id)) ?? []} />
       {data !== undefined && lines.length === 0 && <Empty>No such line among the last {KEPT}.</Empty>}
       {lines.length > 0 && (
         <ol ref={list} class="lines" tabIndex={0} onScroll={onScroll} aria-label="Lines">
           {lines.map((line) => (
-            <li key={line.number} class={line.level}>
+            <li key={line.key} class={line.level}>
               <time title={dateTime(line.at_ms)}>{time(line.at_ms)}</time>
+              <b>{line.node}</b>
               <b>{line.level}</b>
               <span>{visible(line.text)}</span>
             </li>

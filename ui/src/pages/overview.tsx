@@ -3,21 +3,28 @@
 import { type Encryption, type Load, type Node, type PartitionHealth, type Problem, type Problems, type Sample, get } from "../api";
 import { Chart, Spark } from "../chart";
 import { ago, count, exact, many, micros, size, span } from "../format";
-import { Backticks, Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
+import { Backticks, Choice, Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
 import { usePoll } from "../poll";
+import { replace, to, useRoute } from "../route";
 
 const WORDS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"];
 
-/** How many samples are drawn at most: ten minutes, every two seconds. */
-const SAMPLES = 300;
+const RANGES = [
+  { name: "10 min", resolution: "2s", samples: 300, seconds: 600 },
+  { name: "3 h", resolution: "1m", samples: 180, seconds: 3 * 3600 },
+  { name: "24 h", resolution: "1m", samples: 1440, seconds: 24 * 3600 },
+] as const;
+type Range = (typeof RANGES)[number];
 
-let samples: Sample[] = [];
+const histories = new Map<Range, Sample[]>();
 
 /** Only what is new is asked for; the page keeps the rest. */
-async function history(signal: AbortSignal): Promise<Sample[]> {
-  const newest = samples.at(-1)?.at_ms ?? 0;
-  const { samples: later } = await get<{ samples: Sample[] }>(`/v1/history?after=${newest}`, signal);
-  if (later.length > 0) samples = [...samples, ...later].slice(-SAMPLES);
+async function history(range: Range, signal: AbortSignal): Promise<Sample[]> {
+  const known = histories.get(range) ?? [];
+  const newest = known.at(-1)?.at_ms ?? 0;
+  const { samples: later } = await get<{ samples: Sample[] }>(`/v1/history?resolution=${range.resolution}&after=${newest}`, signal);
+  const samples = [...known, ...later].slice(-range.samples);
+  histories.set(range, samples);
   return samples;
 }
 
@@ -27,7 +34,9 @@ const most = (sample: Sample, of: (load: Load) => number) =>
   Object.values(sample.nodes).reduce((top, load) => Math.max(top, of(load)), 0);
 
 export function Overview({ nodes, health, admin }: { nodes: Node[] | undefined; health: Problems | undefined; admin: boolean }) {
-  const { data, failure } = usePoll("history", 2000, history);
+  const chosen = useRoute().parameters.get("range");
+  const range = RANGES.find(({ name }) => name === chosen) ?? RANGES[0];
+  const { data, failure } = usePoll(`history ${range.name}`, 2000, (signal) => history(range, signal));
   if (!nodes || !health) return <p class="empty">Loading …</p>;
   const drawn = data ?? [];
   const times = drawn.map((sample) => sample.at_ms / 1000);
@@ -36,14 +45,19 @@ export function Overview({ nodes, health, admin }: { nodes: Node[] | undefined; 
       <Verdict nodes={nodes} health={health} />
       <Trouble failure={failure} />
       <Totals nodes={nodes} />
-      <p class="muted">
-        Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}
-        {admin && nodes.some((node) => node.id === health.node) && <EncryptionState />}
-      </p>
+      <div class="heading">
+        <p class="muted">
+          Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}
+          {admin && nodes.some((node) => node.id === health.node) && <EncryptionState />}
+        </p>
+        <Choice label="Time range" options={RANGES.map(({ name }) => [name, name] as const)} value={range.name} onChange={(name) => replace(to("", { range: name }))} />
+      </div>
+      {range.resolution === "1m" && <p class="muted">Each point has one minute's mean rate and highest latency, since this node started.</p>}
       <div class="charts">
         <Chart
           title="Requests per second"
           times={times}
+          seconds={range.seconds}
           format={count}
           lines={[
             { name: "reads", colour: "first", values: drawn.map((one) => sum(one, (load) => load.reads)) },
@@ -53,6 +67,7 @@ export function Overview({ nodes, health, admin }: { nodes: Node[] | undefined; 
         <Chart
           title="Latency of the slowest node"
           times={times}
+          seconds={range.seconds}
           format={micros}
           lines={[
             { name: "p99", colour: "second", values: drawn.map((one) => most(one, (load) => load.p99_us)) },
@@ -189,7 +204,7 @@ function Card({ node, own, samples: drawn }: { node: Node; own: boolean; samples
         {own && <span class="muted">this node</span>}
         <Status node={node} />
       </header>
-      {!gone && <Spark values={requests} label={`Requests of ${node.name} in the last ten minutes`} />}
+      {!gone && <Spark values={requests} label={`Recent requests of ${node.name}`} />}
       <dl>
         {figures.map(([name, value]) => (
           <div key={name}>

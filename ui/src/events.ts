@@ -1,0 +1,25 @@
+// Server-sent events through `fetch`, because an `EventSource` cannot send credentials.
+
+import { failureOf, withCredentials } from "./api";
+
+/** The server sends a heartbeat every second. */
+const IDLE_TIMEOUT_MS = 35_000;
+
+/** Yields the events of each chunk. It ends only by throwing: a `Failure` from the server, or any other error. */
+export async function* events<T>(path: string, signal: AbortSignal): AsyncGenerator<T[], never> {
+  const response = await fetch(`..${path}`, { headers: withCredentials(), signal, cache: "no-store" });
+  if (!response.ok || !response.body) throw failureOf(response.status, await response.text());
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (;;) {
+    const timer = window.setTimeout(() => void reader.cancel(), IDLE_TIMEOUT_MS);
+    const { value } = await reader.read().finally(() => window.clearTimeout(timer));
+    if (value === undefined) throw new Error("the stream has ended");
+    const complete = (rest + value).split("\n\n");
+    rest = complete.pop() ?? "";
+    const dataAfter = (prefix: string): string[] => complete.filter((one) => one.startsWith(prefix)).map((one) => one.slice(prefix.length));
+    yield dataAfter("data: ").map((data) => JSON.parse(data) as T);
+    const [problem] = dataAfter("event: error\ndata: ");
+    if (problem) throw failureOf(response.status, problem);
+  }
+}
