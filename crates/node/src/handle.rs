@@ -5,10 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::time::Duration;
 
 use kvorum_control::{ClusterState, Command, Metadata};
 use kvorum_core::{
-    Error, Executed, Layout, NodeId, Now, Outcome, Reply, Request, RequestMemory, ScanLimit,
+    Error, Executed, Layout, Mono, NodeId, Now, Outcome, Reply, Request, RequestMemory, ScanLimit,
     Version,
 };
 use kvorum_replication::leaderless::quarantine::Discarded;
@@ -340,6 +341,18 @@ impl Node {
 impl NodeView for Node {
     fn now(&self) -> Now {
         Node::now(self)
+    }
+
+    fn stopwatch(&self) -> Mono {
+        Mono(0) + crate::clock::stopwatch()
+    }
+
+    fn script_stopwatch(&self) -> Option<fn() -> Duration> {
+        Some(crate::clock::stopwatch)
+    }
+
+    fn clock_resolution(&self) -> Option<Duration> {
+        Some(Duration::from_millis(1))
     }
 
     fn layout(&self) -> Option<Arc<Layout>> {

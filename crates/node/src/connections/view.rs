@@ -54,15 +54,15 @@ impl NodeView for View {
     }
 
     fn stopwatch(&self) -> Mono {
-        Mono(0) + crate::clock::stopwatch()
+        self.node.stopwatch()
     }
 
     fn script_stopwatch(&self) -> Option<fn() -> Duration> {
-        Some(crate::clock::stopwatch)
+        self.node.script_stopwatch()
     }
 
     fn clock_resolution(&self) -> Option<Duration> {
-        Some(Duration::from_millis(1))
+        self.node.clock_resolution()
     }
 
     fn layout(&self) -> Option<Arc<Layout>> {

@@ -1,7 +1,7 @@
 //! Nodes that stop, come back, or come back with less than they had.
 
 use kvorum_core::{Consistency, Error};
-use kvorum_node::Serving;
+use kvorum_node::{NodeView, Serving};
 
 use crate::world::{Running, World, eventually};
 
@@ -106,4 +106,15 @@ async fn down_node_identity_survives_peer_restart() {
     assert_eq!(seen(&first), Some(("third".to_owned(), 6381, false)));
     first.stop().await;
     second.stop().await;
+}
+
+/// Sessions of HTTP clients see a handle, and share a time budget with those of the Redis port.
+#[tokio::test]
+async fn handles_read_the_stopwatch_of_the_process() {
+    let world = World::new(3);
+    let nodes = world.start_all().await;
+    let readings = [0, 1, 2, 0].map(|index| nodes[index].node.stopwatch());
+    assert!(readings.is_sorted(), "{readings:?}");
+    assert!(nodes[0].node.script_stopwatch().is_some());
+    assert!(nodes[0].node.clock_resolution().is_some());
 }
