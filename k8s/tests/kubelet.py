@@ -131,6 +131,8 @@ class Pod:
         yield f"mount --bind {self.root} {self.root}"
         (self.root / "proc").mkdir(exist_ok=True)
         yield f"mount -t proc proc {self.root}/proc"
+        yield f"mkdir -p {self.root}/dev"
+        yield f"cp -a /dev/random /dev/urandom {self.root}/dev/"
         for mount in self.container["volumeMounts"]:
             binds.append((self.volumes / mount["name"], mount["mountPath"]))
         for source, target in binds:
