@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::administer;
 use crate::announcement::Announcement;
 use crate::batcher::Batcher;
+use crate::client_buffers::BufferShare;
 use crate::clock::Clock;
 use crate::cuts::{Cuts, Gate};
 use crate::guard::Guard;
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
     pub(crate) request_memory: RequestMemory,
+    pub(crate) client_buffers: BufferShare,
     /// The connection limit of each port.
     pub(crate) max_connections: usize,
     pub(crate) peer_address: SocketAddr,
@@ -81,6 +83,12 @@ pub(crate) type Ending = Result<(), StartError>;
 impl Node {
     pub(crate) fn new(shared: Arc<Shared>) -> Node {
         Node { shared }
+    }
+
+    /// An empty share of the memory that `client_buffer_limit` bounds.
+    #[must_use]
+    pub fn buffer_share(&self) -> BufferShare {
+        self.shared.client_buffers.sibling()
     }
 
     /// A number that changes whenever [`NodeView::cluster`] does.

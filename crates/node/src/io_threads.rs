@@ -75,7 +75,6 @@ impl IoThreads {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let count = options.io_threads.unwrap_or_else(|| default_count(cores));
         let count = if cfg!(target_os = "linux") { count } else { 0 };
-        let budget = Budget::new(options.client_buffer_bytes);
         let mut all = IoThreads {
             inline: None,
             handles: Vec::new(),
@@ -93,7 +92,7 @@ impl IoThreads {
             all.replies.push(Vec::new());
             let node = node.clone();
             let broker = broker.clone();
-            let budget = budget.for_another_thread();
+            let budget = Budget::new(node.buffer_share());
             let connect =
                 move |calls| Rc::new(Connections::new(index, node, calls, broker, budget));
             if let Some(queue) = &queue {

@@ -24,6 +24,7 @@ mod background;
 mod batcher;
 mod call_queue;
 mod callers;
+mod client_buffers;
 mod client_tls;
 mod clock;
 mod command_failure;
@@ -69,6 +70,7 @@ pub use kvorum_cluster::membership::{HealthReport, Load, MemberState, Secret};
 pub use kvorum_cluster::placement::MAX_DEFAULT_PARTITIONS;
 pub use kvorum_replication::leaderless::quarantine::{Cause, Entry as Quarantined};
 
+pub use client_buffers::BufferShare;
 pub use command_failure::CommandFailure;
 pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, ConnectionBudget, Incoming, Permit};

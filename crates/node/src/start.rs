@@ -27,6 +27,7 @@ use tokio::task::spawn_local;
 use crate::announcement::Announcement;
 use crate::batcher::Batcher;
 use crate::callers::Driver;
+use crate::client_buffers::BufferShare;
 use crate::clock::Clock;
 use crate::controller::{Bootstrap, Controller};
 use crate::guard::Guard;
@@ -259,6 +260,7 @@ fn share(
         join_audit: OnceLock::new(),
         max_value: options.max_value,
         request_memory: options.request_memory.clone(),
+        client_buffers: BufferShare::new(options.client_buffer_bytes),
         max_connections: options.max_connections,
         peer_address,
         master_key: options.master_key.clone(),

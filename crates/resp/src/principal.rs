@@ -19,6 +19,8 @@ use crate::arg::Arg;
 use crate::clients::Entry;
 use crate::database::{name_of, unassigned_number};
 
+pub(crate) const CONNECTION_QUOTA: &str = "the quota for connections of this user";
+
 /// The user of a connection.
 pub(crate) struct Principal {
     /// Who knows the users.
@@ -136,9 +138,9 @@ impl Principal {
         let own = login.rate_limit.as_ref();
         // Who logs in again does not need a second place.
         if !own.is_some_and(|own| self.place.as_ref().is_some_and(|place| place.is_of(own))) {
-            let what = "the quota for connections of this user";
-            self.place =
-                own.map(|own| own.connect().ok_or_else(|| own.exceeded(what))).transpose()?;
+            self.place = own
+                .map(|own| own.connect().ok_or_else(|| own.exceeded(CONNECTION_QUOTA)))
+                .transpose()?;
         }
         (self.generation, self.certified) = (generation, None);
         self.certificate = None;

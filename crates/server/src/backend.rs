@@ -7,7 +7,9 @@ use std::pin::Pin;
 
 use kvorum_auth::present_client;
 use kvorum_core::{NodeId, Outcome, Reply, Request, ScanLimit, Version};
-use kvorum_node::{KeyChange, Node, NodeStatus, NodeView, QuarantinePage, ReportKind, STOPPING};
+use kvorum_node::{
+    BufferShare, KeyChange, Node, NodeStatus, NodeView, QuarantinePage, ReportKind, STOPPING,
+};
 
 #[cfg(test)]
 pub mod memory;
@@ -39,6 +41,11 @@ pub trait Backend: NodeView + Send + Sync {
 
     /// See [`Node::flush_broker`].
     fn flush_broker(&self) {}
+
+    /// See [`Node::buffer_share`].
+    fn buffer_share(&self) -> BufferShare {
+        BufferShare::new(usize::MAX)
+    }
 
     /// See [`Node::fetch_report`].
     fn fetch_report<'a>(
@@ -89,6 +96,10 @@ impl Backend for Node {
 
     fn flush_broker(&self) {
         Node::flush_broker(self);
+    }
+
+    fn buffer_share(&self) -> BufferShare {
+        Node::buffer_share(self)
     }
 
     fn fetch_report<'a>(

@@ -24,6 +24,7 @@ mod repair;
 pub mod report;
 mod restore;
 mod scan;
+pub mod subscription;
 pub mod transfer;
 mod txn;
 pub mod unsent;

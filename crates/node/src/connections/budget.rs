@@ -6,11 +6,11 @@
 //! rest of its pipeline refused after a timeout.
 
 use std::cell::Cell;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kvorum_core::Mono;
+
+use crate::client_buffers::BufferShare;
 
 /// How often a throttled connection checks the budget again.
 pub(super) const RECHECK: Duration = Duration::from_millis(100);
@@ -27,8 +27,8 @@ pub(crate) struct Budget {
     pub(super) limit: usize,
     /// The bytes of this thread.
     used: Cell<usize>,
-    /// The whole units of all threads.
-    units: Arc<AtomicUsize>,
+    /// The whole units among them.
+    published: BufferShare,
 }
 
 /// One connection's share of the [`Budget`].
@@ -49,16 +49,12 @@ pub(super) enum Eviction {
 }
 
 impl Budget {
-    pub(crate) fn new(limit: usize) -> Budget {
-        Budget { limit, used: Cell::new(0), units: Arc::default() }
-    }
-
-    pub(crate) fn for_another_thread(&self) -> Budget {
-        Budget { limit: self.limit, used: Cell::new(0), units: Arc::clone(&self.units) }
+    pub(crate) const fn new(published: BufferShare) -> Budget {
+        Budget { limit: published.limit(), used: Cell::new(0), published }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.units.load(Ordering::Relaxed) * UNIT + self.used.get() % UNIT > self.limit
+        self.published.total() + self.used.get() % UNIT > self.limit
     }
 
     /// Records how many bytes a connection buffers now.
@@ -66,7 +62,7 @@ impl Budget {
         let before = self.used.replace(self.used.get() - share.bytes + bytes) / UNIT;
         let after = self.used.get() / UNIT;
         if after != before {
-            self.units.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+            self.published.resize(after * UNIT);
         }
         share.bytes = bytes;
     }
@@ -95,8 +91,8 @@ mod tests {
 
     #[test]
     fn threads_share_the_limit() {
-        let one = Budget::new(3 * UNIT);
-        let other = one.for_another_thread();
+        let one = Budget::new(BufferShare::new(3 * UNIT));
+        let other = Budget::new(one.published.sibling());
         let mut share = Share::default();
         one.update(&mut share, 2 * UNIT);
         other.update(&mut Share::default(), 2 * UNIT);
@@ -107,7 +103,7 @@ mod tests {
 
     #[test]
     fn connections_share_one_limit() {
-        let budget = Budget::new(100);
+        let budget = Budget::new(BufferShare::new(100));
         let mut a = Share::default();
         let mut b = Share::default();
         budget.update(&mut a, 60);

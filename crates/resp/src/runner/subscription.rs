@@ -5,16 +5,20 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_auth::Author;
+use kvorum_auth::{Author, ConnectionPermit};
 use kvorum_core::Executed;
 use kvorum_node::{
-    CommandFailure, Flow, NodeView, OffloadedTask, Port, Session as _, Topic, TopicKind,
+    BufferShare, CommandFailure, Flow, NodeView, OffloadedTask, Port, Session as _, Topic,
+    TopicKind,
 };
 use tokio::sync::Notify;
 
 use super::{CommandRunner, encode, parse_failure};
 use crate::confirmation::Signal;
+use crate::principal::CONNECTION_QUOTA;
+use crate::server::Server;
 use crate::session::Session;
+use crate::subscriptions::MIN_MAILBOX;
 
 /// A subscription, which ends when it is dropped. Like every session, it stays on one thread.
 pub struct Subscription<'a> {
@@ -22,19 +26,37 @@ pub struct Subscription<'a> {
     session: Session,
     woken: Arc<Signal>,
     task: Option<OffloadedTask>,
+    server: Arc<Server>,
+    share: BufferShare,
+    /// The length of the last replies, which the caller holds until it asks for more.
+    unread: usize,
+    _permit: Option<ConnectionPermit>,
 }
 
 impl CommandRunner {
     /// Starts a subscription. The caller must end it if the user's permissions change.
     ///
     /// # Errors
-    /// The session cannot start. A refusal of the topic comes from [`Subscription::receive`].
+    /// The user's connection quota is exhausted. A refusal of the topic comes from
+    /// [`Subscription::receive`].
     pub fn subscribe<'a>(
         &self,
         author: Author,
         topic: Topic,
+        share: BufferShare,
         node: &'a dyn NodeView,
     ) -> Result<Subscription<'a>, CommandFailure> {
+        let server = Arc::clone(&self.server);
+        let login =
+            author.identity.user().and_then(|user| server.authenticator.policy().log_in(user).ok());
+        let quota = login.and_then(|login| login.rate_limit);
+        let permit = quota
+            .map(|quota| {
+                quota
+                    .connect()
+                    .ok_or_else(|| CommandRunner::failure(&quota.exceeded(CONNECTION_QUOTA)))
+            })
+            .transpose()?;
         let command = match topic.kind {
             TopicKind::Channel => "SUBSCRIBE",
             TopicKind::Pattern => "PSUBSCRIBE",
@@ -46,7 +68,16 @@ impl CommandRunner {
         let woken = Arc::new(Signal(Notify::new()));
         session.attach(Arc::clone(&woken).into(), unspecified);
         let mut input = encode(vec![command.into(), topic.name]);
-        let mut subscription = Subscription { node, session, woken, task: None };
+        let mut subscription = Subscription {
+            node,
+            session,
+            woken,
+            task: None,
+            server,
+            share,
+            unread: 0,
+            _permit: permit,
+        };
         subscription
             .step(|session, port| session.execute_as(author.identity, None, &mut input, port))
             .map_err(|error| CommandFailure::new(error.code, &error.text, Executed::No))?;
@@ -56,12 +87,13 @@ impl CommandRunner {
 
 impl Subscription<'_> {
     /// Waits for whole RESP2 replies: first the confirmation, then messages. It is cancel safe.
-    /// `None` once the session is closed, by `CLIENT KILL` or because it has missed messages.
+    /// `None` once the session is closed, by `CLIENT KILL` or because it has fallen behind.
     ///
     /// # Errors
     /// The refusal of the subscription.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, CommandFailure> {
-        while self.step(Session::woken) == Flow::Continue {
+        self.unread = 0;
+        while self.fits_budget() && self.step(Session::woken) == Flow::Continue {
             let mut replies = BytesMut::new();
             while !self.session.output().is_empty() {
                 replies.unsplit(self.session.output().split());
@@ -74,6 +106,7 @@ impl Subscription<'_> {
                 ));
             }
             if !replies.is_empty() {
+                self.unread = replies.len();
                 return Ok(Some(replies.freeze()));
             }
             if let Some(task) = self.session.offloaded_task() {
@@ -90,10 +123,26 @@ impl Subscription<'_> {
         Ok(None)
     }
 
-    /// The bytes of the messages that wait in its mailbox.
-    #[must_use]
-    pub fn backlog(&self) -> usize {
-        self.session.buffered_bytes()
+    /// Accounts for the backlog while the client is not reading. Returns when the subscription must
+    /// be dropped to free memory. It is cancel safe.
+    pub async fn evicted(&self) {
+        while self.fits_budget() {
+            self.woken.0.notified().await;
+        }
+    }
+
+    /// Updates its share of the client buffers. While they are full, only a short backlog may stay.
+    fn fits_budget(&self) -> bool {
+        let backlog = self.session.buffered_bytes();
+        self.share.resize(backlog + self.unread);
+        if backlog <= MIN_MAILBOX || !self.share.is_full() {
+            return true;
+        }
+        self.server.meters.slow_subscriber();
+        tracing::warn!(
+            "client_buffer_limit is reached: disconnecting an HTTP subscriber with {backlog} unread bytes"
+        );
+        false
     }
 
     /// A subscriber submits no request, so the port's calls stay empty.

@@ -3,35 +3,31 @@
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_auth::{Author, on_behalf_of};
 use kvorum_core::{Error, Executed, Identity};
-use kvorum_node::{CommandFailure, SlowCommand, Topic};
-use kvorum_resp::{CommandCall, CommandRunner, Subscription};
+use kvorum_node::{CommandFailure, SlowCommand};
+use kvorum_resp::{CommandCall, CommandRunner};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::Data;
 use crate::backend::Backend;
 
 /// Each running command takes a thread, because a session cannot move between threads.
 const MAX_RUNNING: usize = 64;
-/// So does each subscription.
-const MAX_SUBSCRIPTIONS: usize = 64;
-/// The mailbox of a subscriber that is not reading. `client_buffer_limit` does not cover it.
-const MAX_BACKLOG: usize = 4 << 20;
-const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The runner and its concurrency limits.
 #[derive(Clone, Debug)]
 pub(super) struct Commands {
-    runner: CommandRunner,
+    pub(super) runner: CommandRunner,
     permits: Arc<Semaphore>,
-    subscriptions: Arc<Semaphore>,
+    /// The user of each subscription.
+    pub(super) subscribers: Arc<Mutex<Vec<Weak<Identity>>>>,
 }
 
 impl Data {
@@ -39,8 +35,7 @@ impl Data {
     #[must_use]
     pub fn with_redis(self, runner: CommandRunner) -> Data {
         let permits = Arc::new(Semaphore::new(MAX_RUNNING));
-        let subscriptions = Arc::new(Semaphore::new(MAX_SUBSCRIPTIONS));
-        Data { commands: Some(Commands { runner, permits, subscriptions }), ..self }
+        Data { commands: Some(Commands { runner, permits, subscribers: Arc::default() }), ..self }
     }
 
     /// See [`CommandRunner::slow_commands`].
@@ -88,75 +83,14 @@ impl Data {
         reply
     }
 
-    /// Subscribes to a topic. Returns the first replies in RESP2, and a receiver of the later ones. That
-    /// closes when the subscriber is disconnected; dropping it unsubscribes.
-    ///
-    /// # Errors
-    /// Those of `SUBSCRIBE`, `OVERLOAD` and `TIMEOUT`.
-    pub async fn subscribe(
-        &self,
-        author: Author,
-        topic: Topic,
-    ) -> Result<(Bytes, mpsc::Receiver<Bytes>), CommandFailure> {
-        let Commands { runner, subscriptions, .. } = self.commands()?;
-        let Ok(permit) = subscriptions.try_acquire_owned() else {
-            let text = format!("HTTP clients have {MAX_SUBSCRIPTIONS} subscriptions already");
-            return Err(CommandFailure::new("OVERLOAD", &text, Executed::No));
-        };
-        let guard = self.backend.clone();
-        // The session's output limit bounds an item. The backlog waits in the broker's mailbox.
-        let (sender, mut receiver) = mpsc::channel(1);
-        let task = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            let node: &dyn Backend = &*guard;
-            run_session(node, author.from, async {
-                let mut subscription = runner.subscribe(author, topic, node)?;
-                while let Some(slot) = await_reader(&sender, &subscription).await {
-                    let replies = tokio::select! {
-                        () = sender.closed() => None,
-                        replies = subscription.receive() => replies?,
-                    };
-                    let Some(replies) = replies else { break };
-                    slot.send(replies);
-                }
-                Ok(())
-            })
-        });
-        let unconfirmed =
-            |code| CommandFailure::new(code, "the subscription was not confirmed", Executed::No);
-        match tokio::time::timeout(TIMEOUT, receiver.recv()).await {
-            Ok(Some(first)) => Ok((first, receiver)),
-            Ok(None) => {
-                Err(task.await.ok().and_then(Result::err).unwrap_or_else(|| unconfirmed("ERR")))
-            }
-            Err(_) => Err(unconfirmed("TIMEOUT")),
-        }
-    }
-
-    fn commands(&self) -> Result<Commands, CommandFailure> {
+    pub(super) fn commands(&self) -> Result<Commands, CommandFailure> {
         let missing = || CommandRunner::failure(&Error::NotServing("it has no Redis port".into()));
         self.commands.clone().ok_or_else(missing)
     }
 }
 
-/// Waits until the client has taken the last replies. `None` if it has left or is too far behind.
-async fn await_reader<'a>(
-    sender: &'a mpsc::Sender<Bytes>,
-    subscription: &Subscription<'_>,
-) -> Option<mpsc::Permit<'a, Bytes>> {
-    let started = tokio::time::Instant::now();
-    loop {
-        if let Ok(slot) = tokio::time::timeout(BACKLOG_CHECK_INTERVAL, sender.reserve()).await {
-            return slot.ok();
-        }
-        if subscription.backlog() > MAX_BACKLOG || started.elapsed() > TIMEOUT {
-            return None;
-        }
-    }
-}
-
 /// Blocks this thread on a session, and flushes the broker after each of its steps.
-fn run_session<T>(
+pub(super) fn run_session<T>(
     node: &dyn Backend,
     client: Option<IpAddr>,
     session: impl Future<Output = T>,

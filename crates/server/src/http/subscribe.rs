@@ -13,7 +13,6 @@ use kvorum_auth::{Author, Credentials, Privilege};
 use kvorum_core::{Error, Identity, Outcome};
 use kvorum_node::{STOPPING, Topic, TopicKind};
 use serde_json::json;
-use tokio::sync::mpsc;
 
 use super::api::{Api, Doc, Verb};
 use super::app::App;
@@ -21,6 +20,7 @@ use super::command::RedisReply;
 use super::event_source::{HEADERS, MEDIA_TYPE};
 use super::problem::Problem;
 use super::uri::Query;
+use crate::data::subscription::Messages;
 use crate::stream_login::StreamLogin;
 
 /// An idle stream sends a comment this often, and checks its login and for a shutdown.
@@ -79,7 +79,7 @@ struct Subscriber {
     identity: Identity,
     login: StreamLogin,
     first: Option<Bytes>,
-    later: mpsc::Receiver<Bytes>,
+    later: Messages,
 }
 
 impl Subscriber {

@@ -4,21 +4,31 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Node, PATIENCE, until};
+use kvorum_e2e::{Node, PATIENCE, Plan, until};
 
-use super::{Server, as_root, authorization, log_in, say};
+use super::{Server, as_root, authorization, log_in, require_login, say};
 
-/// The data of the events that follow the confirmation.
-fn subscribe(node: &Node, user: &str) -> impl Iterator<Item = String> + use<> {
+/// The lines of the response to a subscription.
+fn request(node: &Node, user: &str) -> impl Iterator<Item = String> + use<> {
     let mut stream = TcpStream::connect(("127.0.0.1", node.ports().http)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let login = authorization(user);
     write!(stream, "GET /v1/subscribe?channel=cart:c HTTP/1.0\r\nauthorization: {login}\r\n\r\n")
         .unwrap();
     // Heartbeats would otherwise keep a failing test waiting forever.
-    let lines = BufReader::new(stream).lines().take(100);
-    let mut events =
-        lines.filter_map(|line| line.unwrap().strip_prefix("data: ").map(str::to_owned));
+    BufReader::new(stream).lines().take(100).map(Result::unwrap)
+}
+
+fn refusal(node: &Node, user: &str) -> String {
+    let mut lines = request(node, user);
+    assert_ne!(lines.next().unwrap(), "HTTP/1.0 200 OK");
+    lines.collect()
+}
+
+/// The data of the events that follow the confirmation.
+fn subscribe(node: &Node, user: &str) -> impl Iterator<Item = String> + use<> {
+    let lines = request(node, user);
+    let mut events = lines.filter_map(|line| line.strip_prefix("data: ").map(str::to_owned));
     assert_eq!(events.next().unwrap(), r#"["subscribe","cart:c",{"integer":"1"}]"#);
     events
 }
@@ -45,7 +55,9 @@ fn revocation_ends_only_its_users_subscription() {
 fn subscriptions_are_limited_and_released() {
     let server = Server::start();
     let node = server.node();
-    let open = Vec::from_iter((0..64).map(|_| subscribe(node, "reader")));
+    let mut open = Vec::from_iter((0..32).map(|_| subscribe(node, "reader")));
+    assert!(refusal(node, "reader").contains("this user has 32 HTTP subscriptions"));
+    open.extend((0..32).map(|_| subscribe(node, "shop")));
     assert_eq!(as_root(node, "GET", "/v1/subscribe?channel=c", "").json()["code"], "OVERLOAD");
     for query in ["", "channel=a&pattern=b", "channel=a&channel=b", "topic=a"] {
         assert_eq!(as_root(node, "GET", &format!("/v1/subscribe?{query}"), "").status, 400);
@@ -64,16 +76,48 @@ fn subscriptions_are_limited_and_released() {
 }
 
 #[test]
-fn stalled_subscriber_is_dropped_before_the_mailbox_limit() {
-    let server = Server::start();
-    let stalled = subscribe(server.node(), "reader");
-    let mut client = log_in(server.node(), "root");
-    let message = "x".repeat(500_000);
-    for _ in 0..60 {
+fn subscriptions_count_against_the_connection_quota() {
+    let mut cluster = Plan::nodes(1).prepare();
+    require_login(&mut cluster);
+    let path = cluster.scratch().join("limited-users.toml");
+    let users = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, users.replace("users.shop = {", "users.shop = { connections = 2,"))
+        .unwrap();
+    let node = cluster.node_mut(1);
+    node.start();
+    node.await_whole();
+    let _connection = log_in(node, "shop");
+    let subscription = subscribe(node, "shop");
+    assert!(refusal(node, "shop").contains("quota for connections"));
+    let logs_in = || node.resp().say(&["AUTH", "shop", "password"]).is_ok();
+    assert!(!logs_in());
+    drop(subscription);
+    until("the quota is released", || logs_in().then_some(()));
+}
+
+#[test]
+fn stalled_subscribers_share_the_client_buffer_limit() {
+    let mut cluster = Plan::nodes(1).prepare();
+    let node = cluster.node_mut(1);
+    node.set("client_buffer_limit", "32MiB");
+    node.start();
+    node.await_whole();
+    // Each backlog alone stays below both that limit and the mailbox's.
+    let stalled = Vec::from_iter((0..8).map(|_| subscribe(node, "reader")));
+    let mut reading = subscribe(node, "reader");
+    let mut client = node.resp();
+    let message = "x".repeat(750_000);
+    for _ in 0..24 {
         assert_eq!(client.say(&["PUBLISH", "cart:c", &message]).error(), None);
+        assert!(reading.next().unwrap().contains(&message));
     }
-    until("it is dropped", || {
-        (say(&mut client, "PUBSUB CHANNELS") == Answer::Array(Vec::new())).then_some(())
+    // The stall timeout does not raise this counter.
+    until("most are evicted", || {
+        (node.metric("kvorum_pubsub_slow_subscribers_total") >= 4.0).then_some(())
     });
-    assert!(stalled.last().unwrap().contains("fell behind"));
+    let error = stalled
+        .into_iter()
+        .flat_map(|events| events.take(24))
+        .find(|event| !event.contains(&message));
+    assert!(error.unwrap().contains("fell behind"));
 }

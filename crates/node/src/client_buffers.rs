@@ -1,0 +1,68 @@
+//! The count of the bytes that `client_buffer_limit` bounds, which all threads share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A share of the node's client buffers, which is released on drop.
+#[derive(Debug)]
+pub struct BufferShare {
+    limit: usize,
+    own: AtomicUsize,
+    total: Arc<AtomicUsize>,
+}
+
+impl BufferShare {
+    /// The first share of buffers with this limit.
+    #[must_use]
+    pub fn new(limit: usize) -> BufferShare {
+        BufferShare { limit, own: AtomicUsize::new(0), total: Arc::default() }
+    }
+
+    /// An empty share of the same buffers.
+    pub(crate) fn sibling(&self) -> BufferShare {
+        BufferShare { limit: self.limit, own: AtomicUsize::new(0), total: Arc::clone(&self.total) }
+    }
+
+    pub(crate) const fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// The bytes of all shares.
+    pub(crate) fn total(&self) -> usize {
+        self.total.load(Ordering::Relaxed)
+    }
+
+    /// Whether all shares together exceed the limit.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.total() > self.limit
+    }
+
+    /// Sets the size of this share.
+    pub fn resize(&self, bytes: usize) {
+        let before = self.own.swap(bytes, Ordering::Relaxed);
+        self.total.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    }
+}
+
+impl Drop for BufferShare {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_share_is_released() {
+        let kept = BufferShare::new(100);
+        let dropped = kept.sibling();
+        kept.resize(60);
+        dropped.resize(41);
+        assert!(kept.is_full());
+        drop(dropped);
+        assert_eq!(kept.total(), 60);
+    }
+}
