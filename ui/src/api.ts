@@ -425,9 +425,11 @@ export interface LogLine {
 }
 
 export interface Log {
+  gap: boolean;
   lines: LogLine[];
+  more: boolean;
   newest: number;
-  started_s: number;
+  started_ms: number;
 }
 
 export interface Caller {

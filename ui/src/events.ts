@@ -7,13 +7,17 @@ const IDLE_TIMEOUT_MS = 35_000;
 
 /** Yields the events of each chunk. It ends only by throwing: a `Failure` from the server, or any other error. */
 export async function* events<T>(path: string, signal: AbortSignal): AsyncGenerator<T[], never> {
-  const response = await fetch(`..${path}`, { headers: withCredentials(), signal, cache: "no-store" });
-  if (!response.ok || !response.body) throw failureOf(response.status, await response.text());
+  const idle = new AbortController();
+  const withTimeout = <R>(step: Promise<R>): Promise<R> => {
+    const timer = window.setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS);
+    return step.finally(() => window.clearTimeout(timer));
+  };
+  const response = await withTimeout(fetch(`..${path}`, { headers: withCredentials(), signal: AbortSignal.any([signal, idle.signal]), cache: "no-store" }));
+  if (!response.ok || !response.body) throw failureOf(response.status, await withTimeout(response.text()));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {
-    const timer = window.setTimeout(() => void reader.cancel(), IDLE_TIMEOUT_MS);
-    const { value } = await reader.read().finally(() => window.clearTimeout(timer));
+    const { value } = await withTimeout(reader.read());
     if (value === undefined) throw new Error("the stream has ended");
     const complete = (rest + value).split("\n\n");
     rest = complete.pop() ?? "";

@@ -264,6 +264,20 @@ test("the log merges all nodes, names a missing one, and follows it through a re
   });
 });
 
+test("the log follows pages and marks a gap", async () => {
+  const own = await open();
+  await own.route(/cluster\/log/, (route) => {
+    const isFirst = route.request().url().includes("after=&");
+    const number = isFirst ? 1 : 5000;
+    const report = { gap: !isFirst, more: isFirst, newest: number, started_ms: 1, lines: [{ number, at_ms: number, level: "info", text: `line ${number}` }] };
+    return route.fulfill({ json: { nodes: [{ id: 1, name: "node-1", error: null, report }] } });
+  });
+  await own.goto(cluster.ui(1, "log"));
+  await own.getByText("line 5000").waitFor();
+  assert.match((await own.locator(".lines span").allInnerTexts()).join(), /^line 1,Lines may be missing[^,]*,line 5000$/);
+  await own.close();
+});
+
 test("the overview draws a day of history", async () => {
   const day = await open();
   const samples = Array.from({ length: 1440 }, (_, at) => {
@@ -302,6 +316,18 @@ test("pub/sub shows messages of other nodes as text, publishes, and unsubscribes
   await page.getByText(/^Subscribed/).waitFor();
   await page.getByRole("link", { name: "Console" }).click();
   await until("leaving the page unsubscribes", PATIENCE_MS, async () => cluster.redis(2, "pubsub", "numpat") === "0");
+});
+
+test("a subscription that gets no response times out", async () => {
+  const own = await open();
+  await own.clock.install();
+  await own.route(/v1\/subscribe/, () => {});
+  await own.goto(cluster.ui(1, "pubsub"));
+  await own.getByLabel("Subscribe to").fill("news");
+  await Promise.all([own.waitForRequest(/v1\/subscribe/), own.getByRole("button", { name: "Subscribe" }).click()]);
+  await own.clock.fastForward(36_000);
+  await own.getByRole("alert").getByText("the connection was lost").waitFor();
+  await own.close();
 });
 
 test("a node that is killed turns red within ten seconds, and recovers", async () => {

@@ -118,6 +118,22 @@ test("an operator sees a slow command without its key and value", async () => {
   await own.close();
 });
 
+test("pub/sub runs with the permissions of the logged-in user", async () => {
+  const own = await open();
+  await logIn(own, "bob", PASSWORD, "pubsub");
+  await own.getByLabel("Subscribe to").fill("news");
+  await own.getByRole("button", { name: "Subscribe" }).click();
+  await own.getByRole("alert").getByText(/permission/i).waitFor();
+  await own.getByRole("button", { name: "Log out" }).click();
+  await logIn(own, "root", PASSWORD, "pubsub");
+  await own.getByLabel("Subscribe to").fill("news");
+  await own.getByRole("button", { name: "Subscribe" }).click();
+  await own.getByText(/^Subscribed/).waitFor();
+  assert.equal(redis("root", PASSWORD, "publish", "news", "hello"), "1");
+  await own.getByRole("cell", { name: "hello" }).waitFor();
+  await own.close();
+});
+
 test("a token that is issued lets its user in until it is revoked", async () => {
   await page.getByRole("link", { name: "bob" }).click();
   await page.getByRole("button", { name: "Issue a token" }).click();

@@ -12,7 +12,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 /// How many lines are kept.
-const LINES: usize = 1000;
+pub const LINES: usize = 1000;
 /// How long a line is at most, in bytes.
 const LINE_BYTES: usize = 1000;
 
@@ -28,6 +28,7 @@ struct Lines {
     lines: VecDeque<Line>,
     /// How many there ever were.
     count: u64,
+    started_ms: u64,
 }
 
 /// A line of the log.
@@ -45,7 +46,7 @@ pub struct Line {
 
 impl LogTail {
     const fn new() -> LogTail {
-        LogTail(Mutex::new(Lines { lines: VecDeque::new(), count: 0 }))
+        LogTail(Mutex::new(Lines { lines: VecDeque::new(), count: 0, started_ms: 0 }))
     }
 
     /// Adds a line.
@@ -53,12 +54,21 @@ impl LogTail {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         let mut tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if tail.count == 0 {
+            tail.started_ms = at_ms;
+        }
         tail.count += 1;
         let number = tail.count;
         if tail.lines.len() >= LINES {
             tail.lines.pop_front();
         }
         tail.lines.push_back(Line { number, at_ms, level, text });
+    }
+
+    /// When the first line was written.
+    #[must_use]
+    pub fn started_ms(&self) -> u64 {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).started_ms
     }
 
     /// Some lines, the oldest first, and the number of the newest line there is.

@@ -11,6 +11,8 @@ import { MissingReports, NodeFilter, type NodeReport, gather, useNodeFilter } fr
 
 /** How many lines are kept per node, and shown at once. */
 const KEPT = 1000;
+/** How many pages one poll reads at most. */
+const MAX_PAGES = 10;
 
 const LEVELS = [
   ["error", "Errors"],
@@ -29,20 +31,22 @@ interface Line extends LogLine {
 interface Tail {
   lines: Line[];
   after: number;
-  started_s: number;
+  started_ms: number;
 }
 
 function extend(tails: Map<number, Tail>, { id, name, report }: NodeReport<Log>): void {
   if (!report) return;
-  const { started_s, newest } = report;
-  const tail = tails.get(id) ?? { lines: [], after: 0, started_s };
+  const { started_ms, newest } = report;
+  const tail = tails.get(id) ?? { lines: [], after: 0, started_ms };
   // A restarted node numbers its lines from one, so it is read again from the start.
-  if (started_s !== tail.started_s) {
-    tails.set(id, { lines: tail.lines, after: 0, started_s });
+  if (started_ms !== tail.started_ms) {
+    tails.set(id, { lines: tail.lines, after: 0, started_ms });
     return;
   }
-  const added = report.lines.filter((line) => line.number > tail.after).map((line) => ({ ...line, key: `${id} ${started_s} ${line.number}`, node: name }));
-  tails.set(id, { lines: [...tail.lines, ...added].slice(-KEPT), after: Math.max(tail.after, newest), started_s });
+  const added = report.lines.filter((line) => line.number > tail.after).map((line) => ({ ...line, key: `${id} ${started_ms} ${line.number}`, node: name }));
+  const [first] = added;
+  if (report.gap && first) added.unshift({ ...first, key: `${first.key} gap`, level: "warn", text: "Lines may be missing here: the node overwrote some before they were read." });
+  tails.set(id, { lines: [...tail.lines, ...added].slice(-KEPT), after: Math.max(tail.after, newest), started_ms });
 }
 
 export function LogPage() {
@@ -55,10 +59,12 @@ export function LogPage() {
   const isShown = useNodeFilter();
 
   const { data, failure } = usePoll(`log ${filter}`, 1000, async (signal) => {
-    const after = [...tails].map(([id, tail]) => `${id}:${tail.after}`).join();
-    const nodes = await gather<Log>(`log?after=${after}&level=${level}&text=${encodeURIComponent(text)}&limit=${KEPT}`, signal);
-    nodes.forEach((node) => extend(tails, node));
-    return nodes;
+    for (let page = 1; ; page += 1) {
+      const after = [...tails].map(([id, tail]) => `${id}:${tail.after}`).join();
+      const nodes = await gather<Log>(`log?after=${after}&level=${level}&text=${encodeURIComponent(text)}&limit=${KEPT}`, signal);
+      nodes.forEach((node) => extend(tails, node));
+      if (page === MAX_PAGES || !nodes.some(({ report }) => report?.more)) return nodes;
+    }
   });
   const lines = [...tails].flatMap(([id, tail]) => (isShown(id) ? tail.lines : [])).sort((a, b) => a.at_ms - b.at_ms).slice(-KEPT);
 
@@ -86,6 +92,7 @@ export function LogPage() {
       </div>
       <Trouble failure={failure} />
       <MissingReports nodes={data?.filter(({ id }) => isShown(id)) ?? []} />
+      {data?.some(({ id, report }) => isShown(id) && report?.more) && <p class="notice" role="status">Newer lines are still loading.</p>}
       {data !== undefined && lines.length === 0 && <Empty>No such line among the last {KEPT}.</Empty>}
       {lines.length > 0 && (
         <ol ref={list} class="lines" tabIndex={0} onScroll={onScroll} aria-label="Lines">

@@ -16,7 +16,7 @@ use super::text;
 use super::uri::Query;
 use crate::data::Data;
 use crate::history::{Load, Resolution};
-use crate::log_tail::{Line, TAIL};
+use crate::log_tail::{LINES, Line, TAIL};
 
 /// How many lines of the log are answered unless the client says otherwise, and at most.
 const DEFAULT_LINES: u64 = 200;
@@ -171,10 +171,10 @@ fn slow_command(command: SlowCommand) -> body::SlowCommand {
     }
 }
 
-async fn read_log(State(app): State<App>, query: Query) -> Result<Json<body::Log>, Problem> {
+async fn read_log(query: Query) -> Result<Json<body::Log>, Problem> {
     let filter = log_filter(&query)?;
     let after = query.number("after")?.unwrap_or_default();
-    Ok(Json(log(app.data(), &LogFilter { after, ..filter })))
+    Ok(Json(log(&LogFilter { after, ..filter })))
 }
 
 /// Parses the parameters of a log route, except `after`.
@@ -193,8 +193,15 @@ pub fn log_filter(query: &Query) -> Outcome<LogFilter> {
 }
 
 /// The tail of this node's log.
-pub fn log(data: &Data, filter: &LogFilter) -> body::Log {
-    let (lines, newest) = TAIL.read(filter);
+pub fn log(filter: &LogFilter) -> body::Log {
+    // One line beyond the limit shows whether the limit cuts any.
+    let (mut lines, newest) =
+        TAIL.read(&LogFilter { limit: filter.limit.saturating_add(1), ..filter.clone() });
+    let is_cut = lines.len() > filter.limit;
+    if is_cut {
+        lines.remove(0);
+    }
+    let is_overwritten = newest.saturating_sub(filter.after) > LINES as u64;
     let line = |line: &Line| body::LogLine {
         number: line.number,
         at_ms: line.at_ms,
@@ -202,9 +209,11 @@ pub fn log(data: &Data, filter: &LogFilter) -> body::Log {
         text: line.text.clone(),
     };
     body::Log {
+        gap: filter.after > 0 && (is_cut || is_overwritten),
         lines: lines.iter().map(line).collect(),
+        more: false,
         newest,
-        started_s: data.status().started_s,
+        started_ms: TAIL.started_ms(),
     }
 }
 

@@ -483,11 +483,15 @@ pub struct SlowRequest {
 /// The tail of the node's log.
 #[derive(Serialize, JsonSchema)]
 pub struct Log {
+    /// Lines between `after` and the first one here were overwritten, or cut by `limit`.
+    pub gap: bool,
     pub lines: Vec<LogLine>,
-    /// The number of the newest line, to pass as `after`.
+    /// Newer lines did not fit into the cluster's report. Ask again with `after`.
+    pub more: bool,
+    /// The number of the newest line that was examined, to pass as `after`.
     pub newest: u64,
-    /// When the process started, in seconds since 1970. Its lines are numbered from 1.
-    pub started_s: u64,
+    /// When the process wrote its line 1, in milliseconds since 1970. A restart changes it.
+    pub started_ms: u64,
 }
 
 /// A log line.

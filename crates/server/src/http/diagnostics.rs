@@ -31,7 +31,7 @@ pub fn routes(api: Api) -> Api {
     let json = "application/json";
     let activity = Doc::new("Hot keys and slow requests of every node and gateway.")
         .answers::<Reports<body::Activity>>(json);
-    let log = log_doc("The last log lines of every node and gateway, at most 10000 in all.")
+    let log = log_doc("The last log lines of every node and gateway, in pages of at most 10000.")
         .query("after", "Only lines after these numbers, by node id, such as 1:20,2:31.")
         .answers::<Reports<body::Log>>(json);
     api.route(Verb::Get, "/v1/cluster/activity", Privilege::Insight, show_activity, &activity)
@@ -66,7 +66,7 @@ async fn show_activity(
     query.only(&[])?;
     let request = |member| (member, ReportKind::Activity(identity.clone()));
     let requests = members(app.data()).into_iter().map(request).collect();
-    Ok(Json(gather(app.data(), requests).await))
+    Ok(Json(gather(app.data(), requests, |report| report).await))
 }
 
 async fn read_log(
@@ -76,13 +76,27 @@ async fn read_log(
     let filter = log_filter(&query)?;
     let cursors = parse_cursors(&query.text("after")?.unwrap_or_default())?;
     let members = members(app.data());
-    let limit = filter.limit.min(MAX_LINES / members.len().max(1));
+    let page = (MAX_LINES / members.len().max(1)).max(1);
     let request = |member: NodeStatus| {
         let after = cursors.get(&member.id.get()).copied().unwrap_or_default();
-        (member, ReportKind::Log(LogFilter { after, limit, ..filter.clone() }))
+        (member, ReportKind::Log(LogFilter { after, ..filter.clone() }))
     };
     let requests = members.into_iter().map(request).collect();
-    Ok(Json(gather(app.data(), requests).await))
+    Ok(Json(gather(app.data(), requests, |report| first_page(report, page)).await))
+}
+
+/// Keeps the oldest lines of a log report and moves its cursor back to the last of them.
+fn first_page(mut report: Value, length: usize) -> Value {
+    if let Some(fields) = report.as_object_mut()
+        && let Some(Value::Array(lines)) = fields.get_mut("lines")
+        && lines.len() > length
+    {
+        lines.truncate(length);
+        let newest = json!(lines.last().and_then(|line| line.get("number")));
+        fields.insert("newest".to_owned(), newest);
+        fields.insert("more".to_owned(), true.into());
+    }
+    report
 }
 
 fn parse_cursors(text: &str) -> Outcome<BTreeMap<u32, u64>> {
@@ -115,11 +129,15 @@ fn members(data: &Data) -> Vec<NodeStatus> {
     members
 }
 
-async fn gather<T>(data: &Data, requests: Vec<(NodeStatus, ReportKind)>) -> Reports<T> {
+async fn gather<T>(
+    data: &Data,
+    requests: Vec<(NodeStatus, ReportKind)>,
+    trim: impl Fn(Value) -> Value + Copy + Send + Sync,
+) -> Reports<T> {
     let reports = stream::iter(requests).map(|(member, kind)| async move {
         let fetched = tokio::time::timeout(PEER_TIMEOUT, fetch(data, &member, kind)).await;
         let (report, error) = match fetched {
-            Ok(Ok(report)) => (Some(report), None),
+            Ok(Ok(report)) => (Some(trim(report)), None),
             Ok(Err(error)) => (None, Some(error)),
             Err(_) => (None, Some(format!("it did not respond within {PEER_TIMEOUT:?}"))),
         };
@@ -134,7 +152,7 @@ async fn gather<T>(data: &Data, requests: Vec<(NodeStatus, ReportKind)>) -> Repo
 pub fn local_report(data: &Data, kind: &ReportKind) -> Value {
     match kind {
         ReportKind::Activity(identity) => json!(activity(data, identity)),
-        ReportKind::Log(filter) => json!(log(data, filter)),
+        ReportKind::Log(filter) => json!(log(filter)),
     }
 }
 
@@ -155,8 +173,11 @@ async fn fetch(data: &Data, member: &NodeStatus, kind: ReportKind) -> Result<Val
 
 #[cfg(test)]
 mod tests {
+    use tracing_subscriber::layer::SubscriberExt;
+
     use super::super::tests::Page;
     use super::*;
+    use crate::log_tail::{TAIL, TailLayer};
 
     #[tokio::test]
     async fn missing_reports_are_explained_per_node() {
@@ -169,6 +190,40 @@ mod tests {
         assert_eq!(nodes[0]["report"], page.get("/v1/activity").await.json());
         assert_eq!(nodes[1]["error"], "it runs a release before 0.2.0");
         assert_eq!(nodes[2]["error"], "it is unreachable");
+    }
+
+    #[tokio::test]
+    async fn log_of_a_large_cluster_is_paged_and_reports_gaps() {
+        let _guard =
+            tracing::subscriber::set_default(tracing_subscriber::registry().with(TailLayer(&TAIL)));
+        let write = |count| (0..count).for_each(|number| tracing::warn!("paged {number}"));
+        write(250);
+        let page = Page::new();
+        page.memory.change_status(|status| {
+            status.nodes.resize(100, status.nodes[2].clone());
+        });
+        let mut after = json!(0);
+        for (numbers, more) in [(0..100, true), (100..200, true), (200..250, false)] {
+            let path = format!("/v1/cluster/log?text=paged&limit=1000&after=1:{after}");
+            let report = &page.get(&path).await.json()["nodes"][0]["report"];
+            let texts: Value = report["lines"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|line| line["text"].clone())
+                .collect();
+            assert_eq!(texts, numbers.map(|number| format!("paged {number}")).collect::<Value>());
+            assert_eq!(report["more"], more);
+            assert_eq!(report["gap"], false);
+            after = report["newest"].clone();
+        }
+        let log = page.get("/v1/log?limit=1000").await.json();
+        assert_eq!(log["started_ms"], log["lines"][0]["at_ms"]);
+        for (added, limit, gap) in [(5, 5, false), (1, 5, true), (1000, 1000, true)] {
+            write(added);
+            let path = format!("/v1/cluster/log?text=paged&limit={limit}&after=1:{after}");
+            assert_eq!(page.get(&path).await.json()["nodes"][0]["report"]["gap"], gap);
+        }
     }
 
     #[test]
