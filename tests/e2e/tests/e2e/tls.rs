@@ -226,6 +226,8 @@ fn peer_ports_require_node_certificate() {
     let refused = curl(&certs, ports.grpc, path, &[&grpc[..], &alice].concat());
     assert!(text(&refused.stdout).contains("grpc-status: 7"), "{refused:?}");
     let path = "/kvorum.peer.v1.Diagnostics/GetLog";
+    // This is refused by its headers, and curl 7.88 loses a response that overtakes its upload.
+    let grpc = ["--http2", "-i", "-H", "content-type: application/grpc", "-X", "POST"];
     let refused = curl(&certs, ports.grpc, path, &[&grpc[..], &alice].concat());
     assert!(text(&refused.stdout).contains("grpc-status: 7"), "{refused:?}");
     // The same certificate is good for what users do.
