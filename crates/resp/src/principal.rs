@@ -19,7 +19,12 @@ use crate::arg::Arg;
 use crate::clients::Entry;
 use crate::database::{name_of, unassigned_number};
 
-pub(crate) const CONNECTION_QUOTA: &str = "the quota for connections of this user";
+const CONNECTION_QUOTA: &str = "the quota for connections of this user";
+
+fn connection_permit(login: &Login) -> Outcome<Option<ConnectionPermit>> {
+    let Some(quota) = &login.rate_limit else { return Ok(None) };
+    quota.connect().map(Some).ok_or_else(|| quota.exceeded(CONNECTION_QUOTA))
+}
 
 /// The user of a connection.
 pub(crate) struct Principal {
@@ -138,9 +143,7 @@ impl Principal {
         let own = login.rate_limit.as_ref();
         // Who logs in again does not need a second place.
         if !own.is_some_and(|own| self.place.as_ref().is_some_and(|place| place.is_of(own))) {
-            self.place = own
-                .map(|own| own.connect().ok_or_else(|| own.exceeded(CONNECTION_QUOTA)))
-                .transpose()?;
+            self.place = connection_permit(&login)?;
         }
         (self.generation, self.certified) = (generation, None);
         self.certificate = None;
@@ -162,6 +165,12 @@ impl Principal {
         self.unauthenticated = false;
         self.is_adopted = true;
         self.connection.edit(|profile| profile.user = Arg::copy(self.name().as_bytes()));
+    }
+
+    /// Counts an adopted identity against its user's connection quota.
+    pub(crate) fn count_connection(&mut self) -> Outcome<()> {
+        self.place = connection_permit(&self.login)?;
+        Ok(())
     }
 
     /// Makes the login that has just begun depend on a token.

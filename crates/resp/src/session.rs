@@ -164,6 +164,12 @@ impl Session {
         Ok(())
     }
 
+    /// Counts a long-lived session of another front end as a connection of its user.
+    pub(crate) fn connect_as(&mut self, identity: Identity) -> Outcome<()> {
+        self.principal.adopt(identity);
+        self.principal.count_connection()
+    }
+
     /// Ends the wait of a blocking command, if there is one.
     fn unblock(&mut self, reason: Unblock, port: &mut Port<'_>) -> Flow {
         // As in redis-server, what a client pipelined behind the command dies with it.
@@ -182,7 +188,7 @@ impl Session {
             || self.output_is_full()
     }
 
-    fn output_is_full(&self) -> bool {
+    pub(crate) fn output_is_full(&self) -> bool {
         self.out.len() >= self.budget.output_limit()
     }
 

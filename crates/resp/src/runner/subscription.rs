@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_auth::{Author, ConnectionPermit};
+use kvorum_auth::Author;
 use kvorum_core::Executed;
 use kvorum_node::{
     BufferShare, CommandFailure, Flow, NodeView, OffloadedTask, Port, Session as _, Topic,
@@ -15,7 +15,6 @@ use tokio::sync::Notify;
 
 use super::{CommandRunner, encode, parse_failure};
 use crate::confirmation::Signal;
-use crate::principal::CONNECTION_QUOTA;
 use crate::server::Server;
 use crate::session::Session;
 use crate::subscriptions::MIN_MAILBOX;
@@ -30,7 +29,6 @@ pub struct Subscription<'a> {
     share: BufferShare,
     /// The length of the last replies, which the caller holds until it asks for more.
     unread: usize,
-    _permit: Option<ConnectionPermit>,
 }
 
 impl CommandRunner {
@@ -46,17 +44,6 @@ impl CommandRunner {
         share: BufferShare,
         node: &'a dyn NodeView,
     ) -> Result<Subscription<'a>, CommandFailure> {
-        let server = Arc::clone(&self.server);
-        let login =
-            author.identity.user().and_then(|user| server.authenticator.policy().log_in(user).ok());
-        let quota = login.and_then(|login| login.rate_limit);
-        let permit = quota
-            .map(|quota| {
-                quota
-                    .connect()
-                    .ok_or_else(|| CommandRunner::failure(&quota.exceeded(CONNECTION_QUOTA)))
-            })
-            .transpose()?;
         let command = match topic.kind {
             TopicKind::Channel => "SUBSCRIBE",
             TopicKind::Pattern => "PSUBSCRIBE",
@@ -65,6 +52,9 @@ impl CommandRunner {
         let unspecified = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
         let address = author.from.map_or(unspecified, |ip| SocketAddr::new(ip, 0));
         let mut session = Session::new(Arc::clone(&self.server), address, None);
+        session
+            .connect_as(author.identity.clone())
+            .map_err(|error| CommandRunner::failure(&error))?;
         let woken = Arc::new(Signal(Notify::new()));
         session.attach(Arc::clone(&woken).into(), unspecified);
         let mut input = encode(vec![command.into(), topic.name]);
@@ -73,10 +63,9 @@ impl CommandRunner {
             session,
             woken,
             task: None,
-            server,
+            server: Arc::clone(&self.server),
             share,
             unread: 0,
-            _permit: permit,
         };
         subscription
             .step(|session, port| session.execute_as(author.identity, None, &mut input, port))
@@ -93,7 +82,7 @@ impl Subscription<'_> {
     /// The refusal of the subscription.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, CommandFailure> {
         self.unread = 0;
-        while self.fits_budget() && self.step(Session::woken) == Flow::Continue {
+        while self.deliver() {
             let mut replies = BytesMut::new();
             while !self.session.output().is_empty() {
                 replies.unsplit(self.session.output().split());
@@ -124,18 +113,22 @@ impl Subscription<'_> {
     }
 
     /// Accounts for the backlog while the client is not reading. Returns when the subscription must
-    /// be dropped to free memory. It is cancel safe.
-    pub async fn evicted(&self) {
-        while self.fits_budget() {
+    /// be dropped. It is cancel safe.
+    pub async fn evicted(&mut self) {
+        while self.deliver() {
             self.woken.0.notified().await;
         }
     }
 
-    /// Updates its share of the client buffers. While they are full, only a short backlog may stay.
-    fn fits_budget(&self) -> bool {
+    /// Moves messages to the session's output and updates its share of the client buffers. While
+    /// they are full, only a short backlog may wait behind a full output. False if it must end.
+    fn deliver(&mut self) -> bool {
+        if self.step(Session::woken) != Flow::Continue {
+            return false;
+        }
         let backlog = self.session.buffered_bytes();
-        self.share.resize(backlog + self.unread);
-        if backlog <= MIN_MAILBOX || !self.share.is_full() {
+        self.share.resize(backlog + self.session.output().len() + self.unread);
+        if backlog <= MIN_MAILBOX || !self.session.output_is_full() || !self.share.is_full() {
             return true;
         }
         self.server.meters.slow_subscriber();

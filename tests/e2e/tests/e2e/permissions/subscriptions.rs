@@ -8,15 +8,19 @@ use kvorum_e2e::{Node, PATIENCE, Plan, until};
 
 use super::{Server, as_root, authorization, log_in, require_login, say};
 
-/// The lines of the response to a subscription.
-fn request(node: &Node, user: &str) -> impl Iterator<Item = String> + use<> {
+fn send_request(node: &Node, user: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", node.ports().http)).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let login = authorization(user);
     write!(stream, "GET /v1/subscribe?channel=cart:c HTTP/1.0\r\nauthorization: {login}\r\n\r\n")
         .unwrap();
+    stream
+}
+
+/// The lines of the response to a subscription.
+fn request(node: &Node, user: &str) -> impl Iterator<Item = String> + use<> {
     // Heartbeats would otherwise keep a failing test waiting forever.
-    BufReader::new(stream).lines().take(100).map(Result::unwrap)
+    BufReader::new(send_request(node, user)).lines().take(100).map(Result::unwrap)
 }
 
 fn refusal(node: &Node, user: &str) -> String {
@@ -120,4 +124,46 @@ fn stalled_subscribers_share_the_client_buffer_limit() {
         .flat_map(|events| events.take(24))
         .find(|event| !event.contains(&message));
     assert!(error.unwrap().contains("fell behind"));
+}
+
+#[test]
+fn long_message_reaches_a_reading_subscriber_beyond_the_buffer_limit() {
+    let mut cluster = Plan::nodes(1).prepare();
+    let node = cluster.node_mut(1);
+    node.set("client_buffer_limit", "1MiB");
+    node.set("max_value", "2MiB");
+    node.start();
+    node.await_whole();
+    let mut reading = subscribe(node, "reader");
+    let message = "x".repeat(1_500_000);
+    // The long message arrives while the short one is still on its way to the client.
+    let script =
+        "redis.call('PUBLISH', 'cart:c', 'short') redis.call('PUBLISH', 'cart:c', ARGV[1])";
+    for _ in 0..5 {
+        assert_eq!(node.resp().say(&["EVAL", script, "0", &message]).error(), None);
+        for expected in ["short", &message] {
+            let event = reading.next().unwrap();
+            assert!(event.contains(expected), "{event:.300}");
+        }
+    }
+}
+
+#[test]
+fn stalled_subscriber_is_unsubscribed_and_disconnected() {
+    let server = Server::start();
+    let node = server.node();
+    let mut stalled = send_request(node, "reader");
+    let resuming = subscribe(node, "reader");
+    let mut client = log_in(node, "root");
+    let mut publish = |message: &str| client.say(&["PUBLISH", "cart:c", message]);
+    until("both have subscribed", || (publish("m") == Answer::Integer(2)).then_some(()));
+    // This is more than the sockets hold, and less than the mailbox does.
+    for _ in 0..24 {
+        assert_eq!(publish(&"x".repeat(750_000)), Answer::Integer(2));
+    }
+    until("both are unsubscribed", || (publish("m") == Answer::Integer(0)).then_some(()));
+    assert!(resuming.last().unwrap().contains("fell behind"));
+    assert!(node.metric("kvorum_pubsub_slow_subscribers_total") < 1.0);
+    // Reading would end the stall, whereas a write only fails once the node has closed the socket.
+    until("it is disconnected", || stalled.write_all(b"\r\n").err());
 }
