@@ -278,6 +278,20 @@ test("the log follows pages and marks a gap", async () => {
   await own.close();
 });
 
+test("gaps without a matching line are marked once", async () => {
+  const own = await open();
+  let polls = 0;
+  await own.route(/cluster\/log/, (route) => {
+    polls += 1;
+    const report = { gap: polls > 1, more: false, newest: 5000 * polls, started_ms: 1, lines: [] };
+    return route.fulfill({ json: { nodes: [{ id: 1, name: "node-1", error: null, report }] } });
+  });
+  await own.goto(cluster.ui(1, "log"));
+  await until("two gaps are read", PATIENCE_MS, async () => polls > 3);
+  assert.equal(await own.getByText("Lines may be missing").count(), 1);
+  await own.close();
+});
+
 test("the overview draws a day of history", async () => {
   const day = await open();
   const samples = Array.from({ length: 1440 }, (_, at) => {

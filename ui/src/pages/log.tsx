@@ -13,6 +13,7 @@ import { MissingReports, NodeFilter, type NodeReport, gather, useNodeFilter } fr
 const KEPT = 1000;
 /** How many pages one poll reads at most. */
 const MAX_PAGES = 10;
+const GAP = "Lines may be missing here: the node overwrote some before they were read.";
 
 const LEVELS = [
   ["error", "Errors"],
@@ -44,8 +45,13 @@ function extend(tails: Map<number, Tail>, { id, name, report }: NodeReport<Log>)
     return;
   }
   const added = report.lines.filter((line) => line.number > tail.after).map((line) => ({ ...line, key: `${id} ${started_ms} ${line.number}`, node: name }));
-  const [first] = added;
-  if (report.gap && first) added.unshift({ ...first, key: `${first.key} gap`, level: "warn", text: "Lines may be missing here: the node overwrote some before they were read." });
+  const endsInGap = tail.lines.at(-1)?.text === GAP;
+  if ((report.gap && newest > tail.after) || (endsInGap && added.length > 0)) {
+    // A trailing marker moves up to the next gap or line, so that markers cannot push out the lines that match a filter.
+    if (endsInGap) tail.lines.pop();
+    const at_ms = added[0]?.at_ms ?? Date.now();
+    added.unshift({ number: tail.after, at_ms, level: "warn", text: GAP, key: `${id} ${started_ms} ${tail.after} gap`, node: name });
+  }
   tails.set(id, { lines: [...tail.lines, ...added].slice(-KEPT), after: Math.max(tail.after, newest), started_ms });
 }
 
