@@ -205,7 +205,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
     Setting {
         name: "client_buffer_limit",
         compat: &[],
-        help: "Memory for the unread replies and unexecuted commands of all Redis connections together. \
+        help: "Memory for the unread replies and unexecuted commands of all Redis connections and HTTP subscribers. \
                Beyond it, clients that do not read their replies are slowed down, then refused. \
                The default is at most an eighth of the container's memory.",
         default: "256MiB",
