@@ -50,12 +50,25 @@ impl Process {
         self.child.stdin.take().expect("standard input is a pipe")
     }
 
-    /// Sends it a signal.
+    /// Sends it a signal. After `STOP` it waits for all threads to stop.
     ///
     /// # Panics
     /// It has ended already.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("a signal can be sent");
+        // The other threads keep serving until the one that takes the signal is scheduled.
+        if signal == Signal::STOP {
+            within(GRACE, "all threads stop", || self.is_stopped().then_some(()));
+        }
+    }
+
+    /// Whether no thread is running or can be woken. Without `/proc` this is assumed.
+    fn is_stopped(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        threads.into_iter().flatten().flatten().all(|thread| {
+            let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+            !status.contains("State:\tR") && !status.contains("State:\tS")
+        })
     }
 
     /// How it ended, if it has.
