@@ -148,22 +148,38 @@ fn long_message_reaches_a_reading_subscriber_beyond_the_buffer_limit() {
     }
 }
 
-#[test]
-fn stalled_subscriber_is_unsubscribed_and_disconnected() {
-    let server = Server::start();
-    let node = server.node();
-    let mut stalled = send_request(node, "reader");
-    let resuming = subscribe(node, "reader");
+/// The connection of a subscriber that has read nothing until the node unsubscribed it.
+fn stall_until_unsubscribed(node: &Node) -> TcpStream {
+    let stalled = send_request(node, "reader");
     let mut client = log_in(node, "root");
-    let mut publish = |message: &str| client.say(&["PUBLISH", "cart:c", message]);
-    until("both have subscribed", || (publish("m") == Answer::Integer(2)).then_some(()));
-    // This is more than the sockets hold, and less than the mailbox does.
-    for _ in 0..24 {
-        assert_eq!(publish(&"x".repeat(750_000)), Answer::Integer(2));
-    }
-    until("both are unsubscribed", || (publish("m") == Answer::Integer(0)).then_some(()));
-    assert!(resuming.last().unwrap().contains("fell behind"));
+    until("it has subscribed", || {
+        (say(&mut client, "PUBLISH cart:c m") == Answer::Integer(1)).then_some(())
+    });
+    until("it is unsubscribed", || {
+        let listed = say(&mut client, "CLIENT LIST TYPE pubsub");
+        let listed = String::from_utf8_lossy(listed.value().unwrap());
+        // A backlog would be sent as one long frame, whose own timeout aborts the response.
+        if listed.contains(" omem=0 ") {
+            assert_eq!(client.say(&["PUBLISH", "cart:c", &"x".repeat(50_000)]).error(), None);
+        }
+        listed.is_empty().then_some(())
+    });
     assert!(node.metric("kvorum_pubsub_slow_subscribers_total") < 1.0);
+    stalled
+}
+
+#[test]
+fn stalled_subscriber_gets_an_error_when_it_resumes() {
+    let server = Server::start();
+    let response = std::io::read_to_string(stall_until_unsubscribed(server.node())).unwrap();
+    let last = response.trim_end().lines().next_back().unwrap();
+    assert!(last.contains("fell behind"), "after {} bytes: {last:.300}", response.len());
+}
+
+#[test]
+fn stalled_subscriber_is_disconnected() {
+    let server = Server::start();
+    let mut stalled = stall_until_unsubscribed(server.node());
     // Reading would end the stall, whereas a write only fails once the node has closed the socket.
     until("it is disconnected", || stalled.write_all(b"\r\n").err());
 }
