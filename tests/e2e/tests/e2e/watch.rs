@@ -477,7 +477,7 @@ fn cli_prints_event_lines_until_pipe_closes() {
         let mut process = Process::start(command.stdout(Stdio::piped()));
         (BufReader::new(process.take_stdout()).lines().map(Result::unwrap), process)
     };
-    node.rpc().put("k", "two\nlines\x1b").unwrap();
+    let version = node.rpc().put("k", "two\nlines\x1b").unwrap().version.to_string();
     let (mut text, process) = watch(&["--prefix", "k", "--initial-state"]);
     assert_eq!(text.next().unwrap(), "put\tk\ttwo\\nlines\\x1b");
     let (mut json, _process) = watch(&["k", "--initial-state", "--output", "json"]);
@@ -487,6 +487,8 @@ fn cli_prints_event_lines_until_pipe_closes() {
     drop(text);
     say(node, "SET k again");
     assert!(process.wait().success());
+    // These writes may fall into an initial state, whose events have no cursor.
+    let (json, _process) = watch(&["k", "--after-version", &version, "--output", "json"]);
     let documents = json.map(|line| line.parse::<Value>().unwrap());
     let last = documents.take(2).last().unwrap();
     let cursor = last["cursor"].as_str().map_or_else(|| panic!("{last}"), str::to_owned);
