@@ -331,6 +331,12 @@ impl Cluster {
         (0..1000).map(|n| format!("{beginning}:{id}:{n}")).find(led).expect("a key of every node")
     }
 
+    /// The elections that all nodes have won since their start.
+    #[must_use]
+    pub fn elections(&self) -> u64 {
+        self.nodes.iter().map(|node| node.metric("kvorum_raft_elections_total") as u64).sum()
+    }
+
     /// What `kvorum status`, asked at one node, says of another one.
     ///
     /// # Panics

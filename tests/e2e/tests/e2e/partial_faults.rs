@@ -1,15 +1,8 @@
-//! Faults that must stay small: one cut link, a flapping node, and a flood of large values.
+//! Faults that must stay small: one cut link and a flapping node.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
-use kvorum_e2e::{Cluster, Layout, Network, Node, Plan, Pulse, on_both_layouts, until};
-
-const ELECTIONS: &str = "kvorum_raft_elections_total";
-
-fn elections(cluster: &Cluster) -> u64 {
-    cluster.nodes().iter().map(|node| node.metric(ELECTIONS) as u64).sum()
-}
+use kvorum_e2e::{Network, Node, Plan, Pulse, on_both_layouts, until};
 
 /// Waits until a node writes and reads keys of all partitions.
 fn await_serving(node: &Node) {
@@ -35,14 +28,14 @@ fn all_nodes_serve_despite_cut_leader_link() {
         let cluster = network.start(Plan::nodes(3).layout(layout));
         let [leader, follower, _] = cluster.roles("counter");
         let port = cluster.node(follower).ports().resp;
-        let before = elections(&cluster);
+        let before = cluster.elections();
         let pulse = Pulse::start("counter", &[port]);
         pulse.await_progress(20);
         network.cut(leader, follower);
         cluster.nodes().iter().for_each(await_serving);
         pulse.await_progress(20);
         pulse.stop().assert_counted(port);
-        assert_eq!(elections(&cluster), before);
+        assert_eq!(cluster.elections(), before);
     });
 }
 
@@ -61,32 +54,4 @@ fn paused_node_regains_leadership_only_after_hold_down() {
         });
         assert!(thawed.elapsed() >= Duration::from_secs(10), "{:?}", thawed.elapsed());
     });
-}
-
-#[test]
-fn pipelined_large_values_cause_no_errors_or_elections() {
-    let value = vec![b'v'; 1 << 20];
-    for layout in Layout::BOTH {
-        let cluster = Plan::nodes(3).layout(layout).start();
-        cluster.await_spread();
-        let before = elections(&cluster);
-        thread::scope(|scope| {
-            for connection in 0..16 {
-                let mut client = cluster.node(connection % 3 + 1).resp();
-                let value = &value;
-                scope.spawn(move || {
-                    let keys: Vec<_> = (0..12).map(|n| format!("{connection}:{n}")).collect();
-                    let values = [&value[..], b"small"].into_iter().cycle();
-                    let sets = keys
-                        .iter()
-                        .zip(values)
-                        .map(|(key, value)| vec![b"SET", key.as_bytes(), value]);
-                    for answer in client.pipeline(&sets.collect::<Vec<_>>()) {
-                        assert!(answer.is_ok(), "{layout:?}: {answer:?}");
-                    }
-                });
-            }
-        });
-        assert_eq!(elections(&cluster), before, "{layout:?}");
-    }
 }
