@@ -591,6 +591,18 @@ impl Proposals {
         }
     }
 
+    /// Fails the queued writes. As in Redis, a blocked client stays blocked.
+    pub(crate) fn refuse_queued(&mut self, error: &Error, out: &mut Outbox) {
+        self.queued.retain(|write| {
+            let waits_anyway = write.blocking().is_some() || write.unblocks().is_some();
+            if !waits_anyway {
+                self.queued_bytes -= write.bytes;
+                out.reply(write.ticket, Err(error.clone()));
+            }
+            waits_anyway
+        });
+    }
+
     /// Takes all requests, and whether they may have been executed.
     pub(crate) fn take_all(&mut self) -> Vec<(Ticket, Executed)> {
         let mut all = self.take_overdue(Mono(u64::MAX));

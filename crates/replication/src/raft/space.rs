@@ -1,12 +1,13 @@
 //! Keeps deletes flowing when followers run out of disk space or index memory.
 //!
 //! The log is ordered, so a value that a follower cannot store blocks the deletes behind it.
-//! Followers report their [`Shortage`], and the leader reacts in three ways:
+//! Followers report their [`Shortage`], and the leader reacts in four ways:
 //!
 //! - It rejects values for which no majority has room.
 //! - If a majority is stalled anyway, by entries that were in flight, it steps down. A stalled
 //!   follower is elected, which discards those entries.
 //! - A follower stalled by a committed entry gets a snapshot, which omits whatever was deleted since.
+//! - If none of that lets a new leader commit its first entry, it rejects deletes too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,6 +24,9 @@ use crate::{Context, Message};
 const REPORT_TTL: Duration = Duration::from_secs(1);
 /// How long a follower may wait for compaction before it counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
+/// How long a new leader's first entry may make no progress before writes are rejected. It is longer
+/// than [`STALLED_AFTER`], so that a step-down or a snapshot comes first.
+const FIRST_ENTRY_GRACE: Duration = Duration::from_secs(4);
 
 /// The follower's side: admits appends and reports to the leader.
 #[derive(Debug, Default)]
@@ -82,6 +86,17 @@ pub(crate) struct FollowerSpace {
     reports: BTreeMap<NodeId, (Shortage, Mono)>,
     /// The append position of each lagging follower that drops appends, and since when it has it.
     blocked: BTreeMap<NodeId, (u64, Mono)>,
+    first_entry: Option<BlockedEntry>,
+}
+
+/// A leader's first entry that waits for followers which are short of space.
+#[derive(Debug)]
+struct BlockedEntry {
+    term: u64,
+    /// The match indexes of the other voters, unchanged from `since` on.
+    matched: Vec<(NodeId, u64)>,
+    since: Mono,
+    reason: Refused,
 }
 
 impl FollowerSpace {
@@ -134,6 +149,34 @@ impl FollowerSpace {
             consensus.resign();
             self.blocked.clear();
         }
+    }
+
+    /// Notes whether a new leader's first entry waits for space and makes no progress.
+    pub(crate) fn watch_first_entry(
+        &mut self,
+        consensus: &Consensus,
+        awaits_snapshot: bool,
+        ctx: &Context<'_>,
+    ) {
+        let before = self.first_entry.take();
+        if !consensus.leads() || consensus.can_confirm() || awaits_snapshot {
+            return;
+        }
+        let Some(Shortage { reason, .. }) = self.quorum_shortage(consensus, ctx) else { return };
+        let term = consensus.term();
+        let matched: Vec<_> = consensus.other_voters().collect();
+        let unchanged = before.filter(|entry| entry.term == term && entry.matched == matched);
+        let since = unchanged.map_or(ctx.now.mono, |entry| entry.since);
+        self.first_entry = Some(BlockedEntry { term, matched, since, reason });
+    }
+
+    /// Why a new leader rejects writes. It evaluates none before its first entry is applied, so they
+    /// would time out without ever reaching the admission check.
+    pub(crate) fn first_entry_refusal(&self, consensus: &Consensus, now: Mono) -> Option<Refused> {
+        let entry = self.first_entry.as_ref()?;
+        let is_blocked =
+            consensus.leads() && consensus.term() == entry.term && !consensus.can_confirm();
+        (is_blocked && now.since(entry.since) >= FIRST_ENTRY_GRACE).then_some(entry.reason)
     }
 
     /// For each stalled follower, the index of the entry that it cannot store.

@@ -50,6 +50,8 @@ pub(crate) struct SnapshotSender {
     installed: Option<(NodeId, u64)>,
     /// The number of snapshots started.
     attempts: u64,
+    /// The last term in which one of them failed.
+    failed_term: Option<u64>,
     /// When the rate limit admits the next chunk.
     deadline: Option<Mono>,
 }
@@ -65,6 +67,11 @@ impl SnapshotSender {
 
     pub(crate) const fn is_active(&self) -> bool {
         self.stream.is_some()
+    }
+
+    /// Whether a snapshot is queued or being sent, and none has failed in this term.
+    pub(crate) fn is_first_attempt(&self, term: u64) -> bool {
+        (self.is_active() || self.has_queued()) && self.failed_term != Some(term)
     }
 
     pub(crate) const fn deadline(&self) -> Option<Mono> {
@@ -330,6 +337,9 @@ impl SnapshotSender {
 
     fn finish(&mut self, consensus: &mut Consensus, installed: Option<u64>) {
         if let Some(stream) = self.stream.take().filter(|stream| stream.term == consensus.term()) {
+            if installed.is_none() {
+                self.failed_term = Some(stream.term);
+            }
             consensus.report_snapshot(stream.to, installed);
         }
     }

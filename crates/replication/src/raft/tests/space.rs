@@ -198,6 +198,48 @@ fn full_follower_gets_deletes_from_new_leader() {
 }
 
 #[test]
+fn new_leader_reports_its_only_follower_as_full() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        fill(&mut world, &[3], Some(Intent::Append));
+        world.insist(put("b", 1, Expiry::Never)).unwrap();
+        world.run(SECOND);
+        world.crash(node(1));
+        world.run(SECOND * 12);
+        let refusal = Err(Error::DiskFull { executed: Executed::No });
+        // A pipeline is refused command by command, so none of them may wait for a tick.
+        for _ in 0..10 {
+            let ticket = world.ask(node(2), put("c", 1, Expiry::Never), SECOND);
+            world.run(SECOND / 100);
+            let answer = world.answers.iter().find(|(_, answered, _)| *answered == ticket);
+            assert_eq!(answer.map(|(_, _, outcome)| outcome), Some(&refusal), "seed {seed}");
+        }
+        if seed % 2 == 0 {
+            world.restart(node(1));
+        } else {
+            fill(&mut world, &[3], None);
+        }
+        world.run(SECOND * 10);
+        assert!(world.insist(put("d", 1, Expiry::Never)).is_ok(), "seed {seed}");
+        assert_eq!(keys_after(&mut world, 1)[1], 3, "seed {seed}");
+    }
+}
+
+#[test]
+fn delete_waits_for_a_new_leaders_snapshot() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        fill(&mut world, &[3], Some(Intent::Append));
+        world.insist(put("b", 1, Expiry::Never)).unwrap();
+        world.insist(Op::Delete { key: "b".into() }).unwrap();
+        world.run(SECOND / 2);
+        world.crash(node(1));
+        let outcome = world.insist(Op::Delete { key: "a".into() });
+        assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
+    }
+}
+
+#[test]
 fn earlier_shortages_do_not_delay_transfer() {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
     for episode in 0..9 {
