@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Plan, on_both_layouts, until};
+use kvorum_e2e::{Cluster, Layout, Plan, on_both_layouts, until};
 
 use crate::keyspaces::{FOLLOWERS, Keyspace, LEADER};
 
@@ -85,12 +85,25 @@ fn expiring_values_cycle_through_small_disk() {
     });
 }
 
+/// Starts a cluster and writes more than node 3 has room for.
+fn overfill_third_node(plan: Plan) -> Cluster {
+    let cluster = start_plan(plan, &[3], DISK);
+    store(&mut cluster.node(2).resp(), "old", 250, &[]);
+    // Gauges are set once a second, and may still show the empty nodes.
+    until("the gauges show the values", || {
+        let three = cluster.node(3);
+        let is_filled =
+            three.metric("kvorum_keys") > 0.0 && three.metric("kvorum_log_live_bytes") > 5e6;
+        (cluster.node(2).metric("kvorum_keys") >= 250.0 && is_filled).then_some(())
+    });
+    cluster
+}
+
 /// Overfills node 3, flushes, waits until a metric of it is below a bound, and then makes the
 /// cluster depend on that node.
 fn refill_without_leader(plan: Plan, (metric, bound): (&str, f64)) {
-    let mut cluster = start_plan(plan, &[3], DISK);
+    let mut cluster = overfill_third_node(plan);
     let mut client = cluster.node(2).resp();
-    store(&mut client, "old", 250, &[]);
     flush(&mut client);
     until("the followers are empty", || {
         let two = cluster.node(2);
@@ -99,6 +112,9 @@ fn refill_without_leader(plan: Plan, (metric, bound): (&str, f64)) {
     });
     cluster.node_mut(LEADER).kill();
     store(&mut client, "new", 50, &[]);
+    until("the gauges show the new values", || {
+        (cluster.node(3).metric("kvorum_keys") >= 50.0).then_some(())
+    });
     assert!(cluster.node(3).metric("kvorum_disk_bytes") <= f64::from(20 << 20));
 }
 
@@ -116,6 +132,21 @@ fn history_of_flushed_keys_yields_to_new_values() {
     on_both_layouts(|layout| {
         refill_without_leader(Keyspace::Strong(layout).plan(), ("kvorum_keys", 1.0));
     });
+}
+
+#[test]
+fn failover_onto_overfilled_follower_answers_diskfull() {
+    let mut cluster = overfill_third_node(Keyspace::Strong(Layout::Unsharded).plan());
+    let mut client = cluster.node(2).resp();
+    cluster.node_mut(LEADER).kill();
+    until("the error names the full disk", || {
+        let answer = client.say(&["SET", "refused", "v"]);
+        let error = answer.error().expect("no majority has room");
+        error.starts_with("DISKFULL").then_some(())
+    });
+    cluster.node_mut(LEADER).start();
+    store(&mut client, "new", 1, &[]);
+    assert_eq!(client.say(&["EXISTS", "old0", "old249", "new0"]), Answer::Integer(3));
 }
 
 #[test]
