@@ -107,6 +107,20 @@ fn drain(client: &mut Resp, line: &str) -> Answer {
     })
 }
 
+/// Pushes jobs until many in a row are refused. Returns the length of the queue, or 0 if none fit.
+fn fill_queue(client: &mut Resp, job: &str) -> i64 {
+    let mut jobs = 0;
+    let mut refusals = 0;
+    until("the disk stays full", || {
+        while let Answer::Integer(length) = client.say(&["LPUSH", "{q}jobs", job]) {
+            jobs = length;
+            refusals = 0;
+        }
+        refusals += 1;
+        (refusals > 30).then_some(jobs)
+    })
+}
+
 #[test]
 fn workers_drain_queue_that_filled_disk() {
     let job = std::str::from_utf8(&VALUE).unwrap();
@@ -120,18 +134,13 @@ fn workers_drain_queue_that_filled_disk() {
         }
         drain(client, "XGROUP CREATE x g 0");
         let mut jobs = 0;
-        let mut refusals = 0;
-        // Compaction makes room for a few more after the first refusal.
-        until("the disk stays full", || {
-            while let Answer::Integer(length) = client.say(&["LPUSH", "{q}jobs", job]) {
-                jobs = length;
-                refusals = 0;
-            }
-            refusals += 1;
-            (refusals > 30).then_some(())
+        // Compaction or a new leader can find room seconds after a refusal. Three such pushes fit into
+        // the consumers' reserve, so a push that wrongly used it would never be refused here.
+        let refusal = (0..3).find_map(|_| {
+            jobs = fill_queue(client, job).max(jobs);
+            client.say(&["RPUSH", "{q}other", job, job, job, job]).error().map(str::to_owned)
         });
-        let refusal = client.say(&["RPUSH", "{q}other", job, job, job, job]);
-        assert!(refusal.error().is_some_and(|text| text.starts_with("DISKFULL ")), "{refusal:?}");
+        assert!(refusal.as_ref().is_some_and(|text| text.starts_with("DISKFULL ")), "{refusal:?}");
         for line in [
             "ZPOPMIN z",
             "XREADGROUP GROUP g c COUNT 2 STREAMS x >",
