@@ -591,16 +591,16 @@ impl Proposals {
         }
     }
 
-    /// Fails the queued writes. As in Redis, a blocked client stays blocked.
+    /// Fails the queued writes, except those of blocked clients.
     pub(crate) fn refuse_queued(&mut self, error: &Error, out: &mut Outbox) {
-        self.queued.retain(|write| {
-            let waits_anyway = write.blocking().is_some() || write.unblocks().is_some();
-            if !waits_anyway {
+        for write in std::mem::take(&mut self.queued) {
+            if write.is_of_blocked_client() {
+                self.queued.push_back(write);
+            } else {
                 self.queued_bytes -= write.bytes;
                 out.reply(write.ticket, Err(error.clone()));
             }
-            waits_anyway
-        });
+        }
     }
 
     /// Takes all requests, and whether they may have been executed.

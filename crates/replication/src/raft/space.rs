@@ -7,9 +7,9 @@
 //! - If a majority is stalled anyway, by entries that were in flight, it steps down. A stalled
 //!   follower is elected, which discards those entries.
 //! - A follower stalled by a committed entry gets a snapshot, which omits whatever was deleted since.
-//! - If none of that lets a new leader commit its first entry, it rejects deletes too.
+//! - If none of that lets a majority store the log, it rejects deletes too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kvorum_core::{Intent, Mono, NodeId, Refused, Store};
@@ -17,6 +17,7 @@ use raft::eraftpb::MessageType;
 
 use crate::raft::admission::admit_entries;
 use crate::raft::consensus::Consensus;
+use crate::raft::id::ReplicaId;
 use crate::raft::message::{RaftMessage, Shortage};
 use crate::{Context, Message};
 
@@ -24,9 +25,9 @@ use crate::{Context, Message};
 const REPORT_TTL: Duration = Duration::from_secs(1);
 /// How long a follower may wait for compaction before it counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// How long a new leader's first entry may make no progress before writes are rejected. It is longer
-/// than [`STALLED_AFTER`], so that a step-down or a snapshot comes first.
-const FIRST_ENTRY_GRACE: Duration = Duration::from_secs(4);
+/// How long a majority may make no progress before all writes are rejected. It is longer than
+/// [`STALLED_AFTER`], so that a step-down or a snapshot comes first.
+const QUORUM_STALL_GRACE: Duration = Duration::from_secs(4);
 
 /// The follower's side: admits appends and reports to the leader.
 #[derive(Debug, Default)]
@@ -86,17 +87,26 @@ pub(crate) struct FollowerSpace {
     reports: BTreeMap<NodeId, (Shortage, Mono)>,
     /// The append position of each lagging follower that drops appends, and since when it has it.
     blocked: BTreeMap<NodeId, (u64, Mono)>,
-    first_entry: Option<BlockedEntry>,
+    quorum_stall: Option<QuorumStall>,
 }
 
-/// A leader's first entry that waits for followers which are short of space.
+/// A time in which no majority has the leader's last entry, and every majority is short of space.
 #[derive(Debug)]
-struct BlockedEntry {
+struct QuorumStall {
     term: u64,
-    /// The match indexes of the other voters, unchanged from `since` on.
-    matched: Vec<(NodeId, u64)>,
+    /// The [`quorum_index`], which has not moved.
+    index: u64,
     since: Mono,
-    reason: Refused,
+    /// The followers whose snapshot has failed during the stall.
+    failed_snapshots: BTreeSet<NodeId>,
+}
+
+impl QuorumStall {
+    fn persists(&self, consensus: &Consensus, ctx: &Context<'_>) -> bool {
+        consensus.leads()
+            && consensus.term() == self.term
+            && quorum_index(consensus, ctx) == self.index
+    }
 }
 
 impl FollowerSpace {
@@ -151,32 +161,70 @@ impl FollowerSpace {
         }
     }
 
-    /// Notes whether a new leader's first entry waits for space and makes no progress.
-    pub(crate) fn watch_first_entry(
+    /// Notes whether the log waits for space on a majority and makes no progress.
+    pub(crate) fn watch_quorum(
         &mut self,
         consensus: &Consensus,
-        awaits_snapshot: bool,
+        failed_snapshots: BTreeSet<NodeId>,
         ctx: &Context<'_>,
     ) {
-        let before = self.first_entry.take();
-        if !consensus.leads() || consensus.can_confirm() || awaits_snapshot {
+        let before = self.quorum_stall.take();
+        if !consensus.leads() || self.reports.is_empty() || self.quorum_has_room(consensus, ctx) {
             return;
         }
-        let Some(Shortage { reason, .. }) = self.quorum_shortage(consensus, ctx) else { return };
-        let term = consensus.term();
-        let matched: Vec<_> = consensus.other_voters().collect();
-        let unchanged = before.filter(|entry| entry.term == term && entry.matched == matched);
-        let since = unchanged.map_or(ctx.now.mono, |entry| entry.since);
-        self.first_entry = Some(BlockedEntry { term, matched, since, reason });
+        let index = quorum_index(consensus, ctx);
+        if index == consensus.last_and_committed().0 {
+            return;
+        }
+        let mut stall = match before.filter(|stall| stall.persists(consensus, ctx)) {
+            Some(mut stall) => {
+                stall.failed_snapshots.extend(failed_snapshots);
+                stall
+            }
+            None => QuorumStall {
+                term: consensus.term(),
+                index,
+                since: ctx.now.mono,
+                failed_snapshots: BTreeSet::new(),
+            },
+        };
+        // A snapshot may fit where the log does not, so a voter's first gets all the time it needs.
+        let awaits_first_snapshot = |node: &NodeId| {
+            consensus.log().state().has_voter_on(*node)
+                && consensus.awaits_snapshot(*node)
+                && !stall.failed_snapshots.contains(node)
+        };
+        if self.reports.keys().any(awaits_first_snapshot) {
+            stall.since = ctx.now.mono;
+        }
+        self.quorum_stall = Some(stall);
     }
 
-    /// Why a new leader rejects writes. It evaluates none before its first entry is applied, so they
-    /// would time out without ever reaching the admission check.
-    pub(crate) fn first_entry_refusal(&self, consensus: &Consensus, now: Mono) -> Option<Refused> {
-        let entry = self.first_entry.as_ref()?;
-        let is_blocked =
-            consensus.leads() && consensus.term() == entry.term && !consensus.can_confirm();
-        (is_blocked && now.since(entry.since) >= FIRST_ENTRY_GRACE).then_some(entry.reason)
+    /// Whether the leader and the reachable voters that report no shortage are a quorum.
+    fn quorum_has_room(&self, consensus: &Consensus, ctx: &Context<'_>) -> bool {
+        // A voter that a learner replaces has lost its disk, although its node is up.
+        let has_room = |node| {
+            ctx.peers.is_up(node)
+                && !self.reports.contains_key(&node)
+                && consensus.log().state().learner_on(node).is_none()
+        };
+        consensus.log().state().quorum_value(|voter| {
+            voter == consensus.id() || ReplicaId::node_of(voter).is_some_and(has_room)
+        })
+    }
+
+    /// Why the leader rejects every write: none could commit, so each would time out.
+    pub(crate) fn stall_refusal(
+        &self,
+        consensus: &Consensus,
+        ctx: &Context<'_>,
+    ) -> Option<Refused> {
+        let stall = self.quorum_stall.as_ref()?;
+        if ctx.now.mono.since(stall.since) < QUORUM_STALL_GRACE || !stall.persists(consensus, ctx) {
+            return None;
+        }
+        let reasons = self.reports.values().map(|(shortage, _)| shortage.reason);
+        reasons.max_by_key(|reason| *reason == Refused::DiskFull)
     }
 
     /// For each stalled follower, the index of the entry that it cannot store.
@@ -184,6 +232,17 @@ impl FollowerSpace {
         let stalled = self.blocked.values().filter(move |(_, at)| now.since(*at) >= STALLED_AFTER);
         stalled.map(|(matched, _)| matched + 1)
     }
+}
+
+/// The highest index that the leader and its reachable followers have stored on a quorum.
+fn quorum_index(consensus: &Consensus, ctx: &Context<'_>) -> u64 {
+    consensus.log().state().quorum_value(|voter| {
+        if voter == consensus.id() {
+            return consensus.last_and_committed().0;
+        }
+        let is_up = ReplicaId::node_of(voter).is_some_and(|node| ctx.peers.is_up(node));
+        consensus.progress(voter).filter(|_| is_up).map_or(0, |progress| progress.matched)
+    })
 }
 
 /// The writes that this store would reject as a leader.

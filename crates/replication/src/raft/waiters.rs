@@ -51,6 +51,12 @@ impl QueuedWrite {
         let Op::Txn(txn) = &self.request.op else { return None };
         txn.unblocks()
     }
+
+    /// Whether it may block, or ends a wait. Such a write is not refused early: as in Redis, a
+    /// blocked client stays blocked.
+    pub(crate) fn is_of_blocked_client(&self) -> bool {
+        self.blocking().is_some() || self.unblocks().is_some()
+    }
 }
 
 /// Arrival time in milliseconds, and a tie-breaker.

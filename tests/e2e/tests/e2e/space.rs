@@ -135,18 +135,23 @@ fn history_of_flushed_keys_yields_to_new_values() {
 }
 
 #[test]
-fn failover_onto_overfilled_follower_answers_diskfull() {
-    let mut cluster = overfill_third_node(Keyspace::Strong(Layout::Unsharded).plan());
-    let mut client = cluster.node(2).resp();
-    cluster.node_mut(LEADER).kill();
-    until("the error names the full disk", || {
-        let answer = client.say(&["SET", "refused", "v"]);
-        let error = answer.error().expect("no majority has room");
-        error.starts_with("DISKFULL").then_some(())
-    });
-    cluster.node_mut(LEADER).start();
-    store(&mut client, "new", 1, &[]);
-    assert_eq!(client.say(&["EXISTS", "old0", "old249", "new0"]), Answer::Integer(3));
+fn overfilled_only_follower_answers_diskfull() {
+    // Node 2 takes over from the leader, or the leader stays.
+    for (killed, leader) in [(LEADER, 2), (2, LEADER)] {
+        let mut cluster = overfill_third_node(Keyspace::Strong(Layout::Unsharded).plan());
+        let mut client = cluster.node(leader).resp();
+        cluster.node_mut(killed).kill();
+        for write in [&["SET", "refused", "v"][..], &["DEL", "old1"]] {
+            until("the error names the full disk", || {
+                let answer = client.say(write);
+                let error = answer.error().expect("no majority has room");
+                error.starts_with("DISKFULL").then_some(())
+            });
+        }
+        cluster.node_mut(killed).start();
+        store(&mut client, "new", 1, &[]);
+        assert_eq!(client.say(&["EXISTS", "old0", "old249", "new0"]), Answer::Integer(3));
+    }
 }
 
 #[test]

@@ -70,6 +70,18 @@ impl State {
         self.conf.voters.iter().chain(&self.conf.voters_outgoing).copied()
     }
 
+    /// The highest value that a majority of the voters reaches, given each one's Raft id. In a joint
+    /// configuration both majorities must reach it.
+    pub(crate) fn quorum_value<T: Ord + Default>(&self, value_of: impl Fn(u64) -> T) -> T {
+        let of_majority = |voters: &Vec<u64>| {
+            let mut values: Vec<T> = voters.iter().map(|voter| value_of(*voter)).collect();
+            values.sort_unstable();
+            values.into_iter().nth_back(voters.len() / 2)
+        };
+        let sets = [&self.conf.voters, &self.conf.voters_outgoing];
+        sets.into_iter().filter_map(of_majority).min().unwrap_or_default()
+    }
+
     pub(crate) fn has_voter_on(&self, node: NodeId) -> bool {
         self.voter_on(node).is_some()
     }
@@ -197,6 +209,22 @@ pub(crate) fn is_valid_conf(conf: &ConfState) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quorum_value_needs_a_majority_of_each_voter_set() {
+        let quorum_of = |voters: &[u64], outgoing: &[u64]| {
+            let mut state = State::default();
+            state.conf.voters = voters.to_vec();
+            state.conf.voters_outgoing = outgoing.to_vec();
+            state.quorum_value(|voter| voter * 10)
+        };
+        assert_eq!(quorum_of(&[7], &[]), 70);
+        assert_eq!(quorum_of(&[2, 1], &[]), 10);
+        assert_eq!(quorum_of(&[3, 1, 2], &[]), 20);
+        assert_eq!(quorum_of(&[4, 3, 1, 2], &[]), 20);
+        assert_eq!(quorum_of(&[1, 4, 5], &[1, 2, 5]), 20);
+        assert_eq!(quorum_of(&[1, 2, 5], &[1, 4, 5]), 20);
+    }
 
     #[test]
     fn entry_timestamps_increase_despite_clock_regression() {

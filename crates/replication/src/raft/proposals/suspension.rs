@@ -88,9 +88,8 @@ impl Proposals {
             is_held_too_long(request, now).then_some(HELD_TOO_LONG)
         };
         self.queued.retain(|write| {
-            // As in Redis, a blocked client stays blocked.
-            let waits_anyway = write.blocking().is_some() || write.unblocks().is_some();
-            let Some(error) = refusal(&write.request, !waits_anyway) else { return true };
+            let may_be_busy = !write.is_of_blocked_client();
+            let Some(error) = refusal(&write.request, may_be_busy) else { return true };
             self.queued_bytes -= write.bytes;
             ctx.out.reply(write.ticket, Err(error));
             false

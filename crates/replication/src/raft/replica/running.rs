@@ -451,8 +451,7 @@ impl Running {
         self.reads.begin_reads(&mut self.consensus, options, ctx);
         let shortage = self.follower_space.quorum_shortage(&self.consensus, ctx);
         self.proposals.set_shortage(shortage, self.follower_space.has_reports());
-        if let Some(reason) = self.follower_space.first_entry_refusal(&self.consensus, ctx.now.mono)
-        {
+        if let Some(reason) = self.follower_space.stall_refusal(&self.consensus, ctx) {
             self.proposals.refuse_queued(&Error::no_room(reason), ctx.out);
         }
         // The expiry sweep reads the store, so it waits until the committed entries are applied. A
@@ -646,8 +645,7 @@ impl Running {
         self.mover.tick(&mut self.consensus, options, ctx);
         self.expire_ancestor();
         self.follower_space.tick(&mut self.consensus, now);
-        let awaits_snapshot = self.sender.is_first_attempt(self.consensus.term());
-        self.follower_space.watch_first_entry(&self.consensus, awaits_snapshot, ctx);
+        self.follower_space.watch_quorum(&self.consensus, self.sender.take_failed(), ctx);
         self.compact_log(options, ctx);
         self.trims_history = true;
         self.proposals.tick(self.consensus.log().clock_ms(ctx));

@@ -50,8 +50,8 @@ pub(crate) struct SnapshotSender {
     installed: Option<(NodeId, u64)>,
     /// The number of snapshots started.
     attempts: u64,
-    /// The last term in which one of them failed.
-    failed_term: Option<u64>,
+    /// The followers whose snapshot has failed since the last tick.
+    failed: BTreeSet<NodeId>,
     /// When the rate limit admits the next chunk.
     deadline: Option<Mono>,
 }
@@ -69,9 +69,8 @@ impl SnapshotSender {
         self.stream.is_some()
     }
 
-    /// Whether a snapshot is queued or being sent, and none has failed in this term.
-    pub(crate) fn is_first_attempt(&self, term: u64) -> bool {
-        (self.is_active() || self.has_queued()) && self.failed_term != Some(term)
+    pub(crate) fn take_failed(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.failed)
     }
 
     pub(crate) const fn deadline(&self) -> Option<Mono> {
@@ -338,7 +337,7 @@ impl SnapshotSender {
     fn finish(&mut self, consensus: &mut Consensus, installed: Option<u64>) {
         if let Some(stream) = self.stream.take().filter(|stream| stream.term == consensus.term()) {
             if installed.is_none() {
-                self.failed_term = Some(stream.term);
+                self.failed.insert(stream.to);
             }
             consensus.report_snapshot(stream.to, installed);
         }

@@ -23,7 +23,7 @@ fn node(id: u32) -> NodeId {
 
 /// A client that blocks, with a node session of its own.
 #[derive(Clone, Copy)]
-struct Client {
+pub(super) struct Client {
     line: &'static str,
     wait: Wait,
     id: RequestId,
@@ -71,7 +71,10 @@ fn group(mutation: Option<Mutation>) -> World {
 }
 
 /// Blocks one client after the other.
-fn block<const N: usize>(world: &mut World, lines: [&'static str; N]) -> [(Client, Ticket); N] {
+pub(super) fn block<const N: usize>(
+    world: &mut World,
+    lines: [&'static str; N],
+) -> [(Client, Ticket); N] {
     std::array::from_fn(|index| {
         let client = Client::new(index as u64, lines[index], world.now);
         (client, client.send(world))

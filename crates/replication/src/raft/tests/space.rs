@@ -6,6 +6,7 @@ use kvorum_core::{
     Cursor, Error, Executed, Expiry, Intent, KeyspaceId, NodeId, Op, ScanLimit, Slot, Store, Want,
 };
 
+use super::blocking::block;
 use super::cluster::{self, Cluster, request};
 use super::collections::{command, run};
 use super::world::{PARTITION, World};
@@ -197,31 +198,96 @@ fn full_follower_gets_deletes_from_new_leader() {
     assert_eq!(keys_after(&mut world, 12), [0; 3]);
 }
 
+/// Leaves one of the first two replicas alone with the third, which cannot store the second key.
+fn world_with_full_survivor(seed: u64, crashed: u32) -> World {
+    let mut world = world(seed);
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.insist(put("b", 1, Expiry::Never)).unwrap();
+    world.run(SECOND);
+    world.crash(node(crashed));
+    world.run(SECOND * 12);
+    world
+}
+
 #[test]
-fn new_leader_reports_its_only_follower_as_full() {
+fn leader_reports_its_only_follower_as_full() {
+    for seed in 0..20 {
+        for (crashed, leader) in [(1, 2), (2, 1)] {
+            let case = format!("seed {seed}, leader {leader}");
+            let mut world = world_with_full_survivor(seed, crashed);
+            let refusal = Err(Error::DiskFull { executed: Executed::No });
+            // A pipeline is refused command by command, so none of them may wait for a tick.
+            for _ in 0..5 {
+                for op in [put("c", 1, Expiry::Never), Op::Delete { key: "a".into() }] {
+                    let ticket = world.ask(node(leader), op, SECOND);
+                    world.run(SECOND / 100);
+                    assert_eq!(world.answers_to(ticket), [&refusal], "{case}");
+                }
+            }
+            if seed % 2 == 0 {
+                world.restart(node(crashed));
+            } else {
+                fill(&mut world, &[3], None);
+            }
+            world.run(SECOND * 10);
+            assert!(world.insist(put("d", 1, Expiry::Never)).is_ok(), "{case}");
+            world.run(SECOND);
+            assert_eq!(world.count(node(leader)), 3, "{case}");
+        }
+    }
+}
+
+#[test]
+fn deletes_behind_an_entry_that_cannot_commit_are_refused() {
     for seed in 0..20 {
         let mut world = world(seed);
+        world.crash(node(2));
         fill(&mut world, &[3], Some(Intent::Append));
-        world.insist(put("b", 1, Expiry::Never)).unwrap();
+        // The leader has no report yet, so it proposes this one.
+        world.ask(node(1), put("b", 1, Expiry::Never), SECOND);
+        world.run(SECOND * 6);
+        let outcome = world.insist(Op::Delete { key: "a".into() });
+        assert_eq!(outcome, Err(Error::DiskFull { executed: Executed::No }), "seed {seed}");
+        fill(&mut world, &[3], None);
+        world.run(SECOND * 2);
+        assert!(world.insist(Op::Delete { key: "a".into() }).is_ok(), "seed {seed}");
+    }
+}
+
+#[test]
+fn progress_of_a_minority_does_not_delay_the_refusal() {
+    let mut world = World::new(1, 5);
+    world.run(SECOND * 4);
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.insist(put("a", 1, Expiry::Never)).unwrap();
+    world.run(SECOND);
+    world.crash(node(4));
+    world.crash(node(5));
+    // The second replica stores each of these, but the third is needed too.
+    for _ in 0..12 {
+        world.ask(node(1), Op::Delete { key: "a".into() }, SECOND);
         world.run(SECOND);
-        world.crash(node(1));
-        world.run(SECOND * 12);
-        let refusal = Err(Error::DiskFull { executed: Executed::No });
-        // A pipeline is refused command by command, so none of them may wait for a tick.
-        for _ in 0..10 {
-            let ticket = world.ask(node(2), put("c", 1, Expiry::Never), SECOND);
-            world.run(SECOND / 100);
-            let answer = world.answers.iter().find(|(_, answered, _)| *answered == ticket);
-            assert_eq!(answer.map(|(_, _, outcome)| outcome), Some(&refusal), "seed {seed}");
-        }
-        if seed % 2 == 0 {
-            world.restart(node(1));
-        } else {
-            fill(&mut world, &[3], None);
-        }
-        world.run(SECOND * 10);
-        assert!(world.insist(put("d", 1, Expiry::Never)).is_ok(), "seed {seed}");
-        assert_eq!(keys_after(&mut world, 1)[1], 3, "seed {seed}");
+    }
+    let ticket = world.ask(node(1), Op::Delete { key: "a".into() }, SECOND);
+    world.run(SECOND / 100);
+    assert_eq!(world.answers_to(ticket), [&Err(Error::DiskFull { executed: Executed::No })]);
+}
+
+#[test]
+fn full_follower_that_keeps_up_commits_deletes() {
+    let mut world = world(1);
+    world.crash(node(2));
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.run(SECOND * 12);
+    world.insist(Op::Delete { key: "a".into() }).unwrap();
+}
+
+#[test]
+fn blocked_command_is_not_refused_for_a_full_follower() {
+    for crashed in [1, 2] {
+        let mut world = world_with_full_survivor(1, crashed);
+        let [(_, ticket)] = block(&mut world, ["BLPOP l 0"]);
+        assert!(world.answers_to(ticket).is_empty(), "{:?}", world.answers_to(ticket));
     }
 }
 
@@ -237,6 +303,32 @@ fn delete_waits_for_a_new_leaders_snapshot() {
         let outcome = world.insist(Op::Delete { key: "a".into() });
         assert!(outcome.is_ok(), "seed {seed}: {outcome:?}");
     }
+}
+
+#[test]
+fn delete_waits_for_a_slow_snapshot_although_earlier_ones_failed() {
+    let mut world = world(1);
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.insist(put("b", 1, Expiry::Never)).unwrap();
+    assert_eq!(keys_after(&mut world, 10), [2, 2, 1]);
+    world.crash(node(3));
+    world.insist(Op::Delete { key: "b".into() }).unwrap();
+    world.run(SECOND * 20);
+    // Other groups hold every permit, so the next snapshot has to wait.
+    let pace = &world.pace;
+    let pools = [&pace.copies, &pace.repair_copies, &pace.urgent_copies];
+    let permits: Vec<_> =
+        pools.iter().flat_map(|pool| std::iter::from_fn(|| pool.permit())).collect();
+    world.restart(node(3));
+    world.run(SECOND);
+    world.crash(node(2));
+    world.run(SECOND * 8);
+    let ticket = world.ask(node(1), Op::Delete { key: "a".into() }, SECOND * 5);
+    world.run(SECOND);
+    assert!(world.answers_to(ticket).is_empty(), "{:?}", world.answers_to(ticket));
+    drop(permits);
+    world.run(SECOND * 3);
+    assert!(matches!(world.answers_to(ticket)[..], [Ok(_)]), "{:?}", world.answers_to(ticket));
 }
 
 #[test]
