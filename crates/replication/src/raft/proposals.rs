@@ -20,7 +20,7 @@ use crate::raft::apply::Applier;
 use crate::raft::blocking::{self, Evaluated};
 use crate::raft::consensus::Consensus;
 use crate::raft::error::Corrupted;
-use crate::raft::evaluator::{Attempt, Closed, EntryContext, Evaluator, TaskStage};
+use crate::raft::evaluator::{Attempt, Closed, EntryContext, Evaluator, TaskStage, blocked_args};
 use crate::raft::eviction::{SizeLimit, Victim};
 use crate::raft::group_commit::{self, GroupCommit};
 use crate::raft::log::{Milestone, Position};
@@ -88,6 +88,12 @@ struct HeldReply {
     /// What a timeout means: a slow read takes this path too.
     executed: Executed,
     outcome: Outcome<Reply>,
+}
+
+impl HeldReply {
+    fn is_unserved_round(&self) -> bool {
+        self.outcome.as_ref().is_ok_and(|reply| blocked_args(reply).is_some())
+    }
 }
 
 impl Proposals {
@@ -591,14 +597,29 @@ impl Proposals {
         }
     }
 
-    /// Fails the queued writes, except those of blocked clients.
-    pub(crate) fn refuse_queued(&mut self, error: &Error, out: &mut Outbox) {
-        for write in std::mem::take(&mut self.queued) {
-            if write.is_of_blocked_client() {
-                self.queued.push_back(write);
-            } else {
-                self.queued_bytes -= write.bytes;
-                out.reply(write.ticket, Err(error.clone()));
+    /// Fails the queued writes, and the blocked commands whose round has ended, since their replies
+    /// need an entry too.
+    pub(crate) fn refuse_queued(&mut self, error: &Error, ctx: &mut Context<'_>) {
+        self.waiters.advance(ctx.now.mono);
+        while let Some(write) = self.waiters.next_ended() {
+            ctx.out.reply(write.ticket, Err(error.clone()));
+        }
+        self.queued.retain(|write| {
+            // Its entry fences delayed rounds, which could pop for a client that has gone.
+            if write.unblocks().is_some() {
+                return true;
+            }
+            self.queued_bytes -= write.bytes;
+            ctx.out.reply(write.ticket, Err(error.clone()));
+            false
+        });
+    }
+
+    /// Fails the rounds in proposed entries that have taken nothing.
+    pub(crate) fn refuse_unserved_rounds(&mut self, error: &Error, out: &mut Outbox) {
+        for entry in &mut self.proposed {
+            for reply in entry.replies.extract_if(.., |reply| reply.is_unserved_round()) {
+                out.reply(reply.ticket, Err(error.clone()));
             }
         }
     }

@@ -7,8 +7,9 @@
 //! - If a majority is stalled anyway, by entries that were in flight, it steps down. A stalled
 //!   follower is elected, which discards those entries.
 //! - A follower stalled by a committed entry gets a snapshot, which omits whatever was deleted since.
-//! - If none of that lets a majority store the log, it rejects deletes too.
+//! - If none of that lets a majority store the log, it rejects every write.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -90,6 +91,19 @@ pub(crate) struct FollowerSpace {
     quorum_stall: Option<QuorumStall>,
 }
 
+/// What a voter can store, from least to most.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Room {
+    #[default]
+    Unreachable,
+    /// No writes of this intent or an earlier one. If it has disk space, its index is full.
+    Short {
+        rejects: Reverse<Intent>,
+        has_disk_space: bool,
+    },
+    Ample,
+}
+
 /// A time in which no majority has the leader's last entry, and every majority is short of space.
 #[derive(Debug)]
 struct QuorumStall {
@@ -129,13 +143,11 @@ impl FollowerSpace {
         if self.reports.is_empty() {
             return None;
         }
-        let up = consensus.other_voters().filter(|(node, _)| ctx.peers.is_up(*node));
-        let mut shortages: Vec<_> =
-            up.map(|(node, _)| self.reports.get(&node).map(|(shortage, _)| *shortage)).collect();
-        shortages
-            .sort_by_key(|shortage| shortage.map(|it| (it.intent, it.reason == Refused::DiskFull)));
-        // The leader is one of the majority.
-        *shortages.get(consensus.majority().checked_sub(2)?)?
+        let Room::Short { rejects, has_disk_space } = self.quorum_room(consensus, ctx) else {
+            return None;
+        };
+        let reason = if has_disk_space { Refused::IndexFull } else { Refused::DiskFull };
+        Some(Shortage { intent: rejects.0, reason })
     }
 
     /// Expires reports, and steps down if a majority is stalled.
@@ -152,10 +164,11 @@ impl FollowerSpace {
                 self.blocked.insert(node, unchanged.copied().unwrap_or((matched, now)));
             }
         }
-        let is_stalled = |(node, _): &(NodeId, u64)| {
-            self.blocked.get(node).is_some_and(|(_, at)| now.since(*at) >= STALLED_AFTER)
-        };
-        if consensus.other_voters().filter(is_stalled).count() >= consensus.majority() {
+        let is_stalled =
+            |node| self.blocked.get(&node).is_some_and(|(_, at)| now.since(*at) >= STALLED_AFTER);
+        // Only a quorum of stalled followers can elect a leader that lacks the entry.
+        let state = consensus.log().state();
+        if state.quorum_value(|voter| state.host_of(voter).is_some_and(is_stalled)) {
             consensus.resign();
             self.blocked.clear();
         }
@@ -169,7 +182,10 @@ impl FollowerSpace {
         ctx: &Context<'_>,
     ) {
         let before = self.quorum_stall.take();
-        if !consensus.leads() || self.reports.is_empty() || self.quorum_has_room(consensus, ctx) {
+        if !consensus.leads()
+            || self.reports.is_empty()
+            || self.quorum_room(consensus, ctx) == Room::Ample
+        {
             return;
         }
         let index = quorum_index(consensus, ctx);
@@ -200,16 +216,21 @@ impl FollowerSpace {
         self.quorum_stall = Some(stall);
     }
 
-    /// Whether the leader and the reachable voters that report no shortage are a quorum.
-    fn quorum_has_room(&self, consensus: &Consensus, ctx: &Context<'_>) -> bool {
-        // A voter that a learner replaces has lost its disk, although its node is up.
-        let has_room = |node| {
-            ctx.peers.is_up(node)
-                && !self.reports.contains_key(&node)
-                && consensus.log().state().learner_on(node).is_none()
-        };
-        consensus.log().state().quorum_value(|voter| {
-            voter == consensus.id() || ReplicaId::node_of(voter).is_some_and(has_room)
+    /// The room that a quorum has. The leader checks its own store when it admits a write.
+    fn quorum_room(&self, consensus: &Consensus, ctx: &Context<'_>) -> Room {
+        let state = consensus.log().state();
+        state.quorum_value(|voter| {
+            if voter == consensus.id() {
+                return Room::Ample;
+            }
+            // A replaced voter has lost its disk, although its node is up.
+            let host =
+                state.host_of(voter).filter(|node| *node != ctx.me && ctx.peers.is_up(*node));
+            let Some(node) = host else { return Room::Unreachable };
+            self.reports.get(&node).map_or(Room::Ample, |(shortage, _)| Room::Short {
+                rejects: Reverse(shortage.intent),
+                has_disk_space: shortage.reason != Refused::DiskFull,
+            })
         })
     }
 

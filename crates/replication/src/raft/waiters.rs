@@ -52,7 +52,7 @@ impl QueuedWrite {
         txn.unblocks()
     }
 
-    /// Whether it may block, or ends a wait. Such a write is not refused early: as in Redis, a
+    /// Whether it may block, or ends a wait. Such a write never gets `BUSY`: as in Redis, a
     /// blocked client stays blocked.
     pub(crate) fn is_of_blocked_client(&self) -> bool {
         self.blocking().is_some() || self.unblocks().is_some()

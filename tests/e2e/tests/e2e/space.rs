@@ -140,6 +140,7 @@ fn overfilled_only_follower_answers_diskfull() {
     for (killed, leader) in [(LEADER, 2), (2, LEADER)] {
         let mut cluster = overfill_third_node(Keyspace::Strong(Layout::Unsharded).plan());
         let mut client = cluster.node(leader).resp();
+        assert_eq!(client.say(&["RPUSH", "jobs", "a"]), Answer::Integer(1));
         cluster.node_mut(killed).kill();
         for write in [&["SET", "refused", "v"][..], &["DEL", "old1"]] {
             until("the error names the full disk", || {
@@ -148,8 +149,16 @@ fn overfilled_only_follower_answers_diskfull() {
                 error.starts_with("DISKFULL").then_some(())
             });
         }
+        for list in ["jobs", "empty"] {
+            let answer = client.say(&["BLPOP", list, "0"]);
+            assert!(
+                answer.error().is_some_and(|error| error.starts_with("DISKFULL")),
+                "{answer:?}"
+            );
+        }
         cluster.node_mut(killed).start();
         store(&mut client, "new", 1, &[]);
+        assert_eq!(client.say(&["LLEN", "jobs"]), Answer::Integer(1));
         assert_eq!(client.say(&["EXISTS", "old0", "old249", "new0"]), Answer::Integer(3));
     }
 }

@@ -94,6 +94,14 @@ impl State {
         self.conf.learners.iter().copied().find(|id| ReplicaId::node_of(*id) == Some(node))
     }
 
+    /// The node of a voter, unless a newer replica on that node replaces it: a learner, or an
+    /// incoming voter of a joint configuration.
+    pub(crate) fn host_of(&self, voter: u64) -> Option<NodeId> {
+        let node = ReplicaId::node_of(voter)?;
+        let newest = self.learner_on(node).or_else(|| self.voter_on(node));
+        (newest == Some(voter)).then_some(node)
+    }
+
     /// Advances the clock for the next entry: by at least one, and to at least `stamp`.
     pub(crate) fn begin_entry(&mut self, stamp: Hlc) {
         self.clock = self.clock.next().max(stamp);
@@ -224,6 +232,22 @@ mod tests {
         assert_eq!(quorum_of(&[4, 3, 1, 2], &[]), 20);
         assert_eq!(quorum_of(&[1, 4, 5], &[1, 2, 5]), 20);
         assert_eq!(quorum_of(&[1, 2, 5], &[1, 4, 5]), 20);
+    }
+
+    #[test]
+    fn replaced_voter_has_no_host() {
+        let node = NodeId::new(3).unwrap();
+        let successor = ReplicaId::new(node, 1).raft();
+        let mut state = State::default();
+        state.conf.voters = vec![1, 2, 3];
+        assert_eq!(state.host_of(3), Some(node));
+        state.conf.learners = vec![successor];
+        assert_eq!(state.host_of(3), None);
+        state.conf.learners.clear();
+        state.conf.voters = vec![1, 2, successor];
+        state.conf.voters_outgoing = vec![1, 2, 3];
+        assert_eq!(state.host_of(3), None);
+        assert_eq!(state.host_of(successor), Some(node));
     }
 
     #[test]

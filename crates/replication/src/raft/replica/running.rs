@@ -452,7 +452,7 @@ impl Running {
         let shortage = self.follower_space.quorum_shortage(&self.consensus, ctx);
         self.proposals.set_shortage(shortage, self.follower_space.has_reports());
         if let Some(reason) = self.follower_space.stall_refusal(&self.consensus, ctx) {
-            self.proposals.refuse_queued(&Error::no_room(reason), ctx.out);
+            self.proposals.refuse_queued(&Error::no_room(reason), ctx);
         }
         // The expiry sweep reads the store, so it waits until the committed entries are applied. A
         // partition that is being split or loaded is not swept.
@@ -646,6 +646,9 @@ impl Running {
         self.expire_ancestor();
         self.follower_space.tick(&mut self.consensus, now);
         self.follower_space.watch_quorum(&self.consensus, self.sender.take_failed(), ctx);
+        if let Some(reason) = self.follower_space.stall_refusal(&self.consensus, ctx) {
+            self.proposals.refuse_unserved_rounds(&Error::no_room(reason), ctx.out);
+        }
         self.compact_log(options, ctx);
         self.trims_history = true;
         self.proposals.tick(self.consensus.log().clock_ms(ctx));

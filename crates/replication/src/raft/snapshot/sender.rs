@@ -259,13 +259,10 @@ impl SnapshotSender {
         let waiting = || receiving.iter().chain(&self.behind).copied();
         let is_connected = |node| node == ctx.me || ctx.peers.is_up(node);
         let voter = waiting().find(|&node| state.has_voter_on(node) && is_connected(node))?;
-        let follows = |id: &&u64| {
-            ReplicaId::node_of(**id)
+        let lacks_quorum = !state.quorum_value(|id| {
+            ReplicaId::node_of(id)
                 .is_some_and(|node| is_connected(node) && waiting().all(|other| other != node))
-        };
-        let lacks_quorum = [&state.conf.voters, &state.conf.voters_outgoing]
-            .iter()
-            .any(|set| !set.is_empty() && set.iter().filter(follows).count() <= set.len() / 2);
+        });
         (lacks_quorum && !mutated!(options, Mutation::QueueUrgentSnapshots)).then_some(voter)
     }
 

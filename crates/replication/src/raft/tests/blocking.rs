@@ -57,9 +57,12 @@ impl Client {
         ticket
     }
 
+    pub(super) fn unblock_op(self) -> Op {
+        Op::Txn(Txn::always(Step::new("l".into(), Action::Unblock(self.wait.waiter))))
+    }
+
     fn unblock(self, world: &mut World) {
-        let step = Step::new("l".into(), Action::Unblock(self.wait.waiter));
-        world.insist(Op::Txn(Txn::always(step))).unwrap();
+        world.insist(self.unblock_op()).unwrap();
     }
 }
 
@@ -82,7 +85,7 @@ pub(super) fn block<const N: usize>(
 }
 
 /// The only answer to a request, if it has one.
-fn told(world: &World, ticket: Ticket) -> String {
+pub(super) fn told(world: &World, ticket: Ticket) -> String {
     match world.answers_to(ticket)[..] {
         [] => "waits".into(),
         [outcome] => text(outcome),

@@ -12,9 +12,11 @@ use kvorum_core::{
     Change, Error, Expiry, Hlc, HybridClock, Identity, Layout, Mono, NodeId, Now, Op, Outcome,
     PartitionId, Reply, Request, RequestId, Slot, Store, Want, Writer,
 };
+use raft::eraftpb::ConfState;
 
 use super::world::{KEYSPACE, PARTITION, WALL_MS, bootstrap};
 use crate::pace::Pace;
+use crate::raft::log::{Log, LogKeys};
 use crate::raft::{Limits, Mutation, Options, Replica, teardown};
 use crate::{Context, Effect, Event, Group, Input, LeaderPreference, Outbox, Peers, Ticket};
 
@@ -258,6 +260,12 @@ impl Cluster {
             self.hosts[id].groups.get(&PARTITION).is_some_and(|one| !one.is_rebuilding())
         };
         self.hosts.keys().copied().filter(votes).collect()
+    }
+
+    /// The configuration of the first partition that a node has applied.
+    pub(super) fn conf(&mut self, id: u32) -> ConfState {
+        let keys = LogKeys::new(PARTITION, &self.layout.slots(PARTITION).unwrap());
+        Log::load_state(keys, &mut self.host(id).store).unwrap().unwrap_or_default().conf
     }
 
     pub(super) fn submit(

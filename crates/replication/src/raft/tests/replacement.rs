@@ -5,11 +5,9 @@ use std::time::Duration;
 use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{Expiry, NodeId, Op};
-use raft::eraftpb::ConfState;
 
 use super::cluster::Cluster;
 use super::world::{PARTITION, World};
-use crate::raft::log::{Log, LogKeys};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -110,12 +108,6 @@ fn original_disk_rejoins_after_being_replaced() {
     assert!(cluster.reads_all("new"));
 }
 
-/// The configuration that a node has applied.
-fn conf(cluster: &mut Cluster, id: u32) -> ConfState {
-    let keys = LogKeys::new(PARTITION, &cluster.layout.slots(PARTITION).unwrap());
-    Log::load_state(keys, &mut cluster.host(id).store).unwrap().unwrap_or_default().conf
-}
-
 /// A group whose leader has just made an empty disk a learner. Returns the leader, that disk's
 /// node, the third node, and the original disk.
 fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
@@ -125,7 +117,7 @@ fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
     let first = leader % 3 + 1;
     let second = (leader + 1) % 3 + 1;
     let original = swap_in_empty_disk(&mut cluster, first);
-    while conf(&mut cluster, leader).learners.is_empty() {
+    while cluster.conf(leader).learners.is_empty() {
         assert!(cluster.now.0 < 60_000_000, "the empty disk is not admitted");
         cluster.step();
     }
@@ -161,7 +153,7 @@ fn original_disk_returning_midway_keeps_vote() {
         }
         cluster.fill("new");
         cluster.run(3_000);
-        let conf = conf(&mut cluster, second);
+        let conf = cluster.conf(second);
         assert_eq!((conf.voters, conf.learners), (vec![1, 2, 3], Vec::new()));
     }
 }
@@ -169,7 +161,7 @@ fn original_disk_returning_midway_keeps_vote() {
 #[test]
 fn one_member_per_node_below_feature_level() {
     let (mut cluster, [leader, first, _], _) = mid_replacement(SEALING_LEVEL - 1);
-    assert!(!conf(&mut cluster, leader).voters.contains(&first.into()));
+    assert!(!cluster.conf(leader).voters.contains(&first.into()));
     assert!(cluster.until(|cluster| cluster.voters() == [1, 2, 3]));
 }
 

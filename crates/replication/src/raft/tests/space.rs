@@ -6,7 +6,7 @@ use kvorum_core::{
     Cursor, Error, Executed, Expiry, Intent, KeyspaceId, NodeId, Op, ScanLimit, Slot, Store, Want,
 };
 
-use super::blocking::block;
+use super::blocking::{block, told};
 use super::cluster::{self, Cluster, request};
 use super::collections::{command, run};
 use super::world::{PARTITION, World};
@@ -283,12 +283,133 @@ fn full_follower_that_keeps_up_commits_deletes() {
 }
 
 #[test]
-fn blocked_command_is_not_refused_for_a_full_follower() {
+fn quorum_stall_refuses_blocking_commands() {
     for crashed in [1, 2] {
-        let mut world = world_with_full_survivor(1, crashed);
-        let [(_, ticket)] = block(&mut world, ["BLPOP l 0"]);
-        assert!(world.answers_to(ticket).is_empty(), "{:?}", world.answers_to(ticket));
+        let mut world = world(1);
+        fill(&mut world, &[3], Some(Intent::Append));
+        run(&mut world, "RPUSH jobs a");
+        world.run(SECOND);
+        world.crash(node(crashed));
+        world.run(SECOND * 12);
+        let refusal = Err(Error::DiskFull { executed: Executed::No });
+        for (_, ticket) in block(&mut world, ["BLPOP jobs 0", "BLPOP empty 0"]) {
+            assert_eq!(world.answers_to(ticket), [&refusal], "without node {crashed}");
+        }
+        world.restart(node(crashed));
+        world.run(SECOND * 5);
+        assert_eq!(run(&mut world, "LLEN jobs"), "1", "without node {crashed}");
     }
+}
+
+/// A leader whose quorum has been stalled for some time.
+fn world_stalled_for(time: Duration) -> World {
+    let mut world = world(1);
+    world.crash(node(2));
+    fill(&mut world, &[3], Some(Intent::Append));
+    world.ask(node(1), put("b", 1, Expiry::Never), SECOND);
+    world.run(time);
+    world
+}
+
+#[test]
+fn round_that_ends_in_a_quorum_stall_is_refused() {
+    // It ends before the leader begins to refuse writes, or after that.
+    for start in [SECOND, SECOND * 7 / 2] {
+        let mut world = world_stalled_for(start);
+        let [(_, ticket)] = block(&mut world, ["BLPOP jobs 0"]);
+        assert!(world.answers_to(ticket).is_empty(), "{:?}", world.answers_to(ticket));
+        world.run((SECOND * 9 / 2).saturating_sub(start));
+        let refusal = Err(Error::DiskFull { executed: Executed::No });
+        assert_eq!(world.answers_to(ticket), [&refusal], "from {start:?}");
+        fill(&mut world, &[3], None);
+        world.run(SECOND * 2);
+        assert_eq!(world.answers_to(ticket), [&refusal], "from {start:?}, after the commit");
+    }
+}
+
+#[test]
+fn pop_proposed_before_the_refusal_keeps_its_reply() {
+    let mut world = world(1);
+    fill(&mut world, &[3], Some(Intent::Append));
+    run(&mut world, "RPUSH jobs a");
+    world.crash(node(2));
+    let [(_, ticket)] = block(&mut world, ["BLPOP jobs 0"]);
+    world.run(SECOND * 8);
+    assert_eq!(world.insist(FLUSH), Err(Error::DiskFull { executed: Executed::No }));
+    world.restart(node(2));
+    world.run(SECOND * 2);
+    assert_eq!(told(&world, ticket), "[jobs a]");
+}
+
+#[test]
+fn unblock_ends_a_round_in_a_quorum_stall_and_commits_later() {
+    let mut world = world_stalled_for(SECOND * 7 / 2);
+    let [(client, round)] = block(&mut world, ["BLPOP jobs 0"]);
+    world.run(SECOND * 3 / 4);
+    assert!(world.answers_to(round).is_empty(), "{:?}", world.answers_to(round));
+    let unblock = world.ask(node(1), client.unblock_op(), SECOND * 5);
+    world.run(SECOND / 100);
+    assert_eq!(world.answers_to(round), [&Err(Error::DiskFull { executed: Executed::No })]);
+    fill(&mut world, &[3], None);
+    world.run(SECOND * 2);
+    assert!(matches!(world.answers_to(unblock)[..], [Ok(_)]), "{:?}", world.answers_to(unblock));
+}
+
+/// A move from nodes 1, 2 and 3 to 1, 4 and 5 that is stuck in the joint configuration, because some
+/// followers have no room for an entry before its end.
+fn stuck_in_joint_configuration(full: &[u32]) -> Cluster {
+    let begin_move = || {
+        let mut cluster = Cluster::filled(&[1, 2, 3], None);
+        cluster.begin_move(PARTITION, &[1, 4, 5]);
+        cluster
+    };
+    // Runs are deterministic, so a first one tells when the leader applies the joint configuration.
+    let mut trial = begin_move();
+    let steps = (0..2000).position(|_| {
+        trial.step();
+        !trial.conf(1).voters_outgoing.is_empty()
+    });
+    let mut cluster = begin_move();
+    for _ in 1..steps.unwrap() {
+        cluster.step();
+    }
+    for id in full {
+        cluster.host(*id).store.rejects = Some(Intent::Append);
+    }
+    cluster.submit(1, PARTITION, request(cluster::put("stuck", "v")), None);
+    cluster.run(500);
+    assert!(!cluster.conf(1).voters_outgoing.is_empty());
+    cluster
+}
+
+#[test]
+fn joint_configuration_needs_room_in_each_voter_set() {
+    for full in [[2, 3], [4, 5]] {
+        let mut cluster = stuck_in_joint_configuration(&full);
+        let refusal = Err(Error::DiskFull { executed: Executed::No });
+        assert_eq!(cluster.write("new", "v"), refusal, "{full:?} full");
+        cluster.host(full[0]).store.rejects = None;
+        cluster.finish_move(PARTITION);
+        assert!(cluster.reads_all("old"), "{full:?} full");
+    }
+}
+
+#[test]
+fn leader_stays_if_stalled_followers_cannot_elect_another() {
+    for full in [[2, 3], [4, 5]] {
+        let mut cluster = stuck_in_joint_configuration(&full);
+        assert!(!cluster.until(|cluster| cluster.leader(PARTITION) != Some(1)), "{full:?} full");
+        let outcome = cluster.insist("k0", &request(Op::Delete { key: "k0".into() }), None);
+        assert_eq!(outcome, Err(Error::DiskFull { executed: Executed::No }), "{full:?} full");
+    }
+}
+
+#[test]
+fn stalled_joint_quorum_discards_the_entry() {
+    let mut cluster = stuck_in_joint_configuration(&[2, 3, 4, 5]);
+    cluster.run(8000);
+    cluster.insist("k0", &request(Op::Delete { key: "k0".into() }), None).unwrap();
+    assert!(!cluster.reads("stuck", "v"));
 }
 
 #[test]
