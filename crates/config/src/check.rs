@@ -95,8 +95,9 @@ impl Config {
         let nodes = listed + usize::from(!self.listed().iter().any(|peer| self.is_named_by(peer)));
         if let Some(factor) = self.replication_factor.filter(|rf| usize::from(*rf) > nodes) {
             let why = format!(
-                "replication_factor is {factor}, but with this list of peers there are at most \
-                 {nodes} nodes"
+                "replication_factor is {factor}, but with this list of peers the cluster has at \
+                 most {}",
+                counted(nodes, "node")
             );
             return Err(ConfigError::together(why));
         }
