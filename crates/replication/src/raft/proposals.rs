@@ -597,8 +597,8 @@ impl Proposals {
         }
     }
 
-    /// Fails the queued writes, and the blocked commands whose round has ended, since their replies
-    /// need an entry too.
+    /// Fails the queued writes other than unblocks, and the blocked commands whose round has ended,
+    /// since their replies need an entry too.
     pub(crate) fn refuse_queued(&mut self, error: &Error, ctx: &mut Context<'_>) {
         self.waiters.advance(ctx.now.mono);
         while let Some(write) = self.waiters.next_ended() {
@@ -615,7 +615,8 @@ impl Proposals {
         });
     }
 
-    /// Fails the rounds in proposed entries that have taken nothing.
+    /// Fails the rounds in proposed entries that have taken nothing. "Not executed" holds whether
+    /// or not the entry commits, and the router withholds it if another attempt may be executed.
     pub(crate) fn refuse_unserved_rounds(&mut self, error: &Error, out: &mut Outbox) {
         for entry in &mut self.proposed {
             for reply in entry.replies.extract_if(.., |reply| reply.is_unserved_round()) {

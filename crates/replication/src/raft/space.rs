@@ -7,7 +7,7 @@
 //! - If a majority is stalled anyway, by entries that were in flight, it steps down. A stalled
 //!   follower is elected, which discards those entries.
 //! - A follower stalled by a committed entry gets a snapshot, which omits whatever was deleted since.
-//! - If none of that lets a majority store the log, it rejects every write.
+//! - If none of that lets a majority store the log, it rejects deletes and blocking commands too.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,7 +234,7 @@ impl FollowerSpace {
         })
     }
 
-    /// Why the leader rejects every write: none could commit, so each would time out.
+    /// Why the leader rejects even deletes: no write could commit, so each would time out.
     pub(crate) fn stall_refusal(
         &self,
         consensus: &Consensus,

@@ -312,7 +312,7 @@ fn world_stalled_for(time: Duration) -> World {
 }
 
 #[test]
-fn round_that_ends_in_a_quorum_stall_is_refused() {
+fn quorum_stall_refuses_ended_rounds() {
     // It ends before the leader begins to refuse writes, or after that.
     for start in [SECOND, SECOND * 7 / 2] {
         let mut world = world_stalled_for(start);
@@ -328,7 +328,7 @@ fn round_that_ends_in_a_quorum_stall_is_refused() {
 }
 
 #[test]
-fn pop_proposed_before_the_refusal_keeps_its_reply() {
+fn quorum_stall_keeps_proposed_pops() {
     let mut world = world(1);
     fill(&mut world, &[3], Some(Intent::Append));
     run(&mut world, "RPUSH jobs a");
@@ -342,7 +342,7 @@ fn pop_proposed_before_the_refusal_keeps_its_reply() {
 }
 
 #[test]
-fn unblock_ends_a_round_in_a_quorum_stall_and_commits_later() {
+fn quorum_stall_keeps_unblocks() {
     let mut world = world_stalled_for(SECOND * 7 / 2);
     let [(client, round)] = block(&mut world, ["BLPOP jobs 0"]);
     world.run(SECOND * 3 / 4);
@@ -383,7 +383,7 @@ fn stuck_in_joint_configuration(full: &[u32]) -> Cluster {
 }
 
 #[test]
-fn joint_configuration_needs_room_in_each_voter_set() {
+fn each_voter_set_needs_room() {
     for full in [[2, 3], [4, 5]] {
         let mut cluster = stuck_in_joint_configuration(&full);
         let refusal = Err(Error::DiskFull { executed: Executed::No });
@@ -395,7 +395,7 @@ fn joint_configuration_needs_room_in_each_voter_set() {
 }
 
 #[test]
-fn leader_stays_if_stalled_followers_cannot_elect_another() {
+fn one_stalled_voter_set_keeps_leader() {
     for full in [[2, 3], [4, 5]] {
         let mut cluster = stuck_in_joint_configuration(&full);
         assert!(!cluster.until(|cluster| cluster.leader(PARTITION) != Some(1)), "{full:?} full");
