@@ -60,4 +60,20 @@ dpkg --purge kvorum >/dev/null
 if systemctl --quiet is-active kvorum; then fail "it still runs"; fi
 [[ ! -e /etc/kvorum && ! -e /usr/bin/kvorum ]] || fail "something is left"
 [[ -d /var/lib/kvorum/node1 ]] || [[ -n "$(ls -A /var/lib/kvorum)" ]] || fail "the data is gone"
+
+# The steps of docs/operating/operations.md#systemd.
+echo "it runs a secure node that init has set up, and updates its users file"
+rm --recursive /var/lib/kvorum
+dpkg --install /kvorum.deb >/dev/null
+mkdir -p /var/lib/kvorum && cd /var/lib/kvorum
+kvorum init --nodes 1 --hosts localhost --secure yes --yes >/dev/null
+mv kvorum.toml /etc/kvorum/ && chown -R kvorum: /var/lib/kvorum
+systemctl enable --now kvorum 2>/dev/null
+until_true serves
+export KVORUM_ENDPOINT=127.0.0.1:50051 KVORUM_TLS_CA=kvorum-secrets/ca.crt
+[[ "$(kvorum put greeting hello 2>&1)" == *NOAUTH* ]] || fail "it does not ask for credentials"
+export KVORUM_TOKEN_FILE=kvorum-secrets/token
+kvorum put greeting hello >/dev/null
+kvorum user add ops --role admin --no-password >/dev/null
+until_true grep --quiet --word-regexp ops kvorum-secrets/users.toml
 echo passed
