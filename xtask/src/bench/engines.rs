@@ -17,7 +17,7 @@ fn render(rows: &[Row<5>]) -> String {
     });
     format!(
         "The storage library alone, one round: 400000 keys with 100-byte values are \
-         written twice out of order, 500 per sync, then read. Their in-memory index takes 48 MiB, \
+         written twice out of order, 500 per sync, then read. Their in-memory index takes 32 MiB, \
          so `log` runs only with the larger limit.\n\n\
          | `engine`, `index_limit` | puts/s | gets/s | memory, MiB | disk, MiB | startup, ms |\n|---|---|---|---|---|---|\n{}",
         rows.collect::<String>()
