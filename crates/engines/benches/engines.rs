@@ -1,5 +1,5 @@
 //! Benchmark of each on-disk index engine against the in-memory index, with memory for all keys and
-//! with a quarter of that.
+//! for half of them.
 //!
 //! Prints one line per case, separated by tabs: its name; puts and gets per second, background work
 //! included; megabytes of memory of the process, and on the disk; milliseconds of a start.
@@ -21,7 +21,7 @@ const TURN: u64 = 500;
 const GETS: u64 = 100_000;
 /// It has no factor in common with the number of keys: consecutive numbers lie far from each other.
 const STRIDE: u64 = 618_033;
-/// Memory for the index in megabytes: what all keys take, and a quarter of it.
+/// Memory for the index in megabytes: twice what all keys take, and half of it.
 const LIMITS: [u64; 2] = [64, 16];
 
 type Outcome<T> = Result<T, Box<dyn Error>>;

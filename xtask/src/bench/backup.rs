@@ -11,7 +11,7 @@ use kvorum_e2e::resp::Answer;
 
 use super::Options;
 use super::generator::{Generator, Protocol};
-use super::writer::Client;
+use super::writer::{Client, VALUE_BYTES};
 use crate::server::{self, Server};
 
 const KEYS: u32 = 1_000_000;
@@ -47,7 +47,7 @@ pub(super) fn measure(root: &Path, dir: &Path, options: &Options) -> Result<Stri
     server::await_answer(target.port, &["DBSIZE"], &Answer::Integer(keys.into()));
     let cells = |Cost { seconds, peak_mib }: &Cost| format!("{seconds:.1} | {peak_mib:.0}");
     Ok(format!(
-        "One round with {keys} incompressible values, an idle cluster, a local directory and the default rate limit.\n\n\
+        "One round with {keys} incompressible {VALUE_BYTES}-byte values, an idle cluster, a local directory and the default rate limit.\n\n\
          | | seconds | command's memory, MiB |\n|---|--:|--:|\n| create | {} |\n| restore | {} |\n\n\
          Clients that read and write equally reach {with:.0} requests/s during backups, and {without:.0} between them.\n",
         cells(&create),

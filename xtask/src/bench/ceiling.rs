@@ -28,7 +28,7 @@ fn render(table: &Table) -> Result<String> {
     let mut text = format!(
         "One thread owns a node's data, and [I/O threads](../design/0041-io-threads.md) can take over its Redis connections. \
          Cells show that thread's CPU time per request on the leader, and one second divided by it. \
-         This ceiling is derived, not measured on many cores.\n\n| | {} |\n|---|{}\n",
+         This ceiling is estimated, not measured on many cores.\n\n| | {} |\n|---|{}\n",
         table.systems.join(" | "),
         "--:|".repeat(table.systems.len())
     );

@@ -120,7 +120,8 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let grpc = grpc(&nodes, leader, scratch, options)?;
     std::fs::write(scratch.join(chart::FILE), chart::render(&resp, &replicated, &grpc)?)?;
     Ok(format!(
-        "Clients connect to the leader, and caches are warm. The last row is one client's pipeline.\n\n{}\n\
+        "Clients connect to the leader, and caches are warm. Unpipelined GETs can saturate redis-benchmark. \
+         The last row is one client's pipeline.\n\n{}\n\
          With two replicas and `WAIT 1`, Redis also waits for two of three nodes. This load comes from `kvorum bench`.\n\n{}\n\
          ## gRPC and REST\n\n\
          h2load sends requests for one key to each system's leader. Reads are linearizable.\n\n{}",

@@ -34,7 +34,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let strings = rows(root, &scratch.join("strings"), Shape::Strings, count)?;
     let list = rows(root, &scratch.join("list"), Shape::OneList, count)?;
     Ok(format!(
-        "One round with {count} incompressible values. Each import fills an empty cluster, except the rerun.\n\n\
+        "One round with {count} incompressible {VALUE_BYTES}-byte values. Each import fills an empty cluster, except the rerun.\n\n\
          | source | seconds | command's memory, MiB |\n|---|--:|--:|\n{strings}{list}"
     ))
 }
