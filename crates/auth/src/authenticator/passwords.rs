@@ -15,6 +15,9 @@ use crate::password::Hash;
 use crate::policy::Login;
 use crate::tokens;
 
+/// How often one login is verified while its user's hash keeps being replaced.
+const MAX_VERIFICATIONS: usize = 8;
+
 /// A login that the cache cannot decide, for [`Authenticator::verify_password`].
 pub struct UnverifiedPassword {
     user: String,
@@ -89,16 +92,36 @@ impl Authenticator {
     /// # Errors
     /// It was not checked: [`Error::Unauthenticated`] if its client is throttled, else
     /// [`Error::Overloaded`] or [`Error::NotServing`].
-    pub async fn verify_password(&self, login: UnverifiedPassword) -> Outcome<Option<Login>> {
-        let UnverifiedPassword { user, password, from, origin, attempt } = login;
+    pub async fn verify_password(&self, mut login: UnverifiedPassword) -> Outcome<Option<Login>> {
         if self.suspension().is_some() {
             self.await_users().await?;
         }
+        for _ in 0..MAX_VERIFICATIONS {
+            let found = match self.matching_hash(&mut login).await? {
+                Some(hash) if self.hash_of(&login.user).as_ref() == Some(&hash) => {
+                    self.check_suspension()?;
+                    self.by_name(&login.user).map_err(|reason| reason.to_string())
+                }
+                // The hash was replaced meanwhile, perhaps by the same password with another salt.
+                Some(_) => continue,
+                None => Err("no such user, or not its secret".to_owned()),
+            };
+            let failed = |reason| self.record("login_failed", Some(login.user), login.from, reason);
+            return Ok(found.map_err(failed).ok());
+        }
+        Err(Error::NotServing("the password keeps changing; try again".into()))
+    }
+
+    /// The user's hash at the start of the verification, if the password matches it.
+    async fn matching_hash(&self, login: &mut UnverifiedPassword) -> Outcome<Option<Hash>> {
+        let attempt = login.attempt.take();
+        let origin = login.origin;
         let check_throttle = || {
             if attempt.is_some() || self.0.failures.may_try(origin, Instant::now()) {
                 return Ok(());
             }
-            self.record("login_failed", Some(user.clone()), from, "not tried".to_owned());
+            let user = Some(login.user.clone());
+            self.record("login_failed", user, login.from, "not tried".to_owned());
             let text =
                 "too many logins have failed (the limit is 10 a minute); try again in a minute";
             Err(Error::Unauthenticated(text.into()))
@@ -112,7 +135,8 @@ impl Authenticator {
         check_throttle()?;
         let attempt = attempt.unwrap_or_else(|| self.0.failures.begin(origin, Instant::now()));
         // An unknown user is refused as slowly as a known one.
-        let hash = self.hash_of(&user).unwrap_or_else(Hash::of_nobody);
+        let hash = self.hash_of(&login.user).unwrap_or_else(Hash::of_nobody);
+        let password = login.password.clone();
         let inner = Arc::clone(&self.0);
         let verified = tokio::task::spawn_blocking(move || {
             // Held until the attempt has been counted, even if the client has gone.
@@ -128,15 +152,7 @@ impl Authenticator {
             attempt.succeed();
             Some(hash)
         });
-        let found = match verified.await.ok().flatten() {
-            // The password may have been replaced meanwhile.
-            Some(hash) if self.hash_of(&user).as_ref() == Some(&hash) => {
-                self.check_suspension()?;
-                self.by_name(&user).map_err(|reason| reason.to_string())
-            }
-            _ => Err("no such user, or not its secret".to_owned()),
-        };
-        Ok(found.map_err(|reason| self.record("login_failed", Some(user), from, reason)).ok())
+        Ok(verified.await.ok().flatten())
     }
 
     fn hash_of(&self, user: &str) -> Option<Hash> {

@@ -242,3 +242,42 @@ async fn login_during_startup_waits_for_cluster_users() {
     assert_eq!((ann.unwrap_err().code(), admin), ("NOAUTH", Ok(Some("admin".to_owned()))));
     assert!(starting.record().contains("metadata version 1 changed user ann"));
 }
+
+/// Whether `admin` gets in with `password` if that is set to `new` while the login is hashed.
+fn logs_in_during_password_change(new: &str) -> bool {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(1)
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let other = World::new();
+        let author = Author { identity: Identity::named("admin"), from: None };
+        let hash = crate::password::Hash::of(new.as_bytes()).unwrap();
+        let change = move |editor: &mut Editor| editor.set_password("admin", &hash);
+        other.authenticator.change_users(author, String::new(), change).await.unwrap();
+
+        let world = World::new();
+        // Occupies the only blocking thread, so that hashing ends after the change.
+        let (release, released) = std::sync::mpsc::channel();
+        tokio::task::spawn_blocking(move || released.recv());
+        let admin = basic("admin", "password");
+        let adopt = async {
+            tokio::task::yield_now().await;
+            world.authenticator.adopt(other.authenticator.directory().snapshot().clone()).unwrap();
+            release.send(()).unwrap();
+        };
+        let (login, ()) = tokio::join!(admitted(&world, &admin, Privilege::User), adopt);
+        login.is_ok()
+    })
+}
+
+#[test]
+fn login_succeeds_while_the_same_password_is_set_again() {
+    assert!(logs_in_during_password_change("password"));
+}
+
+#[test]
+fn login_fails_if_the_password_is_replaced_during_verification() {
+    assert!(!logs_in_during_password_change("another"));
+}

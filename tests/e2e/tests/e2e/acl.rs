@@ -24,7 +24,8 @@ fn redis_py_manages_users_through_any_node() {
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
     for mut resp in cluster.nodes().iter().map(Node::resp) {
-        assert!(resp.say(&["AUTH", "root", "secret"]).is_ok());
+        let answer = resp.say(&["AUTH", "root", "secret"]);
+        assert!(answer.is_ok(), "{answer:?}");
         until("the node knows the feature level of the new cluster", || {
             resp.say(&["ACL", "SETUSER", "probe", "+ping"]).is_ok().then_some(())
         });
