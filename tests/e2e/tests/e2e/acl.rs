@@ -14,12 +14,15 @@ fn redis_py_manages_users_through_any_node() {
     let secret = "0123456789abcdef-of-the-nodes";
     let mut cluster =
         Plan::nodes(3).with("auth", "required").with("cluster_secret", secret).prepare();
+    // Users that are added separately differ, and all but one of them would be logged out.
+    let original = cluster.scratch().join("users.toml");
+    let add =
+        ["user", "add", "root", "--role", "admin", "--users-file", original.to_str().unwrap()];
+    assert_eq!(run_with(&add, &[], "secret").0, 0);
     for node in cluster.nodes_mut() {
         let file = node.data_dir().with_extension("toml");
-        let file = file.to_str().unwrap();
-        let add = ["user", "add", "root", "--role", "admin", "--users-file", file];
-        assert_eq!(run_with(&add, &[], "secret").0, 0);
-        node.set("users_file", file);
+        std::fs::copy(&original, &file).unwrap();
+        node.set("users_file", file.to_str().unwrap());
     }
     cluster.nodes_mut().iter_mut().for_each(Node::start);
     cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
