@@ -241,6 +241,10 @@ impl Authenticator {
                 };
             }
         };
+        if found.is_err() {
+            // The credential may be valid, and refused only because a suspension has begun.
+            self.check_suspension()?;
+        }
         found.map_err(|reason| {
             // Its holder has a genuine credential, which may be new, and has to know how to get a valid one.
             let error = match reason {

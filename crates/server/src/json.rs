@@ -162,6 +162,9 @@ impl Json {
             return JsonChunks::new(json!({ "error": "Invalid request" }));
         };
         let Some(identity) = request.token.as_deref().and_then(|token| self.identify(token)) else {
+            if let Err(error) = self.authenticator.check_suspension() {
+                return JsonChunks::new(json!({ "success": false, "error": error.to_string() }));
+            }
             self.authenticator.failed(client, "a token of legacy_json_port");
             return JsonChunks::new(json!({ "error": "Invalid or missing auth token" }));
         };
@@ -311,6 +314,16 @@ mod tests {
         for request in [r#"{"action":"get","key":"k"}"#, r#"{"action":"get","token":"x.y.z"}"#] {
             assert_eq!(json.answer(request.as_bytes(), HERE).await.collect::<String>(), refused);
         }
+    }
+
+    #[tokio::test]
+    async fn valid_token_learns_why_logins_are_suspended() {
+        let world = kvorum_auth::testing::World::new();
+        world.authenticator.expire("the users are stale".to_owned());
+        let json = Json { authenticator: world.authenticator.clone(), ..interface() };
+        let request = format!(r#"{{"action":"get","key":"k","token":"{}"}}"#, token());
+        let answer = json.answer(request.as_bytes(), HERE).await.collect::<String>();
+        assert!(answer.contains("the users are stale"), "{answer}");
     }
 
     #[tokio::test]

@@ -92,6 +92,8 @@ impl Authenticator {
             Some(known) => (known.claims, known.keys),
             None => self.check(token).await.map_err(|error| Reason::Other(error.to_string()))?,
         };
+        // Logins may have been suspended during the wait for a key.
+        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
         let user = &claims.sub;
         let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
             Denied::Unknown => Reason::Other(format!(
@@ -134,7 +136,11 @@ impl Authenticator {
         if claims == Err(TokenError::UnknownKey) && self.0.settings.keys.is_some() {
             // The issuer may have a new key.
             self.0.key_wanted.notify_one();
-            if let Ok(Ok(())) = tokio::time::timeout(NEW_KEY_TIMEOUT, changes.changed()).await {
+            let deadline = tokio::time::Instant::now() + NEW_KEY_TIMEOUT;
+            // A reload or fetch that was already under way may bring a set without it.
+            while claims == Err(TokenError::UnknownKey)
+                && let Ok(Ok(())) = tokio::time::timeout_at(deadline, changes.changed()).await
+            {
                 keys = Arc::clone(&changes.borrow());
                 claims = self.0.tokens.check(token, &keys);
             }

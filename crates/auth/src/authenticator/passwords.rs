@@ -97,10 +97,14 @@ impl Authenticator {
             self.await_users().await?;
         }
         for _ in 0..MAX_VERIFICATIONS {
-            let found = match self.matching_hash(&mut login).await? {
-                Some(hash) if self.hash_of(&login.user).as_ref() == Some(&hash) => {
+            let matched = self.matching_hash(&mut login).await?;
+            // The hash and the permissions come from one policy, so that both are the same user's.
+            let policy = self.policy();
+            let current = policy.user(&login.user).and_then(|user| user.hash.as_ref());
+            let found = match matched {
+                Some(hash) if current == Some(&hash) => {
                     self.check_suspension()?;
-                    self.by_name(&login.user).map_err(|reason| reason.to_string())
+                    policy.log_in(&login.user).map_err(|denied| denied.to_string())
                 }
                 // The hash was replaced meanwhile, perhaps by the same password with another salt.
                 Some(_) => continue,

@@ -81,7 +81,11 @@ impl Authenticator {
         self.check_suspension()
     }
 
-    pub(super) fn check_suspension(&self) -> Outcome<()> {
+    /// Checks that logins are accepted.
+    ///
+    /// # Errors
+    /// [`Error::NotServing`] while they are suspended.
+    pub fn check_suspension(&self) -> Outcome<()> {
         self.suspension().map_or(Ok(()), |reason| Err(Error::NotServing(reason.into())))
     }
 

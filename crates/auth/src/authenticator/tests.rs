@@ -281,3 +281,41 @@ fn login_succeeds_while_the_same_password_is_set_again() {
 fn login_fails_if_the_password_is_replaced_during_verification() {
     assert!(!logs_in_during_password_change("another"));
 }
+
+/// Logs in with a token whose key arrives after `meanwhile`.
+async fn log_in_before_key_arrives(meanwhile: impl FnOnce(&Authenticator)) -> Outcome<Login> {
+    let world = World::new();
+    let keys = world.file().with_extension("keys");
+    let old = r#"{"keys":[{"kty":"RSA","kid":"old","n":"AQAB","e":"AQAB"}]}"#;
+    std::fs::write(&keys, old).unwrap();
+    let settings = Settings {
+        required: true,
+        users_file: Some(world.file().as_path().into()),
+        keys: Some(KeySource::File(keys.as_path().into())),
+        ..Settings::default()
+    };
+    let authenticator =
+        Authenticator::start(settings, Tokens::new(None, "kvorum", "shop")).unwrap();
+    let pairs = Pairs::new();
+    let token = pairs.es256(&serde_json::json!({ "alg": "ES256", "kid": "e" }));
+    let rotate = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        meanwhile(&authenticator);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        std::fs::write(&keys, pairs.set.to_string()).unwrap();
+        authenticator.reload().unwrap();
+    };
+    tokio::join!(authenticator.identify(Credentials::Bearer(token), None), rotate).0
+}
+
+#[tokio::test(start_paused = true)]
+async fn token_waits_for_its_key_through_unrelated_reloads() {
+    let login = log_in_before_key_arrives(|authenticator| authenticator.reload().unwrap()).await;
+    assert_eq!(login.unwrap().identity.user(), Some("ann"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn suspension_applies_to_a_token_that_waits_for_its_key() {
+    let login = log_in_before_key_arrives(|authenticator| authenticator.expire("stale".into()));
+    assert!(matches!(login.await, Err(Error::NotServing(_))));
+}
