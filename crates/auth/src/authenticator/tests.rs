@@ -299,13 +299,14 @@ async fn log_in_before_key_arrives(meanwhile: impl FnOnce(&Authenticator)) -> Ou
     let pairs = Pairs::new();
     let token = pairs.es256(&serde_json::json!({ "alg": "ES256", "kid": "e" }));
     let rotate = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        authenticator.0.key_wanted.notified().await;
         meanwhile(&authenticator);
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::task::yield_now().await;
         std::fs::write(&keys, pairs.set.to_string()).unwrap();
         authenticator.reload().unwrap();
     };
-    tokio::join!(authenticator.identify(Credentials::Bearer(token), None), rotate).0
+    // The login is polled first, so it sees each step.
+    tokio::join!(biased; authenticator.identify(Credentials::Bearer(token), None), rotate).0
 }
 
 #[tokio::test(start_paused = true)]
