@@ -162,10 +162,10 @@ impl Json {
             return JsonChunks::new(json!({ "error": "Invalid request" }));
         };
         let Some(identity) = request.token.as_deref().and_then(|token| self.identify(token)) else {
+            self.authenticator.failed(client, "a token of legacy_json_port");
             if let Err(error) = self.authenticator.check_suspension() {
                 return JsonChunks::new(json!({ "success": false, "error": error.to_string() }));
             }
-            self.authenticator.failed(client, "a token of legacy_json_port");
             return JsonChunks::new(json!({ "error": "Invalid or missing auth token" }));
         };
         if let Err(error) = self.authenticator.charge_address(Some(client)) {
@@ -324,6 +324,8 @@ mod tests {
         let request = format!(r#"{{"action":"get","key":"k","token":"{}"}}"#, token());
         let answer = json.answer(request.as_bytes(), HERE).await.collect::<String>();
         assert!(answer.contains("the users are stale"), "{answer}");
+        drop(json);
+        assert!(world.record().contains("a token of legacy_json_port"));
     }
 
     #[tokio::test]
