@@ -123,7 +123,10 @@ pub enum Reason {
     /// The policy denies the login of a token's user.
     #[error("{0:?}: {1}")]
     TokenDenied(String, Denied),
-    /// The credential is not genuine, or logins are suspended.
+    /// The credential is genuine, but logins are suspended.
+    #[error("{0}")]
+    Suspended(String),
+    /// The credential is not genuine.
     #[error("{0}")]
     Other(String),
 }
@@ -241,13 +244,10 @@ impl Authenticator {
                 };
             }
         };
-        if found.is_err() {
-            // The credential may be valid, and refused only because a suspension has begun.
-            self.check_suspension()?;
-        }
         found.map_err(|reason| {
-            // Its holder has a genuine credential, which may be new, and has to know how to get a valid one.
             let error = match reason {
+                Reason::Suspended(why) => return Error::NotServing(why.into()),
+                // Its holder has a genuine credential, which may be new, and has to know how to get a valid one.
                 Reason::Denied(Denied::WithinSkew) | Reason::TokenDenied(_, Denied::WithinSkew) => {
                     Error::Unauthenticated(Denied::WithinSkew.to_string().into())
                 }
@@ -272,8 +272,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_certificate(&self, certificate: &UserCertificate) -> Result<Login, Reason> {
-        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
-        self.policy().log_in_by_certificate(certificate).map_err(|denied| {
+        self.policy_for_login()?.log_in_by_certificate(certificate).map_err(|denied| {
             if denied == Denied::WithinSkew {
                 // A Redis client is only told to log in.
                 self.warn(
@@ -291,8 +290,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_name(&self, user: &str) -> Result<Login, Reason> {
-        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
-        self.policy().log_in(user).map_err(Reason::Denied)
+        self.policy_for_login()?.log_in(user).map_err(Reason::Denied)
     }
 }
 

@@ -48,7 +48,8 @@ pub use address_limit::AddressLimit;
 #[cfg(any(test, feature = "testing"))]
 pub use authenticator::testing;
 pub use authenticator::{
-    Authenticator, Author, HeldToken, LOGIN_TIMEOUT, Settings, UnverifiedPassword, UsersError,
+    Authenticator, Author, HeldToken, LOGIN_TIMEOUT, Reason, Settings, UnverifiedPassword,
+    UsersError,
 };
 pub use credentials::{Credentials, client_of, on_behalf_of, present_client};
 pub use denials::{DenialEntry, DenialGroup, DenialReason, Denials};

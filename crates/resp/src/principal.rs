@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kvorum_auth::{
     AddressLimit, Authenticator, Author, ConnectionPermit, DenialReason, HeldToken, Login,
-    Privilege, UserCertificate,
+    Privilege, Reason, UserCertificate,
 };
 use kvorum_core::{
     Answer, Denial, DeniedCall, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Output,
@@ -375,15 +375,15 @@ impl Principal {
     }
 
     fn log_in_by_certificate(&mut self) {
-        let Some(certificate) =
-            self.certified.take_if(|_| self.authenticator.suspension().is_none())
-        else {
-            return;
-        };
+        let Some(certificate) = self.certified.take() else { return };
         let generation = self.authenticator.generation();
-        if let Ok(login) = self.authenticator.by_certificate(&certificate) {
+        match self.authenticator.by_certificate(&certificate) {
             // A user with too many connections stays unauthenticated, and is told when logging in.
-            self.certificate = self.enter(login, generation).is_ok().then_some(certificate);
+            Ok(login) => {
+                self.certificate = self.enter(login, generation).is_ok().then_some(certificate);
+            }
+            Err(Reason::Suspended(_)) => self.certified = Some(certificate),
+            Err(_) => {}
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_auth::Authenticator;
+use kvorum_auth::{Authenticator, Reason};
 use kvorum_config::TokenSecret;
 use kvorum_core::{Error, Expiry, Identity, Op, Outcome, Want};
 use kvorum_node::Incoming;
@@ -161,12 +161,16 @@ impl Json {
         let Ok(request) = serde_json::from_slice::<Request<'_>>(request) else {
             return JsonChunks::new(json!({ "error": "Invalid request" }));
         };
-        let Some(identity) = request.token.as_deref().and_then(|token| self.identify(token)) else {
-            self.authenticator.failed(client, "a token of legacy_json_port");
-            if let Err(error) = self.authenticator.check_suspension() {
+        let identity = match request.token.as_deref().and_then(|token| self.identify(token)) {
+            Some(Ok(identity)) => identity,
+            refused => {
+                self.authenticator.failed(client, "a token of legacy_json_port");
+                let Some(Err(Reason::Suspended(why))) = refused else {
+                    return JsonChunks::new(json!({ "error": "Invalid or missing auth token" }));
+                };
+                let error = Error::NotServing(why.into());
                 return JsonChunks::new(json!({ "success": false, "error": error.to_string() }));
             }
-            return JsonChunks::new(json!({ "error": "Invalid or missing auth token" }));
         };
         if let Err(error) = self.authenticator.charge_address(Some(client)) {
             return JsonChunks::new(json!({ "success": false, "error": error.to_string() }));
@@ -184,12 +188,13 @@ impl Json {
         }
     }
 
-    fn identify(&self, token: &str) -> Option<Identity> {
+    /// `None` if the token is not genuine.
+    fn identify(&self, token: &str) -> Option<Result<Identity, Reason>> {
         let claims = kvorum_auth::legacy_claims(self.secret.bytes(), token)?;
         if !self.authenticator.is_required() {
-            return Some(self.authenticator.unauthenticated().identity);
+            return Some(Ok(self.authenticator.unauthenticated().identity));
         }
-        self.authenticator.by_claims(&claims).ok().map(|login| login.identity)
+        Some(self.authenticator.by_claims(&claims).map(|login| login.identity))
     }
 
     async fn run(

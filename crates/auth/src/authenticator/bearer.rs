@@ -93,9 +93,9 @@ impl Authenticator {
             None => self.check(token).await.map_err(|error| Reason::Other(error.to_string()))?,
         };
         // Logins may have been suspended during the wait for a key.
-        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
+        let policy = self.policy_for_login()?;
         let user = &claims.sub;
-        let login = self.policy().log_in_with(&claims).map_err(|denied| match denied {
+        let login = policy.log_in_with(&claims).map_err(|denied| match denied {
             Denied::Unknown => Reason::Other(format!(
                 "{user:?} is not in users_file, and it lacks jwt_roles_claim"
             )),
@@ -124,8 +124,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_claims(&self, claims: &Claims) -> Result<Login, Reason> {
-        self.suspension().map(Reason::Other).map_or(Ok(()), Err)?;
-        self.policy().log_in_with(claims).map_err(Reason::Denied)
+        self.policy_for_login()?.log_in_with(claims).map_err(Reason::Denied)
     }
 
     /// Returns the claims, and the key set that they were checked with.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kvorum_core::{Error, Executed, Outcome, Queue};
 use tokio::time::Instant;
 
-use super::{Authenticator, HeldToken};
+use super::{Authenticator, HeldToken, Reason};
 use crate::login_throttle::{Attempt, Origin};
 use crate::password::Hash;
 use crate::policy::Login;
@@ -73,17 +73,21 @@ impl Authenticator {
                 self.await_users().await?;
             }
             let user = Some(login.user.as_str()).filter(|user| *user != any_user);
-            match self.hold_token(user, token, login.from).await {
-                Ok((found, token)) => {
-                    if let Some(attempt) = login.attempt {
-                        attempt.succeed();
-                    }
-                    return Ok(Some((found, Some(token))));
+            let outcome = match self.hold_token(user, token, login.from).await {
+                Ok((found, token)) => Ok(Some((found, Some(token)))),
+                Err(Reason::Suspended(why)) => Err(Error::NotServing(why.into())),
+                Err(reason) => {
+                    self.warn("token refused", login.from, &reason.to_string());
+                    // A password may look like a token. This also throttles, counts and records the failure.
+                    return Ok(self.verify_password(login).await?.map(|login| (login, None)));
                 }
-                Err(reason) => self.warn("token refused", login.from, &reason.to_string()),
+            };
+            // The token is genuine, so it was no guess.
+            if let Some(attempt) = login.attempt {
+                attempt.succeed();
             }
+            return outcome;
         }
-        // A password may look like a token. This also throttles, counts and records the failure.
         Ok(self.verify_password(login).await?.map(|login| (login, None)))
     }
 
@@ -98,12 +102,15 @@ impl Authenticator {
         }
         for _ in 0..MAX_VERIFICATIONS {
             let matched = self.matching_hash(&mut login).await?;
+            if matched.is_some() {
+                self.check_suspension()?;
+            }
             // The hash and the permissions come from one policy, so that both are the same user's.
+            // It is read after the check, because a suspension ends with a newer policy.
             let policy = self.policy();
             let current = policy.user(&login.user).and_then(|user| user.hash.as_ref());
             let found = match matched {
                 Some(hash) if current == Some(&hash) => {
-                    self.check_suspension()?;
                     policy.log_in(&login.user).map_err(|denied| denied.to_string())
                 }
                 // The hash was replaced meanwhile, perhaps by the same password with another salt.

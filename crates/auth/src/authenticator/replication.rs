@@ -1,15 +1,17 @@
 //! Keeps the users in force in step with the cluster's, and suspends logins while they may be outdated.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Error, Outcome};
 
-use super::Authenticator;
 use super::reload::{POLL_INTERVAL, warn_of_overridden};
+use super::{Authenticator, Reason};
 use crate::directory::{AccessSnapshot, AccessStore};
+use crate::policy::Policy;
 
 /// How long a login waits for a starting node to load the cluster's users.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(4);
@@ -81,11 +83,17 @@ impl Authenticator {
         self.check_suspension()
     }
 
+    /// The policy that decides a login, unless logins are suspended.
+    pub(super) fn policy_for_login(&self) -> Result<Arc<Policy>, Reason> {
+        // In this order: a policy that was read before a suspension ended may be the outdated one.
+        match self.suspension() {
+            Some(why) => Err(Reason::Suspended(why)),
+            None => Ok(self.policy()),
+        }
+    }
+
     /// Checks that logins are accepted.
-    ///
-    /// # Errors
-    /// [`Error::NotServing`] while they are suspended.
-    pub fn check_suspension(&self) -> Outcome<()> {
+    pub(super) fn check_suspension(&self) -> Outcome<()> {
         self.suspension().map_or(Ok(()), |reason| Err(Error::NotServing(reason.into())))
     }
 

@@ -6,6 +6,7 @@ use tokio::task::JoinSet;
 
 use super::testing::{SECRET, World, basic, first_keys};
 use super::*;
+use crate::login_throttle::Origin;
 use crate::tokens::tests::Pairs;
 use crate::tokens::{Audience, Claims, issue};
 use crate::{Editor, Privilege};
@@ -282,8 +283,11 @@ fn login_fails_if_the_password_is_replaced_during_verification() {
     assert!(!logs_in_during_password_change("another"));
 }
 
-/// Logs in with a token whose key arrives after `meanwhile`.
-async fn log_in_before_key_arrives(meanwhile: impl FnOnce(&Authenticator)) -> Outcome<Login> {
+/// Runs `log_in` with a token whose key arrives after `meanwhile`.
+async fn log_in_before_key_arrives<T>(
+    log_in: impl AsyncFnOnce(&Authenticator, String) -> T,
+    meanwhile: impl FnOnce(&Authenticator),
+) -> (T, Authenticator) {
     let world = World::new();
     let keys = world.file().with_extension("keys");
     let old = r#"{"keys":[{"kty":"RSA","kid":"old","n":"AQAB","e":"AQAB"}]}"#;
@@ -306,17 +310,55 @@ async fn log_in_before_key_arrives(meanwhile: impl FnOnce(&Authenticator)) -> Ou
         authenticator.reload().unwrap();
     };
     // The login is polled first, so it sees each step.
-    tokio::join!(biased; authenticator.identify(Credentials::Bearer(token), None), rotate).0
+    let (login, ()) = tokio::join!(biased; log_in(&authenticator, token), rotate);
+    (login, authenticator)
+}
+
+async fn bearer_login(authenticator: &Authenticator, token: String) -> Outcome<Login> {
+    authenticator.identify(Credentials::Bearer(token), None).await
+}
+
+fn expire(authenticator: &Authenticator) {
+    authenticator.expire("stale".into());
 }
 
 #[tokio::test(start_paused = true)]
 async fn token_waits_for_its_key_through_unrelated_reloads() {
-    let login = log_in_before_key_arrives(|authenticator| authenticator.reload().unwrap()).await;
+    let reload = |authenticator: &Authenticator| authenticator.reload().unwrap();
+    let (login, _) = log_in_before_key_arrives(bearer_login, reload).await;
     assert_eq!(login.unwrap().identity.user(), Some("ann"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn suspension_applies_to_a_token_that_waits_for_its_key() {
-    let login = log_in_before_key_arrives(|authenticator| authenticator.expire("stale".into()));
-    assert!(matches!(login.await, Err(Error::NotServing(_))));
+    let (login, _) = log_in_before_key_arrives(bearer_login, expire).await;
+    assert!(matches!(login, Err(Error::NotServing(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn suspension_does_not_count_a_valid_token_as_a_wrong_password() {
+    let from = IpAddr::from([10, 0, 0, 1]);
+    let origin = Some(Origin::client(from));
+    let log_in = async |authenticator: &Authenticator, token: String| {
+        // One more failure would throttle the address.
+        for _ in 0..9 {
+            drop(authenticator.0.failures.begin(origin, tokio::time::Instant::now()));
+        }
+        let login = authenticator.cached_password("ann".to_owned(), token.into(), Some(from));
+        authenticator.verify_password_or_token(*login.unwrap_err(), "default").await
+    };
+    let (login, authenticator) = log_in_before_key_arrives(log_in, expire).await;
+    assert!(matches!(login, Err(Error::NotServing(_))));
+    assert!(authenticator.0.failures.may_try(origin, tokio::time::Instant::now()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn forged_token_is_recorded_if_a_suspension_begins_during_its_wait() {
+    let log_in = async |authenticator: &Authenticator, token: String| {
+        let (signed, _) = token.rsplit_once('.').unwrap();
+        bearer_login(authenticator, format!("{signed}.{}", "A".repeat(86))).await
+    };
+    let (login, authenticator) = log_in_before_key_arrives(log_in, expire).await;
+    assert_eq!(authenticator.denials().latest(10).len(), 1);
+    assert_eq!(login.unwrap_err().code(), "NOAUTH");
 }
