@@ -15,11 +15,15 @@ fn start(plan: Plan) -> (Cluster, Resp) {
     (cluster, client)
 }
 
-/// The counter, once it covers everything so far. It is published once a second.
+/// The counter, once it covers everything so far. It is published once a second, with the number
+/// of keys, so a marker key tells when. The marker's own bytes are included.
 fn logged(cluster: &Cluster) -> f64 {
-    // Sleep, because nothing tells when the counter has been published.
-    std::thread::sleep(Duration::from_millis(1500));
-    cluster.node(1).metric(LOGGED)
+    let node = cluster.node(1);
+    let mut client = node.resp();
+    let Answer::Integer(keys) = client.say(&["DBSIZE"]) else { panic!("DBSIZE failed") };
+    assert!(client.say(&["SET", &format!("marker:{keys}"), "", "NX"]).is_ok());
+    until("the marker is counted", || (node.metric("kvorum_keys") as i64 > keys).then_some(()));
+    node.metric(LOGGED)
 }
 
 /// The bytes that `work` logs for each of `count` commands.
@@ -74,7 +78,7 @@ fn change_of_string_logs_at_most_a_page() {
 }
 
 #[test]
-fn change_of_collection_logs_under_a_kilobyte() {
+fn change_of_sorted_set_logs_under_a_kilobyte() {
     let (cluster, mut client) = start(Plan::nodes(1));
     let member = |n: u32| format!("{} member:{n}", n.wrapping_mul(2_654_435_761) >> 8);
     let members = |n| (n * 1000..(n + 1) * 1000).map(member).collect::<Vec<_>>().join(" ");
@@ -84,10 +88,18 @@ fn change_of_collection_logs_under_a_kilobyte() {
     run(&mut client, 100_000..120_000, 80, zadd);
     let bytes = cost(&cluster, 10_000, || run(&mut client, 120_000..130_000, 80, zadd));
     assert!(bytes < 1000.0, "ZADD: {bytes}");
+}
 
-    run(&mut client, 0..100, 100, |n| format!("HSET hash field:{n:020} 100"));
+#[test]
+fn change_of_packed_hash_logs_under_a_kilobyte_after_it_spills() {
+    let (cluster, mut client) = start(Plan::nodes(1));
+    // One command, because a pipeline spills the hash only if it happens to span several entries.
+    let fields = (0..100).map(|n| format!("field:{n:020} 100")).collect::<Vec<_>>().join(" ");
+    run(&mut client, 0..1, 1, |_| format!("HSET hash {fields}"));
     let hincrby = |n| format!("HINCRBY hash field:{:020} 1", n * 37 % 100);
-    let bytes = cost(&cluster, 500, || run(&mut client, 0..500, 1, hincrby));
+    let spill = cost(&cluster, 1, || run(&mut client, 0..1, 1, hincrby));
+    assert!((1.0..2.0).contains(&(spill / fields.len() as f64)), "one copy of the hash: {spill}");
+    let bytes = cost(&cluster, 500, || run(&mut client, 1..501, 1, hincrby));
     assert!(bytes < 1000.0, "HINCRBY: {bytes}");
 }
 
