@@ -258,13 +258,15 @@ impl Authenticator {
         })
     }
 
-    /// The present permissions of a user who logged in during `generation`; `None` if that user has been
-    /// removed or disabled since, or logins are suspended.
-    #[must_use]
-    pub fn renew(&self, user: &str, generation: u64) -> Option<Login> {
-        let login = self.by_name(user).ok()?;
+    /// The present permissions of a user who logged in during `generation`.
+    ///
+    /// # Errors
+    /// That user has been removed or disabled since, or logins are suspended.
+    pub fn renew(&self, user: &str, generation: u64) -> Result<Login, Reason> {
+        let login = self.by_name(user)?;
         let added = self.0.added.lock().unwrap_or_else(PoisonError::into_inner);
-        (*added.get(user)? <= generation).then_some(login)
+        let is_same_user = added.get(user).is_some_and(|added| *added <= generation);
+        is_same_user.then_some(login).ok_or(Reason::Denied(Denied::Unknown))
     }
 
     /// Lets in the holder of a verified certificate.

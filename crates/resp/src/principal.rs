@@ -204,18 +204,19 @@ impl Principal {
         }
         let user = self.suspended.take().or_else(|| self.identity().user().map(str::to_owned));
         let Some(user) = user else { return };
-        let was_suspended = self.authenticator.suspension().is_some();
         let certificate = self.certificate.take();
         // This node may have seen only the result of a removal and a restore of the user.
-        let is_valid = certificate.iter().all(|one| self.authenticator.by_certificate(one).is_ok());
+        let certified = certificate.as_ref().map(|one| self.authenticator.by_certificate(one));
         let mut token = self.token.take();
         let login = match &mut token {
             Some(token) => self.authenticator.renew_token(token),
-            None => self.authenticator.renew(&user, self.generation).filter(|_| is_valid),
+            None => certified.transpose().and(self.authenticator.renew(&user, self.generation)),
         };
-        if login.is_none_or(|login| self.enter(login, generation).is_err()) {
+        // Only the refusal can tell: the suspension may be over already.
+        let is_suspended = matches!(login, Err(Reason::Suspended(_)));
+        if !login.is_ok_and(|login| self.enter(login, generation).is_ok()) {
             self.leave();
-            if was_suspended || self.authenticator.suspension().is_some() {
+            if is_suspended {
                 self.suspended = Some(user);
             }
         }

@@ -42,14 +42,18 @@ impl Authenticator {
         self.is_verified(&token.claims, &token.keys)
     }
 
-    /// The present permissions of a held token; `None` if it would no longer log in.
-    pub fn renew_token(&self, token: &mut HeldToken) -> Option<Login> {
+    /// The present permissions of a held token.
+    ///
+    /// # Errors
+    /// Why it would not log in now.
+    pub fn renew_token(&self, token: &mut HeldToken) -> Result<Login, Reason> {
         if !self.is_current(token) {
             let keys = Arc::clone(&self.0.keys.borrow());
-            self.0.tokens.check(&token.text, &keys).ok()?;
+            let checked = self.0.tokens.check(&token.text, &keys);
+            checked.map_err(|error| Reason::Other(error.to_string()))?;
             token.keys = keys;
         }
-        self.by_claims(&token.claims).ok()
+        self.by_claims(&token.claims)
     }
 
     pub(super) async fn by_token(

@@ -1,8 +1,12 @@
 //! Connections of a cluster with users.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use kvorum_auth::testing::World as Users;
 
 use super::*;
+use crate::clients::Clients;
+use crate::principal::Principal;
 use crate::table::{COMMANDS, Command, Run};
 
 /// A connection whose errands are carried out.
@@ -308,4 +312,39 @@ fn invalidations_cannot_be_redirected_to_another_user() {
     let [_other, _own, mut ann] = on_one_port(&users, &world, ["admin", "ann", "ann"]);
     assert!(ann.say("CLIENT TRACKING ON REDIRECT 1", &world).ends_with("does not exist"));
     assert_eq!(ann.say("CLIENT TRACKING ON REDIRECT 2", &world), "+OK");
+}
+
+#[test]
+fn logins_survive_suspensions_that_race_with_their_renewal() {
+    let users = Users::new();
+    let authenticator = &users.authenticator;
+    // With one user, a suspension can be as short as a renewal.
+    std::fs::write(users.file(), "[users.ann]").unwrap();
+    authenticator.reload().unwrap();
+    let is_done = AtomicBool::new(false);
+    let renew_until_done = || {
+        let entry = Clients::default().open((Ipv4Addr::LOCALHOST, 1).into());
+        let mut principal = Principal::new(authenticator.clone(), entry, None);
+        let generation = authenticator.generation();
+        principal.enter(authenticator.policy().log_in("ann").unwrap(), generation).unwrap();
+        while !is_done.load(Ordering::Acquire) {
+            principal.renew();
+        }
+        principal.renew();
+        assert_eq!(principal.name(), "ann");
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(renew_until_done);
+        }
+        for round in 0..100_000 {
+            authenticator.expire("the users are stale".to_owned());
+            authenticator.resume();
+            // The next suspension begins at a varying point of the renewal that follows this one.
+            for _ in 0..round % 50 {
+                std::hint::spin_loop();
+            }
+        }
+        is_done.store(true, Ordering::Release);
+    });
 }
