@@ -239,7 +239,7 @@ impl Blocking {
             Some(Unblock::Swapped) => {
                 Err(ErrorReply::new("UNBLOCKED", "the database was swapped; nothing was executed"))
             }
-            None if calls.principal.is_unauthenticated() => Err(no_login()),
+            None if calls.principal.is_unauthenticated() => Err(no_login(calls.principal)),
             None if !timed_out => {
                 self.start_round(pause, calls);
                 Ok(Progress::Waiting)

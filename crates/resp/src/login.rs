@@ -90,6 +90,9 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
     match login {
         Some(shown) => log_in(call, shown, answer),
         None if call.calls.principal.is_unauthenticated() => {
+            if let Some(suspension) = call.calls.principal.suspension() {
+                return Err(suspension.into());
+            }
             let text = "HELLO must be called with the client already authenticated, otherwise the \
                         HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
                         client and select the RESP protocol version at the same time";

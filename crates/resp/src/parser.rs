@@ -318,6 +318,11 @@ impl Parser {
         Ok(Progress::Consumed)
     }
 
+    /// Whether the incomplete command has been rejected.
+    pub(crate) const fn is_rejecting(&self) -> bool {
+        self.rejected.is_some()
+    }
+
     /// Checks whether the next argument, of this many bytes, is kept.
     fn admit(&mut self, len: usize, max_value: usize) -> Result<(), Rejection> {
         let memory = self.memory.memory();

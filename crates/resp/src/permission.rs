@@ -8,6 +8,7 @@ use kvorum_core::Verbs;
 use crate::arg::Arg;
 use crate::call::Call;
 use crate::error::ErrorReply;
+use crate::principal::Principal;
 use crate::table::{Command, Run};
 use crate::{acl, pubsub};
 
@@ -57,7 +58,7 @@ pub(crate) fn check(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
         return Ok(());
     }
     if principal.is_unauthenticated() {
-        return Err(principal.suspension().map_or_else(no_login, ErrorReply::from));
+        return Err(no_login(principal));
     }
     acl::check(call)?;
     call.calls.principal.authorize(need, command.name)?;
@@ -99,7 +100,17 @@ fn check_keys(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// redis-server's text for a client that has to log in first.
-pub(crate) fn no_login() -> ErrorReply {
-    ErrorReply { code: "NOAUTH", text: "Authentication required.".into() }
+/// The error for a client that is not logged in: its suspension, or else redis-server's text.
+pub(crate) fn no_login(principal: &Principal) -> ErrorReply {
+    let no_auth = || ErrorReply { code: "NOAUTH", text: "Authentication required.".into() };
+    principal.suspension().map_or_else(no_auth, ErrorReply::from)
+}
+
+/// Whether a command changes what later commands of its connection do.
+pub(crate) fn affects_later_commands(command: &Command) -> bool {
+    command.group == "transactions"
+        || matches!(
+            command.name,
+            "select" | "kv.consistency" | "client|reply" | "client|tracking" | "client|caching"
+        )
 }

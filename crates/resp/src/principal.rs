@@ -51,6 +51,8 @@ pub(crate) struct Principal {
     revision: u64,
     /// The user whose login is suspended. It resumes without another `AUTH`, which clients would not send.
     suspended: Option<String>,
+    /// Why logins were suspended when its own was last refused. That suspension may be over.
+    suspension_reason: String,
     /// It has not said who it is although it must.
     unauthenticated: bool,
     /// Its identity is that of one request. Renewing it by name would lose the limits of a token.
@@ -89,6 +91,7 @@ impl Principal {
             token: None,
             revision: 0,
             suspended: None,
+            suspension_reason: String::new(),
             unauthenticated,
             is_adopted: false,
             welcomed: !unauthenticated,
@@ -103,11 +106,8 @@ impl Principal {
 
     /// Why its user, who is known, cannot be logged in at present.
     pub(crate) fn suspension(&self) -> Option<Error> {
-        self.certified
-            .as_ref()
-            .map(|certificate| &*certificate.user)
-            .or(self.suspended.as_deref())?;
-        self.authenticator.suspension().map(|why| Error::NotServing(why.into()))
+        let is_suspended = self.certified.is_some() || self.suspended.is_some();
+        is_suspended.then(|| Error::NotServing(self.suspension_reason.clone().into()))
     }
 
     /// Whether it must log in before anything else.
@@ -213,12 +213,12 @@ impl Principal {
             None => certified.transpose().and(self.authenticator.renew(&user, self.generation)),
         };
         // Only the refusal can tell: the suspension may be over already.
-        let is_suspended = matches!(login, Err(Reason::Suspended(_)));
-        if !login.is_ok_and(|login| self.enter(login, generation).is_ok()) {
+        if let Err(Reason::Suspended(why)) = login {
             self.leave();
-            if is_suspended {
-                self.suspended = Some(user);
-            }
+            self.suspended = Some(user);
+            self.suspension_reason = why;
+        } else if !login.is_ok_and(|login| self.enter(login, generation).is_ok()) {
+            self.leave();
         }
         self.certificate = certificate;
         self.token = token;
@@ -383,7 +383,10 @@ impl Principal {
             Ok(login) => {
                 self.certificate = self.enter(login, generation).is_ok().then_some(certificate);
             }
-            Err(Reason::Suspended(_)) => self.certified = Some(certificate),
+            Err(Reason::Suspended(why)) => {
+                self.certified = Some(certificate);
+                self.suspension_reason = why;
+            }
             Err(_) => {}
         }
     }

@@ -31,7 +31,7 @@ use crate::dispatch::{handle, is_browser, lookup, rejected};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::parser::{self, Parser};
-use crate::permission::no_login;
+use crate::permission::{affects_later_commands, no_login};
 use crate::principal::Principal;
 use crate::queue::Queue;
 use crate::reply_budget::ReplyBudget;
@@ -249,6 +249,14 @@ impl Session {
                         port,
                     );
                 }
+                // If the login resumed before the end of this command, it would be called too long.
+                Ok(None)
+                    if self.principal.suspension().is_some()
+                        && (self.parser.is_rejecting() || self.holds_too_much(input)) =>
+                {
+                    self.fail(&no_login(&self.principal));
+                    self.closing = true;
+                }
                 Ok(None) if self.principal.is_unauthenticated() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
                     self.closing = true;
@@ -404,7 +412,9 @@ impl Session {
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
             (Err(error), _) => Err(self.client.spoil(error)),
-            (Ok(_), Some(_)) if self.principal.is_unauthenticated() => Err(no_login()),
+            (Ok(_), Some(_)) if self.principal.is_unauthenticated() => {
+                Err(self.client.spoil(no_login(&self.principal)))
+            }
             (Ok(command), Some(rejection)) => Err(self.client.spoil(rejected(
                 command,
                 rejection,
@@ -456,11 +466,17 @@ impl Session {
         let mute = (skipped || self.client.replies == Replies::Off)
             && !(handled.is_ok() && command.is_some_and(|command| command.changes_subscriptions));
         let footprint = footprint.filter(|_| handled.is_ok());
+        // A suspended login may resume in the middle of a pipeline, whose rest would then run
+        // outside its transaction or in the wrong database.
+        let must_close = handled.is_err()
+            && command.is_some_and(affects_later_commands)
+            && self.principal.suspension().is_some();
         self.step(
             handled,
             ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD, trace },
             port,
         );
+        self.closing |= must_close;
         if let Some(command) = command.filter(|_| self.client.tracking.is_some()) {
             tracking::record(
                 command,

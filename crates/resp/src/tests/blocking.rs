@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kvorum_auth::testing::World as Users;
 use kvorum_core::{Action, Error, Executed, Outcome, Reply, Wait};
 
 use super::*;
@@ -163,4 +164,17 @@ fn round_that_returns_early_backs_off() {
     waiter.other("RPUSH q a");
     waiter.end_pause();
     assert_eq!(waiter.replies(), "*2 $1 q $1 a");
+}
+
+#[test]
+fn suspension_ends_a_wait_without_asking_for_a_login() {
+    let users = Users::new();
+    let connection = Connection::open(&mut protocol(6379, users.authenticator.clone()));
+    let mut waiter = Waiter { world: World::new(), connection };
+    assert_eq!(waiter.connection.say("AUTH ann password", &waiter.world), "+OK");
+    waiter.connection.receive(b"BLPOP ann:q 0\r\n", &waiter.world);
+    users.authenticator.expire("the users are stale".to_owned());
+    waiter.answer_after(5000);
+    let reply = waiter.replies();
+    assert!(reply.contains("the users are stale"), "{reply}");
 }

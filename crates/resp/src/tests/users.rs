@@ -314,6 +314,15 @@ fn invalidations_cannot_be_redirected_to_another_user() {
     assert_eq!(ann.say("CLIENT TRACKING ON REDIRECT 2", &world), "+OK");
 }
 
+fn principal_of(users: &Users, user: &str) -> Principal {
+    let authenticator = &users.authenticator;
+    let entry = Clients::default().open((Ipv4Addr::LOCALHOST, 1).into());
+    let mut principal = Principal::new(authenticator.clone(), entry, None);
+    let generation = authenticator.generation();
+    principal.enter(authenticator.policy().log_in(user).unwrap(), generation).unwrap();
+    principal
+}
+
 #[test]
 fn logins_survive_suspensions_that_race_with_their_renewal() {
     let users = Users::new();
@@ -323,10 +332,7 @@ fn logins_survive_suspensions_that_race_with_their_renewal() {
     authenticator.reload().unwrap();
     let is_done = AtomicBool::new(false);
     let renew_until_done = || {
-        let entry = Clients::default().open((Ipv4Addr::LOCALHOST, 1).into());
-        let mut principal = Principal::new(authenticator.clone(), entry, None);
-        let generation = authenticator.generation();
-        principal.enter(authenticator.policy().log_in("ann").unwrap(), generation).unwrap();
+        let mut principal = principal_of(&users, "ann");
         while !is_done.load(Ordering::Acquire) {
             principal.renew();
         }
@@ -347,4 +353,80 @@ fn logins_survive_suspensions_that_race_with_their_renewal() {
         }
         is_done.store(true, Ordering::Release);
     });
+}
+
+/// A command with a longer value than a client may send without a login.
+fn long_set() -> String {
+    format!("*3\r\n$3\r\nSET\r\n$5\r\nann:k\r\n$100000\r\n{}", "v".repeat(100_000))
+}
+
+#[test]
+fn suspended_login_is_never_told_to_authenticate() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    users.authenticator.expire("the users are stale".to_owned());
+    let long_set = long_set();
+    let replies = ["GET ann:k", "HELLO 2", &long_set].map(|line| client.say(line));
+    assert!(replies.iter().all(|reply| reply.contains("the users are stale")), "{replies:?}");
+    users.authenticator.resume();
+    assert_eq!(client.say(&long_set), "+OK\r\n");
+}
+
+#[test]
+fn suspension_stays_the_reason_until_the_next_renewal() {
+    let users = Users::new();
+    let mut principal = principal_of(&users, "ann");
+    users.authenticator.expire("the users are stale".to_owned());
+    principal.renew();
+    users.authenticator.resume();
+    assert!(principal.is_unauthenticated() && principal.suspension().is_some());
+    principal.renew();
+    assert!(!principal.is_unauthenticated() && principal.suspension().is_none());
+}
+
+#[test]
+fn suspension_that_refuses_a_change_of_state_closes_the_connection() {
+    let users = Users::new();
+    let world = World::new();
+    for (before, refused) in [
+        ("PING", "MULTI"),
+        ("PING", "WATCH ann:k"),
+        ("PING", "SELECT 1"),
+        ("PING", "KV.CONSISTENCY WRITE ALL"),
+        ("PING", "CLIENT TRACKING ON"),
+        ("MULTI", "EXEC"),
+        ("MULTI", "DISCARD"),
+        ("PING", "*3\r\n$3\r\nSET\r\n$5\r\nann:k\r\n$100000"),
+    ] {
+        let mut client = Client::logged_in(&users, &world, "ann");
+        assert!(client.say(before).starts_with('+'));
+        users.authenticator.expire("the users are stale".to_owned());
+        let reply = client.say(refused);
+        assert!(reply.contains("the users are stale"), "{refused}: {reply}");
+        assert!(client.connection.closed, "{refused}");
+        users.authenticator.resume();
+    }
+}
+
+#[test]
+fn long_command_refused_by_a_suspension_aborts_its_transaction() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    assert_eq!(client.say("MULTI\r\nSET ann:first 1"), "+OK\r\n+QUEUED\r\n");
+    users.authenticator.expire("the users are stale".to_owned());
+    assert!(client.say(&long_set()).starts_with('-'));
+    users.authenticator.resume();
+    assert!(client.say("EXEC").starts_with("-EXECABORT"));
+}
+
+#[test]
+fn refused_exec_ends_its_transaction() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    assert_eq!(client.say("MULTI\r\nSET ann:k 1"), "+OK\r\n+QUEUED\r\n");
+    assert!(client.say("EXEC now").starts_with('-'));
+    assert_eq!(client.say("EXISTS ann:k"), ":0\r\n");
 }
