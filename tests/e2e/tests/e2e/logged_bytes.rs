@@ -28,10 +28,12 @@ fn logged(cluster: &Cluster) -> f64 {
 
 /// The bytes that `work` logs for each of `count` commands.
 fn cost(cluster: &Cluster, count: u32, work: impl FnOnce()) -> f64 {
+    let idle = logged(cluster);
     let before = logged(cluster);
+    let marker = before - idle;
     work();
-    let bytes = (logged(cluster) - before) / f64::from(count);
-    assert!(bytes > 0.0);
+    let bytes = (logged(cluster) - before - marker) / f64::from(count);
+    assert!(bytes >= 1.0, "{bytes}");
     bytes
 }
 
@@ -55,7 +57,7 @@ fn pipelined_set_logs_its_value_once() {
     let bytes = cost(&cluster, 8000, || run(&mut client, 0..8000, 800, set));
     assert!(bytes <= 230.0, "{bytes}");
     let syncs = cluster.node(1).metric("kvorum_wal_sync_seconds_count");
-    assert!((10.0..400.0).contains(&syncs), "{syncs} syncs for 10 pipelines");
+    assert!((13.0..400.0).contains(&syncs), "{syncs} syncs for 10 pipelines and 3 markers");
 }
 
 #[test]
