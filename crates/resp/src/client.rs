@@ -13,6 +13,7 @@ use crate::error::ErrorReply;
 use crate::monitor::Monitor;
 use crate::queue::Target;
 use crate::subscriptions::Subscriptions;
+use crate::table::Command;
 use crate::tracking::Tracking;
 use crate::transactions::{Transaction, Watched};
 
@@ -118,6 +119,15 @@ impl Client {
             transaction.abort();
         }
         error
+    }
+
+    /// Like [`Client::spoil`], but a refused EXEC ends the transaction, as in redis-server.
+    pub(crate) fn refuse(&mut self, command: &Command, error: ErrorReply) -> ErrorReply {
+        if command.name == "exec" {
+            self.transaction = None;
+            self.watched.clear();
+        }
+        self.spoil(error)
     }
 
     /// Whether the selected keyspace is strong.

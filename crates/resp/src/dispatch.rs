@@ -110,15 +110,15 @@ pub(crate) fn rejected(
 pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
     if !call.command.takes(call.args.len()) {
         let error = ErrorReply::arity(call.command.name);
-        return Err(refuse(call, error));
+        return Err(call.client.refuse(call.command, error));
     }
     if let Err(error) = admit(call) {
-        return Err(refuse(call, error));
+        return Err(call.client.refuse(call.command, error));
     }
     match feature_level::must_wait(call) {
         Ok(false) => {}
         Ok(true) => return Ok(Step::NeedsCollections),
-        Err(error) => return Err(refuse(call, error)),
+        Err(error) => return Err(call.client.refuse(call.command, error)),
     }
     call.is_admitted = true;
     monitor::observe(call);
@@ -130,15 +130,6 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
         server.time_budget.add(start, call.calls.node().stopwatch());
     }
     handled
-}
-
-/// Aborts the open transaction. A refused EXEC also ends it, as in redis-server: its client sends no other.
-fn refuse(call: &mut Call<'_, '_>, error: ErrorReply) -> ErrorReply {
-    if call.command.name == "exec" {
-        call.client.transaction = None;
-        call.client.watched.clear();
-    }
-    call.client.spoil(error)
 }
 
 /// Whether a command must not start before the earlier ones have replied.

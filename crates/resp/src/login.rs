@@ -5,7 +5,7 @@
 use std::sync::{Arc, OnceLock};
 
 use kvorum_auth::{HeldToken, Login};
-use kvorum_core::{Outcome, Reply};
+use kvorum_core::{Error, Outcome, Reply};
 use kvorum_node::NodeView;
 
 use crate::arg::Arg;
@@ -187,7 +187,13 @@ impl Job for PendingLogin {
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
         let (login, token) = match self.found.get() {
             Some(Ok(Some(verified))) => verified.clone(),
-            Some(Err(error)) => return Err(ErrorReply::from(error)),
+            Some(Err(error)) => {
+                // The rest of a pipeline must not run as the previous user when logins resume.
+                if matches!(error, Error::NotServing(_)) {
+                    finish.principal.log_out();
+                }
+                return Err(ErrorReply::from(error));
+            }
             Some(Ok(None)) | None => return Err(wrong_password()),
         };
         select(self.keyspace.as_deref(), finish.client, finish.node)?;

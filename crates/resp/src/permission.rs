@@ -111,6 +111,11 @@ pub(crate) fn affects_later_commands(command: &Command) -> bool {
     command.group == "transactions"
         || matches!(
             command.name,
-            "select" | "kv.consistency" | "client|reply" | "client|tracking" | "client|caching"
+            "hello"
+                | "select"
+                | "kv.consistency"
+                | "client|reply"
+                | "client|tracking"
+                | "client|caching"
         )
 }

@@ -193,11 +193,18 @@ impl Principal {
         self.revision += 1;
     }
 
+    /// Like [`Principal::leave`], but a certificate that waits for logins to resume is dropped too.
+    pub(crate) fn log_out(&mut self) {
+        self.leave();
+        self.certified = None;
+    }
+
     /// Takes over what has changed about its user since the last turn.
     pub(crate) fn renew(&mut self) {
         self.log_in_by_certificate();
         let generation = self.authenticator.generation();
         let is_current = self.generation == generation
+            && self.suspended.is_none()
             && self.token.as_ref().is_none_or(|token| self.authenticator.is_current(token));
         if is_current || self.is_adopted || self.unauthenticated && self.suspended.is_none() {
             return;

@@ -355,10 +355,13 @@ impl Session {
         }
         let Arrival { now, max_value, followed, confirmed, counted } = arrival;
         let found = lookup(&parsed.args);
-        if found
-            .command
-            .as_ref()
-            .is_ok_and(|command| self.must_hold(command, &parsed.args, now.mono, port.node()))
+        // It may be too long only because its login is suspended, so the error must name that now.
+        let is_refused = parsed.rejected.is_some() && self.principal.suspension().is_some();
+        if !is_refused
+            && found
+                .command
+                .as_ref()
+                .is_ok_and(|command| self.must_hold(command, &parsed.args, now.mono, port.node()))
         {
             self.held = Some(parsed);
             return;
@@ -412,15 +415,14 @@ impl Session {
         reply.version = self.version;
         let handled = match (found.command, parsed.rejected) {
             (Err(error), _) => Err(self.client.spoil(error)),
-            (Ok(_), Some(_)) if self.principal.is_unauthenticated() => {
-                Err(self.client.spoil(no_login(&self.principal)))
+            (Ok(command), Some(rejection)) => {
+                let error = if self.principal.is_unauthenticated() {
+                    no_login(&self.principal)
+                } else {
+                    rejected(command, rejection, max_value, self.memory.memory())
+                };
+                Err(self.client.refuse(command, error))
             }
-            (Ok(command), Some(rejection)) => Err(self.client.spoil(rejected(
-                command,
-                rejection,
-                max_value,
-                self.memory.memory(),
-            ))),
             (Ok(command), None) => {
                 let calls = self.queue.calls(port, now, &mut self.principal);
                 let args = &mut *parsed.args;

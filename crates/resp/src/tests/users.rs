@@ -367,7 +367,7 @@ fn suspended_login_is_never_told_to_authenticate() {
     let mut client = Client::logged_in(&users, &world, "ann");
     users.authenticator.expire("the users are stale".to_owned());
     let long_set = long_set();
-    let replies = ["GET ann:k", "HELLO 2", &long_set].map(|line| client.say(line));
+    let replies = ["GET ann:k", &long_set].map(|line| client.say(line));
     assert!(replies.iter().all(|reply| reply.contains("the users are stale")), "{replies:?}");
     users.authenticator.resume();
     assert_eq!(client.say(&long_set), "+OK\r\n");
@@ -393,6 +393,7 @@ fn suspension_that_refuses_a_change_of_state_closes_the_connection() {
         ("PING", "MULTI"),
         ("PING", "WATCH ann:k"),
         ("PING", "SELECT 1"),
+        ("PING", "HELLO 3"),
         ("PING", "KV.CONSISTENCY WRITE ALL"),
         ("PING", "CLIENT TRACKING ON"),
         ("MULTI", "EXEC"),
@@ -426,7 +427,33 @@ fn refused_exec_ends_its_transaction() {
     let users = Users::new();
     let world = World::new();
     let mut client = Client::logged_in(&users, &world, "ann");
-    assert_eq!(client.say("MULTI\r\nSET ann:k 1"), "+OK\r\n+QUEUED\r\n");
-    assert!(client.say("EXEC now").starts_with('-'));
-    assert_eq!(client.say("EXISTS ann:k"), ":0\r\n");
+    let too_long = format!("*2\r\n$4\r\nEXEC\r\n$2000000\r\n{}", "v".repeat(2_000_000));
+    for exec in ["EXEC now", &too_long] {
+        assert_eq!(client.say("MULTI\r\nSET ann:k 1"), "+OK\r\n+QUEUED\r\n");
+        assert!(client.say(exec).starts_with('-'));
+        assert_eq!(client.say("EXISTS ann:k"), ":0\r\n");
+    }
+}
+
+#[test]
+fn login_refused_by_a_suspension_ends_the_previous_one() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    users.authenticator.expire("the users are stale".to_owned());
+    assert!(client.say("AUTH elsewhere password").contains("the users are stale"));
+    users.authenticator.resume();
+    assert!(client.say("SET ann:k 1").starts_with("-NOAUTH"));
+}
+
+#[test]
+fn long_command_refused_by_a_suspension_does_not_wait_for_a_pause() {
+    let users = Users::new();
+    let world = World::new();
+    let [mut admin, mut ann] = on_one_port(&users, &world, ["admin", "ann"]);
+    assert_eq!(admin.say("CLIENT PAUSE 1000", &world), "+OK");
+    users.authenticator.expire("the users are stale".to_owned());
+    ann.receive(format!("{}\r\n", long_set()).as_bytes(), &world);
+    let reply = String::from_utf8(ann.settle(&world)).unwrap();
+    assert!(reply.contains("the users are stale"), "{reply}");
 }
