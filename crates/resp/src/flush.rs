@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, KeyspaceId, Layout, Mode, Op, Outcome, PartitionId,
-    Reply, SLOTS, ScanLimit, Slot, Want, counted,
+    Reply, SLOTS, ScanLimit, Slot, Verbs, Want, counted,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -75,7 +75,7 @@ fn start(
         flush.advance(lane, &mut call.calls);
     }
     if flush.open == 0 {
-        return call.simple("OK");
+        return flush.failure.map_or_else(|| call.simple("OK"), Err);
     }
     Ok(Step::Barrier(flush_log::logged(call, action, keyspaces, Box::new(flush))))
 }
@@ -155,6 +155,14 @@ impl Flush {
         }
         if self.is_strong(keyspace) {
             return self.submit(lane, keyspace, Op::Flush { partition }, calls);
+        }
+        // If the user has lost permissions meanwhile, the scan would skip keys instead of failing.
+        let allowed = calls.check(keyspace, |permissions, name| {
+            permissions.check_prefix(name, b"", Verbs::SCAN | Verbs::DELETE)
+        });
+        if let Err(error) = allowed {
+            self.failure = Some(ErrorReply::from(error));
+            return;
         }
         let limit = ScanLimit { items: PAGE_KEYS, bytes: PAGE_BYTES };
         let op =

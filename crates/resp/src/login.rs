@@ -189,9 +189,9 @@ impl Job for PendingLogin {
             Some(Ok(Some(verified))) => verified.clone(),
             Some(Err(error)) => {
                 // The rest of a pipeline must not run as the previous user when logins resume.
-                if matches!(error, Error::NotServing(_)) {
-                    finish.principal.log_out();
-                }
+                let had_login =
+                    finish.principal.welcomed || finish.principal.suspension().is_some();
+                *finish.closing |= had_login && matches!(error, Error::NotServing(_));
                 return Err(ErrorReply::from(error));
             }
             Some(Ok(None)) | None => return Err(wrong_password()),

@@ -10,7 +10,7 @@ use kvorum_auth::{
 };
 use kvorum_core::{
     Answer, Denial, DeniedCall, Error, Identity, Item, KeyspaceId, Now, Op, Outcome, Output,
-    Permissions, Verbs, Want,
+    Permissions, Request, Verbs, Want,
 };
 use kvorum_node::{NodeView, OffloadedTask};
 
@@ -115,6 +115,14 @@ impl Principal {
         self.unauthenticated
     }
 
+    /// Fails if its login has ended or is suspended, which can happen between two steps of a command.
+    fn require_login(&self) -> Outcome<()> {
+        if !self.unauthenticated {
+            return Ok(());
+        }
+        Err(self.suspension().unwrap_or(Error::Unauthenticated("the login has ended".into())))
+    }
+
     /// Where it comes from.
     pub(crate) const fn address(&self) -> IpAddr {
         self.address
@@ -193,12 +201,6 @@ impl Principal {
         self.revision += 1;
     }
 
-    /// Like [`Principal::leave`], but a certificate that waits for logins to resume is dropped too.
-    pub(crate) fn log_out(&mut self) {
-        self.leave();
-        self.certified = None;
-    }
-
     /// Takes over what has changed about its user since the last turn.
     pub(crate) fn renew(&mut self) {
         self.log_in_by_certificate();
@@ -272,6 +274,7 @@ impl Principal {
         now: Now,
         node: &dyn NodeView,
     ) -> Outcome<()> {
+        self.require_login()?;
         self.charge(|| op.weight(), now)?;
         if self.login.identity.permissions().is_none() {
             return Ok(());
@@ -309,6 +312,7 @@ impl Principal {
         node: &dyn NodeView,
         check: impl FnOnce(&Permissions, &str) -> Result<(), Denial>,
     ) -> Outcome<()> {
+        self.require_login()?;
         if self.identity().permissions().is_some() {
             self.look_up(keyspace, node);
         }
@@ -354,17 +358,11 @@ impl Principal {
         Ok(())
     }
 
-    /// Leaves in a page of keys what may be seen.
-    pub(crate) fn hide(
-        &mut self,
-        keyspace: KeyspaceId,
-        items: &mut Vec<Item>,
-        node: &dyn NodeView,
-    ) {
-        if self.login.identity.permissions().is_some() {
-            self.look_up(keyspace, node);
-        }
-        if let Some(permissions) = self.login.identity.permissions() {
+    /// Leaves in a page the keys that its scan was admitted to see. The current login may have
+    /// changed since, and would then drop keys without an error.
+    pub(crate) fn hide(&mut self, scan: &Request, items: &mut Vec<Item>, node: &dyn NodeView) {
+        if let Some(permissions) = scan.identity.permissions() {
+            self.look_up(scan.keyspace, node);
             permissions.hide(&self.keyspace.1, Want::Header, items);
         }
     }

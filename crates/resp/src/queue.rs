@@ -54,6 +54,8 @@ pub(crate) struct Finish<'a> {
     pub(crate) is_large: bool,
     /// The last frame was an error.
     pub(crate) has_failed: bool,
+    /// No later command of the connection may run. Only a barrier can ask for that.
+    pub(crate) closing: &'a mut bool,
 }
 
 impl Finish<'_> {
@@ -409,9 +411,9 @@ impl Queue {
         principal: &mut Principal,
     ) {
         if let Ok(Reply::Page(items, _)) = &mut outcome
-            && let Some(keyspace) = self.scheduler.keyspace_of(call)
+            && let Some(scan) = self.scheduler.request_of(call)
         {
-            principal.hide(keyspace, items, port.node());
+            principal.hide(scan, items, port.node());
         }
         self.scheduler.complete(call, outcome);
         self.hand_outcomes(port, principal);

@@ -254,9 +254,9 @@ impl Scheduler {
         while self.lanes.start_next(&mut self.context, port) && !congested {}
     }
 
-    /// The keyspace of a scan in flight.
-    pub(crate) fn keyspace_of(&self, call: CallId) -> Option<KeyspaceId> {
-        self.unbatched.keyspace_of(call)
+    /// The request of a scan in flight.
+    pub(crate) fn request_of(&self, call: CallId) -> Option<&Request> {
+        self.unbatched.request_of(call)
     }
 
     /// Takes the outcome of a call. [`Scheduler::next_outcome`] returns those that are final.

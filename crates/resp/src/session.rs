@@ -281,6 +281,24 @@ impl Session {
         self.parser.held() + input.len() > UNAUTHENTICATED_BYTES
     }
 
+    /// Whether a client whose login has ended for good holds buffers that others need.
+    fn must_release_buffers(&self, node: &dyn NodeView) -> bool {
+        self.principal.is_unauthenticated()
+            && self.principal.welcomed
+            && self.principal.suspension().is_none()
+            && self.backlog.len() > UNAUTHENTICATED_BYTES
+            && !self.queue.has_barrier()
+            && node.client_buffers_are_full()
+    }
+
+    /// Drops the commands that have not started, and closes the connection after an error.
+    fn discard_backlog(&mut self, error: &ErrorReply) {
+        self.backlog = Backlog::default();
+        if !std::mem::replace(&mut self.closing, true) {
+            self.fail(error);
+        }
+    }
+
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
         self.unpack();
@@ -336,6 +354,9 @@ impl Session {
             self.execute(&mut input, port);
         }
         self.backlog.put_back(input);
+        if self.must_release_buffers(port.node()) {
+            self.discard_backlog(&no_login(&self.principal));
+        }
         if self.queue.blocked.is_ending() {
             self.queue.scheduler.cancel();
         }
@@ -614,18 +635,16 @@ impl kvorum_node::Session for Session {
     }
 
     fn buffers_input(&self) -> bool {
-        self.output_is_full() && !self.principal.is_unauthenticated()
+        // A login can end in the middle of a pipeline, whose client reads only after sending all of it.
+        self.output_is_full() && self.principal.welcomed
     }
 
     fn overflow(&mut self, limit: usize, port: &mut Port<'_>) -> Flow {
         self.unpack();
-        self.backlog = Backlog::default();
-        if !std::mem::replace(&mut self.closing, true) {
-            self.fail(&ErrorReply::err(format!(
-                "unread pipelines exceed client_buffer_limit ({limit} bytes); read replies while \
-                 sending, or send shorter pipelines; from this command on nothing was executed"
-            )));
-        }
+        self.discard_backlog(&ErrorReply::err(format!(
+            "unread pipelines exceed client_buffer_limit ({limit} bytes); read replies while \
+             sending, or send shorter pipelines; from this command on nothing was executed"
+        )));
         self.advance(port)
     }
 

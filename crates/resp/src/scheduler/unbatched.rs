@@ -15,7 +15,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
-use kvorum_core::{KeyspaceId, Op, Outcome, Reply, Request};
+use kvorum_core::{Op, Outcome, Reply, Request};
 use kvorum_node::{CallId, Port};
 
 use super::backoff::timeout;
@@ -97,8 +97,8 @@ impl Unbatched {
         !self.in_flight.is_empty()
     }
 
-    pub(super) fn keyspace_of(&self, call: CallId) -> Option<KeyspaceId> {
-        Some(self.in_flight.get(self.position(call)?)?.1.as_ref()?.retry.keyspace)
+    pub(super) fn request_of(&self, call: CallId) -> Option<&Request> {
+        Some(&self.in_flight.get(self.position(call)?)?.1.as_ref()?.retry)
     }
 
     /// Whether a task can overtake no earlier one and fits the read window.

@@ -124,8 +124,9 @@ impl Session {
         let server = &*self.server;
         let client = &mut self.client;
         let principal = &mut self.principal;
+        let closing = &mut self.closing;
         let mut finish =
-            Finish { out, node, server, client, principal, is_large, has_failed: false };
+            Finish { out, node, server, client, principal, is_large, has_failed: false, closing };
         let written = match entry.work {
             Work::Ready(reply) => {
                 finish.out.encoded(&reply);

@@ -173,6 +173,17 @@ fn pipelined_commands_wait_for_login() {
 }
 
 #[test]
+fn throttled_login_keeps_the_previous_one() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    let mut replies = (0..100).map(|_| client.say("AUTH elsewhere wrong"));
+    let refusal = replies.find(|reply| !reply.starts_with("-WRONGPASS ")).unwrap();
+    assert!(refusal.contains("too many logins have failed"), "{refusal}");
+    assert_eq!(client.say("ACL WHOAMI"), "$3\r\nann\r\n");
+}
+
+#[test]
 fn reload_revokes_permissions_of_open_connection() {
     let users = Users::new();
     let world = World::new();
@@ -436,14 +447,29 @@ fn refused_exec_ends_its_transaction() {
 }
 
 #[test]
-fn login_refused_by_a_suspension_ends_the_previous_one() {
+fn second_login_refused_by_a_suspension_closes_the_connection() {
     let users = Users::new();
     let world = World::new();
-    let mut client = Client::logged_in(&users, &world, "ann");
+    for login in ["AUTH elsewhere password", "HELLO 3 AUTH ann password"] {
+        let mut client = Client::logged_in(&users, &world, "ann");
+        users.authenticator.expire("the users are stale".to_owned());
+        let replies = client.say(&format!("{login}\r\nSET ann:k 1"));
+        assert!(replies.contains("the users are stale"), "{login}: {replies}");
+        assert_eq!(replies.lines().count(), 1, "{login}: {replies}");
+        assert!(client.connection.closed, "{login}");
+        users.authenticator.resume();
+    }
+}
+
+#[test]
+fn first_login_refused_by_a_suspension_can_be_repeated() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::new(&users, &world);
     users.authenticator.expire("the users are stale".to_owned());
-    assert!(client.say("AUTH elsewhere password").contains("the users are stale"));
+    assert!(client.say("AUTH ann password").contains("the users are stale"));
     users.authenticator.resume();
-    assert!(client.say("SET ann:k 1").starts_with("-NOAUTH"));
+    assert_eq!(client.say("AUTH ann password"), "+OK\r\n");
 }
 
 #[test]
@@ -456,4 +482,122 @@ fn long_command_refused_by_a_suspension_does_not_wait_for_a_pause() {
     ann.receive(format!("{}\r\n", long_set()).as_bytes(), &world);
     let reply = String::from_utf8(ann.settle(&world)).unwrap();
     assert!(reply.contains("the users are stale"), "{reply}");
+}
+
+/// The replies to a command during which `change` happens and more input arrives.
+fn interrupted(client: &mut Client<'_>, command: &str, change: impl FnOnce()) -> String {
+    client.connection.receive(format!("{command}\r\n").as_bytes(), client.world);
+    assert!(!client.connection.calls.is_empty(), "{command} is in flight");
+    change();
+    client.say("PING")
+}
+
+#[test]
+fn suspension_hides_no_keys_from_a_running_scan() {
+    let users = Users::new();
+    let world = World::new();
+    world.obey("unshard");
+    let mut admin = Client::logged_in(&users, &world, "admin");
+    assert_eq!(admin.say("MSET ann:1 a bob:1 b other:1 c"), "+OK\r\n");
+    for command in ["KEYS *", "SCAN 0 COUNT 1000"] {
+        let mut client = Client::logged_in(&users, &world, "ann");
+        let suspend = || users.authenticator.expire("the users are stale".to_owned());
+        let replies = interrupted(&mut client, command, suspend);
+        assert!(replies.contains("$5\r\nann:1\r\n"), "{command}: {replies}");
+        users.authenticator.resume();
+    }
+    let mut client = Client::logged_in(&users, &world, "both");
+    let suspend = || users.authenticator.expire("the users are stale".to_owned());
+    let replies = interrupted(&mut client, "KEYS *", suspend);
+    assert!(replies.starts_with("*2\r\n") && !replies.contains("bob:1"), "{replies}");
+}
+
+#[test]
+fn later_step_of_a_command_names_the_end_of_its_login() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    let suspend = || users.authenticator.expire("the users are stale".to_owned());
+    let replies = interrupted(&mut client, "KEYS *", suspend);
+    let reply = replies.lines().next().unwrap();
+    assert!(reply.starts_with("-CLUSTERDOWN ") && reply.contains("the users are stale"), "{reply}");
+    users.authenticator.resume();
+    let replies = interrupted(&mut client, "KEYS *", || remove_all(&users));
+    assert!(replies.starts_with("-NOAUTH "), "{replies}");
+}
+
+fn remove_all(users: &Users) {
+    std::fs::write(users.file(), "[users]").unwrap();
+    users.authenticator.reload().unwrap();
+}
+
+#[test]
+fn eventual_flush_that_loses_its_permission_does_not_report_success() {
+    let suspend = |users: &Users| users.authenticator.expire("the users are stale".to_owned());
+    let restrict = |users: &Users| {
+        let text = std::fs::read_to_string(users.file()).unwrap();
+        std::fs::write(users.file(), text.replace("[\"admin\"]", "[\"ann\"]")).unwrap();
+        users.authenticator.reload().unwrap();
+    };
+    let changes: [(fn(&Users), _); 2] = [(suspend, "-CLUSTERDOWN "), (restrict, "-NOPERM ")];
+    for (change, code) in changes {
+        // With 64 partitions, the key is in one that is scanned after the change.
+        for partitions in [1, 64] {
+            let users = Users::new();
+            let world = World::new();
+            world.repartition(partitions);
+            let mut client = Client::logged_in(&users, &world, "admin");
+            assert_eq!(client.say("SELECT 1\r\nSET foo 1"), "+OK\r\n+OK\r\n");
+            let replies = interrupted(&mut client, "FLUSHDB", || change(&users));
+            assert!(replies.starts_with(code), "{partitions} partitions: {replies}");
+        }
+    }
+}
+
+/// Sends 10,000 commands and reads nothing. Their replies exceed the output limit of a client without a login.
+fn send_long_pipeline(client: &mut Client<'_>) {
+    for _ in 0..10 {
+        client.connection.receive("SET ann:k 1\r\n".repeat(1000).as_bytes(), client.world);
+    }
+}
+
+#[test]
+fn long_pipeline_is_read_after_its_login_has_ended() {
+    let suspend = |users: &Users| users.authenticator.expire("the users are stale".to_owned());
+    let changes: [(fn(&Users), _); 2] = [(suspend, "-CLUSTERDOWN "), (remove_all, "-NOAUTH ")];
+    for (change, code) in changes {
+        let users = Users::new();
+        let world = World::new();
+        let mut client = Client::logged_in(&users, &world, "ann");
+        change(&users);
+        send_long_pipeline(&mut client);
+        assert!(client.connection.session.buffers_input(), "{code}");
+        let replies = String::from_utf8(client.connection.settle(&world)).unwrap();
+        assert_eq!(replies.lines().filter(|reply| reply.starts_with(code)).count(), 10_000);
+    }
+}
+
+#[test]
+fn long_pipeline_is_not_buffered_before_the_first_login() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::new(&users, &world);
+    send_long_pipeline(&mut client);
+    assert!(!client.connection.session.buffers_input());
+}
+
+#[test]
+fn removed_user_gives_up_its_buffers_when_they_are_needed() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::logged_in(&users, &world, "ann");
+    remove_all(&users);
+    send_long_pipeline(&mut client);
+    assert!(client.connection.session.buffered_bytes() > 16 << 10);
+    world.client_buffers_are_full.set(true);
+    send_long_pipeline(&mut client);
+    assert_eq!(client.connection.session.buffered_bytes(), 0);
+    assert!(client.connection.closed);
+    let replies = String::from_utf8(client.connection.settle(&world)).unwrap();
+    assert!(replies.lines().all(|reply| reply.starts_with("-NOAUTH ")));
 }
