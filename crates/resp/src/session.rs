@@ -48,6 +48,8 @@ const MAX_UNENCODED: usize = 4 << 20;
 const UNAUTHENTICATED_ARGUMENT: usize = MAX_TOKEN_BYTES;
 /// Bytes that such a client can make a connection hold.
 const UNAUTHENTICATED_BYTES: usize = 16 << 10;
+/// Bytes of commands that may wait for a client whose login has ended for good.
+const LOGGED_OUT_BACKLOG: usize = 1 << 20;
 /// A client that holds memory for large requests is disconnected if it neither sends nor reads for so long.
 const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// What each waiting command counts on top of its bytes.
@@ -281,14 +283,14 @@ impl Session {
         self.parser.held() + input.len() > UNAUTHENTICATED_BYTES
     }
 
-    /// Whether a client whose login has ended for good holds buffers that others need.
-    fn must_release_buffers(&self, node: &dyn NodeView) -> bool {
+    /// Whether a client whose login has ended for good has sent more than the node buffers for it.
+    fn exceeds_logged_out_backlog(&self) -> bool {
         self.principal.is_unauthenticated()
             && self.principal.welcomed
             && self.principal.suspension().is_none()
-            && self.backlog.len() > UNAUTHENTICATED_BYTES
-            && !self.queue.has_barrier()
-            && node.client_buffers_are_full()
+            && self.backlog.len() > LOGGED_OUT_BACKLOG
+            // It may be logging in again, and nothing more is read meanwhile.
+            && (self.output_is_full() || !self.queue.has_barrier())
     }
 
     /// Drops the commands that have not started, and closes the connection after an error.
@@ -354,7 +356,7 @@ impl Session {
             self.execute(&mut input, port);
         }
         self.backlog.put_back(input);
-        if self.must_release_buffers(port.node()) {
+        if self.exceeds_logged_out_backlog() {
             self.discard_backlog(&no_login(&self.principal));
         }
         if self.queue.blocked.is_ending() {

@@ -587,17 +587,17 @@ fn long_pipeline_is_not_buffered_before_the_first_login() {
 }
 
 #[test]
-fn removed_user_gives_up_its_buffers_when_they_are_needed() {
-    let users = Users::new();
-    let world = World::new();
-    let mut client = Client::logged_in(&users, &world, "ann");
-    remove_all(&users);
-    send_long_pipeline(&mut client);
-    assert!(client.connection.session.buffered_bytes() > 16 << 10);
-    world.client_buffers_are_full.set(true);
-    send_long_pipeline(&mut client);
-    assert_eq!(client.connection.session.buffered_bytes(), 0);
-    assert!(client.connection.closed);
-    let replies = String::from_utf8(client.connection.settle(&world)).unwrap();
-    assert!(replies.lines().all(|reply| reply.starts_with("-NOAUTH ")));
+fn only_a_suspended_login_keeps_a_large_backlog() {
+    let suspend = |users: &Users| users.authenticator.expire("the users are stale".to_owned());
+    let changes: [(fn(&Users), _); 2] = [(suspend, true), (remove_all, false)];
+    for (change, is_kept) in changes {
+        let users = Users::new();
+        let world = World::new();
+        let mut client = Client::logged_in(&users, &world, "ann");
+        change(&users);
+        (0..10).for_each(|_| send_long_pipeline(&mut client));
+        let buffered = client.connection.session.buffered_bytes();
+        assert_eq!(buffered > 1 << 20, is_kept, "{buffered} bytes");
+        assert_eq!(client.connection.closed, !is_kept);
+    }
 }

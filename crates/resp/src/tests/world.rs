@@ -47,7 +47,6 @@ pub(super) struct World {
     pub(super) activity: RefCell<Activity>,
     broker: Broker,
     pub(super) feature_level: Cell<u16>,
-    pub(super) client_buffers_are_full: Cell<bool>,
 }
 
 impl World {
@@ -69,7 +68,6 @@ impl World {
             activity: RefCell::default(),
             broker: Broker::default(),
             feature_level: Cell::new(kvorum_core::format::COLLECTIONS_LEVEL),
-            client_buffers_are_full: Cell::new(false),
         }
     }
 
@@ -294,10 +292,6 @@ impl NodeView for World {
 
     fn layout(&self) -> Option<Arc<Layout>> {
         self.layout.borrow().clone()
-    }
-
-    fn client_buffers_are_full(&self) -> bool {
-        self.client_buffers_are_full.get()
     }
 
     fn status(&self) -> Arc<Status> {
