@@ -26,7 +26,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{Instant, timeout};
 
 pub(crate) use self::budget::Budget;
-use self::budget::{DISCONNECT_TIMEOUT, Eviction, RECHECK, Share};
+use self::budget::{DISCONNECT_TIMEOUT, Eviction, IDLE_RECHECK, RECHECK, Share};
 use self::connection::{Connection, Signal, State};
 use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use self::transfer::Transfer;
@@ -172,7 +172,10 @@ impl Connections {
                 read = reader.read_buf(arrived), if wait.read => match read {
                     Ok(0) => connection.state.borrow_mut().ended = true,
                     Ok(bytes) => {
-                        connection.state.borrow_mut().transfer.add(bytes);
+                        let mut state = connection.state.borrow_mut();
+                        state.transfer.add(bytes);
+                        state.share.received();
+                        drop(state);
                         chunk = next_chunk(chunk, bytes);
                         self.take(connection, &mut input);
                     }
@@ -188,7 +191,7 @@ impl Connections {
                     self.write(connection);
                 }
                 () = hangup(&connection.writer), if may_miss_eof => self.disconnect(connection),
-                () = recheck(), if wait.throttled => self.resume_writing(connection),
+                () = recheck(wait.throttled), if wait.write => self.resume_writing(connection),
                 () = expire(transfer_deadline), if transfer_deadline.is_some() => {
                     let mut state = connection.state.borrow_mut();
                     // The shard loop may have written to it meanwhile.
@@ -203,6 +206,8 @@ impl Connections {
             }
             if wait.throttled && self.view.budget.is_full() {
                 self.evict_if_stalled(connection);
+            } else if wait.write {
+                connection.state.borrow_mut().share.stall(self.view.node.now().mono);
             }
             if connection.state.borrow().ended {
                 self.disconnect(connection);
@@ -443,8 +448,8 @@ async fn hangup(writer: &OwnedWriteHalf) {
 }
 
 /// A function of its own, so that the timer is created only when it is awaited.
-async fn recheck() {
-    tokio::time::sleep(RECHECK).await;
+async fn recheck(throttled: bool) {
+    tokio::time::sleep(if throttled { RECHECK } else { IDLE_RECHECK }).await;
 }
 
 /// Waits until a deadline. The timer is created only when this is awaited.

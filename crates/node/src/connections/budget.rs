@@ -4,6 +4,9 @@
 //! both would wait for ever, so it buffers. Over budget it stops reading from clients with unread
 //! replies. That slows down a client that does read; one that does not is deadlocked, and has the
 //! rest of its pipeline refused after a timeout.
+//!
+//! The timeouts count from a client's last transfer, not from when the budget ran out. Otherwise an
+//! idle client would keep its buffers, because refusing an active one frees the budget first.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -14,6 +17,8 @@ use crate::client_buffers::BufferShare;
 
 /// How often a throttled connection checks the budget again.
 pub(super) const RECHECK: Duration = Duration::from_millis(100);
+/// How often any other connection with unread replies checks it.
+pub(super) const IDLE_RECHECK: Duration = Duration::from_secs(1);
 /// A throttled client that reads nothing for this long has its unexecuted input discarded.
 const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the node is still over budget after this long, the client is disconnected.
@@ -35,7 +40,7 @@ pub(crate) struct Budget {
 #[derive(Default)]
 pub(super) struct Share {
     bytes: usize,
-    /// Since when it has been throttled without its client reading anything.
+    /// Since when it has had unread replies and transferred nothing.
     stalled_since: Option<Mono>,
     /// Its input is discarded from now on.
     pub(super) overflowed: bool,
@@ -69,14 +74,26 @@ impl Budget {
 }
 
 impl Share {
-    /// The client has read something, or the connection is no longer throttled.
+    /// The client has read something, or has nothing left to read.
     pub(super) const fn progressed(&mut self) {
         self.stalled_since = None;
     }
 
+    /// The client has sent something. Input that is discarded is no progress.
+    pub(super) const fn received(&mut self) {
+        if !self.overflowed {
+            self.progressed();
+        }
+    }
+
+    /// The client has unread replies. Returns for how long it has transferred nothing.
+    pub(super) fn stall(&mut self, now: Mono) -> Duration {
+        now.since(*self.stalled_since.get_or_insert(now))
+    }
+
     /// The connection is still throttled. Only a client that is still `sending` is deadlocked.
     pub(super) fn stalled(&mut self, now: Mono, sending: bool) -> Option<Eviction> {
-        let stalled = now.since(*self.stalled_since.get_or_insert(now));
+        let stalled = self.stall(now);
         if self.overflowed || !sending {
             return (stalled >= DISCONNECT_TIMEOUT).then_some(Eviction::Disconnect);
         }
@@ -127,5 +144,17 @@ mod tests {
         assert_eq!(share.stalled(at(70), true), Some(Eviction::DiscardInput));
         assert_eq!(share.stalled(at(71), true), None);
         assert_eq!(share.stalled(at(90), true), Some(Eviction::Disconnect));
+    }
+
+    #[test]
+    fn idle_time_before_the_budget_ran_out_counts() {
+        let at = |s| Mono(0) + Duration::from_secs(s);
+        let mut idle = Share::default();
+        let mut sending = Share::default();
+        idle.stall(at(0));
+        sending.stall(at(0));
+        sending.received();
+        assert_eq!(idle.stalled(at(30), false), Some(Eviction::Disconnect));
+        assert_eq!(sending.stalled(at(30), true), None);
     }
 }

@@ -127,7 +127,7 @@ impl Connection {
             return None;
         }
         let throttled = state.blocked && budget.is_full();
-        if !throttled {
+        if !state.blocked {
             state.share.progressed();
         }
         let read = !state.ended && (state.share.overflowed || (!throttled && state.takes_input()));

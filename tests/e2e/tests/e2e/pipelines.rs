@@ -114,6 +114,25 @@ fn unread_pipeline_buffered_to_limit_then_rejected() {
 }
 
 #[test]
+fn idle_client_with_unread_replies_is_evicted_when_others_need_its_buffers() {
+    let cluster = Plan::nodes(1).with("client_buffer_limit", "64MiB").start();
+    let node = cluster.node(1);
+    let mut idle = connect(node, STRONG);
+    let text = vec![b'p'; 1_000_000];
+    for _ in 0..50 {
+        idle.push(&[b"ECHO", &text]);
+        idle.flush().unwrap();
+    }
+    let mut attempt = 0;
+    until("a pipeline that fits the limit on its own is executed", || {
+        attempt += 1;
+        let (_, error) = send_then_read(node, &format!("counter{attempt}"), 50);
+        error.is_none().then_some(())
+    });
+    assert!((0..50).any(|_| idle.receive().is_err()), "the idle client is still connected");
+}
+
+#[test]
 fn lone_client_receives_burst_of_large_values() {
     let cluster = cluster();
     let mut gateway = cluster.gateway(1);
