@@ -79,7 +79,7 @@ impl Share {
         self.stalled_since = None;
     }
 
-    /// The client has sent something. Input that is discarded is no progress.
+    /// The client has sent something. That is no progress once its pipeline has been refused.
     pub(super) const fn received(&mut self) {
         if !self.overflowed {
             self.progressed();
@@ -94,10 +94,18 @@ impl Share {
     /// The connection is still throttled. Only a client that is still `sending` is deadlocked.
     pub(super) fn stalled(&mut self, now: Mono, sending: bool) -> Option<Eviction> {
         let stalled = self.stall(now);
-        if self.overflowed || !sending {
+        if self.overflowed {
+            let is_due = OVERFLOW_TIMEOUT + stalled >= DISCONNECT_TIMEOUT;
+            return is_due.then_some(Eviction::Disconnect);
+        }
+        if !sending {
             return (stalled >= DISCONNECT_TIMEOUT).then_some(Eviction::Disconnect);
         }
         self.overflowed = stalled >= OVERFLOW_TIMEOUT;
+        if self.overflowed {
+            // However long it was stalled, it gets the rest of the timeout to read its error.
+            self.stalled_since = Some(now);
+        }
         self.overflowed.then_some(Eviction::DiscardInput)
     }
 }
@@ -156,5 +164,15 @@ mod tests {
         sending.received();
         assert_eq!(idle.stalled(at(30), false), Some(Eviction::Disconnect));
         assert_eq!(sending.stalled(at(30), true), None);
+    }
+
+    #[test]
+    fn refused_client_always_has_time_to_read_its_error() {
+        let at = |s| Mono(0) + Duration::from_secs(s);
+        let mut share = Share::default();
+        share.stall(at(0));
+        assert_eq!(share.stalled(at(100), true), Some(Eviction::DiscardInput));
+        assert_eq!(share.stalled(at(119), true), None);
+        assert_eq!(share.stalled(at(120), true), Some(Eviction::Disconnect));
     }
 }
