@@ -119,10 +119,10 @@ impl Connections {
         if let Some(seal) = &mut connection.state.borrow_mut().seal {
             seal.close(&connection.writer);
         }
-        let overflowed = connection.state.borrow().share.overflowed;
+        let must_drain = connection.state.borrow().must_drain();
         drop(connection);
         self.run_broker();
-        if overflowed {
+        if must_drain {
             // Closing while the client still sends would reset the connection and lose its replies.
             let _ = timeout(DISCONNECT_TIMEOUT, copy(&mut reader, &mut sink())).await;
         }

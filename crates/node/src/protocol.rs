@@ -146,6 +146,12 @@ pub trait Session {
         Flow::Close
     }
 
+    /// Whether it has closed in the middle of a pipeline. The driver then discards input until the
+    /// client closes too, so that no reset destroys the last replies.
+    fn drains_input(&self) -> bool {
+        false
+    }
+
     /// Work to run off the shard thread, one task at a time. Polled after each of the other calls.
     fn offloaded_task(&mut self) -> Option<Offload> {
         None

@@ -283,14 +283,20 @@ impl Session {
         self.parser.held() + input.len() > UNAUTHENTICATED_BYTES
     }
 
-    /// Whether a client whose login has ended for good has sent more than the node buffers for it.
-    fn exceeds_logged_out_backlog(&self) -> bool {
-        self.principal.is_unauthenticated()
-            && self.principal.welcomed
-            && self.principal.suspension().is_none()
-            && self.backlog.len() > LOGGED_OUT_BACKLOG
-            // It may be logging in again, and nothing more is read meanwhile.
-            && (self.output_is_full() || !self.queue.has_barrier())
+    /// Refuses a large backlog if the login has ended for good.
+    fn limit_logged_out_backlog(&mut self) {
+        if self.backlog.len() <= LOGGED_OUT_BACKLOG || !self.principal.welcomed {
+            return;
+        }
+        // Nothing else renews the login while unread replies hold up the commands.
+        self.principal.renew();
+        let is_logged_out =
+            self.principal.is_unauthenticated() && self.principal.suspension().is_none();
+        // It may be logging in again, and nothing more is read meanwhile.
+        let awaits_login = self.queue.has_barrier() && !self.output_is_full();
+        if is_logged_out && !awaits_login {
+            self.discard_backlog(&no_login(&self.principal));
+        }
     }
 
     /// Drops the commands that have not started, and closes the connection after an error.
@@ -350,15 +356,13 @@ impl Session {
             self.follow_layout(port.node());
             self.resume(command, self.queue.control.is_confirmed(), false, port);
         }
+        self.limit_logged_out_backlog();
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
             self.refresh(port.node());
             self.execute(&mut input, port);
         }
         self.backlog.put_back(input);
-        if self.exceeds_logged_out_backlog() {
-            self.discard_backlog(&no_login(&self.principal));
-        }
         if self.queue.blocked.is_ending() {
             self.queue.scheduler.cancel();
         }
@@ -648,6 +652,10 @@ impl kvorum_node::Session for Session {
              sending, or send shorter pipelines; from this command on nothing was executed"
         )));
         self.advance(port)
+    }
+
+    fn drains_input(&self) -> bool {
+        self.closing && self.principal.welcomed && self.principal.is_unauthenticated()
     }
 
     fn offloaded_task(&mut self) -> Option<Offload> {

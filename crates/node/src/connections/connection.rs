@@ -88,6 +88,11 @@ impl State {
         self.session.buffers_input() || self.session.pending_bytes() <= PENDING_BYTES
     }
 
+    /// Whether the client may still be sending a pipeline that was refused.
+    pub(super) fn must_drain(&self) -> bool {
+        self.share.overflowed || !self.broken && self.session.drains_input()
+    }
+
     pub(super) fn account(&mut self, budget: &Budget) {
         let output = self.session.output();
         let output = if output.is_empty() { 0 } else { output.capacity() };

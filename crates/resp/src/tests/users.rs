@@ -594,10 +594,14 @@ fn only_a_suspended_login_keeps_a_large_backlog() {
         let users = Users::new();
         let world = World::new();
         let mut client = Client::logged_in(&users, &world, "ann");
+        // The unread replies stop the execution of commands before the login ends.
+        let ping = format!("PING {}\r\n", "p".repeat(50_000));
+        (0..100).for_each(|_| client.connection.receive(ping.as_bytes(), &world));
+        assert!(client.connection.session.buffers_input());
         change(&users);
         (0..10).for_each(|_| send_long_pipeline(&mut client));
-        let buffered = client.connection.session.buffered_bytes();
-        assert_eq!(buffered > 1 << 20, is_kept, "{buffered} bytes");
+        let pending = client.connection.session.pending_bytes();
+        assert_eq!(pending > 1 << 20, is_kept, "{pending} bytes");
         assert_eq!(client.connection.closed, !is_kept);
     }
 }

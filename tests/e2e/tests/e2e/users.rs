@@ -283,3 +283,31 @@ fn emptied_file_is_reported_and_removes_nobody() {
         assert!(accepts(node, "ann", "old") && accepts(node, "bob", "old"));
     }
 }
+
+#[test]
+fn removed_user_gets_all_replies_to_its_long_pipeline() {
+    let cluster = start();
+    let mut bob = cluster.node(1).resp();
+    assert!(accepts(cluster.node(1), "bob", "old"));
+    assert!(bob.say(&["AUTH", "bob", "old"]).is_ok());
+    let text = vec![b'p'; 1_000_000];
+    let send = |client: &mut Resp, count| {
+        for _ in 0..count {
+            client.push(&[b"ECHO", &text]);
+            client.flush().unwrap();
+        }
+    };
+    send(&mut bob, 30);
+    administer(cluster.node(1), "DELETE", "/v1/users/bob", &Value::Null);
+    send(&mut bob, 30);
+    // It goes on sending while it reads, which must not reset the connection.
+    let error = loop {
+        match bob.receive().unwrap() {
+            Answer::Error(error) => break error,
+            reply => assert!(reply.value() == Some(&text)),
+        }
+        send(&mut bob, 1);
+    };
+    assert!(error.starts_with("NOAUTH"), "{error}");
+    assert!(bob.is_closed());
+}
