@@ -191,7 +191,7 @@ impl Job for PendingLogin {
                 // The rest of a pipeline must not run as the previous user when logins resume.
                 let had_login =
                     finish.principal.welcomed || finish.principal.suspension().is_some();
-                *finish.closing |= had_login && matches!(error, Error::NotServing(_));
+                finish.must_close = had_login && matches!(error, Error::NotServing(_));
                 return Err(ErrorReply::from(error));
             }
             Some(Ok(None)) | None => return Err(wrong_password()),

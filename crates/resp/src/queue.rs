@@ -55,7 +55,7 @@ pub(crate) struct Finish<'a> {
     /// The last frame was an error.
     pub(crate) has_failed: bool,
     /// No later command of the connection may run. Only a barrier can ask for that.
-    pub(crate) closing: &'a mut bool,
+    pub(crate) must_close: bool,
 }
 
 impl Finish<'_> {

@@ -86,6 +86,8 @@ pub(crate) struct Session {
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
     closing: bool,
+    /// It is closing in the middle of a pipeline that its client may still be sending.
+    drains_input: bool,
     /// It ends at once, without its replies.
     aborted: bool,
     interrupters: Interrupters,
@@ -137,6 +139,7 @@ impl Session {
             pause: None,
             offloaded_task: None,
             closing: false,
+            drains_input: false,
             aborted: false,
             interrupters: Vec::new(),
             swap: None,
@@ -257,7 +260,7 @@ impl Session {
                         && (self.parser.is_rejecting() || self.holds_too_much(input)) =>
                 {
                     self.fail(&no_login(&self.principal));
-                    self.closing = true;
+                    self.refuse_pipeline();
                 }
                 Ok(None) if self.principal.is_unauthenticated() && self.holds_too_much(input) => {
                     self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
@@ -302,9 +305,16 @@ impl Session {
     /// Drops the commands that have not started, and closes the connection after an error.
     fn discard_backlog(&mut self, error: &ErrorReply) {
         self.backlog = Backlog::default();
-        if !std::mem::replace(&mut self.closing, true) {
+        if !self.closing {
             self.fail(error);
         }
+        self.refuse_pipeline();
+    }
+
+    /// Executes no more commands, and closes so that a client that is still sending gets its replies.
+    const fn refuse_pipeline(&mut self) {
+        self.closing = true;
+        self.drains_input = true;
     }
 
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
@@ -505,7 +515,9 @@ impl Session {
             ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD, trace },
             port,
         );
-        self.closing |= must_close;
+        if must_close {
+            self.refuse_pipeline();
+        }
         if let Some(command) = command.filter(|_| self.client.tracking.is_some()) {
             tracking::record(
                 command,
@@ -655,7 +667,7 @@ impl kvorum_node::Session for Session {
     }
 
     fn drains_input(&self) -> bool {
-        self.closing && self.principal.welcomed && self.principal.is_unauthenticated()
+        self.drains_input
     }
 
     fn offloaded_task(&mut self) -> Option<Offload> {

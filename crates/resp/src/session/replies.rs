@@ -124,9 +124,16 @@ impl Session {
         let server = &*self.server;
         let client = &mut self.client;
         let principal = &mut self.principal;
-        let closing = &mut self.closing;
-        let mut finish =
-            Finish { out, node, server, client, principal, is_large, has_failed: false, closing };
+        let mut finish = Finish {
+            out,
+            node,
+            server,
+            client,
+            principal,
+            is_large,
+            has_failed: false,
+            must_close: false,
+        };
         let written = match entry.work {
             Work::Ready(reply) => {
                 finish.out.encoded(&reply);
@@ -142,6 +149,7 @@ impl Session {
             Work::Job(job, _) => job.reply(&mut finish),
         };
         let has_failed = finish.has_failed || written.is_err();
+        let must_close = finish.must_close;
         if let Err(mut error) = written {
             if server.cluster {
                 error = redirect::for_cluster_clients(
@@ -156,6 +164,9 @@ impl Session {
         if entry.barrier {
             // HELLO may have waited for its login; nothing behind it has run yet.
             self.version = out.version;
+        }
+        if must_close {
+            self.refuse_pipeline();
         }
         if entry.mute && is_large {
             self.aside = Encoder::default();

@@ -418,6 +418,8 @@ fn suspension_that_refuses_a_change_of_state_closes_the_connection() {
         assert!(reply.contains("the users are stale"), "{refused}: {reply}");
         assert!(client.connection.closed, "{refused}");
         users.authenticator.resume();
+        assert_eq!(client.say("PING"), "");
+        assert!(client.connection.session.drains_input(), "{refused}");
     }
 }
 
@@ -456,7 +458,7 @@ fn second_login_refused_by_a_suspension_closes_the_connection() {
         let replies = client.say(&format!("{login}\r\nSET ann:k 1"));
         assert!(replies.contains("the users are stale"), "{login}: {replies}");
         assert_eq!(replies.lines().count(), 1, "{login}: {replies}");
-        assert!(client.connection.closed, "{login}");
+        assert!(client.connection.closed && client.connection.session.drains_input(), "{login}");
         users.authenticator.resume();
     }
 }
@@ -603,5 +605,6 @@ fn only_a_suspended_login_keeps_a_large_backlog() {
         let pending = client.connection.session.pending_bytes();
         assert_eq!(pending > 1 << 20, is_kept, "{pending} bytes");
         assert_eq!(client.connection.closed, !is_kept);
+        assert_eq!(client.connection.session.drains_input(), !is_kept);
     }
 }
