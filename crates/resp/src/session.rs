@@ -263,8 +263,15 @@ impl Session {
                     self.refuse_pipeline();
                 }
                 Ok(None) if self.principal.is_unauthenticated() && self.holds_too_much(input) => {
-                    self.fail(&ErrorReply::err("Protocol error: unauthenticated multibulk length"));
-                    self.closing = true;
+                    if self.principal.welcomed {
+                        // Its login has ended, and it may not have read its earlier replies yet.
+                        self.fail(&no_login(&self.principal));
+                        self.refuse_pipeline();
+                    } else {
+                        let text = "Protocol error: unauthenticated multibulk length";
+                        self.fail(&ErrorReply::err(text));
+                        self.closing = true;
+                    }
                 }
                 Ok(None) => break,
                 Err(error) => {

@@ -225,7 +225,7 @@ fn unauthenticated_client_has_small_buffers() {
     }
     let told = String::from_utf8(client.connection.settle(&world)).unwrap();
     assert!(told.contains("unauthenticated multibulk length"), "{told}");
-    assert!(client.connection.closed);
+    assert!(client.connection.closed && !client.connection.session.drains_input());
     let mut pipelined = Client::new(&users, &world);
     let behind = "PING ".to_owned() + &"x".repeat(40_000);
     pipelined.connection.receive(format!("AUTH ann password\r\n{behind}").as_bytes(), &world);
@@ -606,5 +606,22 @@ fn only_a_suspended_login_keeps_a_large_backlog() {
         assert_eq!(pending > 1 << 20, is_kept, "{pending} bytes");
         assert_eq!(client.connection.closed, !is_kept);
         assert_eq!(client.connection.session.drains_input(), !is_kept);
+    }
+}
+
+#[test]
+fn long_command_whose_login_ends_is_refused_and_drained() {
+    let many_arguments = format!("*10001\r\n$5\r\nRPUSH\r\n{}", "$5\r\nann:k\r\n".repeat(10_000));
+    let long_value = long_set();
+    for command in [&long_value, &many_arguments] {
+        let users = Users::new();
+        let world = World::new();
+        let mut client = Client::logged_in(&users, &world, "ann");
+        client.connection.receive(&command.as_bytes()[..50_000], &world);
+        remove_all(&users);
+        client.connection.receive(&command.as_bytes()[50_000..60_000], &world);
+        let replies = String::from_utf8(client.connection.settle(&world)).unwrap();
+        assert!(client.connection.closed && client.connection.session.drains_input());
+        assert_eq!(replies, "-NOAUTH Authentication required.\r\n");
     }
 }

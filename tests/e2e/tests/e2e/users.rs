@@ -311,3 +311,26 @@ fn removed_user_gets_all_replies_to_its_long_pipeline() {
     assert!(error.starts_with("NOAUTH"), "{error}");
     assert!(bob.is_closed());
 }
+
+#[test]
+fn user_removed_during_a_long_command_gets_its_earlier_replies() {
+    let cluster = start();
+    let [mut ann, mut bob] = ["ann", "bob"].map(|user| {
+        assert!(accepts(cluster.node(1), user, "old"));
+        let mut client = cluster.node(1).resp();
+        assert!(client.say(&["AUTH", user, "old"]).is_ok());
+        client
+    });
+    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n{}\r\n", "v".repeat(1_000_000));
+    let (head, rest) = set.split_at(100_000);
+    bob.send_raw(format!("SET first 1\r\n{head}").as_bytes()).unwrap();
+    until("the first write is executed", || ann.say(&["GET", "first"]).value().map(drop));
+    administer(cluster.node(1), "DELETE", "/v1/users/bob", &Value::Null);
+    until("the user is removed", || (!accepts(cluster.node(1), "bob", "old")).then_some(()));
+    // The node stops within the value, and the client sends more than the socket buffers hold.
+    bob.send_raw(rest.as_bytes()).unwrap();
+    bob.send_raw(set.repeat(30).as_bytes()).unwrap();
+    assert!(bob.receive().unwrap().is_ok());
+    assert_eq!(bob.receive().unwrap().error(), Some("NOAUTH Authentication required."));
+    assert!(bob.is_closed());
+}
