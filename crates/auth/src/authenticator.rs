@@ -204,7 +204,7 @@ impl Authenticator {
     pub fn unauthenticated(&self) -> Login {
         let nobody = || Identity::named("");
         let identity = if self.is_required() { nobody() } else { Identity::ANONYMOUS };
-        Login { identity, rate_limit: None }
+        Login { identity, rate_limit: None, generation: 0 }
     }
 
     /// Lets in whoever has shown the right credentials.
@@ -258,7 +258,7 @@ impl Authenticator {
         })
     }
 
-    /// The present permissions of a user who logged in during `generation`.
+    /// The present permissions of a user whose [`Login::generation`] is `generation`.
     ///
     /// # Errors
     /// That user has been removed or disabled since, or logins are suspended.

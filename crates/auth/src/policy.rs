@@ -34,6 +34,8 @@ pub struct Policy {
     revoked_users: BTreeMap<String, u64>,
     /// The same for certificates, which only a removal revokes.
     removed_users: BTreeMap<String, u64>,
+    /// The generation in which it was put in force; zero if it never was.
+    pub(crate) generation: u64,
 }
 
 /// A user of the file.
@@ -55,6 +57,8 @@ pub struct Login {
     pub identity: Identity,
     /// How much they may ask for, if that is limited.
     pub rate_limit: Option<Arc<RateLimit>>,
+    /// The generation of the policy that granted it, for [`crate::Authenticator::renew`].
+    pub generation: u64,
 }
 
 /// The reason for a denied login. It goes to the audit log; clients learn only of [`Denied::WithinSkew`].
@@ -202,7 +206,8 @@ impl Policy {
         let rate_limit = RateLimit::new(operations, bytes, connections);
         let roles: Vec<String> = row.roles.into_iter().map(Spanned::into_inner).collect();
         let identity = Identity::new(name, self.permissions_of(&roles));
-        let login = Login { identity, rate_limit: limited.then(|| Arc::new(rate_limit)) };
+        let rate_limit = limited.then(|| Arc::new(rate_limit));
+        let login = Login { identity, rate_limit, generation: 0 };
         Ok(User { hash: hash.transpose()?, roles, disabled: row.disabled, login })
     }
 
@@ -245,7 +250,10 @@ impl Policy {
     /// [`Denied`].
     pub fn log_in(&self, name: &str) -> Result<Login, Denied> {
         let user = self.users.get(name).ok_or(Denied::Unknown)?;
-        if user.disabled { Err(Denied::Disabled) } else { Ok(user.login.clone()) }
+        if user.disabled {
+            return Err(Denied::Disabled);
+        }
+        Ok(Login { generation: self.generation, ..user.login.clone() })
     }
 
     /// Lets in the holder of a verified certificate.
@@ -292,7 +300,8 @@ impl Policy {
         };
         let Some(roles) = &claims.roles else { return known.ok_or(Denied::Unknown) };
         let identity = Identity::new(claims.sub.as_str(), self.permissions_of(roles));
-        Ok(Login { identity, rate_limit: known.and_then(|login| login.rate_limit) })
+        let rate_limit = known.and_then(|login| login.rate_limit);
+        Ok(Login { identity, rate_limit, generation: self.generation })
     }
 }
 

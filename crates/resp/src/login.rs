@@ -2,9 +2,10 @@
 //!
 //! A password may be a token. Both are verified off the shard thread; later commands wait for the result.
 
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use kvorum_auth::{HeldToken, Login};
+use kvorum_auth::{Authenticator, HeldToken, Login, UnverifiedPassword};
 use kvorum_core::{Error, Outcome, Reply};
 use kvorum_node::NodeView;
 
@@ -14,6 +15,7 @@ use crate::client::Client;
 use crate::connection::{REDIS_VERSION, valid_name};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
+use crate::principal::Principal;
 use crate::queue::{Calls, Finish, Job};
 use crate::role::Role;
 use crate::server::Server;
@@ -21,10 +23,10 @@ use crate::server::Server;
 /// The user of logins that name none.
 const DEFAULT_USER: &str = "default";
 
-/// The presented user, keyspace (after `@`) and password.
+/// The presented credentials.
 struct LoginArgs {
-    user: String,
-    keyspace: Option<String>,
+    /// `user` or `user@keyspace`.
+    login: String,
     password: Vec<u8>,
 }
 
@@ -46,8 +48,8 @@ pub(crate) fn auth(call: &mut Call<'_, '_>) -> Handled {
                  you sure your configuration is correct?",
             ));
         }
-        [password] => shown(call, &Arg::copy(DEFAULT_USER.as_bytes()), password),
-        [login, password] => shown(call, login, password),
+        [password] => LoginArgs::new(&Arg::copy(DEFAULT_USER.as_bytes()), password),
+        [login, password] => LoginArgs::new(login, password),
         _ => return Err(ErrorReply::syntax()),
     };
     log_in(call, shown, Answer::Ok)
@@ -73,7 +75,7 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
     while let Some(word) = call.args.get(at) {
         match call.args_from(at + 1) {
             [user, password, ..] if word.is("AUTH") => {
-                login = Some(shown(call, user, password));
+                login = Some(LoginArgs::new(user, password));
                 at += 3;
             }
             [given, ..] if word.is("SETNAME") => {
@@ -105,31 +107,42 @@ pub(crate) fn hello(call: &mut Call<'_, '_>) -> Handled {
     }
 }
 
-fn shown(call: &Call<'_, '_>, login: &Arg, password: &Arg) -> LoginArgs {
-    let login = login.text();
-    // A user name may itself contain an `@`, as e-mail addresses do.
-    let is_user = call.calls.principal.authenticator.policy().user(&login).is_some();
-    let (user, keyspace) = match login.rsplit_once('@').filter(|_| !is_user) {
-        Some((user, keyspace)) => (user.to_owned(), Some(keyspace.to_owned())),
-        None => (login, None),
-    };
-    LoginArgs { user, keyspace, password: password.as_slice().to_owned() }
+impl LoginArgs {
+    fn new(login: &Arg, password: &Arg) -> LoginArgs {
+        LoginArgs { login: login.text(), password: password.as_slice().to_owned() }
+    }
+
+    /// The user and the keyspace. This needs the users, because a name may itself contain an `@`,
+    /// as e-mail addresses do.
+    fn split(&self, authenticator: &Authenticator) -> (String, Option<String>) {
+        let is_user = authenticator.policy().user(&self.login).is_some();
+        match self.login.rsplit_once('@').filter(|_| !is_user) {
+            Some((user, keyspace)) => (user.to_owned(), Some(keyspace.to_owned())),
+            None => (self.login.clone(), None),
+        }
+    }
 }
 
-fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled {
-    let LoginArgs { user, keyspace, password } = shown;
+fn log_in(call: &mut Call<'_, '_>, args: LoginArgs, answer: Answer) -> Handled {
     let principal = &mut *call.calls.principal;
+    let authenticator = principal.authenticator.clone();
+    let from = principal.address();
     // Before the password is checked: who is removed meanwhile does not stay.
-    let generation = principal.authenticator.generation();
-    let cached = if principal.authenticator.is_required() {
-        principal.authenticator.cached_password(user, password, Some(principal.address()))
+    let generation = authenticator.generation();
+    if authenticator.is_required() && authenticator.suspension().is_some() {
+        let verification = verify_after_suspension(authenticator, args, from);
+        return Ok(offload(principal, verification, generation, answer));
+    }
+    let (user, keyspace) = args.split(&authenticator);
+    let cached = if authenticator.is_required() {
+        authenticator.cached_password(user, args.password, Some(from))
     } else if user == DEFAULT_USER {
         // Without users the default one may give any password.
-        Ok(principal.authenticator.unauthenticated())
+        Ok(authenticator.unauthenticated())
     } else {
         return Err(wrong_password());
     };
-    let unverified = match cached {
+    match cached {
         Ok(login) => {
             select(keyspace.as_deref(), call.client, call.calls.node())?;
             call.calls
@@ -138,18 +151,51 @@ fn log_in(call: &mut Call<'_, '_>, shown: LoginArgs, answer: Answer) -> Handled 
                 .map_err(|full| ErrorReply::from(&full))?;
 
             answer.say(call.reply, call.client, call.server, call.calls.node());
-            return Ok(Step::Replied);
+            Ok(Step::Replied)
         }
-        Err(unverified) => unverified,
-    };
+        Err(unverified) => {
+            let verification = verify(authenticator, *unverified, keyspace);
+            Ok(offload(principal, verification, generation, answer))
+        }
+    }
+}
+
+/// Runs a verification off the shard thread, and holds up later commands until it ends.
+fn offload(
+    principal: &mut Principal,
+    verification: impl Future<Output = Outcome<Option<Verified>>> + Send + 'static,
+    generation: u64,
+    answer: Answer,
+) -> Step {
     let found = Arc::new(OnceLock::new());
-    let authenticator = principal.authenticator.clone();
     let place = Arc::clone(&found);
     principal.offloaded_task = Some(Box::pin(async move {
         // Nobody else fills the place.
-        let _ = place.set(authenticator.verify_password_or_token(*unverified, DEFAULT_USER).await);
+        let _ = place.set(verification.await);
     }));
-    Ok(Step::Barrier(Box::new(PendingLogin { found, generation, keyspace, answer })))
+    Step::Barrier(Box::new(PendingLogin { found, generation, answer }))
+}
+
+async fn verify(
+    authenticator: Authenticator,
+    unverified: UnverifiedPassword,
+    keyspace: Option<String>,
+) -> Outcome<Option<Verified>> {
+    let found = authenticator.verify_password_or_token(unverified, DEFAULT_USER).await?;
+    Ok(found.map(|(login, token)| Verified { login, token, keyspace }))
+}
+
+async fn verify_after_suspension(
+    authenticator: Authenticator,
+    args: LoginArgs,
+    from: IpAddr,
+) -> Outcome<Option<Verified>> {
+    authenticator.await_users().await?;
+    let (user, keyspace) = args.split(&authenticator);
+    match authenticator.cached_password(user, args.password, Some(from)) {
+        Ok(login) => Ok(Some(Verified { login, token: None, keyspace })),
+        Err(unverified) => verify(authenticator, *unverified, keyspace).await,
+    }
 }
 
 /// Selects the keyspace that a login names.
@@ -166,15 +212,20 @@ fn wrong_password() -> ErrorReply {
     ErrorReply { code: "WRONGPASS", text: text.into() }
 }
 
-/// A login, with its token if the password was one.
-type Verified = (Login, Option<HeldToken>);
+/// A login whose password was right.
+#[derive(Clone)]
+struct Verified {
+    login: Login,
+    /// Set if the password was a token.
+    token: Option<HeldToken>,
+    keyspace: Option<String>,
+}
 
 /// A login whose password is being checked.
 struct PendingLogin {
     found: Arc<OnceLock<Outcome<Option<Verified>>>>,
     /// That of the policy when the check began.
     generation: u64,
-    keyspace: Option<String>,
     answer: Answer,
 }
 
@@ -185,7 +236,7 @@ impl Job for PendingLogin {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let (login, token) = match self.found.get() {
+        let Verified { login, token, keyspace } = match self.found.get() {
             Some(Ok(Some(verified))) => verified.clone(),
             Some(Err(error)) => {
                 // The rest of a pipeline must not run as the previous user when logins resume.
@@ -196,7 +247,7 @@ impl Job for PendingLogin {
             }
             Some(Ok(None)) | None => return Err(wrong_password()),
         };
-        select(self.keyspace.as_deref(), finish.client, finish.node)?;
+        select(keyspace.as_deref(), finish.client, finish.node)?;
         finish.principal.enter(login, self.generation).map_err(|full| ErrorReply::from(&full))?;
         finish.principal.hold(token);
 

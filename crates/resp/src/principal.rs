@@ -59,8 +59,11 @@ pub(crate) struct Principal {
     is_adopted: bool,
     /// It has logged in at least once.
     pub(crate) welcomed: bool,
-    /// The generation of the policy that the login is of.
+    /// The authenticator's generation just before the login was checked. Any other calls for a renewal.
     generation: u64,
+    /// The [`Login::generation`] of its last login, which a suspension keeps. It is newer than
+    /// `generation` if the users changed during the check.
+    login_generation: u64,
     /// Its place among the connections of its user.
     place: Option<ConnectionPermit>,
     /// The keyspace it used last, by name: permissions are about names.
@@ -96,6 +99,7 @@ impl Principal {
             is_adopted: false,
             welcomed: !unauthenticated,
             generation,
+            login_generation: 0,
             place: None,
             keyspace: (KeyspaceId::LOCAL, String::new()),
             authenticator,
@@ -154,6 +158,7 @@ impl Principal {
             self.place = connection_permit(&login)?;
         }
         (self.generation, self.certified) = (generation, None);
+        self.login_generation = login.generation;
         self.certificate = None;
         self.suspended = None;
         self.token = None;
@@ -168,7 +173,8 @@ impl Principal {
     pub(crate) fn adopt(&mut self, identity: Identity) {
         let known = identity.user().and_then(|user| self.authenticator.policy().log_in(user).ok());
         self.filter = CommandFilter::of(&identity);
-        self.login = Login { identity, rate_limit: known.and_then(|login| login.rate_limit) };
+        let rate_limit = known.and_then(|login| login.rate_limit);
+        self.login = Login { identity, rate_limit, generation: 0 };
         self.pace = None;
         self.unauthenticated = false;
         self.is_adopted = true;
@@ -219,7 +225,9 @@ impl Principal {
         let mut token = self.token.take();
         let login = match &mut token {
             Some(token) => self.authenticator.renew_token(token),
-            None => certified.transpose().and(self.authenticator.renew(&user, self.generation)),
+            None => {
+                certified.transpose().and(self.authenticator.renew(&user, self.login_generation))
+            }
         };
         // Only the refusal can tell: the suspension may be over already.
         if let Err(Reason::Suspended(why)) = login {

@@ -139,13 +139,14 @@ impl Authenticator {
         if entries != before || self.generation() == 0 {
             let policy = Policy::parse(&entries.text());
             assert!(policy.is_ok(), "a merge of valid users is valid");
+            let mut policy = policy.unwrap_or_default();
+            policy.generation = self.generation() + 1;
             let mut added = self.0.added.lock().unwrap_or_else(PoisonError::into_inner);
             added.retain(|name, _| entries.is_same_user(before, name));
             for name in entries.users.keys() {
-                added.entry(name.clone()).or_insert(self.generation() + 1);
+                added.entry(name.clone()).or_insert(policy.generation);
             }
-            *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) =
-                Arc::new(policy.unwrap_or_default());
+            *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
             self.0.generation.fetch_add(1, Ordering::AcqRel);
         }
         if directory.pending().is_some() {

@@ -74,7 +74,11 @@ impl Authenticator {
         let _ = self.0.suspended.subscribe().wait_for(Option::is_none).await;
     }
 
-    pub(super) async fn await_users(&self) -> Outcome<()> {
+    /// Waits a few seconds for a starting node to load the cluster's users.
+    ///
+    /// # Errors
+    /// [`Error::NotServing`] if logins are still suspended.
+    pub async fn await_users(&self) -> Outcome<()> {
         let mut suspended = self.0.suspended.subscribe();
         let brief = suspended.wait_for(|state| state.as_ref().is_none_or(|state| state.brief));
         if tokio::time::timeout(NO_CLUSTER_TIMEOUT, brief).await.is_ok() {

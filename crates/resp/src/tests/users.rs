@@ -625,3 +625,57 @@ fn long_command_whose_login_ends_is_refused_and_drained() {
         assert_eq!(replies, "-NOAUTH Authentication required.\r\n");
     }
 }
+
+/// Adds an administrator with the password of the other users.
+fn add_user(users: &Users, name: &str) {
+    let text = std::fs::read_to_string(users.file()).unwrap();
+    let password = text.lines().find(|line| line.starts_with("password")).unwrap();
+    let added = format!("{text}\n[users.\"{name}\"]\n{password}\nroles = [\"admin\"]\n");
+    std::fs::write(users.file(), added).unwrap();
+    users.authenticator.reload().unwrap();
+}
+
+/// Sends `AUTH` to a node that loads the user only afterwards, and returns the replies to it and to `ACL WHOAMI`.
+fn log_in_during_startup(user: &str, login: &str) -> String {
+    let users = Users::new();
+    let world = World::new();
+    users.authenticator.suspend("the users are being loaded");
+    let mut client = Client::new(&users, &world);
+    client.connection.receive(format!("AUTH {login} password\r\n").as_bytes(), &world);
+    add_user(&users, user);
+    users.authenticator.resume();
+    client.say("ACL WHOAMI")
+}
+
+#[test]
+fn login_that_waits_for_its_user_lasts() {
+    for login in ["eve", "eve@default"] {
+        assert_eq!(log_in_during_startup("eve", login), "+OK\r\n$3\r\neve\r\n", "{login}");
+    }
+}
+
+#[test]
+fn login_that_waits_for_its_user_keeps_the_at_sign_in_the_name() {
+    // Before the users are loaded, the second name looks like ann in the keyspace default.
+    for user in ["eve@example.org", "ann@default"] {
+        let expected = format!("+OK\r\n${}\r\n{user}\r\n", user.len());
+        assert_eq!(log_in_during_startup(user, user), expected);
+    }
+}
+
+#[test]
+fn login_ends_if_its_user_is_replaced_before_the_reply() {
+    let users = Users::new();
+    let world = World::new();
+    let mut client = Client::new(&users, &world);
+    client.connection.receive(b"AUTH ann password\r\n", &world);
+    let verification = client.connection.session.offloaded_task().unwrap();
+    client.runtime.block_on(verification.into_future());
+    let text = std::fs::read(users.file()).unwrap();
+    remove_all(&users);
+    std::fs::write(users.file(), text).unwrap();
+    users.authenticator.reload().unwrap();
+    let Connection { session, next_call, calls, .. } = &mut client.connection;
+    let _ = session.offloaded_task_done(&mut Port::new(&world, next_call, calls));
+    assert_eq!(client.say("ACL WHOAMI"), "+OK\r\n-NOAUTH Authentication required.\r\n");
+}

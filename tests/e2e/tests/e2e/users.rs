@@ -313,6 +313,28 @@ fn removed_user_gets_all_replies_to_its_long_pipeline() {
 }
 
 #[test]
+fn login_to_a_starting_node_lasts() {
+    let mut cluster = start();
+    for (user, login) in [("eve", "eve@late"), ("eve@example.org", "eve@example.org")] {
+        cluster.node_mut(3).kill();
+        edit(cluster.node(1), &format!("user add {user} --role admin"), "secret");
+        await_user(cluster.node(2), user);
+        if login != user {
+            administer(cluster.node(1), "POST", "/v1/keyspaces", &json!({ "name": "late" }));
+        }
+        cluster.node_mut(3).start();
+        let mut client = until("the node checks the password", || {
+            let mut client = Resp::connect(cluster.node(3).ports().resp).ok()?;
+            let answer = client.call(&[b"AUTH", login.as_bytes(), b"secret"]).ok()?;
+            let Some(error) = answer.error() else { return Some(client) };
+            assert!(error.starts_with("CLUSTERDOWN"), "{login}: {error}");
+            None
+        });
+        assert_eq!(client.say(&["ACL", "WHOAMI"]).value(), Some(user.as_bytes()));
+    }
+}
+
+#[test]
 fn user_removed_during_a_long_command_gets_its_earlier_replies() {
     let cluster = start();
     let [mut ann, mut bob] = ["ann", "bob"].map(|user| {
