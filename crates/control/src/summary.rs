@@ -233,6 +233,10 @@ impl ClusterState {
                 (_, Some(report)) if report.version != layout.version() => {
                     "runs another metadata version"
                 }
+                // The log id of a founder is zero until its first report is recorded.
+                (_, Some(report)) if ![0, report.info.log_id].contains(&record.info.log_id) => {
+                    "has a new data directory"
+                }
                 (_, Some(report)) if self.metadata.recordable(&report.info) != record.info => {
                     "has new settings"
                 }

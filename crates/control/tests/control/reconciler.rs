@@ -184,6 +184,13 @@ fn a_lagging_node_keeps_the_cluster_unsettled() {
 }
 
 #[test]
+fn emptied_node_is_not_reported_as_reconfigured() {
+    let mut state = Cluster::new(3, 1).state();
+    Arc::make_mut(state.view.reports.get_mut(&id(2)).unwrap()).info.log_id += 100;
+    assert_eq!(state.summary().waiting_for, ["node 2 has a new data directory"]);
+}
+
+#[test]
 fn voter_awaiting_snapshot_excluded_from_quorum() {
     let mut cluster = Cluster::new(3, 1);
     cluster.edit = Box::new(|node, partition, replica| {
