@@ -2,7 +2,7 @@
 
 use axum::extract::Request;
 use axum::response::Response;
-use kvorum_auth::{Authenticator, Privilege, client_of, on_behalf_of};
+use kvorum_auth::{Authenticator, Credentials, Privilege, client_of, on_behalf_of};
 use kvorum_core::Error;
 
 use super::login_timeout::LoggedIn;
@@ -28,6 +28,17 @@ pub async fn admit<F: Future<Output = Response>>(
     }
     if !authenticator.is_required() {
         return on_behalf_of(client_of(request.extensions()), next(request)).await;
+    }
+    // A starting node loads its users first, or a scan would take them for a change during the call.
+    if need != Privilege::Nothing
+        && authenticator.suspension().is_some()
+        && !matches!(
+            Credentials::of_request(request.headers(), request.extensions()),
+            Credentials::None
+        )
+        && let Err(error) = authenticator.await_users().await
+    {
+        return refuse(error).into_http();
     }
     // Before it is asked who this is: what changes from now on is noticed later.
     let generation = Generation(authenticator.generation());

@@ -56,3 +56,25 @@ async fn only_health_and_peer_services_need_no_permissions() {
     }
     assert!(refused > 20);
 }
+
+#[tokio::test]
+async fn call_that_waits_for_the_users_has_their_generation() {
+    let world = World::new();
+    let authenticator = &world.authenticator;
+    authenticator.suspend("the users are being loaded");
+    let request = Request::builder().uri("/kvorum.v1.Kv/Scan");
+    let request = request.header("authorization", basic("admin", "password"));
+    let mut admitted_in = None;
+    let call = admit(authenticator, request.body(Body::empty()).unwrap(), async |request| {
+        admitted_in = request.extensions().get::<Generation>().map(|generation| generation.0);
+        Response::default()
+    });
+    let load = async {
+        let users = std::fs::read_to_string(world.file()).unwrap();
+        std::fs::write(world.file(), users + "[users.eve]").unwrap();
+        authenticator.reload().unwrap();
+        authenticator.resume();
+    };
+    tokio::join!(biased; call, load);
+    assert_eq!(admitted_in, Some(authenticator.generation()));
+}
