@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use http::{Request, Version};
+use http::Request;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -22,7 +22,7 @@ use tower::{BoxError, ServiceExt};
 
 use super::body::{CHUNK_BYTES, observed};
 use super::idle::Activity;
-use super::linger::Lingering;
+use super::linger::drain_on_drop;
 use crate::grpc::{ConnectionInfo, KEEPALIVE, MAX_STREAMS, Services, TimedConnection, is_grpc};
 use crate::http::{Http, Rest};
 
@@ -115,11 +115,7 @@ impl Port {
             info.logged_in.set();
             let _running = activity.rest_request();
             info.remote.mark(request.extensions_mut());
-            if request.version() == Version::HTTP_2 {
-                self.rest.oneshot(request.map(|body| Body::new(Lingering(Body::new(body))))).await?
-            } else {
-                self.rest.oneshot(request.map(Body::new)).await?
-            }
+            self.rest.oneshot(drain_on_drop(request.map(Body::new))).await?
         };
         Ok(observed(response, move || activity.touch()))
     }

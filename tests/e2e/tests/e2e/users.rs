@@ -1,6 +1,8 @@
 //! Replication of users, roles and revocations, and its interplay with each node's users file.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 
 use kvorum_e2e::resp::{Answer, Resp};
@@ -331,6 +333,28 @@ fn login_to_a_starting_node_lasts() {
             None
         });
         assert_eq!(client.say(&["ACL", "WHOAMI"]).value(), Some(user.as_bytes()));
+    }
+}
+
+#[test]
+fn refused_upload_gets_its_status_after_sending_everything() {
+    let cluster = start();
+    // More than the socket buffers hold.
+    let value = "v".repeat(30 << 20);
+    let sized = format!("Content-Length: {}\r\n\r\n{value}", value.len());
+    let chunked =
+        format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{value}\r\n0\r\n\r\n", value.len());
+    for body in [sized, chunked] {
+        for connection in ["keep-alive", "close"] {
+            let address = (Ipv4Addr::LOCALHOST, cluster.node(1).ports().http);
+            let mut stream = TcpStream::connect(address).unwrap();
+            let head = format!(
+                "PUT /v1/keyspaces/default/keys/k HTTP/1.1\r\nHost: localhost\r\nConnection: {connection}\r\n"
+            );
+            stream.write_all((head + &body).as_bytes()).unwrap();
+            let status = BufReader::new(stream).lines().next().unwrap().unwrap();
+            assert_eq!(status, "HTTP/1.1 401 Unauthorized");
+        }
     }
 }
 
