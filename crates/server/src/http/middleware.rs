@@ -7,7 +7,6 @@ use axum::middleware::Next;
 use axum::response::Response;
 
 use super::app::App;
-use super::payload::discard_body;
 use super::{admission, event_source, origin, unsupported};
 use crate::listen::count_if_long;
 
@@ -25,9 +24,8 @@ pub async fn run(State(app): State<App>, request: Request, next: Next) -> Respon
 }
 
 async fn admitted(request: Request, next: Next) -> Response {
-    let Some(refusal) = unsupported::refusal(&request) else {
-        return next.run(request).await;
-    };
-    discard_body(request).await;
-    refusal
+    match unsupported::refusal(&request) {
+        Some(refusal) => refusal,
+        None => next.run(request).await,
+    }
 }

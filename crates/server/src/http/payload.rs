@@ -2,13 +2,12 @@
 //! connections.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::extract::{FromRequest, Request};
 use axum::http::StatusCode;
 use bytes::{Bytes, BytesMut};
-use http::header::{CONTENT_TYPE, EXPECT};
+use http::header::CONTENT_TYPE;
 use kvorum_core::{Error, Executed, Queue, Reservation};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -22,12 +21,8 @@ use crate::data::transfer::{TOO_SLOW, Transfer};
 
 /// Memory for bodies that are being received, in kibibytes.
 const BUDGET_KIB: usize = 64 << 10;
-/// A body that is too long but not longer than this is read to its end.
-const LONGEST_DISCARDED: u64 = 256 << 20;
 /// The most elements and fields of a JSON body: parsed, each takes far more memory than its text.
 const MAX_JSON_ELEMENTS: usize = 1 << 16;
-/// How long a discarded body may take to arrive.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Room in a JSON document beside its values.
 const JSON_OVERHEAD: usize = 64 << 10;
 /// The longest batch at least, whatever the longest value.
@@ -43,9 +38,6 @@ pub fn budget() -> Arc<Semaphore> {
 pub struct Payload {
     body: Body,
     content_type: Option<String>,
-    /// The client waits for an answer to the head before it sends the body (RFC 9110, section
-    /// 10.1.1).
-    asks_first: bool,
     http2: bool,
     max_value: usize,
     budget: Arc<Semaphore>,
@@ -62,7 +54,6 @@ impl FromRequest<App> for Payload {
         let content_type = content_type.and_then(|value| value.to_str().ok());
         Ok(Payload {
             content_type: content_type.map(media_type),
-            asks_first: request.headers().contains_key(EXPECT),
             http2: request.version() == http::Version::HTTP_2,
             body: request.into_body(),
             max_value: app.data().max_value(),
@@ -125,9 +116,6 @@ impl Payload {
     async fn read(self, limit: usize) -> Result<Bytes, Problem> {
         let announced = self.body.size_hint().exact();
         if let Some(length) = announced.filter(|length| *length > limit as u64) {
-            if !self.asks_first {
-                discard(self.body, length).await;
-            }
             return Err(too_long(&format!("is {length} bytes long"), limit));
         }
         let length = announced.and_then(|length| usize::try_from(length).ok()).unwrap_or(limit);
@@ -168,28 +156,6 @@ async fn collect(payload: Payload, limit: usize) -> Result<Bytes, Problem> {
         return Err(Error::invalid("the stream was reset before the end of the body").into());
     }
     Ok(bytes.freeze())
-}
-
-/// Drains the body of a refused request, so that its client gets to read the refusal.
-pub async fn discard_body(request: Request) {
-    if !request.headers().contains_key(EXPECT)
-        && let Some(length) = request.body().size_hint().exact()
-    {
-        discard(request.into_body(), length).await;
-    }
-}
-
-/// Reads a body that is too long and keeps nothing of it: a client that sends all of its request
-/// before it reads would else find the connection closed instead of the reason. One that sends
-/// much more is cut off.
-async fn discard(body: Body, length: u64) {
-    if length > LONGEST_DISCARDED {
-        return;
-    }
-    let mut chunks = body.into_data_stream();
-    let gone = async { while let Some(Ok(_)) = chunks.next().await {} };
-    // Whoever is slower than this has lost the answer.
-    let _ = tokio::time::timeout(DISCARD_TIMEOUT, gone).await;
 }
 
 fn too_long(how: &str, limit: usize) -> Problem {

@@ -43,12 +43,12 @@ pub async fn serve_http(
     let mut sampling = pin!(http.sample_history());
     let mut stop = pin!(stop);
     let (shutdown, stopping) = watch::channel(());
-    let port = Port { rest: http.router(), grpc };
+    let port = Port { rest: http.router(), grpc, stopping };
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             (connection, _) = incoming.accept() => {
-                connections.spawn(port.clone().serve(connection, stopping.clone()));
+                connections.spawn(port.clone().serve(connection));
             }
             Some(ended) = connections.join_next() => {
                 if let Ok(Err(error)) = ended {
@@ -67,14 +67,12 @@ pub async fn serve_http(
 struct Port {
     rest: Rest,
     grpc: Services,
+    stopping: watch::Receiver<()>,
 }
 
 impl Port {
-    async fn serve(
-        self,
-        connection: Connection,
-        mut stopping: watch::Receiver<()>,
-    ) -> Result<(), BoxError> {
+    async fn serve(self, connection: Connection) -> Result<(), BoxError> {
+        let mut stopping = self.stopping.clone();
         let http2 = tokio::select! {
             http2 = timeout(IDLE_TIMEOUT, connection.speaks_http2()) => http2??,
             _ = stopping.changed() => return Ok(()),
@@ -115,7 +113,7 @@ impl Port {
             info.logged_in.set();
             let _running = activity.rest_request();
             info.remote.mark(request.extensions_mut());
-            self.rest.oneshot(drain_on_drop(request.map(Body::new))).await?
+            self.rest.oneshot(drain_on_drop(request.map(Body::new), self.stopping)).await?
         };
         Ok(observed(response, move || activity.touch()))
     }

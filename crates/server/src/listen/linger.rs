@@ -14,39 +14,60 @@ use http::header::EXPECT;
 use http::{Request, Version};
 use hyper::body::{Frame, SizeHint};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 
-/// How long an HTTP/1.1 client has to finish sending.
-const HTTP1_LINGER: Duration = Duration::from_secs(30);
-/// How long an HTTP/2 client has to notice the response and stop sending.
-const HTTP2_LINGER: Duration = Duration::from_secs(5);
+/// How long a client has to finish sending.
+const LINGER: Duration = Duration::from_secs(30);
+/// How long it may pause meanwhile.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A client that sends more than this is cut off.
+const MAX_DRAINED_BYTES: usize = 256 << 20;
 
 /// The same request, whose body is discarded in the background if it is dropped before its end.
-pub fn drain_on_drop(request: Request<Body>) -> Request<Body> {
-    let is_http2 = request.version() == Version::HTTP_2;
-    // Reading the body of an HTTP/1.1 request with `Expect` would ask its client to send it.
-    if request.body().is_end_stream() || (!is_http2 && request.headers().contains_key(EXPECT)) {
+/// That stops when `stopping` changes or closes.
+pub fn drain_on_drop(request: Request<Body>, stopping: watch::Receiver<()>) -> Request<Body> {
+    if request.body().is_end_stream() {
         return request;
     }
-    let linger = if is_http2 { HTTP2_LINGER } else { HTTP1_LINGER };
-    request.map(|body| Body::new(Lingering { body, linger }))
+    let awaits_continue =
+        request.version() != Version::HTTP_2 && request.headers().contains_key(EXPECT);
+    request.map(|body| Body::new(Lingering { body, awaits_continue, stopping }))
 }
 
 struct Lingering {
     body: Body,
-    linger: Duration,
+    /// The client holds the body back, and the first read would ask for it with `100 Continue`.
+    awaits_continue: bool,
+    stopping: watch::Receiver<()>,
 }
 
 impl Drop for Lingering {
     fn drop(&mut self) {
-        if !self.body.is_end_stream()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            let mut rest = std::mem::take(&mut self.body).into_data_stream();
-            let drain = async move { while let Some(Ok(_)) = rest.next().await {} };
-            runtime.spawn(timeout(self.linger, drain));
+        if self.awaits_continue || self.body.is_end_stream() {
+            return;
         }
+        let Ok(runtime) = Handle::try_current() else { return };
+        let rest = std::mem::take(&mut self.body);
+        let mut stopping = self.stopping.clone();
+        runtime.spawn(async move {
+            tokio::select! {
+                () = drain(rest) => {}
+                () = sleep(LINGER) => {}
+                _ = stopping.changed() => {}
+            }
+        });
+    }
+}
+
+async fn drain(body: Body) {
+    let mut chunks = body.into_data_stream();
+    let mut drained = 0;
+    while drained <= MAX_DRAINED_BYTES
+        && let Ok(Some(Ok(chunk))) = timeout(STALL_TIMEOUT, chunks.next()).await
+    {
+        drained += chunk.len();
     }
 }
 
@@ -58,6 +79,7 @@ impl HttpBody for Lingering {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        self.awaits_continue = false;
         Pin::new(&mut self.body).poll_frame(context)
     }
 
@@ -71,31 +93,4 @@ impl HttpBody for Lingering {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::convert::Infallible;
-
-    use http::request::Builder;
-    use tokio::sync::mpsc;
-    use tokio::time::Instant;
-    use tokio_stream::wrappers::ReceiverStream;
-
-    use super::*;
-
-    /// How long the body of a dropped request is read if it never ends.
-    async fn drained_for(request: Builder) -> Duration {
-        let (client, chunks) = mpsc::channel::<Result<Bytes, Infallible>>(1);
-        let body = Body::from_stream(ReceiverStream::new(chunks));
-        let start = Instant::now();
-        drop(drain_on_drop(request.body(body).unwrap()));
-        client.closed().await;
-        start.elapsed()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn unread_body_is_drained_for_a_limited_time_unless_it_awaits_continue() {
-        let expecting = || Request::builder().header(EXPECT, "100-continue");
-        assert_eq!(drained_for(Request::builder()).await, HTTP1_LINGER);
-        assert_eq!(drained_for(expecting()).await, Duration::ZERO);
-        assert_eq!(drained_for(expecting().version(Version::HTTP_2)).await, HTTP2_LINGER);
-    }
-}
+mod tests;
