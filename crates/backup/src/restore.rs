@@ -236,7 +236,7 @@ impl<'a> Restore<'a> {
         notes.extend(self.keyspaces.iter().filter(|one| !one.is_strong()).map(|one| {
             let name = &one.name;
             let time = format_time(started_ms);
-            format!("eventual keyspace {name} has no change feed; it is as of the dump at {time}")
+            format!("eventual keyspace {name} has no change feed; it is as of the backup at {time}")
         }));
         notes.extend_from_slice(&self.settings.notes);
         Restored {

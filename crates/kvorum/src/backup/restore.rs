@@ -19,7 +19,7 @@ use crate::target::Target;
 pub struct Options {
     /// A directory, or s3://BUCKET/PREFIX.
     location: String,
-    /// The backup to restore [default: the newest]
+    /// The backup to restore [default: newest data]
     #[arg(long)]
     id: Option<String>,
     /// Restore strong keyspaces to this RFC 3339 time [default: the end of the backup]

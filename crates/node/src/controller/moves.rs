@@ -36,7 +36,7 @@ impl MoveGauges {
         describe_gauge!("kvorum_feature_level", "The feature level of the cluster");
         describe_gauge!(
             "kvorum_last_backup_timestamp_seconds",
-            "Unix time up to which the newest backup holds every write; 0 before the first"
+            "Unix time up to which the newest backup covers its keyspaces; 0 before the first"
         );
         MoveGauges { furthest: BTreeMap::new(), progressed: Mono::default() }
     }
