@@ -362,8 +362,12 @@ def autoscaling():
     autoscalers = "/apis/autoscaling/v2/namespaces/kv/horizontalpodautoscalers"
     api.request("POST", autoscalers, {"metadata": {"name": "kv"}, "spec": spec})
     assert stable(5)[3:] == [used + 1, used + 2]
-    leaders = {one["leader"] for one in client.get("/v1/layout?keyspace=default")["partitions"]}
-    assert {used + 1, used + 2} <= leaders, leaders
+
+    def leaders():
+        return {one["leader"] for one in client.get("/v1/layout?keyspace=default")["partitions"]}
+
+    # Leadership is transferred after the last move, which the operator does not wait for.
+    until("the new nodes lead", lambda: {used + 1, used + 2} <= leaders(), seconds=30)
     with one_drain_at_a_time():
         metrics.millicores = 30
         expect("ScalingLimited", "ReplicationFactor", "cannot scale in to 1")
