@@ -1,7 +1,7 @@
 // The frame around all pages: where one is, how the cluster is, which node answers.
 
 import { render } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { type Caller, type Failure, type Keyspace, type Node, type Problems, canLogOut, get, logIn, logOut, onRefused } from "./api";
 import { ActivityPage } from "./pages/activity";
@@ -222,7 +222,7 @@ function LogIn({ onDone }: { onDone: () => void }) {
 
 function Root() {
   const [refused, setRefused] = useState(false);
-  useEffect(() => onRefused(() => setRefused(true)), []);
+  useLayoutEffect(() => onRefused(() => setRefused(true)), []);
   return refused ? <LogIn onDone={() => setRefused(false)} /> : <App />;
 }
 

@@ -1,6 +1,6 @@
 // Where one is, in the address behind `#`: so that a look can be sent to somebody else.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 
 export interface Route {
   page: string;
@@ -14,7 +14,8 @@ function present(): Route {
 
 export function useRoute(): Route {
   const [route, setRoute] = useState(present);
-  useEffect(() => {
+  // `useEffect` runs after the first paint, and would miss a navigation before it.
+  useLayoutEffect(() => {
     const look = () => setRoute(present());
     window.addEventListener("hashchange", look);
     return () => window.removeEventListener("hashchange", look);

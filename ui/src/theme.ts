@@ -1,6 +1,6 @@
 // Light and dark: as the system has it, unless somebody chose.
 
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 
 const KEY = "kvorum-theme";
 export type Theme = "system" | "light" | "dark";
@@ -35,7 +35,7 @@ export function toggleTheme(): void {
 /** Whether it is dark, for what is drawn by hand. */
 export function useDark(): boolean {
   const [dark, setDark] = useState(isDark());
-  useEffect(() => {
+  useLayoutEffect(() => {
     const look = () => setDark(isDark());
     watchers.add(look);
     return () => void watchers.delete(look);

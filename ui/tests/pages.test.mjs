@@ -41,6 +41,30 @@ test("the front door leads to an overview that says all is well", async () => {
   assert.equal(await page.locator("canvas").count(), 2);
 });
 
+test("a navigation, a click and a shortcut right after rendering are not lost", async () => {
+  const own = await open({ colorScheme: "light" });
+  // A mutation observer runs before the browser paints.
+  await own.addInitScript(() => {
+    const onceRendered = (selector, act) => new MutationObserver((_, observer) => {
+      const element = document.querySelector(selector);
+      if (!element) return;
+      observer.disconnect();
+      act(element);
+    }).observe(document, { childList: true, subtree: true });
+    onceRendered("button.theme", (button) => {
+      button.click();
+      location.hash = "#/keys";
+      window.dispatchEvent(new HashChangeEvent("hashchange"));
+    });
+    onceRendered("input[type=search]", () => document.dispatchEvent(new KeyboardEvent("keydown", { key: "/" })));
+  });
+  await own.goto(cluster.ui(1));
+  await own.getByRole("searchbox").waitFor();
+  await own.getByRole("button", { name: "Light" }).waitFor();
+  await own.locator("input[type=search]:focus").waitFor();
+  await own.close();
+});
+
 test("a key written by redis-cli appears, and shows its copies", async () => {
   assert.equal(cluster.redis(2, "set", "user:1", '{"name":"Ada","year":1815}'), "OK");
   await page.goto(cluster.ui(1, "keys"));
