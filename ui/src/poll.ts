@@ -23,7 +23,11 @@ export function usePoll<T>(key: string, everyMs: number, question: (signal: Abor
   useEffect(() => {
     const ending = new AbortController();
     let timer = 0;
+    let inFlight = false;
     const turn = async () => {
+      // A second request would start a second timer, and could be answered before the first.
+      if (inFlight) return;
+      inFlight = true;
       try {
         const data = await latest.current(ending.signal);
         if (!ending.signal.aborted) setAnswer({ key, data });
@@ -31,6 +35,8 @@ export function usePoll<T>(key: string, everyMs: number, question: (signal: Abor
         if (ending.signal.aborted) return;
         const failure = error instanceof Failure ? error : new Failure(String(error), -1, "PAGE", "no");
         setAnswer((before) => (before.key === key ? { ...before, failure } : { key, failure }));
+      } finally {
+        inFlight = false;
       }
       if (!ending.signal.aborted && !document.hidden) timer = window.setTimeout(turn, everyMs);
     };

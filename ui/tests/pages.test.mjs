@@ -65,6 +65,24 @@ test("a navigation, a click and a shortcut right after rendering are not lost", 
   await own.close();
 });
 
+test("returning to the tab does not repeat a poll that is in flight", async () => {
+  const own = await open();
+  await own.route("**/v1/keyspaces", () => {});
+  await Promise.all([own.waitForRequest("**/v1/keyspaces"), own.goto(cluster.ui(1))]);
+  const requested = await own.evaluate(() => {
+    const paths = [];
+    const { fetch } = window;
+    window.fetch = (path, options) => {
+      paths.push(path);
+      return fetch(path, options);
+    };
+    document.dispatchEvent(new Event("visibilitychange"));
+    return paths;
+  });
+  assert.ok(!requested.includes("../v1/keyspaces"), requested.join());
+  await own.close();
+});
+
 test("a key written by redis-cli appears, and shows its copies", async () => {
   assert.equal(cluster.redis(2, "set", "user:1", '{"name":"Ada","year":1815}'), "OK");
   await page.goto(cluster.ui(1, "keys"));
