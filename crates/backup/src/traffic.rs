@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kvorum_client::Client;
 use tokio::time::{sleep, timeout};
 
-/// The nodes report their rates this often.
+/// The nodes measure their rates this often.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Up to this many requests per second, as from monitoring, a cluster is idle.
 const IDLE_RATE: f64 = 100.0;

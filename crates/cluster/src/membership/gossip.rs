@@ -15,9 +15,11 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use super::datagram::{Header, Kind, Refusal, Sealer};
 use super::incarnation::{Id, Incarnation};
 use super::peer::{Peer, Timeouts};
-use super::report::{HealthReport, MAX_VOTES, Report, ReportHandler, ReportTable};
+use super::report::{HealthReport, Load, MAX_VOTES, Report, ReportHandler, ReportTable};
 use super::swim::{Codec, KnownNodes};
-use super::timing::{ECHO_ROUNDS, ECHOES_AT_ONCE, REPORT_ROUNDS, swim_config, timeout};
+use super::timing::{
+    ECHO_ROUNDS, ECHOES_AT_ONCE, REPORT_ROUNDS, load_rounds, swim_config, timeout,
+};
 use super::{Effect, LONGEST_INTERVAL, MemberState, Options, Path, View};
 
 /// The gossip of one node.
@@ -37,6 +39,7 @@ pub struct Gossip {
     votes: Vec<NodeId>,
     /// The number of the last report.
     reported: u64,
+    reported_load: Load,
     report_due: bool,
     /// The number of the last datagram.
     sent: u64,
@@ -94,6 +97,7 @@ impl Gossip {
             health: HealthReport::default(),
             votes: Vec::new(),
             reported: 0,
+            reported_load: Load::default(),
             report_due: true,
             sent: 0,
             rounds: 0,
@@ -340,6 +344,8 @@ impl Gossip {
     fn round(&mut self, at: Mono) {
         self.rounds += 1;
         self.report_due |= self.rounds.is_multiple_of(REPORT_ROUNDS);
+        self.report_due |=
+            self.rounds.is_multiple_of(load_rounds(self.peers.len())) && self.has_new_load();
         let is_alive = |peer: &Peer| peer.state == MemberState::Alive;
         let (calm, urgent): (Vec<_>, Vec<_>) = self
             .peers
@@ -356,6 +362,14 @@ impl Gossip {
         for node in asked {
             self.ask(node, at);
         }
+    }
+
+    /// Whether the load has changed, and this or the last reported measurement saw requests. The
+    /// memory and CPU usage of an idle node vary too, but can wait for the periodic report.
+    fn has_new_load(&self) -> bool {
+        let is_busy = |load: &Load| load.reads > 0 || load.writes > 0;
+        let load = &self.health.load;
+        *load != self.reported_load && (is_busy(load) || is_busy(&self.reported_load))
     }
 
     /// Whether a connected node has given no sign of life for a while, and should be asked. Of a
@@ -445,6 +459,7 @@ impl Gossip {
     fn report(&mut self, at: Mono) {
         self.report_due = false;
         self.reported += 1;
+        self.reported_load = self.health.load;
         let report = Report {
             node: self.options.me,
             incarnation: self.foca.identity().incarnation,

@@ -2,6 +2,7 @@
 
 mod world;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -57,6 +58,66 @@ fn nodes_discover_each_other_and_gossip_health() {
         });
         assert!(told.is_some(), "{nodes} nodes");
         assert!(world.refused.is_empty(), "{:?}", world.refused);
+    }
+}
+
+fn with_load(load: Load) -> HealthReport {
+    HealthReport { load, ..HealthReport::default() }
+}
+
+#[test]
+fn request_rate_spreads_within_two_seconds() {
+    for seed in 0..SEEDS {
+        for nodes in [3, 5] {
+            let mut world = settled(nodes, seed);
+            for (reads, writes) in [(500, 0), (0, 900), (0, 0)] {
+                let health = with_load(Load { reads, writes, ..Load::default() });
+                world.gossip(id(1)).set_health_report(health);
+                let spread = |world: &World| {
+                    (2..=nodes).all(|by| world.health(id(by), id(1)) == Some(health))
+                };
+                assert!(world.until(seconds(2), spread).is_some(), "seed {seed}, {nodes} nodes");
+            }
+        }
+    }
+}
+
+#[test]
+fn idle_node_sends_only_periodic_reports() {
+    let mut world = settled(3, 1);
+    world.run(seconds(5));
+    let mut seen = BTreeSet::new();
+    for memory_bytes in 1..=30 {
+        world.gossip(id(1)).set_health_report(with_load(Load { memory_bytes, ..Load::default() }));
+        world.run(seconds(1));
+        seen.insert(world.health(id(2), id(1)).unwrap().load.memory_bytes);
+    }
+    seen.remove(&0);
+    assert_eq!(seen.len(), 3, "{seen:?}");
+}
+
+#[test]
+fn load_reports_do_not_delay_votes() {
+    for (seed, nodes) in [(0, 3), (1, 5), (2, 9), (3, 16), (4, 30)] {
+        let mut world = settled(nodes, seed);
+        world.lost_per_mille = 50;
+        let mut reads = 0;
+        let mut serve = |world: &mut World, span: Duration| {
+            for _ in 0..span.as_secs() {
+                reads += 1;
+                let health = with_load(Load { reads, ..Load::default() });
+                for node in world.running() {
+                    world.gossip(node).set_health_report(health);
+                }
+                world.run(seconds(1));
+            }
+        };
+        serve(&mut world, seconds(10));
+        world.kill(id(1));
+        serve(&mut world, DOWN_WITHIN);
+        for by in world.running() {
+            assert_eq!(world.state(by, id(1)), MemberState::Down, "{nodes} nodes");
+        }
     }
 }
 

@@ -17,6 +17,12 @@ pub(super) const ECHO_ROUNDS: u64 = 2;
 /// Every so many intervals a node reports even if nothing has changed.
 pub(super) const REPORT_ROUNDS: u64 = 20;
 
+/// Every so many intervals a busy node reports its load. The period grows with the cluster, since
+/// the reports of all nodes share the datagrams that also spread votes.
+pub(super) fn load_rounds(peers: usize) -> u64 {
+    u64::try_from(peers.div_ceil(2)).unwrap_or(REPORT_ROUNDS).clamp(1, REPORT_ROUNDS)
+}
+
 pub(super) fn timeout(interval: Duration, peers: usize) -> Timeouts {
     let echo_rounds = u32::try_from(peers.div_ceil(ECHOES_AT_ONCE)).unwrap_or(u32::MAX);
     let echo_every = interval * u32::try_from(ECHO_ROUNDS).unwrap_or(1);
