@@ -97,7 +97,7 @@ fn idle_node_sends_only_periodic_reports() {
 }
 
 #[test]
-fn load_reports_do_not_delay_votes() {
+fn busy_cluster_marks_dead_node_down_in_time() {
     for (seed, nodes) in [(0, 3), (1, 5), (2, 9), (3, 16), (4, 30)] {
         let mut world = settled(nodes, seed);
         world.lost_per_mille = 50;
