@@ -130,6 +130,19 @@ impl Client {
         self.spoil(error)
     }
 
+    /// Like [`Client::refuse`], for an error in the command itself. For EXEC, redis-server reports
+    /// that as the reason of an EXECABORT.
+    pub(crate) fn reject(&mut self, command: &Command, error: ErrorReply) -> ErrorReply {
+        let error = self.refuse(command, error);
+        let reason = match (command.name, error.code) {
+            ("exec", "ERR") => error.text,
+            ("exec", "NOAUTH" | "NOPERM") => format!("{} {}", error.code, error.text).into(),
+            // Clients retry on codes such as CLUSTERDOWN, which redis-server also keeps for EXEC.
+            _ => return error,
+        };
+        ErrorReply::new("EXECABORT", format!("Transaction discarded because of: {reason}"))
+    }
+
     /// Whether the selected keyspace is strong.
     pub(crate) fn is_strong(&self, node: &dyn NodeView) -> bool {
         let layout = node.layout();

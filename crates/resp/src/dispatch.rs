@@ -110,10 +110,10 @@ pub(crate) fn rejected(
 pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
     if !call.command.takes(call.args.len()) {
         let error = ErrorReply::arity(call.command.name);
-        return Err(call.client.refuse(call.command, error));
+        return Err(call.client.reject(call.command, error));
     }
     if let Err(error) = admit(call) {
-        return Err(call.client.refuse(call.command, error));
+        return Err(call.client.reject(call.command, error));
     }
     match feature_level::must_wait(call) {
         Ok(false) => {}

@@ -465,7 +465,7 @@ impl Session {
                 } else {
                     rejected(command, rejection, max_value, self.memory.memory())
                 };
-                Err(self.client.refuse(command, error))
+                Err(self.client.reject(command, error))
             }
             (Ok(command), None) => {
                 let calls = self.queue.calls(port, now, &mut self.principal);

@@ -43,6 +43,9 @@ impl<'a> Client<'a> {
     }
 }
 
+/// What redis-server puts before the reason when it refuses an EXEC.
+const DISCARDED: &str = "-EXECABORT Transaction discarded because of: ";
+
 /// Every command and subcommand, with as many words as it needs.
 fn every_line() -> Vec<(&'static Command, String)> {
     let subcommands = |command: &'static Command| match command.run {
@@ -72,6 +75,7 @@ fn unauthenticated_client_can_only_log_in() {
             "reset" => assert_eq!(told, "+RESET\r\n"),
             "auth" => assert!(told.starts_with("-WRONGPASS "), "{told}"),
             "hello" => assert!(told.starts_with("-NOAUTH HELLO must be called"), "{told}"),
+            "exec" => assert_eq!(told, format!("{DISCARDED}NOAUTH Authentication required.\r\n")),
             _ => assert_eq!(told, "-NOAUTH Authentication required.\r\n", "{line}"),
         }
     }
@@ -85,7 +89,8 @@ fn who_may_do_nothing_is_refused_every_command() {
     for (command, line) in every_line() {
         if !["quit", "reset", "auth", "hello"].contains(&command.name) {
             let told = Client::logged_in(&users, &world, "nobody").say(&line);
-            assert!(told.starts_with("-NOPERM user nobody lacks "), "{line}");
+            let start = if command.name == "exec" { DISCARDED } else { "-" };
+            assert!(told.starts_with(&format!("{start}NOPERM user nobody lacks ")), "{line}");
             assert!(told.ends_with("nothing was executed\r\n"), "{told}");
         }
     }
@@ -443,7 +448,8 @@ fn refused_exec_ends_its_transaction() {
     let too_long = format!("*2\r\n$4\r\nEXEC\r\n$2000000\r\n{}", "v".repeat(2_000_000));
     for exec in ["EXEC now", &too_long] {
         assert_eq!(client.say("MULTI\r\nSET ann:k 1"), "+OK\r\n+QUEUED\r\n");
-        assert!(client.say(exec).starts_with('-'));
+        let reply = client.say(exec);
+        assert!(reply.starts_with(DISCARDED), "{reply}");
         assert_eq!(client.say("EXISTS ann:k"), ":0\r\n");
     }
 }
