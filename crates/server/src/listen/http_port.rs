@@ -113,7 +113,10 @@ impl Port {
             info.logged_in.set();
             let _running = activity.rest_request();
             info.remote.mark(request.extensions_mut());
-            self.rest.oneshot(drain_on_drop(request.map(Body::new), self.stopping)).await?
+            let (request, drain) = drain_on_drop(request.map(Body::new), self.stopping);
+            let mut response = self.rest.oneshot(request).await?;
+            drain.start(&mut response);
+            response
         };
         Ok(observed(response, move || activity.touch()))
     }

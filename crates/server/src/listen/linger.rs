@@ -9,12 +9,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
+use axum::response::Response;
 use bytes::Bytes;
-use http::header::EXPECT;
-use http::{Request, Version};
+use http::header::{CONNECTION, EXPECT};
+use http::{HeaderValue, Request, Version};
 use hyper::body::{Frame, SizeHint};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 
@@ -27,30 +28,53 @@ const MAX_DRAINED_BYTES: usize = 256 << 20;
 
 /// The same request, whose body is discarded in the background if it is dropped before its end.
 /// That stops when `stopping` changes or closes.
-pub fn drain_on_drop(request: Request<Body>, stopping: watch::Receiver<()>) -> Request<Body> {
+pub fn drain_on_drop(
+    request: Request<Body>,
+    stopping: watch::Receiver<()>,
+) -> (Request<Body>, DeferredDrain) {
     if request.body().is_end_stream() {
-        return request;
+        return (request, DeferredDrain(None));
     }
-    let awaits_continue =
+    let expects_continue =
         request.version() != Version::HTTP_2 && request.headers().contains_key(EXPECT);
-    request.map(|body| Body::new(Lingering { body, awaits_continue, stopping }))
+    let (defer, deferred) = expects_continue.then(oneshot::channel).unzip();
+    (request.map(|body| Body::new(Lingering { body, defer, stopping })), DeferredDrain(deferred))
+}
+
+/// Holds an unread body behind `Expect: 100-continue` until there is a response, because an earlier
+/// read would send `100 Continue`. The client may be sending it anyway (RFC 9110, section 10.1.1).
+pub struct DeferredDrain(Option<oneshot::Receiver<Lingering>>);
+
+impl DeferredDrain {
+    /// Starts the drain. The connection's task writes the response's head before it reads again.
+    pub fn start(self, response: &mut Response) {
+        let Some(Ok(body)) = self.0.map(|mut deferred| deferred.try_recv()) else { return };
+        // If the client holds the body back, its next request would be drained instead.
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        drop(body);
+    }
 }
 
 struct Lingering {
     body: Body,
-    /// The client holds the body back, and the first read would ask for it with `100 Continue`.
-    awaits_continue: bool,
+    /// Set while the first read would send `100 Continue`.
+    defer: Option<oneshot::Sender<Lingering>>,
     stopping: watch::Receiver<()>,
 }
 
 impl Drop for Lingering {
     fn drop(&mut self) {
-        if self.awaits_continue || self.body.is_end_stream() {
+        if self.body.is_end_stream() {
+            return;
+        }
+        let rest = std::mem::take(&mut self.body);
+        let mut stopping = self.stopping.clone();
+        if let Some(defer) = self.defer.take() {
+            // If the response has begun, this fails and the drain starts now.
+            let _ = defer.send(Lingering { body: rest, defer: None, stopping });
             return;
         }
         let Ok(runtime) = Handle::try_current() else { return };
-        let rest = std::mem::take(&mut self.body);
-        let mut stopping = self.stopping.clone();
         runtime.spawn(async move {
             tokio::select! {
                 () = drain(rest) => {}
@@ -79,7 +103,7 @@ impl HttpBody for Lingering {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        self.awaits_continue = false;
+        self.defer = None;
         Pin::new(&mut self.body).poll_frame(context)
     }
 

@@ -345,17 +345,33 @@ fn refused_upload_gets_its_status_after_sending_everything() {
     let chunked =
         format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{value}\r\n0\r\n\r\n", value.len());
     for body in [sized, chunked] {
-        for connection in ["keep-alive", "close"] {
+        // RFC 9110 lets a client send the body without waiting for 100 Continue.
+        for header in ["Connection: keep-alive", "Connection: close", "Expect: 100-continue"] {
             let address = (Ipv4Addr::LOCALHOST, cluster.node(1).ports().http);
             let mut stream = TcpStream::connect(address).unwrap();
             let head = format!(
-                "PUT /v1/keyspaces/default/keys/k HTTP/1.1\r\nHost: localhost\r\nConnection: {connection}\r\n"
+                "PUT /v1/keyspaces/default/keys/k HTTP/1.1\r\nHost: localhost\r\n{header}\r\n"
             );
             stream.write_all((head + &body).as_bytes()).unwrap();
             let status = BufReader::new(stream).lines().next().unwrap().unwrap();
             assert_eq!(status, "HTTP/1.1 401 Unauthorized");
         }
     }
+}
+
+#[test]
+fn refused_upload_is_not_asked_to_continue() {
+    let cluster = start();
+    let address = (Ipv4Addr::LOCALHOST, cluster.node(1).ports().http);
+    let mut stream = TcpStream::connect(address).unwrap();
+    let head = "PUT /v1/keyspaces/default/keys/k HTTP/1.1\r\nHost: localhost\r\n\
+                Expect: 100-continue\r\nContent-Length: 100\r\n\r\n";
+    stream.write_all(head.as_bytes()).unwrap();
+    let response = std::io::read_to_string(stream).unwrap();
+    assert!(response.starts_with("HTTP/1.1 401 Unauthorized\r\n"), "{response}");
+    assert!(!response.contains("100 Continue"), "{response}");
+    // The server would take another request on this connection for the missing body.
+    assert!(response.contains("connection: close\r\n"), "{response}");
 }
 
 #[test]

@@ -16,11 +16,12 @@ struct Upload {
 }
 
 impl Upload {
-    fn start(request: Builder) -> (Upload, Body) {
+    fn start(request: Builder) -> (Upload, Body, DeferredDrain) {
         let (chunks, receiver) = mpsc::channel(1);
         let (shutdown, stopping) = watch::channel(());
         let request = request.body(Body::from_stream(ReceiverStream::new(receiver))).unwrap();
-        (Upload { chunks, shutdown }, drain_on_drop(request, stopping).into_body())
+        let (request, deferred) = drain_on_drop(request, stopping);
+        (Upload { chunks, shutdown }, request.into_body(), deferred)
     }
 
     fn refused(request: Builder) -> Upload {
@@ -75,11 +76,27 @@ async fn shutdown_ends_the_drain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn body_behind_expect_is_drained_only_after_it_was_asked_for() {
-    assert_eq!(Upload::refused(expecting()).time_until_cut_off().await, Duration::ZERO);
+async fn unread_body_behind_expect_is_drained_after_the_response() {
+    let (upload, body, deferred) = Upload::start(expecting());
+    upload.chunks.send(Ok(Bytes::from("v"))).await.unwrap();
+    drop(body);
+    sleep(LINGER).await;
+    assert_eq!(upload.chunks.capacity(), 0, "a read would send 100 Continue");
 
-    let (upload, body) = Upload::start(expecting());
+    let mut response = Response::default();
+    deferred.start(&mut response);
+    assert_eq!(response.headers()[CONNECTION], "close");
+    assert_eq!(upload.time_until_cut_off().await, STALL_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn body_behind_expect_is_drained_at_once_after_a_read() {
+    let (upload, body, deferred) = Upload::start(expecting());
     upload.chunks.send(Ok(Bytes::from("v"))).await.unwrap();
     body.into_data_stream().next().await.unwrap().unwrap();
     assert_eq!(upload.time_until_cut_off().await, STALL_TIMEOUT);
+
+    let mut response = Response::default();
+    deferred.start(&mut response);
+    assert!(response.headers().is_empty());
 }
