@@ -132,10 +132,20 @@ fn text(
     pairs: &BTreeMap<(u32, u32), PairStatus>,
     problems: &[String],
 ) -> String {
-    let mut lines = vec![format!(
-        "  {:<8}{:>11}{:>8}  {:<13}{:<13}{:>9}{:>9}{:>11}",
-        "nodes", "partitions", "differ", "compared", "last in sync", "sent", "received", "bytes"
-    )];
+    let mut lines = Vec::new();
+    if !pairs.is_empty() {
+        lines.push(format!(
+            "  {:<8}{:>11}{:>8}  {:<13}{:<13}{:>9}{:>9}{:>11}",
+            "nodes",
+            "partitions",
+            "differ",
+            "compared",
+            "last in sync",
+            "sent",
+            "received",
+            "bytes"
+        ));
+    }
     let age = |age: Option<Duration>| age.map_or_else(|| "never".to_owned(), ago);
     for ((one, other), pair) in pairs {
         lines.push(format!(
@@ -280,6 +290,13 @@ mod tests {
         let lines = shown.lines().filter(|line| line.contains("quarantine"));
         assert_eq!(lines.collect::<Vec<_>>(), [line]);
         assert_eq!(document(&told, &pairs(&told), &[])["nodes"][1]["quarantined"], json!(3));
+    }
+
+    #[test]
+    fn empty_table_is_left_out() {
+        let told = [node(1, Some(Vec::new()))];
+        let shown = text(&told, &pairs(&told), &[]);
+        assert_eq!(shown, "  scrub of node 1 is off\n\nno replicas are known to differ");
     }
 
     #[test]
