@@ -55,6 +55,7 @@ pub const RULES: &[&dyn Rule] = &[
     &text::OpenNotes,
     &links::Links,
     &docs::Pages,
+    &docs::ManualLength,
     &docs::ProtoLink,
     &docs::DesignIndex,
     &quotes::Quotes,

@@ -58,6 +58,32 @@ impl Rule for Pages {
     }
 }
 
+/// The README and the pages of `docs/`, without the design notes, stay short together.
+#[derive(Debug)]
+pub struct ManualLength;
+
+const MAX_MANUAL_WORDS: usize = 55_000;
+
+impl Rule for ManualLength {
+    fn name(&self) -> &'static str {
+        "manual-length"
+    }
+
+    fn check(&self, tree: &Tree, report: &mut Report) {
+        let pages = tree.files().filter(|file| is_manual_page(&file.path));
+        let words: usize = pages.map(|page| page.text.split_whitespace().count()).sum();
+        if words > MAX_MANUAL_WORDS {
+            let found = format!("the manual has {words} words; the limit is {MAX_MANUAL_WORDS}");
+            report.add("README.md", 1, found, "remove what the README and docs/ say twice");
+        }
+    }
+}
+
+fn is_manual_page(path: &str) -> bool {
+    path == "README.md"
+        || path.starts_with("docs/") && !path.starts_with(DESIGN) && path.ends_with(".md")
+}
+
 /// `proto` at the root, where programs of others look for the protocol, leads to its files.
 #[derive(Debug)]
 pub struct ProtoLink;
@@ -131,6 +157,18 @@ mod tests {
         files.retain(|(path, _)| *path != "ARCHITECTURE.md");
         files.push(("ARCHITECTURE.md", "`crates/core` is the vocabulary\n"));
         assert!(violations_of(&Pages, &files).is_empty());
+    }
+
+    #[test]
+    fn word_limit_counts_only_the_manual() {
+        let full = "word\n".repeat(MAX_MANUAL_WORDS);
+        let with = |path| violations_of(&ManualLength, &[("docs/using/a.md", &full), (path, "x")]);
+        for counted in ["README.md", "docs/internals/b.md"] {
+            assert_eq!(with(counted), ["README.md:1"], "{counted}");
+        }
+        for other in ["docs/design/0001-one.md", "docs/picture.svg", "CHANGELOG.md"] {
+            assert!(with(other).is_empty(), "{other}");
+        }
     }
 
     #[test]
