@@ -420,6 +420,7 @@ fn suspension_that_refuses_a_change_of_state_closes_the_connection() {
         assert!(client.say(before).starts_with('+'));
         users.authenticator.expire("the users are stale".to_owned());
         let reply = client.say(refused);
+        assert!(reply.starts_with("-CLUSTERDOWN "), "{refused}: {reply}");
         assert!(reply.contains("the users are stale"), "{refused}: {reply}");
         assert!(client.connection.closed, "{refused}");
         users.authenticator.resume();

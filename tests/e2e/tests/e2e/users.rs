@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Node, Plan, http, run_with, until};
@@ -367,6 +368,7 @@ fn refused_upload_is_not_asked_to_continue() {
     let head = "PUT /v1/keyspaces/default/keys/k HTTP/1.1\r\nHost: localhost\r\n\
                 Expect: 100-continue\r\nContent-Length: 100\r\n\r\n";
     stream.write_all(head.as_bytes()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let response = std::io::read_to_string(stream).unwrap();
     assert!(response.starts_with("HTTP/1.1 401 Unauthorized\r\n"), "{response}");
     assert!(!response.contains("100 Continue"), "{response}");
