@@ -26,10 +26,10 @@ pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
     let doc = Doc::new("Keys that begin with a prefix, in the order of their slots, page by page.")
         .query("prefix", "The key prefix.")
-        .query("match", "A Redis glob pattern. A filtered page may be empty and have a cursor.")
+        .query("match", "A Redis glob pattern.")
         .query("type", "Only keys of this type: string, hash, list, set, zset or stream.")
         .query("limit", "How many keys at most: 1 to 1000, 100 when absent.")
-        .query("cursor", "The cursor of the previous page.")
+        .query("cursor", "The cursor of the previous page. Even an empty page may have one.")
         .query("values", "true for the values as well.")
         .answers::<body::Page<'_>>("application/json");
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys", User, list, &run_headers(doc))

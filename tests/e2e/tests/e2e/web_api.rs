@@ -160,15 +160,37 @@ fn oversized_requests_and_responses_stay_within_512_mib() {
     drop(batch);
     let txn = post(ports.http, "txn", &patient, &json!({ "atomic": true, "then": gets }));
     assert!(txn.status == 400 && txn.text().contains("8388608"));
-    let page =
-        http::get(ports.http, &format!("{KEYSPACE}/keys?values=true&limit=1000")).unwrap().json();
-    assert!(page["cursor"].is_string() && page["keys"][0]["value"] == "\u{1}".repeat(1 << 20));
+    assert_one_value_per_page(ports.http, &keys);
     let many = post(ports.http, "txn", &[], &json!({ "compare": vec![json!({}); 1_000_000] }));
     assert!(many.status == 400 && many.text().contains("65536"), "{}", many.text());
     Runtime::new().unwrap().block_on(oversized_grpc(ports.grpc, &keys));
     cluster.node_mut(1).assert_running();
     let peak = cluster.node(1).process().peak_memory();
     assert!(peak < CAP, "{} MiB", peak >> 20);
+}
+
+/// Lists `keys`, whose values fill a page each. A busy node can put an empty page before a key.
+fn assert_one_value_per_page(port: u16, keys: &[String]) {
+    let value = "\u{1}".repeat(1 << 20);
+    let mut listed = Vec::new();
+    let mut cursor = Some(String::new());
+    for _ in 0..=2 * keys.len() {
+        let Some(from) = cursor.take() else { break };
+        let path = format!("{KEYSPACE}/keys?values=true&limit=1000&cursor={from}");
+        let response = http::get(port, &path).unwrap();
+        assert_eq!(response.status, 200, "{}", response.text());
+        let page = response.json();
+        let items = page["keys"].as_array().unwrap();
+        assert!(items.len() <= 1, "a page has {} values", items.len());
+        for item in items {
+            assert!(item["value"] == value, "{} has the wrong value", item["key"]);
+            listed.push(item["key"].as_str().unwrap().to_owned());
+        }
+        cursor = page["cursor"].as_str().map(str::to_owned);
+    }
+    let mut expected = keys.to_vec();
+    expected.sort();
+    assert_eq!((listed, cursor), (expected, None));
 }
 
 async fn oversized_grpc(port: u16, keys: &[String]) {
