@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use kvorum_e2e::resp::Answer;
 use kvorum_e2e::{Node, PATIENCE, Plan, until};
@@ -155,6 +156,11 @@ fn stall_until_unsubscribed(node: &Node) -> TcpStream {
     until("it has subscribed", || {
         (say(&mut client, "PUBLISH cart:c m") == Answer::Integer(1)).then_some(())
     });
+    // A subscription can receive messages before it is confirmed and listed.
+    until("it is listed", || {
+        let listed = say(&mut client, "CLIENT LIST TYPE pubsub");
+        (!listed.value().unwrap().is_empty()).then_some(())
+    });
     until("it is unsubscribed", || {
         let listed = say(&mut client, "CLIENT LIST TYPE pubsub");
         let listed = String::from_utf8_lossy(listed.value().unwrap());
@@ -171,7 +177,15 @@ fn stall_until_unsubscribed(node: &Node) -> TcpStream {
 #[test]
 fn stalled_subscriber_gets_an_error_when_it_resumes() {
     let server = Server::start();
-    let response = std::io::read_to_string(stall_until_unsubscribed(server.node())).unwrap();
+    let stalled = stall_until_unsubscribed(server.node());
+    let resumed = Instant::now();
+    let mut response = String::new();
+    for line in BufReader::new(stalled).lines() {
+        // Heartbeats keep the read timeout from ending a failing test.
+        assert!(resumed.elapsed() < PATIENCE, "the response does not end");
+        response.push_str(&line.unwrap());
+        response.push('\n');
+    }
     let last = response.trim_end().lines().next_back().unwrap();
     assert!(last.contains("fell behind"), "after {} bytes: {last:.300}", response.len());
 }
