@@ -28,6 +28,7 @@ pub struct Record {
 
 impl Client {
     /// One page of a scan and the cursor of the next. The cursor is empty at the start and at the end.
+    /// Any page may be empty, so continue until the cursor is.
     ///
     /// # Errors
     /// [`Error`].
