@@ -74,12 +74,13 @@ export class Scripted {
         const refused = { failure: { code: "NOTSTRONG", executed: "no", message: "" } };
         callback(null, { results: request.operations.map(() => (eventual && key ? refused : { put: written })) });
       },
-      // Three pages of one item each; a scripted failure comes in the place of the second page of a stream.
+      // Three pages of one item each, with empty pages between them.
+      // A scripted failure comes in the place of the second page of a stream.
       scan: (call) => {
         const refused = next(call);
-        for (let page = Number(call.request.cursor || 0); page < 3; page += 1) {
-          const items = [{ key: Buffer.from(`k${page}`), version: VERSION }];
-          call.write({ items, cursor: page < 2 ? `${page + 1}` : "" });
+        for (let page = Number(call.request.cursor || 0); page < 5; page += 1) {
+          const items = page % 2 === 0 ? [{ key: Buffer.from(`k${page / 2}`), version: VERSION }] : [];
+          call.write({ items, cursor: page < 4 ? `${page + 1}` : "" });
           if (refused) return call.emit("error", refused);
         }
         call.end();

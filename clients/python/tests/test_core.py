@@ -275,6 +275,14 @@ def test_a_scan_goes_on_behind_the_last_page_after_an_error() -> None:
     assert world.sent[-1].request.cursor == "x"  # type: ignore[attr-defined]
 
 
+def test_scan_continues_after_empty_page() -> None:
+    world = World(v1.ScanResponse(cursor="x"), v1.ScanResponse(items=[{"key": b"1"}]))
+    pages = Pages(world.core, "", None, False, None)
+    first = world.do(pages.next())
+    assert first is not None
+    assert (first.key, world.do(pages.next())) == (b"1", None)
+
+
 def test_a_token_is_shown_with_every_request() -> None:
     tokens = iter(["one\n", "two"])
     world = World(LOST, token=lambda: next(tokens))

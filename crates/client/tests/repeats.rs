@@ -119,24 +119,27 @@ impl Kv for Scripted {
         Ok(Response::new(v1::BatchResponse { results }))
     }
 
-    /// Three pages of one item each. A scripted failure comes in the place of the page after the
-    /// first one of a stream.
+    /// Three pages of one item each, with empty pages between them. A scripted failure comes in the
+    /// place of the page after the first one of a stream.
     async fn scan(
         &self,
         request: Request<v1::ScanRequest>,
     ) -> Result<Response<Self::ScanStream>, Status> {
         let asked = self.next(&request);
         let first: usize = request.into_inner().cursor.parse().unwrap_or(0);
-        let page = |number: usize| v1::ScanResponse {
-            items: vec![v1::Item {
-                key: format!("k{number}").into(),
+        let page = |number: usize| {
+            let item = v1::Item {
+                key: format!("k{}", number / 2).into(),
                 version: VERSION.to_owned(),
                 ..Default::default()
-            }],
-            cursor: if number == 2 { String::new() } else { (number + 1).to_string() },
+            };
+            v1::ScanResponse {
+                items: if number.is_multiple_of(2) { vec![item] } else { Vec::new() },
+                cursor: if number == 4 { String::new() } else { (number + 1).to_string() },
+            }
         };
         let mut pages: Vec<Result<v1::ScanResponse, Status>> =
-            (first..3).map(|number| Ok(page(number))).collect();
+            (first..5).map(|number| Ok(page(number))).collect();
         if let Err(status) = asked {
             pages.truncate(1);
             pages.push(Err(status));

@@ -211,6 +211,7 @@ impl Server {
         let keys = as_root(self.node(), "GET", "/v1/keyspaces/default/keys?limit=100", "").json();
         let metadata_version = cluster_status(self.node())["version"].take();
         assert!(metadata_version.is_u64() && keys["keys"][0]["version"].is_string(), "{keys}");
+        assert!(keys["cursor"].is_null(), "the keys do not fit into one page: {keys}");
         let mut root = log_in(self.node(), "root");
         let lines = ["CONFIG GET *", &format!("SCRIPT EXISTS {}", self.sha)];
         State { metadata_version, keys, volatile: lines.map(|line| say(&mut root, line)) }

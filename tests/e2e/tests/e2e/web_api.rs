@@ -193,6 +193,30 @@ fn assert_one_value_per_page(port: u16, keys: &[String]) {
     assert_eq!((listed, cursor), (expected, None));
 }
 
+/// A string that is too long for one turn ends the page before it, even if that page is empty.
+#[test]
+fn scan_continues_after_empty_page() {
+    let cluster = Plan::nodes(1).start();
+    let ports = cluster.node(1).ports();
+    let rpc = cluster.node(1).rpc();
+    let stored = [("{t}a", 5 << 20), ("{t}b", 1), ("{t}c", 5 << 20)];
+    for (key, len) in stored {
+        until("a value is stored", || rpc.put(key, vec![b'x'; len]).ok());
+    }
+    let page = http::get(ports.http, &format!("{KEYSPACE}/keys?values=true")).unwrap().json();
+    assert!(page["keys"] == json!([]) && page["cursor"].is_string());
+    let scanned = Runtime::new().unwrap().block_on(async {
+        let client = Client::new(Options::new([format!("127.0.0.1:{}", ports.grpc)])).unwrap();
+        let mut scan = client.scan("");
+        let mut scanned = Vec::new();
+        while let Some(found) = scan.next().await.unwrap() {
+            scanned.push((found.key, found.value.len()));
+        }
+        scanned
+    });
+    assert_eq!(scanned, stored.map(|(key, len)| (key.into(), len)));
+}
+
 async fn oversized_grpc(port: u16, keys: &[String]) {
     use v1::operation_result::Kind;
     let kv = KvClient::connect(format!("http://127.0.0.1:{port}")).await.unwrap();
