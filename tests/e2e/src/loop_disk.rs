@@ -78,6 +78,9 @@ impl LoopDisk {
     /// Somebody does.
     pub fn restart(&self) {
         until("nobody uses the disk", || self.detach().then_some(()));
+        // A mount namespace created in the meantime keeps the failed file system alive, and `mount`
+        // would reuse it.
+        until("the loop device is released", || self.is_released().then_some(()));
         assert!(self.attach(), "the disk cannot be mounted again");
     }
 
@@ -88,6 +91,12 @@ impl LoopDisk {
     fn detach(&self) -> bool {
         let output = Command::new("umount").arg(&self.place).output();
         output.is_ok_and(|output| output.status.success())
+    }
+
+    /// Whether no loop device is backed by the image.
+    fn is_released(&self) -> bool {
+        let output = Command::new("losetup").arg("--associated").arg(&self.image).output();
+        output.is_ok_and(|output| output.status.success() && output.stdout.is_empty())
     }
 }
 
@@ -101,5 +110,32 @@ impl Drop for LoopDisk {
     fn drop(&mut self) {
         // Lazily, because a process that is being killed may still hold files in it.
         let _ = Command::new("umount").arg("--lazy").arg(&self.place).output();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::process::Stdio;
+
+    use super::*;
+    use crate::process::Process;
+
+    #[test]
+    fn restart_waits_for_other_mount_namespaces() {
+        let Some(disk) = LoopDisk::mount(16 << 20) else {
+            eprintln!("skipped: this process cannot mount a disk");
+            return;
+        };
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", "echo unshared && exec sleep 1"]);
+        let mut holder = Process::start(command.stdout(Stdio::piped()));
+        let mut line = String::new();
+        BufReader::new(holder.take_stdout()).read_line(&mut line).expect("the pipe is readable");
+        assert_eq!(line, "unshared\n");
+
+        disk.cut_power();
+        disk.restart();
+        fs::write(disk.path().join("file"), "data").expect("the restarted disk is writable");
     }
 }
