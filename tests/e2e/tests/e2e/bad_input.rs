@@ -224,6 +224,26 @@ fn invalid_http_requests_get_problem_document() {
     target.assert_unharmed();
 }
 
+/// RUSTSEC-2026-0650: `serde_json` parses the string under this key as JSON, and each such layer used
+/// to reset its recursion limit.
+#[test]
+fn json_nested_in_strings_does_not_overflow_stack() {
+    let target = Target::start();
+    let mut body = "1".to_owned();
+    for _ in 0..200 {
+        let nested = format!("{}{body}{}", "[".repeat(120), "]".repeat(120));
+        let escaped = nested.replace('\\', r"\u005c").replace('"', r"\u0022");
+        body = format!(r#"{{"$serde_json::private::RawValue":"{escaped}"}}"#);
+    }
+    let json = [("Content-Type", "application/json")];
+    for (method, path) in [("PUT", "/api/kv/k"), ("PUT", "/kv/k"), ("POST", "/heartbeat")] {
+        let answer = http::request(target.http_port(), method, path, &json, body.as_bytes());
+        let answer = answer.unwrap_or_else(|error| panic!("{path}: {error}"));
+        assert!((400..500).contains(&answer.status), "{path}: {}", answer.text());
+    }
+    target.assert_unharmed();
+}
+
 #[test]
 fn large_declared_lengths_do_not_grow_memory() {
     const LIMIT: u64 = 96 << 20;
