@@ -1,9 +1,7 @@
 //! The log lines for an action that erases a keyspace: a flush, a drop or a restore. They are written
 //! whatever the log level and with or without users, because undoing the action needs its time.
 
-use std::time::{Duration, UNIX_EPOCH};
-
-use kvorum_core::{ERASURE_TARGET, Executed, MAX_TIME_MS};
+use kvorum_core::{ERASURE_TARGET, Executed, format_time};
 
 use crate::Author;
 
@@ -36,8 +34,7 @@ impl Erasure {
     }
 
     fn write(&self, outcome: &str, has_time: bool) {
-        let before = UNIX_EPOCH + Duration::from_millis(self.before_ms.min(MAX_TIME_MS));
-        let restore_at = has_time.then(|| humantime::format_rfc3339_millis(before));
+        let restore_at = has_time.then(|| format_time(self.before_ms));
         tracing::info!(
             target: ERASURE_TARGET,
             action = self.action,

@@ -6,6 +6,7 @@
 mod check;
 mod command;
 mod document;
+mod duration;
 mod encryption;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -35,9 +36,10 @@ use kvorum_node::{
 
 pub use command::quoted;
 pub use document::{example, file_with, markdown};
+pub use duration::parse as duration;
 pub use error::ConfigError;
 pub use load::{Inputs, Source};
-pub use parse::{bytes, duration};
+pub use parse::bytes;
 pub use setting::Setting;
 pub use users::{TokenSecret, Users};
 

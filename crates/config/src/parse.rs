@@ -201,16 +201,6 @@ pub fn in_units(bytes: u64) -> String {
     }
 }
 
-/// A duration with units, such as `500ms`, `1.5h` or `1h 30m`: zero, or from 1 to `u64::MAX`
-/// milliseconds.
-#[must_use]
-pub fn duration(text: &str) -> Option<Duration> {
-    // `humantime` reads `5M` as months, where most people mean minutes.
-    let span = humantime::parse_duration(text).ok().filter(|_| !text.contains('M'))?;
-    let millis = u64::try_from(span.as_millis()).ok()?;
-    (millis > 0 || span.is_zero()).then_some(span)
-}
-
 /// A duration up to a day, or 0.
 pub fn seconds_or_never(text: &str) -> Parsed<Duration> {
     seconds_between(0.0, 0.0, text).or_else(|_| seconds_between(0.001, 86_400.0, text))
@@ -248,7 +238,7 @@ pub fn gc_interval(text: &str) -> Parsed<Duration> {
 /// A duration within limits; a bare number is in seconds.
 pub fn seconds_between(least: f64, most: f64, text: &str) -> Parsed<Duration> {
     let seconds: Option<f64> = text.strip_suffix('s').unwrap_or(text).parse().ok();
-    let seconds = seconds.or_else(|| duration(text).map(|span| span.as_secs_f64()));
+    let seconds = seconds.or_else(|| crate::duration::parse(text).map(|span| span.as_secs_f64()));
     let span = seconds.filter(|seconds| (least..=most).contains(seconds));
     let span = span.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     span.ok_or_else(|| {

@@ -261,7 +261,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
         apply: |config, text| {
             parse::seconds_or_never(text).map(|span| config.bootstrap_wait = span)
         },
-        show: |config| humantime::format_duration(config.bootstrap_wait).to_string(),
+        show: |config| crate::duration::format(config.bootstrap_wait),
     },
     Setting {
         name: "evict_after",
@@ -271,7 +271,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
         default: "10m",
         switch: false,
         apply: |config, text| parse::evict_after(text).map(|span| config.evict_after = span),
-        show: |config| humantime::format_duration(config.evict_after).to_string(),
+        show: |config| crate::duration::format(config.evict_after),
     },
     Setting {
         name: "gossip_peers",

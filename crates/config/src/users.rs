@@ -238,7 +238,7 @@ pub(crate) static SETTINGS: [Setting; 17] = [
         apply: |config, text| {
             parse::users_max_staleness(text).map(|span| config.users.max_staleness = span)
         },
-        show: |config| humantime::format_duration(config.users.max_staleness).to_string(),
+        show: |config| crate::duration::format(config.users.max_staleness),
     },
     Setting {
         name: "jwt_secret",

@@ -81,7 +81,7 @@ pub use store::{
     Change, ColdRead, Cursor, Intent, LookupError, Lookups, Lsn, PREFETCHED, Page, ReadError,
     Refused, ScanLimit, Store, Stored,
 };
-pub use time::{MAX_TIME_MS, Mono, Now};
+pub use time::{MAX_TIME_MS, Mono, Now, format_time};
 pub use txn::{
     Action, Answer, Compare, Condition, Done, ExpiryIs, Output, RecallSource, Refusal, Step, Txn,
 };

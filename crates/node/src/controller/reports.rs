@@ -1,9 +1,9 @@
 //! Turns the replicas' reports into log lines and counters.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use kvorum_core::{
-    ERASURE_TARGET, KeyspaceId, Layout, MAX_TIME_MS, Mono, PartitionId, Slot, counted,
+    ERASURE_TARGET, KeyspaceId, Layout, Mono, PartitionId, Slot, counted, format_time,
 };
 use kvorum_replication::Report;
 use metrics::{Counter, counter, describe_counter};
@@ -243,12 +243,11 @@ impl Reports {
             }
             Report::ScriptFlush { keyspace, user, before_ms } => {
                 let keyspace = layout.and_then(|layout| layout.keyspace(*keyspace));
-                let before = UNIX_EPOCH + Duration::from_millis(MAX_TIME_MS.min(*before_ms));
                 tracing::info!(
                     target: ERASURE_TARGET,
                     keyspace = keyspace.map(|keyspace| keyspace.name.as_str()),
                     user = user.as_deref().unwrap_or("anonymous"),
-                    restore_at = %humantime::format_rfc3339_millis(before),
+                    restore_at = %format_time(*before_ms),
                     "proposing a flush by a script"
                 );
             }
