@@ -50,7 +50,8 @@ fn take_term(rest: &mut &str) -> Option<u128> {
     let number: String = number.split_whitespace().collect();
     let (whole, fraction) = number.split_once('.').unwrap_or((&number, "0"));
     let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let fraction = digits(fraction)?.checked_mul(*unit)? / scale;
+    // Rounding down could give zero, which means "never" to some settings.
+    let fraction = digits(fraction)?.checked_mul(*unit)?.div_ceil(scale);
     digits(whole)?.checked_mul(*unit)?.checked_add(fraction)
 }
 
@@ -101,7 +102,8 @@ mod tests {
     fn malformed_or_out_of_range_durations_are_rejected() {
         let malformed =
             ["", " ", "s", "10", "1h30", "1m s", "+1s", "1.+5s", "1.s", ".5s", "1.2.3s"];
-        for text in malformed.into_iter().chain(["5M", "1H", "1é", "999us", "9999999999y"]) {
+        for text in malformed.into_iter().chain(["5M", "1H", "1é", "999us", "0.5ns", "9999999999y"])
+        {
             assert_eq!(parse(text), None, "{text}");
         }
         assert_eq!(parse(&format!("{}y", u128::MAX)), None);
