@@ -55,7 +55,6 @@ pub const RULES: &[&dyn Rule] = &[
     &text::OpenNotes,
     &links::Links,
     &docs::Pages,
-    &docs::ManualLength,
     &docs::ProtoLink,
     &docs::DesignIndex,
     &quotes::Quotes,

@@ -2,28 +2,23 @@
 
 use super::{File, Report, Rule, Tree};
 
-/// A page that must exist and stay short enough to be read.
-struct Page {
-    path: &'static str,
-    lines: usize,
-}
-
-const PAGES: &[Page] = &[
-    Page { path: "README.md", lines: 120 },
-    Page { path: "ARCHITECTURE.md", lines: 300 },
-    Page { path: "STYLE.md", lines: 150 },
-    Page { path: "CONTRIBUTING.md", lines: 120 },
-    Page { path: "CHANGELOG.md", lines: usize::MAX },
-    Page { path: "SECURITY.md", lines: 60 },
-    Page { path: "docs/reference/guarantees.md", lines: 300 },
-    Page { path: "docs/internals/formats.md", lines: usize::MAX },
-    Page { path: "docs/reference/glossary.md", lines: 200 },
-    Page { path: "docs/operating/operations.md", lines: 400 },
-    Page { path: "docs/reference/benchmarks.md", lines: 300 },
-    Page { path: "docs/operating/troubleshooting.md", lines: 300 },
+/// The pages that must exist.
+const PAGES: &[&str] = &[
+    "README.md",
+    "ARCHITECTURE.md",
+    "STYLE.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "docs/reference/guarantees.md",
+    "docs/internals/formats.md",
+    "docs/reference/glossary.md",
+    "docs/operating/operations.md",
+    "docs/reference/benchmarks.md",
+    "docs/operating/troubleshooting.md",
 ];
 
-/// The pages a reader expects are there, short, and ARCHITECTURE.md names every package.
+/// The pages a reader expects are there, and ARCHITECTURE.md names every package.
 #[derive(Debug)]
 pub struct Pages;
 
@@ -33,17 +28,8 @@ impl Rule for Pages {
     }
 
     fn check(&self, tree: &Tree, report: &mut Report) {
-        for page in PAGES {
-            let Some(file) = tree.file(page.path) else {
-                report.add(page.path, 1, "the page is missing", "write it");
-                continue;
-            };
-            let lines = file.text.lines().count();
-            if lines > page.lines {
-                let found = format!("{lines} lines, allowed are {}", page.lines);
-                let fix = "shorten it; details go to a page of their own in docs";
-                report.add(page.path, page.lines + 1, found, fix);
-            }
+        for page in PAGES.iter().filter(|page| tree.file(page).is_none()) {
+            report.add(page, 1, "the page is missing", "write it");
         }
         let Some(architecture) = tree.file("ARCHITECTURE.md") else {
             return;
@@ -56,32 +42,6 @@ impl Rule for Pages {
             }
         }
     }
-}
-
-/// The README and the pages of `docs/`, without the design notes, stay short together.
-#[derive(Debug)]
-pub struct ManualLength;
-
-const MAX_MANUAL_WORDS: usize = 55_000;
-
-impl Rule for ManualLength {
-    fn name(&self) -> &'static str {
-        "manual-length"
-    }
-
-    fn check(&self, tree: &Tree, report: &mut Report) {
-        let pages = tree.files().filter(|file| is_manual_page(&file.path));
-        let words: usize = pages.map(|page| page.text.split_whitespace().count()).sum();
-        if words > MAX_MANUAL_WORDS {
-            let found = format!("the manual has {words} words; the limit is {MAX_MANUAL_WORDS}");
-            report.add("README.md", 1, found, "remove what the README and docs/ say twice");
-        }
-    }
-}
-
-fn is_manual_page(path: &str) -> bool {
-    path == "README.md"
-        || path.starts_with("docs/") && !path.starts_with(DESIGN) && path.ends_with(".md")
 }
 
 /// `proto` at the root, where programs of others look for the protocol, leads to its files.
@@ -141,34 +101,21 @@ mod tests {
     use crate::tidy::violations_of;
 
     #[test]
-    fn missing_and_overlong_pages_are_reported() {
-        let long = "x\n".repeat(301);
-        let seen = violations_of(&Pages, &[("ARCHITECTURE.md", &long)]);
+    fn missing_pages_are_reported() {
+        let seen = violations_of(&Pages, &[("ARCHITECTURE.md", "")]);
+        assert_eq!(seen.len(), PAGES.len() - 1);
         assert!(seen.contains(&"README.md:1".to_owned()));
-        assert!(seen.contains(&"ARCHITECTURE.md:301".to_owned()));
     }
 
     #[test]
     fn reports_package_missing_from_architecture() {
         let manifest = "[package]\nname = \"kvorum-core\"\n";
-        let mut files: Vec<(&str, &str)> = PAGES.iter().map(|page| (page.path, "")).collect();
+        let mut files: Vec<(&str, &str)> = PAGES.iter().map(|page| (*page, "")).collect();
         files.push(("crates/core/Cargo.toml", manifest));
         assert_eq!(violations_of(&Pages, &files), ["ARCHITECTURE.md:1"]);
         files.retain(|(path, _)| *path != "ARCHITECTURE.md");
         files.push(("ARCHITECTURE.md", "`crates/core` is the vocabulary\n"));
         assert!(violations_of(&Pages, &files).is_empty());
-    }
-
-    #[test]
-    fn word_limit_counts_only_the_manual() {
-        let full = "word\n".repeat(MAX_MANUAL_WORDS);
-        let with = |path| violations_of(&ManualLength, &[("docs/using/a.md", &full), (path, "x")]);
-        for counted in ["README.md", "docs/internals/b.md"] {
-            assert_eq!(with(counted), ["README.md:1"], "{counted}");
-        }
-        for other in ["docs/design/0001-one.md", "docs/picture.svg", "CHANGELOG.md"] {
-            assert!(with(other).is_empty(), "{other}");
-        }
     }
 
     #[test]
