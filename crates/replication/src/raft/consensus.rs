@@ -50,6 +50,9 @@ pub(crate) struct Ready {
     pub(crate) transfers_leadership: bool,
 }
 
+/// How often the speed of the election timer is halved at most.
+const MAX_BACKOFF: u32 = 3;
+
 /// One replica's Raft node.
 pub(crate) struct Consensus {
     node: RawNode<Log>,
@@ -57,6 +60,10 @@ pub(crate) struct Consensus {
     election_ticks: usize,
     /// Term and role at the last draw of an election timeout.
     drawn: (u64, StateRole),
+    /// Terms that have begun since a leader was last known.
+    leaderless_terms: u32,
+    /// Ticks since the election timer last advanced.
+    skipped_ticks: u32,
     /// It must not campaign, because its log may have lost its end.
     held_back: bool,
     /// Ticks until a leader that has resigned campaigns again.
@@ -103,6 +110,8 @@ impl Consensus {
             random,
             election_ticks,
             drawn,
+            leaderless_terms: 0,
+            skipped_ticks: 0,
             held_back: false,
             resigned_ticks: 0,
             conf_index: 0,
@@ -239,7 +248,7 @@ impl Consensus {
         self.resigned_ticks =
             if self.leader().is_some() { 0 } else { self.resigned_ticks.saturating_sub(1) };
         if self.may_lead() {
-            if self.may_campaign() || self.leads() {
+            if self.is_tick_due() && (self.may_campaign() || self.leads()) {
                 self.node.tick();
             }
         } else {
@@ -249,6 +258,19 @@ impl Consensus {
             raft.election_elapsed = raft.election_elapsed.saturating_add(1);
         }
         self.draw_timeout();
+    }
+
+    /// Each election that ends without a leader halves the speed of the election timer. A vote takes
+    /// a sync of the candidate and one of the voter, so with slow disks no fixed timeout is enough.
+    fn is_tick_due(&mut self) -> bool {
+        let backoff = self.leaderless_terms.saturating_sub(1).min(MAX_BACKOFF);
+        self.skipped_ticks = (self.skipped_ticks + 1) % (1 << backoff);
+        self.skipped_ticks == 0
+    }
+
+    /// Whether an election has ended without a leader, so that the present one is given more time.
+    pub(crate) const fn is_backing_off(&self) -> bool {
+        self.leaderless_terms > 1
     }
 
     /// Keeps the next tick from counting against the leader, or against its quorum.
@@ -609,8 +631,12 @@ impl Consensus {
     fn draw_timeout(&mut self) {
         let raft = &self.node.raft;
         let present = (raft.term, raft.state);
+        let has_leader = raft.leader_id != NOBODY;
         if self.drawn != present {
             self.set_timeout();
+        }
+        if has_leader {
+            self.leaderless_terms = 0;
         }
     }
 
@@ -625,6 +651,8 @@ impl Consensus {
         let ticks = self.election_ticks + round * number + rank % self.election_ticks;
         let raft = &mut self.node.raft;
         raft.set_randomized_election_timeout(ticks);
+        self.leaderless_terms =
+            self.leaderless_terms.saturating_add(u32::from(raft.term > self.drawn.0));
         self.drawn = (raft.term, raft.state);
     }
 

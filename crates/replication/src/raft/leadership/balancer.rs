@@ -229,7 +229,8 @@ impl Balancer {
         let lineage = &consensus.log().state().lineage;
         let at_rest = [lineage.version, lineage.done] == [options.assignment.version; 2];
         if preferred == ctx.me {
-            let due = ticks.is_multiple_of(PREFERRED_TICKS);
+            // A campaign would end an election that is only slow.
+            let due = ticks.is_multiple_of(PREFERRED_TICKS) && !consensus.is_backing_off();
             if due && consensus.leader().is_none() && reaches_majority(consensus, ctx) {
                 consensus.campaign();
             }

@@ -196,6 +196,24 @@ fn slow_syncs_depose_no_leader() {
 }
 
 #[test]
+fn slow_syncs_do_not_prevent_an_election() {
+    for (seed, sync_ms) in (0..24).zip([800, 1500, 2500].into_iter().cycle()) {
+        let mut world = led(seed);
+        (world.fastest_sync, world.slowest_sync) = (sync_ms * 1000, sync_ms * 1100);
+        if seed % 2 == 0 {
+            world.crash(node(1));
+        } else {
+            world.transfer_leadership(node(1), node(3));
+        }
+        let elected = (0..300).any(|_| {
+            world.run(Duration::from_millis(100));
+            world.counted(Event::Elected) > 1
+        });
+        assert!(elected, "seed {seed}: no leader after 30 s with syncs of {sync_ms} ms");
+    }
+}
+
+#[test]
 fn stalled_followers_extend_election_timeout_within_bound() {
     let mut world = led(142);
     world.hung.insert(node(1));
