@@ -32,10 +32,11 @@ impl<D> Reopened<D> {
     ) -> io::Result<Reopened<D>> {
         let disk = Arc::clone(disk);
         let open = Box::new(open);
-        let reopened = Reopened { disk, open, database: RwLock::new(None) };
+        let mut reopened = Reopened { disk, open, database: RwLock::new(None) };
         let database = reopened.open()?;
         reopened.keep_room();
-        Ok(Reopened { database: RwLock::new(Some(database)), ..reopened })
+        reopened.database = RwLock::new(Some(database));
+        Ok(reopened)
     }
 
     fn open(&self) -> io::Result<D> {
@@ -93,6 +94,17 @@ impl<D> Reopened<D> {
         drop(database);
         self.keep_room();
         renewed
+    }
+}
+
+impl<D> Drop for Reopened<D> {
+    /// A library may write when it closes its files, and panic over a corrupt page then.
+    fn drop(&mut self) {
+        let database = self.database.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let _ = guarded(|| {
+            drop(database);
+            Ok(())
+        });
     }
 }
 
