@@ -6,7 +6,7 @@
 #
 # Arguments go to the test binary.
 set -euo pipefail
-release=a4e0787
+release=b999370c
 checkout="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 
 if [[ -z "${KVORUM_OLD_BIN:-}" ]]; then
@@ -18,7 +18,7 @@ if [[ -z "${KVORUM_OLD_BIN:-}" ]]; then
         trap 'rm -rf "$source"' EXIT
         git -C "$checkout" archive "$release" | tar -xf - -C "$source"
         (cd "$source" && CARGO_TARGET_DIR="$source/target" CARGO_PROFILE_DEV_DEBUG=false \
-            cargo build --locked --package kvorum)
+            SOURCE_COMMIT="$release" cargo build --locked --package kvorum)
         install -D "$source/target/debug/kvorum" "$KVORUM_OLD_BIN"
     fi
 fi

@@ -7,7 +7,7 @@ COPY . .
 # With --target, the flag does not apply to build scripts and macros.
 RUN target="$(uname -m)-unknown-linux-gnu" \
     && RUSTFLAGS='-C target-feature=+crt-static' \
-        cargo build --release --locked --package kvorum-operator --target "$target" \
+        cargo build --release --locked --package kvorum-operator --features kubernetes --target "$target" \
     && objcopy --strip-all "target/$target/release/kvorum-operator" /kvorum-operator
 
 FROM scratch

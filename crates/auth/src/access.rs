@@ -49,7 +49,7 @@ pub(crate) struct Access {
 /// Equal on nodes that read the very same file, so that an edit of it is applied once.
 pub(crate) type FileId = u64;
 
-/// The fingerprints of a file, and from feature level 5 on the id of its latest [`CopyMark`].
+/// The fingerprints of a file, and the id of its latest [`CopyMark`].
 type Baseline = BTreeSet<Fingerprint>;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -174,11 +174,6 @@ impl Access {
             }
         }
         has_baseline
-    }
-
-    /// Whether a member has a file with another id, which may be the same file on another machine.
-    pub fn has_other_file(&self, id: FileId) -> bool {
-        self.files.values().any(|(known, _)| *known != id)
     }
 
     /// Whether an entry that is absent was removed, or its tombstone may have been dropped.

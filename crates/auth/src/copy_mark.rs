@@ -28,8 +28,7 @@ pub(crate) struct CopyMark {
     /// The metadata version that the change replaced, which tells equal contents apart.
     pub version: u64,
     pub fingerprints: BTreeSet<Fingerprint>,
-    /// Written below feature level 5. No stored baseline records such a mark, since an old node that
-    /// shares the baseline would keep removing the record.
+    /// Written by a cluster below feature level 5. No stored baseline records such a mark.
     pub is_early: bool,
 }
 

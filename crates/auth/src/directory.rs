@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_core::codec::DecodeError;
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{NodeId, Outcome, text};
 
 use crate::access::{Access, FileId, UsersFile};
@@ -51,15 +50,8 @@ pub struct AccessSnapshot {
     pub node: Option<NodeId>,
     /// The id of the cluster.
     pub cluster_id: u128,
-    /// Its feature level; `None` without a cluster.
-    pub feature_level: Option<u16>,
-}
-
-impl AccessSnapshot {
-    /// Whether a node may run a release that knows neither [`CopyMark`]s nor Redis ACL rules.
-    pub(crate) fn may_have_old_nodes(&self) -> bool {
-        self.feature_level.is_some_and(|level| level < SEALING_LEVEL)
-    }
+    /// False until the node knows its cluster.
+    pub has_cluster: bool,
 }
 
 impl fmt::Debug for AccessSnapshot {
@@ -81,8 +73,6 @@ pub(crate) struct Directory {
     locked_since: Option<Instant>,
     /// `committed` with the file merged in, if that differs.
     pending: Option<Access>,
-    /// The withheld roles that have been logged.
-    reported: Vec<String>,
     /// The entries that the last merge kept although the file had lost them.
     kept: Vec<String>,
     /// Those of them that have been logged.
@@ -107,18 +97,7 @@ impl Directory {
     /// Names the entries of the file that are not in force as written.
     pub fn overridden(&self) -> BTreeSet<String> {
         let Some(file) = &self.file else { return BTreeSet::new() };
-        let mut effective = self.effective().entries().clone();
-        withheld_roles::release(&mut effective, &file.entries);
-        file.entries.differences(&effective)
-    }
-
-    /// Names the roles of the file whose grants wait for the feature level, if they have changed since
-    /// the last call.
-    pub fn newly_withheld(&mut self) -> Option<String> {
-        let file = &self.file.as_ref()?.entries;
-        let withheld = withheld_roles::withheld(self.effective().entries(), file);
-        let names = withheld.map(|(name, _)| name.clone()).collect();
-        news(&mut self.reported, names)
+        file.entries.differences(self.effective().entries())
     }
 
     /// Names the entries that a marked file has lost without removing them, if they have changed since
@@ -134,7 +113,7 @@ impl Directory {
         }
         let changed = snapshot.value != self.snapshot.value
             || snapshot.members != self.snapshot.members
-            || snapshot.feature_level != self.snapshot.feature_level;
+            || snapshot.has_cluster != self.snapshot.has_cluster;
         if changed {
             self.committed = Access::decode(snapshot.value.clone())?;
             self.committed.retain_files(&snapshot.members);
@@ -213,11 +192,7 @@ impl Directory {
         let mut merged = self.committed.clone();
         self.kept = merged.merge(&view, self.snapshot.node, expired_s);
         let mut entries = merged.entries().clone();
-        if self.snapshot.may_have_old_nodes() {
-            withheld_roles::withhold(&mut entries, self.committed.entries());
-        } else {
-            withheld_roles::release(&mut entries, &view.entries);
-        }
+        withheld_roles::release(&mut entries, &view.entries);
         merged.replace(entries, Some(view.id));
         merged.revoke_predecessors(&self.committed, expired_s + LEEWAY_S);
         self.pending = (merged != self.committed).then_some(merged);
@@ -232,8 +207,7 @@ impl Directory {
     /// A file without the marks of other clusters.
     fn view(&self, file: &UsersFile) -> UsersFile {
         let usable = |mark: Option<&CopyMark>| {
-            let mark = mark.filter(|mark| mark.cluster_id == self.snapshot.cluster_id)?.clone();
-            Some(CopyMark { is_early: mark.is_early || self.snapshot.may_have_old_nodes(), ..mark })
+            mark.filter(|mark| mark.cluster_id == self.snapshot.cluster_id).cloned()
         };
         UsersFile {
             mark: usable(file.mark.as_ref()),

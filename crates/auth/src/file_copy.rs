@@ -31,22 +31,17 @@ impl FileCopy {
         access: &mut Access,
         file: UsersFile,
     ) -> Option<FileCopy> {
-        // Members ignore the mark at this level, so only those that share the baseline learn of the copy.
-        if base.may_have_old_nodes() && access.has_other_file(file.id) {
-            return None;
-        }
         let mut editor = Editor::in_memory(Path::new(""), &file.entries.text()).ok()?;
         editor.mirror(before, &after).ok()?;
         let copied = editor.entries().ok()?;
-        let has_cluster = base.feature_level.is_some();
-        if !access.expect_write(file.id, &file.entries, &copied) && has_cluster {
+        if !access.expect_write(file.id, &file.entries, &copied) && base.has_cluster {
             return None;
         }
-        let mark = has_cluster.then(|| CopyMark {
+        let mark = base.has_cluster.then(|| CopyMark {
             cluster_id: base.cluster_id,
             version: base.version,
             fingerprints: copied.fingerprints(),
-            is_early: base.may_have_old_nodes(),
+            is_early: false,
         });
         Some(FileCopy { before: before.clone(), after, merged: file.entries, mark })
     }

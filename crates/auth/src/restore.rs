@@ -7,8 +7,7 @@ use bytes::Bytes;
 use kvorum_core::{Error, Outcome};
 
 use crate::access::Access;
-use crate::editor::ACL_ROLE_PREFIX;
-use crate::entries::{Entries, ROLE, USER};
+use crate::entries::{Entries, USER};
 use crate::user_revocation;
 
 /// What a restore does to users and roles. Each is named with its kind: `user ann`. It holds password
@@ -23,8 +22,6 @@ pub struct UsersRestore {
     pub added: Vec<String>,
     /// Changed or removed in the cluster, and restored on request.
     pub reverted: Vec<String>,
-    /// The first of those that is a role made by `ACL SETUSER`, without its kind.
-    pub acl_role: Option<String>,
     /// Changed or removed in the cluster, and left so.
     skipped: Vec<String>,
     /// Left alone, so that a restore cannot lock its operator out.
@@ -73,9 +70,6 @@ impl UsersRestore {
                 (&mut plan.reverted, true)
             };
             names.push(format!("{kind} {name}"));
-            if is_restored && kind == ROLE && name.starts_with(ACL_ROLE_PREFIX) {
-                plan.acl_role.get_or_insert_with(|| name.to_owned());
-            }
             match (is_restored, existing) {
                 (true, _) => merged.section(kind).insert(name.to_owned(), row.clone()),
                 // Restored users may have this role.

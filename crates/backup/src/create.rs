@@ -18,7 +18,7 @@ use crate::reads::Reads;
 use crate::tail::{Tail, check_cluster};
 use crate::traffic::Traffic;
 use crate::uploads::{QueuedBytes, Uploads};
-use crate::{Error, Event, Keys, Location, Observer, Rate, Summary, feature_level, prune};
+use crate::{Error, Event, Keys, Location, Observer, Rate, Summary, prune};
 
 /// The limit for steps whose failure does not harm a backup.
 pub(crate) const OPTIONAL_STEP: Duration = Duration::from_secs(10);
@@ -32,8 +32,6 @@ pub struct CreateOptions {
     pub keys: Option<Keys>,
     /// Limits the dump.
     pub rate: Rate,
-    /// Raises the feature level of the cluster if a backup needs that.
-    pub raise_feature_level: bool,
 }
 
 /// Creates one backup. If it fails or `stop` completes first, its files are deleted.
@@ -97,7 +95,6 @@ impl<'a> Creator<'a> {
     pub(crate) async fn create(&self, follows: bool) -> Result<Created<'a>, Error> {
         let service = self.client.backup();
         let location = self.location;
-        feature_level::check(self.client, self.options.raise_feature_level).await?;
         let catalog = service.catalog().await?;
         check_cluster(
             self.cluster_id.get_or_init(|| catalog.cluster_id.clone()),

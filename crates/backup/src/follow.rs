@@ -192,7 +192,7 @@ impl<'a> Follower<'a> {
             // Each read of the catalog counts keys and is audited.
             self.next_catalog_read.set(Instant::now() + REPORT_INTERVAL);
             FunctionLibrary::checksum(
-                &service.peek_catalog().await.ok()?.functions.into_iter().collect(),
+                &service.catalog().await.ok()?.functions.into_iter().collect(),
             )
         } else {
             return None;

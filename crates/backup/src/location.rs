@@ -3,6 +3,7 @@
 mod bucket;
 mod directory;
 mod environment;
+mod responses;
 mod retry;
 mod writes;
 

@@ -12,19 +12,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// If the cluster does not answer.
 pub async fn with_members(client: &Client) -> Result<Client, crate::Error> {
-    discover(client, false).await
-}
-
-/// Like [`with_members`], but during an upgrade it adds only upgraded members. An older release may
-/// replace a keyspace without a barrier.
-///
-/// # Errors
-/// If the cluster does not answer.
-pub async fn with_upgraded_members(client: &Client) -> Result<Client, crate::Error> {
-    discover(client, true).await
-}
-
-async fn discover(client: &Client, only_upgraded: bool) -> Result<Client, crate::Error> {
     let status = client.cluster_status(false).await?;
     let mut options = client.options().clone();
     // An explicit scheme holds for the members too.
@@ -39,8 +26,6 @@ async fn discover(client: &Client, only_upgraded: bool) -> Result<Client, crate:
         (answer.cluster_id == status.cluster_id).then_some(address)
     };
     let members = status.nodes.iter().filter(|node| node.up && !node.address.is_empty());
-    let newest = members.clone().map(|node| node.max_feature_level).max();
-    let members = members.filter(|node| !only_upgraded || Some(node.max_feature_level) == newest);
     let addresses = members.map(|node| format!("{scheme}{}", node.address));
     let unknown = addresses.filter(|address| !options.endpoints.contains(address));
     let reachable = join_all(unknown.map(&probe)).await;

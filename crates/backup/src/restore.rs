@@ -10,13 +10,13 @@ use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
 use kvorum_client::Client;
 use kvorum_client::backup::{
-    Backup, BeginRestoreRequest, Catalog, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
+    Backup, BeginRestoreRequest, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
 };
 
 use self::settings::Settings;
 use crate::manifest::Keyspace;
 use crate::reader::Reader;
-use crate::{Error, Event, Keys, Listing, Location, Observer, feature_level, format_time};
+use crate::{Error, Event, Keys, Listing, Location, Observer, format_time};
 
 /// How many pages of a dump are loaded at once.
 const LOADS_AT_ONCE: usize = 4;
@@ -40,10 +40,6 @@ pub struct RestoreOptions {
     pub replace_users: bool,
     /// Replaces a keyspace even if unreachable replicas could go on serving it.
     pub accept_data_loss: bool,
-    /// Raises the feature level of the cluster if a restore needs that.
-    pub raise_feature_level: bool,
-    /// Only plans, and never raises the feature level.
-    pub dry_run: bool,
     /// Decrypts the backup.
     pub keys: Option<Keys>,
 }
@@ -61,9 +57,6 @@ pub struct Restore<'a> {
     cluster_users: Bytes,
     settings: Settings,
     occupied: Vec<(String, u64)>,
-    is_compared: bool,
-    /// In a dry run, if the feature level would have to rise.
-    level_note: Option<String>,
 }
 
 /// The result of a restore, or its plan.
@@ -102,26 +95,12 @@ impl<'a> Restore<'a> {
                 (keyspace.name, keyspace.database) = (name, None);
             }
         }
-        let level_note = if options.dry_run {
-            feature_level::note(client).await?
-        } else {
-            feature_level::check(client, options.raise_feature_level).await?;
-            None
-        };
         let service = client.backup();
-        let catalog = match level_note {
-            None => Some(service.catalog().await?),
-            Some(_) => match service.peek_catalog().await {
-                Err(error) if error.code() == "UNIMPLEMENTED" => None,
-                catalog => Some(catalog?),
-            },
-        };
-        let is_compared = catalog.is_some();
-        let catalog: Catalog = catalog.unwrap_or_default();
+        let catalog = service.catalog().await?;
         for name in &catalog.staging {
             observer(Event::Note(&leftover(name)));
         }
-        let settings = Settings::plan(client, reader.settings(), &catalog, options).await?;
+        let settings = Settings::plan(reader.settings(), &catalog, options);
         let existing = catalog.keyspaces.into_iter();
         let occupied: Vec<_> = existing
             .filter_map(|one| Some((one.definition?.name, one.keys)))
@@ -146,8 +125,6 @@ impl<'a> Restore<'a> {
             cluster_users: catalog.users,
             settings,
             occupied,
-            is_compared,
-            level_note,
         })
     }
 
@@ -161,13 +138,6 @@ impl<'a> Restore<'a> {
     #[must_use]
     pub fn occupied(&self) -> &[(String, u64)] {
         &self.occupied
-    }
-
-    /// False if the keys and users of the cluster are unknown. That happens in a dry run below the
-    /// feature level of backups, on a node of an older release.
-    #[must_use]
-    pub const fn is_compared(&self) -> bool {
-        self.is_compared
     }
 
     /// The users that the cluster has, in the stored format.
@@ -208,25 +178,12 @@ impl<'a> Restore<'a> {
     /// # Errors
     /// Those of the cluster, which refuses a keyspace that it could not create.
     pub async fn plan(&self) -> Result<Restored, Error> {
-        let mut notes = Vec::from_iter(self.level_note.clone());
-        if !self.is_compared {
-            let text = "the cluster's keys, users and settings were not checked: the node runs an \
-                        older release";
-            notes.push(text.to_owned());
-            return Ok(self.result(notes));
-        }
+        let mut notes = Vec::new();
         for (name, value) in &self.settings.changes {
             notes.push(format!("it would set {name} to {value:?}"));
         }
         for keyspace in &self.keyspaces {
-            match self.service.plan_restore(keyspace.definition()).await {
-                Ok(planned) => notes.extend(planned.notes),
-                Err(error) if error.code() == "UNIMPLEMENTED" => notes.push(format!(
-                    "the settings of keyspace {} were not checked: the node runs an older release",
-                    keyspace.name
-                )),
-                Err(error) => return Err(error.into()),
-            }
+            notes.extend(self.service.plan_restore(keyspace.definition()).await?.notes);
         }
         Ok(self.result(notes))
     }

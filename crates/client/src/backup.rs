@@ -34,25 +34,13 @@ impl Client {
 }
 
 impl Backup {
-    /// The keyspaces and users of the cluster. Call it before the other methods: it raises the
-    /// feature level to 4 for them, which cannot be undone.
+    /// The keyspaces and users of the cluster.
     ///
     /// # Errors
     /// [`Error`].
     pub async fn catalog(&self) -> Result<Catalog, Error> {
         self.run(Effect::Reads, async |attempt| {
             attempt.backup().get_catalog(v1::CatalogRequest {}).await
-        })
-        .await
-    }
-
-    /// Like [`Backup::catalog`], but it leaves the feature level alone.
-    ///
-    /// # Errors
-    /// [`Error`]; the code is `UNIMPLEMENTED` if the node runs an older release.
-    pub async fn peek_catalog(&self) -> Result<Catalog, Error> {
-        self.run(Effect::Reads, async |attempt| {
-            attempt.backup().peek_catalog(v1::CatalogRequest {}).await
         })
         .await
     }
@@ -107,7 +95,7 @@ impl Backup {
     /// The notes that [`Backup::begin_restore`] would return. It changes nothing.
     ///
     /// # Errors
-    /// [`Error`]; its code is `UNIMPLEMENTED` if the node runs an older release.
+    /// [`Error`].
     pub async fn plan_restore(&self, definition: KeyspaceRequest) -> Result<Restore, Error> {
         self.run(Effect::Reads, |attempt| {
             let definition = definition.clone();

@@ -103,7 +103,7 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// The partitions in which a recovery may lose writes.
     pub losses: Vec<Loss>,
-    /// The nodes that are members afterwards; empty from a node of an older release.
+    /// The nodes that are members afterwards.
     pub members: Vec<u32>,
 }
 

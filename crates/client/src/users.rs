@@ -72,8 +72,6 @@ pub struct Grant {
 pub struct Changed {
     /// What was changed, in the words of the audit log.
     pub description: String,
-    /// Set if the change may not be fully in force on nodes of an older release.
-    pub warning: Option<String>,
 }
 
 /// A newly issued token. `Debug` shows only its id.
@@ -112,7 +110,7 @@ impl Users {
             let quorum_timeout_ms = attempt.timeout_ms().div_ceil(2);
             attempt.users().list_users(v1::ListUsersRequest { quorum_timeout_ms }).await
         });
-        let v1::ListUsersResponse { users, roles, stale } = listed.await.map_err(explain)?;
+        let v1::ListUsersResponse { users, roles, stale } = listed.await?;
         let users = users.into_iter().map(|v1::User { name, roles, disabled, has_password }| {
             User { name, roles, disabled, has_password }
         });
@@ -220,7 +218,7 @@ impl Users {
             let request = v1::IssueTokenRequest { user: user.to_owned(), ttl_s: ttl.as_secs() };
             async move { attempt.users().issue_token(request).await }
         });
-        let v1::IssueTokenResponse { token, id, until_s } = issued.await.map_err(explain)?;
+        let v1::IssueTokenResponse { token, id, until_s } = issued.await?;
         Ok(Token { token, id, until_s })
     }
 
@@ -247,8 +245,8 @@ impl Users {
                 v1::ChangeUsersRequest { quorum_timeout_ms, change: Some(change.clone()) };
             async move { attempt.users().change_users(request).await }
         });
-        let v1::ChangeUsersResponse { description, warning } = changed.await.map_err(explain)?;
-        Ok(Changed { description, warning })
+        let v1::ChangeUsersResponse { description } = changed.await?;
+        Ok(Changed { description })
     }
 
     fn timeout(&self) -> Duration {
@@ -258,16 +256,4 @@ impl Users {
 
 fn wire_grant(Grant { keyspaces, prefix, verbs }: Grant) -> v1::Grant {
     v1::Grant { keyspaces, prefix, verbs }
-}
-
-/// Says what it means that a node lacks the service.
-fn explain(error: Error) -> Error {
-    match error {
-        Error::Invalid { code, .. } if code == "UNIMPLEMENTED" => {
-            let message = "the node runs an older release, which manages users only under /v1/users \
-                           and in its users file; upgrade it";
-            Error::Invalid { code, message: message.to_owned() }
-        }
-        error => error,
-    }
 }

@@ -255,9 +255,9 @@ impl Bootstrap {
         self.metadata.as_deref().map_or(0, Metadata::epoch)
     }
 
-    /// The id of the last recovery, once all members understand it.
+    /// The id of the last recovery, if there was one.
     fn recovery_id(&self) -> Option<u64> {
-        let metadata = self.metadata.as_deref().filter(|metadata| metadata.stamp_epoch() > 0);
+        let metadata = self.metadata.as_deref().filter(|metadata| metadata.epoch() > 0);
         metadata.map(Metadata::recovery_id)
     }
 
@@ -339,9 +339,7 @@ impl Bootstrap {
         self.clock_above = self.clock_above.max(hello.clock);
         if self.membership.is_some() {
             self.watermarks.introduced(hello);
-            if self.tracks_rebuilds() {
-                self.watermarks.track_rebuild(hello);
-            }
+            self.watermarks.track_rebuild(hello);
         }
         self.bootstrap_if_all_are_met();
         Ok(())

@@ -175,15 +175,9 @@ impl Collection {
         Tree::new(&mut self.trees[1], Pager::new(&mut self.pages, db))
     }
 
-    /// Allows entries of format 4 in the second tree, if the cluster does.
-    pub(crate) fn enable_auxiliary(
-        &mut self,
-        db: &Db<'_, '_>,
-        feature: &str,
-    ) -> crate::error::Result<()> {
-        db.require_upgrade(feature)?;
+    /// Allows entries of format 4 in the second tree.
+    pub(crate) fn enable_auxiliary(&mut self) {
         self.pages.mark_auxiliary();
-        Ok(())
     }
 
     pub(crate) const fn has_auxiliary(&self) -> bool {

@@ -1,7 +1,6 @@
 //! The keyspace as an interpreted command sees it.
 
 use bytes::Bytes;
-use kvorum_core::format::needs_upgrade;
 use kvorum_core::{
     Command, CommandReply, Cursor, Denial, DeniedCall, DeniedObject, Done, Frame, Header,
     KeyspaceId, NotifyEvent, Output, Permissions, Publication, SLOTS, Slot, ValueType, Verbs,
@@ -264,7 +263,6 @@ impl<'a> Db<'_, 'a> {
     pub(crate) fn save(&mut self, collection: Collection) -> Result<()> {
         self.check_write(collection.key())?;
         let event = self.event();
-        event.map_or(Ok(()), |event| self.check_event(event))?;
         collection.save(self.evaluation, self.budget, event)?;
         Ok(self.check_effects()?)
     }
@@ -288,25 +286,9 @@ impl<'a> Db<'_, 'a> {
     /// Changes the event of the write that the command has just made.
     pub(crate) fn relabel(&mut self, event: NotifyEvent) -> Result<()> {
         if self.evaluation.overlay.notifies() {
-            self.check_event(event)?;
             self.evaluation.overlay.relabel_notification(event);
         }
         Ok(())
-    }
-
-    fn check_event(&self, event: NotifyEvent) -> Result<()> {
-        if event.is_in_format_1() {
-            return Ok(());
-        }
-        self.require_upgrade("the keyspace notification of this command")
-    }
-
-    /// Fails while a node may run a release that cannot read what a feature stores.
-    pub(crate) fn require_upgrade(&self, feature: &str) -> Result<()> {
-        if self.evaluation.is_paging(self.keyspace) {
-            return Ok(());
-        }
-        Err(ErrorReply::invalid(&needs_upgrade(feature)).into())
     }
 
     /// Checks the user's permissions, which `check` gets with the name of the keyspace.
@@ -399,9 +381,6 @@ impl<'a> Db<'_, 'a> {
 
     fn check_write(&mut self, key: &[u8]) -> Result<()> {
         limits::check_key_len(key).map_err(|error| ErrorReply::invalid(&error))?;
-        if key.is_empty() {
-            self.require_upgrade("the empty key")?;
-        }
         if !self.command.writes {
             return fail("a read-only command tried to write");
         }

@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use kvorum_core::format::needs_upgrade;
 use kvorum_core::{
     Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, Item, KeyStats,
     KeyspaceId, NotifyEvent, Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType,
@@ -17,6 +16,7 @@ use crate::error::CommandError;
 use crate::meter::Meter;
 use crate::overlay::{FullKey, Overlay, Savepoint};
 use crate::runtime::Environment;
+use crate::strings::allows_pages;
 use crate::strings::{selected, visible_len};
 use crate::{bulk, collection, db, notify, reader};
 
@@ -341,9 +341,6 @@ impl<'a> Evaluation<'a> {
                 output
             }
             Ok(Effect { write: Write::Put(value), output }) => {
-                if key.2.is_empty() && !self.is_paging(key.0) {
-                    return Err(needs_upgrade("the empty key").into());
-                }
                 budget.written += value.bytes.len();
                 version = Some(self.version);
                 let keeps_pages = existed && step.action.is_partial()
@@ -420,15 +417,12 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    pub(crate) fn context(&self, keyspace: KeyspaceId, budget: &Budget<'_>) -> ActionContext {
-        let memory = &self.environment.runtime.memory;
+    pub(crate) fn context(&self, keyspace: KeyspaceId) -> ActionContext {
         // The meter limits the sum of the values of a large request.
-        let room = if self.is_paging(keyspace) {
-            memory.limits().value
-        } else if memory.is_enabled() {
-            self.max_bytes
+        let room = if allows_pages(keyspace) {
+            self.environment.runtime.memory.max_value()
         } else {
-            self.max_bytes.saturating_sub(budget.written)
+            self.max_bytes
         };
         ActionContext { version: self.version, time_ms: self.time_ms(), budget: room }
     }
@@ -447,10 +441,7 @@ impl<'a> Evaluation<'a> {
         if let Some(meter) = &mut budget.meter {
             meter.work(bytes.len())?;
         }
-        let context = self.context(to.0, budget);
-        if bytes.len() > context.budget && !self.is_paging(to.0) {
-            return Ok(Err(Refusal::TooLong));
-        }
+        let context = self.context(to.0);
         if header.value_type.has_pages() {
             if deletes(next, &from.2) && from.1 == to.1 && from != *to {
                 // The pages change hands, so the deletion must not find a collection.
@@ -555,7 +546,7 @@ impl<'a> Budget<'a> {
     ) -> Result<Result<(), Refusal>, CommandError> {
         let returned = self.returned + bytes;
         if self.returned > 0 && returned > limits::MAX_TXN_ANSWER {
-            if !self.large_reply || !evaluation.environment.runtime.memory.is_enabled() {
+            if !self.large_reply {
                 return Ok(Err(Refusal::AnswerTooLong));
             }
             let was_metered = self.returned > limits::MAX_TXN_ANSWER;

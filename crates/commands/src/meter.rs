@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kvorum_core::{Error, RequestLimits, RequestMemory, Reservation};
+use kvorum_core::{Error, RequestLimits, Reservation};
 use kvorum_script::{Overdue, Suspend};
 
 use crate::error::CommandError;
@@ -161,7 +161,7 @@ impl<'a> Meter<'a> {
         ];
         if let Some((verb, _, limit)) = amounts.into_iter().find(|(_, bytes, limit)| bytes > limit)
         {
-            return Err(over_limit(verb, limit, memory));
+            return Err(over_limit(verb, limit));
         }
         // A reply refers to what was read.
         let bytes = self.read.max(self.replied) + EFFECT_COPIES * self.written;
@@ -170,8 +170,8 @@ impl<'a> Meter<'a> {
 }
 
 /// The error of an operation that has passed one of its [`RequestLimits`].
-pub(crate) fn over_limit(verb: &str, limit: usize, memory: &RequestMemory) -> CommandError {
-    exceeded(format!("{verb} more than {limit} bytes ({})", memory.setting()))
+pub(crate) fn over_limit(verb: &str, limit: usize) -> CommandError {
+    exceeded(format!("{verb} more than {limit} bytes (see request_memory)"))
 }
 
 /// The error of an operation that is discarded whole.

@@ -198,8 +198,9 @@ mod tests {
     #[test]
     fn writes_that_are_rolled_back_announce_nothing() {
         let mut client = Client::default();
-        client.max_bytes = Some(4);
-        let script = "EVAL redis.call('sadd','s','x');redis.call('set','a','too-long') 0";
+        client.runtime.memory = kvorum_core::RequestMemory::new(0);
+        let flood = "s=string.rep('x',2^23);redis.call('set','a',s);redis.call('set','b',s)";
+        let script = &format!("EVAL redis.call('sadd','s','x');{flood} 0");
         check(&mut client, &[(script, ""), ("SET a 1", "new a, set a")]);
     }
 }

@@ -23,9 +23,9 @@ pub struct Runtime {
     pub check_interval: usize,
     /// Decides whose commands run in this turn.
     pub time_share: TimeShare,
-    /// The longest published message in bytes, and the longest value until `memory` is enabled.
+    /// The longest published message in bytes.
     pub max_value: usize,
-    /// The budget for large requests, once the cluster allows them.
+    /// The budget for large requests.
     pub memory: RequestMemory,
     /// The layout of the values that are written.
     pub page_sizes: PageSizes,

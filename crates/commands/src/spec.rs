@@ -31,9 +31,9 @@ pub struct Spec {
 /// The semantics of a command.
 #[derive(Clone, Copy, Debug)]
 pub enum Run {
-    /// Ordinary transaction steps, which every release evaluates.
+    /// Ordinary transaction steps.
     Plan(fn(&Invocation) -> Result<Plan, ErrorReply>),
-    /// The leader interprets it, at [`COLLECTIONS_LEVEL`](kvorum_core::format::COLLECTIONS_LEVEL).
+    /// The leader interprets it.
     Interpret(Interpret),
     /// Its first argument selects one of these.
     Subcommands(&'static [Spec]),

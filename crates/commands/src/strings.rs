@@ -46,15 +46,15 @@ pub(crate) fn selected(start: i64, end: i64, len: usize) -> Range<usize> {
     start as usize..end as usize
 }
 
-impl<'a> Evaluation<'a> {
-    /// Whether the formats of the paging level may be written.
-    pub(crate) fn is_paging(&self, keyspace: KeyspaceId) -> bool {
-        self.environment.runtime.memory.is_enabled() && keyspace != KeyspaceId::METADATA
-    }
+/// Whether long values get pages. The metadata is read as one record, past the evaluator.
+pub(crate) fn allows_pages(keyspace: KeyspaceId) -> bool {
+    keyspace != KeyspaceId::METADATA
+}
 
+impl<'a> Evaluation<'a> {
     /// Whether a write may add records only to make later ones cheaper. A full store would refuse it.
     pub(crate) fn may_add_records(&self, keyspace: KeyspaceId) -> bool {
-        self.is_paging(keyspace) && !self.environment.runtime.is_under_pressure
+        allows_pages(keyspace) && !self.environment.runtime.is_under_pressure
     }
 
     /// Fails if so many pages are too many for one turn, and a task could take them.
@@ -104,8 +104,8 @@ impl<'a> Evaluation<'a> {
         budget: &mut Budget<'a>,
     ) -> Acted {
         let is_paged = old.is_some_and(|old| old.header.value_type == ValueType::PAGED_STRING);
-        let mut context = self.context(key.0, budget);
-        if !is_paged && !self.is_paging(key.0) {
+        let mut context = self.context(key.0);
+        if !is_paged && !allows_pages(key.0) {
             return Ok(context.outcome(action, old));
         }
         let sizes = self.environment.runtime.page_sizes;

@@ -22,7 +22,6 @@ pub(crate) struct Client {
     /// Effects stay in the overlay until [`Client::apply`].
     pub(crate) gathers: bool,
     pub(crate) sharded: bool,
-    pub(crate) max_bytes: Option<usize>,
     pub(crate) access: Option<Access>,
     pub(crate) store: MemoryStore,
     pub(crate) overlay: Overlay,
@@ -38,7 +37,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A client of a cluster at the paging level.
+    /// A client with a budget for large requests, and pages of these sizes.
     pub(crate) fn paging(sizes: PageSizes) -> Client {
         let mut client = Client::default();
         client.runtime.memory = RequestMemory::new(RequestMemory::DEFAULT_BYTES);
@@ -112,9 +111,8 @@ impl Client {
             return Err(ErrorReply::arity(spec.name));
         }
         let now_ms = self.now_ms;
-        let max_value = self.runtime.memory.max_value().unwrap_or(limits::DEFAULT_MAX_VALUE);
-        let reads_ranges = self.runtime.memory.is_enabled();
-        let mut plan = spec.plan(Invocation { args, now_ms, max_value, reads_ranges })?;
+        let max_value = self.runtime.memory.max_value();
+        let mut plan = spec.plan(Invocation { args, now_ms, max_value, reads_ranges: true })?;
         for step in &mut plan.txn.then {
             if let Action::Command(command) = &mut step.action {
                 std::sync::Arc::make_mut(command).access = self.access.clone().map(Into::into);
@@ -140,7 +138,7 @@ impl Client {
                 deletions: &Deletions::new(Hlc(0), 1, 0),
                 slots: &(Slot::default()..=Slot::new(SLOTS - 1 - u16::from(self.sharded)).unwrap()),
                 version: command_version(self.stamp, self.ordinal),
-                max_bytes: self.max_bytes.unwrap_or(limits::MAX_STRONG_WRITE),
+                max_bytes: limits::MAX_STRONG_WRITE,
                 majority: 1,
                 wall_ms: 0,
                 environment: Environment::new(&mut self.runtime),

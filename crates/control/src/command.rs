@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_core::format::{COLLECTIONS_LEVEL, FEED_LEVEL, REDIS_EXTRAS_LEVEL, needs_upgrade};
-use kvorum_core::{CachePolicy, Error, NodeId, Outcome};
+use kvorum_core::{Error, NodeId, Outcome};
 
 pub use self::functions::FunctionChange;
 pub use self::keyspaces::KeyspaceSpec;
@@ -60,10 +59,6 @@ pub enum Command {
     DropKeyspace(String),
     /// Raises the feature level to the highest that all nodes support.
     Upgrade,
-    /// Raises the feature level to that of collections, scripts and pub/sub.
-    EnableCollections,
-    /// Raises the feature level to that of the change feed. The next four commands do so too.
-    EnableFeed,
     /// Changes an entry of [`Metadata::settings`].
     Set {
         /// Its name.
@@ -94,41 +89,6 @@ pub enum Command {
     AcceptDataLoss(Box<Command>),
 }
 
-impl Command {
-    /// What it uses of [`REDIS_EXTRAS_LEVEL`]. Only an operator raises an old cluster to that level.
-    #[must_use]
-    pub fn redis_extra(&self) -> Option<&'static str> {
-        match self {
-            Command::SwapDatabases(..) => Some("SWAPDB"),
-            Command::Functions(FunctionChange::Load { .. }) => Some("a function"),
-            Command::Publish(restore) if !restore.functions.is_empty() => Some("a function"),
-            Command::CreateKeyspace(_, spec)
-            | Command::AlterKeyspace(_, spec)
-            | Command::Stage(_, spec)
-                if spec.cache_policy(CachePolicy::default()) != CachePolicy::default() =>
-            {
-                Some("a size limit or eviction policy")
-            }
-            _ => None,
-        }
-    }
-
-    /// The feature level that it raises, and the features of that level.
-    const fn needs_level(&self) -> Option<(u16, &'static str)> {
-        match self {
-            Command::EnableCollections => {
-                Some((COLLECTIONS_LEVEL, "collections, scripts and pub/sub"))
-            }
-            Command::EnableFeed
-            | Command::Set { .. }
-            | Command::RecordBackup(_)
-            | Command::Stage(..)
-            | Command::Publish(_) => Some((FEED_LEVEL, "watch and backup")),
-            _ => None,
-        }
-    }
-}
-
 /// Plans a command.
 ///
 /// # Errors
@@ -156,8 +116,6 @@ pub fn apply(
         command,
         Command::Join(..)
             | Command::Upgrade
-            | Command::EnableCollections
-            | Command::EnableFeed
             | Command::Set { .. }
             | Command::RecordBackup(_)
             | Command::SetAccess { .. }
@@ -169,46 +127,27 @@ pub fn apply(
         lifecycle::raise_replication(&mut draft, policy);
         lifecycle::adopt_reports(&mut draft, view);
     }
-    if let Some(feature) = command.redis_extra() {
-        lifecycle::set_initial_level(&mut draft, view);
-        if draft.metadata.feature_level < REDIS_EXTRAS_LEVEL {
-            return Err(needs_upgrade(feature));
-        }
-    }
-    if let Some((level, features)) = command.needs_level() {
-        // Pub/sub resends only at the highest level, so a new cluster must not stop below it.
-        lifecycle::set_initial_level(&mut draft, view);
-        nodes::enable(&mut draft, view, level, features)?;
-        if matches!(command, Command::Stage(..)) {
-            // A restore asks before the level rises, once and not for each of its keyspaces.
-            draft.take_notes();
-        }
-    }
     match command {
-        Command::Read
-        | Command::Rebalance
-        | Command::EnableCollections
-        | Command::EnableFeed
-        | Command::AcceptDataLoss(_) => {}
+        Command::Read | Command::Rebalance | Command::AcceptDataLoss(_) => {}
         Command::Join(id, info) => node = Some(nodes::join(&mut draft, view, *id, info)?),
         Command::Drain(id) => nodes::drain(&mut draft, view, *id)?,
         Command::Undrain(id) => nodes::undrain(&mut draft, *id)?,
         Command::Remove(id) => nodes::remove(&mut draft, view, *id)?,
         Command::Replace(old, new) => nodes::replace(&mut draft, view, *old, *new)?,
-        Command::CreateKeyspace(name, spec) => keyspaces::create(&mut draft, view, name, spec)?,
-        Command::CreateDatabase(number) => keyspaces::create_database(&mut draft, view, *number)?,
-        Command::AlterKeyspace(name, spec) => keyspaces::alter(&mut draft, view, name, spec)?,
+        Command::CreateKeyspace(name, spec) => keyspaces::create(&mut draft, name, spec)?,
+        Command::CreateDatabase(number) => keyspaces::create_database(&mut draft, *number)?,
+        Command::AlterKeyspace(name, spec) => keyspaces::alter(&mut draft, name, spec)?,
         Command::SplitKeyspace(name, count) => keyspaces::split(&mut draft, view, name, *count)?,
         // An earlier drop is committed, and this one only ends the wait for its replicas.
         Command::DropKeyspace(name)
             if is_waived && metadata.layout.keyspace_named(name).is_none() => {}
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
-        Command::SwapDatabases(one, other) => keyspaces::swap(&mut draft, view, [*one, *other])?,
+        Command::SwapDatabases(one, other) => keyspaces::swap(&mut draft, [*one, *other])?,
         Command::Functions(change) => functions::change(&mut draft, change)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,
         Command::RecordBackup(time_ms) => settings::record_backup(&mut draft, *time_ms),
-        Command::Stage(name, spec) => restore::stage(&mut draft, view, name, spec)?,
+        Command::Stage(name, spec) => restore::stage(&mut draft, name, spec)?,
         Command::Publish(restore) => {
             restore::publish(&mut draft, restore)?;
             functions::restore(&mut draft, view, &restore.functions, restore.drop_replaced);

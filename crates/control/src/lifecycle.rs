@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kvorum_core::format::REGIONS_LEVEL;
 use kvorum_core::{Mono, NodeId};
 
 use crate::draft::Draft;
@@ -118,14 +117,8 @@ pub(crate) fn raise_replication(draft: &mut Draft, policy: &Policy) {
 
 /// Records the settings that nodes report, and activates those that have joined or returned.
 pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
-    set_initial_level(draft, view);
-    if view.reports.values().any(|report| !report.info.region.is_empty()) {
-        // Otherwise the regions wait for the end of a rolling upgrade.
-        let _ = raise_level(draft, view, REGIONS_LEVEL);
-    }
     let mut grown = false;
     for (node, report) in &view.reports {
-        let info = draft.metadata.recordable(&report.info);
         let Some(record) = draft.metadata.nodes.get_mut(node) else { continue };
         grown |= record.state == NodeState::Joining;
         match record.state {
@@ -133,20 +126,11 @@ pub(crate) fn adopt_reports(draft: &mut Draft, view: &ClusterView) {
             NodeState::Joining | NodeState::Evicted => record.state = NodeState::Active,
             NodeState::Active | NodeState::Draining | NodeState::Removing => {}
         }
-        record.info = info;
+        record.info = report.info.clone();
     }
     if grown {
         split::request_for_growth(draft, view);
     }
-}
-
-/// Gives a new cluster the highest feature level that all its nodes support: it has no earlier release
-/// to go back to. The metadata cannot tell a new cluster, since an older release may have stopped before
-/// its first commit. So every node that was ever a member must vouch for its own data directory.
-pub(crate) fn set_initial_level(draft: &mut Draft, view: &ClusterView) {
-    let level = |node| view.reports.get(node).map_or(0, |report| report.initial_level);
-    let common = draft.metadata.nodes.keys().map(level).min().unwrap_or(0);
-    draft.metadata.feature_level = draft.metadata.feature_level.max(common);
 }
 
 /// Completes the removal of the nodes that have no replica left.
@@ -158,25 +142,4 @@ pub(crate) fn finish_removals(draft: &mut Draft) {
             draft.metadata.targets.retain(|_, target| !target.contains(&node));
         }
     }
-}
-
-/// Raises the feature level for a feature's first use. A node that is down counts with its
-/// recorded release.
-///
-/// # Errors
-/// A member that is not known to support the level.
-pub(crate) fn raise_level(draft: &mut Draft, view: &ClusterView, level: u16) -> Result<(), NodeId> {
-    if draft.metadata.feature_level >= level {
-        return Ok(());
-    }
-    let outdated = draft.metadata.members().find(|(node, record)| {
-        let info = view.reports.get(node).map_or(&record.info, |report| &report.info);
-        info.feature_levels.1 < level
-    });
-    if let Some((node, _)) = outdated {
-        return Err(node);
-    }
-    draft.metadata.feature_level = level;
-    draft.note(format!("the feature level rises to {level}; this cannot be undone"));
-    Ok(())
 }

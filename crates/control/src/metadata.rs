@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::DecodeError;
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::layout::{Assignment, Placement, RegionPolicy, Regions};
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode, NodeId, PartitionId, format};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -98,8 +99,9 @@ pub struct NodeInfo {
 }
 
 impl Metadata {
-    /// The first version, which every node derives from the bootstrap layout. All releases must
-    /// derive the same, so it shares no code with the planner.
+    /// The first version, which every node derives from the bootstrap layout. All nodes must
+    /// derive the same, so it shares no code with the planner. A new cluster has no earlier release to
+    /// go back to, and so takes the highest feature level.
     #[must_use]
     pub fn genesis(bootstrap: &Layout) -> Metadata {
         let mut parts = bootstrap.to_parts();
@@ -126,11 +128,11 @@ impl Metadata {
             read: Consistency::Safe,
             write: Consistency::Quorum,
         });
-        let info = NodeInfo { weight: 1, feature_levels: (1, 1), ..NodeInfo::default() };
+        let info = NodeInfo { weight: 1, feature_levels: FEATURE_LEVELS, ..NodeInfo::default() };
         let record = NodeRecord { state: NodeState::Active, info };
         Metadata {
             cluster_id: 0,
-            feature_level: 1,
+            feature_level: FEATURE_LEVELS.1,
             nodes: parts.nodes.iter().map(|&node| (node, record.clone())).collect(),
             // Fails only for a layout without nodes, or one that has the group already.
             layout: Arc::new(Layout::from_parts(parts).unwrap_or_else(|_| bootstrap.clone())),
@@ -170,32 +172,20 @@ impl Metadata {
         xxh3_64_with_seed(&input, self.epoch()).max(1)
     }
 
-    /// The epoch whose mark new log entries get: 0 while a leader may be of an older release.
-    #[must_use]
-    pub fn stamp_epoch(&self) -> u64 {
-        if self.feature_level >= format::FEED_FENCE_LEVEL { self.epoch() } else { 0 }
-    }
-
     /// The time up to which the newest backup holds every write, in milliseconds since 1970.
     #[must_use]
     pub fn last_backup_ms(&self) -> Option<u64> {
         self.settings.get(LAST_BACKUP)?.parse().ok()
     }
 
-    /// The stored form: version 1, unless regions need version 2 or settings version 3.
+    /// The stored form.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let section = self.region_section();
-        let version = if self.settings.is_empty() { 1 + u8::from(section.is_some()) } else { 3 };
-        out.put_u8(version);
+        out.put_u8(format::METADATA.current);
         self.put(&mut out);
-        if version > 1 {
-            section.unwrap_or_default().put(&mut out);
-        }
-        if version > 2 {
-            self.settings.put(&mut out);
-        }
+        self.region_section().put(&mut out);
+        self.settings.put(&mut out);
         out.freeze()
     }
 
@@ -206,6 +196,9 @@ impl Metadata {
             .check(version)
             .map_err(|_| DecodeError("unknown metadata format version"))?;
         let mut metadata = Metadata::get(&mut bytes)?;
+        // The migration of an older cluster. A node that lacks this level is refused as a peer, so
+        // none can receive what it could not read.
+        metadata.feature_level = metadata.feature_level.max(FEATURE_LEVELS.0);
         if version > 1 {
             let section = RegionSection::get(&mut bytes)?;
             metadata.restore_regions(section).ok_or(DecodeError("inconsistent regions"))?;
@@ -216,7 +209,7 @@ impl Metadata {
         if bytes.is_empty() { Ok(metadata) } else { Err(DecodeError("trailing bytes")) }
     }
 
-    fn region_section(&self) -> Option<RegionSection> {
+    fn region_section(&self) -> RegionSection {
         let named = self.nodes.iter().filter(|(_, one)| !one.info.region.is_empty());
         let nodes: BTreeMap<_, _> =
             named.map(|(&node, one)| (node, one.info.region.clone())).collect();
@@ -225,11 +218,7 @@ impl Metadata {
             let policy = &self.layout.placement(placement)?.regions;
             (*policy != RegionPolicy::default()).then(|| (placement, policy.clone()))
         });
-        let placements: BTreeMap<_, _> = policies.collect();
-        let mut keyspaces = self.layout.keyspaces().iter();
-        let local = keyspaces.any(|one| one.read.is_local() || one.write.is_local());
-        (local || !nodes.is_empty() || !placements.is_empty())
-            .then_some(RegionSection { nodes, placements })
+        RegionSection { nodes, placements: policies.collect() }
     }
 
     fn restore_regions(&mut self, section: RegionSection) -> Option<()> {
@@ -251,15 +240,6 @@ impl Metadata {
             named.map(|(node, one)| (node, one.info.region.clone())).collect();
         let departing = self.nodes_in(&[NodeState::Evicted, NodeState::Removing]);
         Regions { departing: departing.filter(|_| !names.is_empty()).collect(), names }
-    }
-
-    /// What is recorded of a node's settings: no region until the feature level allows it.
-    pub(crate) fn recordable(&self, info: &NodeInfo) -> NodeInfo {
-        let mut info = info.clone();
-        if self.feature_level < format::REGIONS_LEVEL {
-            info.region.clear();
-        }
-        info
     }
 
     /// The state of a node; an unknown one is no member either.
@@ -293,7 +273,6 @@ impl Metadata {
 }
 
 /// What version 2 appends to version 1.
-#[derive(Default)]
 struct RegionSection {
     nodes: BTreeMap<NodeId, String>,
     placements: BTreeMap<u16, RegionPolicy>,

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::layout::{Assignment, MoveStage};
 use kvorum_core::{Error, Keyspace, KeyspaceId, Layout, Mode, Mono, NodeId, Outcome, PartitionId};
 
@@ -71,9 +70,7 @@ impl Barrier {
         if keyspaces.is_empty() {
             return Ok(None);
         }
-        // An older release would ignore a seal, and never lift it.
-        let seals =
-            |one: &&Keyspace| base.feature_level >= SEALING_LEVEL && is_discarded(one, next);
+        let seals = |one: &&Keyspace| is_discarded(one, next);
         let barrier = Barrier {
             base: Arc::clone(base),
             view: view.clone(),
@@ -82,9 +79,6 @@ impl Barrier {
             confirmed: BTreeSet::new(),
             accepts_data_loss: matches!(command, Command::AcceptDataLoss(_)),
         };
-        if barrier.sealed.len() < barrier.keyspaces.len() && !barrier.accepts_data_loss {
-            unconfirmed::check_readable(base, view)?;
-        }
         let Some(gap) = barrier.gap(&|node| view.reaches(node)) else { return Ok(Some(barrier)) };
         let is_down = |node| view.reports.values().any(|one| one.unreachable.contains(node));
         if let Some(node) = gap.missing.iter().find(|node| !is_down(node))

@@ -237,9 +237,7 @@ impl ClusterState {
                 (_, Some(report)) if ![0, report.info.log_id].contains(&record.info.log_id) => {
                     "has a new data directory"
                 }
-                (_, Some(report)) if self.metadata.recordable(&report.info) != record.info => {
-                    "has new settings"
-                }
+                (_, Some(report)) if report.info != record.info => "has new settings",
                 (_, Some(_)) if is_host && suspected.contains(&node) => {
                     "is not connected to all nodes"
                 }

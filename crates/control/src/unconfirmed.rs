@@ -10,11 +10,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_core::format::{FEED_LEVEL, UNCONFIRMED};
+use kvorum_core::format::UNCONFIRMED;
 use kvorum_core::{Error, KeyspaceId, Mono, NodeId, Outcome};
 
 use crate::command::Command;
-use crate::draft::{Draft, refuse};
+use crate::draft::Draft;
 use crate::metadata::{Metadata, NodeState};
 use crate::view::ClusterView;
 
@@ -174,21 +174,6 @@ pub(crate) fn check(
         });
     }
     Ok(is_waived)
-}
-
-/// Checks that every member can read a record. Any release of [`FEED_LEVEL`] reads settings at every
-/// level, and no node can go back further, so the level need not rise.
-pub(crate) fn check_readable(metadata: &Metadata, view: &ClusterView) -> Outcome<()> {
-    for (node, record) in metadata.members() {
-        let info = view.reports.get(&node).map_or(&record.info, |report| &report.info);
-        let has_reported = !info.address.is_empty();
-        if has_reported && info.feature_levels.1 < FEED_LEVEL {
-            refuse!(
-                "node {node} runs a release that cannot take this change; upgrade or remove it"
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Warns if the removal of a node ends the wait for its confirmation.

@@ -39,9 +39,6 @@ pub struct NodeReport {
     pub replicas: BTreeMap<PartitionId, ReplicaReport>,
     /// Whether it encrypts its data at rest.
     pub encrypted: bool,
-    /// The feature level that a new cluster may start at: the highest one that every process on its data
-    /// directory has supported. Zero if that is unknown, as after a release before level 5.
-    pub initial_level: u16,
     /// The unreachable members to which this process has never been connected. They may not know it.
     pub never_met: Vec<NodeId>,
 }
@@ -102,7 +99,8 @@ impl NodeReport {
         self.encrypted.put(&mut out);
         let awaiting = self.replicas.iter().filter(|(_, replica)| replica.awaits_snapshot);
         awaiting.map(|(partition, _)| *partition).collect::<Vec<_>>().put(&mut out);
-        self.initial_level.put(&mut out);
+        // Reserved.
+        0_u16.put(&mut out);
         self.never_met.put(&mut out);
         out.freeze()
     }
@@ -110,26 +108,13 @@ impl NodeReport {
     /// Reads [`NodeReport::encode`]. Ignores fields that later releases append.
     pub fn decode(mut bytes: Bytes) -> Result<NodeReport, DecodeError> {
         let mut report = NodeReport::get(&mut bytes)?;
-        // Releases before feature level 2 end here.
-        if !bytes.is_empty() {
-            report.info.region = String::get(&mut bytes)?;
+        report.info.region = String::get(&mut bytes)?;
+        report.encrypted = bool::get(&mut bytes)?;
+        for partition in Vec::<PartitionId>::get(&mut bytes)? {
+            report.replicas.entry(partition).and_modify(|one| one.awaits_snapshot = true);
         }
-        // Those before feature level 4 end here.
-        if !bytes.is_empty() {
-            report.encrypted = bool::get(&mut bytes)?;
-        }
-        // Those before feature level 5 end here.
-        if !bytes.is_empty() {
-            for partition in Vec::<PartitionId>::get(&mut bytes)? {
-                report.replicas.entry(partition).and_modify(|one| one.awaits_snapshot = true);
-            }
-        }
-        if !bytes.is_empty() {
-            report.initial_level = u16::get(&mut bytes)?;
-        }
-        if !bytes.is_empty() {
-            report.never_met = Vec::get(&mut bytes)?;
-        }
+        let _reserved = u16::get(&mut bytes)?;
+        report.never_met = Vec::get(&mut bytes)?;
         Ok(report)
     }
 
@@ -150,5 +135,5 @@ impl NodeReport {
 }
 
 struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
-    cross_slot, replicas; encrypted, initial_level, never_met);
+    cross_slot, replicas; encrypted, never_met);
 struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load; awaits_snapshot);

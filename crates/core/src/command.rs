@@ -121,8 +121,8 @@ pub struct WaiterId {
 pub struct CommandReply {
     /// The reply; for a blocked command, the one it gives on timeout.
     pub frame: Frame,
-    /// Set if the command would block: the words of its next round, with `$` resolved. From feature level
-    /// 5 on, there are none if they stay the same.
+    /// Set if the command would block: the words of its next round, with `$` resolved. There are
+    /// none if they stay the same.
     pub blocked: Option<Vec<Bytes>>,
     /// Messages that the requesting node must deliver.
     pub published: Vec<Publication>,

@@ -30,7 +30,7 @@ pub enum Error {
     #[error("{0}")]
     Invalid(Cow<'static, str>),
     /// A script was killed, or ran too long. In a batch it is the first operation, which must not be
-    /// sent again. To a client it is a case of [`Error::Invalid`]. From feature level 5 on.
+    /// sent again. To a client it is a case of [`Error::Invalid`].
     #[error("{0}")]
     ScriptAborted(Cow<'static, str>),
     /// There is no keyspace of that name.

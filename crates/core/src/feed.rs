@@ -11,7 +11,6 @@ use std::time::Duration;
 
 pub use self::cursor::FeedCursor;
 pub use self::event::{EventKind, KeyEvent};
-use crate::format::FEED_FENCE_LEVEL;
 use crate::{BatchOpKind, Hlc, Slot, WriteBatch};
 
 /// A read of the feed ([`Op::Feed`](crate::Op::Feed)).
@@ -59,11 +58,10 @@ impl FeedRead {
         FeedRead { slot, after: Some(position), wait, linearizable: false, layout_version: None }
     }
 
-    /// Adds the reader's layout version, if every node can decode it at this feature level.
+    /// Adds the reader's layout version.
     #[must_use]
-    pub fn fenced(self, layout_version: u64, feature_level: u16) -> FeedRead {
-        let layout_version = (feature_level >= FEED_FENCE_LEVEL).then_some(layout_version);
-        FeedRead { layout_version, ..self }
+    pub const fn fenced(self, layout_version: u64) -> FeedRead {
+        FeedRead { layout_version: Some(layout_version), ..self }
     }
 }
 

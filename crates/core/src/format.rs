@@ -6,9 +6,9 @@
 //! **Invariant:** a new version of any stored format also raises [`SEGMENT`], so that older releases
 //! refuse the directory before they read a record.
 //!
-//! **Invariant:** a new format, local or replicated, and a new peer message get a new level in
-//! [`FEATURE_LEVELS`], and are neither written nor sent until the cluster has that level. So two
-//! releases can run side by side, and a node can go back to the older one until the level rises.
+//! **Invariant:** a new format, local or replicated, and a new peer message wait for the highest level
+//! in [`FEATURE_LEVELS`], and are neither written nor sent until the cluster has that level. So this
+//! release can run beside its predecessor, and a node can go back to that until the level rises.
 
 /// A stored format and the versions of it that this release reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,12 +21,11 @@ pub struct Format {
     pub current: u8,
 }
 
-/// Log segments. This is also the version of the data directory as a whole. The version that a node
-/// writes is [`segment_version`].
+/// Log segments. This is also the version of the data directory as a whole.
 pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 9 };
 /// Checkpoints of the index: odd versions are plain, even ones encrypted.
 pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
-/// The index table of an on-disk engine. Version 3 is written from [`SEALING_LEVEL`] on.
+/// The index table of an on-disk engine. Version 3 stores its manifest.
 pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 3 };
 /// The wrapped data keys of an encrypted store.
 pub const KEYRING: Format = Format { name: "keyring", oldest: 1, current: 1 };
@@ -35,48 +34,43 @@ pub const MEMBERSHIP: Format = Format { name: "membership record", oldest: 3, cu
 /// How far the logs of the peers were durable.
 pub const WATERMARKS: Format = Format { name: "watermark record", oldest: 1, current: 3 };
 /// The payload of a Raft entry: commands up to version 3, then effects. Version 6 is written only for
-/// the parts of a write that spans entries, from [`LARGE_REQUESTS_LEVEL`] on. Replicated.
+/// the parts of a write that spans entries. Replicated.
 pub const RAFT_ENTRY: Format = Format { name: "Raft entry", oldest: 2, current: 6 };
 /// The applied index and membership of a Raft replica. Version 3 is written only while such parts are
 /// applied.
 pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, current: 3 };
-/// Node sessions and their cached replies; version 1 is the legacy dedup ring. Version 3 is written
-/// only for replies that need [`COLLECTIONS_LEVEL`], and version 4 only for those that share bytes, from
-/// [`PAGING_LEVEL`] on. Replicated.
+/// Node sessions and their cached replies; version 1 is the legacy dedup ring. Version 4 is written
+/// only for replies that share bytes. Replicated.
 pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 4 };
-/// Cached replies by idempotency key; version 2 as version 3 of the sessions. Replicated.
+/// Cached replies by idempotency key. Replicated.
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
 /// The metadata of a collection or paged string, which also stands for its pages. Versions 2 to 4 are
-/// written from [`PAGING_LEVEL`] on, where they are needed. Replicated.
+/// written only where they are needed. Replicated.
 pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 4 };
 /// The GC horizon and write fence of an eventual partition. Version 2 is written only for a stale
-/// replica, from [`SEALING_LEVEL`] on.
+/// replica.
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };
 /// The slots in which a peer may have missed writes.
 pub const DIRTY_SLOTS: Format = Format { name: "dirty-slot record", oldest: 1, current: 1 };
-/// The records of a keyspace's history. Version 2 is written from [`PAGING_LEVEL`] on. Replicated by
-/// snapshots.
+/// The records of a keyspace's history. Replicated by snapshots.
 pub const HISTORY: Format = Format { name: "history record", oldest: 1, current: 2 };
-/// The keyspace notifications of a Raft entry. Version 2 is written from [`REDIS_EXTRAS_LEVEL`] on, for
+/// The keyspace notifications of a Raft entry. Version 2 is written only for
 /// the empty key and for events that version 1 lacks.
 pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 1, current: 2 };
 /// A function library, in the metadata's settings and in backups. Replicated.
 pub const FUNCTION_LIBRARY: Format = Format { name: "function library", oldest: 1, current: 1 };
 /// The size limit and eviction policy of a keyspace, in the metadata's settings. Replicated.
 pub const CACHE_POLICY: Format = Format { name: "cache policy", oldest: 1, current: 1 };
-/// The cluster's metadata. Version 2 is written only if it names regions, version 3 only if it has
-/// settings. Replicated.
+/// The cluster's metadata. Version 2 adds regions, and version 3 settings. Replicated.
 pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 3 };
 /// Users, roles and revocations in the metadata. Replicated.
 pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
-/// The replicas that may have missed a change of a keyspace, in the metadata's settings. Older
-/// releases keep it and ignore it. Replicated.
+/// The replicas that may have missed a change of a keyspace, in the metadata's settings.
+/// Replicated.
 pub const UNCONFIRMED: Format = Format { name: "unconfirmed change", oldest: 1, current: 1 };
 /// The list of the replicas that have state in this store.
 pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
-/// The releases that have run on a data directory. Older releases ignore it.
-pub const ORIGIN: Format = Format { name: "origin record", oldest: 1, current: 1 };
-/// How far the log was durable. Older releases ignore it.
+/// How far the log was durable.
 pub const DURABLE_LSN: Format = Format { name: "durable-LSN file", oldest: 1, current: 1 };
 /// A quarantined record.
 pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
@@ -84,57 +78,9 @@ pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, cu
 /// The version in greetings and stream handshakes. Nodes of different versions refuse each other.
 pub const PEER_PROTOCOL: u16 = 5;
 
-/// The lowest and highest feature level that this release supports.
-pub const FEATURE_LEVELS: (u16, u16) = (1, 5);
-
-/// The feature level of regions: metadata version 2 and the local consistency levels.
-pub const REGIONS_LEVEL: u16 = 2;
-
-/// The feature level of collections, scripts and pub/sub.
-pub const COLLECTIONS_LEVEL: u16 = 3;
-
-/// The feature level of the change feed, and so of watch and backup.
-pub const FEED_LEVEL: u16 = 4;
-
-/// The feature level of sealed partitions and of segment version 9.
-pub const SEALING_LEVEL: u16 = 5;
-
-/// From this feature level on, a read of the change feed carries the reader's layout version,
-/// and the stamps of a recovered cluster carry its recovery epoch.
-pub const FEED_FENCE_LEVEL: u16 = 5;
-
-/// The feature level of progress reports on suspended requests, and of `SCRIPT KILL`.
-pub const SUSPENSION_LEVEL: u16 = 5;
-
-/// The feature level of writes that span entries, and of messages that span frames.
-pub const LARGE_REQUESTS_LEVEL: u16 = 5;
-
-/// The feature level of paged strings, of deltas of pages, of history that refers to log entries, of short
-/// replies to waiters, and of scans that skip dead records.
-pub const PAGING_LEVEL: u16 = 5;
-/// The feature level of functions, eviction, hash field expiry, SWAPDB and the empty key.
-pub const REDIS_EXTRAS_LEVEL: u16 = 5;
-
-/// The segment version that is written at every feature level below [`SEALING_LEVEL`].
-pub const BASE_SEGMENT_VERSION: u8 = 8;
-
-/// The segment version that a member writes once its cluster has a feature level.
-#[must_use]
-pub const fn segment_version(feature_level: u16) -> u8 {
-    match feature_level {
-        ..SEALING_LEVEL => BASE_SEGMENT_VERSION,
-        SEALING_LEVEL.. => 9,
-    }
-}
-
-/// The error of a feature that a cluster below [`REDIS_EXTRAS_LEVEL`] lacks.
-#[must_use]
-pub fn needs_upgrade(feature: &str) -> crate::Error {
-    crate::Error::invalid(format!(
-        "{feature} needs feature level {REDIS_EXTRAS_LEVEL}; upgrade every node and run `kvorum \
-         cluster upgrade`"
-    ))
-}
+/// The lowest and highest feature level that this release supports. The lowest is the highest of its
+/// predecessor. Stored metadata of a lower level is read as that of the lowest.
+pub const FEATURE_LEVELS: (u16, u16) = (5, 5);
 
 impl Format {
     /// Checks that this release reads a version.
@@ -197,7 +143,8 @@ mod tests {
         DIRTY_SLOTS,
         QUARANTINE,
         REPLICA_LIST,
-        ORIGIN,
+        // No longer read; the directories of b999370c may hold one.
+        Format { name: "origin record", oldest: 1, current: 1 },
         DURABLE_LSN,
     ];
 
@@ -231,13 +178,6 @@ mod tests {
             usize::from(FEATURE_LEVELS.1) >= rolling,
             "gate the formats by a new feature level"
         );
-    }
-
-    #[test]
-    fn newest_segment_version_needs_highest_feature_level() {
-        assert_eq!(segment_version(FEATURE_LEVELS.1), SEGMENT.current);
-        assert!(segment_version(FEATURE_LEVELS.1 - 1) < SEGMENT.current);
-        assert_eq!(segment_version(FEED_LEVEL), 8, "a4e0787 reads no later version");
     }
 
     #[test]

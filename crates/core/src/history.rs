@@ -10,7 +10,7 @@ use crate::{Hlc, WriteBatch};
 
 /// The key prefix of the records.
 pub const RECORD: u8 = 1;
-/// The format that releases below [`PAGING_LEVEL`](crate::format::PAGING_LEVEL) read.
+/// The format of records that were written below feature level 5.
 pub const FILTERED_FORMAT: u8 = 1;
 
 /// The key of the record of the entry with this timestamp. Newer records sort first.

@@ -173,7 +173,7 @@ impl NotifyEvent {
         EVENTS.iter().copied().find(|event| event.name() == name)
     }
 
-    /// Whether every release can decode it.
+    /// Whether a record of format 1 can hold it.
     #[must_use]
     pub const fn is_in_format_1(self) -> bool {
         (self as u8) < NotifyEvent::Evicted as u8

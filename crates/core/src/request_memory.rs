@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use crate::format::LARGE_REQUESTS_LEVEL;
 use crate::{Error, Executed, Queue, limits};
 
 /// The limits of one request to a strong keyspace.
@@ -29,7 +28,7 @@ pub struct RequestLimits {
 }
 
 impl RequestLimits {
-    /// What fits into one log entry and one message of every release.
+    /// What fits into one log entry and one message.
     pub const SMALL: RequestLimits = RequestLimits {
         arguments: 64 << 10,
         argument_bytes: 8 << 20,
@@ -97,7 +96,7 @@ impl RequestMemory {
     /// The default of the setting `request_memory`.
     pub const DEFAULT_BYTES: usize = 2 << 30;
 
-    /// No budget: the small limits apply.
+    /// No budget, for work that needs none: the small limits apply, and nothing is counted.
     pub const NONE: RequestMemory = RequestMemory(None);
 
     /// The refusal of a request for which other large requests leave no room.
@@ -117,16 +116,10 @@ impl RequestMemory {
         RequestMemory(Some(Arc::new(Pool { bytes, limits, used: AtomicUsize::new(0) })))
     }
 
-    /// This budget if every node of a cluster with this feature level can take large requests.
+    /// Whether this is [`RequestMemory::NONE`].
     #[must_use]
-    pub fn at_level(&self, feature_level: u16) -> RequestMemory {
-        if feature_level >= LARGE_REQUESTS_LEVEL { self.clone() } else { RequestMemory::NONE }
-    }
-
-    /// Whether requests may be larger than [`RequestLimits::SMALL`].
-    #[must_use]
-    pub const fn is_enabled(&self) -> bool {
-        self.0.is_some()
+    pub const fn is_none(&self) -> bool {
+        self.0.is_none()
     }
 
     /// The limits of one request.
@@ -135,16 +128,10 @@ impl RequestMemory {
         self.0.as_ref().map_or(&RequestLimits::SMALL, |pool| &pool.limits)
     }
 
-    /// The longest string or element of a strong keyspace, once that differs from other keyspaces.
+    /// The longest string or element of a strong keyspace.
     #[must_use]
-    pub fn max_value(&self) -> Option<usize> {
-        self.0.as_ref().map(|pool| pool.limits.value)
-    }
-
-    /// What sets these limits, for the message of a refusal.
-    #[must_use]
-    pub const fn setting(&self) -> &'static str {
-        if self.is_enabled() { "see request_memory" } else { "the limit below feature level 5" }
+    pub fn max_value(&self) -> usize {
+        self.limits().value
     }
 
     /// The bytes that are reserved.
@@ -239,11 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn limits_follow_budget_and_feature_level() {
+    fn limits_follow_budget() {
         let memory = RequestMemory::new(RequestMemory::DEFAULT_BYTES);
         let RequestLimits { argument_bytes, written, reply, .. } = *memory.limits();
         assert_eq!([argument_bytes, written, reply], [128 << 20, 256 << 20, 512 << 20]);
-        assert_eq!(*memory.at_level(LARGE_REQUESTS_LEVEL - 1).limits(), RequestLimits::SMALL);
         assert!(RequestMemory::new(512 << 20).limits().argument_bytes > 64 << 20);
         assert_eq!(RequestMemory::new(1 << 20).limits().reply, RequestLimits::SMALL.reply);
     }

@@ -11,35 +11,13 @@ pub const MAX_TIME_MS: u64 = 253_402_300_799_999;
 #[must_use]
 pub fn format_time(time_ms: u64) -> String {
     let time_ms = time_ms.min(MAX_TIME_MS);
-    let seconds = time_ms / 1000;
-    let (year, month, day) = date(seconds / 86_400);
-    let hour = seconds / 3600 % 24;
-    let minute = seconds / 60 % 60;
-    let second = seconds % 60;
+    let seconds = (time_ms / 1000).cast_signed();
+    let time = time::UtcDateTime::from_unix_timestamp(seconds).unwrap_or(time::UtcDateTime::MAX);
+    let (year, month, day) = time.to_calendar_date();
+    let month = u8::from(month);
+    let (hour, minute, second) = time.as_hms();
     let millis = time_ms % 1000;
     format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
-}
-
-/// The year, month and day that lie `days` after 1970-01-01. The date libraries read clocks, so this
-/// crate cannot use one.
-fn date(mut days: u64) -> (u64, u64, u64) {
-    let leap_days = |year: u64| {
-        u64::from(year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)))
-    };
-    let mut year = 1970;
-    while days >= 365 + leap_days(year) {
-        days -= 365 + leap_days(year);
-        year += 1;
-    }
-    let mut month = 1;
-    for length in [31, 28 + leap_days(year), 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    (year, month, days + 1)
 }
 
 /// A reading of a monotonic clock, in microseconds since an arbitrary start of the process.

@@ -24,7 +24,7 @@ pub struct Txn {
     /// see [`Answer::first_refusal`]. Otherwise the other steps take effect, as in Redis.
     pub atomic: bool,
     /// Whether the values in its answer may exceed [`MAX_TXN_ANSWER`], because the front end counts them
-    /// against the request memory. Needs feature level 5.
+    /// against the request memory.
     pub large_reply: bool,
 }
 
@@ -229,7 +229,7 @@ pub enum Action {
     /// As `Read`, but for an absent key [`Done::version`] is the current position of the log.
     Watch,
     /// As `Read`, but the previous item has only the bytes between two inclusive indexes. Its header
-    /// tells the whole length. Needs feature level 5.
+    /// tells the whole length.
     ReadRange {
         /// The first index; negative from the end.
         start: i64,
@@ -237,7 +237,7 @@ pub enum Action {
         end: i64,
     },
     /// Reads what a watcher's node needs to find the value of a paged string in an event of the feed.
-    /// Needs feature level 5.
+    ///
     Recall {
         /// The value of the event's record.
         metadata: Bytes,
@@ -444,9 +444,7 @@ pub enum Refusal {
     #[error("increment or decrement would overflow")]
     Overflow,
     /// The value would be longer than values may be.
-    #[error(
-        "value would exceed the maximum allowed size (see max_strong_value, or max_value below feature level 5)"
-    )]
+    #[error("value would exceed the maximum allowed size (see max_strong_value)")]
     TooLong,
     /// The value is not a number.
     #[error("value is not a valid float")]

@@ -11,8 +11,6 @@ pub struct Config {
     pub info: NodeInfo,
     /// Applies while it leads the metadata group.
     pub policy: Policy,
-    /// The feature level that every process on its data directory has supported.
-    pub origin_level: u16,
     /// The size of its log's segments.
     pub segment_bytes: u64,
     /// Whether its index is in memory, and so limits how much it can store.

@@ -503,13 +503,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
             && let Some(metadata) = bootstrap.metadata()
             && let Some(clock) = bootstrap.clock(now.wall_ms)
         {
-            // Nothing is known of the releases that ran on a disk that this one has replaced.
-            let is_original = membership.settled.is_empty();
-            let control = ControlOptions {
-                data_lost,
-                initial_level: if is_original { self.config.origin_level } else { 0 },
-                ..self.control_options(bootstrap.layout())
-            };
+            let control = ControlOptions { data_lost, ..self.control_options(bootstrap.layout()) };
             self.install(now, control, metadata, clock);
         }
     }
@@ -531,7 +525,6 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
             bootstrap: Arc::new(founded.clone()),
             data_lost: false,
             encrypted: self.store().key_status().is_some(),
-            initial_level: 0,
         }
     }
 
@@ -549,13 +542,12 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         self.report_capacity(now);
     }
 
-    /// Returns whether the metadata was new to the store and the shard.
+    /// Returns whether the metadata was new to the shard.
     fn follow_metadata(&mut self, now: Now, metadata: &Arc<Metadata>) -> bool {
         if self.shard.is_none() || metadata.version() == self.followed {
             return false;
         }
         self.followed = metadata.version();
-        self.store_mut().follow_feature_level(metadata.feature_level);
         self.step(now, In::Metadata(Arc::clone(metadata)));
         true
     }

@@ -5,7 +5,6 @@
 //! | `membership` | the cluster this node belongs to (`kvorum_cluster::bootstrap`) |
 //! | `metadata`, `replicas` | the local copy of the metadata, and the replicas with state here (`kvorum_shard`) |
 //! | `watermarks` | how far the other nodes' logs were durable (the same) |
-//! | `origin` | the releases that have run here, until the cluster has its first feature level (`bootstrap::origin`) |
 //! | `address/{id}` | what another node said last of its name and addresses (`bootstrap::addresses`) |
 
 use std::sync::Arc;
@@ -45,7 +44,6 @@ pub fn check_format(keyspace: KeyspaceId, key: &[u8], value: &[u8]) -> Result<()
         (KeyspaceId::QUARANTINE, _) => format::QUARANTINE,
         (_, MEMBERSHIP_KEY) => format::MEMBERSHIP,
         (KeyspaceId::LOCAL, METADATA_KEY) => format::METADATA,
-        _ if key == b"origin" => format::ORIGIN,
         _ if key == b"replicas" => format::REPLICA_LIST,
         (_, WATERMARKS_KEY) => format::WATERMARKS,
         _ if key.starts_with(b"floor/") => format::GC_HORIZON,

@@ -42,9 +42,18 @@ mod tests {
         assert_eq!(parse("2h"), Ok(Duration::from_secs(7200)));
         assert_eq!(parse("1.5 s"), Ok(Duration::from_millis(1500)));
         assert_eq!(parse("1h30m"), Ok(Duration::from_secs(5400)));
-        for wrong in
-            ["", "s", "10", "-1s", "1,5s", "5M", "1us", "9999999999y", "99999999999999999999d"]
-        {
+        for wrong in [
+            "",
+            "s",
+            "10",
+            "-1s",
+            "1,5s",
+            "1 5m",
+            "5M",
+            "1us",
+            "9999999999y",
+            "99999999999999999999d",
+        ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

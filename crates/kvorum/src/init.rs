@@ -104,15 +104,9 @@ fn set_up_from_answers(options: &Options) -> anyhow::Result<PathBuf> {
     cert::refuse_existing(&file, options.force)?;
     let dir = &options.secrets;
     if answers.secure && !answers.are_secrets_in(dir) {
-        let copied = JoinFile::path(dir, answers.node);
-        if copied.exists() && dir.join(cert::CA_CERT).exists() {
-            // Scripts for earlier releases copy the directory of node 1 to every host.
-            join::unpack(&JoinFile::read(&copied)?, dir, false)?;
-        } else {
-            answers.may_make_secrets(dir).map_err(WrongUsage)?;
-            answers.make_secrets(dir)?;
-            output::line(&format!("{}: certificates, users and secrets", dir.display()))?;
-        }
+        answers.may_make_secrets(dir).map_err(WrongUsage)?;
+        answers.make_secrets(dir)?;
+        output::line(&format!("{}: certificates, users and secrets", dir.display()))?;
     }
     write_config(&file, &answers.settings(dir)?, answers.node)?;
     let invited = invite_initial_nodes(&answers, &file, options)?;

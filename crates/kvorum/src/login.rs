@@ -1,14 +1,13 @@
 //! Login flags and password prompts. Passwords are never arguments, which other local users can
 //! read.
 
-use std::io::{IsTerminal, Read, Write};
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
 use kvorum_client::Credentials;
 use kvorum_core::text;
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::exit::WrongUsage;
 use crate::output;
@@ -92,24 +91,5 @@ pub fn new_password() -> anyhow::Result<String> {
 
 /// Asks on the terminal for a line that is not shown.
 fn ask(what: &str) -> anyhow::Result<String> {
-    let terminal = std::fs::File::options().read(true).write(true).open("/dev/tty");
-    let mut terminal = terminal.context("there is no terminal to ask for the password on")?;
-    let before = tcgetattr(&terminal).context("cannot ask for the password")?;
-    let mut quiet = before.clone();
-    quiet.local_modes -= LocalModes::ECHO;
-    tcsetattr(&terminal, OptionalActions::Flush, &quiet)?;
-    let answer = read_line(&mut terminal, what);
-    tcsetattr(&terminal, OptionalActions::Flush, &before)?;
-    terminal.write_all(b"\n")?;
-    answer
-}
-
-fn read_line(terminal: &mut std::fs::File, what: &str) -> anyhow::Result<String> {
-    terminal.write_all(what.as_bytes())?;
-    let mut line = Vec::new();
-    let mut byte = [0];
-    while terminal.read(&mut byte)? > 0 && byte != *b"\n" {
-        line.extend(byte);
-    }
-    String::from_utf8(line).context("the password is not UTF-8")
+    rpassword::prompt_password(what).context("cannot ask for the password on a terminal")
 }

@@ -2,25 +2,25 @@
 
 use std::time::{Duration, Instant};
 
+use backon::{ExponentialBuilder, RetryableWithContext};
+
 use crate::error::{Error, Result};
 
 const GIVE_UP_AFTER: Duration = Duration::from_secs(40);
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(20))
+    .with_max_delay(Duration::from_secs(1))
+    .without_max_times();
 
 /// Runs an idempotent request until it succeeds, fails for good, or time is up.
-pub(crate) async fn retry<T>(mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(crate) async fn retry<T, R: AsyncFnMut() -> Result<T>>(request: R) -> Result<T> {
     let began = Instant::now();
-    let mut pause = FIRST_PAUSE;
-    loop {
-        match request().await {
-            Err(error) if error.is_transient() && began.elapsed() < GIVE_UP_AFTER => {
-                tokio::time::sleep(pause).await;
-                pause = LONGEST_PAUSE.min(pause * 2);
-            }
-            result => return result,
-        }
-    }
+    let attempt = |mut request: R| async move {
+        let result = request().await;
+        (request, result)
+    };
+    let is_retried = |error: &Error| error.is_transient() && began.elapsed() < GIVE_UP_AFTER;
+    attempt.retry(BACKOFF).context(request).when(is_retried).await.1
 }
 
 /// The results of a batch, or the first error that does not concern just its key.

@@ -15,7 +15,7 @@ pub struct CommandFailure {
 
 impl CommandFailure {
     /// The end of the text of a command that has changed nothing.
-    pub const NOT_EXECUTED: &str = "nothing was executed";
+    const NOT_EXECUTED: &str = "nothing was executed";
     const UNKNOWN: &str = "the outcome is unknown";
 
     /// A failure whose text ends with its outcome.

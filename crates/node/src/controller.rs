@@ -103,7 +103,7 @@ impl Controller {
         ourselves: Announcement,
         socket: UdpSocket,
     ) -> Controller {
-        let readiness = Readiness::new(options.gateway, bootstrap.origin_level());
+        let readiness = Readiness::new(options.gateway);
         let bootstrap = Rc::new(RefCell::new(bootstrap));
         let connectors = Connectors::start(options, &ourselves, &bootstrap, links, inbox);
         let members = GossipTask::start(socket, options, &ourselves, &bootstrap, links);

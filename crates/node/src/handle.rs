@@ -376,11 +376,11 @@ impl NodeView for Node {
     }
 
     fn longest_value(&self) -> usize {
-        self.shared.request_memory.max_value().unwrap_or(0).max(self.shared.max_value)
+        self.shared.request_memory.max_value().max(self.shared.max_value)
     }
 
     fn request_memory(&self) -> RequestMemory {
-        self.shared.request_memory.at_level(self.feature_level())
+        self.shared.request_memory.clone()
     }
 
     fn max_connections(&self) -> Option<usize> {
@@ -397,7 +397,7 @@ impl NodeView for Node {
 
     fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {
         let commands = self.shared.commands.clone();
-        let call = administer::run(commands, self.shared.metadata.subscribe(), command, dry_run);
+        let call = administer::run(commands, command, dry_run);
         let executed = if dry_run { Executed::No } else { Executed::Unknown };
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { shared.watchdog.guard_control(executed, call).await })

@@ -203,7 +203,7 @@ impl Follower {
                 sleep(delay).await;
             }
             if let Some(cluster) = node.cluster() {
-                read = read.fenced(cluster.metadata.version(), cluster.metadata.feature_level);
+                read = read.fenced(cluster.metadata.version());
             }
             loop {
                 let request = Request {

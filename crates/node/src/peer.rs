@@ -3,7 +3,7 @@
 //! Between two nodes there is one *connection*: two bidirectional streams, one per class, each on
 //! a TCP connection of its own so that a large value never holds up small messages. The node with
 //! the lower id dials, and gateways dial the nodes. The connection counts (`PeerUp`) once both handshakes are complete on both
-//! sides, and ends as a whole: losing either stream is `PeerDown`. The streams are [`framed`], or else [`grpc`].
+//! sides, and ends as a whole: losing either stream is `PeerDown`. The streams are [`framed`].
 //!
 //! **Invariant:** a frame reaches the shard only between the `PeerUp` and the `PeerDown` of the
 //! connection it came on.
@@ -13,7 +13,6 @@ mod channel;
 mod diagnostics;
 mod dial;
 mod framed;
-mod grpc;
 mod handshake;
 mod introduction;
 mod link;

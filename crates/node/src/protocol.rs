@@ -229,12 +229,12 @@ pub trait NodeView {
     /// The longest value that the node stores as one record, in bytes.
     fn max_value(&self) -> usize;
 
-    /// The longest value that any keyspace takes, now or after `cluster upgrade`.
+    /// The longest value that any keyspace takes.
     fn longest_value(&self) -> usize {
         self.max_value()
     }
 
-    /// The budget for large requests, if the cluster allows them.
+    /// The budget for large requests.
     fn request_memory(&self) -> RequestMemory {
         RequestMemory::NONE
     }
@@ -247,11 +247,6 @@ pub trait NodeView {
     /// The metadata and the reports of the nodes; nothing before the node knows its cluster.
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         None
-    }
-
-    /// The cluster's feature level, as far as this node knows.
-    fn feature_level(&self) -> u16 {
-        self.cluster().map_or(0, |cluster| cluster.metadata.feature_level)
     }
 
     /// Executes an administrative command, or only plans it. On success this node runs the new

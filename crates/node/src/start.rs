@@ -209,7 +209,6 @@ fn driver_config(options: &Options, process: u64, bootstrap: &Bootstrap) -> Conf
             evict_after: options.evict_after,
             replication_factor: options.replication_factor,
         },
-        origin_level: bootstrap.origin_level(),
         segment_bytes: options.segment_bytes,
         index_in_memory: options.engine == EngineKind::Log,
         mutation: None,

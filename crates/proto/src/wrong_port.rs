@@ -20,13 +20,14 @@ pub fn wrong_port_hint(status: &Status) -> Option<&'static str> {
         )
     });
     // HTTP/2 reads the start of a text reply, such as `-ERR`, as the length of an oversized frame.
-    if causes().any(|cause| cause.to_string().contains("frame with invalid size")) {
+    let mut http2 = causes().filter_map(|cause| cause.downcast_ref::<h2::Error>());
+    if http2.any(|error| error.reason() == Some(h2::Reason::FRAME_SIZE_ERROR)) {
         Some(
-            "wrong port, probably the Redis port or a web server; use the node's gRPC port, 50051 by default",
+            "wrong port, probably the Redis port, the peer port or a web server; use the node's gRPC port, 50051 by default",
         )
     } else if status.code() == Code::Unimplemented {
         Some(
-            "this is not the gRPC port of a kvorum node, 50051 by default, but perhaps its peer port; \
+            "this is not the gRPC port of a kvorum node, 50051 by default, \
              or the node is too old for this request",
         )
     } else if was_closed

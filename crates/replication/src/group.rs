@@ -201,11 +201,6 @@ pub trait Peers {
         LeaderPreference::Willing
     }
 
-    /// The cluster's feature level, as far as this node knows.
-    fn feature_level(&self) -> u16 {
-        kvorum_core::format::FEATURE_LEVELS.1
-    }
-
     /// The recovery epoch whose [mark](Hlc::with_mark) new entries get, as far as this node knows.
     fn stamp_epoch(&self) -> u64 {
         0

@@ -81,8 +81,7 @@ pub enum Message {
         limit: ScanLimit,
         /// Whether values are wanted.
         want: Want,
-        /// If present, the page may leave out the leading records that are not live at this time. Needs
-        /// feature level 5.
+        /// If present, the page may leave out the leading records that are not live at this time.
         skip_dead_at_ms: Option<u64>,
         /// How long the coordinator still waits.
         timeout: Duration,

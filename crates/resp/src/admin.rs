@@ -2,8 +2,7 @@
 
 use kvorum_commands::Runtime;
 use kvorum_control::{Command, KeyspaceSpec};
-use kvorum_core::format::REDIS_EXTRAS_LEVEL;
-use kvorum_core::limits::{BUSY_REPLY_THRESHOLD, DEFAULT_BUSY_REPLY_THRESHOLD};
+use kvorum_core::limits::BUSY_REPLY_THRESHOLD;
 use kvorum_core::{CachePolicy, Error, Frame, NotifyFlags, glob};
 
 use crate::arg::Arg;
@@ -68,11 +67,8 @@ fn change_cache_policy(
     let old = cache_policy(call);
     let new = spec.cache_policy(old);
     // The policy that this node knows may be outdated, so the control plane decides if it can.
-    let can_ask = call.client.transaction.is_none()
-        && !call.client.is_unassigned()
-        && call.is_strong()
-        && call.calls.node().feature_level() >= REDIS_EXTRAS_LEVEL
-        && call.calls.node().cluster().is_some();
+    let can_ask =
+        !call.client.is_unassigned() && call.is_strong() && call.calls.node().cluster().is_some();
     if spec == KeyspaceSpec::default() || new == old && !can_ask {
         return Ok(Vec::new());
     }
@@ -105,7 +101,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 15] {
         .flat_map(|layout| layout.keyspaces())
         .filter_map(|keyspace| keyspace.database);
     let databases = u32::from(numbers.fold(DATABASES - 1, u16::max)) + 1;
-    let strong_limit = call.calls.node().request_memory().max_value().filter(|_| call.is_strong());
+    let strong_limit = call.is_strong().then(|| call.calls.node().request_memory().max_value());
     [
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
@@ -130,7 +126,9 @@ pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
     let mut found = Vec::from(parameters(call));
     let cluster = call.calls.node().cluster();
     let shared = |name: &str| cluster.as_ref()?.metadata.settings.get(name).cloned();
-    found.extend(call.server.tunables.values(shared));
+    let queued =
+        |name: &str| Some(call.client.transaction.as_ref()?.deferred.tunable(name)?.to_string());
+    found.extend(call.server.tunables.values(|name| shared(name).or_else(|| queued(name))));
     let wanted = |name: &str| {
         let name = name.as_bytes();
         let matches = |pattern: &Arg| glob::matches(&pattern.as_slice().to_ascii_lowercase(), name);
@@ -206,38 +204,36 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
         notifications::check_change(call, flags)?;
         shared.push((NotifyFlags::SETTING, flags.to_string()));
     }
-    // Leaders enforce the threshold, so it is cluster state.
-    if let Some((name, ms)) = changes.iter().rfind(|(name, _)| *name == BUSY_REPLY_THRESHOLD) {
-        let value = ms.max(&0).to_string();
+    // Leaders enforce these two, so they are cluster state.
+    for name in [BUSY_REPLY_THRESHOLD, Runtime::STREAM_BLOCK_SETTING] {
+        let Some((_, value)) = changes.iter().rfind(|(changed, _)| *changed == name) else {
+            continue;
+        };
+        let value = value.max(&0).to_string();
         let cluster = call.calls.node().cluster();
-        let present = cluster.and_then(|cluster| cluster.metadata.settings.get(*name).cloned());
-        let default = DEFAULT_BUSY_REPLY_THRESHOLD.as_millis().to_string();
-        if call.client.transaction.is_some() {
-            // A transaction cannot wait for the metadata group.
-            if value != present.unwrap_or(default) {
-                let refusal = format!("{name} cannot be changed inside a transaction");
-                return Err(ErrorReply::err(refusal));
-            }
-        } else if present.is_some() || value != default {
-            // Like any first use of a feature, a change may raise the feature level.
+        let present = cluster.and_then(|cluster| cluster.metadata.settings.get(name).cloned());
+        let is_same = present.or_else(|| Tunables::default_of(name)).as_ref() == Some(&value);
+        // This node's copy may be outdated, so the control plane decides if it can.
+        if !is_same || call.client.transaction.is_none() {
             shared.push((name, value));
         }
     }
-    // Leaders trim streams. Where the cluster cannot take the setting, it stays a hint without effect.
-    if let Some((name, entries)) =
-        changes.iter().rfind(|(name, _)| *name == Runtime::STREAM_BLOCK_SETTING)
-        && call.client.transaction.is_none()
-        && call.calls.node().feature_level() >= REDIS_EXTRAS_LEVEL
-    {
-        shared.push((name, entries.max(&0).to_string()));
+    let changes_cache = cache.cache_policy(cache_policy(call)) != cache_policy(call);
+    if let Some(transaction) = &mut call.client.transaction {
+        // A transaction cannot wait for the metadata group.
+        if let Some(name) =
+            shared.first().map(|(name, _)| *name).or(changes_cache.then_some("the cache policy"))
+        {
+            return Err(ErrorReply::err(format!(
+                "{name} cannot be changed inside a transaction; nothing was executed"
+            )));
+        }
+        changes.into_iter().for_each(|(name, value)| transaction.deferred.set_tunable(name, value));
+        return call.simple("OK");
     }
     let tune = move |server: &Server| {
         changes.into_iter().for_each(|(name, value)| server.tunables.set(name, value));
     };
-    let changes_cache = cache.cache_policy(cache_policy(call)) != cache_policy(call);
-    if call.client.transaction.is_some() && (changes_cache || !shared.is_empty()) {
-        return Err(ErrorReply::err("this setting cannot be changed inside a transaction"));
-    }
     let mut commands = change_cache_policy(call, cache)?;
     for (name, value) in shared {
         call.calls.principal.note_administration(&format!("set {name} to '{value}'"));

@@ -60,14 +60,12 @@ pub(crate) enum Step {
     Late(Late),
     /// The job makes no calls, and replies once the commands before it have.
     InTurn(Box<dyn Job>),
-    /// Nothing was executed: the command runs again once the feature level is raised.
-    NeedsCollections,
 }
 
 impl Step {
     /// Whether the command goes through the queue.
     pub(crate) const fn replies_later(&self) -> bool {
-        !matches!(self, Step::Replied | Step::Silent | Step::Quit | Step::NeedsCollections)
+        !matches!(self, Step::Replied | Step::Silent | Step::Quit)
     }
 }
 

@@ -3,13 +3,10 @@
 //! In a database that has no keyspace, a command is held until the committed metadata has been read,
 //! because another node may just have created it. One read serves all commands that arrived before
 //! it. If the number is still unassigned, reads find nothing, and writes wait for its creation.
-//!
-//! The first command on collections, scripts or channels is held until the feature level is raised.
 
 use std::sync::{Arc, OnceLock};
 
 use kvorum_control::Command;
-use kvorum_core::format::COLLECTIONS_LEVEL;
 use kvorum_core::{Error, Op, Outcome};
 use kvorum_node::{NodeView, OffloadedTask};
 
@@ -26,16 +23,12 @@ pub(crate) struct ControlPlane {
     confirmed: bool,
     /// Why that read failed.
     failure: Option<Error>,
-    /// Whether the feature level allows collections. A failure lasts until more input arrives.
-    collections: Option<Outcome<()>>,
 }
 
 /// What waits for the control plane.
 pub(crate) enum Waiting {
     /// A command, for the committed metadata.
     Command(parser::Command),
-    /// A command, for the feature level.
-    Level(parser::Command),
     /// The writes of one command, for the creation of a database.
     Writes(u16, Vec<(Owner, Op)>),
 }
@@ -54,20 +47,6 @@ impl ControlPlane {
     /// Notes that input has arrived.
     pub(crate) fn invalidate(&mut self) {
         self.confirmed = false;
-        self.collections.take_if(|outcome| outcome.is_err());
-    }
-
-    /// Whether the feature level allows collections, or why it could not be raised.
-    pub(crate) fn has_collections(&mut self, node: &dyn NodeView) -> Outcome<bool> {
-        if self.collections != Some(Ok(())) && node.feature_level() >= COLLECTIONS_LEVEL {
-            self.collections = Some(Ok(()));
-        }
-        self.collections.clone().transpose().map(|raised| raised.is_some())
-    }
-
-    /// Holds a command until the feature level is raised.
-    pub(crate) fn enable_collections(&mut self, command: parser::Command, node: &dyn NodeView) {
-        self.start(Command::EnableCollections, Waiting::Level(command), node);
     }
 
     /// Fails if the metadata could not be read.
@@ -110,10 +89,8 @@ impl ControlPlane {
     pub(crate) fn finish(&mut self) -> Option<(Waiting, Outcome<()>)> {
         let outcome = self.outcome.get()?.clone();
         let waiting = self.waiting.take()?;
-        match waiting {
-            Waiting::Command(_) => self.failure = outcome.clone().err(),
-            Waiting::Level(_) => self.collections = Some(outcome.clone()),
-            Waiting::Writes(..) => {}
+        if matches!(waiting, Waiting::Command(_)) {
+            self.failure = outcome.clone().err();
         }
         Some((waiting, outcome))
     }

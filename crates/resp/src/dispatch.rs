@@ -9,8 +9,8 @@ use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::Rejection;
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{
-    feature_level, introspection, monitor, permission, plan, pubsub, redirect, strong_only,
-    transactions, unassigned,
+    introspection, monitor, permission, plan, pubsub, redirect, strong_only, transactions,
+    unassigned,
 };
 
 /// Bytes of an unknown command that its error repeats.
@@ -85,7 +85,6 @@ pub(crate) fn rejected(
     max_value: usize,
     memory: &RequestMemory,
 ) -> ErrorReply {
-    let setting = memory.setting();
     let error = match rejection {
         Rejection::Argument(index, len) if command.is_key(index) => {
             Error::invalid(format!("key is {len} bytes long; the limit is {}", limits::MAX_KEY))
@@ -95,7 +94,7 @@ pub(crate) fn rejected(
             Ok(()) => Error::invalid(format!("an argument of {len} bytes is too long")),
         },
         Rejection::Command(limit) => Error::invalid(format!(
-            "the arguments are larger than {limit} bytes together ({setting})"
+            "the arguments are larger than {limit} bytes together (see request_memory)"
         )),
         Rejection::Count(count) => Error::invalid(format!(
             "the command has {count} arguments; the limit is {}",
@@ -114,11 +113,6 @@ pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
     }
     if let Err(error) = admit(call) {
         return Err(call.client.reject(call.command, error));
-    }
-    match feature_level::must_wait(call) {
-        Ok(false) => {}
-        Ok(true) => return Ok(Step::NeedsCollections),
-        Err(error) => return Err(call.client.refuse(call.command, error)),
     }
     call.is_admitted = true;
     monitor::observe(call);

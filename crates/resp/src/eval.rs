@@ -5,6 +5,7 @@ use kvorum_commands::{Plan, Spec, parse_integer};
 use kvorum_core::Command;
 use kvorum_node::NodeView;
 
+use crate::deferred::Deferred;
 use crate::error::ErrorReply;
 use crate::script_cache;
 
@@ -17,6 +18,7 @@ pub(crate) fn plan(
     mut args: Vec<Bytes>,
     max_value: usize,
     node: &dyn NodeView,
+    deferred: Option<&mut Deferred>,
 ) -> Result<Plan, ErrorReply> {
     let [name, script, count, rest @ ..] = &mut *args else {
         return Err(ErrorReply::arity(spec.name));
@@ -28,14 +30,18 @@ pub(crate) fn plan(
     check_key_count(parse_integer(count).ok_or_else(ErrorReply::not_an_integer)?, rest.len())?;
     let source = if by_sha {
         *script = script.to_ascii_lowercase().into();
-        node.script(script).ok_or_else(no_script)?
+        let queued = deferred.and_then(|deferred| deferred.script(script));
+        queued.or_else(|| node.script(script)).ok_or_else(no_script)?
     } else {
         kvorum_core::limits::check_value(script.len(), node.max_value())?;
         let sha = Bytes::from(kvorum_script::sha1(script));
         let source = std::mem::replace(script, sha.clone());
         if node.script(&sha).is_none() {
             script_cache::check(&source)?;
-            node.cache_script(sha, source.clone());
+            match deferred {
+                Some(deferred) => deferred.cache_script(sha, source.clone(), false),
+                None => node.cache_script(sha, source.clone()),
+            }
         }
         source
     };

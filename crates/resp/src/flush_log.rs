@@ -5,7 +5,6 @@
 //! for a new millisecond, so that no write acknowledged before it shares its own.
 
 use kvorum_auth::Erasure;
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Action, Answer, Command, Executed, KeyspaceId, Outcome, Output, Reply, Txn, Verbs, Version,
 };
@@ -182,30 +181,26 @@ struct Entry {
     executed: bool,
     /// Not all of it is known to have been executed.
     failed: bool,
-    script: ScriptFlush,
-}
-
-/// What the answer has said about a script's flush.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ScriptFlush {
-    Reported,
-    /// Not so far, and every leader would report one.
-    Absent,
-    /// Not so far, but the leader may run an older release, which reports none.
-    Unknown,
+    /// The answer has said that a script flushed.
+    has_script_flushed: bool,
 }
 
 impl Entry {
     fn new(calls: &Calls<'_, '_>, action: &'static str, keyspaces: &[KeyspaceId]) -> Entry {
         let erasure = erasure_of(calls, action, keyspaces);
-        let is_reported = calls.node().feature_level() >= SEALING_LEVEL;
-        let script = if is_reported { ScriptFlush::Absent } else { ScriptFlush::Unknown };
-        Entry { erasure, stamped_ms: None, answered: false, executed: false, failed: false, script }
+        Entry {
+            erasure,
+            stamped_ms: None,
+            answered: false,
+            executed: false,
+            failed: false,
+            has_script_flushed: false,
+        }
     }
 
     fn observe(&mut self, outcome: &Outcome<Reply>, now_ms: u64) {
         if matches!(outcome, Ok(Reply::Txn(answer)) if has_flushed(answer)) {
-            self.script = ScriptFlush::Reported;
+            self.has_script_flushed = true;
         }
         let version = match outcome {
             Ok(Reply::Written { version, .. }) => Some(*version),
@@ -230,8 +225,7 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let is_done = self.answered && !self.failed;
-        let script = (self.erasure.action == SCRIPT).then_some(self.script);
-        if is_done && script == Some(ScriptFlush::Absent) {
+        if is_done && self.erasure.action == SCRIPT && !self.has_script_flushed {
             return self.erasure.log_outcome(Some(Executed::No));
         }
         if let Some(stamped_ms) = self.stamped_ms {
@@ -242,7 +236,7 @@ impl Drop for Entry {
         let failure = if self.answered && !self.executed {
             Some(Executed::No)
         } else {
-            (!is_done || script == Some(ScriptFlush::Unknown)).then_some(Executed::Unknown)
+            (!is_done).then_some(Executed::Unknown)
         };
         self.erasure.log_outcome(failure);
     }

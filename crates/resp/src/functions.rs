@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::{Fence, FunctionChange};
-use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
 use kvorum_node::{NodeView, PendingPlan, await_fences, propagate};
 
@@ -119,7 +118,6 @@ pub(crate) fn needs_metadata(
         server.functions.get(node).is_ok_and(|all| all.callee(name.as_slice()).is_some())
     };
     match command.name {
-        "function|flush" if node.feature_level() < REDIS_EXTRAS_LEVEL => false,
         "function|list" | "function|dump" | "function|flush" => node.cluster().is_some(),
         "fcall" | "fcall_ro" => node.cluster().is_some() && !args.get(1).is_none_or(is_known),
         _ => false,
@@ -206,9 +204,7 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
         [_] => return Err(ErrorReply::err("FUNCTION FLUSH only supports SYNC|ASYNC option")),
         _ => return Err(too_many_arguments(call)),
     }
-    if call.calls.node().feature_level() < REDIS_EXTRAS_LEVEL
-        || committed(call)?.libraries.is_empty()
-    {
+    if committed(call)?.libraries.is_empty() {
         call.simple("OK")
     } else {
         change(call, FunctionChange::Flush)

@@ -1,14 +1,14 @@
 //! Commands on several keys: MGET, MSET, DEL, EXISTS.
 //!
 //! A command is one transaction if its keyspace allows one over its keys. Otherwise, or if the
-//! transaction is refused for its size or after a split, each key is a separate operation.
+//! transaction is refused after a split, each key is a separate operation.
 
 use std::vec;
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Change, Error, Executed, Expiry, Frame, Item, Op, Outcome, Reply,
-    RequestLimits, Slot, Step as TxnStep, Txn, Want, limits, mutated,
+    Action, Answer, Error, Executed, Expiry, Frame, Item, Op, Outcome, Reply, Slot,
+    Step as TxnStep, Txn, Want, limits, mutated,
 };
 
 use crate::arg::Arg;
@@ -18,8 +18,6 @@ use crate::mutation::Mutation;
 use crate::plan;
 use crate::queue::{Calls, Collected, Finish, Job, Target};
 
-/// A transaction that logs this many bytes fits even the smallest `segment_size`.
-const ALWAYS_FITS: usize = 24 << 10;
 /// Operations of one command that run at the same time.
 pub(crate) const WINDOW: usize = 512;
 
@@ -49,12 +47,10 @@ pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
     start(call, Kind::Exists, 1)
 }
 
-/// Whether the command has several keys, and one transaction may span them and hold its `bytes`.
-fn can_be_atomic(call: &Call<'_, '_>, step: usize, bytes: usize) -> bool {
+/// Whether the command has several keys, and one transaction may span them.
+fn can_be_atomic(call: &Call<'_, '_>, step: usize) -> bool {
     let mut slots = call.args_from(1).iter().step_by(step).map(|key| Slot::of(key.as_slice()));
-    let is_small = slots.len() <= limits::MAX_TXN_OPS && bytes <= limits::MAX_STRONG_WRITE;
     slots.len() > 1
-        && (is_small || call.calls.node().request_memory().is_enabled())
         && call.is_strong()
         && (!call.is_sharded() || slots.next().is_some_and(|first| slots.all(|slot| slot == first)))
 }
@@ -63,16 +59,12 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
     for key in call.args_from(1).iter().step_by(step) {
         limits::check_key_len(key.as_slice())?;
     }
-    let bytes: usize = call.args_from(1).iter().map(Arg::len).sum();
-    let atomic = can_be_atomic(call, step, bytes);
-    let small = RequestLimits::SMALL;
-    let is_large = call.args.len() > small.arguments || bytes > small.argument_bytes;
+    let atomic = can_be_atomic(call, step);
     let args: Vec<Bytes> = call.args.iter_mut().skip(1).map(Arg::take).collect();
     let keys = args.len() / step;
     let mut many = MultiKey {
         kind,
         atomic,
-        is_large,
         aim: call.client.aim(call.calls.node()),
         keys,
         args: args.into_iter(),
@@ -86,12 +78,10 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         failure: None,
     };
     let barrier = if atomic {
-        let large_reply = call.calls.node().request_memory().is_enabled();
-        let txn = Txn { large_reply, ..many.transaction(step) };
-        let overhead: usize = txn.then.iter().map(|step| step.key.len() + Change::OVERHEAD).sum();
+        let txn = Txn { large_reply: true, ..many.transaction(step) };
         call.calls.submit(many.aim, Op::Txn(txn), 0);
         // It may have to be repeated key by key. The scheduler keeps that in order for reads.
-        kind.writes() && bytes + overhead > ALWAYS_FITS
+        many.is_long_delete()
     } else {
         many.submit(&mut call.calls);
         false
@@ -119,8 +109,6 @@ struct MultiKey {
     kind: Kind,
     /// It runs as one transaction.
     atomic: bool,
-    /// It exceeds the limits below feature level 5.
-    is_large: bool,
     aim: Target,
     keys: usize,
     args: vec::IntoIter<Bytes>,
@@ -146,6 +134,11 @@ enum Failure {
 }
 
 impl MultiKey {
+    /// A full store may refuse so long a delete, and still have room for single ones, which free more.
+    fn is_long_delete(&self) -> bool {
+        self.kind == Kind::Delete && self.keys > limits::MAX_TXN_OPS
+    }
+
     fn transaction(&self, step: usize) -> Txn {
         let mut then = Vec::with_capacity(self.keys);
         then.extend(self.args.as_slice().chunks(step).filter_map(|args| {
@@ -177,14 +170,10 @@ impl MultiKey {
             }
             Ok(other) => self.failure = Some(Failure::Unexpected(unexpected(&other))),
             Err(Error::CrossSlot) => return false,
-            // Older releases ran such a write key by key if it did not fit into the log.
-            Err(Error::Invalid(_)) if self.kind.writes() && !self.is_large => return false,
-            // Older releases also ran so long a delete key by key. A full store may have room for
-            // single deletes, which then free more.
             Err(
                 Error::DiskFull { executed: Executed::No }
                 | Error::IndexFull { executed: Executed::No },
-            ) if self.kind == Kind::Delete && self.keys > limits::MAX_TXN_OPS => return false,
+            ) if self.is_long_delete() => return false,
             Err(error) => self.fail(error),
         }
         true

@@ -48,7 +48,7 @@ pub(crate) fn freq(call: &mut Call<'_, '_>) -> Handled {
 }
 
 fn inspect(call: &mut Call<'_, '_>, want: Want, render: Render) -> Handled {
-    if call.is_strong() && call.calls.has_collections() == Ok(true) {
+    if call.is_strong() {
         return plan::run(call);
     }
     let key = call.key(2)?;

@@ -45,8 +45,7 @@ fn command<'a>(input: &mut &'a [u8], max_value: usize) -> Option<Plain<'a>> {
     if !is_set && !is_get {
         return None;
     }
-    // The empty key depends on the feature level.
-    let key = short_bulk(input, max_value.min(limits::MAX_KEY)).filter(|key| !key.is_empty())?;
+    let key = short_bulk(input, max_value.min(limits::MAX_KEY))?;
     let value = if is_set { Some(short_bulk(input, max_value)?) } else { None };
     Some((key, value))
 }

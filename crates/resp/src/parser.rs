@@ -326,7 +326,7 @@ impl Parser {
     /// Checks whether the next argument, of this many bytes, is kept.
     fn admit(&mut self, len: usize, max_value: usize) -> Result<(), Rejection> {
         let memory = self.memory.memory();
-        if len > max_value && Some(len) > memory.max_value().filter(|_| self.allows_long_values) {
+        if len > max_value && (!self.allows_long_values || len > memory.max_value()) {
             return Err(Rejection::Argument(self.args.len(), len));
         }
         let RequestLimits { arguments, argument_bytes, .. } = *memory.limits();
@@ -335,7 +335,7 @@ impl Parser {
             return Err(Rejection::Count(self.missing + 1));
         }
         let small = max_value + COMMAND_SLACK;
-        let limit = if memory.is_enabled() { argument_bytes.max(small) } else { small };
+        let limit = argument_bytes.max(small);
         if self.held + len + ARG_OVERHEAD > limit {
             return Err(Rejection::Command(limit));
         }

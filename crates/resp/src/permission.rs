@@ -81,8 +81,8 @@ fn check_flush(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Checks keys ahead of their requests where a command has several requests, or may raise the
-/// feature level or fill the script cache.
+/// Checks keys ahead of their requests where a command has several requests, or may fill the
+/// script cache.
 fn check_keys(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     let command = call.command;
     let is_variadic = |keys: &&KeySpec| matches!(keys.find, FindKeys::Range { last: ..0, .. });

@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use kvorum_commands::{Invocation, Plan, Render, blocking_timeout};
-use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
     Action, Answer, Done, Item, KeyspaceId, Op, Outcome, Output, Reply, Slot, Step as TxnStep, Txn,
     Want,
@@ -49,25 +48,16 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
         return functions::plan(args, call);
     }
     if call.command.is_script() {
-        return eval::plan(spec, args, call.max_value, call.calls.node());
+        let deferred = call.client.transaction.as_mut().map(|open| &mut open.deferred);
+        return eval::plan(spec, args, call.max_value, call.calls.node(), deferred);
     }
     if name == "copy" {
         remove_own_database(&mut args, call.client.entry.profile().database);
     }
     // A lone `Read` becomes a plain get, which an eventual keyspace can answer.
-    let reads_ranges = !spec.writes()
-        && !call.command.is_interpreted()
-        && call.is_strong()
-        && call.calls.node().request_memory().is_enabled();
+    let reads_ranges = !spec.writes() && !call.command.is_interpreted() && call.is_strong();
     let now_ms = call.calls.now().wall_ms;
-    let plan = spec.plan(Invocation { args, now_ms, max_value: call.max_value, reads_ranges })?;
-    if name == "set"
-        && plan.txn.has_commands()
-        && call.calls.node().feature_level() < REDIS_EXTRAS_LEVEL
-    {
-        return Err(needs_upgrade("SET with a comparison").into());
-    }
-    Ok(plan)
+    spec.plan(Invocation { args, now_ms, max_value: call.max_value, reads_ranges })
 }
 
 /// Removes COPY's `DB number` options that name the selected database.

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
     Consistency, Denial, Frame, KeyspaceId, Mono, Now, Op, Outcome, Permissions, Reply, Request,
 };
@@ -118,9 +117,8 @@ impl Collected {
         let memory = node.request_memory();
         let limit = memory.limits().reply.max(MAX_REPLY);
         if self.0 > limit {
-            let setting = memory.setting();
             let text = format!(
-                "the reply would be more than {limit} bytes ({setting}); ask for fewer keys"
+                "the reply would be more than {limit} bytes (see request_memory); ask for fewer keys"
             );
             return Err(kvorum_core::Error::invalid(text));
         }
@@ -196,13 +194,6 @@ impl Calls<'_, '_> {
         if let Err(error) = self.principal.admit(aim.keyspace, &mut op, self.now, node) {
             return self.scheduler.finish(owner, Err(error));
         }
-        // Older replicas of an eventual keyspace would get it without a leader's check.
-        if op.key().is_some_and(Bytes::is_empty)
-            && op.is_write()
-            && node.feature_level() < REDIS_EXTRAS_LEVEL
-        {
-            return self.scheduler.finish(owner, Err(needs_upgrade("the empty key")));
-        }
         if let Some(number) = unassigned_number(aim.keyspace) {
             if let Err(error) = self.submit_unassigned(aim.keyspace, number, owner, op) {
                 self.scheduler.finish(owner, Err(error));
@@ -257,11 +248,6 @@ impl Calls<'_, '_> {
     /// Fails if a database that is unassigned on this node may exist elsewhere.
     pub(crate) fn check_unassigned(&self) -> Outcome<()> {
         self.control.check()
-    }
-
-    /// Whether the feature level allows collections, or why it could not be raised.
-    pub(crate) fn has_collections(&mut self) -> Outcome<bool> {
-        self.control.has_collections(self.port.node())
     }
 
     /// Delays the start of the connection's next call.

@@ -108,7 +108,7 @@ impl CommandRunner {
             .execute_as(author.identity, Some(&keyspace), &mut encode(words), &mut port)
             .map_err(refused)?;
         let mut executed = Executed::No;
-        let mut has_written_key = false;
+        let mut is_evaluated = false;
         while session.output().is_empty() {
             if calls.is_empty() {
                 let stalled = || CommandFailure::new("ERR", "the command gave no reply", executed);
@@ -123,15 +123,20 @@ impl CommandRunner {
                 {
                     executed = Executed::Unknown;
                 }
-                has_written_key |= matches!(outcome, Ok(Reply::Written { .. } | Reply::Batch(_)));
+                is_evaluated = matches!(outcome, Ok(Reply::Txn(_)));
                 session.complete(id, outcome, &mut Port::new(node, &mut next_call, &mut calls));
             }
         }
         let reply = take_reply(&mut session, executed)?;
         let Some(line) = reply.strip_prefix(b"-") else { return Ok(reply) };
-        // A script can write and then return any error, and one request of several can fail alone.
-        let is_atomic = next_call == 1 && !has_written_key && !command.is_script();
-        Err(parse_failure(String::from_utf8_lossy(line).trim_end(), is_atomic, executed))
+        let (code, text) = split_error(line);
+        // The leader undoes a command that ends in an error. But a script can write and then return
+        // any error, and one request of several can fail alone.
+        let is_undone = is_evaluated
+            && next_call == 1
+            && !command.is_script()
+            && text != ErrorReply::incomplete().text;
+        Err(CommandFailure::new(code, &text, if is_undone { Executed::No } else { executed }))
     }
 }
 
@@ -141,14 +146,13 @@ impl fmt::Debug for CommandRunner {
     }
 }
 
-fn parse_failure(line: &str, is_atomic: bool, executed: Executed) -> CommandFailure {
+/// The code and the text of an error line.
+fn split_error(line: &[u8]) -> (&'static str, String) {
+    let line = String::from_utf8_lossy(line);
+    let line = line.trim_end();
     let (first, rest) = line.split_once(' ').unwrap_or_default();
     let known = CODES.into_iter().find(|code| *code == first);
-    let (code, text) = known.map_or(("ERR", line), |code| (code, rest));
-    // An error without an outcome is redis-server's text for a command that is wrong in itself.
-    let has_outcome = text.contains("executed") || text.contains("unknown");
-    let is_refusal = is_atomic && (!has_outcome || text.ends_with(CommandFailure::NOT_EXECUTED));
-    CommandFailure::new(code, text, if is_refusal { Executed::No } else { executed })
+    known.map_or_else(|| ("ERR", line.to_owned()), |code| (code, rest.to_owned()))
 }
 
 /// Finds a command that can run without a connection.

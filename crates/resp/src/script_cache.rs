@@ -16,12 +16,12 @@ pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
     }
     // A read-only user's scripts are evicted first, so that they do not push out those of others.
     let loaded = !call.calls.principal.is_read_only();
-    broker.cache_script(sha.as_bytes(), &source, loaded, now);
-    if call.client.transaction.is_some() {
-        // It is cached when queued, so that an EVALSHA in the same transaction finds it.
+    if let Some(transaction) = &mut call.client.transaction {
+        transaction.deferred.cache_script(sha.clone().into(), source, loaded);
         call.reply.bulk(sha.as_bytes());
         return Ok(Step::Replied);
     }
+    broker.cache_script(sha.as_bytes(), &source, loaded, now);
     Ok(when_confirmed(call, &broker, move |finish| finish.out.bulk(sha.as_bytes())))
 }
 
@@ -37,7 +37,9 @@ pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
     let shas = call.args.get(2..).unwrap_or_default();
     call.reply.array(shas.len());
     for sha in shas {
-        call.reply.integer(broker.script(&sha.as_slice().to_ascii_lowercase()).is_some().into());
+        let sha = sha.as_slice().to_ascii_lowercase();
+        let queued = call.client.transaction.as_ref().and_then(|open| open.deferred.script(&sha));
+        call.reply.integer(queued.or_else(|| broker.script(&sha)).is_some().into());
     }
     Ok(Step::Replied)
 }

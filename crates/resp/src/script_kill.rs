@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_core::format::SUSPENSION_LEVEL;
 use kvorum_core::{KeyspaceId, Mode, Op, Outcome, PartitionId, Reply};
 
 use crate::call::{Call, Handled, Step};
@@ -16,8 +15,8 @@ const WINDOW: usize = 256;
 pub(crate) fn kill(call: &mut Call<'_, '_>) -> Handled {
     let node = call.calls.node();
     let layout = node.layout().ok_or_else(layout_unknown)?;
-    // Below this level a script ends within a second, and a transaction cannot wait for other nodes.
-    if node.feature_level() < SUSPENSION_LEVEL || call.client.transaction.is_some() {
+    // A transaction cannot wait for other nodes.
+    if call.client.transaction.is_some() {
         return Err(not_busy());
     }
     let strong = layout.keyspaces().iter().filter(|keyspace| keyspace.mode == Mode::Strong);

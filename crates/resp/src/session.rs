@@ -197,9 +197,9 @@ impl Session {
         self.out.len() >= self.budget.output_limit()
     }
 
-    /// Takes large commands once the cluster allows them. Its level never goes down.
-    fn follow_feature_level(&mut self, node: &dyn NodeView) {
-        if !self.memory.memory().is_enabled() {
+    /// Draws on the node's budget for large requests, from the first input on.
+    fn adopt_request_memory(&mut self, node: &dyn NodeView) {
+        if self.memory.memory().is_none() {
             let memory = node.request_memory();
             self.parser.set_memory(&memory);
             self.memory = memory.reservation();
@@ -211,20 +211,20 @@ impl Session {
         // Written bytes may stay allocated until nothing waits.
         self.unwritten = if self.out.len() == 0 { 0 } else { self.unwritten.max(self.out.len()) };
         let held = [self.queue.reply_bytes(), self.unwritten];
-        let bytes = held.into_iter().filter(|bytes| self.is_reserved(*bytes)).sum();
+        let bytes = held.into_iter().filter(|bytes| Session::is_reserved(*bytes)).sum();
         self.memory.force(bytes);
     }
 
     /// Whether replies of this size count against the budget for large requests.
-    const fn is_reserved(&self, bytes: usize) -> bool {
-        bytes > RequestLimits::SMALL.reply && self.memory.memory().is_enabled()
+    const fn is_reserved(bytes: usize) -> bool {
+        bytes > RequestLimits::SMALL.reply
     }
 
     /// Adopts the changes of the user and the cluster.
     fn refresh(&mut self, node: &dyn NodeView) {
         self.principal.renew();
         self.follow_layout(node);
-        self.follow_feature_level(node);
+        self.adopt_request_memory(node);
     }
 
     /// Executes the complete commands of `input` as far as there is room.
@@ -248,11 +248,7 @@ impl Session {
                 Ok(Some(command)) => {
                     let followed = !input.is_empty();
                     let confirmed = self.queue.control.is_confirmed();
-                    self.run(
-                        command,
-                        Arrival { now, max_value, followed, confirmed, counted: false },
-                        port,
-                    );
+                    self.run(command, Arrival { now, max_value, followed, confirmed }, port);
                 }
                 // If the login resumed before the end of this command, it would be called too long.
                 Ok(None)
@@ -371,7 +367,7 @@ impl Session {
         if let Some(command) = self.held.take_if(|_| has_room && self.queue.is_empty()) {
             self.principal.renew();
             self.follow_layout(port.node());
-            self.resume(command, self.queue.control.is_confirmed(), false, port);
+            self.resume(command, self.queue.control.is_confirmed(), port);
         }
         self.limit_logged_out_backlog();
         let mut input = BytesMut::new();
@@ -397,7 +393,7 @@ impl Session {
             self.closing = true;
             return;
         }
-        let Arrival { now, max_value, followed, confirmed, counted } = arrival;
+        let Arrival { now, max_value, followed, confirmed } = arrival;
         let found = lookup(&parsed.args);
         // It may be too long only because its login is suspended, so the error must name that now.
         let is_refused = parsed.rejected.is_some() && self.principal.suspension().is_some();
@@ -419,7 +415,7 @@ impl Session {
             return self.queue.control.confirm(parsed, port.node());
         }
         let weight = parsed.args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
-        let strong_limit = self.memory.memory().max_value().unwrap_or(max_value);
+        let strong_limit = self.memory.memory().max_value();
         let mut max_value = max_value;
         // The parser knows neither the command nor the keyspace, and most commands are below any limit.
         if weight > max_value.min(strong_limit) || parsed.rejected.is_some() {
@@ -440,9 +436,7 @@ impl Session {
         if skipped {
             self.client.replies = Replies::On;
         }
-        if !counted {
-            self.server.meters.received(found.index, 1);
-        }
+        self.server.meters.received(found.index, 1);
         let command = found.command.as_ref().ok().copied();
         self.client.last_command = command.map(|command| command.name);
         let mut trace = command.map(|command| self.trace(command, &parsed.args, now.mono));
@@ -501,12 +495,6 @@ impl Session {
                 self.dismiss(trace, handled.is_err());
             }
         }
-        if matches!(handled, Ok(Step::NeedsCollections)) {
-            if skipped {
-                self.client.replies = Replies::SkipNext;
-            }
-            return self.queue.control.enable_collections(parsed, port.node());
-        }
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };
         let mute = (skipped || self.client.replies == Replies::Off)
@@ -552,8 +540,6 @@ struct Arrival {
     followed: bool,
     /// The metadata was read after it arrived.
     confirmed: bool,
-    /// The statistics include it already.
-    counted: bool,
 }
 
 impl kvorum_node::Session for Session {
@@ -653,8 +639,9 @@ impl kvorum_node::Session for Session {
     fn buffered_bytes(&self) -> usize {
         // Values count twice, because encoding copies them. Large replies have a budget of their own.
         let unencoded = self.queue.reply_bytes();
-        let unencoded = if self.is_reserved(unencoded) { 0 } else { unencoded };
-        let streamed = if self.is_reserved(self.unwritten) { 0 } else { self.out.streamed_len() };
+        let unencoded = if Session::is_reserved(unencoded) { 0 } else { unencoded };
+        let streamed =
+            if Session::is_reserved(self.unwritten) { 0 } else { self.out.streamed_len() };
         let replies = 2 * unencoded + streamed + self.client.subscriptions.backlog();
         self.input_bytes() + replies + self.client.entry.pushes.backlog().unwrap_or(0)
     }

@@ -250,7 +250,7 @@ fn dialogues_pass_with_any_chunk_size() {
 #[test]
 fn large_command_times_out_behind_unread_replies() {
     let mut world = World::new();
-    world.request_memory = RequestMemory::new(1 << 30);
+    world.request_memory = Some(RequestMemory::new(1 << 30));
     let mut connection = connect();
     let set = |key: &str, len: usize, sent: usize| {
         format!("*3\r\n$3\r\nSET\r\n$1\r\n{key}\r\n${len}\r\n{}", "v".repeat(sent))
@@ -262,7 +262,7 @@ fn large_command_times_out_behind_unread_replies() {
     while !connection.calls.is_empty() {
         connection.answer(&world);
     }
-    assert!(world.request_memory.used() > 0);
+    assert!(world.request_memory.as_ref().unwrap().used() > 0);
     assert!(connection.session.idle_timeout().is_some());
 }
 
@@ -351,18 +351,34 @@ fn cross_slot_transaction_is_rejected_early() {
 }
 
 #[test]
-fn what_waits_for_exec_has_limits() {
-    let world = World::new();
+#[ignore = "slow"]
+fn transaction_has_a_limit_of_steps() {
+    let mut world = World::new();
+    world.request_memory = Some(RequestMemory::new(4 << 30));
     // Each of these is one step.
     for command in ["INCR n\r\n", "SET n 1\r\n", "GET n\r\n"] {
-        let many = format!("MULTI\r\n{}EXEC\r\n", command.repeat(65537));
+        let many = format!("MULTI\r\n{}EXEC\r\n", command.repeat(2_000_001));
         let replies = talk(&world, many.as_bytes());
-        assert!(replies.contains("-ERR a transaction has at most 65536 steps"), "{command}");
-        assert_eq!(replies.matches("+QUEUED").count(), 65536);
+        assert!(replies.contains("-ERR a transaction has at most 2000000 steps"), "{command}");
+        assert_eq!(replies.matches("+QUEUED").count(), 2_000_000);
         assert!(
             replies.ends_with("-EXECABORT Transaction discarded because of previous errors.\\r\\n")
         );
     }
+}
+
+#[test]
+fn command_has_a_limit_of_arguments() {
+    let command = format!("*2000001\r\n$3\r\nDEL\r\n{}PING\r\n", "$1\r\na\r\n".repeat(2_000_000));
+    assert_eq!(
+        talk(&World::new(), command.as_bytes()),
+        "-ERR the command has 2000001 arguments; the limit is 2000000; nothing was executed\\r\\n+PONG\\r\\n"
+    );
+}
+
+#[test]
+fn transaction_has_a_limit_of_bytes() {
+    let world = World::new();
     let value = "v".repeat(1 << 20);
     let large = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
     let replies = talk(&world, format!("MULTI\r\n{}", large.repeat(9)).as_bytes());

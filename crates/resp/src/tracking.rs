@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_commands::KeySpec;
-use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{Consistency, KeyspaceId, Layout, Mode, Output, Reply, Verbs, Version, limits};
 use kvorum_node::NodeView;
 
@@ -106,7 +105,7 @@ pub(crate) fn must_wait(
     if !broadcasts && (client.tracking.is_none() || !command.touches_data()) {
         return false;
     }
-    let Some(layout) = node.layout().filter(|_| node.feature_level() >= FEED_LEVEL) else {
+    let Some(layout) = node.layout() else {
         return false;
     };
     let selected = has_feed(client, node).then_some(client.keyspace);
@@ -207,7 +206,7 @@ pub(crate) fn written_version(command: &Command, reply: &Reply) -> Option<Writte
 
 /// Whether every change after a read of this connection shows in a feed.
 fn has_feed(client: &Client, node: &dyn NodeView) -> bool {
-    let layout = node.layout().filter(|_| node.feature_level() >= FEED_LEVEL);
+    let layout = node.layout();
     layout.as_ref().and_then(|layout| layout.keyspace(client.keyspace)).is_some_and(|keyspace| {
         keyspace.mode == Mode::Strong
             && !matches!(client.read.unwrap_or(keyspace.read), Consistency::Stale { .. })

@@ -18,8 +18,8 @@ use kvorum_core::{
 
 use crate::call::{Call, Handled, Step};
 use crate::database::unassigned_number;
+use crate::deferred::Deferred;
 use crate::error::{ErrorReply, layout_unknown, unexpected};
-use crate::feature_level::{LevelNeed, need_of_interpreted};
 use crate::meters::Lookups;
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
@@ -46,8 +46,7 @@ pub(crate) struct Transaction {
     scripts: BTreeSet<(Bytes, bool)>,
     /// The names of its commands, which EXEC checks again: the user's rules may have changed.
     names: BTreeSet<&'static str>,
-    /// What its interpreted commands need of the feature level.
-    interpreted: LevelNeed,
+    pub(crate) deferred: Deferred,
     /// A command could not be queued: nothing will be executed.
     aborted: bool,
     /// Empty while it is within the small limits.
@@ -125,8 +124,6 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
 
 /// Keeps a command for EXEC.
 pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
-    let is_interpreted = call.command.is_interpreted() && !is_said_at_once(call.command);
-    let need = if is_interpreted { need_of_interpreted(call) } else { LevelNeed::None };
     let queued = understood(call);
     let sharded = call.is_sharded();
     let Some(transaction) = &mut call.client.transaction else {
@@ -140,7 +137,6 @@ pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
     if !transaction.aborted {
         transaction.rows.push(call.command);
     }
-    transaction.interpreted = transaction.interpreted.max(need);
     call.simple("QUEUED")
 }
 
@@ -187,17 +183,6 @@ impl Transaction {
         self.rows.iter().any(|row| row.changes_anything())
     }
 
-    /// What its EXEC needs of the feature level. Older releases accept fewer steps and comparisons.
-    pub(crate) fn level_need(&self, watched: usize) -> LevelNeed {
-        if self.aborted {
-            LevelNeed::None
-        } else if self.operations + watched > limits::MAX_TXN_OPS {
-            self.interpreted.max(LevelNeed::CheckedBefore)
-        } else {
-            self.interpreted
-        }
-    }
-
     fn add(&mut self, mut queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
         let mut bytes = 64 + if let Queued::Said(reply) = &queued { reply.len() } else { 0 };
         if let Queued::Plan(Plan { txn, .. }) = &mut queued {
@@ -212,6 +197,7 @@ impl Transaction {
             bytes += txn.weight();
         }
         self.bytes += bytes;
+        let bytes = self.bytes + self.deferred.bytes();
         let memory = self.memory.memory();
         let RequestLimits { arguments: most, argument_bytes, .. } = *memory.limits();
         if self.operations > most || self.queued.len() >= most {
@@ -221,18 +207,19 @@ impl Transaction {
             );
             return Err(ErrorReply::err(text));
         }
-        if self.bytes > argument_bytes {
-            let setting = memory.setting();
+        if bytes > argument_bytes {
             let text = format!(
-                "a transaction holds at most {argument_bytes} bytes ({setting}); this command exceeds that, and \
+                "a transaction holds at most {argument_bytes} bytes (see request_memory); this command exceeds that, and \
                  EXEC will execute nothing"
             );
             return Err(ErrorReply::err(text));
         }
-        if !self.aborted {
+        if self.aborted {
+            self.deferred = Deferred::default();
+        } else {
             let small = RequestLimits::SMALL;
-            if self.bytes > small.argument_bytes || self.queued.len() > small.arguments {
-                self.memory.resize(self.bytes + self.queued.len() * QUEUED_OVERHEAD)?;
+            if bytes > small.argument_bytes || self.queued.len() > small.arguments {
+                self.memory.resize(bytes + self.queued.len() * QUEUED_OVERHEAD)?;
             }
             self.queued.push(queued);
         }
@@ -255,6 +242,7 @@ impl Transaction {
         self.aborted = true;
         self.queued = Vec::new();
         self.rows = Vec::new();
+        self.deferred = Deferred::default();
         self.memory.force(0);
     }
 }
@@ -304,8 +292,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     // The router reserves the memory from here on.
     drop(transaction.memory);
     let compare = watched.into_iter().map(|watched| watched.unchanged).collect();
-    let large_reply = call.calls.node().request_memory().is_enabled();
-    let mut txn = Txn { compare, large_reply, ..Txn::default() };
+    let mut txn = Txn { compare, large_reply: true, ..Txn::default() };
     let mut parts = Vec::with_capacity(transaction.queued.len());
     for queued in transaction.queued {
         parts.push(match queued {
@@ -328,6 +315,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
         for (row, part) in transaction.rows.iter().zip(&parts) {
             call.server.meters.executed(row, 1, 0, matches!(part, Part::Wrong(_)));
         }
+        transaction.deferred.apply(call.server, call.calls.node());
         return say_at_once(parts, call);
     };
     if call.is_sharded() && txn.keys().any(|key| Slot::of(key) != slot) {
@@ -340,25 +328,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let written = written(&txn);
     let flush = flush_log::action_of(&txn, call);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
-    let job = Box::new(Exec { parts, rows: transaction.rows, written, outcome: None });
+    let Transaction { rows, deferred, .. } = transaction;
+    let job = Box::new(Exec { parts, rows, deferred, written, outcome: None });
     Ok(Step::Job(flush_log::logged_if(call, flush, job)))
-}
-
-/// Makes the permission checks of EXEC, and leaves the transaction open.
-pub(crate) fn authorize_queued(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
-    let Some(transaction) = &call.client.transaction else { return Ok(()) };
-    transaction.names.iter().try_for_each(|name| acl::check_name(call.calls.principal, name))?;
-    let compare = call.client.watched.iter().map(|watched| watched.unchanged.clone()).collect();
-    let mut txn = Txn { compare, ..Txn::default() };
-    for queued in &transaction.queued {
-        if let Queued::Plan(plan) = queued {
-            append(&mut txn, plan.txn.clone());
-        }
-    }
-    route_keyless(&mut txn);
-    Ok(call.calls.check(call.client.keyspace, |permissions, keyspace| {
-        permissions.check_transaction(keyspace, &txn)
-    })?)
 }
 
 /// Adds the transaction of one command as the next step.
@@ -409,6 +381,7 @@ enum Part {
 struct Exec {
     parts: Vec<Part>,
     rows: Vec<&'static Command>,
+    deferred: Deferred,
     /// The slot that it may change.
     written: Option<Slot>,
     outcome: Option<Outcome<Reply>>,
@@ -431,6 +404,7 @@ impl Job for Exec {
             finish.out.null_array();
             return Ok(());
         }
+        self.deferred.apply(finish.server, finish.node);
         note_write(self.written, finish);
         let mut steps = steps.into_iter();
         let now_ms = finish.node.now().wall_ms;
@@ -479,7 +453,10 @@ pub(crate) fn discard(call: &mut Call<'_, '_>) -> Handled {
 
 /// `UNWATCH`
 pub(crate) fn unwatch(call: &mut Call<'_, '_>) -> Handled {
-    call.client.watched.clear();
+    // A queued one would run after EXEC has compared the watched keys.
+    if call.client.transaction.is_none() {
+        call.client.watched.clear();
+    }
     call.simple("OK")
 }
 

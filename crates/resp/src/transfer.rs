@@ -8,7 +8,6 @@
 
 use bytes::Bytes;
 use kvorum_commands::transfer::{self, Exported};
-use kvorum_core::format::{REDIS_EXTRAS_LEVEL, needs_upgrade};
 use kvorum_core::{
     Action, Answer, Compare, Condition, Error, Frame, Mode, NotifyEvent, Op, Outcome, Output,
     Reply, Slot, Txn, Verbs, Version,
@@ -102,9 +101,6 @@ fn start(call: &mut Call<'_, '_>, [from, to]: [Bytes; 2], number: u16, kind: Kin
         || layout.database(number).is_some_and(|keyspace| keyspace.mode != Mode::Strong)
     {
         return Err(Error::NotStrong("MOVE or COPY between databases").into());
-    }
-    if node.feature_level() < REDIS_EXTRAS_LEVEL {
-        return Err(needs_upgrade("MOVE or COPY between databases").into());
     }
     // A stale read could miss the key.
     let source = Target { read: Some(kvorum_core::Consistency::Lease), ..call.client.aim(node) };

@@ -1,8 +1,7 @@
 //! The numeric settings of redis-server that CONFIG SET changes for one port.
 //!
 //! Those of Redis's in-memory encodings have no effect here, but setup scripts and test suites change
-//! them. `busy-reply-threshold` and `stream-node-max-entries` have one once they are settings of the
-//! cluster.
+//! them. `busy-reply-threshold` and `stream-node-max-entries` are settings of the cluster.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -50,6 +49,11 @@ impl Tunables {
         let name = name.to_ascii_lowercase();
         let found = TUNABLES.iter().find(|(own, former, _)| *own == name || *former == Some(&name));
         found.map(|(own, ..)| *own)
+    }
+
+    /// The value of a tunable until it is set.
+    pub(crate) fn default_of(name: &str) -> Option<String> {
+        TUNABLES.iter().find(|(own, ..)| *own == name).map(|(.., default)| default.to_string())
     }
 
     pub(crate) fn set(&self, name: &str, value: i64) {

@@ -190,11 +190,11 @@ impl Data {
     /// The longest value that a keyspace takes now, in bytes.
     #[must_use]
     pub fn max_value_of(&self, keyspace: &str) -> usize {
-        let strong = self.request_memory().max_value();
-        strong.filter(|_| self.require_strong(keyspace, "").is_ok()).unwrap_or(self.max_value())
+        let is_strong = self.require_strong(keyspace, "").is_ok();
+        if is_strong { self.request_memory().max_value() } else { self.max_value() }
     }
 
-    /// The longest value that any keyspace takes, now or after `cluster upgrade`.
+    /// The longest value that any keyspace takes.
     #[must_use]
     pub fn longest_value(&self) -> usize {
         self.backend.longest_value()

@@ -158,6 +158,6 @@ fn snapshot(node: &Node, metadata: &Metadata) -> AccessSnapshot {
         members,
         node,
         cluster_id: metadata.cluster_id,
-        feature_level: Some(metadata.feature_level),
+        has_cluster: true,
     }
 }

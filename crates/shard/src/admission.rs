@@ -144,12 +144,11 @@ pub(crate) fn reserve(
     };
     let most = memory.limits().arguments;
     if operations > most {
-        let setting = memory.setting();
         return Err(Error::invalid(format!(
-            "a transaction has at most {most} operations ({setting})"
+            "a transaction has at most {most} operations (see request_memory)"
         )));
     }
-    if !memory.is_enabled() || bytes <= small.argument_bytes && operations <= small.arguments {
+    if bytes <= small.argument_bytes && operations <= small.arguments {
         return Ok(None);
     }
     let mut reservation = memory.reservation();

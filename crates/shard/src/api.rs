@@ -112,8 +112,6 @@ pub struct ControlOptions {
     pub data_lost: bool,
     /// Whether the store is encrypted, for its reports.
     pub encrypted: bool,
-    /// For [`NodeReport::initial_level`](kvorum_control::NodeReport::initial_level).
-    pub initial_level: u16,
 }
 
 /// An input to a shard.

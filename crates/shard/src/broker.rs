@@ -320,11 +320,6 @@ impl Broker {
         self.lock().mesh.start(me, process, relays, connected);
     }
 
-    /// From now on messages are numbered, and resent when a stream is replaced.
-    pub(crate) fn enable_resending(&self) {
-        self.lock().mesh.enable_resending();
-    }
-
     /// Tells the peers that this process stops on purpose, so that they expect no more messages.
     pub(crate) fn leave(&self) {
         self.lock().mesh.leave();

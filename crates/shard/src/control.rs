@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_control::{ClusterState, Command, Metadata, NodeState, Plan, Policy, Reconciler, apply};
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Error, Keyspace, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply,
     Request, Slot, Store,
@@ -114,7 +113,7 @@ impl Control {
             seals: Seals::new(&metadata),
             copy: LocalCopy::new(me, metadata, options.bootstrap),
             exchange: Exchange::default(),
-            reporter: Reporter::new(options.info, options.encrypted, options.initial_level),
+            reporter: Reporter::new(options.info, options.encrypted),
             updates: Updates::default(),
             loss: if options.data_lost { DataLoss::Unconfirmed } else { DataLoss::None },
             stale: DataLoss::None,
@@ -131,12 +130,8 @@ impl Control {
         self.deadline
     }
 
-    pub(crate) fn feature_level(&self) -> u16 {
-        self.copy.running().feature_level
-    }
-
     pub(crate) fn stamp_epoch(&self) -> u64 {
-        self.copy.running().stamp_epoch()
+        self.copy.running().epoch()
     }
 
     /// Whether Redis keyspace notifications are enabled.
@@ -383,10 +378,7 @@ impl Control {
         now: Mono,
     ) -> bool {
         // A retired keyspace has drained under its seal, so only a node that is behind writes to it.
-        let is_late = |keyspace| {
-            self.feature_level() >= SEALING_LEVEL
-                && layout.keyspace(keyspace).is_some_and(Keyspace::is_retired)
-        };
+        let is_late = |keyspace| layout.keyspace(keyspace).is_some_and(Keyspace::is_retired);
         match message {
             Message::Write { record, kind: WriteKind::Client, .. } if is_late(record.keyspace) => {
                 true

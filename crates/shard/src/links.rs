@@ -15,7 +15,7 @@ mod reorder;
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kvorum_core::{Lsn, NodeId, Outcome, Reply, RequestMemory, Reservation, mutated};
+use kvorum_core::{Lsn, NodeId, Outcome, Reply, Reservation, mutated};
 use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
 use self::fragments::{Fragments, Subject};
@@ -141,7 +141,7 @@ impl Links {
             incarnations: 0,
             appends_on_data_lane: mutated!(options, Mutation::AppendsOnDataLane),
             left: None,
-            memory: Reservation::default(),
+            memory: options.request_memory.reservation(),
             links: Vec::new(),
         }
     }
@@ -221,8 +221,7 @@ impl Links {
         if link.lane(Class::Data).in_flight() > self.max_peer_bytes / APPEND_SHARE {
             class = Class::Bulk;
         }
-        // Peers that take no fragments also ignore a barrier in the data class.
-        if link.keeps_appends_in_bulk(self.memory.memory().is_enabled()) {
+        if link.keeps_appends_in_bulk() {
             class = Class::Bulk;
         }
         if self.appends_on_data_lane {
@@ -246,9 +245,7 @@ impl Links {
         weight: usize,
         out: &mut Vec<Out>,
     ) {
-        if weight <= self.max_peer_bytes.saturating_mul(CHOKED)
-            || !self.memory.memory().is_enabled()
-        {
+        if weight <= self.max_peer_bytes.saturating_mul(CHOKED) {
             self.push(to, &Envelope::Forwarded { id, outcome }, out);
         } else if let Some(link) = self.link_mut(to) {
             link.fragments.push_large(
@@ -271,10 +268,8 @@ impl Links {
         let stamp = self.stamp;
         let envelopes = self.envelopes;
         let most = self.max_peer_bytes.saturating_mul(CHOKED);
-        let may_fragment = self.memory.memory().is_enabled();
         let link = self.link_mut(to).filter(|link| link.incarnation.is_some())?;
         if weight > most
-            && may_fragment
             && let Some(subject) = Subject::of(envelope)
         {
             link.fragments.push_large(subject, envelope.clone(), weight);
@@ -290,7 +285,7 @@ impl Links {
         let start = lane.open.len();
         envelope.encode(&mut lane.open);
         if lane.open.len() - start > most
-            && let Some(subject) = Subject::of(envelope).filter(|_| may_fragment)
+            && let Some(subject) = Subject::of(envelope)
         {
             // The frame goes on in a new buffer, so that it does not keep the large one alive.
             let mut before = std::mem::take(&mut lane.open);
@@ -327,11 +322,6 @@ impl Links {
             link.incarnation = None;
         }
         received
-    }
-
-    /// Fragments large requests and replies from now on.
-    pub(crate) fn allow_fragments(&mut self, memory: &RequestMemory) {
-        self.memory = memory.reservation();
     }
 
     /// Sends the fragments that the windows have room for. The requests that wait for a link that has
@@ -486,12 +476,10 @@ impl Link {
 
     /// Whether small appends cannot return to the data class yet. The peer keeps one barrier for each
     /// class, and releases what it has buffered only at the end of a frame.
-    fn keeps_appends_in_bulk(&self, takes_data_barriers: bool) -> bool {
+    fn keeps_appends_in_bulk(&self) -> bool {
         let Some(FramePosition { class: Class::Bulk, seq }) = self.ordered else { return false };
         let bulk = self.lane(Class::Bulk);
-        self.lanes.iter().any(|lane| lane.is_in_flight(lane.barrier))
-            || seq == bulk.next_seq
-            || bulk.is_in_flight(seq) && !takes_data_barriers
+        self.lanes.iter().any(|lane| lane.is_in_flight(lane.barrier)) || seq == bulk.next_seq
     }
 
     /// Buffers the early envelopes of a frame, and appends those that have waited for it.

@@ -141,6 +141,7 @@ impl Shard {
         }
         pace.runtime.max_value = options.max_value;
         pace.runtime.page_sizes = options.page_sizes;
+        pace.runtime.memory = options.request_memory.clone();
         Shard {
             options,
             layout,
@@ -328,7 +329,6 @@ impl Shard {
         // The control plane runs before the groups, so that its request to the metadata group is
         // proposed in this turn.
         self.run_control(turn);
-        self.follow_feature_level();
         self.sync_clock(turn);
         self.tell_locally(turn);
         self.end_turn_of_groups(turn);
@@ -340,17 +340,6 @@ impl Shard {
         self.links.flush(out);
         self.held.end_of_turn();
         self.router.end_of_turn();
-    }
-
-    /// Allows large requests once the cluster does. Its level never goes down.
-    fn follow_feature_level(&mut self) {
-        if let Some(control) =
-            self.control.as_ref().filter(|_| !self.pace.runtime.memory.is_enabled())
-        {
-            self.pace.runtime.memory =
-                self.options.request_memory.at_level(control.feature_level());
-            self.links.allow_fragments(&self.pace.runtime.memory);
-        }
     }
 
     /// When [`In::Deadline`] is wanted next; sometimes earlier than anything is due, never later

@@ -12,11 +12,11 @@
 //! | 5 | roots compared | round varint, count varint, bits: bit `i` of byte `n` is partition `8 n + i`, set if equal |
 //! | 6 | unreachable | id u64 |
 //! | 7 | barrier | sequence number varint |
-//! | 8 | progress | id u64; only from the feature level of suspension on |
-//! | 9 | fragment | offset varint, last flag, bytes of an envelope of kind 2 or 3, which the frames of its command replies may follow; only from the feature level of large requests on |
+//! | 8 | progress | id u64 |
+//! | 9 | fragment | offset varint, last flag, bytes of an envelope of kind 2 or 3, which the frames of its command replies may follow |
 //! | 16 | clock | a [`ClockMessage`] |
 //! | 17 | control | a [`ControlMessage`] |
-//! | 18 | broker | a [`BrokerMessage`]; only from the feature level of collections on |
+//! | 18 | broker | a [`BrokerMessage`] |
 //!
 //! Byte strings, optional fields, time spans and sizes are written as in the messages
 //! ([`kvorum_core::codec`]).

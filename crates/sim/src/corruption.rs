@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use kvorum_core::{Error, Expiry, KeyspaceId, Op, Outcome, Reply, Want, format};
-use kvorum_storage::{Disk as _, MasterKey, SimDisk};
+use kvorum_core::{Error, Expiry, KeyspaceId, Op, Outcome, Reply, Want};
+use kvorum_storage::{MasterKey, SimDisk};
 
 use crate::mutations::Mutation;
 use crate::rng::Rng;
@@ -217,21 +217,7 @@ impl Trial {
         let mut trial =
             Trial { world, rng, model: BTreeMap::new(), damage: Vec::new(), recovered: 0 };
         trial.start()?;
-        // A new cluster writes its first records before it has the feature level of parity.
-        while !trial.has_only_current_segments() {
-            ensure!(trial.world.now.0 < 60_000_000, "seed {seed}: old segments are not rewritten");
-            trial.world.pass_ms(200)?;
-        }
         Ok(trial)
-    }
-
-    fn has_only_current_segments(&self) -> bool {
-        self.world.hosts.iter().all(|host| {
-            let names = host.disk.list().unwrap_or_default();
-            let segments = names.iter().filter(|name| name.ends_with(".log"));
-            let mut contents = segments.filter_map(|name| host.disk.contents(name));
-            contents.all(|bytes| bytes.get(8) == Some(&format::SEGMENT.current))
-        })
     }
 
     /// `spoil` gets a host, its disk and an earlier state of it, and says what it has done.

@@ -129,8 +129,8 @@ pub enum Scenario {
     RefusedDrop,
     /// Drops and restores succeed while a leader is cut off, or two replicas lag in metadata.
     SealedDrop,
-    /// Below the sealing level, a majority confirms the announcement of a drop and misses the drop.
-    UnsealedDrop,
+    /// A majority confirms the announcement of a change that has no seal, and misses the change.
+    UnsealedChange,
     /// A node misses the swap of two databases.
     MissedSwap,
     /// A coordinator writes by the layout from before a move.
@@ -310,7 +310,7 @@ impl Scenario {
             Scenario::RefusedDrop | Scenario::SealedDrop | Scenario::MissedSwap => {
                 seals::configure(settings);
             }
-            Scenario::UnsealedDrop => seals::configure_unsealed(settings),
+            Scenario::UnsealedChange => seals::configure(settings),
             Scenario::JoinCost => scaling::configure_join(settings),
             Scenario::SplitLeaderDies => majority::configure(settings, 3, 1),
             Scenario::RestartMidRebuild | Scenario::OriginalDiskReturns => {
@@ -402,7 +402,7 @@ impl Scenario {
             Scenario::ConcurrentCommands => scaling::concurrent_commands,
             Scenario::RefusedDrop => seals::refused_drop,
             Scenario::SealedDrop => seals::sealed_drop,
-            Scenario::UnsealedDrop => seals::unsealed_drop,
+            Scenario::UnsealedChange => seals::unsealed_change,
             Scenario::MissedSwap => seals::missed_swap,
             Scenario::ThreeRegions => regions::three_regions,
             Scenario::DistantRegions => regions::distant_regions,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use kvorum_control::Command;
-use kvorum_core::RequestMemory;
 use kvorum_shard::PageSizes;
 
 use crate::mutations::Mutation;
@@ -56,7 +55,6 @@ pub fn run_seed(
     // With tiny parts, ordinary transactions and commands span entries.
     let mut large = Rng::new(seed ^ 0x7370_616e);
     if large.permille(600) {
-        settings.request_memory = Some(RequestMemory::DEFAULT_BYTES);
         let raft = &mut settings.shard.raft;
         raft.part_bytes = large.pick(&[16, 64, 512]).copied().unwrap_or(1);
         raft.spanning_bytes = 8 * raft.part_bytes;

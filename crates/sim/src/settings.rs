@@ -40,8 +40,6 @@ pub struct Settings {
     pub calm_micros: u64,
     /// Options of every store.
     pub storage: kvorum_storage::Options,
-    /// Each node's budget for large requests, if it has one.
-    pub request_memory: Option<usize>,
     /// Options of every shard.
     pub shard: kvorum_shard::Options,
     /// What there is of a strong keyspace.
@@ -58,8 +56,6 @@ pub struct Settings {
     pub changes: Changes,
     /// The settings of the control plane.
     pub policy: Policy,
-    /// The feature level at which the cluster begins.
-    pub origin_level: u16,
     /// The number of zones, which nodes are assigned to in turn; zero for none.
     pub zones: u32,
     /// The regions; none in most runs.
@@ -241,14 +237,12 @@ impl Settings {
             storage,
             strong: Strong::draw(seed, nodes, replicas),
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
-            request_memory: None,
             resp_client: false,
             resp_mutation: None,
             page_cache_blocks: None,
             index_on_disk: false,
             faults,
             waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
-            origin_level: FEATURE_LEVELS.1,
             scripted: false,
             script_partitions: None,
         }
@@ -256,12 +250,11 @@ impl Settings {
 
     /// The settings of a driver that reports nothing about itself.
     pub(crate) fn driver(&self, me: NodeId, seed: u64) -> kvorum_driver::Config {
-        let request_memory = self.request_memory.map(RequestMemory::new).unwrap_or_default();
+        let request_memory = RequestMemory::new(RequestMemory::DEFAULT_BYTES);
         kvorum_driver::Config {
             shard: kvorum_shard::Options { me, seed, request_memory, ..self.shard.clone() },
             info: NodeInfo { feature_levels: FEATURE_LEVELS, ..NodeInfo::default() },
             policy: self.policy,
-            origin_level: self.origin_level,
             segment_bytes: self.storage.segment_bytes.into(),
             index_in_memory: true,
             mutation: (!self.waits_for_room).then_some(kvorum_driver::Mutation::IgnoreShortFrames),

@@ -57,6 +57,9 @@ pub struct Options {
     pub master_keys: Vec<MasterKey>,
     /// Leaves out one rule, to prove that the tests would notice.
     pub mutation: Option<Mutation>,
+    /// Frames get no parity, as before version 9, so that a test can migrate them.
+    #[cfg(test)]
+    pub(crate) omits_parity: bool,
 }
 
 impl Default for Options {
@@ -78,11 +81,22 @@ impl Default for Options {
             sync_durable_lsn: false,
             master_keys: Vec::new(),
             mutation: None,
+            #[cfg(test)]
+            omits_parity: false,
         }
     }
 }
 
 impl Options {
+    /// The format version of new segments.
+    pub(crate) const fn segment_version(&self) -> u8 {
+        #[cfg(test)]
+        if self.omits_parity {
+            return crate::log::segment::NO_PARITY_VERSION;
+        }
+        kvorum_core::format::SEGMENT.current
+    }
+
     /// Checks the options against their ranges and against each other.
     ///
     /// # Errors

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kvorum_core::{Hlc, KeyspaceId, Lsn, Mono, Slot, format};
+use kvorum_core::{Hlc, KeyspaceId, Lsn, Mono, Slot};
 
 use crate::cache::ValueCache;
 use crate::corruption::Corruption;
@@ -76,8 +76,6 @@ pub struct Store {
     seed: Seed,
     keys: Keys,
     store_id: u128,
-    /// The format version of new segments. It never falls.
-    segment_version: u8,
     log_id: u128,
     start: u32,
     marker: Option<Corruption>,
@@ -160,12 +158,6 @@ impl Store {
     #[must_use]
     pub const fn corruption(&self) -> Option<Corruption> {
         self.marker
-    }
-
-    /// Allows the formats of the cluster's feature level. If it has a later segment version, the next
-    /// frame begins a segment, and older releases refuse the directory from then on.
-    pub fn follow_feature_level(&mut self, level: u16) {
-        self.segment_version = self.segment_version.max(format::segment_version(level));
     }
 
     /// Current statistics. Queries the disk for its free space.

@@ -221,7 +221,7 @@ impl Current {
             .with_client_auth_cert(chain, secret()?)
             .map_err(|error| unusable(&error))?;
         dialling.resumption = Resumption::disabled();
-        // The gRPC port, and the peer port of an older release, choose HTTP/2.
+        // The peer port chooses the first, and the gRPC port HTTP/2.
         peers.alpn_protocols = vec![b"kvorum-peer".to_vec(), b"h2".to_vec()];
         dialling.alpn_protocols.clone_from(&peers.alpn_protocols);
         let clients = Arc::new(clients);

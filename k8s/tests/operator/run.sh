@@ -20,7 +20,8 @@ if [[ ! -x "$tools/bin/kube-apiserver" ]]; then
         kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm=4 etcd=3
 fi
 [[ -n "${KVORUM_BIN:-}" ]] || cargo build --release --package kvorum
-[[ -n "${KVORUM_OPERATOR_BIN:-}" ]] || cargo build --release --package kvorum-operator
+[[ -n "${KVORUM_OPERATOR_BIN:-}" ]] ||
+    cargo build --release --package kvorum-operator --features kubernetes
 export KVORUM_BIN="${KVORUM_BIN:-$target/release/kvorum}"
 export KVORUM_OPERATOR_BIN="${KVORUM_OPERATOR_BIN:-$target/release/kvorum-operator}"
 export PYTHONDONTWRITEBYTECODE=1

@@ -430,7 +430,7 @@ def upgrade():
     change(featureLevel="Raise")
     highest = min(node["max_feature_level"] for node in members().values())
     # A new cluster starts at the highest level of its release.
-    assert (highest > level) if "KVORUM_OLD_BIN" in os.environ else (highest == level)
+    assert highest == level
     until("the feature level", lambda: expect("Progressing", "Stable")["featureLevel"] == highest)
     key, value = next(iter(load.ledger.items()))
     assert Client(api, "kv", "kv-gateway").retry("GET", key) == (200, value)

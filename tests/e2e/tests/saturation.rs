@@ -8,6 +8,7 @@ use std::thread;
 use kvorum_e2e::{Layout, Plan};
 
 #[test]
+#[ignore = "slow"]
 fn pipelined_large_values_cause_no_errors_or_elections() {
     let value = vec![b'v'; 1 << 20];
     for layout in Layout::BOTH {

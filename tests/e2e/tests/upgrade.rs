@@ -9,13 +9,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_e2e::resp::Answer;
-use kvorum_e2e::{Cluster, Load, Node, Plan, exec, http, kvorum, run_with, until};
+use kvorum_e2e::{Cluster, Load, Node, Plan, http, kvorum, run_with, until};
 
 /// The highest feature level of the last release, and its segment version.
-const OLD_LEVEL: u64 = 4;
-const OLD_SEGMENTS: u8 = 8;
+const OLD_LEVEL: u64 = 5;
+const OLD_SEGMENTS: u8 = 9;
+/// The end of its version.
+const OLD_BUILD: &str = "+b999370";
 
 #[test]
 fn the_log_engine_is_upgraded_under_load() {
@@ -35,46 +39,21 @@ fn an_index_on_disk_is_upgraded_under_load() {
     upgrade(Plan::nodes(3).with("engine", "redb"));
 }
 
+/// Its operator has never run `kvorum cluster upgrade`, so the new nodes migrate while old ones run.
 #[test]
-fn restore_through_old_release_never_revives_users() {
-    let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
-    let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);
-    let mut cluster = plan.with("cluster_secret", secret).prepare();
-    let path = |name| cluster.scratch().join(name).to_str().unwrap().to_owned();
-    let file = path("users.toml");
-    let location = path("backups");
-    let local = [("KVORUM_USERS_FILE", file.as_str()), ("KVORUM_JWT_SECRET", secret)];
-    for user in ["root", "eve"] {
-        assert_eq!(run_with(&["user", "add", user, "--role", "admin"], &local, "pw").0, 0);
+fn a_cluster_below_the_old_level_is_upgraded_under_load() {
+    let cluster = Plan::nodes(3).prepare();
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/a4e0787/data/log.tar.gz");
+    let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(cluster.scratch()).status();
+    assert!(tar.unwrap().success());
+    let mut run = Run::start(cluster, &old_binary());
+    assert!(run.feature_level() < OLD_LEVEL);
+    for id in 1..=3 {
+        run.replace(id, kvorum(), Node::stop);
+        run.change_keyspaces(&format!("after{id}"));
     }
-    let (_, token) = run_with(&["token", "issue", "root"], &local, "");
-    let node = cluster.node_mut(1);
-    node.set("users_file", &file);
-    node.set_binary(&old_binary());
-    node.start();
-    node.await_whole();
-    let endpoint = node.endpoint();
-    let backup = |line: &str| {
-        let words = Vec::from_iter(line.split(' ').chain([location.as_str()]));
-        run_with(&words, &[("KVORUM_ENDPOINT", &endpoint), ("KVORUM_TOKEN", token.trim())], "")
-    };
-    let (code, text) = backup("backup create --raise-feature-level");
-    assert_eq!(code, 0, "{text}");
-    let header = format!("Bearer {}", token.trim());
-    let headers = [("Authorization", header.as_str())];
-    let removed = http::request(node.ports().http, "DELETE", "/v1/users/eve", &headers, b"");
-    assert_eq!(removed.unwrap().status, 200);
-
-    for (line, succeeds, words) in [
-        ("backup restore --replace --dry-run", true, "the node runs an older release"),
-        ("backup restore --replace --yes --users", false, "node 1 does not support --users"),
-        ("backup restore --replace --yes", true, "(--users overrides that): user eve"),
-    ] {
-        let (code, text) = backup(line);
-        assert!((code == 0) == succeeds && text.contains(words), "{line}: {text}");
-        let logins = ["root", "eve"].map(|user| node.resp().say(&["AUTH", user, "pw"]).is_ok());
-        assert_eq!(logins, [true, false], "{line}");
-    }
+    assert_eq!(run.feature_level(), OLD_LEVEL);
+    run.verify();
 }
 
 fn old_binary() -> PathBuf {
@@ -83,13 +62,11 @@ fn old_binary() -> PathBuf {
 
 fn upgrade(plan: Plan) {
     let old = old_binary();
-    let mut run = Run::start(plan, &old);
+    let mut run = Run::start(plan.prepare(), &old);
+    assert_eq!(run.feature_level(), OLD_LEVEL);
     run.replace(1, kvorum(), Node::stop);
     run.replace(2, kvorum(), Node::kill);
     await_upgraded(run.cluster.node(1), &[1, 2]);
-    let endpoint = run.cluster.node(1).endpoint();
-    let early = exec("cluster", &["upgrade", "--yes", "--endpoint", &endpoint]);
-    assert!(!early.status.success(), "node 3 runs the old release: {early:?}");
     run.change_keyspaces("mixed");
     run.rebuild(1);
     run.replace(3, kvorum(), Node::stop);
@@ -105,24 +82,22 @@ fn upgrade(plan: Plan) {
     assert_eq!(run.feature_level(), OLD_LEVEL);
 
     run.cluster.cli(1, &["cluster", "upgrade", "--yes"]);
-    assert!(run.feature_level() > OLD_LEVEL);
-    for node in run.cluster.nodes() {
-        until("new formats are written", || (node.segment_version() > OLD_SEGMENTS).then_some(()));
-    }
-    run.change_keyspaces("raised");
+    assert_eq!(run.feature_level(), u64::from(FEATURE_LEVELS.1));
+    run.change_keyspaces("finished");
     run.await_checkpoints();
-    run.assert_locked_out(3, &old);
     for id in 1..=3 {
         run.replace(id, kvorum(), Node::kill);
     }
     run.verify();
 }
 
-/// Waits until `observer` lists a version for exactly these nodes: the old release announces none.
+/// Waits until `observer` lists the new version for exactly these nodes.
 fn await_upgraded(observer: &Node, ids: &[u64]) {
-    until("the upgraded nodes have a version", || {
+    until("the upgraded nodes have another version", || {
         let listed = http::get(observer.ports().http, "/v1/nodes").ok()?.json();
-        let upgraded = listed["nodes"].as_array()?.iter().filter(|node| node["build"] != "");
+        let is_new = |build: &str| !build.is_empty() && !build.ends_with(OLD_BUILD);
+        let nodes = listed["nodes"].as_array()?.iter();
+        let upgraded = nodes.filter(|node| node["build"].as_str().is_some_and(is_new));
         let found: Vec<u64> = upgraded.filter_map(|node| node["id"].as_u64()).collect();
         (found == ids).then_some(())
     });
@@ -137,14 +112,19 @@ struct Run {
 }
 
 impl Run {
-    fn start(plan: Plan, old: &Path) -> Run {
+    fn start(mut cluster: Cluster, old: &Path) -> Run {
         // A small store, so that each release takes checkpoints and compacts the other's segments.
-        let plan = plan.with("segment_size", "512KiB").with("max_value", "16KiB");
-        let plan = plan.with("max_disk", "48MiB").with("watch_history", "1MiB");
-        let mut cluster = plan.with("showcase", "true").prepare();
+        for (name, value) in [
+            ("segment_size", "512KiB"),
+            ("max_value", "16KiB"),
+            ("max_disk", "48MiB"),
+            ("watch_history", "1MiB"),
+            ("showcase", "true"),
+        ] {
+            cluster.set(name, value);
+        }
         cluster.nodes_mut().iter_mut().for_each(|node| node.set_binary(old));
         cluster.start_all();
-        // Collections and notifications bring the cluster to the old release's highest level.
         until("notifications are on", || {
             let command = ["CONFIG", "SET", "notify-keyspace-events", "KEA"];
             cluster.node(1).resp().say(&command).is_ok().then_some(())
@@ -153,7 +133,6 @@ impl Run {
         let mut run = Run { cluster, loads, elements: 0 };
         run.work();
         run.await_checkpoints();
-        assert_eq!(run.feature_level(), OLD_LEVEL);
         run
     }
 
@@ -234,18 +213,6 @@ impl Run {
             }
             segments.iter().all(|segment| !segment.exists()).then_some(())
         });
-    }
-
-    /// The old release refuses a directory once the level has risen, and the new one still opens it.
-    fn assert_locked_out(&mut self, id: u32, old: &Path) {
-        let node = self.cluster.node_mut(id);
-        node.stop();
-        node.set_binary(old);
-        let refusal = node.refuse();
-        assert!(refusal.code == Some(78) && refusal.sentence.contains("version"), "{refusal:?}");
-        node.set_binary(kvorum());
-        self.cluster.start_all();
-        self.work();
     }
 
     fn feature_level(&self) -> u64 {

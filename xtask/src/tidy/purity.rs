@@ -17,7 +17,8 @@ const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-core",
         directory: "crates/core",
-        libraries: &["bytes", "crc32c", "thiserror", "xxhash-rust"],
+        // Of `time` only the calendar.
+        libraries: &["bytes", "crc32c", "thiserror", "time", "xxhash-rust"],
     },
     PureCrate {
         package: "kvorum-storage",

@@ -3,9 +3,11 @@
 use super::source::names_path;
 use super::{Report, Rule, Source, Tree};
 
-/// No test is ignored.
+/// The only tests that `cargo test` leaves out are those of the slow tier.
 #[derive(Debug)]
 pub struct IgnoredTests;
+
+const SLOW: &str = "#[ignore = \"slow\"]";
 
 impl Rule for IgnoredTests {
     fn name(&self) -> &'static str {
@@ -14,11 +16,11 @@ impl Rule for IgnoredTests {
 
     fn check(&self, tree: &Tree, report: &mut Report) {
         for (file, source) in tree.sources("") {
-            for (line, code) in source.code() {
+            for ((line, code), text) in source.code().zip(file.text.lines()) {
                 let compact: String = code.split_whitespace().collect();
-                if compact.contains("#[ignore]") || compact.contains("#[ignore=") {
-                    let fix =
-                        "mend it or delete it; a slow one becomes a simulation with more seeds";
+                let is_ignored = compact.contains("#[ignore]") || compact.contains("#[ignore=");
+                if is_ignored && text.trim() != SLOW {
+                    let fix = format!("mend it or delete it; a slow one is marked `{SLOW}`");
                     report.add(&file.path, line, "an ignored test proves nothing", fix);
                 }
             }
@@ -73,9 +75,11 @@ mod tests {
     use crate::tidy::violations_of;
 
     #[test]
-    fn an_ignored_test_is_reported() {
-        let text = "#[test]\n#[ignore = \"slow\"]\nfn a() {}\n";
-        assert_eq!(violations_of(&IgnoredTests, &[("crates/a/src/b.rs", text)]).len(), 1);
+    fn only_slow_tests_may_be_ignored() {
+        let text =
+            "#[ignore = \"flaky\"]\nfn a() {}\n\n#[ignore = \"slow\"]\nfn b() {}\n#[ignore]\n";
+        let seen = violations_of(&IgnoredTests, &[("crates/a/src/b.rs", text)]);
+        assert_eq!(seen, ["crates/a/src/b.rs:1", "crates/a/src/b.rs:6"]);
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::text;
 use sha2::{Digest, Sha256};
 
@@ -120,12 +119,6 @@ impl Authenticator {
             read.map_err(|why| format!("users_file, {}: {why}", path.display()))
         });
         directory.merge(now_s().saturating_sub(LEEWAY_S));
-        if let Some(roles) = directory.newly_withheld() {
-            tracing::warn!(
-                "users_file has roles with Redis ACL rules, which grant nothing below feature level \
-                 {SEALING_LEVEL}: {roles}; upgrade all nodes, then run `kvorum cluster upgrade`"
-            );
-        }
         if let Some(names) = directory.newly_kept() {
             let what = format!(
                 "users_file was replaced by a marked copy with fewer entries; the cluster keeps {names}"

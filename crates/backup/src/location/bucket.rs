@@ -10,6 +10,7 @@ use object_store::path::Path;
 use object_store::{ListResult, ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::time::timeout;
 
+use super::responses::Connector;
 use super::retry::{Failure, retry};
 use super::{Content, Entry, Notes, Writes, environment};
 use crate::Error;
@@ -40,7 +41,7 @@ impl Bucket {
             None => " (AWS_ACCESS_KEY_ID is not set)",
         };
         let quick = RetryConfig { max_retries: QUICK_RETRIES, ..RetryConfig::default() };
-        let store = builder.with_retry(quick).build();
+        let store = builder.with_http_connector(Connector).with_retry(quick).build();
         let store = store.map_err(|error| Error::Invalid(error.to_string()))?;
         let probe = async || {
             let listed = timeout(PROBE_TIMEOUT, store.list_with_delimiter(Some(&prefix))).await;

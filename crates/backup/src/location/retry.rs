@@ -2,18 +2,24 @@
 //!
 //! The S3 client retries by count, for a few seconds, and not after every transient error.
 
+use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
+use backon::{ExponentialBuilder, Retryable};
 use object_store::client::HttpError;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
+
+use super::responses::{Busy, error_text};
 
 /// No attempt begins later than this after the first.
 const RETRY_PERIOD: Duration = Duration::from_secs(300);
 /// It doubles after each timeout, so that a large file passes a slow link.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(30);
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(4);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(250))
+    .with_max_delay(Duration::from_secs(4))
+    .without_max_times();
 
 /// Why an attempt failed.
 pub(super) struct Failure {
@@ -37,26 +43,23 @@ pub(super) async fn retry<T>(
     note: impl Fn(&str),
 ) -> io::Result<T> {
     let deadline = Instant::now() + RETRY_PERIOD;
-    let mut limit = FIRST_TIMEOUT;
-    let mut backoff = FIRST_BACKOFF;
-    loop {
-        let Failure { kind, message } = match timeout(limit, request()).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(failure)) => failure,
-            Err(_) => {
-                limit *= 2;
-                Failure::timeout()
+    let limit = Cell::new(FIRST_TIMEOUT);
+    let attempt = || async {
+        timeout(limit.get(), request()).await.unwrap_or_else(|_| {
+            limit.set(2 * limit.get());
+            Err(Failure::timeout())
+        })
+    };
+    let mut note = Some(note);
+    let retries = attempt
+        .retry(BACKOFF)
+        .when(|failure| failure.kind != Kind::Permanent && Instant::now() < deadline)
+        .notify(|Failure { message, .. }, _| {
+            if let Some(note) = note.take() {
+                note(&format!("{message}; retrying for {} minutes", RETRY_PERIOD.as_secs() / 60));
             }
-        };
-        if kind == Kind::Permanent || Instant::now() >= deadline {
-            return Err(io::Error::other(message));
-        }
-        if backoff == FIRST_BACKOFF {
-            note(&format!("{message}; retrying for {} minutes", RETRY_PERIOD.as_secs() / 60));
-        }
-        sleep(backoff).await;
-        backoff = MAX_BACKOFF.min(backoff * 2);
-    }
+        });
+    retries.await.map_err(|failure| io::Error::other(failure.message))
 }
 
 impl Failure {
@@ -71,37 +74,25 @@ impl Failure {
 }
 
 impl From<object_store::Error> for Failure {
-    /// The client has the status and the body of a response only in the text of its error.
     fn from(error: object_store::Error) -> Failure {
-        let text = error.to_string();
-        let element = |name: &str| {
-            let (_, rest) = text.split_once(&format!("<{name}>"))?;
-            Some(rest.split_once('<')?.0)
-        };
         let causes =
             || std::iter::successors(std::error::Error::source(&error), |cause| (*cause).source());
-        let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3));
-        let kind = match (status.and_then(|digits| digits.parse::<u16>().ok()), element("Code")) {
-            (Some(408 | 429 | 500 | 502..), _) | (_, Some("RequestTimeout")) => Kind::Busy,
-            _ if causes().any(|cause| cause.is::<HttpError>()) => Kind::Transport,
-            _ => Kind::Permanent,
+        let kind = if causes().any(|cause| cause.is::<Busy>()) {
+            Kind::Busy
+        } else if causes().any(|cause| cause.is::<HttpError>()) {
+            Kind::Transport
+        } else {
+            Kind::Permanent
         };
-        let message = match (element("Code"), element("Message")) {
-            (Some(code), Some(message)) => format!("{message:.300} ({code:.60})"),
-            _ => {
-                format!(
-                    "{:.300}",
-                    causes().last().map_or_else(|| text.clone(), ToString::to_string)
-                )
-            }
-        };
-        Failure { kind, message }
+        let text = error.to_string();
+        let root = || format!("{:.300}", causes().last().map_or(text.clone(), ToString::to_string));
+        Failure { kind, message: error_text(&text).unwrap_or_else(root) }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
+    use tokio::time::sleep;
 
     use super::*;
 

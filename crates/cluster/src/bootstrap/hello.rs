@@ -67,8 +67,7 @@ pub struct Hello {
     pub settled: Vec<Settled>,
     /// The sender's watermark for the receiver.
     pub known: Option<Watermark>,
-    /// Its watermark for the receiver's last process that was rebuilding, if that ran later. Only
-    /// from [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+    /// Its watermark for the receiver's last process that was rebuilding, if that ran later.
     pub interim: Option<Watermark>,
     /// The node that it expects at the receiver's address, which another one may have taken over.
     pub to: Option<NodeId>,
@@ -76,8 +75,7 @@ pub struct Hello {
     pub version: u64,
     /// The recovery epoch of that version.
     pub epoch: u64,
-    /// Its [recovery id](Metadata::recovery_id), if it was recovered. Only from
-    /// [`FEED_FENCE_LEVEL`](kvorum_core::format::FEED_FENCE_LEVEL) on.
+    /// Its [recovery id](Metadata::recovery_id), if it was recovered.
     pub recovery_id: Option<u64>,
     /// That metadata. A driver may omit it, and fetch it after [`RefusalKind::Behind`].
     pub metadata: Option<Arc<Metadata>>,
@@ -235,7 +233,7 @@ impl Hello {
         out.put_u64_le(self.version);
         out.put_u64_le(self.epoch);
         put_optional(out, self.metadata.as_deref(), put_metadata);
-        // Without these, this is the Hello of the earlier feature levels.
+        // These two are left out while both are absent.
         if self.interim.is_some() || self.recovery_id.is_some() {
             put_optional(out, self.interim.as_ref(), put_watermark);
             put_optional(out, self.recovery_id, BufMut::put_u64_le);

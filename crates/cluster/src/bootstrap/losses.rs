@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Lsn, Mono, NodeId};
 
 use super::watermarks::{Claim, PERSIST_EVERY};
@@ -13,7 +12,7 @@ use super::{Bootstrap, BootstrapRecord, Candidate, Hello, Settled, Watermark};
 impl Bootstrap {
     /// Records this start, for a member that may meet only a later one.
     pub(super) fn record_start(&mut self) {
-        if self.announced && self.tracks_rebuilds() && !self.missing().is_empty() {
+        if self.announced && !self.missing().is_empty() {
             let Candidate { log_id, nonce, recovered, .. } = self.me;
             let start = self.me.start.saturating_add(self.durable_claim.0);
             self.watermarks.record_start(Watermark { log_id, nonce, start, durable: recovered });
@@ -53,11 +52,6 @@ impl Bootstrap {
         if let Some(membership) = &self.membership {
             self.durable_claim = (membership.start_offset, membership.settled.clone());
         }
-    }
-
-    /// Whether the cluster tracks rebuilding processes, so that a rebuild may survive a restart.
-    pub(super) fn tracks_rebuilds(&self) -> bool {
-        self.metadata.as_ref().is_some_and(|metadata| metadata.feature_level >= SEALING_LEVEL)
     }
 
     /// Adopts the bootstrap a member tells of, and takes to heart what it remembers of this node.
@@ -113,10 +107,9 @@ impl Bootstrap {
     /// stay valid after a restart.
     pub fn replicas_reset(&mut self) {
         self.resumed = false;
-        let is_tracked = self.tracks_rebuilds();
         if let Some(membership) = self.membership.as_mut().filter(|known| known.rebuilding) {
-            membership.replicas_reset = is_tracked;
-            self.durable &= !is_tracked;
+            membership.replicas_reset = true;
+            self.durable = false;
         }
     }
 

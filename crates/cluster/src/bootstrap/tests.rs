@@ -8,7 +8,6 @@ use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, propte
 
 use super::watermarks::{Claim, PERSIST_EVERY};
 use super::*;
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::layout::Placement;
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Mode, Writer};
 
@@ -75,15 +74,15 @@ impl World {
         world
     }
 
-    /// A cluster of three nodes at a feature level, and its metadata.
-    fn at_level(feature_level: u16) -> (World, Arc<Metadata>) {
+    /// A cluster of three nodes, and its metadata.
+    fn with_metadata() -> (World, Arc<Metadata>) {
         let mut world = World::new(3);
         world.everybody_meets();
         let genesis = Metadata::genesis(&world.proposal);
         let mut parts = genesis.layout.to_parts();
         parts.version += 1;
         let layout = Arc::new(Layout::from_parts(parts).unwrap());
-        let metadata = Arc::new(Metadata { feature_level, layout, ..genesis });
+        let metadata = Arc::new(Metadata { layout, ..genesis });
         world.processes.iter_mut().flatten().for_each(|process| process.adopt(&metadata));
         (world, metadata)
     }

@@ -80,7 +80,7 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
     /// Writes the bytes of an overflow cell, and returns its page field.
     pub(super) fn write_overflow(&mut self, bytes: &Bytes) -> u64 {
         let PageSizes { string_page, whole_string, .. } = self.sizes();
-        if bytes.len() <= whole_string || !self.db.evaluation.is_paging(self.db.keyspace) {
+        if bytes.len() <= whole_string {
             return self.allocate(bytes.clone());
         }
         self.pages.extend_format();

@@ -29,7 +29,7 @@ pub const PAGE: &[u8] = &[1];
 pub(super) const ID_BYTES: usize = 12;
 /// The length of a page's key.
 pub(super) const KEY_BYTES: usize = 1 + ID_BYTES + 8;
-/// The format without flags, which releases below the paging level read.
+/// The format without flags.
 const PLAIN_FORMAT: u8 = 1;
 /// The format with flags, and that of unlink markers and undo records.
 pub(super) const PAGING_FORMAT: u8 = 2;

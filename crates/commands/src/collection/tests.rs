@@ -83,7 +83,7 @@ fn assert_no_leak(client: &mut Client, key: &str) {
     assert!(is_estimate || client.run(&format!("MEMORY USAGE {key}")) == expected);
 }
 
-/// The layout below the paging level, that of a server, or the tiny one.
+/// The layout of a server without and with a budget for large requests, or the tiny one.
 fn client_with(layout: u8) -> Client {
     match layout {
         0 => Client::default(),
@@ -149,45 +149,66 @@ proptest! {
         assert_eq!(client.run("LRANGE l 0 -1"), format!("[{}]", model.join(" ")));
         assert_no_leak(&mut client, "l");
     }
+}
+
+fn check_hash(steps: Vec<(u8, u32, u32, bool)>, layout: u8) {
+    let mut client = client_with(layout);
+    let mut model = BTreeMap::new();
+    let mut cursor = "0".to_owned();
+    let mut unseen = BTreeSet::new();
+    for (kind, at, count, gathers) in steps {
+        client.gathers = gathers;
+        if at % 4 == 0 {
+            client.store.evict();
+        }
+        if kind < 3 {
+            let pairs: Vec<_> = (at..at + count).map(|n| (word(n), word(n / 7 + count))).collect();
+            let added =
+                pairs.iter().filter(|(f, v)| model.insert(f.clone(), v.clone()).is_none()).count();
+            let words: Vec<_> = pairs.into_iter().map(|(f, v)| format!("{f} {v}")).collect();
+            assert_eq!(client.run(&format!("HSET h {}", words.join(" "))), added.to_string());
+        } else {
+            let fields: Vec<_> = (at / 2..at / 2 + 3 * count).map(word).collect();
+            let removed = fields.iter().filter(|field| model.remove(*field).is_some()).count();
+            assert_eq!(client.run(&format!("HDEL h {}", fields.join(" "))), removed.to_string());
+            unseen.retain(|field| model.contains_key(field));
+        }
+        if cursor == "0" {
+            unseen = model.keys().cloned().collect();
+        }
+        let Frame::Array(reply) = client.call(["HSCAN", "h", &cursor, "COUNT", "200"]) else {
+            panic!()
+        };
+        let Frame::Array(items) = &reply[1] else { panic!() };
+        for pair in items.chunks(2) {
+            assert_eq!(model.get(&text(&pair[0])), Some(&text(&pair[1])));
+            unseen.remove(&text(&pair[0]));
+        }
+        cursor = text(&reply[0]);
+        assert!(cursor != "0" || unseen.is_empty());
+    }
+    let Frame::Map(all) = client.call(["HGETALL", "h"]) else { panic!() };
+    assert_eq!(all.len(), model.len());
+    assert_eq!(all.iter().map(|(f, v)| (text(f), text(v))).collect::<BTreeMap<_, _>>(), model);
+    assert_no_leak(&mut client, "h");
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 5, failure_persistence: None, ..Config::default() })]
 
     #[test]
     fn hash_matches_model_and_scan_is_complete(steps in steps(), layout in 0..3_u8) {
-        let mut client = client_with(layout);
-        let mut model = BTreeMap::new();
-        let mut cursor = "0".to_owned();
-        let mut unseen = BTreeSet::new();
-        for (kind, at, count, gathers) in steps {
-            client.gathers = gathers;
-            if at % 4 == 0 {
-                client.store.evict();
-            }
-            if kind < 3 {
-                let pairs: Vec<_> = (at..at + count).map(|n| (word(n), word(n / 7 + count))).collect();
-                let added = pairs.iter().filter(|(f, v)| model.insert(f.clone(), v.clone()).is_none()).count();
-                let words: Vec<_> = pairs.into_iter().map(|(f, v)| format!("{f} {v}")).collect();
-                assert_eq!(client.run(&format!("HSET h {}", words.join(" "))), added.to_string());
-            } else {
-                let fields: Vec<_> = (at / 2..at / 2 + 3 * count).map(word).collect();
-                let removed = fields.iter().filter(|field| model.remove(*field).is_some()).count();
-                assert_eq!(client.run(&format!("HDEL h {}", fields.join(" "))), removed.to_string());
-                unseen.retain(|field| model.contains_key(field));
-            }
-            if cursor == "0" {
-                unseen = model.keys().cloned().collect();
-            }
-            let Frame::Array(reply) = client.call(["HSCAN", "h", &cursor, "COUNT", "200"]) else { panic!() };
-            let Frame::Array(items) = &reply[1] else { panic!() };
-            for pair in items.chunks(2) {
-                assert_eq!(model.get(&text(&pair[0])), Some(&text(&pair[1])));
-                unseen.remove(&text(&pair[0]));
-            }
-            cursor = text(&reply[0]);
-            assert!(cursor != "0" || unseen.is_empty());
-        }
-        let Frame::Map(all) = client.call(["HGETALL", "h"]) else { panic!() };
-        assert_eq!(all.len(), model.len());
-        assert_eq!(all.iter().map(|(f, v)| (text(f), text(v))).collect::<BTreeMap<_, _>>(), model);
-        assert_no_leak(&mut client, "h");
+        check_hash(steps, layout);
+    }
+}
+
+proptest! {
+    #![proptest_config(Config { cases: 32, failure_persistence: None, ..Config::default() })]
+
+    #[test]
+    #[ignore = "slow"]
+    fn hash_matches_model_in_many_cases(steps in steps(), layout in 0..3_u8) {
+        check_hash(steps, layout);
     }
 }
 
@@ -220,7 +241,8 @@ fn single_element_access_touches_few_pages() {
         assert!(!client.run(line).starts_with('-'), "{line}");
         let reads = client.store.reads;
         let written = client.apply();
-        assert!(reads <= 8 && written <= 6 << 10, "{line}: {reads} reads, {written} bytes");
+        // A page and its delta are two records.
+        assert!(reads <= 9 && written <= 6 << 10, "{line}: {reads} reads, {written} bytes");
     }
 }
 
@@ -238,7 +260,10 @@ fn sorted_set_with_stale_tree_is_torn() {
     // No count and no size changes.
     client.run("ZINCRBY z 1.5 member-010");
     client.apply();
-    client.store.commit(&old_pages).unwrap();
+    let pages = client.store.records().filter(|record| record.keyspace != key.0);
+    let removals = pages.map(|page| Change::remove(page.keyspace, page.slot, page.key.clone()));
+    let rollback: Vec<Change> = removals.chain(old_pages).collect();
+    client.store.commit(&rollback).unwrap();
     assert_eq!(verify_collection(&mut client.store, &key), Err(Defect::Torn));
 }
 

@@ -243,8 +243,7 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         count: u64,
     ) -> Result<()> {
         let removed = positions.end - positions.start;
-        let unlinks = removed > self.pager.sizes().unlinked_elements
-            && self.pager.db.evaluation.is_paging(self.pager.db.keyspace);
+        let unlinks = removed > self.pager.sizes().unlinked_elements;
         let mut unlinked = unlinks.then(Unlinked::default);
         self.root.len = self.len() - removed + count;
         let root = self.root.page.clone();

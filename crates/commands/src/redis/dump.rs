@@ -96,7 +96,7 @@ pub(super) fn deserialize(
     event: NotifyEvent,
 ) -> Result<()> {
     let runtime = &db.evaluation.environment.runtime;
-    let limit = runtime.memory.max_value().unwrap_or(runtime.max_value);
+    let limit = runtime.memory.max_value();
     let decoded = metered(db, |progress| decode_value(payload, limit, progress))?;
     let (kind, elements) = decoded.or_else(|error| fail(error.to_string()))?;
     if (1..=db.now_ms()).contains(&expire_ms) {

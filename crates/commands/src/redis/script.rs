@@ -103,9 +103,9 @@ fn run(
     let memory = &host.db.evaluation.environment.runtime.memory;
     result.map_err(|aborted| {
         Fault::Abort(host.abort.unwrap_or_else(|| match aborted {
-            Aborted::Memory => over_limit("allocates", memory.limits().script, memory),
+            Aborted::Memory => over_limit("allocates", memory.limits().script),
             Aborted::Exhausted => RequestMemory::EXHAUSTED.into(),
-            Aborted::Reply => over_limit("returns", memory.limits().reply, memory),
+            Aborted::Reply => over_limit("returns", memory.limits().reply),
             Aborted::Time if has_clock => CommandError::Slow,
             Aborted::Time | Aborted::ByHost => exceeded("runs too many instructions"),
         }))
@@ -173,7 +173,7 @@ impl Caller<'_, '_, '_> {
         }
         let now_ms = self.db.now_ms();
         let runtime = &self.db.evaluation.environment.runtime;
-        let max_value = runtime.memory.max_value().unwrap_or(runtime.max_value);
+        let max_value = runtime.memory.max_value();
         let invocation = Invocation { args, now_ms, max_value, reads_ranges: true };
         let plan = spec.plan(invocation).map_err(Rejection::Invalid)?;
         if let Some(Access { keyspace, permissions, .. }) = self.db.command.access.as_deref() {

@@ -1,6 +1,6 @@
 //! Strings, bitmaps, expiry and keys of any type.
 //!
-//! Most of these consist of ordinary transaction steps, which every release evaluates.
+//! Most of these consist of ordinary transaction steps.
 
 mod bitfield;
 mod bitop;

@@ -57,12 +57,7 @@ impl KeyspaceSpec {
     }
 }
 
-pub(super) fn create(
-    draft: &mut Draft,
-    view: &ClusterView,
-    name: &str,
-    spec: &KeyspaceSpec,
-) -> Outcome<()> {
+pub(super) fn create(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome<()> {
     check_name(name)?;
     if let Ok((keyspace, replication, partitions)) = find(draft, name) {
         let policy = policy_of(draft, &keyspace);
@@ -81,7 +76,7 @@ pub(super) fn create(
         draft.note(format!("keyspace {name} already exists"));
         return Ok(());
     }
-    add(draft, view, name, spec)?;
+    add(draft, name, spec)?;
     let (Keyspace { mode, .. }, replication, count) = find(draft, name)?;
     let partitions = counted(count, "partition");
     draft.note(format!("keyspace {name}: {mode}, replication factor {replication}, {partitions}"));
@@ -89,12 +84,7 @@ pub(super) fn create(
 }
 
 /// Creates a keyspace under a name that is free.
-pub(super) fn add(
-    draft: &mut Draft,
-    view: &ClusterView,
-    name: &str,
-    spec: &KeyspaceSpec,
-) -> Outcome<()> {
+pub(super) fn add(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome<()> {
     let mode = spec.mode.unwrap_or(Mode::Strong);
     let count = spec.partitions.unwrap_or(match mode {
         Mode::Strong => 1,
@@ -102,7 +92,7 @@ pub(super) fn add(
     });
     check_partitions(draft, mode, count)?;
     let regions = regions::policy(&RegionPolicy::default(), spec);
-    let sum = regions::check(draft, view, mode, [&RegionPolicy::default(), &regions], spec)?;
+    let sum = regions::check(draft, mode, [&RegionPolicy::default(), &regions], spec)?;
     if let (Some(asked), None) = (spec.replication, sum) {
         check_replication(draft, mode, asked)?;
     }
@@ -129,7 +119,7 @@ pub(super) fn add(
     Ok(())
 }
 
-pub(super) fn create_database(draft: &mut Draft, view: &ClusterView, number: u16) -> Outcome<()> {
+pub(super) fn create_database(draft: &mut Draft, number: u16) -> Outcome<()> {
     if draft.layout.keyspaces.iter().any(|keyspace| keyspace.database == Some(number)) {
         return Ok(());
     }
@@ -139,20 +129,10 @@ pub(super) fn create_database(draft: &mut Draft, view: &ClusterView, number: u16
         suffix += 1;
         name = format!("db{number}-{suffix}");
     }
-    create(
-        draft,
-        view,
-        &name,
-        &KeyspaceSpec { database: Some(Some(number)), ..KeyspaceSpec::default() },
-    )
+    create(draft, &name, &KeyspaceSpec { database: Some(Some(number)), ..KeyspaceSpec::default() })
 }
 
-pub(super) fn alter(
-    draft: &mut Draft,
-    view: &ClusterView,
-    name: &str,
-    spec: &KeyspaceSpec,
-) -> Outcome<()> {
+pub(super) fn alter(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome<()> {
     let (old, replication, partitions) = find_published(draft, name)?;
     if let Some(mode) = spec.mode.filter(|mode| *mode != old.mode) {
         refuse!(
@@ -174,7 +154,7 @@ pub(super) fn alter(
     set_cache_policy(draft, &new, spec)?;
     let before = policy_of(draft, &old);
     let policy = regions::policy(&before, spec);
-    let sum = regions::check(draft, view, old.mode, [&before, &policy], spec)?;
+    let sum = regions::check(draft, old.mode, [&before, &policy], spec)?;
     let asked = sum.or(spec.replication).unwrap_or(replication);
     if asked != replication {
         draft.note(format!("the replication factor of {name} goes from {replication} to {asked}"));
@@ -223,14 +203,14 @@ fn set_cache_policy(draft: &mut Draft, keyspace: &Keyspace, spec: &KeyspaceSpec)
 
 /// Exchanges the partitions of two databases. Each keeps its name, and so its permissions, its default
 /// levels and its cache policy.
-pub(super) fn swap(draft: &mut Draft, view: &ClusterView, numbers: [u16; 2]) -> Outcome<()> {
+pub(super) fn swap(draft: &mut Draft, numbers: [u16; 2]) -> Outcome<()> {
     let holder = |draft: &Draft, number| {
         draft.layout.keyspaces.iter().find(|one| one.database == Some(number)).cloned()
     };
     if numbers[0] == numbers[1] || numbers.iter().all(|number| holder(draft, *number).is_none()) {
         return Ok(());
     }
-    numbers.into_iter().try_for_each(|number| create_database(draft, view, number))?;
+    numbers.into_iter().try_for_each(|number| create_database(draft, number))?;
     let [Some(one), Some(other)] = numbers.map(|number| holder(draft, number)) else {
         refuse!("DB index is out of range")
     };

@@ -4,7 +4,6 @@ use kvorum_core::{Mode, NodeId, Outcome, PartitionId, counted};
 
 use crate::draft::{Draft, refuse};
 use crate::health::Health;
-use crate::lifecycle::raise_level;
 use crate::metadata::{NodeInfo, NodeRecord, NodeState};
 use crate::unconfirmed;
 use crate::view::ClusterView;
@@ -66,7 +65,7 @@ pub(super) fn join(
              this is that node with a new disk"
         );
     }
-    let info = draft.metadata.recordable(info);
+    let info = info.clone();
     draft.metadata.nodes.insert(node, NodeRecord { state: NodeState::Joining, info });
     Ok(node)
 }
@@ -163,18 +162,6 @@ pub(super) fn upgrade(draft: &mut Draft, view: &ClusterView) -> Outcome<()> {
     }
     draft.metadata.feature_level = common;
     draft.note(format!("the feature level rises from {level} to {common}; this cannot be undone"));
-    Ok(())
-}
-
-pub(super) fn enable(
-    draft: &mut Draft,
-    view: &ClusterView,
-    level: u16,
-    features: &str,
-) -> Outcome<()> {
-    if let Err(node) = raise_level(draft, view, level) {
-        refuse!("node {node} is not known to support {features}; start, upgrade or remove it");
-    }
     Ok(())
 }
 

@@ -1,13 +1,10 @@
 //! Validation of the region settings of a keyspace.
 
-use kvorum_core::format::REGIONS_LEVEL;
 use kvorum_core::layout::{Placement, RegionPolicy};
 use kvorum_core::{Mode, Outcome, counted};
 
 use super::KeyspaceSpec;
 use crate::draft::{Draft, refuse};
-use crate::lifecycle::raise_level;
-use crate::view::ClusterView;
 
 /// The policy that a spec makes of the present one.
 pub(super) fn policy(old: &RegionPolicy, spec: &KeyspaceSpec) -> RegionPolicy {
@@ -20,17 +17,11 @@ pub(super) fn policy(old: &RegionPolicy, spec: &KeyspaceSpec) -> RegionPolicy {
 /// Checks a new policy, and returns its replication factor if it has one.
 pub(super) fn check(
     draft: &mut Draft,
-    view: &ClusterView,
     mode: Mode,
     [old, new]: [&RegionPolicy; 2],
     spec: &KeyspaceSpec,
 ) -> Outcome<Option<u8>> {
     let local = spec.read.into_iter().chain(spec.write).any(|level| level.is_local());
-    if (local || *new != RegionPolicy::default())
-        && let Err(node) = raise_level(draft, view, REGIONS_LEVEL)
-    {
-        refuse!("node {node} is not known to support regions; start, upgrade or remove it");
-    }
     if let Some(leader) = &new.leader {
         if mode == Mode::Eventual {
             refuse!("an eventual keyspace has no leaders, and so no leader region");

@@ -13,7 +13,6 @@ use super::keyspaces::{self, KeyspaceSpec, MAX_REPLICATION};
 use crate::draft::{Draft, refuse};
 use crate::metadata::Metadata;
 use crate::seal;
-use crate::view::ClusterView;
 
 /// The keyspaces and users that a restore publishes in one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,12 +64,7 @@ pub fn staged(metadata: &Metadata) -> Option<&Keyspace> {
     metadata.layout.keyspaces().last().filter(|keyspace| keyspace.is_staging())
 }
 
-pub(super) fn stage(
-    draft: &mut Draft,
-    view: &ClusterView,
-    name: &str,
-    spec: &KeyspaceSpec,
-) -> Outcome<()> {
+pub(super) fn stage(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome<()> {
     keyspaces::check_name(name)?;
     let mut spec = KeyspaceSpec { database: None, ..spec.clone() };
     fit_regions(draft, name, &mut spec);
@@ -85,7 +79,7 @@ pub(super) fn stage(
         spec.partitions = Some(max);
     }
     let staging = format!("{}{}", Keyspace::STAGING, draft.metadata.next_keyspace);
-    keyspaces::add(draft, view, &staging, &spec)?;
+    keyspaces::add(draft, &staging, &spec)?;
     if let Some(replication) = replication {
         let (Keyspace { placement, .. }, ..) = keyspaces::find(draft, &staging)?;
         draft.layout.placements.entry(placement).and_modify(|one| one.replication = replication);

@@ -40,7 +40,7 @@ pub fn info(node: u32) -> NodeInfo {
         address: format!("n{node}:1"),
         weight: 1,
         log_id: node.into(),
-        feature_levels: (1, 1),
+        feature_levels: kvorum_core::format::FEATURE_LEVELS,
         ..NodeInfo::default()
     }
 }

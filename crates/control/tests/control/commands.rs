@@ -1,9 +1,7 @@
 //! Refusals, repeats and plans.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use kvorum_control::{Command, KeyspaceSpec, Metadata, NodeInfo, NodeState};
+use kvorum_control::{Command, KeyspaceSpec, NodeInfo, NodeState};
 use kvorum_core::{Consistency, Keyspace, KeyspaceId, Layout, Mode};
 
 use crate::cluster::{Cluster, bootstrap, id, info, spec, split};
@@ -25,7 +23,10 @@ fn impossible_requests_are_refused_with_the_reason() {
         (Command::Join(Some(id(9)), info(2)), "as node 2"),
         (Command::Join(Some(id(1 << 19)), info(9)), "524287"),
         (Command::Join(None, NodeInfo { log_id: 9, ..info(2) }), "another address"),
-        (Command::Join(None, NodeInfo { feature_levels: (2, 3), ..info(9) }), "feature level 1"),
+        (
+            Command::Join(None, NodeInfo { feature_levels: (98, 99), ..info(9) }),
+            "upgrade the cluster first",
+        ),
         (create("", none()), "name"),
         (create("a/b", none()), "name"),
         (create("_metadata", none()), "name"),
@@ -144,76 +145,18 @@ fn drop_keyspace_keeps_shared_partitions() {
 #[test]
 fn feature_level_needs_command_and_unanimous_support() {
     let mut cluster = Cluster::new(3, 1);
-    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 1);
-    cluster.node(1).info.feature_levels = (1, 3);
-    cluster.node(2).info.feature_levels = (1, 2);
+    let level = kvorum_core::format::FEATURE_LEVELS.1;
+    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, level);
+    cluster.node(1).info.feature_levels = (level, level + 2);
+    cluster.node(2).info.feature_levels = (level, level + 1);
     cluster.refuses(&Command::Upgrade, "node 3 supports no");
-    cluster.node(3).info.feature_levels = (1, 2);
+    cluster.node(3).info.feature_levels = (level, level + 1);
     cluster.settle();
     cluster.down.insert(3);
     cluster.refuses(&Command::Upgrade, "node 3 is down");
     cluster.down.clear();
-    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 2);
+    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, level + 1);
     cluster.refuses(&Command::Join(None, info(4)), "upgrade the node");
-}
-
-#[test]
-fn bootstrap_takes_highest_common_level_after_all_report() {
-    let mut cluster = Cluster::new(3, 1);
-    cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
-    for (node, highest) in [(1, 5), (2, 5), (3, 4)] {
-        cluster.node(node).info.feature_levels = (1, highest);
-        cluster.node(node).initial_level = highest;
-    }
-    cluster.down.insert(3);
-    cluster.wait(3);
-    assert_eq!(cluster.metadata.feature_level, 1);
-    cluster.down.clear();
-    cluster.wait(3);
-    assert_eq!(cluster.metadata.feature_level, 4);
-    cluster.node(3).info.feature_levels = (1, 5);
-    cluster.wait(3);
-    assert_eq!(cluster.metadata.feature_level, 4, "an upgrade waits for the command");
-}
-
-#[test]
-fn older_data_directory_blocks_automatic_level_raise() {
-    let mut cluster = Cluster::new(3, 1);
-    cluster.metadata = Arc::new(Metadata::genesis(&bootstrap(3, 1)));
-    for (node, initial_level) in [(1, 5), (2, 5), (3, 0)] {
-        cluster.node(node).info.feature_levels = (1, 5);
-        cluster.node(node).initial_level = initial_level;
-    }
-    cluster.wait(3);
-    assert_eq!(cluster.metadata.feature_level, 1);
-    assert_eq!(cluster.run(&Command::Upgrade).metadata.feature_level, 5);
-}
-
-#[test]
-fn collections_need_support_from_every_recorded_release() {
-    let mut cluster = Cluster::new(3, 1);
-    cluster.node(1).info.feature_levels = (1, 3);
-    cluster.node(3).info.feature_levels = (1, 3);
-    cluster.settle();
-    cluster.down.insert(3);
-    cluster.refuses(&Command::EnableCollections, "node 2 is not known to support collections");
-    cluster.node(2).info.feature_levels = (1, 4);
-    let enabled = cluster.run(&Command::EnableCollections).metadata;
-    assert_eq!(enabled.feature_level, 3);
-    assert_eq!(cluster.run(&Command::EnableCollections).metadata.version(), enabled.version());
-}
-
-#[test]
-fn first_use_raises_new_cluster_to_highest_level() {
-    for command in [Command::EnableCollections, Command::EnableFeed, Command::RecordBackup(1)] {
-        let mut cluster = Cluster::new(3, 1);
-        for node in 1..=3 {
-            let report = cluster.node(node);
-            report.info.feature_levels = (1, 5);
-            report.initial_level = 5;
-        }
-        assert_eq!(cluster.run(&command).metadata.feature_level, 5, "{command:?}");
-    }
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn region(node: u32) -> &'static str {
 
 fn label(cluster: &mut Cluster, node: u32) {
     let info = &mut cluster.node(node).info;
-    (info.region, info.feature_levels) = (region(node).into(), (1, 2));
+    info.region = region(node).into();
 }
 
 fn three_regions(nodes: u32) -> Cluster {
@@ -74,23 +74,8 @@ fn replicas_and_voters_spread_over_regions_by_default() {
 }
 
 #[test]
-fn old_format_kept_until_last_node_upgrades() {
-    let mut cluster = Cluster::new(6, 16);
-    for node in 1..=6 {
-        assert_eq!((cluster.metadata.feature_level, cluster.metadata.encode()[0]), (1, 1));
-        assert_eq!(cluster.copies, 0);
-        cluster.refuses(&alter("default", led_from("eu")), "not known to support regions");
-        label(&mut cluster, node);
-        cluster.settle();
-    }
-    assert_eq!((cluster.metadata.feature_level, cluster.metadata.encode()[0]), (2, 2));
-    assert_eq!(cluster.metadata.layout.regions().of(id(5)), "us");
-}
-
-#[test]
 fn rolling_labelling_of_one_region_moves_nothing() {
     let mut cluster = Cluster::new(6, 16);
-    (1..=6).for_each(|node| cluster.node(node).info.feature_levels = (1, 2));
     for node in 1..=6 {
         cluster.node(node).info.region = "eu".into();
         cluster.settle();
@@ -109,9 +94,7 @@ fn regional_metadata_and_reports_survive_their_encoding() {
 
     let report = &cluster.view().reports[&id(1)];
     let encoded = report.encode();
-    assert_eq!(NodeReport::decode(encoded.clone()).unwrap(), **report);
-    let older = NodeReport::decode(encoded.slice(..encoded.len() - 7)).unwrap();
-    assert_eq!((&*older.info.region, older.replicas), ("", report.replicas.clone()));
+    assert_eq!(NodeReport::decode(encoded).unwrap(), **report);
 }
 
 #[test]

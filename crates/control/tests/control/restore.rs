@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kvorum_control::{
-    Command, KeyspaceSpec, Metadata, NodeInfo, NodeReport, Restore, RestoredKeyspace, staged,
+    Command, KeyspaceSpec, Metadata, NodeReport, Restore, RestoredKeyspace, staged,
 };
-use kvorum_core::format::{FEED_LEVEL, REDIS_EXTRAS_LEVEL};
 use kvorum_core::{Consistency, FunctionLibrary, Keyspace, KeyspaceId, Mode};
 use proptest::prelude::*;
 
 use crate::cluster::{Cluster, info, spec};
 
-fn upgraded(nodes: u32) -> Cluster {
+fn settled(nodes: u32) -> Cluster {
     let mut cluster = Cluster::new(nodes, 1);
-    (1..=nodes).for_each(|node| cluster.node(node).info.feature_levels = (1, FEED_LEVEL));
     cluster.settle();
     cluster
 }
@@ -46,32 +44,18 @@ fn named(cluster: &Cluster, name: &str) -> Keyspace {
 
 #[test]
 fn status_names_an_unfinished_restore() {
-    let mut cluster = upgraded(3);
+    let mut cluster = settled(3);
     let (restored, _) = stage(&mut cluster, "a", KeyspaceSpec::default());
     let advice = cluster.state().summary().advice.concat();
     assert!(advice.contains(&format!("keyspace drop {}", restored.staging)), "{advice}");
 }
 
 #[test]
-fn feed_commands_refused_while_any_node_is_older() {
-    let mut cluster = upgraded(3);
-    cluster.node(2).info.feature_levels = (1, FEED_LEVEL - 1);
-    let stage = Command::Stage("a".into(), KeyspaceSpec::default());
-    for command in [Command::EnableFeed, set("a", "b"), Command::RecordBackup(1), stage] {
-        cluster.refuses(&command, "node 2 is not known to support watch and backup");
-    }
-    cluster.node(2).info.feature_levels = (1, FEED_LEVEL);
-    assert_eq!(cluster.run(&Command::EnableFeed).metadata.feature_level, FEED_LEVEL);
-}
-
-#[test]
-fn settings_need_v3_and_backup_time_is_monotonic() {
-    let mut cluster = upgraded(3);
-    for (command, version) in [(set("a", "b"), 3), (set("a", ""), 1), (Command::RecordBackup(9), 3)]
-    {
+fn settings_are_stored_and_backup_time_is_monotonic() {
+    let mut cluster = settled(3);
+    for command in [set("a", "b"), set("a", ""), Command::RecordBackup(9)] {
         let metadata = cluster.run(&command).metadata;
         let encoded = metadata.encode();
-        assert_eq!(encoded[0], version);
         assert!(Metadata::decode(encoded.slice(..encoded.len() - 1)).is_err());
         assert_eq!(Metadata::decode(encoded).unwrap(), *metadata);
     }
@@ -82,7 +66,7 @@ fn settings_need_v3_and_backup_time_is_monotonic() {
 
 #[test]
 fn a_definition_is_reduced_to_the_cluster() {
-    let mut cluster = upgraded(1);
+    let mut cluster = settled(1);
     let wanted = KeyspaceSpec {
         regions: Some([("eu".into(), 3), ("us".into(), 2)].into()),
         read: Some(Consistency::LocalQuorum),
@@ -100,7 +84,7 @@ fn a_definition_is_reduced_to_the_cluster() {
 
 #[test]
 fn single_node_restore_gains_replicas_on_join() {
-    let mut cluster = upgraded(1);
+    let mut cluster = settled(1);
     let wanted =
         [("default", Mode::Strong, 3), ("two", Mode::Eventual, 2), ("one", Mode::Strong, 1)];
     for (name, mode, replication) in wanted {
@@ -109,7 +93,7 @@ fn single_node_restore_gains_replicas_on_join() {
         cluster.run(&publish(&[restored], true));
     }
     for node in [2, 3] {
-        let info = NodeInfo { feature_levels: (1, FEED_LEVEL), ..info(node) };
+        let info = info(node);
         cluster.run(&Command::Join(None, info.clone()));
         cluster.nodes.insert(node, NodeReport { info, ..NodeReport::default() });
     }
@@ -121,7 +105,7 @@ fn single_node_restore_gains_replicas_on_join() {
 
 #[test]
 fn replacement_keeps_predecessors_replication_factor() {
-    let mut cluster = upgraded(3);
+    let mut cluster = settled(3);
     for (name, replicas, note) in [("default", 3, "keeps"), ("new", 1, "below the cluster's")] {
         let (restored, notes) = stage(&mut cluster, name, spec(Mode::Strong, 1, 1));
         assert_eq!(cluster.sets(&restored.staging)[0].len(), replicas);
@@ -131,7 +115,7 @@ fn replacement_keeps_predecessors_replication_factor() {
 
 #[test]
 fn restored_default_gets_new_id_keeps_restrictions() {
-    let mut cluster = upgraded(3);
+    let mut cluster = settled(3);
     let (restored, _) = stage(&mut cluster, "default", spec(Mode::Eventual, 3, 16));
     let database = KeyspaceSpec { database: Some(Some(5)), ..KeyspaceSpec::default() };
     let staging = || restored.staging.clone();
@@ -154,7 +138,7 @@ fn restored_default_gets_new_id_keeps_restrictions() {
 
 #[test]
 fn a_publication_with_any_fault_changes_nothing() {
-    let mut cluster = upgraded(3);
+    let mut cluster = settled(3);
     let (good, _) = stage(&mut cluster, "a", KeyspaceSpec::default());
     let (other, _) = stage(&mut cluster, "b", KeyspaceSpec::default());
     let version = cluster.metadata.version();
@@ -191,10 +175,8 @@ fn oversized_library_does_not_fail_the_restore() {
     for (bytes, reason) in
         [(64 << 10, "raise segment_size"), (FunctionLibrary::MAX_BYTES, "libraries would take")]
     {
-        let mut cluster = upgraded(1);
-        cluster.node(1).info.feature_levels = (1, REDIS_EXTRAS_LEVEL);
+        let mut cluster = settled(1);
         cluster.node(1).max_commit_bytes = 96 << 10;
-        cluster.run(&Command::Upgrade);
         let (restored, _) = stage(&mut cluster, "a", spec(Mode::Strong, 1, 1));
         let id = named(&cluster, &restored.staging).id;
         let plan = cluster.run(&Command::Publish(Restore {
@@ -220,7 +202,7 @@ proptest! {
             1..5,
         ),
     ) {
-        let mut cluster = upgraded(3);
+        let mut cluster = settled(3);
         for (wanted, drop_replaced) in restores {
             let stage = |(name, database): (usize, Option<u16>)| {
                 let spec = KeyspaceSpec { database: Some(database), ..KeyspaceSpec::default() };

@@ -3,29 +3,26 @@
 use std::sync::Arc;
 
 use kvorum_control::{
-    Barrier, Command, Confirmation, KeyspaceSpec, Metadata, NodeInfo, NodeReport, Plan, Restore,
+    Barrier, Command, Confirmation, KeyspaceSpec, Metadata, NodeReport, Plan, Restore,
     RestoredKeyspace, apply, seals, staged,
 };
-use kvorum_core::format::{FEED_LEVEL, SEALING_LEVEL};
 use kvorum_core::{Consistency, Executed, Mode, Outcome};
 
 use super::cluster::{Cluster, id, info, spec};
 
-/// A cluster at a feature level, with the keyspace `k` on all its nodes.
-fn cluster(level: u16, regions: &[&str], spec: KeyspaceSpec) -> Cluster {
+/// A cluster with the keyspace `k` on all its nodes.
+fn cluster(regions: &[&str], spec: KeyspaceSpec) -> Cluster {
     let mut cluster = Cluster::new(regions.len() as u32, 1);
     for (node, region) in (1..).zip(regions) {
-        let info = &mut cluster.node(node).info;
-        (info.feature_levels, info.region) = ((1, level), (*region).into());
+        cluster.node(node).info.region = (*region).into();
     }
-    cluster.run(&Command::Upgrade);
     cluster.create("k", KeyspaceSpec { replication: Some(regions.len() as u8), ..spec });
     cluster.settle();
     cluster
 }
 
 fn three(mode: Mode) -> Cluster {
-    cluster(SEALING_LEVEL, &[""; 3], spec(mode, 3, 2))
+    cluster(&[""; 3], spec(mode, 3, 2))
 }
 
 fn removal() -> Command {
@@ -71,21 +68,21 @@ fn drop_needs_majorities_or_accept_data_loss() {
 fn eventual_drop_needs_overlap_with_every_write_quorum() {
     let eventual = spec(Mode::Eventual, 3, 1);
     let one = KeyspaceSpec { write: Some(Consistency::One), ..eventual.clone() };
-    assert!(!passes_without(&mut cluster(SEALING_LEVEL, &[""; 3], one), &[3]));
+    assert!(!passes_without(&mut cluster(&[""; 3], one), &[3]));
 
-    let mut regional = cluster(SEALING_LEVEL, &["a", "a", "a", "b", "b"], eventual.clone());
+    let mut regional = cluster(&["a", "a", "a", "b", "b"], eventual.clone());
     assert!(passes_without(&mut regional, &[1, 4]));
     assert!(!passes_without(&mut regional, &[4, 5]));
 
-    assert!(passes_without(&mut cluster(SEALING_LEVEL, &["a", "b", "c"], eventual.clone()), &[3]));
+    assert!(passes_without(&mut cluster(&["a", "b", "c"], eventual.clone()), &[3]));
     let local = KeyspaceSpec { write: Some(Consistency::LocalQuorum), ..eventual };
-    assert!(!passes_without(&mut cluster(SEALING_LEVEL, &["a", "b", "c"], local), &[3]));
+    assert!(!passes_without(&mut cluster(&["a", "b", "c"], local), &[3]));
 }
 
 #[test]
 fn raising_default_from_one_needs_every_replica() {
     let one = KeyspaceSpec { write: Some(Consistency::One), ..spec(Mode::Eventual, 3, 1) };
-    let mut cluster = cluster(SEALING_LEVEL, &[""; 3], one);
+    let mut cluster = cluster(&[""; 3], one);
     let quorum = KeyspaceSpec { write: Some(Consistency::Quorum), ..KeyspaceSpec::default() };
     let raise = Command::AlterKeyspace("k".into(), quorum);
     assert!(barrier(&cluster, &raise).is_ok());
@@ -142,46 +139,47 @@ fn abandoned_seal_lifts_and_blocks_late_commit() {
 }
 
 #[test]
-fn below_sealing_level_replicas_confirm_version_only() {
-    let mut cluster = cluster(SEALING_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
-    let before = Arc::clone(&cluster.metadata);
-    announce(&mut cluster);
-    assert!(cluster.metadata.version() > before.version());
-    assert_eq!(cluster.metadata.settings, before.settings);
-    assert_eq!(cluster.run(&removal()).metadata.feature_level, SEALING_LEVEL - 1);
-    cluster.create("k", spec(Mode::Strong, 3, 1));
-    assert!(!passes_without(&mut cluster, &[2, 3]));
-}
-
-#[test]
 fn unsealed_change_needs_confirmation_after_commit() {
     let renumbering = KeyspaceSpec { database: Some(None), ..KeyspaceSpec::default() };
-    let renumbering = Command::AlterKeyspace("k".into(), renumbering);
-    for (level, command) in [(SEALING_LEVEL - 1, removal()), (SEALING_LEVEL, renumbering)] {
-        let numbered = KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) };
-        let mut cluster = cluster(level, &[""; 3], numbered);
-        let first = barrier(&cluster, &command).unwrap().unwrap();
-        cluster.metadata = Arc::new(first.announcement().unwrap());
-        let announced = cluster.view();
-        let mut second = first.after_commit(&cluster.metadata, &announced).unwrap();
-        let mut plan = cluster.run(&command);
-        second.observe(&announced);
-        let error = second.conclude(&mut plan).unwrap_err();
-        assert_eq!(error.executed(), Executed::Unknown, "{error}");
-        second.observe(&cluster.view());
-        second.conclude(&mut plan).unwrap();
-    }
+    let command = Command::AlterKeyspace("k".into(), renumbering);
+    let numbered = KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) };
+    let mut cluster = cluster(&[""; 3], numbered);
+    let first = barrier(&cluster, &command).unwrap().unwrap();
+    cluster.metadata = Arc::new(first.announcement().unwrap());
+    let announced = cluster.view();
+    let mut second = first.after_commit(&cluster.metadata, &announced).unwrap();
+    let mut plan = cluster.run(&command);
+    second.observe(&announced);
+    let error = second.conclude(&mut plan).unwrap_err();
+    assert_eq!(error.executed(), Executed::Unknown, "{error}");
+    second.observe(&cluster.view());
+    second.conclude(&mut plan).unwrap();
     let mut sealed = three(Mode::Strong);
     assert!(announce(&mut sealed).after_commit(&sealed.metadata, &sealed.view()).is_none());
 }
 
-/// Commits a change of `k`, which has database 2, as the only one that nodes 2 and 3 miss.
-fn unconfirmed(level: u16, command: &Command) -> (Cluster, Barrier) {
-    let numbered = KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) };
-    commit_unconfirmed(cluster(level, &[""; 3], numbered), command)
+/// A cluster in which `k` has database 2.
+fn numbered() -> Cluster {
+    cluster(&[""; 3], KeyspaceSpec { database: Some(Some(2)), ..spec(Mode::Strong, 3, 1) })
 }
 
-fn commit_unconfirmed(mut cluster: Cluster, command: &Command) -> (Cluster, Barrier) {
+/// Drops a keyspace without a seal, as a cluster below feature level 5 did, and nodes 2 and 3 miss that.
+fn unconfirmed_drop(mut cluster: Cluster, name: &str, tolerated: usize) -> Cluster {
+    let keyspace = cluster.metadata.layout.keyspace_named(name).unwrap().clone();
+    let mut dropped = (*plan(&cluster, &Command::DropKeyspace(name.into())).metadata).clone();
+    let database = keyspace.database.map_or("-".to_owned(), |number| number.to_string());
+    dropped.settings.insert(
+        format!("unconfirmed.{}.{}", dropped.version(), keyspace.id.0),
+        format!("1 {name} {database} 1,2,3 {tolerated}"),
+    );
+    cluster.metadata = Arc::new(dropped);
+    cluster.down = [2, 3].into();
+    cluster
+}
+
+/// Commits a change of `k`, which has database 2, as the only one that nodes 2 and 3 miss.
+fn unconfirmed(command: &Command) -> (Cluster, Barrier) {
+    let mut cluster = numbered();
     let first = barrier(&cluster, command).unwrap().unwrap();
     cluster.metadata = Arc::new(first.announcement().unwrap());
     let second = first.after_commit(&cluster.metadata, &cluster.view()).unwrap();
@@ -204,7 +202,7 @@ fn creation(name: &str, database: Option<u16>) -> Command {
 
 #[test]
 fn unconfirmed_drop_blocks_its_name_and_number() {
-    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    let mut cluster = unconfirmed_drop(numbered(), "k", 1);
     let staging = cluster.run(&Command::Stage("k".into(), spec(Mode::Strong, 1, 1))).metadata;
     let staging = staged(&staging).unwrap().name.clone();
     let keyspaces = vec![RestoredKeyspace { staging, name: "k".into(), database: None }];
@@ -235,7 +233,7 @@ fn unconfirmed_drop_blocks_its_name_and_number() {
 
 #[test]
 fn unconfirmed_record_of_format_1_is_read() {
-    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    let mut cluster = unconfirmed_drop(numbered(), "k", 1);
     let stored = include_bytes!("../fixtures/unconfirmed-1.metadata");
     cluster.metadata = Arc::new(Metadata::decode(stored.as_slice().into()).unwrap());
     assert_eq!(outcome(&cluster, &creation("k", None)), Err(Executed::No));
@@ -246,7 +244,7 @@ fn unconfirmed_record_of_format_1_is_read() {
 #[test]
 fn unreadable_record_blocks_every_name_until_confirmed() {
     for value in ["2 k 2 1,2,3 1", "1 k two 1,2,3 1", ""] {
-        let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+        let mut cluster = unconfirmed_drop(numbered(), "k", 1);
         let settings = &mut Arc::make_mut(&mut cluster.metadata).settings;
         *settings.values_mut().next().unwrap() = value.into();
         cluster.down = [3].into();
@@ -262,7 +260,7 @@ fn unreadable_record_blocks_every_name_until_confirmed() {
 fn unconfirmed_alter_blocks_its_repeat_and_a_drop() {
     let renumbering = KeyspaceSpec { database: Some(None), ..KeyspaceSpec::default() };
     let renumbering = Command::AlterKeyspace("k".into(), renumbering);
-    let (mut cluster, second) = unconfirmed(SEALING_LEVEL, &renumbering);
+    let (mut cluster, second) = unconfirmed(&renumbering);
     cluster.wait(20);
     for command in [&renumbering, &removal()] {
         assert_eq!(outcome(&cluster, command), Err(Executed::No), "{command:?}");
@@ -273,7 +271,7 @@ fn unconfirmed_alter_blocks_its_repeat_and_a_drop() {
 
 #[test]
 fn majority_confirms_change_once_leases_have_expired() {
-    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    let mut cluster = unconfirmed_drop(numbered(), "k", 1);
     cluster.down = [3].into();
     cluster.wait(2);
     assert_eq!(outcome(&cluster, &creation("k", None)), Err(Executed::No));
@@ -283,17 +281,17 @@ fn majority_confirms_change_once_leases_have_expired() {
 
 #[test]
 fn forced_drop_ends_wait_for_unconfirmed_drop() {
-    let (mut cluster, _) = unconfirmed(SEALING_LEVEL - 1, &removal());
+    let mut cluster = unconfirmed_drop(numbered(), "k", 1);
     cluster.run(&Command::AcceptDataLoss(Box::new(removal())));
     assert_eq!(outcome(&cluster, &creation("k", None)), Ok(()));
 }
 
 #[test]
 fn new_database_avoids_name_of_unconfirmed_drop() {
-    let mut cluster = cluster(SEALING_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
+    let mut cluster = cluster(&[""; 3], spec(Mode::Strong, 3, 1));
     cluster.create("db5", spec(Mode::Strong, 3, 1));
     cluster.settle();
-    let (cluster, _) = commit_unconfirmed(cluster, &Command::DropKeyspace("db5".into()));
+    let cluster = unconfirmed_drop(cluster, "db5", 1);
     assert_eq!(outcome(&cluster, &Command::CreateDatabase(5)), Err(Executed::No));
     assert_eq!(outcome(&cluster, &Command::CreateDatabase(6)), Ok(()));
 }
@@ -301,10 +299,9 @@ fn new_database_avoids_name_of_unconfirmed_drop() {
 #[test]
 fn removing_unconfirmed_replica_warns_and_frees_name() {
     let one = KeyspaceSpec { write: Some(Consistency::One), ..spec(Mode::Eventual, 3, 1) };
-    let (mut cluster, _) =
-        commit_unconfirmed(cluster(SEALING_LEVEL - 1, &[""; 3], one), &removal());
+    let mut cluster = unconfirmed_drop(cluster(&[""; 3], one), "k", 0);
     cluster.down = [3].into();
-    let info = NodeInfo { feature_levels: (1, SEALING_LEVEL), ..info(4) };
+    let info = info(4);
     cluster.run(&Command::Join(None, info.clone()));
     cluster.nodes.insert(4, NodeReport { info, ..NodeReport::default() });
     cluster.wait(20);
@@ -313,15 +310,6 @@ fn removing_unconfirmed_replica_warns_and_frees_name() {
     assert!(notes.iter().any(|note| note.contains("did not confirm")), "{notes:?}");
     cluster.wait(60);
     assert_eq!(outcome(&cluster, &creation("k", None)), Ok(()));
-}
-
-#[test]
-fn unsealed_change_needs_members_that_read_settings() {
-    let mut cluster = cluster(FEED_LEVEL - 1, &[""; 3], spec(Mode::Strong, 3, 1));
-    let refusal = barrier(&cluster, &removal()).unwrap_err().to_string();
-    assert!(refusal.contains("upgrade or remove"), "{refusal}");
-    (1..=3).for_each(|node| cluster.node(node).info.feature_levels = (1, FEED_LEVEL));
-    assert!(barrier(&cluster, &removal()).unwrap().is_some());
 }
 
 #[test]

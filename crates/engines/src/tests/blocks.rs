@@ -6,7 +6,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{KeyspaceId, Store as _};
 use kvorum_storage::{Disk, RealDisk, Store};
 
@@ -14,8 +13,8 @@ use super::{all, compare, fill, open, record};
 
 const BLOCK: usize = 4096;
 const KEYS: u64 = 200;
-/// Trials per engine and feature level.
-const TRIALS: usize = 12;
+/// Trials per engine.
+const TRIALS: usize = 24;
 
 /// A file's length, and its blocks that are not blank by their offsets.
 type Sparse = (u64, BTreeMap<u64, Vec<u8>>);
@@ -71,57 +70,54 @@ fn serves(store: &Store, version: u64, case: &str) -> bool {
 }
 
 fn loses_nothing_to_a_bad_block(engine: usize, files: &str) {
-    for level in [SEALING_LEVEL - 1, SEALING_LEVEL] {
-        let directory = tempfile::tempdir().unwrap();
-        let root = directory.path().join("node");
-        let engine = &all(&root)[engine];
-        let disk = || -> Arc<dyn Disk> { Arc::new(RealDisk::open(&root.join("store")).unwrap()) };
-        let mut version = 0;
-        let mut images = Vec::new();
-        for start in [1, 2] {
-            let mut store = open(&disk(), engine, start);
-            store.follow_feature_level(level);
-            // Until the table has two more transactions, and the log alone no longer suffices.
-            let mut checkpoints = vec![store.stats().checkpoint];
-            while checkpoints.len() < 3 || root.join("store/0000000001.log").exists() {
-                version += 1;
-                fill(&mut store, KEYS, version);
-                checkpoints.push(store.stats().checkpoint);
-                checkpoints.dedup();
-            }
-            drop(store);
-            images.push(Image::of(&root));
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().join("node");
+    let engine = &all(&root)[engine];
+    let disk = || -> Arc<dyn Disk> { Arc::new(RealDisk::open(&root.join("store")).unwrap()) };
+    let mut version = 0;
+    let mut images = Vec::new();
+    for start in [1, 2] {
+        let mut store = open(&disk(), engine, start);
+        // Until the table has two more transactions, and the log alone no longer suffices.
+        let mut checkpoints = vec![store.stats().checkpoint];
+        while checkpoints.len() < 3 || root.join("store/0000000001.log").exists() {
+            version += 1;
+            fill(&mut store, KEYS, version);
+            checkpoints.push(store.stats().checkpoint);
+            checkpoints.dedup();
         }
-        let earlier = images[0].blocks(&root.join(files));
-        let blocks = images[1].blocks(&root.join(files));
-        let mut restored = 0;
-        for trial in 0..TRIALS {
-            let (path, offset, block) = blocks[trial * blocks.len() / TRIALS];
-            // The most similar earlier block is the one that holds the same rows.
-            let likeness = |other: &&[u8]| other.iter().zip(block).filter(|(a, b)| a == b).count();
-            let others = earlier.iter().map(|it| it.2).filter(|other| *other != block);
-            let (kind, bad) = match trial % 4 {
-                0 => ("zeroed", &[][..]),
-                1 => ("misdirected", blocks[(trial * 7 + 3) % blocks.len()].2),
-                _ => ("stale", others.max_by_key(likeness).unwrap()),
-            };
-            let case = format!("level {level}, {kind} block at {offset} of {}", path.display());
-            let mut bad = bad.to_vec();
-            bad.resize(block.len(), 0);
-            images[1].restore(&root);
-            let file = fs::OpenOptions::new().write(true).open(path).unwrap();
-            file.write_all_at(&bad, offset).unwrap();
-            let mut store = open(&disk(), engine, 3);
-            if !serves(&store, version, &case) {
-                drop(store);
-                store = open(&disk(), engine, 4);
-                assert!(serves(&store, version, &case), "it fails again: {case}");
-            }
-            compare(&mut store, KEYS, version);
-            restored += store.stats().corrected;
-        }
-        assert!(restored > 0, "no block in use was hit at level {level}");
+        drop(store);
+        images.push(Image::of(&root));
     }
+    let earlier = images[0].blocks(&root.join(files));
+    let blocks = images[1].blocks(&root.join(files));
+    let mut restored = 0;
+    for trial in 0..TRIALS {
+        let (path, offset, block) = blocks[trial * blocks.len() / TRIALS];
+        // The most similar earlier block is the one that holds the same rows.
+        let likeness = |other: &&[u8]| other.iter().zip(block).filter(|(a, b)| a == b).count();
+        let others = earlier.iter().map(|it| it.2).filter(|other| *other != block);
+        let (kind, bad) = match trial % 4 {
+            0 => ("zeroed", &[][..]),
+            1 => ("misdirected", blocks[(trial * 7 + 3) % blocks.len()].2),
+            _ => ("stale", others.max_by_key(likeness).unwrap()),
+        };
+        let case = format!("{kind} block at {offset} of {}", path.display());
+        let mut bad = bad.to_vec();
+        bad.resize(block.len(), 0);
+        images[1].restore(&root);
+        let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+        file.write_all_at(&bad, offset).unwrap();
+        let mut store = open(&disk(), engine, 3);
+        if !serves(&store, version, &case) {
+            drop(store);
+            store = open(&disk(), engine, 4);
+            assert!(serves(&store, version, &case), "it fails again: {case}");
+        }
+        compare(&mut store, KEYS, version);
+        restored += store.stats().corrected;
+    }
+    assert!(restored > 0, "no block in use was hit");
 }
 
 #[test]

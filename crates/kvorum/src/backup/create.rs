@@ -31,9 +31,6 @@ pub struct Options {
     /// [default: unlimited while the cluster is idle, else a tenth of the time]
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<Rate>,
-    /// Raise the cluster's feature level to that of backups if it is lower. This cannot be undone.
-    #[arg(long)]
-    raise_feature_level: bool,
     #[command(flatten)]
     key: KeyFlag,
     #[command(flatten)]
@@ -47,8 +44,7 @@ pub struct Options {
 pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let keys = flags.key.read()?;
     let rate = flags.rate.unwrap_or_default();
-    let raise_feature_level = flags.raise_feature_level;
-    let options = CreateOptions { keyspaces: flags.keyspace, keys, rate, raise_feature_level };
+    let options = CreateOptions { keyspaces: flags.keyspace, keys, rate };
     let (client, runtime) = flags.target.connect()?;
     let progress = Progress::new(flags.target.output);
     let observer = &|event: Event<'_>| progress.show(event);

@@ -2,15 +2,13 @@
 
 use clap::Args;
 use kvorum_auth::UsersRestore;
-use kvorum_backup::{Event, Restore, RestoreOptions, parse_time, with_upgraded_members};
-use kvorum_client::{Client, Member};
-use kvorum_core::format::SEALING_LEVEL;
+use kvorum_backup::{Event, Restore, RestoreOptions, parse_time, with_members};
 use serde_json::json;
 
 use super::progress::Progress;
 use super::{KeyFlag, stop_signal};
 use crate::cluster::change::confirm;
-use crate::exit::{Exit, Failure};
+use crate::exit::Exit;
 use crate::output;
 use crate::target::Target;
 
@@ -40,9 +38,6 @@ pub struct Options {
     /// Replace a keyspace even if unreachable replicas may go on acknowledging writes.
     #[arg(long, requires = "replace")]
     accept_data_loss: bool,
-    /// Raise the cluster's feature level to that of backups if it is lower. This cannot be undone.
-    #[arg(long)]
-    raise_feature_level: bool,
     /// Show what would be restored and overwritten, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -68,8 +63,6 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
         replace: flags.replace,
         replace_users: flags.users,
         accept_data_loss: flags.accept_data_loss,
-        raise_feature_level: flags.raise_feature_level,
-        dry_run: flags.dry_run,
         keys: flags.key.read()?,
     };
     let Options { location, dry_run, yes, target, .. } = flags;
@@ -78,7 +71,7 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     let observer = &|event: Event<'_>| progress.show(event);
     let restored = runtime.block_on(async {
         let location = progress.open(&location).await?;
-        let client = with_upgraded_members(&client).await?;
+        let client = with_members(&client).await?;
         let mut restore = Restore::prepare(&client, &location, &options, observer).await?;
         let users = UsersRestore::plan(
             restore.cluster_users(),
@@ -86,17 +79,12 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
             options.replace_users,
             None,
         )?;
-        if !users.reverted.is_empty() {
-            check_releases(&client).await?;
-        }
-        // Only what the question lists is sent. A node of an older release would restore all of it.
+        // Only what the question lists is sent.
         restore.set_users(users.selection.clone());
         if dry_run {
             let mut planned = restore.plan().await?;
-            if restore.is_compared() {
-                let effects = effects(&restore, &users).into_iter();
-                planned.notes.splice(..0, effects.map(|effect| format!("it would {effect}")));
-            }
+            let effects = effects(&restore, &users).into_iter();
+            planned.notes.splice(..0, effects.map(|effect| format!("it would {effect}")));
             planned.notes.extend(users.note_on_skipped());
             return Ok(planned);
         }
@@ -122,18 +110,6 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
     }
     output::print(target.output, &text, &document)?;
     Ok(Exit::Ok)
-}
-
-/// A node of an older release ignores `--users`, and would report success.
-async fn check_releases(client: &Client) -> anyhow::Result<()> {
-    let nodes = client.cluster_status(false).await.map_err(Failure::from)?.nodes;
-    let is_old = |node: &&Member| node.max_feature_level < SEALING_LEVEL.into();
-    if let Some(Member { id, .. }) =
-        nodes.iter().filter(|node| node.state != "removed").find(is_old)
-    {
-        anyhow::bail!("node {id} does not support --users; upgrade it first. Nothing was changed");
-    }
-    Ok(())
 }
 
 /// `None` if the restore overwrites nothing.

@@ -118,7 +118,6 @@ const SHARED: &[(&str, &str, &str)] = &[
     ),
     ("location", "backup create", "<LOCATION>"),
     ("backup-key", "backup create", "--key-file"),
-    ("feature-level", "backup create", "--raise-feature-level"),
     ("users-file", "user list", "--users-file"),
     ("roles", "user add", "--role"),
     ("grant-scope", "role add", "--keyspace --prefix"),

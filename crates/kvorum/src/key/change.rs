@@ -15,9 +15,6 @@ use crate::{duration, nodes, output};
 
 /// How often the nodes are asked how far they are.
 const ASK: Duration = Duration::from_millis(250);
-/// How long a node of release a4e0787 may report its state from before a change. It also accepts a
-/// rewrap that has no effect, which shows only in an unchanged key after this time.
-const STALE_FOR: Duration = Duration::from_secs(3);
 
 /// Options of `kvorum key rotate` and `kvorum key rewrap`.
 #[derive(Args, Debug)]
@@ -43,8 +40,6 @@ enum Progress {
     Running,
     /// It accepted the change, and then did not answer.
     Unknown,
-    /// It accepted a rewrap, and kept its master key.
-    Unchanged,
     Failed(Error),
 }
 
@@ -84,15 +79,13 @@ async fn change_all(
         let after = NodeReply { node: node.id, keys: None };
         nodes.push(NodeChange { client, before, after, progress });
     }
-    let begun = Instant::now();
     let bar = progress_bar();
     loop {
-        let is_fresh = begun.elapsed() >= STALE_FOR;
         for node in &mut nodes {
             let Some(client) = &node.client else { continue };
             node.after.keys = client.key_status().await.ok();
             if node.progress.is_open() {
-                node.progress = Progress::of(change, node.before.as_ref(), &node.after, is_fresh);
+                node.progress = Progress::of(change, node.before.as_ref(), &node.after);
             }
         }
         advance(&bar, &nodes);
@@ -125,12 +118,7 @@ async fn begin(change: KeyChange, client: Option<&Client>) -> (Option<KeyStatus>
 
 impl Progress {
     /// A change is done only when the node reports another key than before.
-    fn of(
-        change: KeyChange,
-        before: Option<&KeyStatus>,
-        after: &NodeReply,
-        is_fresh: bool,
-    ) -> Progress {
+    fn of(change: KeyChange, before: Option<&KeyStatus>, after: &NodeReply) -> Progress {
         let Some(Some(after)) = &after.keys else { return Progress::Unknown };
         let is_same = before.is_some_and(|before| match change {
             KeyChange::Rotate => before.data_key == after.data_key,
@@ -139,7 +127,6 @@ impl Progress {
         match change {
             _ if after.pending => Progress::Running,
             KeyChange::Rotate if after.has_former => Progress::Running,
-            KeyChange::Rewrap if is_same && is_fresh => Progress::Unchanged,
             _ if is_same => Progress::Running,
             _ => Progress::Done,
         }
@@ -159,11 +146,6 @@ impl Progress {
             Progress::Unknown => (
                 Exit::Unavailable,
                 "it stopped answering, so the outcome is unknown; see `kvorum key status`",
-            ),
-            Progress::Unchanged => (
-                Exit::Failed,
-                "nothing was rewrapped: its first master key already wraps the data keys; put the \
-                 new key first",
             ),
             Progress::Failed(error) => {
                 let failure = anyhow::Error::from(Failure::from(error.clone()));
@@ -200,19 +182,18 @@ mod tests {
         let old = KeyStatus::default();
         let rotated = KeyStatus { data_key: "new".to_owned(), ..old.clone() };
         let rewrapped = KeyStatus { master_key: "new".to_owned(), ..old.clone() };
-        for (change, after, is_fresh, expected) in [
-            (Rotate, old.clone(), true, Progress::Running),
-            (Rotate, KeyStatus { has_former: true, ..rotated.clone() }, true, Progress::Running),
-            (Rotate, rotated, false, Progress::Done),
-            (Rewrap, old.clone(), false, Progress::Running),
-            (Rewrap, old.clone(), true, Progress::Unchanged),
-            (Rewrap, KeyStatus { pending: true, ..old.clone() }, true, Progress::Running),
-            (Rewrap, KeyStatus { has_former: true, ..rewrapped }, false, Progress::Done),
+        for (change, after, expected) in [
+            (Rotate, old.clone(), Progress::Running),
+            (Rotate, KeyStatus { has_former: true, ..rotated.clone() }, Progress::Running),
+            (Rotate, rotated, Progress::Done),
+            (Rewrap, old.clone(), Progress::Running),
+            (Rewrap, KeyStatus { pending: true, ..old.clone() }, Progress::Running),
+            (Rewrap, KeyStatus { has_former: true, ..rewrapped }, Progress::Done),
         ] {
             let after = NodeReply { node: 1, keys: Some(Some(after)) };
-            assert_eq!(Progress::of(change, Some(&old), &after, is_fresh), expected, "{after:?}");
+            assert_eq!(Progress::of(change, Some(&old), &after), expected, "{after:?}");
         }
         let silent = NodeReply { node: 1, keys: None };
-        assert_eq!(Progress::of(Rewrap, Some(&old), &silent, true), Progress::Unknown);
+        assert_eq!(Progress::of(Rewrap, Some(&old), &silent), Progress::Unknown);
     }
 }

@@ -115,13 +115,10 @@ impl<'a> Directory<'a> {
     pub fn change(&self, change: UsersChange) -> anyhow::Result<Exit> {
         let target = &self.location.target;
         let Some(path) = self.file else {
-            let Changed { description: what, warning, .. } =
+            let Changed { description: what, .. } =
                 call(target, async |users| send(&users, change).await)?;
             let document = json!({"change": what, "users_file": null});
             output::print(target.output, &format!("{what} in the cluster"), &document)?;
-            if let Some(warning) = warning {
-                output::complain(&format!("kvorum: warning: {warning}"));
-            }
             return Ok(Exit::Ok);
         };
         let is_revocation = matches!(change, UsersChange::RevokeToken { .. });

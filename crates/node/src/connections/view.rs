@@ -21,7 +21,6 @@ pub(super) struct View {
     pub(super) broker: Broker,
     /// A copy, so that the layout does not change while a session runs.
     cluster: RefCell<Option<Arc<ClusterState>>>,
-    request_memory: RefCell<RequestMemory>,
     generation: Cell<Option<usize>>,
 }
 
@@ -33,7 +32,6 @@ impl View {
             budget,
             broker,
             cluster: RefCell::default(),
-            request_memory: RefCell::default(),
             generation: Cell::default(),
         }
     }
@@ -43,7 +41,6 @@ impl View {
         let generation = Some(self.node.cluster_generation());
         if self.generation.replace(generation) != generation {
             self.cluster.replace(self.node.cluster());
-            self.request_memory.replace(self.node.request_memory());
         }
     }
 }
@@ -78,7 +75,7 @@ impl NodeView for View {
     }
 
     fn request_memory(&self) -> RequestMemory {
-        self.request_memory.borrow().clone()
+        self.node.request_memory()
     }
 
     fn max_connections(&self) -> Option<usize> {
@@ -87,10 +84,6 @@ impl NodeView for View {
 
     fn cluster(&self) -> Option<Arc<ClusterState>> {
         self.cluster.borrow().clone()
-    }
-
-    fn feature_level(&self) -> u16 {
-        self.cluster.borrow().as_ref().map_or(0, |cluster| cluster.metadata.feature_level)
     }
 
     fn administer(&self, command: Command, dry_run: bool) -> PendingPlan {

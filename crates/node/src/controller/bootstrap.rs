@@ -10,7 +10,6 @@ mod foreign;
 mod gateway;
 mod greetings;
 mod joiner;
-mod origin;
 mod remedy;
 mod suspension;
 
@@ -70,8 +69,6 @@ pub(crate) struct Bootstrap {
     revision: u64,
     /// How far the log is durable.
     durable: Lsn,
-    /// The feature level that every process on this directory has supported.
-    origin_level: u16,
     clock: Hlc,
 }
 
@@ -101,13 +98,6 @@ impl Bootstrap {
             tracing::error!("a local metadata record is corrupt: {error}");
         }
         let candidate = stored.candidate(options.cluster.clone(), options.id, process);
-        let origin_level = if options.gateway {
-            0
-        } else {
-            let reached = stored.metadata.as_ref().map_or(0, |metadata| metadata.feature_level);
-            let is_new = !stored.is_member() && stored.metadata.is_none() && !candidate.corrupted;
-            origin::record_start(recovery, store, is_new, options.feature_levels.1, reached)
-        };
         let is_secured =
             options.requires_auth || options.tls.is_some() || options.cluster_secret.is_some();
         let state = if options.gateway {
@@ -142,7 +132,6 @@ impl Bootstrap {
             announced_version: 0,
             revision: 0,
             durable: recovery.recovered.max(store.durable()),
-            origin_level,
             clock: recovery.highest,
         };
         bootstrap.found_if_all_are_learned(now);
@@ -256,11 +245,6 @@ impl Bootstrap {
             log_id: self.candidate().log_id,
             feature_levels,
         }
-    }
-
-    /// The feature level that every process on this directory has supported.
-    pub(crate) const fn origin_level(&self) -> u16 {
-        self.origin_level
     }
 
     /// The nodes to stay in contact with: the members, and listed ones that the metadata lacks so far.
@@ -494,7 +478,10 @@ impl Bootstrap {
     ) -> Result<Contact, String> {
         let greeting = Greeting::decode(said.body.clone()).map_err(Refusal::from);
         let by_peer = matches!(greeting, Ok(Greeting::Refused(_)));
-        let met = greeting.and_then(|greeting| self.meet(&greeting, now));
+        let met = greeting.and_then(|greeting| {
+            greetings::check_release(&self.options, said)?;
+            self.meet(&greeting, now)
+        });
         if counts_as_asked(met.as_ref().err()) {
             self.canvass.note(from);
         }

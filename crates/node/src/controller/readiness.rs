@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use kvorum_cluster::bootstrap::RefusalKind;
 use kvorum_control::NodeState;
-use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{Error, Mono, NodeId};
 use kvorum_shard::{Shard, Stats};
 
 use crate::status::Serving;
 
 /// After this long a node says that it serves even if it sees no majority of the nodes, or a new cluster
-/// has not reached its feature level.
+/// has not heard from all of them.
 const ALONE: Duration = Duration::from_secs(5);
 
 const UNREACHED: &str = "no member has connected to this new node: check that they can reach its \
@@ -30,8 +29,6 @@ pub(super) struct Readiness {
     /// The status must be published at the end of this turn.
     changed: bool,
     gateway: bool,
-    /// The feature level that this node's data directory allows a new cluster to start at.
-    origin_level: u16,
     /// The reason why bootstrap is not complete.
     waiting: String,
     /// The kind of that reason, if it is a refusal by a peer.
@@ -46,8 +43,8 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
-    pub(super) fn new(gateway: bool, origin_level: u16) -> Readiness {
-        Readiness { gateway, origin_level, waiting: "starting".to_owned(), ..Readiness::default() }
+    pub(super) fn new(gateway: bool) -> Readiness {
+        Readiness { gateway, waiting: "starting".to_owned(), ..Readiness::default() }
     }
 
     pub(super) fn wait_for(&mut self, reason: String, refusal: Option<RefusalKind>) {
@@ -134,24 +131,23 @@ impl Readiness {
             Serving::No("no node of the cluster is connected".to_owned())
         } else if rebuilding > 0 {
             Serving::Rebuilding(rebuilding)
-        } else if shard.is_some_and(|shard| self.awaits_initial_level(shard, now)) {
-            Serving::No("the new cluster is agreeing on its feature level".to_owned())
+        } else if shard.is_some_and(|shard| self.is_forming(shard, now)) {
+            Serving::No("the new cluster is recording its nodes".to_owned())
         } else {
             Serving::Yes
         }
     }
 
-    /// Whether the cluster is new and about to leave its first feature level, at which it would refuse
-    /// large requests and values.
-    fn awaits_initial_level(&self, shard: &Shard, now: Mono) -> bool {
+    /// Whether the cluster is new, and is about to get its id and to record its nodes' first reports.
+    fn is_forming(&self, shard: &Shard, now: Mono) -> bool {
         let is_starting = self.bootstrapped.is_some_and(|since| now.since(since) <= ALONE);
         is_starting
             && shard.cluster().is_some_and(|cluster| {
-                let level = cluster.metadata.feature_level;
-                let mut reports = cluster.view.reports.values();
-                level == FEATURE_LEVELS.0
-                    && self.origin_level > level
-                    && reports.all(|report| report.initial_level > level)
+                cluster
+                    .metadata
+                    .nodes
+                    .values()
+                    .any(|node| node.state == NodeState::Active && node.info.log_id == 0)
             })
     }
 

@@ -8,37 +8,28 @@ use std::time::Duration;
 use kvorum_core::{Mono, NodeId};
 use kvorum_proto::kvorum::peer::v1::frame::Content;
 use kvorum_shard::Class;
-use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 use tokio::time::{interval, timeout};
 use tonic::transport::server::Connected;
 
+use super::framed;
 use super::handshake::Handshake;
 use super::link::Links;
 use super::stream::{HANDSHAKE_TIMEOUT, Stream, Streams};
-use super::{framed, grpc};
 use crate::incoming::{Connection, Incoming};
 
-/// How many connections and streams may wait to be passed to or from the gRPC server.
-const GRPC_BACKLOG: usize = 64;
 /// How long the first stream of a connection waits for the second.
 const PAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the peer port until the shard thread ends.
 pub(crate) async fn listen(mut incoming: Incoming, links: Rc<Links>) {
-    let (http2, connections) = mpsc::channel(GRPC_BACKLOG);
-    let (sender, mut opened) = mpsc::channel(GRPC_BACKLOG);
-    tokio::spawn(grpc::serve(connections, sender));
-    let acceptor = Rc::new(Acceptor { links, http2, unpaired: RefCell::default() });
+    let acceptor = Rc::new(Acceptor { links, unpaired: RefCell::default() });
     let mut sweep = interval(PAIR_TIMEOUT);
     loop {
         let acceptor = Rc::clone(&acceptor);
         tokio::select! {
             (connection, _) = incoming.accept() => {
                 spawn_local(async move { acceptor.accept(connection).await });
-            }
-            Some(opened) = opened.recv() => {
-                spawn_local(async move { acceptor.accept_grpc(opened).await });
             }
             _ = sweep.tick() => acceptor.close_unpaired(),
         }
@@ -47,7 +38,6 @@ pub(crate) async fn listen(mut incoming: Incoming, links: Rc<Links>) {
 
 struct Acceptor {
     links: Rc<Links>,
-    http2: mpsc::Sender<Connection>,
     /// Streams that have completed their handshake and wait for the other one of their pair.
     unpaired: RefCell<BTreeMap<(NodeId, u64), Unpaired>>,
 }
@@ -60,29 +50,13 @@ struct Unpaired {
 
 impl Acceptor {
     async fn accept(&self, connection: Connection) {
-        let Ok(Ok(is_http2)) = timeout(HANDSHAKE_TIMEOUT, connection.speaks_http2()).await else {
-            return;
-        };
-        if is_http2 {
-            // If the server has ended, it has logged why.
-            let _ = self.http2.send(connection).await;
-            return;
-        }
         let proof = connection.connect_info().proof;
         let (sender, mut receiver) = framed::open(connection, self.links.clock());
         match timeout(HANDSHAKE_TIMEOUT, receiver.message()).await {
-            Ok(Ok(first)) => self.welcome(Stream::framed(sender, receiver, proof), first),
+            Ok(Ok(first)) => self.welcome(Stream { receiver, sender, proof }, first),
             // Port scanners and health checks get here.
             Ok(Err(error)) => tracing::debug!("a connection to the peer port ended: {error}"),
             Err(_) => tracing::debug!("a connection to the peer port sent no handshake"),
-        }
-    }
-
-    async fn accept_grpc(&self, (sender, mut receiver, proof): grpc::Opened) {
-        match timeout(HANDSHAKE_TIMEOUT, receiver.message()).await {
-            Ok(Ok(first)) => self.welcome(Stream::grpc(sender, receiver, proof), first),
-            Ok(Err(reason)) => log_refusal(&reason),
-            Err(_) => log_refusal("no handshake came"),
         }
     }
 

@@ -26,7 +26,7 @@ use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Sleep, sleep_until};
 
-use super::stream::{MESSAGE_BYTES, QUEUED_BYTES, Rejected};
+use super::stream::{MESSAGE_BYTES, QUEUED_BYTES, QueueFull};
 use crate::clock::Clock;
 use crate::inbox::TICK;
 
@@ -142,7 +142,7 @@ const fn interval(class: Class) -> u32 {
 }
 
 impl Sender {
-    pub(super) fn send(&self, content: Content) -> Result<(), Rejected> {
+    pub(super) fn send(&self, content: Content) -> Result<(), QueueFull> {
         match content {
             Content::Body(body) => self.send_frame(body, Bytes::new()),
             content => {
@@ -152,19 +152,14 @@ impl Sender {
         }
     }
 
-    pub(super) fn send_frame(&self, head: Bytes, tail: Bytes) -> Result<(), Rejected> {
+    pub(super) fn send_frame(&self, head: Bytes, tail: Bytes) -> Result<(), QueueFull> {
         self.push(BODY, head, tail)
     }
 
-    /// Sends what ends an HTTP header. A proxy that waits for that then refuses the stream, instead of staying silent.
-    pub(super) fn probe(&self) -> Result<(), Rejected> {
-        self.push(KEEP_ALIVE, Bytes::from_static(b"\r\n\r\n"), Bytes::new())
-    }
-
-    fn push(&self, kind: u8, head: Bytes, tail: Bytes) -> Result<(), Rejected> {
+    fn push(&self, kind: u8, head: Bytes, tail: Bytes) -> Result<(), QueueFull> {
         let mut writer = self.0.borrow_mut();
         if writer.queued > QUEUED_BYTES {
-            return Err(Rejected::Full);
+            return Err(QueueFull);
         }
         writer.push(kind, head, tail);
         Ok(())

@@ -15,8 +15,9 @@ use kvorum_shard::Class;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use super::framed::{Receiver, Sender};
 use super::handshake::{Handshake, LocalNode};
-use super::stream::{Receiver, Sender, Streams};
+use super::stream::Streams;
 use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::cuts::{Cuts, Gate};
@@ -282,7 +283,6 @@ impl Links {
         let epoch = self.epochs.get() + 1;
         self.epochs.set(epoch);
         let Streams { data, bulk } = streams;
-        let transport = if matches!(data.sender, Sender::Grpc(_)) { " over gRPC" } else { "" };
         let receivers = [(Class::Data, data.receiver), (Class::Bulk, bulk.receiver)];
         let readers = receivers.map(|(class, receiver)| {
             let links = Rc::clone(self);
@@ -297,7 +297,7 @@ impl Links {
         peer.link = Some(Link { epoch, data: data.sender, bulk: bulk.sender, readers });
         peer.heard = self.clock.mono();
         peer.metrics.up.set(1.0);
-        tracing::info!("node {id} is connected{transport}");
+        tracing::info!("node {id} is connected");
         self.inbox.push(Arrival::PeerUp { peer: id, epoch, process: heard.process });
         self.gossip_wakeup.notify_one();
     }
@@ -400,7 +400,7 @@ impl Links {
             receiver.pause(self.inbox.peer_capacity()).await;
             let content = match receiver.message().await {
                 Ok(content) => content,
-                Err(reason) => return reason,
+                Err(error) => return error.to_string(),
             };
             let mut peers = self.peers.borrow_mut();
             let Some(peer) = peers.get_mut(&id) else { return "unknown peer".to_owned() };

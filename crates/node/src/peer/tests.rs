@@ -1,4 +1,4 @@
-//! Connections between two nodes over both transports, and the framing on its own.
+//! Connections between two nodes, and the framing on its own.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,15 +7,14 @@ use bytes::Bytes;
 use kvorum_core::NodeId;
 use kvorum_proto::kvorum::peer::v1::frame::Content;
 use kvorum_shard::Class;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::io::{AsyncWriteExt, duplex};
+use tokio::net::TcpListener;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::sleep;
 
 use super::framed::{self, Error};
-use super::stream::{QUEUED_BYTES, Rejected};
-use super::{Links, LocalNode, connect, grpc, listen};
+use super::stream::{QUEUED_BYTES, QueueFull};
+use super::{Links, LocalNode, connect, listen};
 use crate::clock::Clock;
 use crate::guard::Guard;
 use crate::inbox::{Arrival, Inbox};
@@ -70,40 +69,15 @@ impl Node {
     }
 }
 
-/// Forwards HTTP/2 to a port and hangs up on anything else, once that has an empty line.
-async fn http2_proxy(target: u16) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    spawn_local(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            spawn_local(async move {
-                let mut first = [0];
-                if client.peek(&mut first).await.is_ok() && first == *b"P" {
-                    let mut server = TcpStream::connect(("127.0.0.1", target)).await.unwrap();
-                    let _ = copy_bidirectional(&mut client, &mut server).await;
-                }
-                let mut header = Vec::new();
-                while !header.ends_with(b"\r\n\r\n")
-                    && let Ok(byte) = client.read_u8().await
-                {
-                    header.push(byte);
-                }
-            });
-        }
-    });
-    port
-}
-
 fn bodies(lengths: &[usize]) -> Vec<Bytes> {
     lengths.iter().map(|len| (0..*len).map(|at| (at % 251) as u8).collect()).collect()
 }
 
 /// Connects two nodes and exchanges frames. Returns whether a small one was written without a task.
-async fn exchange(through_proxy: bool) -> bool {
+async fn exchange() -> bool {
     let one = Node::new(1);
     let two = Node::new(2);
     let port = two.listen().await;
-    let port = if through_proxy { http2_proxy(port).await } else { port };
     connect(&one.links, two.id, "127.0.0.1", port).await.unwrap();
     let sent = bodies(&[48, 8 << 20, 100, 20_000, 48]);
     for (from, to, class) in [(&one, &two, Class::Bulk), (&two, &one, Class::Data)] {
@@ -117,28 +91,7 @@ async fn exchange(through_proxy: bool) -> bool {
 
 #[tokio::test]
 async fn frames_are_written_at_once_and_arrive_in_order() {
-    assert!(LocalSet::new().run_until(exchange(false)).await);
-}
-
-#[tokio::test]
-async fn dial_falls_back_to_grpc() {
-    assert!(!LocalSet::new().run_until(exchange(true)).await);
-}
-
-/// An older release passes every connection of its peer port to this server.
-#[tokio::test]
-async fn grpc_server_is_recognized_as_unsupported() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let (connection, _) = Incoming::new("peer", listener, 1, b"").accept().await;
-    let (http2, connections) = mpsc::channel(1);
-    tokio::spawn(grpc::serve(connections, mpsc::channel(1).0));
-    http2.send(connection).await.unwrap();
-    let (sender, mut receiver) = framed::open(socket, Clock::start());
-    let peer = NodeId::new(2).unwrap();
-    let hello = Node::new(1).links.node().speak(peer, Class::Data, 1);
-    sender.send(Content::Handshake(hello)).unwrap();
-    assert!(matches!(receiver.message().await, Err(Error::Unsupported)));
+    assert!(LocalSet::new().run_until(exchange()).await);
 }
 
 #[tokio::test]
@@ -176,7 +129,7 @@ async fn backlog_has_byte_limit() {
     let (near, _far) = duplex(64);
     let (sender, _receiver) = framed::open(near, Clock::start());
     sender.send(Content::Body(vec![0; QUEUED_BYTES + 64].into())).unwrap();
-    assert_eq!(sender.send(Content::Body(Bytes::new())), Err(Rejected::Full));
+    assert_eq!(sender.send(Content::Body(Bytes::new())), Err(QueueFull));
 }
 
 #[tokio::test]

@@ -14,10 +14,9 @@ use kvorum_storage::{RealDisk, Seed, Store};
 use crate::world::{World, eventually};
 
 /// Keyspace, key and value of each kind of record, with format version 99.
-const RECORDS: [(Format, KeyspaceId, &[u8], &[u8]); 10] = [
+const RECORDS: [(Format, KeyspaceId, &[u8], &[u8]); 9] = [
     (format::MEMBERSHIP, KeyspaceId::LOCAL, b"membership", &[99]),
     (format::WATERMARKS, KeyspaceId::LOCAL, b"watermarks", &[99]),
-    (format::ORIGIN, KeyspaceId::LOCAL, b"origin", &[99]),
     (format::GC_HORIZON, KeyspaceId::LOCAL, b"floor/0/0", &[99]),
     (format::DIRTY_SLOTS, KeyspaceId::LOCAL, b"dirty/0/0/2", &[99]),
     (format::QUARANTINE, KeyspaceId::QUARANTINE, &[1; 12], &[99]),

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use kvorum_cluster::bootstrap::{Bootstrap, Candidate, Decision, MEMBERSHIP_KEY, Persisted};
-use kvorum_cluster::placement::{BootstrapOptions, initial_layout};
 use kvorum_control::Command;
 use kvorum_core::format::FEATURE_LEVELS;
-use kvorum_core::{Error, Mono, NodeId, mirror};
+use kvorum_core::{Error, NodeId};
 use kvorum_node::{Node, NodeView, Options, Serving, StartError};
-use kvorum_storage::{RealDisk, Seed, Store};
 
 use crate::world::{Running, TIMEOUT, World, eventually};
 
@@ -61,61 +58,8 @@ async fn a_join_cannot_bypass_authentication() {
     }
 }
 
-/// Opens the store of node 1 as a4e0787 does. With `bootstraps`, it stops right after it has founded a
-/// cluster of one node.
-fn run_older_release(world: &World, bootstraps: bool) {
-    let directory = world.data_dir(1).join("store");
-    std::fs::create_dir_all(&directory).unwrap();
-    let disk = Arc::new(RealDisk::open(&directory).unwrap());
-    let options = world.options(1);
-    let storage = kvorum_storage::Options {
-        segment_bytes: 1 << 20,
-        max_value: 1 << 10,
-        ..Default::default()
-    };
-    let (mut store, found) = Store::open(disk, storage, Seed { bytes: [1; 32] }).unwrap();
-    if !bootstraps {
-        return;
-    }
-    let me = Candidate {
-        cluster: options.cluster,
-        node: NodeId::FIRST,
-        nonce: 1,
-        log_id: found.log_id,
-        start: found.start,
-        recovered: found.recovered,
-        highest: found.highest,
-        corrupted: false,
-    };
-    let layout = initial_layout(&[NodeId::FIRST], &BootstrapOptions::default()).unwrap();
-    let bootstrap = Bootstrap::new(me, layout, Persisted::default(), Mono(0)).unwrap();
-    let Decision::Persist(record) = bootstrap.decide(Mono(0)) else { panic!("no bootstrap") };
-    mirror::put_local(&mut store, MEMBERSHIP_KEY, record).unwrap();
-    let synced = store.seal().unwrap().run();
-    store.complete(synced).unwrap();
-}
-
-/// The feature level in the first version of the metadata that has all nodes' reports.
-async fn settled_level(node: &Running) -> u16 {
-    let settled = || {
-        let metadata = Arc::clone(&node.node.cluster()?.metadata);
-        metadata.nodes.values().all(|one| one.info.log_id != 0).then_some(metadata.feature_level)
-    };
-    eventually("the reports are recorded", async || settled().is_some()).await;
-    settled().unwrap()
-}
-
 #[tokio::test]
-async fn cluster_bootstrapped_by_old_release_keeps_level() {
-    let world = World::new(1);
-    run_older_release(&world, true);
-    let node = start(&world, unlisted(&world, 1, None)).await;
-    assert_eq!(settled_level(&node).await, 1);
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn new_cluster_is_ready_only_at_its_feature_level() {
+async fn new_cluster_is_ready_with_its_id_and_feature_level() {
     for size in [1_u32, 3] {
         let world = World::new(size as usize);
         let mut nodes = Vec::new();
@@ -124,7 +68,9 @@ async fn new_cluster_is_ready_only_at_its_feature_level() {
         }
         for node in &nodes {
             eventually("it is ready", async || node.node.status().serving == Serving::Yes).await;
-            assert_eq!(node.node.cluster().unwrap().metadata.feature_level, FEATURE_LEVELS.1);
+            let metadata = Arc::clone(&node.node.cluster().unwrap().metadata);
+            assert_eq!(metadata.feature_level, FEATURE_LEVELS.1);
+            assert_ne!(metadata.cluster_id, 0);
         }
         for node in nodes {
             node.stop().await;
@@ -133,33 +79,19 @@ async fn new_cluster_is_ready_only_at_its_feature_level() {
 }
 
 #[tokio::test]
-async fn aborted_bootstraps_do_not_lower_feature_level() {
-    let world = World::new(2);
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let options = Options { peer_listen: taken.local_addr().unwrap(), ..world.options(1) };
-    assert!(world.start_with(options, Vec::new()).await.is_err());
-    world.start(1).await.stop().await;
-    run_older_release(&world, false);
-
-    let nodes = [world.start(1).await, world.start(2).await];
-    assert_eq!(settled_level(&nodes[0]).await, FEATURE_LEVELS.1);
-    for node in nodes {
-        node.stop().await;
-    }
-}
-
-#[tokio::test]
 async fn feature_level_upgrade_requires_all_nodes() {
     let world = World::new(4);
+    let old = FEATURE_LEVELS.1;
+    let new = old + 1;
     let release = |id, highest| {
-        let mut options = Options { feature_levels: (1, highest), ..world.options(id) };
+        let mut options = Options { feature_levels: (old, highest), ..world.options(id) };
         options.peers.truncate(3);
         options
     };
     let level = |node: &Running| node.node.cluster().unwrap().metadata.feature_level;
     let mut nodes = Vec::new();
     for id in 1..=3 {
-        nodes.push(start(&world, release(id, 1)).await);
+        nodes.push(start(&world, release(id, old)).await);
     }
     for id in 1..=3 {
         for node in &nodes {
@@ -172,26 +104,29 @@ async fn feature_level_upgrade_requires_all_nodes() {
             )
         })
         .await;
-        assert_eq!(level(&nodes[0]), 1);
+        assert_eq!(level(&nodes[0]), old);
         eventually("mixed releases serve", async || nodes[0].put("a", "1").await.is_ok()).await;
         nodes.remove(0).stop().await;
-        nodes.push(start(&world, release(id, 2)).await);
+        nodes.push(start(&world, release(id, new)).await);
     }
     eventually("the level rises", async || {
         nodes[0].node.administer(Command::Upgrade, false).await.is_ok()
-            && nodes.iter().all(|node| node.node.cluster().is_some() && level(node) == 2)
+            && nodes.iter().all(|node| node.node.cluster().is_some() && level(node) == new)
     })
     .await;
 
     nodes.remove(2).stop().await;
     let joiner = |feature_levels| Options { feature_levels, ..unlisted(&world, 4, Some(1)) };
-    for options in
-        [release(3, 1), Options { gateway: true, ..release(4, 1) }, joiner((1, 1)), joiner((3, 4))]
-    {
+    for options in [
+        release(3, old),
+        Options { gateway: true, ..release(4, old) },
+        joiner((old, old)),
+        joiner((new + 1, new + 2)),
+    ] {
         let reason = refusal(options).await;
-        assert!(reason.contains("has feature level 2"), "{reason}");
+        assert!(reason.contains(&format!("has feature level {new}")), "{reason}");
     }
-    nodes.push(start(&world, release(3, 2)).await);
+    nodes.push(start(&world, release(3, new)).await);
     nodes[2].connected(3).await;
     assert_eq!(nodes[2].get("a").await.unwrap().unwrap(), "1");
     for node in nodes {

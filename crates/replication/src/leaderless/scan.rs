@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
-use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
     Consistency, Cursor, Error, Executed, Header, Item, KeyspaceId, Mono, NodeId, Outcome, Reply,
     ScanLimit, Slot, Want,
@@ -241,8 +240,7 @@ impl Scan {
     fn ask_next(&mut self, at: &mut Coordinator<'_, '_>) -> bool {
         let free = self.nodes(|seat| matches!(seat, MemberState::Free));
         let Some(node) = at.choose(self.rule, self.engaged(at), free) else { return false };
-        let may_skip = at.ctx.peers.feature_level() >= PAGING_LEVEL;
-        self.ask(at, node, (!may_skip).then(|| self.range.from.clone()));
+        self.ask(at, node, None);
         true
     }
 

@@ -1,7 +1,6 @@
 //! Replica-side handlers for writes, reads and scans.
 
 use bytes::Bytes;
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{
     Change, ColdRead, Cursor, Hlc, Intent, KeyspaceId, LookupError, Lsn, NodeId, Page, Record,
     Refused, ScanLimit, Slot, Store, Stored, Want, limits, mutated,
@@ -73,8 +72,7 @@ impl Server<'_, '_> {
         // A catch-up or a repair may have brought this very write, which is no previous state.
         let previous = stored.filter(|stored| stored.header.version != record.version);
         let was_live = previous.is_some_and(|stored| stored.header.live_at(self.ctx.now.wall_ms));
-        let tells_version =
-            kind == WriteKind::Client && self.ctx.peers.feature_level() >= SEALING_LEVEL;
+        let tells_version = kind == WriteKind::Client;
         let previous = previous.filter(|_| tells_version).map(|stored| stored.header.version);
         if let Some(Stored { header, pending, corrupt }) = stored {
             // The newest version wins. The answer waits until the version that it names is durable.

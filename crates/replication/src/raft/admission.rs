@@ -9,8 +9,8 @@
 
 use kvorum_commands::{GARBAGE, Growth};
 use kvorum_core::{
-    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, RequestMemory, Store,
-    Version, WriteBatch,
+    BatchOp, BatchOpKind, Change, Error, Intent, KeyspaceId, Op, Refused, Store, Version,
+    WriteBatch,
 };
 use raft::eraftpb::Entry;
 
@@ -68,7 +68,7 @@ pub(crate) fn draining_intent(growth: Growth, reply_bytes: usize) -> Option<Inte
 }
 
 /// Tells the followers which reserve the open entry may use, since they cannot see what it frees. The
-/// marker deletes a key that never exists, so every release can apply it.
+/// marker deletes a key that never exists, so it changes nothing.
 pub(crate) fn marker(intent: Option<Intent>, keys: LogKeys) -> WriteBatch {
     let Some(&(kind, _)) = MARKERS.iter().find(|(_, marked)| Some(*marked) == intent) else {
         return WriteBatch::default();
@@ -79,14 +79,13 @@ pub(crate) fn marker(intent: Option<Intent>, keys: LogKeys) -> WriteBatch {
 }
 
 /// Checks the size of an operation's keys and values.
-pub(crate) fn check_size(op: &Op, options: &Options, memory: &RequestMemory) -> Result<(), Error> {
+pub(crate) fn check_size(op: &Op, options: &Options) -> Result<(), Error> {
     let weight = op.weight();
     // The router has reserved the memory of a large write. A load holds a stored record whole,
     // header included.
     let is_exempt = match op {
-        Op::Load(_) => true,
-        Op::Txn(_) => memory.is_enabled(),
-        Op::Put { .. } => memory.is_enabled() && !options.is_metadata(),
+        Op::Load(_) | Op::Txn(_) => true,
+        Op::Put { .. } => !options.is_metadata(),
         _ => false,
     };
     let limit = options.limits.max_write_bytes;

@@ -11,11 +11,10 @@ use kvorum_commands::{
     Task, TaskPermit, TimeOffset, command_version, ends_batch, evict, expire, field_expiry_op,
     find, is_timer,
 };
-use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
-    Answer, BatchOpKind, Change, Command, CommandReply, Done, Error, Executed, Frame, Hlc,
-    IdempotencyKey, Intent, KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId,
-    RequestLimits, Slot, Store, mutated,
+    Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
+    Intent, KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits, Slot,
+    Store, mutated,
 };
 
 use crate::raft::Mutation;
@@ -33,7 +32,7 @@ use crate::raft::options::Options;
 use crate::raft::spanning::{Cause, Parts, feed_marker, reserve_stamps};
 use crate::raft::split::own_prefix;
 use crate::raft::waiters::{QueuedWrite, Waiters};
-use crate::wire::reply::{needs_collections, put_batch_reply, put_reply};
+use crate::wire::reply::{put_batch_reply, put_reply};
 use crate::{Context, Report};
 
 /// The replies of reads before a write are logged with it. Beyond this size the batch ends instead.
@@ -413,10 +412,7 @@ impl Evaluator {
         options: &Options,
         ctx: &Context<'_>,
     ) -> Reply {
-        // Older nodes need their arguments back.
-        let is_upgraded = ctx.peers.feature_level() >= PAGING_LEVEL;
-        let args = |command: &Command| if is_upgraded { Vec::new() } else { command.args.clone() };
-        let blocked = write.blocking().map(|(command, _)| args(command));
+        let blocked = write.blocking().map(|_| Vec::new());
         let reply = CommandReply {
             frame: Frame::NullArray,
             blocked,
@@ -480,11 +476,8 @@ impl Evaluator {
             }
         });
         // The groups of a stream all get the entry that has woken them.
-        if blocking.is_some() && ctx.peers.feature_level() >= PAGING_LEVEL {
+        if blocking.is_some() {
             self.sessions.share_last();
-        }
-        if needs_collections(reply) {
-            self.sessions.raise_format();
         }
     }
 
@@ -583,10 +576,9 @@ impl Evaluator {
         }
         let runtime = &mut ctx.pace.runtime;
         runtime.is_under_pressure = entry.in_flight.is_under_pressure;
-        check_size(op, entry.options, &runtime.memory)?;
+        check_size(op, entry.options)?;
         // Only a task has an entry to itself.
-        let may_span = runtime.memory.is_enabled()
-            && runtime.stopwatch.is_some()
+        let may_span = runtime.stopwatch.is_some()
             && matches!(op, Op::Txn(_) | Op::Put { .. })
             && !entry.options.is_metadata();
         if may_span && matches!(entry.task, TaskStage::Permitted(_)) {

@@ -213,7 +213,7 @@ impl RaftMessage {
         out.freeze()
     }
 
-    /// Has an append say how long the leases on its entries may still last. Older releases ignore that.
+    /// Has an append say how long the leases on its entries may still last.
     pub(crate) fn announce_lease(message: &mut Message, remaining: Duration) {
         if !message.entries.is_empty()
             && let Ok(ms) = u16::try_from(remaining.as_micros().div_ceil(1000))
@@ -238,7 +238,7 @@ impl RaftMessage {
         message.get_msg_type() == MessageType::MsgTimeoutNow && message.context == RELEASED
     }
 
-    /// Marks a response as coming from a sealed replica. Older releases ignore the mark.
+    /// Marks a response as coming from a sealed replica.
     pub(crate) fn mark_sealed(message: &mut Message) {
         message.context = Bytes::from_static(SEALED_SENDER);
     }

@@ -165,7 +165,6 @@ impl Proposals {
         let runtime = &ctx.pace.runtime;
         let is_slow = bytes > options.limits.max_write_bytes
             && matches!(request.op.parts().first(), Some(Op::Txn(_) | Op::Put { .. }))
-            && runtime.memory.is_enabled()
             && runtime.stopwatch.is_some();
         // The router has reserved its memory, and it must not shut out the short writes.
         let bytes = if is_slow { Change::OVERHEAD } else { bytes };

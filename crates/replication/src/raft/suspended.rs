@@ -9,7 +9,6 @@ mod reads;
 use std::time::Duration;
 
 use kvorum_commands::{Finished, Task};
-use kvorum_core::format::SUSPENSION_LEVEL;
 use kvorum_core::{Error, Executed, Mono, Queue, Request, limits, mutated};
 
 pub(crate) use self::reads::{SuspendedReads, Unanswered};
@@ -19,8 +18,6 @@ use crate::{Context, Event, Outbox, Ticket};
 
 /// How often the node that waits for a request is told that it still runs.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// The time limit while some nodes cannot be told of progress.
-const LIMIT_WITHOUT_PROGRESS: Duration = Duration::from_secs(1);
 /// A request that waits behind a task is refused this long before its deadline, so that its node
 /// learns in time that it was not executed.
 pub(crate) const REFUSAL_MARGIN: Duration = Duration::from_millis(500);
@@ -71,20 +68,14 @@ impl Suspended {
         // Tasks share the thread. By the wall clock, several would all fail although each fits.
         let spent = self.task.spent();
         let limit = options.limits.script_time_limit;
-        let is_upgraded = ctx.peers.feature_level() >= SUSPENSION_LEVEL;
         // The work of any other operation is bounded by the length of one value, and cannot be split.
         let is_limited = matches!(request.op.parts().first(), Some(kvorum_core::Op::Txn(_)));
         if spent > limit && is_limited {
             let text = too_long(limit, "script_time_limit").into();
-            let is_script = is_upgraded && runs_script(request);
+            let is_script = runs_script(request);
             return Err(if is_script { Error::ScriptAborted(text) } else { Error::Invalid(text) });
         }
-        if !is_upgraded {
-            if spent > LIMIT_WITHOUT_PROGRESS {
-                let text = too_long(LIMIT_WITHOUT_PROGRESS, "the limit until `cluster upgrade`");
-                return Err(Error::invalid(text));
-            }
-        } else if self.next_report <= now
+        if self.next_report <= now
             && self.reported != Some(spent)
             && !mutated!(options, Mutation::ReportNoProgress)
         {

@@ -7,7 +7,7 @@ use kvorum_core::codec::{
     put_varint, put_version,
 };
 
-use kvorum_core::{Answer, DumpPage, FeedEntry, FeedPage, Output, Refusal, Reply, WriteBatch};
+use kvorum_core::{DumpPage, FeedEntry, FeedPage, Reply, WriteBatch};
 
 use super::WireError;
 use super::txn::{get_answer, get_item, put_answer, put_item};
@@ -81,21 +81,6 @@ pub fn get_reply(input: &mut Bytes) -> Result<Reply, WireError> {
     }
     input.advance(1);
     (0..get_size(input)?).map(|_| get_single(input)).collect::<Result<_, _>>().map(Reply::Batch)
-}
-
-/// Whether only releases with collections can decode a reply.
-pub(crate) fn needs_collections(reply: &Reply) -> bool {
-    fn of_answer(answer: &Answer) -> bool {
-        answer.steps.iter().any(|done| match &done.output {
-            Output::Txn(inner) => of_answer(inner),
-            output => matches!(output, Output::Command(_) | Output::Refused(Refusal::WrongType)),
-        })
-    }
-    match reply {
-        Reply::Txn(answer) => of_answer(answer),
-        Reply::Batch(replies) => replies.iter().any(needs_collections),
-        _ => false,
-    }
 }
 
 /// Appends the reply to a batch.

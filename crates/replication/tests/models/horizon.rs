@@ -237,6 +237,7 @@ impl Model for Horizon {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_may_crash_and_messages_be_late() {
     explore("floor: a crash, late snapshots", Horizon::new(0, 1, 1));
 }

@@ -110,6 +110,7 @@ fn later_writes_win_whatever_the_clocks_say() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_are_monotonic_and_see_acknowledged_writes() {
     explore("restamp: a write and reads", Restamp::new(1, 2, Clocks::Any));
     explore("restamp: writes and a read", Restamp::new(2, 1, Clocks::First));

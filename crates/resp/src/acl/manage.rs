@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kvorum_auth::{Authenticator, Author, Editor, UsersError};
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Executed, Frame, Outcome, Reply};
 use tokio::sync::Semaphore;
 
@@ -23,7 +22,6 @@ static THREADS: Semaphore = Semaphore::const_new(8);
 pub(crate) fn setuser(call: &mut Call<'_, '_>) -> Handled {
     require_users(call)?;
     let request = Request::parse(call.arg(2), call.args_from(3))?;
-    request.check_level(call.calls.node().feature_level())?;
     let now_ms = call.calls.now().wall_ms.cast_signed();
     offload(call, async move |authenticator, author| {
         let what = request.to_string();
@@ -38,7 +36,6 @@ pub(crate) fn setuser(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn deluser(call: &mut Call<'_, '_>) -> Handled {
     require_users(call)?;
     let mut names: BTreeSet<String> = call.args_from(2).iter().map(Arg::text).collect();
-    let may_have_old_nodes = call.calls.node().feature_level() < SEALING_LEVEL;
     offload(call, async move |authenticator, author| {
         authenticator.read_users().await?;
         let policy = authenticator.policy();
@@ -58,16 +55,6 @@ pub(crate) fn deluser(call: &mut Call<'_, '_>) -> Handled {
             present.try_for_each(|name| editor.remove_user(name))
         };
         authenticator.change_users(author, what, change).await.map_err(failure)?;
-        // The reply is a number, and has no room for the warning.
-        if may_have_old_nodes {
-            tracing::warn!(
-                users,
-                "the feature level is below {SEALING_LEVEL}, so nodes of an older release may be \
-                 running; until they are upgraded, they accept those tokens of a removed user that \
-                 carry their own roles, and all of them and its certificates if the name is used \
-                 again"
-            );
-        }
         Ok(Frame::count(removed.load(Ordering::Relaxed)))
     })
 }

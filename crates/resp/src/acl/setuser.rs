@@ -5,7 +5,6 @@ use std::fmt;
 
 use kvorum_auth::password::Hash;
 use kvorum_auth::{Authenticator, Author, EditError, Editor, Policy};
-use kvorum_core::format::SEALING_LEVEL;
 
 use super::manage::failure;
 use super::rules::{Refusal, Rules};
@@ -89,18 +88,6 @@ impl Request {
             }
         }
         Ok(())
-    }
-
-    /// Refuses rules on keys, channels and commands while a node may run a release that ignores some.
-    pub(super) fn check_level(&self, feature_level: u16) -> Result<(), Refusal> {
-        let Some(rule) = self.permissions.first().filter(|_| feature_level < SEALING_LEVEL) else {
-            return Ok(());
-        };
-        let why = format!(
-            "it needs feature level {SEALING_LEVEL}, and the cluster is at {feature_level}; upgrade \
-             all nodes, then run `kvorum cluster upgrade`"
-        );
-        Err(Refusal::new(rule, why))
     }
 
     const fn changes_password(&self) -> bool {

@@ -23,7 +23,7 @@ fn parse(pieces: &[&[u8]]) -> (Vec<Command>, Result<usize, ProtocolError>) {
                 Err(error) => return (commands, Err(error)),
             }
         }
-        let limit = 2 * MAX_VALUE + super::COMMAND_SLACK;
+        let limit = 2 * MAX_VALUE + kvorum_core::RequestLimits::SMALL.argument_bytes;
         assert!(parser.held() + input.len() <= limit, "the parser holds too much");
     }
     (commands, Ok(input.len()))
@@ -88,7 +88,7 @@ fn parsing_resumes_after_oversized_argument() {
 #[test]
 fn oversized_command_is_skipped_whole() {
     let mut parts = vec![b"MSET".to_vec()];
-    parts.resize(60, vec![b'v'; MAX_VALUE]);
+    parts.resize(120, vec![b'v'; MAX_VALUE]);
     let mut bytes = encode(&parts);
     bytes.extend_from_slice(b"PING\r\n");
     let pieces: Vec<&[u8]> = bytes.chunks(50_000).collect();

@@ -13,7 +13,7 @@ use kvorum_node::{
 };
 use tokio::sync::Notify;
 
-use super::{CommandRunner, encode, parse_failure};
+use super::{CommandRunner, encode, split_error};
 use crate::confirmation::Signal;
 use crate::server::Server;
 use crate::session::Session;
@@ -88,11 +88,8 @@ impl Subscription<'_> {
                 replies.unsplit(self.session.output().split());
             }
             if let Some(line) = replies.strip_prefix(b"-") {
-                return Err(parse_failure(
-                    String::from_utf8_lossy(line).trim_end(),
-                    true,
-                    Executed::No,
-                ));
+                let (code, text) = split_error(line);
+                return Err(CommandFailure::new(code, &text, Executed::No));
             }
             if !replies.is_empty() {
                 self.unread = replies.len();

@@ -56,8 +56,7 @@ impl Session {
         let layout_version = self.client.layout_version;
         let partitions = self.queue.scheduler.partitions(keyspace, node)?;
         let max_ops = if partitions == 1 { usize::MAX } else { 1 };
-        let max_value =
-            node.max_value().min(self.memory.memory().max_value().unwrap_or(usize::MAX));
+        let max_value = node.max_value().min(self.memory.memory().max_value());
         let op = packed::parse(input, max_value, max_ops)?;
         if !self.principal.admits_packed(keyspace, op.parts(), node) {
             return None;

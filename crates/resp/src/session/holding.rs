@@ -60,8 +60,7 @@ impl Session {
         let node = port.node();
         self.follow_layout(node);
         match self.queue.control.finish() {
-            Some((Waiting::Command(command), _)) => self.resume(command, true, false, port),
-            Some((Waiting::Level(command), _)) => self.resume(command, true, true, port),
+            Some((Waiting::Command(command), _)) => self.resume(command, true, port),
             Some((Waiting::Writes(number, writes), created)) => {
                 let aim = created.and_then(|()| {
                     let keyspace =
@@ -81,13 +80,12 @@ impl Session {
         &mut self,
         command: parser::Command,
         confirmed: bool,
-        counted: bool,
         port: &mut Port<'_>,
     ) {
         if !self.closing {
             let now = port.node().now();
             let max_value = port.node().max_value();
-            self.run(command, Arrival { now, max_value, followed: true, confirmed, counted }, port);
+            self.run(command, Arrival { now, max_value, followed: true, confirmed }, port);
         }
     }
 }

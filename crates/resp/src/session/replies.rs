@@ -25,7 +25,7 @@ pub(super) struct ReplyHandling {
 impl Session {
     pub(super) fn step(&mut self, handled: Handled, reception: ReplyHandling, port: &Port<'_>) {
         match handled {
-            Ok(Step::Silent | Step::NeedsCollections) => {}
+            Ok(Step::Silent) => {}
             Ok(Step::One(render)) => self.push(Work::One(render, None), false, reception),
             Ok(Step::Job(job)) => self.push(Work::Job(job, false), false, reception),
             Ok(Step::Barrier(job)) => self.push(Work::Job(job, false), true, reception),

@@ -3,7 +3,6 @@
 mod model;
 
 use kvorum_auth::testing::World as Users;
-use kvorum_core::format::SEALING_LEVEL;
 
 use super::*;
 
@@ -19,7 +18,6 @@ impl Node {
         let users = Users::new();
         let world = World::new();
         world.obey("unshard");
-        world.feature_level.set(SEALING_LEVEL);
         Node { admin: certified(&users, "admin"), users, world }
     }
 
@@ -181,16 +179,6 @@ fn rules_cannot_restrict_ordinary_role() {
     assert_eq!(ann.say("SET ann:1 x", &node.world), "+OK");
     assert_eq!(node.say("ACL SETUSER ann reset on ~ann:* +@read"), "+OK");
     assert!(ann.say("GET ann:1\nSET ann:1 y", &node.world).starts_with("$1 x -NOPERM"));
-}
-
-#[test]
-fn channel_rules_require_feature_level() {
-    let mut node = Node::new();
-    node.world.feature_level.set(SEALING_LEVEL - 1);
-    let reply = node.say("ACL SETUSER app on &news.* +subscribe");
-    assert!(reply.contains("'&news.*'") && reply.contains("kvorum cluster upgrade"), "{reply}");
-    assert!(node.users.authenticator.policy().user("app").is_none());
-    assert_eq!(node.say("ACL SETUSER ann off\nACL DELUSER ann"), "+OK :1");
 }
 
 #[test]

@@ -152,7 +152,7 @@ fn per_key_mget_retry_precedes_later_writes() {
 fn full_store_splits_only_long_deletes() {
     for keys in [1024, 1025] {
         let mut world = unsharded();
-        world.request_memory = RequestMemory::new(1 << 30);
+        world.request_memory = Some(RequestMemory::new(1 << 30));
         let names: String = (0..keys).map(|n| format!(" {n}")).collect();
         let pipeline = format!("SET 0 old\r\nDEL{names}\r\nSET 1 new\r\nEXISTS 0\r\nGET 1\r\n");
         let (replies, _) = run(&world, &pipeline, |request| {

@@ -120,7 +120,6 @@ fn slot_master_counts_and_lists_keys() {
 #[test]
 fn a_stopping_node_answers_what_cluster_clients_retry() {
     let world = World::new();
-    world.feature_level.set(kvorum_core::format::REDIS_EXTRAS_LEVEL);
     publish(&world, &[1, 2, 3], [1; 4]);
     for (line, op, reply) in [
         ("EVAL return 0", "txn", "-MOVED 0 host:2"),

@@ -1,19 +1,13 @@
-//! What interpreted commands need of the front end: the feature level, scripts and large MULTIs.
+//! What interpreted commands need of the front end: a strong keyspace, scripts and large MULTIs.
 
-use std::sync::Arc;
+use kvorum_control::Command;
+use kvorum_core::Action;
 
-use kvorum_auth::testing::World as Users;
-use kvorum_control::{ClusterState, ClusterView, Command, Metadata, NodeReport};
-use kvorum_core::{Action, NodeId};
-use kvorum_node::NodeView;
-
-use super::acl::certified;
 use super::*;
 
 #[test]
-fn first_use_raises_feature_level() {
+fn collections_need_a_strong_keyspace() {
     let world = World::new();
-    world.feature_level.set(1);
     let mut connection = connect();
     let replies = connection.say("SET s 1\r\nINCR s\r\nHSET h\r\nSELECT 1\r\nHSET h f v", &world);
     assert!(replies.contains("-NOTSTRONG HSET needs a strong keyspace"), "{replies}");
@@ -22,54 +16,7 @@ fn first_use_raises_feature_level() {
     let replies = connection.say("SELECT 0\r\nHSET h f v\r\nHGET h f", &world);
     assert_eq!(replies, "+OK :1 $1 v");
     assert_eq!(connection.say("HLEN h", &world), ":1");
-    assert_eq!(world.administered.take(), [Command::EnableCollections]);
-}
-
-#[test]
-fn restricted_script_raises_level_only_in_new_cluster() {
-    let users = Users::new();
-    // The initial level in the report of each of two nodes, if it has arrived.
-    for (reported, expected) in [
-        (None, "-CLUSTERDOWN"),
-        (Some([None, None]), "-CLUSTERDOWN"),
-        (Some([Some(5), None]), "-CLUSTERDOWN"),
-        (Some([Some(5), Some(0)]), "kvorum cluster upgrade"),
-        (Some([Some(5), Some(5)]), ":7"),
-    ] {
-        let world = World::new();
-        world.feature_level.set(1);
-        let ids = [1, 2].map(|id| NodeId::new(id).unwrap());
-        let mut metadata = Metadata::genesis(&world.layout().unwrap());
-        let record = metadata.nodes.pop_first().unwrap().1;
-        metadata.nodes = ids.map(|id| (id, record.clone())).into();
-        world.cluster.replace(reported.map(|levels| {
-            let reports = ids.into_iter().zip(levels).filter_map(|(id, level)| {
-                Some((id, Arc::new(NodeReport { initial_level: level?, ..NodeReport::default() })))
-            });
-            let view = ClusterView { reports: reports.collect() };
-            Arc::new(ClusterState { metadata: Arc::new(metadata), view })
-        }));
-        let reply = certified(&users, "ann").say("EVAL \"return 7\" 1 ann:1", &world);
-        assert!(reply.contains(expected), "{reported:?}: {reply}");
-        assert_eq!(world.administered.take().is_empty(), expected != ":7", "{reported:?}");
-    }
-}
-
-#[test]
-fn failed_feature_level_raise_blocks_new_commands() {
-    let world = World::new();
-    world.feature_level.set(1);
-    world.obey("fail create with unavailable after 0");
-    let mut connection = connect();
-    let lines = "LPUSH l a\r\nEVAL return 0\r\nMULTI\r\nSET s 1\r\nSADD s a\r\nEXEC";
-    let replies = connection.say(lines, &world);
-    assert_eq!(replies.matches("-UNAVAILABLE").count(), 3, "{replies}");
-    assert!(replies.contains("+QUEUED +QUEUED -UNAVAILABLE"), "{replies}");
-    assert_eq!(world.administered.take(), [Command::EnableCollections]);
-    assert_eq!(connection.say("SET s 1\r\nOBJECT ENCODING s", &world), "+OK $3 int");
-    assert!(world.seen.take().iter().all(|request| !request.op.has_commands()));
-    world.obey("heal");
-    assert_eq!(connection.say("LPUSH l a", &world), ":1");
+    assert_eq!(world.administered.take(), []);
 }
 
 #[test]

@@ -42,7 +42,6 @@ fn load(world: &World, name: &str, result: u8) {
         "#!lua name=lib\nredis.register_function('{name}', function() return {result} end)"
     );
     let library = kvorum_script::load_library(source.into()).unwrap();
-    world.feature_level.set(kvorum_core::format::REDIS_EXTRAS_LEVEL);
     world.edit_layout(|_| {});
     publish(world, &["functions-changed".to_owned()], Some(library.to_setting()));
 }
@@ -65,7 +64,6 @@ fn a_pipeline_stays_in_its_database_across_a_swap() {
 fn commands_that_cannot_follow_a_swap_are_not_executed() {
     for lines in ["FLUSHDB", "MOVE k 0", "SET k new\nSELECT 0"] {
         let world = two_databases();
-        world.feature_level.set(kvorum_core::format::REDIS_EXTRAS_LEVEL);
         let mut connection = connect();
         connection.receive(format!("SELECT 2\n{lines}\n").as_bytes(), &world);
         swap(&world);
@@ -99,13 +97,4 @@ fn waiting_calls_run_the_new_function() {
     load(&world, "g", 3);
     let replies = connection.say("INCR k", &world);
     assert!(replies.starts_with('-') && replies.ends_with(":1 :2"), "{replies}");
-}
-
-#[test]
-fn no_ops_stay_local_before_the_upgrade() {
-    let world = World::new();
-    publish(&world, &[], None);
-    let lines = "CONFIG SET maxmemory-policy noeviction\nCONFIG SET maxmemory 0\nFUNCTION FLUSH";
-    assert_eq!(connect().say(lines, &world), "+OK +OK +OK");
-    assert!(world.administered.borrow().is_empty());
 }

@@ -112,8 +112,9 @@ fn invalid_or_incomplete_input_is_not_packed() {
     let set = array("SET a 1");
     assert!(parse(&set.repeat(2)).is_some());
     assert!(parse(&set.repeat(3)).is_none());
+    assert!(parse("*2\r\n$3\r\nGET\r\n$0\r\n\r\n").is_some());
     assert!((0..set.len()).all(|len| parse(&set[..len]).is_none()));
-    for (start, len) in [("GET", 0), ("GET", 4097), ("SET a", 5001)] {
+    for (start, len) in [("GET", 4097), ("SET a", 5001)] {
         assert!(parse(&array(&format!("{start} {}", "x".repeat(len)))).is_none());
     }
 }

@@ -29,7 +29,8 @@ pub(super) struct World {
     elapsed_ms: Cell<u64>,
     layout: RefCell<Option<Arc<Layout>>>,
     pub(super) max_value: Cell<usize>,
-    pub(super) request_memory: RequestMemory,
+    /// By default the budget is small, and strong keyspaces have `max_value` too.
+    pub(super) request_memory: Option<RequestMemory>,
     data: RefCell<BTreeMap<(KeyspaceId, Slot, Bytes), Stored>>,
     /// The strong keyspaces, in the real state machine.
     strong: RefCell<BTreeMap<KeyspaceId, Solo>>,
@@ -46,7 +47,6 @@ pub(super) struct World {
     pub(super) me: Cell<u32>,
     pub(super) activity: RefCell<Activity>,
     broker: Broker,
-    pub(super) feature_level: Cell<u16>,
 }
 
 impl World {
@@ -55,7 +55,7 @@ impl World {
             elapsed_ms: Cell::new(0),
             layout: RefCell::new(Some(Arc::new(layout(PARTITIONS)))),
             max_value: Cell::new(1 << 20),
-            request_memory: RequestMemory::NONE,
+            request_memory: None,
             data: RefCell::default(),
             strong: RefCell::default(),
             failure: RefCell::default(),
@@ -67,7 +67,6 @@ impl World {
             me: Cell::new(1),
             activity: RefCell::default(),
             broker: Broker::default(),
-            feature_level: Cell::new(kvorum_core::format::COLLECTIONS_LEVEL),
         }
     }
 
@@ -330,10 +329,6 @@ impl NodeView for World {
         Some(&self.broker)
     }
 
-    fn feature_level(&self) -> u16 {
-        self.feature_level.get()
-    }
-
     fn administer(&self, command: Command, _: bool) -> PendingPlan {
         self.administered.borrow_mut().push(command.clone());
         let kind = if command == Command::Read { "confirm" } else { "create" };
@@ -354,7 +349,8 @@ impl NodeView for World {
     }
 
     fn request_memory(&self) -> RequestMemory {
-        self.request_memory.clone()
+        let small = || RequestMemory::with_max_value(64 << 20, self.max_value.get());
+        self.request_memory.clone().unwrap_or_else(small)
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{Frame, limits};
 
 use super::Tracking;
@@ -182,11 +181,6 @@ fn check_mode(new: &Options, old: Option<&Options>, has_prefixes: bool) -> Resul
 fn check_broadcast(call: &Call<'_, '_>) -> Result<(), ErrorReply> {
     if !call.is_strong() {
         return Err(kvorum_core::Error::NotStrong("CLIENT TRACKING with BCAST").into());
-    }
-    if call.calls.node().feature_level() < FEED_LEVEL {
-        return Err(ErrorReply::err(format!(
-            "BCAST needs feature level {FEED_LEVEL}; run `kvorum cluster upgrade`"
-        )));
     }
     Ok(())
 }

@@ -120,8 +120,7 @@ impl Follower {
         let node = port.node();
         let wait = if read.after.is_some() { WAIT } else { Duration::ZERO };
         let fence = self.feeds.get(&read.keyspace).map_or(0, |progress| progress.fence);
-        let feed = FeedRead { after: read.after, wait, ..FeedRead::head(slot) }
-            .fenced(fence, node.feature_level());
+        let feed = FeedRead { after: read.after, wait, ..FeedRead::head(slot) }.fenced(fence);
         let call = port.submit(Request {
             identity: Identity::ANONYMOUS,
             keyspace: read.keyspace,

@@ -79,6 +79,7 @@ const BUILDERS: &str = "
     end ";
 
 #[test]
+#[ignore = "slow"]
 fn long_operations_are_interrupted() {
     for source in SLOW {
         let outcome = Session::default().run(&format!("{BUILDERS}{source}"), &[], after(500));

@@ -34,7 +34,8 @@ pub struct Memory {
     /// The keys of `default`, which is strong, in the real state machine.
     strong: Mutex<Solo>,
     seen: Mutex<Vec<Request>>,
-    failure: Mutex<Option<Error>>,
+    /// The error, and how many operations succeed before it.
+    failure: Mutex<Option<(Error, usize)>>,
     hung: AtomicBool,
     repairs: Mutex<Vec<Option<NodeId>>>,
     quarantine: Mutex<BTreeMap<Version, Quarantined>>,
@@ -58,7 +59,7 @@ impl Memory {
             quarantine: Mutex::default(),
             status: Mutex::new(status(&ids)),
             layout: Arc::new(layout(ids)),
-            request_memory: Mutex::default(),
+            request_memory: Mutex::new(RequestMemory::with_max_value(64 << 20, 1 << 20)),
         })
     }
 
@@ -70,7 +71,12 @@ impl Memory {
 
     /// Makes every request fail from now on.
     pub fn fail_with(&self, error: Error) {
-        *lock(&self.failure) = Some(error);
+        self.fail_after(0, error);
+    }
+
+    /// Makes every request fail after so many more.
+    pub fn fail_after(&self, count: usize, error: Error) {
+        *lock(&self.failure) = Some((error, count));
     }
 
     /// Makes every request wait forever from now on.
@@ -127,8 +133,8 @@ impl Memory {
 
     fn answer(&self, request: Request) -> Outcome<Reply> {
         lock(&self.seen).push(request.clone());
-        if let Some(error) = lock(&self.failure).clone() {
-            return Err(error);
+        if let Some((error, count)) = &mut *lock(&self.failure) {
+            *count = count.checked_sub(1).ok_or_else(|| error.clone())?;
         }
         let keyspace = request.keyspace;
         if keyspace == KeyspaceId::DEFAULT {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_auth::Author;
 use kvorum_control::{Command, Metadata};
-use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{
     BatchOp, BatchOpKind, Consistency, Cursor, Dump, Error, Identity, Keyspace, KeyspaceId, Layout,
     Mode, Op, Outcome, Reply, Slot, Want, limits,
@@ -61,14 +60,13 @@ impl Data {
 }
 
 impl Backups<'_> {
-    /// Reads the metadata linearizably, and with `raises_level` enables the other methods.
+    /// Reads the metadata linearizably.
     ///
     /// # Errors
-    /// Those of [`Data::enable_feed`].
-    pub async fn catalog(self, author: Author, raises_level: bool) -> Outcome<Catalog> {
+    /// Those of the metadata group.
+    pub async fn catalog(self, author: Author) -> Outcome<Catalog> {
         let plan = self.data.audited(author, "read the backup catalog".into(), async move |data| {
-            let command = if raises_level { Command::EnableFeed } else { Command::Read };
-            data.backend.administer(command, false).await
+            data.backend.administer(Command::Read, false).await
         });
         let metadata = plan.await?.metadata;
         let mut counts = JoinSet::new();
@@ -90,10 +88,7 @@ impl Backups<'_> {
         }
         let encrypted = reports.values().any(|report| report.encrypted);
         let mut settings = metadata.settings.clone();
-        // They raise the backup's format, which a release that may still rejoin could not read.
-        settings.retain(|name, value| {
-            metadata.feature_level >= REDIS_EXTRAS_LEVEL && is_cluster_setting(name, value)
-        });
+        settings.retain(|name, value| is_cluster_setting(name, value));
         Ok(Catalog { metadata, keyspaces, encrypted, settings })
     }
 
@@ -104,7 +99,6 @@ impl Backups<'_> {
     pub async fn dump(self, id: KeyspaceId, cursor: &Bytes) -> Outcome<(Bytes, Bytes)> {
         let mut next = Some(decode_cursor(cursor)?);
         let (layout, keyspace) = self.published(id)?;
-        self.data.enable_feed().await?;
         let mut records = BytesMut::new();
         let enough = Instant::now() + limits::DEFAULT_DEADLINE;
         while let Some(from) = next.take_if(|_| records.len() < DUMP_BYTES) {
@@ -133,7 +127,7 @@ impl Backups<'_> {
     /// Records a backup that holds every write up to `time_ms`, and whether it follows the feed.
     ///
     /// # Errors
-    /// Those of [`Data::enable_feed`].
+    /// Those of the metadata group.
     pub async fn record(self, author: Author, time_ms: u64, following: bool) -> Outcome<Plan> {
         // A time in the future would silence the alert.
         let time_ms = time_ms.min(self.data.wall_ms());

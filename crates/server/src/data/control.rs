@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_auth::{Author, Erasure, RoleGrant, UsersChange};
+use kvorum_auth::{Author, Erasure};
 use kvorum_control::{ClusterState, Command, Metadata};
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{CachePolicy, Error, Executed, KeyspaceId, NodeId, Outcome};
 
 use super::change::{Change, node_id};
@@ -74,42 +73,6 @@ impl Data {
             Err(reason) => Some(reason),
         };
         Ok(StopCheck { safe: reason.is_none(), reason })
-    }
-
-    /// Refuses a grant that stores Redis ACL rules while a node may run a release that ignores them.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`].
-    pub fn check_users_change(&self, change: &UsersChange) -> Outcome<()> {
-        let grants = match change {
-            UsersChange::AddRole(_, grants) => grants.as_slice(),
-            UsersChange::Grant(_, grant) => std::slice::from_ref(grant),
-            _ => &[],
-        };
-        if grants.iter().any(|grant| grant.keyspaces == RoleGrant::ACL_RULES) {
-            check_acl_level("the grant", self.backend.feature_level())?;
-        }
-        Ok(())
-    }
-
-    /// What the author of a change of users has to know about its effect on older nodes.
-    #[must_use]
-    pub fn users_warning(&self, change: &UsersChange) -> Option<String> {
-        let (UsersChange::RemoveUser(user) | UsersChange::RevokeTokensOf(user)) = change else {
-            return None;
-        };
-        let tokens = match change {
-            UsersChange::RemoveUser(_) => {
-                "that carry their own roles, and all of them and its certificates if the name is used again"
-            }
-            _ => "that were not revoked by their id",
-        };
-        (self.backend.feature_level() < SEALING_LEVEL).then(|| {
-            format!(
-                "the feature level is below {SEALING_LEVEL}, so nodes of an older release may be running; \
-                 until they are upgraded, they accept the tokens of user {user} {tokens}"
-            )
-        })
     }
 
     /// Whether a node is drained or evicted, so that the cluster is healthy without it.
@@ -213,15 +176,4 @@ impl Data {
             Some(error) => log.administered(identity, *from, &format!("{entry}: {error}")),
         }
     }
-}
-
-/// Refuses the Redis ACL rules in `holder` below the feature level at which every node enforces them.
-pub(super) fn check_acl_level(holder: &str, level: u16) -> Outcome<()> {
-    if level < SEALING_LEVEL {
-        return Err(Error::invalid(format!(
-            "{holder} holds Redis ACL rules, which need feature level {SEALING_LEVEL}, and the \
-             cluster is at {level}; upgrade all nodes, then run `kvorum cluster upgrade`"
-        )));
-    }
-    Ok(())
 }

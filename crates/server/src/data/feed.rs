@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_control::Command;
-use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
     Action, Consistency, Error, FeedPage, FeedRead, Hlc, KeyspaceId, Op, Outcome, Output, Reply,
     Request, Slot, Step, Txn, limits,
@@ -13,18 +11,6 @@ use kvorum_core::{
 use super::{Data, answer};
 
 impl Data {
-    /// Raises the feature level to that of the feed, unless it is there.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`](kvorum_core::Error::Invalid) if a node runs an older release, and those of
-    /// a write to the metadata.
-    pub async fn enable_feed(&self) -> Outcome<()> {
-        if self.backend.feature_level() < FEED_LEVEL {
-            self.backend.administer(Command::EnableFeed, false).await?;
-        }
-        Ok(())
-    }
-
     /// Runs an [`Action::Recall`] for a key. `write` is the timestamp of the write whose history it needs.
     ///
     /// # Errors
@@ -64,7 +50,7 @@ impl Data {
         }
     }
 
-    /// One page of a partition's feed, never a redirect. It needs [`Data::enable_feed`].
+    /// One page of a partition's feed, never a redirect.
     ///
     /// # Errors
     /// Those of [`Op::Feed`].
@@ -88,7 +74,7 @@ impl Data {
         read: FeedRead,
     ) -> Outcome<FeedPage> {
         let version = self.local_state()?.metadata.version();
-        let read = read.fenced(version, self.backend.feature_level());
+        let read = read.fenced(version);
         let timeout = read.wait + limits::DEFAULT_DEADLINE;
         let request = self.internal_request(keyspace, Op::Feed(read), timeout);
         match self.backend.run(request).await? {

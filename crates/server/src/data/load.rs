@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{
     BatchOp, BatchOpKind, Consistency, Error, Expiry, Hlc, Identity, KeyspaceId, Layout, Load,
     Mode, Op, Outcome, Request, SLOTS, Slot, ValueType, WriteBatch, limits,
@@ -44,11 +43,6 @@ impl Data {
             .map_err(|error| Error::invalid(format!("the records are malformed: {error}")))?;
         let max_value = self.max_value();
         batch.ops().try_for_each(|op| check(&op, keyspace.mode, max_value))?;
-        if self.backend.feature_level() < PAGING_LEVEL && batch.ops().any(|op| needs_paging(&op)) {
-            return Err(Error::invalid(
-                "the backup has values that this cluster cannot read yet; run `kvorum cluster upgrade`",
-            ));
-        }
         match keyspace.mode {
             Mode::Strong => {
                 let pieces = divide(&layout, keyspace.id, &batch);
@@ -120,12 +114,6 @@ impl Piece {
             piece(1, self.batch.ops().skip(half).collect()),
         ])
     }
-}
-
-/// Whether a record is metadata in a later format than the first, or has the empty key.
-fn needs_paging(op: &BatchOp<'_>) -> bool {
-    matches!(op.kind, BatchOpKind::Put { header, value: [2..=u8::MAX, ..], .. } if header.value_type.has_pages())
-        || matches!(op.kind, BatchOpKind::Put { key: [], .. } if op.keyspace == op.keyspace.owner())
 }
 
 fn check(op: &BatchOp<'_>, mode: Mode, max_value: usize) -> Outcome<()> {
@@ -289,7 +277,6 @@ mod tests {
     fn malformed_records_are_refused() {
         let page =
             BatchOp { keyspace: ID.pages(), slot: Slot::default(), ..put(b"k", b"long", 0, 0) };
-        assert!(needs_paging(&put(b"", b"v", 0, 0)));
         for op in [
             put(b"k", b"v", 0, 0),
             put(b"", b"v", 0, 0),

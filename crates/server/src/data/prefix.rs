@@ -16,8 +16,7 @@ impl Data {
         len: usize,
     ) -> Outcome<Lookup> {
         // Only a paged string can be read in part.
-        let has_pages =
-            self.request_memory().is_enabled() && self.require_strong(&call.keyspace, "").is_ok();
+        let has_pages = self.require_strong(&call.keyspace, "").is_ok();
         let (Op::Get { key, .. }, true) = (&call.op, has_pages) else {
             return self.run(identity, call).await?.try_into();
         };

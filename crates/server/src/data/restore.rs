@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_auth::{Author, UsersRestore};
 use kvorum_control::{Command, Fence, Restore, RestoredKeyspace, staged};
-use kvorum_core::format::REDIS_EXTRAS_LEVEL;
 use kvorum_core::{
     Consistency, Error, FeedRead, FunctionLibrary, Hlc, Keyspace, Layout, Load, Mode, Op, Outcome,
     Reply, Slot, WriteBatch, limits,
@@ -21,7 +20,6 @@ use tokio::time::{Instant, sleep};
 
 use super::backup::{BULK_TIMEOUT, current};
 use super::change::{acceptance, accepting, bounded};
-use super::control::check_acl_level;
 use super::report::{self, Plan};
 use super::{Data, KeyspaceSettings, answer};
 
@@ -157,14 +155,6 @@ impl Restores<'_> {
                 users.replace,
                 caller.as_deref(),
             )?;
-            if let Some(role) = &users.acl_role {
-                check_acl_level(&format!("the backup's role {role}"), before.feature_level)?;
-            }
-            if !settings.is_empty() && before.feature_level < REDIS_EXTRAS_LEVEL {
-                return Err(Error::invalid(format!(
-                    "settings need feature level {REDIS_EXTRAS_LEVEL}"
-                )));
-            }
             let mut notes = users.notes();
             for one in keyspaces.iter().filter(|one| !one.is_published(&before.layout)) {
                 data.restores().check_replacement(&before.layout, one, replace).await?;

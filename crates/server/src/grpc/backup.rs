@@ -39,15 +39,11 @@ impl BackupService {
         Ok((self.gate.author(&request).map_err(refuse)?, request.into_inner()))
     }
 
-    async fn catalog(
-        &self,
-        request: Request<v1::CatalogRequest>,
-        raises_level: bool,
-    ) -> RpcResult<v1::Catalog> {
+    async fn catalog(&self, request: Request<v1::CatalogRequest>) -> RpcResult<v1::Catalog> {
         let (author, _) = self.open(request)?;
         // Whatever was acknowledged before this time is in the catalog, and in later dumps.
         let time_ms = self.gate.data.wall_ms();
-        let found = self.gate.data.backups().catalog(author, raises_level).await.map_err(refuse)?;
+        let found = self.gate.data.backups().catalog(author).await.map_err(refuse)?;
         Ok(Response::new(catalog(&found, time_ms)))
     }
 
@@ -57,13 +53,12 @@ impl BackupService {
             Error::invalid(format!("slot is {}; the last is {}", request.slot, SLOTS - 1))
         })?;
         let (_, keyspace) = data.backups().published(KeyspaceId(request.keyspace_id))?;
-        data.enable_feed().await?;
         let after = request.after.map(Hlc);
         let wait = Duration::from_millis(request.wait_ms.into());
         let state = data.local_state()?;
         let recovery_id = state.metadata.recovery_id();
-        let stamp_epoch = state.metadata.stamp_epoch();
-        // Older releases ignore `recovery_id`, so the position must show that no recovery followed it.
+        let stamp_epoch = state.metadata.epoch();
+        // The position must show that no recovery followed it.
         if after.is_some_and(|after| !after.has_mark(stamp_epoch)) {
             return Err(Error::Compacted);
         }
@@ -109,11 +104,11 @@ impl BackupService {
 #[tonic::async_trait]
 impl Backup for BackupService {
     async fn get_catalog(&self, request: Request<v1::CatalogRequest>) -> RpcResult<v1::Catalog> {
-        self.catalog(request, true).await
+        self.catalog(request).await
     }
 
     async fn peek_catalog(&self, request: Request<v1::CatalogRequest>) -> RpcResult<v1::Catalog> {
-        self.catalog(request, false).await
+        self.catalog(request).await
     }
 
     async fn dump(&self, request: Request<v1::DumpRequest>) -> RpcResult<v1::DumpResponse> {

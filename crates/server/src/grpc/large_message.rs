@@ -65,11 +65,6 @@ impl<B> Counted<B> {
             return Ok(());
         }
         let memory = self.memory.get_or_insert_with(|| self.data.request_memory().reservation());
-        if !memory.memory().is_enabled() {
-            return Err(Error::invalid(format!(
-                "a message has at most {small} bytes below feature level 5"
-            )));
-        }
         if self.fields.count > MAX_FIELDS {
             return Err(Error::invalid(format!(
                 "a message of more than {small} bytes has at most {MAX_FIELDS} fields"

@@ -80,11 +80,9 @@ impl Users for UsersService {
             let why = "it reaches no quorum of the metadata group, which holds the users";
             return Err(refuse(Error::NotServing(why.into())));
         }
-        self.gate.data.check_users_change(&change).map_err(refuse)?;
         let description = change.to_string();
-        let warning = self.gate.data.users_warning(&change);
         self.authenticator.apply(author, change).await.map_err(refuse_users)?;
-        Ok(Response::new(v1::ChangeUsersResponse { description, warning }))
+        Ok(Response::new(v1::ChangeUsersResponse { description }))
     }
 
     async fn issue_token(

@@ -549,9 +549,6 @@ pub struct Users {
     pub node: u32,
     pub roles: Vec<Role>,
     pub users: Vec<User>,
-    /// Set if a change may not be fully in force on nodes of an older release.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
 }
 
 /// A user.

@@ -139,23 +139,13 @@ fn text(name: &str, bytes: Bytes) -> Outcome<String> {
 
 /// Decodes percent-encoding (RFC 3986, section 2.1), and in queries the plus sign for a blank.
 fn decode(text: &str, plus_is_blank: bool) -> Outcome<Bytes> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => hex(rest.next(), rest.next()).ok_or_else(|| {
-                Error::invalid(format!("{text:?} has a % without two hexadecimal digits"))
-            })?,
-            b'+' if plus_is_blank => b' ',
-            plain => plain,
-        });
+    // The library would keep a stray sign, and so address another key than was meant.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(Error::invalid(format!("{text:?} has a % without two hexadecimal digits")));
     }
-    Ok(bytes.into())
-}
-
-fn hex(high: Option<u8>, low: Option<u8>) -> Option<u8> {
-    let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
-    u8::try_from(digit(high)? * 16 + digit(low)?).ok()
+    let text = if plus_is_blank { &text.replace('+', " ") } else { text };
+    Ok(percent_encoding::percent_decode_str(text).collect())
 }
 
 #[cfg(test)]

@@ -165,7 +165,6 @@ async fn list_users(State(app): State<App>) -> Listed {
         issues_tokens: authenticator.issues_tokens(),
         users: policy.users().map(user).collect(),
         roles: policy.roles().map(role).collect(),
-        warning: None,
     }))
 }
 
@@ -178,11 +177,8 @@ fn role((name, permissions): (&str, &Permissions)) -> body::Role {
 }
 
 async fn apply(state: State<App>, author: Author, change: UsersChange) -> Listed {
-    state.data().check_users_change(&change)?;
-    let warning = state.data().users_warning(&change);
     state.authenticator().apply(author, change).await?;
-    let Json(users) = list_users(state).await?;
-    Ok(Json(body::Users { warning, ..users }))
+    list_users(state).await
 }
 
 async fn add_user(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {

@@ -1,14 +1,13 @@
 //! Retries of failed exports, by the OTLP specification ("Failures", "OTLP/gRPC Throttling").
 
 use std::error::Error;
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use backon::{ExponentialBuilder, Retryable};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// No attempt begins later than this after the first.
 const MAX_ELAPSED: Duration = Duration::from_secs(300);
@@ -16,25 +15,22 @@ const MAX_ELAPSED: Duration = Duration::from_secs(300);
 /// Runs `attempt` until it succeeds, fails for good or runs out of time. `retrying` sees each error
 /// that is followed by another attempt.
 pub async fn with_backoff<T, F: Future<Output = Result<T, Status>>>(
-    mut attempt: impl FnMut() -> F,
+    attempt: impl FnMut() -> F,
     mut retrying: impl FnMut(&Status),
 ) -> Result<T, Status> {
     let begun = Instant::now();
-    let mut backoff = FIRST_BACKOFF;
-    loop {
-        let error = match attempt().await {
-            Err(error) if is_retryable(&error) => error,
-            result => return result,
-        };
+    // Jitter adds up to as much again, so that nodes do not retry in step.
+    let backoff = ExponentialBuilder::new()
+        .with_min_delay(Duration::from_millis(500))
+        .with_max_delay(MAX_BACKOFF / 2)
+        .with_jitter()
+        .without_max_times();
+    let throttled = |error: &Status, delay: Option<Duration>| {
         let throttle = error.get_details_retry_info().and_then(|info| info.retry_delay);
-        let delay = jittered(backoff).max(throttle.unwrap_or_default());
-        if begun.elapsed().saturating_add(delay) > MAX_ELAPSED {
-            return Err(error);
-        }
-        retrying(&error);
-        sleep(delay).await;
-        backoff = (2 * backoff).min(MAX_BACKOFF);
-    }
+        delay.max(throttle).filter(|delay| begun.elapsed().saturating_add(*delay) <= MAX_ELAPSED)
+    };
+    let retries = attempt.retry(backoff).when(is_retryable).adjust(throttled);
+    retries.notify(|error, _| retrying(error)).await
 }
 
 fn is_retryable(error: &Status) -> bool {
@@ -49,12 +45,6 @@ fn is_retryable(error: &Status) -> bool {
         // tonic reports a broken connection under various codes. A status from the collector has no source.
         _ => error.source().is_some(),
     }
-}
-
-/// Between half of `backoff` and all of it, so that nodes do not retry in step.
-fn jittered(backoff: Duration) -> Duration {
-    let random = RandomState::new().hash_one(()) as f64 / u64::MAX as f64;
-    backoff.mul_f64(0.5 + random / 2.0)
 }
 
 #[cfg(test)]

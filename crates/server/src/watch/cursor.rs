@@ -71,18 +71,13 @@ pub struct Origin {
     /// A restore gives the name another id.
     pub id: KeyspaceId,
     /// The last forced recovery, which may lose entries and then use their positions again.
-    /// `None` in a cursor of an older release.
-    pub recovery_id: Option<u64>,
+    pub recovery_id: u64,
 }
 
 impl Origin {
     pub fn new(cluster: u128, name: &str, id: KeyspaceId, recovery_id: u64) -> Origin {
         let cluster = crc32c::crc32c(&cluster.to_be_bytes());
-        Origin {
-            name: crc32c::crc32c_append(cluster, name.as_bytes()),
-            id,
-            recovery_id: Some(recovery_id),
-        }
+        Origin { name: crc32c::crc32c_append(cluster, name.as_bytes()), id, recovery_id }
     }
 }
 
@@ -94,15 +89,12 @@ impl fmt::Display for WatchCursor {
         out.put_u32(self.origin.id.0);
         put_optional(&mut out, self.after, put_version);
         self.feed.encode(&mut out);
-        // Last and optional, because older releases write none and ignore trailing bytes.
-        if let Some(recovery_id) = self.origin.recovery_id {
-            put_varint(&mut out, recovery_id);
-            for PartialEntry { slots, stamp, seen } in &self.partial {
-                out.put_u16(slots.start().get());
-                out.put_u16(slots.end().get());
-                out.put_u64(stamp.0);
-                put_size(&mut out, *seen);
-            }
+        put_varint(&mut out, self.origin.recovery_id);
+        for PartialEntry { slots, stamp, seen } in &self.partial {
+            out.put_u16(slots.start().get());
+            out.put_u16(slots.end().get());
+            out.put_u64(stamp.0);
+            put_size(&mut out, *seen);
         }
         out.put_u32(crc32c::crc32c(&out));
         f.write_str(&URL_SAFE_NO_PAD.encode(out))
@@ -130,7 +122,8 @@ fn decode(mut input: Bytes) -> Result<WatchCursor, DecodeError> {
     let id = KeyspaceId(input.try_get_u32()?);
     let after = get_optional(&mut input, get_version)?;
     let feed = FeedCursor::decode(&mut input)?;
-    let recovery_id = (!input.is_empty()).then(|| get_varint(&mut input)).transpose()?;
+    // A stored cursor of a4e0787 ends here.
+    let recovery_id = if input.is_empty() { 0 } else { get_varint(&mut input)? };
     let mut partial = Vec::new();
     while !input.is_empty() {
         let slots = get_slot(&mut input)?..=get_slot(&mut input)?;
@@ -163,8 +156,7 @@ mod tests {
         for (after, recovery_id) in
             [(None, None), (Some(Version { hlc: Hlc(9), writer: Writer(3) }), Some(2))]
         {
-            let origin =
-                Origin { recovery_id, ..Origin::new(7, "default", KeyspaceId::DEFAULT, 0) };
+            let origin = Origin::new(7, "default", KeyspaceId::DEFAULT, recovery_id.unwrap_or(0));
             let partial =
                 recovery_id.map(|_| PartialEntry { slots: Slot::ALL, stamp: Hlc(5), seen: 300 });
             let cursor = WatchCursor {

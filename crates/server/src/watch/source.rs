@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use backon::{ConstantBuilder, Retryable};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use kvorum_commands::{Rewind, ValueCache, paged_len, pages_of_collection};
-use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Action, Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity,
     KeyEvent, Keyspace, KeyspaceId, Op, Outcome, RecallSource, Reply, RequestMemory, ValueType,
@@ -77,7 +77,6 @@ impl Source {
         if readers.is_closed() {
             return Err(STOPPING);
         }
-        data.enable_feed().await?;
         let cluster = cluster_id(&data).await?;
         let recovery_id = data.local_state()?.metadata.recovery_id();
         let origin = Origin::new(cluster, name, data.keyspace(name)?.1, recovery_id);
@@ -104,7 +103,7 @@ impl Source {
     pub fn check(&self) -> Outcome<()> {
         let (_, id) = self.data.keyspace(&self.name)?;
         let recovery_id = self.data.local_state()?.metadata.recovery_id();
-        if id == self.id() && Some(recovery_id) == self.origin.recovery_id {
+        if id == self.id() && recovery_id == self.origin.recovery_id {
             Ok(())
         } else {
             Err(Error::Compacted)
@@ -112,15 +111,8 @@ impl Source {
     }
 
     /// Fails if a cursor belongs to another keyspace, or to the history of another recovery.
-    pub async fn check_origin(&self, mut origin: Origin) -> Outcome<()> {
+    pub async fn check_origin(&self, origin: Origin) -> Outcome<()> {
         let metadata = Arc::clone(&self.data.local_state()?.metadata);
-        // During an upgrade, nodes of an older release still hand out cursors without a recovery id.
-        let assumed = if metadata.feature_level < FEED_FENCE_LEVEL {
-            self.origin.recovery_id
-        } else {
-            Some(0)
-        };
-        origin.recovery_id = origin.recovery_id.or(assumed);
         if origin == self.origin {
             return Ok(());
         }
@@ -130,7 +122,7 @@ impl Source {
         if origin.recovery_id != self.origin.recovery_id {
             // The cursor may be of a recovery that this node has yet to learn of.
             let committed = self.data.committed_metadata().await?;
-            if origin.recovery_id == Some(committed.recovery_id()) {
+            if origin.recovery_id == committed.recovery_id() {
                 return Err(Error::NotServing("waiting to learn of the cluster's recovery".into()));
             }
             return Err(Error::Compacted);
@@ -240,12 +232,12 @@ impl Source {
 
     /// Whether a recovery from a lost majority may have lost the write of a version.
     pub async fn may_be_lost(&self, slots: &Slots, version: Version) -> Outcome<bool> {
-        if self.origin.recovery_id == Some(0) {
+        if self.origin.recovery_id == 0 {
             return Ok(false);
         }
         // Neither check is enough: another partition may have an entry with a lost write's stamp,
         // and marks repeat after several recoveries.
-        let stamp_epoch = self.data.local_state()?.metadata.stamp_epoch();
+        let stamp_epoch = self.data.local_state()?.metadata.epoch();
         Ok(!(version.hlc.has_mark(stamp_epoch) && self.has_entry(slots, version).await?))
     }
 
@@ -317,21 +309,16 @@ impl Source {
     where
         F: Future<Output = Outcome<T>>,
     {
+        let checked = || async { attempt().await.or_else(|error| self.check().and(Err(error))) };
         let mut failing_since = None;
-        loop {
-            let error = match attempt().await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
-            self.check()?;
-            if matches!(error, Error::Compacted | Error::Forbidden(_) | Error::WrongType(_))
-                || self.is_stopping()
-                || failing_since.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT
-            {
-                return Err(error);
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
+        let is_retried = |error: &Error| {
+            !matches!(error, Error::Compacted | Error::Forbidden(_) | Error::WrongType(_))
+                && self.check().is_ok()
+                && !self.is_stopping()
+                && failing_since.get_or_insert_with(Instant::now).elapsed() < RETRY_TIMEOUT
+        };
+        let backoff = ConstantBuilder::new().with_delay(RETRY_INTERVAL).without_max_times();
+        checked.retry(backoff).when(is_retried).await
     }
 }
 

@@ -48,8 +48,6 @@ pub(super) struct Mesh {
     epochs: u64,
     /// Rises with each confirmation.
     version: u64,
-    /// All peers understand sequence numbers, so messages are kept and resent.
-    resends: bool,
     /// By peer and process.
     backlogs: BTreeMap<(NodeId, u64), Backlog>,
     /// How many messages were published since then. A new backlog starts with this number, so a peer
@@ -119,10 +117,6 @@ impl Mesh {
             Some(old) if old != role => connected.for_each(|node| self.restart(node)),
             Some(_) => {}
         }
-    }
-
-    pub(super) const fn enable_resending(&mut self) {
-        self.resends = true;
     }
 
     pub(super) const fn leave(&mut self) {
@@ -279,21 +273,6 @@ impl Mesh {
 
     /// Sends a message to the peers that have subscribers for it, and returns their number.
     pub(super) fn publish(&mut self, publication: &Publication) -> u64 {
-        if self.resends {
-            return self.publish_numbered(publication);
-        }
-        let mut receivers = 0;
-        for (peer, stream) in &mut self.outbound {
-            let Some(known) = self.inbound.get(peer).and_then(|all| all.last()) else { continue };
-            let there = known.counts.receivers(&publication.channel, publication.sharded);
-            if there > 0 && stream.send(StreamItem::Publish(publication.clone()), &mut self.links) {
-                receivers += there;
-            }
-        }
-        receivers
-    }
-
-    fn publish_numbered(&mut self, publication: &Publication) -> u64 {
         self.published += 1;
         let mut receivers = 0;
         let mut copy = None;
@@ -325,7 +304,7 @@ impl Mesh {
 
     /// Sends a peer what it has not been sent on the current stream, once its process is known.
     fn send_backlog(&mut self, peer: NodeId) {
-        let theirs = complete(&self.inbound, peer).filter(|_| self.resends);
+        let theirs = complete(&self.inbound, peer);
         let Some((stream, theirs)) = self.outbound.get_mut(&peer).zip(theirs) else { return };
         let new = || Backlog::new(theirs.process, self.published);
         let backlog = self.backlogs.entry((peer, theirs.process)).or_insert_with(new);

@@ -35,9 +35,9 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(info: NodeInfo, encrypted: bool, initial_level: u16) -> Reporter {
+    pub(super) fn new(info: NodeInfo, encrypted: bool) -> Reporter {
         Reporter {
-            last: Arc::new(NodeReport { info, encrypted, initial_level, ..NodeReport::default() }),
+            last: Arc::new(NodeReport { info, encrypted, ..NodeReport::default() }),
             ..Reporter::default()
         }
     }

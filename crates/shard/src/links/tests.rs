@@ -99,11 +99,9 @@ fn classes<const N: usize>(links: &mut Links, envelopes: [Envelope; N]) -> [Clas
 }
 
 #[test]
-fn small_appends_leave_bulk_class_once_peers_understand_the_barrier() {
+fn small_appends_leave_bulk_class() {
     let (mut a, _) = pair();
     let appends = [600, 10].map(|bytes| raft_message(raft::is_ordered, 0, bytes));
-    assert_eq!(classes(&mut a, appends.clone()), [Class::Bulk, Class::Bulk]);
-    a.allow_fragments(&RequestMemory::new(1 << 30));
     assert_eq!(classes(&mut a, appends), [Class::Bulk, Class::Data]);
 }
 
@@ -120,7 +118,6 @@ proptest! {
         steps in prop::collection::vec(0..7_usize, 0..200),
     ) {
         let (mut a, mut b) = pair();
-        a.allow_fragments(&RequestMemory::new(1 << 30));
         // A full reorder buffer gives up the order.
         b.max_peer_bytes = usize::MAX;
         let mut out = Vec::new();

@@ -24,7 +24,7 @@ impl Context<'_> {
         }
         let regions = self.layout.regions();
         if !regions.in_use() && self.region.is_empty() {
-            // It means the same, and peers below the feature level of regions understand it.
+            // Without regions, it means the same.
             route.level = route.level.global();
             request.consistency = Some(route.level);
             return Ok(());

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use kvorum_core::format::{COLLECTIONS_LEVEL, SEALING_LEVEL};
 use kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD;
 use kvorum_core::{Answer, NodeId, Output, Publication, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
@@ -29,7 +28,7 @@ impl Shard {
         self
     }
 
-    /// Takes a peer's message, which proves the feature level even if this node has not learned it.
+    /// Takes a peer's message.
     pub(super) fn on_broker_message(&self, from: NodeId, message: BrokerMessage) {
         self.start_broker();
         self.broker.receive(from, message);
@@ -37,14 +36,11 @@ impl Shard {
 
     /// Moves the broker's messages to the links, as far as they have room.
     pub(super) fn run_broker(&mut self, turn: &mut Turn<'_>) {
-        let level = self.control.as_ref().map_or(0, |control| control.feature_level());
-        if level < COLLECTIONS_LEVEL && !self.broker.is_started() {
+        // Without a control plane, a shard has no sessions until something has started the broker.
+        if self.control.is_none() && !self.broker.is_started() {
             return;
         }
         self.start_broker();
-        if level >= SEALING_LEVEL {
-            self.broker.enable_resending();
-        }
         if self.leader_preference() == LeaderPreference::Leaving {
             self.broker.leave();
         }
@@ -108,10 +104,6 @@ impl Peers for PeerView<'_> {
 
     fn leader_preference(&self, node: NodeId) -> LeaderPreference {
         self.links.leader_preference(node)
-    }
-
-    fn feature_level(&self) -> u16 {
-        self.control.map_or(0, Control::feature_level)
     }
 
     fn stamp_epoch(&self) -> u64 {

@@ -44,24 +44,13 @@ fn messages(subscriber: &Subscriber) -> Vec<Bytes> {
     deliveries.map(|delivery| delivery.publication.message.clone()).collect()
 }
 
-/// Only node 1 has learned the feature level; the others infer it.
+/// Node 1 starts its broker, whose messages start the others.
 fn cluster() -> World {
     let mut world = World::new(3, |_| {});
     world.add_gateway();
     world.add_gateway();
     world.node(id(1)).shard.start_broker();
     world.end_turn(id(1));
-    world.settle();
-    world
-}
-
-/// The same at the feature level that resends messages.
-fn resending_cluster() -> World {
-    let mut world = cluster();
-    for node in ALL {
-        world.broker(node).enable_resending();
-        world.end_turn(id(node));
-    }
     world.settle();
     world
 }
@@ -132,16 +121,6 @@ impl World {
         let busy = self.streams.iter().filter(|(_, frames)| !frames.is_empty());
         busy.map(|((from, to, _), _)| (*from, *to)).collect()
     }
-}
-
-#[test]
-fn nothing_is_sent_below_the_feature_level() {
-    let mut world = World::new(3, |_| {});
-    world.settle();
-    let _subscriber = world.subscribe(1, TopicKind::Channel, "a");
-    world.cache(1, 1, b"return 1", true);
-    assert_eq!(world.publish(1, "a", "m"), 1);
-    assert_eq!(world.senders(), BTreeSet::new());
 }
 
 #[test]
@@ -216,12 +195,13 @@ fn replaced_stream_stays_closed_after_losing_successor() {
     world.settle();
     assert_eq!(world.publish(3, "a", "third"), 1);
     world.settle();
-    assert_eq!(messages(&subscriber), ["second", "third"]);
+    // The first comes once, resent on the direct stream, and not again from the relay.
+    assert_eq!(messages(&subscriber), ["first", "second", "third"]);
 }
 
 #[test]
 fn link_failure_resends_messages_via_relay() {
-    let mut world = resending_cluster();
+    let mut world = cluster();
     let subscriber = world.subscribe(2, TopicKind::Channel, "a");
     assert_eq!(world.publish(1, "a", "delivered"), 1);
     world.settle();
@@ -240,7 +220,7 @@ fn link_failure_resends_messages_via_relay() {
 #[test]
 fn unrecoverable_gap_disconnects_subscriber() {
     for too_long in [true, false] {
-        let mut world = resending_cluster();
+        let mut world = cluster();
         let subscriber = world.subscribe(2, TopicKind::Channel, "a");
         world.isolate(2);
         world.settle();
@@ -261,11 +241,10 @@ fn unrecoverable_gap_disconnects_subscriber() {
 #[test]
 fn publish_before_first_contact_disconnects_subscriber() {
     for restarted in [1, 2] {
-        let mut world = resending_cluster();
+        let mut world = cluster();
         world.restart_blank(id(restarted));
         world.isolate(restarted);
         world.node(id(restarted)).shard.start_broker();
-        world.broker(restarted).enable_resending();
         world.settle();
         let subscriber = world.subscribe(2, TopicKind::Channel, "a");
         assert_eq!(world.publish(1, "a", "missed"), 0);
@@ -276,7 +255,7 @@ fn publish_before_first_contact_disconnects_subscriber() {
 
 #[test]
 fn queue_overflow_disconnects_subscriber() {
-    let mut world = resending_cluster();
+    let mut world = cluster();
     let subscriber = world.subscribe(2, TopicKind::Channel, "a");
     let _flooded = world.subscribe(2, TopicKind::Channel, "flood");
     let large = Bytes::from(vec![0; 1 << 20]);
@@ -289,7 +268,7 @@ fn queue_overflow_disconnects_subscriber() {
 #[test]
 fn ungraceful_publisher_loss_disconnects_subscribers() {
     for stops in [false, true] {
-        let mut world = resending_cluster();
+        let mut world = cluster();
         let subscriber = world.subscribe(2, TopicKind::Channel, "a");
         let bystander = world.subscribe(2, TopicKind::Channel, "b");
         world.publish(1, "a", "m");
@@ -308,7 +287,7 @@ fn ungraceful_publisher_loss_disconnects_subscribers() {
 
 #[test]
 fn restarted_process_gets_no_old_messages() {
-    let mut world = resending_cluster();
+    let mut world = cluster();
     let _old = world.subscribe(2, TopicKind::Channel, "a");
     assert_eq!(world.publish(1, "a", "old"), 1);
     world.restart_blank(id(2));
@@ -365,8 +344,7 @@ fn queue_to_stalled_peer_is_bounded() {
     world.end_turn(id(1));
     world.settle();
     assert_eq!(world.knowing(1), [1, 2, 3, 4, 5]);
-    assert_eq!(messages(&subscriber).len(), 2);
-    assert_eq!(world.publish(1, "a", "m"), 1);
+    assert_eq!(subscriber.backlog(), None, "it has missed messages, and so is disconnected");
 }
 
 #[test]

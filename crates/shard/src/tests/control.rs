@@ -19,12 +19,7 @@ fn cluster(broken: Option<Mutation>) -> World {
     with_control(World::strong(4, |options| options.mutation = broken))
 }
 
-pub(super) fn with_control(world: World) -> World {
-    with_control_at(world, 0)
-}
-
-/// The same in a cluster that raises its feature level at the start.
-pub(super) fn with_control_at(mut world: World, initial_level: u16) -> World {
+pub(super) fn with_control(mut world: World) -> World {
     for node in &mut world.nodes {
         let options = node.shard.options.clone();
         let bootstrap = Arc::clone(node.shard.layout());
@@ -37,7 +32,6 @@ pub(super) fn with_control_at(mut world: World, initial_level: u16) -> World {
             bootstrap,
             data_lost: false,
             encrypted: false,
-            initial_level,
         };
         node.shard = Shard::with_control(options, control, metadata, clock);
     }

@@ -4,12 +4,11 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{Op, Reply, RequestMemory};
 use kvorum_replication::{Event, Ticket};
 
 use super::bulk::deliver_only;
-use super::control::with_control_at;
+use super::control::with_control;
 use super::world::{TIMEOUT, World, id, key_in};
 use crate::{Class, In, Out};
 
@@ -29,7 +28,7 @@ fn cluster() -> World {
         options.request_memory = RequestMemory::new(1 << 30);
         options.raft.spanning_bytes = 1 << 20;
     });
-    let mut world = with_control_at(world, FEATURE_LEVELS.1);
+    let mut world = with_control(world);
     world.others.clear();
     world
 }

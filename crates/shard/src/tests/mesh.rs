@@ -23,11 +23,8 @@ struct Process {
 }
 
 impl Process {
-    fn start(node: usize, number: u8, resends: bool) -> Process {
+    fn start(node: usize, number: u8) -> Process {
         let broker = Broker::default();
-        if resends {
-            broker.enable_resending();
-        }
         broker.start(id(node), number.into(), true, std::iter::empty());
         let mut process = Process { number, broker, subscribers: Vec::new() };
         process.subscribe();
@@ -54,7 +51,6 @@ struct Network {
     /// By sender, receiver and connection.
     in_flight: BTreeMap<(usize, usize, u32), VecDeque<BrokerMessage>>,
     published: u8,
-    resends: bool,
 }
 
 fn pairs() -> impl Iterator<Item = (usize, usize)> {
@@ -62,13 +58,12 @@ fn pairs() -> impl Iterator<Item = (usize, usize)> {
 }
 
 impl Network {
-    fn new(resends: bool) -> Network {
+    fn new() -> Network {
         let mut network = Network {
-            processes: NODES.map(|node| (node, Process::start(node, 0, resends))).collect(),
+            processes: NODES.map(|node| (node, Process::start(node, 0))).collect(),
             ends: pairs().map(|pair| (pair, End::default())).collect(),
             in_flight: BTreeMap::new(),
             published: 0,
-            resends,
         };
         network.heal();
         network
@@ -101,8 +96,7 @@ impl Network {
 
     fn restart_process(&mut self, node: usize) {
         NODES.filter(|peer| *peer != node).for_each(|peer| self.disconnect(node, peer));
-        self.processes
-            .insert(node, Process::start(node, self.processes[&node].number + 1, self.resends));
+        self.processes.insert(node, Process::start(node, self.processes[&node].number + 1));
     }
 
     /// Ends a turn in which one link takes up to `room` messages, and the others none.
@@ -199,7 +193,7 @@ impl Network {
 
 #[test]
 fn link_restart_closes_in_flight_relayed_streams() {
-    let mut network = Network::new(false);
+    let mut network = Network::new();
     // The start of a stream from 1 to 3 is in flight from the relay when 3 restarts that link.
     network.disconnect(1, 3);
     network.disconnect(3, 1);
@@ -226,9 +220,8 @@ proptest! {
     #[test]
     fn order_survives_restarts_and_asymmetric_failures(
         events in vec((0..24, NODES, 0..2_usize, 1..6_usize), 0..200),
-        resends: bool,
     ) {
-        let mut network = Network::new(resends);
+        let mut network = Network::new();
         events.into_iter().for_each(|event| network.apply(event));
         network.assert_order_and_convergence();
     }
@@ -237,7 +230,7 @@ proptest! {
     fn no_message_loss_without_process_restarts(
         events in vec((0..24, NODES, 0..2_usize, 1..6_usize), 0..200),
     ) {
-        let mut network = Network::new(true);
+        let mut network = Network::new();
         let restarts = |(event, _, _, count): &Event| (*event, *count) == (5, 1);
         events.into_iter().filter(|event| !restarts(event)).for_each(|event| network.apply(event));
         network.heal();

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kvorum_control::Command;
-use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{Error, FeedRead, KeyspaceId, Mono, Op, Outcome, Reply, Request, Slot};
 use kvorum_replication::Ticket;
 
@@ -18,8 +16,6 @@ use crate::{script, strong, trace};
 const TICKETS: u64 = 1 << 55;
 /// The deadline of a request lies this long after its wait.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the feature level is asked to rise.
-const ENABLE_RETRY: Duration = Duration::from_millis(500);
 
 /// All readers of a run.
 #[derive(Debug)]
@@ -29,7 +25,6 @@ pub(crate) struct Readers {
     acknowledgements: Acknowledgements,
     pending: BTreeMap<Ticket, Pending>,
     tickets: u64,
-    next_enable: Mono,
 }
 
 /// One closed loop of a session.
@@ -66,7 +61,6 @@ impl Readers {
             acknowledgements: Acknowledgements::default(),
             pending: BTreeMap::new(),
             tickets: TICKETS,
-            next_enable: Mono(0),
         }
     }
 
@@ -245,12 +239,8 @@ impl World {
         let drawn = self.readers.rng.index(self.hosts.len());
         let serving = self.hosts.get(drawn).filter(|host| !host.retired);
         let Some(metadata) = serving.and_then(|host| host.metadata.as_ref()) else { return false };
-        if metadata.feature_level < FEED_LEVEL {
-            self.enable_feed(drawn);
-            return false;
-        }
         if let Op::Feed(read) = &mut op {
-            *read = read.fenced(metadata.version(), metadata.feature_level);
+            *read = read.fenced(metadata.version());
         }
         let by_gateway = self.gateway.is_some() && self.readers.rng.permille(300);
         let host = (!by_gateway).then_some(drawn);
@@ -270,13 +260,5 @@ impl World {
             None => self.ask_gateway(ticket, request),
         }
         true
-    }
-
-    /// Raises the feature level, as a server does before the first use.
-    fn enable_feed(&mut self, via: usize) {
-        if self.now >= self.readers.next_enable {
-            self.readers.next_enable = self.now + ENABLE_RETRY;
-            self.command(via, Command::EnableFeed);
-        }
     }
 }

@@ -125,10 +125,6 @@ impl NodeView for View<'_> {
         self.host.metadata.as_ref().map(|metadata| Arc::clone(&metadata.layout))
     }
 
-    fn feature_level(&self) -> u16 {
-        self.host.metadata.as_ref().map_or(0, |metadata| metadata.feature_level)
-    }
-
     fn status(&self) -> Arc<Status> {
         Arc::new(Status::starting(self.host.id))
     }

@@ -2,9 +2,8 @@
 
 use anyhow::{Context as _, bail, ensure};
 use kvorum_control::{Command, Fence, FunctionChange, KeyspaceSpec, seals};
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::limits::MAX_DEADLINE;
-use kvorum_core::{Consistency, Error, Executed, FunctionLibrary, KeyspaceId, Mode, Op, Slot};
+use kvorum_core::{Consistency, Executed, FunctionLibrary, KeyspaceId, Mode, Op, Slot};
 
 use super::scaling;
 use crate::script::require;
@@ -32,11 +31,6 @@ struct Case {
 /// Seven nodes have five metadata voters, so any two may be cut off.
 pub(super) fn configure(settings: &mut Settings) {
     scaling::configure(settings, 7, settings.strong.partitions.min(2));
-}
-
-pub(super) fn configure_unsealed(settings: &mut Settings) {
-    configure(settings);
-    settings.origin_level = SEALING_LEVEL - 1;
 }
 
 /// A command that fails leaves its keyspace in service, also if its node dies.
@@ -178,13 +172,18 @@ fn miss_function_change(
 }
 
 /// Without seals, a command succeeds only if enough replicas have adopted the change itself.
-pub(super) fn unsealed_drop(world: &mut World) -> anyhow::Result<()> {
-    for (mode, restores) in CASES {
+pub(super) fn unsealed_change(world: &mut World) -> anyhow::Result<()> {
+    let numbering = |number| {
+        let spec = KeyspaceSpec { database: Some(number), ..KeyspaceSpec::default() };
+        Command::AlterKeyspace(NAME.to_owned(), spec)
+    };
+    for mode in [Mode::Strong, Mode::Eventual] {
         for lagging in [1, 2] {
-            let Case { replicas, via, command, .. } = prepare(world, mode, restores)?;
-            ensure!(world.versions.newest().feature_level < SEALING_LEVEL, "the level has risen");
+            let Case { replicas, via, .. } = prepare(world, mode, false)?;
+            world.administer(via, numbering(Some(9)))?;
+            world.settle()?;
             let base = world.versions.newest().version();
-            let ticket = world.discard(via, NAME, command.clone());
+            let ticket = world.command(via, numbering(None));
             // These replicas confirm the announcement, and adopt nothing after it.
             let mut waiting: Vec<_> = replicas.into_iter().take(lagging).collect();
             while !waiting.is_empty() {
@@ -198,34 +197,15 @@ pub(super) fn unsealed_drop(world: &mut World) -> anyhow::Result<()> {
             }
             let outcome = world.plan(ticket)?.map(drop).map_err(|error| error.executed());
             world.pass_ms(3_000)?;
-            world.probe_discarded();
             let expected = if lagging == 1 { Ok(()) } else { Err(Executed::Unknown) };
             require!(DiscardedIsFenced, outcome == expected, "{lagging} lagging: {outcome:?}");
-            check_later_commands(world, via, command, outcome.is_ok())?;
+            // The number can be used again only if the change was confirmed.
+            let ticket = world.command(via, numbering(Some(9)));
+            let again = world.plan(ticket)?.map(drop);
+            require!(DiscardedIsFenced, again.is_ok() == outcome.is_ok(), "then: {again:?}");
             replicas.into_iter().for_each(|host| world.delay_metadata(host, false));
-            clean_up(world, restores)?;
+            clean_up(world, true)?;
         }
-    }
-    Ok(())
-}
-
-/// The command is repeated, and its name is used again. That works only if it was confirmed.
-fn check_later_commands(
-    world: &mut World,
-    via: usize,
-    command: Command,
-    is_confirmed: bool,
-) -> anyhow::Result<()> {
-    let is_drop = matches!(command, Command::DropKeyspace(_));
-    let creation = Command::CreateKeyspace(NAME.to_owned(), KeyspaceSpec::default());
-    for command in [command, creation] {
-        let ticket = world.command(via, command.clone());
-        let outcome = world.plan(ticket)?.map(drop);
-        let is_done = matches!(outcome, Ok(()) | Err(Error::NoKeyspace(_)));
-        require!(DiscardedIsFenced, is_done == is_confirmed, "then {command:?}: {outcome:?}");
-    }
-    if is_drop && is_confirmed {
-        world.administer(via, Command::DropKeyspace(NAME.to_owned()))?;
     }
     Ok(())
 }

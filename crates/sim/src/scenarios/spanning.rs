@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use kvorum_control::Command;
-use kvorum_core::{Action, Consistency, Op, Reply, RequestMemory, Step, Txn, limits};
+use kvorum_core::{Action, Consistency, Op, Reply, Step, Txn, limits};
 use kvorum_replication::Ticket;
 
 use super::scaling;
@@ -29,7 +29,6 @@ const MAX_WRITES: u64 = 1000;
 /// One partition with two parts in flight, so that a write is open for many round trips.
 pub(super) fn configure(settings: &mut Settings) {
     scaling::configure(settings, 4, 1);
-    settings.request_memory = Some(RequestMemory::DEFAULT_BYTES);
     // Only a task may span entries, and without a stopwatch there are none.
     settings.shard.stopwatch = Some(stopwatch::read);
     settings.shard.stopwatch_interval = Some(1);

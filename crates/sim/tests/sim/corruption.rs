@@ -28,6 +28,7 @@ fn one_bad_block_per_node_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bad_block_with_disk_index_loses_nothing() {
     sweep("bad_block_with_disk_index", TABLE_COMBINATIONS, table_trial).unwrap();
 }

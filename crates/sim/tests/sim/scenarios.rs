@@ -9,18 +9,34 @@ use kvorum_sim::trace::Trace;
 /// One for each layout.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=2;
 
-#[test]
-fn scenarios_are_clean() {
-    for scenario in Scenario::value_variants() {
-        // That one has its own layout, and takes as long as all others together.
-        for seed in SEEDS.filter(|seed| *seed == 1 || *scenario != Scenario::FiftyNodes) {
-            let outcome = scenario.run(seed, None, Trace::default()).unwrap();
-            assert_eq!(outcome.violations, [], "{scenario:?}, seed {seed}");
-        }
+#[cfg(test)]
+fn are_clean(seed: u64, is_wanted: fn(Scenario) -> bool) {
+    for scenario in Scenario::value_variants().iter().filter(|scenario| is_wanted(**scenario)) {
+        let outcome = scenario.run(seed, None, Trace::default()).unwrap();
+        assert_eq!(outcome.violations, [], "{scenario:?}, seed {seed}");
     }
 }
 
 #[test]
+fn scenarios_are_clean() {
+    are_clean(1, |scenario| scenario != Scenario::FiftyNodes);
+}
+
+#[test]
+#[ignore = "slow"]
+fn scenarios_are_clean_in_the_other_layout() {
+    are_clean(2, |scenario| scenario != Scenario::FiftyNodes);
+}
+
+/// This one has its own layout, and takes as long as all others together.
+#[test]
+#[ignore = "slow"]
+fn fifty_nodes_are_clean() {
+    are_clean(1, |scenario| scenario == Scenario::FiftyNodes);
+}
+
+#[test]
+#[ignore = "slow"]
 fn scenarios_miss_their_rules() {
     for (scenario, rule, expected) in PROOFS.iter().copied() {
         for seed in SEEDS {

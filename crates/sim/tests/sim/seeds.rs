@@ -1,8 +1,9 @@
-//! A few seeds on every test run; `.ci/run` runs many, and proves that the checkers notice.
+//! A few seeds on every test run; `just slow simulation` runs many.
 
 use std::time::Duration;
 
 use kvorum_sim::mutations::Mutation;
+use kvorum_sim::settings::Settings;
 use kvorum_sim::trace::Trace;
 use kvorum_sim::{Outcome, run_seed};
 
@@ -39,6 +40,7 @@ fn a_store_that_skips_its_syncs_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn detects_counting_superseded_acks_in_first_attempt() {
     let mutation = Some(Mutation::named("CountSupersededInFirstAttempt").unwrap());
     // About one seed in sixteen shows it, the first of these among them.
@@ -64,15 +66,23 @@ fn detects_endless_turn_in_raft_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_turn_that_does_not_end_is_noticed() {
     let mutation = Some(Mutation::named("RequeueThrottledReads").unwrap());
-    // This seed has a sole voter, which confirms a read index within the turn, and an early slow spell.
-    let violations = run(421, 10, mutation).unwrap().violations;
-    let noticed = violations.iter().any(|violation| violation.property.number() == "A6");
+    // It takes a sole voter, which confirms a read index within the turn, and a slow spell.
+    let may_show = |seed: &u64| {
+        let settings = Settings::draw(*seed, Duration::from_secs(30));
+        settings.policy.replication_factor == Some(1) && settings.shard.stopwatch.is_some()
+    };
+    let noticed = (1..=1000).filter(may_show).any(|seed| {
+        let violations = run(seed, 30, mutation).unwrap().violations;
+        violations.iter().any(|violation| violation.property.number() == "A6")
+    });
     assert!(noticed, "no command is slow, or nothing checks that turns end");
 }
 
 #[test]
+#[ignore = "slow"]
 fn detects_write_overtaking_long_del() {
     let mutation = Some(Mutation::named("OvertakeLongCommands").unwrap());
     let noticed = (1..=20).any(|seed| {

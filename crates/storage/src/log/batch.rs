@@ -119,10 +119,7 @@ pub(crate) fn applied<'a, 'b>(
     buffer: &'a mut BytesMut,
 ) -> RecordRef<'a> {
     buffer.clear();
-    match applies {
-        Applies::PlainBatch => ops.for_each(|op| outline::encode_plain(op, buffer)),
-        Applies::Batch | Applies::Alias => outline::encode_compact(ops, buffer),
-    }
+    outline::encode_compact(ops, buffer);
     let record = RecordRef {
         value_type: ValueType(applies as u8),
         value: buffer,

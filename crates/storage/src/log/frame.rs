@@ -115,8 +115,7 @@ pub(crate) fn finish(
     front.put_u32_le(MAGIC);
     front.put_u32_le(0);
     let opens = if opening.is_some() { OPENS } else { 0 };
-    let marks_padding = summary.closes && !incarnation.parity && buffer.len() == HEADER;
-    front.put_u16_le(opens | if summary.closes && !marks_padding { CLOSES } else { 0 });
+    front.put_u16_le(opens | if summary.closes { CLOSES } else { 0 });
     front.put_u16_le(0);
     front.put_u32_le(u32::try_from(buffer.len() - front_len.min(buffer.len())).unwrap_or(u32::MAX));
     front.put_u64_le(summary.first.0);
@@ -133,9 +132,6 @@ pub(crate) fn finish(
     set_u32(&mut front, 4, sum);
     if let Some(to) = buffer.get_mut(..front.len()) {
         to.copy_from_slice(&front);
-    }
-    if marks_padding {
-        buffer.extend_from_slice(CLOSED);
     }
     if incarnation.parity {
         parity::append(buffer, incarnation.block(), placed_seed(offset, incarnation.seed));

@@ -3,7 +3,7 @@
 use bytes::BufMut;
 use kvorum_core::Lsn;
 use kvorum_core::codec::{Reader, set_u32};
-use kvorum_core::format::{BASE_SEGMENT_VERSION, Format, SEGMENT, UnknownFormat};
+use kvorum_core::format::{Format, SEGMENT, UnknownFormat};
 
 use std::io;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ const FREE: &str = "free-";
 
 /// The first version in which frames and checkpoints have parity.
 const PARITY_VERSION: u8 = 9;
+/// The last version without it.
+pub(crate) const NO_PARITY_VERSION: u8 = 8;
 
 /// Where the first frame of a segment begins.
 pub(crate) const DATA: usize = BLOCK;
@@ -57,7 +59,7 @@ pub(crate) fn spare_number(file: &str) -> Option<u64> {
 /// The header stored in the first and last block of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// The format version. Older ones are decoded as [`BASE_SEGMENT_VERSION`], which can express them.
+    /// The format version. Older ones are decoded as [`NO_PARITY_VERSION`], which can express them.
     pub(crate) version: u8,
     pub(crate) number: u32,
     /// Random, new in every incarnation of the file.
@@ -174,7 +176,7 @@ impl SegmentHeader {
             };
             // There is room for both headers, and there will be another start.
             let possible = (bytes as usize).is_multiple_of(BLOCK) && bytes as usize >= 2 * BLOCK;
-            let version = u8::try_from(format).ok()?.max(BASE_SEGMENT_VERSION);
+            let version = u8::try_from(format).ok()?.max(NO_PARITY_VERSION);
             let header =
                 SegmentHeader { version, number, epoch, store_id, start, bytes, engine, key };
             (possible && start != u32::MAX).then_some(Ok(header))

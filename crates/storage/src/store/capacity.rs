@@ -108,7 +108,7 @@ impl Capacity<'_> {
         };
         // Each commit may be alone in a frame, and the end of a segment stays empty when the next
         // frame does not fit: less than a third of a full-length segment, or half of a short one.
-        let parity = if self.has_parity() { parity::CHECKSUM + BLOCK } else { 0 };
+        let parity = parity::CHECKSUM + BLOCK;
         let padding = commits.saturating_mul(BLOCK + frame::HEADER + frame::OPENING + parity);
         let unused = if self.has_short_segments() { bytes } else { bytes / 2 };
         let need = bytes.saturating_add(unused).saturating_add(padding) as u64;
@@ -296,8 +296,7 @@ impl Capacity<'_> {
     fn checkpoint_reserve(&self) -> u64 {
         let size = self.index.keys() * 48 + self.index.key_bytes();
         let reserve = size + size / 4 + BLOCK as u64;
-        let reserve =
-            if self.has_parity() { checkpoint::len_with_parity(reserve) } else { reserve };
+        let reserve = checkpoint::len_with_parity(reserve);
         match self.index.table() {
             None => reserve,
             Some(_) => {
@@ -305,10 +304,5 @@ impl Capacity<'_> {
                 reserve.max(self.space.checkpoint_bytes).min(most)
             }
         }
-    }
-
-    /// Whether the log has reached a segment with parity, which keeps older releases out.
-    pub(super) fn has_parity(&self) -> bool {
-        self.segments.get(&self.tail.durable_end.segment).is_some_and(|it| it.incarnation.parity)
     }
 }

@@ -167,9 +167,9 @@ impl Store {
     /// hole that parity cannot repair then costs the values in it, instead of all replicas.
     pub fn checkpoint_if_cheap(&mut self) {
         let size = self.index.keys() * ENTRY as u64 + self.index.key_bytes();
-        // Without parity it is the only defence, so even the copies of a compaction are worth one.
-        let factor = if self.capacity().has_parity() { LOG_PER_EARLY_CHECKPOINT } else { 1 };
-        if self.maintenance.checkpoints.logged > (size * factor).max(MIN_LOG_BYTES) {
+        if self.maintenance.checkpoints.logged
+            > (size * LOG_PER_EARLY_CHECKPOINT).max(MIN_LOG_BYTES)
+        {
             self.maintenance.checkpoints.want();
         }
     }
@@ -241,11 +241,7 @@ impl Store {
             Footer { blocks: run.blocks, highest: self.highest, segments: ends(&self.segments) };
         let bytes = footer.encode(&run.incarnation);
         let offset = run.offset;
-        run.offset += bytes.len() as u64;
-        let parity = self.capacity().has_parity();
-        if parity {
-            run.offset = len_with_parity(run.offset);
-        }
+        run.offset = len_with_parity(offset + bytes.len() as u64);
         let removed_already = mutated!(self.options, Mutation::DropCheckpointFirst);
         let old = self.maintenance.checkpoints.newest().filter(|_| !removed_already);
         let keep_cache = mutated!(self.options, Mutation::ReadBackCache);
@@ -255,7 +251,6 @@ impl Store {
             number: run.header.number,
             incarnation: run.incarnation.clone(),
             old,
-            parity,
             keep_cache,
         }))
     }

@@ -3,7 +3,6 @@
 //! All records of a commit lie in one frame, which recovery takes as a whole or not at all; and a
 //! block of a checkpoint lies between two commits, never inside one.
 
-use kvorum_core::format::BASE_SEGMENT_VERSION;
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, KeyspaceId, Lsn, PREFETCHED, Record, Refused, Slot, ValueType,
     WriteBatch, mutated,
@@ -121,7 +120,7 @@ impl Store {
         let staged = batch::staged(record, batch);
         // The first read of an alias has the length of its value, and must include the staged record.
         let is_worthwhile = batch.bytes().len() >= MIN_SHARED_BYTES.max(staged.len());
-        let alias = alias.filter(|_| is_worthwhile && self.writes_aliases());
+        let alias = alias.filter(|_| is_worthwhile);
         let alias_len = alias.map_or(0, |alias| batch::alias(alias, batch).len());
         self.open_frame(alias_len + staged.len() + staged.members_len as usize)?;
         if let Some(alias) = alias {
@@ -165,8 +164,7 @@ impl Store {
         let Some(mut address) = self.staged_members(slot, key, batch) else {
             return batch.ops().try_for_each(|op| self.write(&batch::member(op)));
         };
-        let applies = if self.writes_aliases() { Applies::Batch } else { Applies::PlainBatch };
-        self.append_applied(applies, (slot, address), batch.ops())?;
+        self.append_applied(Applies::Batch, (slot, address), batch.ops())?;
         let mut ops = batch.ops().peekable();
         let mut ahead = batch.ops();
         let mut count = 0;
@@ -204,12 +202,6 @@ impl Store {
         let appended = self.append(&batch::applied(applies, members, ops, &mut buffer));
         self.outline = buffer;
         appended.map(drop)
-    }
-
-    /// Whether the segment that is being written may hold aliases and compact outlines.
-    fn writes_aliases(&self) -> bool {
-        let tail = self.segments.get(&self.tail.segment);
-        tail.is_some_and(|segment| segment.header.version > BASE_SEGMENT_VERSION)
     }
 
     /// The entry of a staged record that is not known to be corrupt.

@@ -370,7 +370,8 @@ impl Store {
         let maintenance = &mut self.maintenance;
         // Segments of an older format have no parity. They too need the checkpoint, which at once
         // confines a bad block to its values, but are compacted only when no other is.
-        let is_due = |it: &Segment| it.rewrite || it.header.version < self.segment_version;
+        let is_due =
+            |it: &Segment| it.rewrite || it.header.version < self.options.segment_version();
         for (number, segment) in
             self.segments.range(..self.tail.segment).filter(|(_, it)| is_due(it))
         {

@@ -198,7 +198,7 @@ impl Store {
     /// Whether nothing more is to be written into this segment, because it is to be rewritten or
     /// its key is to go. On a full disk the space counts more.
     pub(super) fn is_retired(&self, segment: &Segment) -> bool {
-        let outdated = segment.header.version < self.segment_version;
+        let outdated = segment.header.version < self.options.segment_version();
         (segment.rewrite || outdated || segment.header.key != self.keys.ring.active())
             && !self.space.full
     }

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kvorum_core::format::{BASE_SEGMENT_VERSION, INDEX_TABLE};
+use kvorum_core::format::INDEX_TABLE;
 use kvorum_core::{KeyspaceId, Slot, mutated};
 
 use super::Seed;
@@ -91,9 +91,8 @@ impl Loaded {
         // The checkpoint's addresses in a lost segment must not resolve to the new one.
         let listed = base.segments.keys().copied().rfind(|number| *number < u32::MAX - 1);
         let number = inventory.highest().max(listed.unwrap_or(0)) + 1;
-        let versions = inventory.segments.values().map(|found| found.header.version);
         let header = SegmentHeader {
-            version: versions.max().unwrap_or(BASE_SEGMENT_VERSION),
+            version: options.segment_version(),
             number,
             epoch: seed.epoch(number, options),
             store_id: known.unwrap_or_else(|| seed.derive(STORE_ID)),

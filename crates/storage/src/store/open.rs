@@ -86,7 +86,6 @@ impl Store {
             seed,
             keys: start.keys,
             store_id: header.store_id,
-            segment_version: header.version,
             log_id,
             start: header.start,
             marker,

@@ -197,9 +197,7 @@ impl Store {
     pub fn close(mut self) -> Result<(), Fatal> {
         self.tail.closing = true;
         self.tail.unproved = true;
-        // Without parity, only a frame that does not open a segment can close the log.
-        let can_close = self.capacity().has_parity() || self.empty_frame().is_some();
-        match can_close.then(|| self.settle()).flatten() {
+        match self.settle() {
             Some(job) => self.complete(job.run()).map(drop),
             None => Ok(()),
         }

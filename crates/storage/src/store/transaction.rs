@@ -39,11 +39,10 @@ impl Store {
     /// half of the memory for changes is used: the other half is for what changes meanwhile.
     pub(super) fn transaction_task(&mut self, now: Mono) -> Option<Task> {
         let is_half_full = self.index.bytes() >= self.options.index_limit_bytes / 2;
-        let parity = self.capacity().has_parity();
         let Index::Table(table) = &mut self.index else { return None };
         let checkpoints = &mut self.maintenance.checkpoints;
         if table.frozen().is_none() {
-            if is_half_full || table.has_cleared() || parity && table.lacks_manifest() {
+            if is_half_full || table.has_cleared() || table.lacks_manifest() {
                 checkpoints.want();
             }
             if !checkpoints.begin(self.options.checkpoint_min_bytes, now) {
@@ -58,7 +57,7 @@ impl Store {
             return None;
         }
         let segments = checkpoint::ends(&self.segments);
-        let head = Head::of_log(self.store_id, self.start, self.highest, segments, parity);
+        let head = Head::of_log(self.store_id, self.start, self.highest, segments);
         let engine = table.engine();
         Some(Task::Transaction(Transaction { engine, changes, head }))
     }

@@ -248,7 +248,7 @@ impl Store {
     fn next_segment_header(&self) -> SegmentHeader {
         let number = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
         SegmentHeader {
-            version: self.segment_version,
+            version: self.options.segment_version(),
             number,
             epoch: self.seed.epoch(number, &self.options),
             store_id: self.store_id,

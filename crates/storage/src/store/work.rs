@@ -86,7 +86,6 @@ pub(super) struct CheckpointEnd {
     pub(super) incarnation: Incarnation,
     /// The checkpoint before.
     pub(super) old: Option<u64>,
-    pub(super) parity: bool,
     /// Leaves out that it is read back from the device.
     pub(super) keep_cache: bool,
 }
@@ -287,9 +286,7 @@ impl CheckpointEnd {
     fn make_valid(self, disk: &dyn Disk, keyring: &Keyring) -> io::Result<()> {
         let file = disk.open(UNFINISHED)?;
         self.incarnation.of(Arc::clone(&file))?.write_at(&self.bytes, self.offset)?;
-        if self.parity {
-            checkpoint::append_parity(&*file, self.number)?;
-        }
+        checkpoint::append_parity(&*file, self.number)?;
         file.sync()?;
         if !self.keep_cache {
             file.drop_cache();

@@ -29,7 +29,7 @@ fn redis_py_manages_users_through_any_node() {
     for mut resp in cluster.nodes().iter().map(Node::resp) {
         let answer = resp.say(&["AUTH", "root", "secret"]);
         assert!(answer.is_ok(), "{answer:?}");
-        until("the node knows the feature level of the new cluster", || {
+        until("the cluster takes changes of users", || {
             resp.say(&["ACL", "SETUSER", "probe", "+ping"]).is_ok().then_some(())
         });
         assert_eq!(resp.say(&["ACL", "DELUSER", "probe"]), Answer::Integer(1));

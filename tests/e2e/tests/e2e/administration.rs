@@ -77,6 +77,7 @@ fn join_and_removal_rebalance_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drain_and_rebalance_keep_zones_distinct() {
     let mut cluster = Plan::nodes(4).with("default_partitions", "4").prepare();
     for (node, zone) in cluster.nodes_mut().iter_mut().zip(["a", "b", "c", "c"]) {
@@ -99,6 +100,7 @@ fn drain_and_rebalance_keep_zones_distinct() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_node_eviction_restores_health() {
     let plan = Plan::nodes(4).with("default_partitions", "4");
     let mut cluster = plan.with("evict_after", "10s").start();

@@ -28,6 +28,7 @@ fn advised_by_status(cluster: &Cluster, at: u32, about: u32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn advised_command_fixes_invalid_settings() {
     for (setting, value) in [
         ("max_value", "17MiB"),
@@ -88,6 +89,7 @@ fn advised_command_fixes_port_conflict() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn advised_command_fixes_identity_mismatch() {
     let mut cluster = Cluster::start();
     let peers = cluster.peers();
@@ -120,6 +122,7 @@ fn status_advice_restarts_dead_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_advice_raises_exhausted_limit() {
     for (setting, limit, refusal) in
         [("index_limit", "1MiB", "INDEXFULL"), ("max_disk", "4MiB", "DISKFULL")]
@@ -157,6 +160,7 @@ fn status_advice_raises_exhausted_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn advised_commands_replace_hung_node() {
     let mut cluster = Cluster::start();
     cluster.node(3).freeze();

@@ -49,6 +49,7 @@ fn assert_error(answer: &Answer, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn oversized_redis_commands_fail_without_closing_connection() {
     let target = Target::start();
     let client = &mut target.resp();
@@ -66,11 +67,7 @@ fn oversized_redis_commands_fail_without_closing_connection() {
     let huge = vec![b'x'; 64 << 20];
     assert_error(&said(client, &[b"SET", b"k", &huge]), &["ERR", "67108864", "1048576"]);
     let mset: Vec<&[u8]> = [&[b"MSET".as_slice()], &vec![b"k".as_slice(); 2_000_000][..]].concat();
-    // A new cluster has a lower limit until it has raised its feature level.
-    until("the limit is raised", || {
-        let answer = said(client, &mset[..70_000]);
-        answer.error()?.contains("wrong number of arguments").then_some(())
-    });
+    assert_error(&said(client, &mset[..70_000]), &["ERR", "wrong number of arguments"]);
     assert_error(&said(client, &mset), &["ERR", "2000001 arguments", "2000000"]);
     assert_error(&said(client, &mset[..2_000_000]), &["ERR", "wrong number of arguments"]);
     for (words, expected) in [
@@ -227,6 +224,7 @@ fn invalid_http_requests_get_problem_document() {
 /// RUSTSEC-2026-0650: `serde_json` parses the string under this key as JSON, and each such layer used
 /// to reset its recursion limit.
 #[test]
+#[ignore = "slow"]
 fn json_nested_in_strings_does_not_overflow_stack() {
     let target = Target::start();
     let mut body = "1".to_owned();

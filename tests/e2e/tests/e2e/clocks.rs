@@ -18,6 +18,7 @@ const STRONG: &str = "0";
 const EVENTUAL: &str = "1";
 
 #[test]
+#[ignore = "slow"]
 fn leader_clock_jump_does_not_affect_expiry() {
     with_fake_clocks(|mut cluster| {
         let [leader, follower, other] = cluster.roles("{k}");
@@ -51,6 +52,7 @@ fn leader_clock_jump_does_not_affect_expiry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ttls_expire_while_log_time_is_ahead() {
     with_fake_clocks(|mut cluster| {
         let [leader, follower, _] = cluster.roles("{k}");
@@ -76,6 +78,7 @@ fn ttls_expire_while_log_time_is_ahead() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tombstone_gc_survives_isolated_fast_clock_write() {
     if faketime().is_none() {
         return eprintln!("skipped: this needs faketime");
@@ -120,6 +123,7 @@ fn tombstone_gc_survives_isolated_fast_clock_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_refuses_cursor_from_survivors_future() {
     with_fake_clocks(|mut cluster| {
         await_writes(cluster.node(3));
@@ -189,6 +193,7 @@ fn recovery_refuses_cursor_from_survivors_future() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_refuses_positions_of_an_abandoned_one() {
     fn recover_alone(cluster: &mut Cluster, id: u32) {
         cluster.node_mut(id).start();

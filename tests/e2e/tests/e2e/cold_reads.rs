@@ -51,6 +51,7 @@ fn reads_cold_data(plan: Plan, is_strong: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn misses_are_read_by_the_pool() {
     if !has_strace() {
         return eprintln!("skipped: this needs strace");
@@ -62,6 +63,7 @@ fn misses_are_read_by_the_pool() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn index_lookups_are_read_by_the_pool() {
     for (engine, mode) in [("redb", "eventual"), ("fjall", "strong"), ("sqlite", "strong")] {
         let plan = Plan::nodes(1).with("engine", engine).with("index_limit", "1MiB");

@@ -76,6 +76,7 @@ fn verify(cluster: &Cluster, id: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn survive_rebuild_join_split_and_restart() {
     let plan = Plan::nodes(3).layout(Layout::Unsharded);
     let plan = plan.with("max_value", "16KiB");
@@ -129,6 +130,7 @@ fn survive_rebuild_join_split_and_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_node_answers_throttled_read_burst() {
     const FIELDS: usize = 20_000;
     let mut cluster = Plan::nodes(1).start();

@@ -68,6 +68,7 @@ impl Session {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_pauses_partitions_and_heals_nodes() {
     let mut session = Session::start();
     session.dev.command("kill 4");
@@ -116,6 +117,7 @@ fn kills_pauses_partitions_and_heals_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn resized_cluster_restarts_from_its_directory() {
     let directory = tempfile::tempdir().unwrap();
     let flags = "--auto-ports --base-port-offset 11500 --console --no-showcase --secure --data-dir";

@@ -35,6 +35,7 @@ fn health_check_reports_readiness_with_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_secrets_makes_is_all_that_nodes_need() {
     let mut cluster = Plan::nodes(2).prepare();
     let dir = cluster.scratch().join("secrets");
@@ -80,6 +81,7 @@ fn what_secrets_makes_is_all_that_nodes_need() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn default_settings_refuse_new_keys_before_oom() {
     // With the hash tag all keys are in one slot, like the members of a collection. A checkpoint
     // copies a slot as a whole.

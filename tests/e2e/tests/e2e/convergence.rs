@@ -85,6 +85,7 @@ fn verify(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hinted_handoff_delivers_missed_writes() {
     let mut cluster = plan().with("anti_entropy_interval", "0").start();
     let old = miss(&mut cluster, 3);
@@ -94,6 +95,7 @@ fn hinted_handoff_delivers_missed_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn anti_entropy_repairs_replica_without_hints() {
     let plan = plan().with("hinted_handoff", "false").with("anti_entropy_interval", "5");
     let mut cluster = plan.start();
@@ -104,6 +106,7 @@ fn anti_entropy_repairs_replica_without_hints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_disk_resurrects_nothing_after_tombstone_gc() {
     let plan = plan().with("anti_entropy_interval", "2");
     let mut cluster = plan.with("gc_lag", "31").with("gc_interval", "2").start();
@@ -185,6 +188,7 @@ fn tombstone_reaches_paused_replica() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn randomkey_fetches_no_tombstones_from_other_replicas() {
     let cluster = Plan::nodes(3).with("default_mode", "eventual").start();
     let mut client = cluster.node(1).resp();

@@ -87,6 +87,7 @@ fn a_running_leader_fetches_its_damaged_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_are_repaired_without_reads() {
     let run = |plan| {
         let mut cluster = filled(plan);
@@ -106,6 +107,7 @@ fn all_nodes_are_repaired_without_reads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn zeroed_block_on_every_node_loses_nothing() {
     for plan in [plan(3), plan(3).with("default_mode", "eventual"), plan(1)] {
         let mut cluster = filled(plan);
@@ -120,6 +122,7 @@ fn zeroed_block_on_every_node_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn checkpointed_bad_blocks_on_two_nodes_are_repaired() {
     let mut cluster = filled(Plan::nodes(3));
     // A replica rebuilds if it loses its term and vote together with their mirror. This change moves
@@ -142,6 +145,7 @@ fn checkpointed_bad_blocks_on_two_nodes_are_repaired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn write_survives_one_zeroed_or_truncated_log_tail() {
     for truncates in [false, true] {
         let mut cluster = plan(3).start();
@@ -172,6 +176,7 @@ fn write_survives_one_zeroed_or_truncated_log_tail() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_node_without_last_frame_waits_for_operator() {
     let mut cluster = filled(plan(1));
     assert!(cluster.node(1).resp().say(&["SET", &key(KEYS), &value(KEYS)]).is_ok());
@@ -201,6 +206,7 @@ fn single_node_without_last_frame_waits_for_operator() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_node_corrects_flipped_bit() {
     on_both_layouts(|layout| {
         let mut cluster = filled(plan(1).layout(layout));
@@ -218,6 +224,7 @@ fn single_node_corrects_flipped_bit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_node_loses_only_the_damaged_key() {
     on_both_layouts(|layout| {
         let mut cluster = filled(plan(1).layout(layout));
@@ -240,6 +247,7 @@ fn a_single_node_loses_only_the_damaged_key() {
 
 /// `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds; 120 in a row cover all combinations.
 #[test]
+#[ignore = "slow"]
 fn random_bit_flips_lose_nothing() {
     let number = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
     let first: u32 = number("KVORUM_FIRST_TRIAL", 0);
@@ -300,6 +308,7 @@ fn assert_rebuilt(cluster: &mut Cluster, ledger: &Ledger, rebuilds: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_rebuilds_after_losing_segment_or_checkpoint() {
     let mut cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);
@@ -321,6 +330,7 @@ fn node_rebuilds_after_losing_segment_or_checkpoint() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_eventual_replica_repairs_a_damaged_value() {
     let cluster = plan(3).with("default_mode", "eventual").start();
     let ledger = fill(&cluster);

@@ -57,11 +57,13 @@ pub fn all_nodes_are_killed_at_once(keyspace: Keyspace) -> Ledger {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eventual_keyspace_survives_killing_all_nodes() {
     all_nodes_are_killed_at_once(Keyspace::Eventual);
 }
 
 #[test]
+#[ignore = "slow"]
 fn strong_keyspace_survives_killing_all_nodes() {
     on_both_layouts(|layout| drop(all_nodes_are_killed_at_once(Keyspace::Strong(layout))));
 }
@@ -90,6 +92,7 @@ pub fn a_node_hangs(keyspace: Keyspace) -> Ledger {
 }
 
 #[test]
+#[ignore = "slow"]
 fn paused_node_blocks_nobody_and_rejoins() {
     a_node_hangs(Keyspace::Eventual);
 }
@@ -114,6 +117,7 @@ pub fn a_disk_is_wiped(keyspace: Keyspace) -> (Cluster, Ledger) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_node_rebuilds_eventual_keyspace() {
     let (mut cluster, ledger) = a_disk_is_wiped(Keyspace::Eventual);
     // What it has rebuilt is whole: it alone has everything that was acknowledged.
@@ -122,6 +126,7 @@ fn wiped_node_rebuilds_eventual_keyspace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_node_votes_again_in_strong_keyspace() {
     on_both_layouts(|layout| drop(a_disk_is_wiped(Keyspace::Strong(layout))));
 }

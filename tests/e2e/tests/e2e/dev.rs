@@ -70,6 +70,7 @@ fn starts_cluster_restarts_killed_node_and_cleans_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_stops_nodes_and_keeps_data() {
     let data = tempfile::tempdir().unwrap();
     let arguments = ["--data-dir", data.path().to_str().unwrap()];
@@ -90,6 +91,7 @@ fn kill_stops_nodes_and_keeps_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn second_instance_on_same_data_or_ports_fails() {
     let data = tempfile::tempdir().unwrap();
     let data = data.path().to_str().unwrap();

@@ -36,6 +36,7 @@ fn start_reference(program: &str, cluster: &Cluster) -> (Process, PortBlock, u16
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_data_command_answers_as_redis_server_does() {
     let cluster = Cluster::start();
     // Through a follower, commands and replies also pass the codec between nodes.
@@ -44,6 +45,7 @@ fn every_data_command_answers_as_redis_server_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_node_with_tiny_pages_answers_as_redis_server_does() {
     let cluster = Plan::nodes(1).with("test_tiny_pages", "1").start();
     compare(&cluster, 1);

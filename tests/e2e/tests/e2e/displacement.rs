@@ -76,6 +76,7 @@ fn assert_undisturbed(node: &mut Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wiped_member_rejoins_without_peers_or_join() {
     let (mut cluster, ledger) = grown(Plan::nodes(1).with("cluster_secret", "0123456789abcdef"));
     for id in [1, 3] {
@@ -85,6 +86,7 @@ fn a_wiped_member_rejoins_without_peers_or_join() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_founder_rejoins_through_peers_or_join() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
@@ -103,6 +105,7 @@ fn wiped_founder_rejoins_through_peers_or_join() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn misidentified_blank_node_stops_and_rejoins_as_advised() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     for (id, flag, value) in [(3, "node_num", ""), (2, "node_num", "7"), (1, "cluster", "other")] {
@@ -122,6 +125,7 @@ fn misidentified_blank_node_stops_and_rejoins_as_advised() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stale_founder_copy_does_not_serve_alone() {
     let mut cluster = Plan::nodes(1).start();
     let copy = cluster.scratch().join("copy");
@@ -175,6 +179,7 @@ fn later_member_prevents_bootstrap_by_wiped_founders() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prematurely_bootstrapped_node_stops_and_stays_stopped() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     blank(&mut cluster, 1);
@@ -213,6 +218,7 @@ fn bootstrap_in_place_of_first(cluster: &mut Cluster, change: impl FnOnce(&mut N
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_stops_despite_different_host_name() {
     let (mut cluster, _) = grown(Plan::nodes(1));
     bootstrap_in_place_of_first(&mut cluster, |node| node.set("advertise_host", "localhost"));
@@ -221,6 +227,7 @@ fn node_stops_despite_different_host_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarted_node_without_cluster_name_stops_when_contacted() {
     let (mut cluster, _) = grown(Plan::nodes(1).with("cluster", "prod"));
     bootstrap_in_place_of_first(&mut cluster, |node| node.unset("cluster"));
@@ -232,6 +239,7 @@ fn restarted_node_without_cluster_name_stops_when_contacted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn differently_named_cluster_yields_only_to_majority() {
     let (mut cluster, _) = grown(Plan::nodes(1));
     bootstrap_in_place_of_first(&mut cluster, |node| node.set("cluster", "other"));
@@ -243,6 +251,7 @@ fn differently_named_cluster_yields_only_to_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn misconfigured_foreign_members_stop_no_node() {
     let mut healthy = Plan::nodes(1).prepare();
     healthy.node_mut(1).unset("bootstrap_wait");
@@ -262,6 +271,7 @@ fn misconfigured_foreign_members_stop_no_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn callers_that_cannot_authenticate_stop_no_established_node() {
     let (mut cluster, _) = grown(Plan::nodes(1));
     bootstrap_in_place_of_first(&mut cluster, |node| node.set("cluster_secret", SECRET));
@@ -310,6 +320,7 @@ fn await_suspension(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founder_without_secret_is_suspended_while_contacted() {
     let (mut cluster, _) = grown(Plan::nodes(1).with("cluster_secret", SECRET));
     let node = blank(&mut cluster, 1);
@@ -334,6 +345,7 @@ fn founder_without_secret_is_suspended_while_contacted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_founder_detects_members_with_any_credentials() {
     let mut cluster = Plan::nodes(2).with("cluster_secret", SECRET).start();
     blank(&mut cluster, 1).set("cluster_secret", OTHER_SECRET);
@@ -365,6 +377,7 @@ fn wiped_founder_admitting_no_peers_detects_members() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_founder_on_other_grpc_port_is_suspended() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     let seed = cluster.node(2).endpoint();
@@ -379,6 +392,7 @@ fn wiped_founder_on_other_grpc_port_is_suspended() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joiner_with_wrong_secret_exits_without_suspending_seed() {
     let mut cluster = Plan::nodes(1).with("cluster_secret", SECRET).prepare();
     cluster.node_mut(1).set("bootstrap_wait", "100ms");

@@ -93,6 +93,7 @@ fn node_awaiting_seeds_reports_master_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rewrap_reports_unchanged_nodes_and_needed_keys() {
     let mut cluster = Plan::nodes(2).prepare();
     let files = [1, 2].map(|id| cluster.scratch().join(format!("master{id}.key")));

@@ -42,11 +42,13 @@ fn killed(mode: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eventual_writes_survive_killing_all_nodes() {
     killed("eventual");
 }
 
 #[test]
+#[ignore = "slow"]
 fn strong_writes_survive_killing_all_nodes() {
     killed("strong");
 }
@@ -65,6 +67,7 @@ fn set(cluster: &Cluster, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_disks_allow_reads_and_writes_resume_later() {
     let disks: Option<Vec<Tmpfs>> = ENGINES.iter().map(|_| Tmpfs::mount(64 << 20)).collect();
     let Some(disks) = disks else {
@@ -122,6 +125,7 @@ fn full_disks_allow_reads_and_writes_resume_later() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_hold_more_keys_than_their_memory_does() {
     const KEYS: usize = 20_000;
     let mut cluster = start(plan("eventual"));

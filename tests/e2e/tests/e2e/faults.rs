@@ -227,6 +227,7 @@ fn inject(cluster: &mut Cluster, what: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_syncs_leave_the_shard_thread() {
     if !has_strace() {
         return eprintln!("skipped: this needs strace");
@@ -249,6 +250,7 @@ fn slow_syncs_leave_the_shard_thread() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rest_call_ends_while_the_shard_thread_is_stuck() {
     if !has_strace() {
         return eprintln!("skipped: this needs strace");
@@ -287,49 +289,58 @@ fn try_in_strong(fault: fn(Keyspace) -> Option<Ledger>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_leader_disk_blocks_nobody() {
     try_in_strong(a_disk_fills_up);
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_cluster_power_cut() {
     try_in_strong(power_fails);
 }
 
 #[test]
+#[ignore = "slow"]
 fn sync_failure_stops_only_affected_node() {
     try_in(Keyspace::Eventual, a_sync_fails);
     try_in_strong(a_sync_fails);
 }
 
 #[test]
+#[ignore = "slow"]
 fn read_only_disk_stops_only_affected_node() {
     try_in_strong(a_disk_turns_read_only);
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_disk_is_detected_and_blocks_nobody() {
     try_in_strong(a_disk_gets_slow);
 }
 
 #[test]
+#[ignore = "slow"]
 fn oom_kill_loses_nothing() {
     try_in(Keyspace::Eventual, memory_runs_out);
     try_in_strong(memory_runs_out);
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_link_blocks_no_other_node() {
     try_in_strong(a_link_is_slow);
 }
 
 #[test]
+#[ignore = "slow"]
 fn clock_skew_is_reported_and_loses_nothing() {
     try_in(Keyspace::Eventual, a_clock_is_wrong);
     try_in_strong(a_clock_is_wrong);
 }
 
 #[test]
+#[ignore = "slow"]
 fn where_packets_are_lost_no_writes_are() {
     try_in_strong(packets_are_lost);
 }

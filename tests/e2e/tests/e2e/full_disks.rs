@@ -63,6 +63,7 @@ fn assert_full_and_back(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_are_refused_until_deletes_free_space() {
     for keyspace in Keyspace::ALL {
         let plan = small(keyspace.plan());
@@ -122,6 +123,7 @@ fn fill_queue(client: &mut Resp, job: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workers_drain_queue_that_filled_disk() {
     let job = std::str::from_utf8(&VALUE).unwrap();
     for (nodes, layout) in [(1, Layout::Unsharded), (3, Layout::Unsharded), (3, Layout::Sharded)] {
@@ -173,6 +175,7 @@ fn fill(disk: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_btrfs_refuses_writes_and_allows_restart() {
     let Some(disk) = LoopDisk::mount_btrfs(128 << 20) else {
         eprintln!("skipped: this process cannot make or mount a btrfs");

@@ -60,6 +60,7 @@ fn serve_strong_keyspace_in_every_protocol() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn serve_eventual_keyspace_in_every_protocol() {
     every_protocol_works_through_gateways("eventual");
 }
@@ -96,16 +97,19 @@ fn nothing_is_lost_through_gateways(mode: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn strong_keyspace_survives_node_and_gateway_kills() {
     nothing_is_lost_through_gateways("strong");
 }
 
 #[test]
+#[ignore = "slow"]
 fn eventual_keyspace_survives_node_and_gateway_kills() {
     nothing_is_lost_through_gateways("eventual");
 }
 
 #[test]
+#[ignore = "slow"]
 fn leader_kill_keeps_counts_and_spares_other_partitions() {
     let mut cluster = Plan::nodes(3).layout(Layout::Sharded).start();
     let gateways = [gateway(&cluster, 1), gateway(&cluster, 2)];
@@ -125,6 +129,7 @@ fn leader_kill_keeps_counts_and_spares_other_partitions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gateway_is_listed_but_not_counted_as_node() {
     let mut cluster = Cluster::start();
     let first = gateway(&cluster, 1);
@@ -188,6 +193,7 @@ fn gateway_needs_one_peer_and_is_not_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dev_starts_gateway_in_secure_mode() {
     let ports = ["--auto-ports", "--base-port-offset", "12000"];
     let dev = Dev::start(&[&ports[..], &["--secure", "--gateway"]].concat());

@@ -43,6 +43,7 @@ fn killed_node_goes_suspect_down_then_alive() {
 
 /// With the names and values that programs of other systems are started with.
 #[test]
+#[ignore = "slow"]
 fn discovery_and_failure_detection_need_only_gossip_addresses() {
     let cluster = &mut Plan::nodes(3).prepare();
     let gossip_ports: Vec<u16> = cluster.nodes().iter().map(|node| node.ports().http).collect();
@@ -73,6 +74,7 @@ fn discovery_and_failure_detection_need_only_gossip_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn paused_node_goes_suspect_down_then_alive() {
     let cluster = &mut Cluster::start();
     cluster.node(2).freeze();
@@ -84,6 +86,7 @@ fn paused_node_goes_suspect_down_then_alive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_alone_calls_nobody_down() {
     let cluster = &mut Cluster::start();
     cluster.node_mut(2).kill();
@@ -128,6 +131,7 @@ fn nonsense_by_udp_is_counted_and_does_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn while_secrets_differ_streams_keep_the_nodes_together() {
     let cluster = &mut Plan::nodes(3).with("cluster_secret", "a secret of three nodes").start();
     cluster.node_mut(3).stop();

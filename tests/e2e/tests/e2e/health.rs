@@ -13,6 +13,7 @@ const PARTITIONS: u32 = 257;
 const KEYS: i64 = 200;
 
 #[test]
+#[ignore = "slow"]
 fn rolling_disk_replacement_gated_by_readyz_loses_nothing() {
     let mut cluster = filled_cluster();
     for id in [1, 2, 3, 1] {
@@ -31,6 +32,7 @@ fn rolling_disk_replacement_gated_by_readyz_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rebuild_without_source_never_becomes_ready() {
     let mut cluster = filled_cluster();
     cluster.node_mut(3).kill();
@@ -49,6 +51,7 @@ fn rebuild_without_source_never_becomes_ready() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_lost_disks_break_quorum_until_one_returns() {
     let mut cluster = filled_cluster();
     let original = cluster.scratch().join("original");
@@ -72,6 +75,7 @@ fn two_lost_disks_break_quorum_until_one_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn returning_replaced_disk_is_rebuilt_before_ready() {
     let mut cluster = filled_cluster();
     let original = cluster.scratch().join("original");
@@ -89,6 +93,7 @@ fn returning_replaced_disk_is_rebuilt_before_ready() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rebuilt_replicas_count_after_restart_mid_rebuild() {
     let (mut cluster, wiped) = cluster_in_mid_rebuild();
     cluster.node_mut(wiped % 3 + 1).kill();
@@ -100,6 +105,7 @@ fn rebuilt_replicas_count_after_restart_mid_rebuild() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disk_swap_mid_rebuild_uses_new_start_number() {
     let writer = |node: &Node| {
         let path = "/v1/keyspaces/eventual/keys/0";
@@ -113,6 +119,7 @@ fn disk_swap_mid_rebuild_uses_new_start_number() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn info_counts_keys_and_expiries_per_database() {
     for engine in ["log", "redb", "fjall", "sqlite"] {
         let mut cluster = Plan::nodes(1).with("showcase", "true").with("engine", engine).start();

@@ -83,6 +83,7 @@ fn retried_key_applies_once_after_failover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_increments_exactly_once_across_node_kills() {
     on_both_layouts(|layout| {
         const EACH: i64 = 100;

@@ -87,6 +87,7 @@ fn failed_logins_behind_proxy_throttle_only_their_client() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failed_logins_behind_opaque_proxy_throttle_per_user() {
     let cluster = start(Plan::nodes(1).with("trusted_proxies", "127.0.0.1"));
     // `eve:x`

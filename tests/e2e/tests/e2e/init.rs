@@ -10,6 +10,7 @@ use std::process::Command;
 use kvorum_e2e::{Plan, exec, kvorum, run_with};
 
 #[test]
+#[ignore = "slow"]
 fn separately_initialized_nodes_form_secure_cluster() {
     let mut cluster = Plan::nodes(3).prepare();
     let secrets = cluster.scratch().join("secrets");
@@ -56,7 +57,8 @@ fn remote_node_waits_for_first_nodes_secrets() {
     assert_eq!((code, said.contains("run `kvorum init` for node 1")), (2, true), "{said}");
     assert!(!Path::new(&secrets).exists() && !Path::new(&file).exists());
     assert_eq!(init("1").0, 0);
-    assert_eq!(init("2").0, 0, "the directory is there now");
+    let (code, said) = init("2");
+    assert_eq!((code, said.contains("kvorum init --join node-2.join")), (2, true), "{said}");
 }
 
 /// Runs a command line in a directory; returns its exit code and all that it printed.
@@ -75,6 +77,7 @@ fn expect(dir: &Path, line: &str, code: i32, words: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invitation_carries_settings_without_silent_overwrite() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = ["first", "second"].map(|name| root.path().join(name));

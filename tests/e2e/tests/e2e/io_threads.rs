@@ -36,6 +36,7 @@ fn killed_or_unblocked_client_gets_no_later_element() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn disconnected_client_gets_no_later_element() {
     let cluster = start();
     let mut producer = cluster.node(1).resp();

@@ -105,6 +105,7 @@ fn survives_failovers(queue: Option<Command>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn celery_works_across_nodes() {
     works_across_nodes(celery());
 }
@@ -115,17 +116,20 @@ fn bullmq_works_across_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn celery_and_bullmq_work_on_one_node() {
     works_on_one_node(celery());
     works_on_one_node(bullmq());
 }
 
 #[test]
+#[ignore = "slow"]
 fn failovers_lose_no_celery_task() {
     survives_failovers(celery());
 }
 
 #[test]
+#[ignore = "slow"]
 fn failovers_lose_no_bullmq_job() {
     survives_failovers(bullmq());
 }
@@ -178,6 +182,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failovers_neither_lose_nor_repeat_a_popped_element() {
     const POPS: [&str; 3] = ["BLPOP queue 1", "BLMOVE queue moved LEFT RIGHT 1", "LPOP queue"];
     let (mut cluster, gateway) = with_gateway();

@@ -32,6 +32,7 @@ fn follower(cluster: &Cluster) -> Resp {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_take_many_arguments() {
     let cluster = Cluster::start();
     let mut client = follower(&cluster);
@@ -47,6 +48,7 @@ fn commands_take_many_arguments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unread_reply_holds_no_write() {
     let cluster = Cluster::start();
     let mut writer = follower(&cluster);
@@ -85,6 +87,7 @@ fn long_mset_and_del_are_atomic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transaction_and_keys_return_large_replies() {
     let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     let mut client = follower(&cluster);
@@ -110,6 +113,7 @@ fn transaction_and_keys_return_large_replies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_script_runs_in_unwritten_database() {
     let cluster = Plan::nodes(1).start();
     let mut client = connect(cluster.node(1));
@@ -124,6 +128,7 @@ fn slow_script_runs_in_unwritten_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backlog_is_written_and_read_in_one_command() {
     on_both_layouts(write_and_read_backlog);
 }
@@ -159,6 +164,7 @@ fn write_and_read_backlog(layout: Layout) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn refusal_names_limit_and_stores_nothing() {
     let cluster = Plan::nodes(1).with("request_memory", "128MiB").start();
     let mut client = connect(cluster.node(1));
@@ -180,6 +186,7 @@ fn refusal_names_limit_and_stores_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_large_requests_are_served_or_refused() {
     let cluster = Plan::nodes(1).with("request_memory", "128MiB").start();
     let push = repeated(&[b"RPUSH", b"key"], &ELEMENT, 4_000);
@@ -197,6 +204,7 @@ fn concurrent_large_requests_are_served_or_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_survives_largest_requests_in_one_gibibyte() {
     let Some(group) = MemoryGroup::new() else {
         return eprintln!("skipped: this process may not make a memory cgroup");

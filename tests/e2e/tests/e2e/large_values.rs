@@ -26,6 +26,7 @@ fn holds(answer: &Answer, expected: &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_values_pass_every_protocol_and_a_failover() {
     on_both_layouts(long_values);
 }
@@ -65,6 +66,7 @@ fn long_values(layout: Layout) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn value_of_the_default_limit_is_stored_over_grpc_and_rest() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
@@ -79,6 +81,7 @@ fn value_of_the_default_limit_is_stored_over_grpc_and_rest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_values_are_exported_and_imported() {
     let cluster = Plan::nodes(1).start();
     let mut client = connect(cluster.node(1));
@@ -116,6 +119,7 @@ fn export_of_long_bitmap_is_no_longer_than_base64() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stream_is_exported_and_listed_if_only_one_entry_fits_a_reply() {
     let cluster =
         Plan::nodes(1).with("request_memory", "80MiB").with("max_strong_value", "10MiB").start();
@@ -188,6 +192,7 @@ fn eventual_keyspace_and_messages_keep_their_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
     let cluster = Cluster::start();
     let mut client = connect(cluster.node(1));
@@ -287,6 +292,7 @@ fn values_across_split(
 }
 
 #[test]
+#[ignore = "slow"]
 fn watcher_gets_past_values_after_split_and_move() {
     let cluster = Plan::nodes(2).with("replication_factor", "1").layout(Layout::Unsharded).start();
     let replaced = vec![b'r'; 300_000];
@@ -306,6 +312,7 @@ fn watcher_gets_past_values_after_split_and_move() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watcher_gets_changed_string_that_was_replaced_after_two_splits() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
     let whole = value(300_000);
@@ -315,6 +322,7 @@ fn watcher_gets_changed_string_that_was_replaced_after_two_splits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unread_events_count_against_request_memory() {
     let cluster = Plan::nodes(1).with("request_memory", "64MiB").start();
     let port = cluster.node(1).ports().http;
@@ -358,6 +366,7 @@ fn value_above_half_of_request_memory_is_read_and_watched() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watcher_catches_up_with_thousands_of_partial_changes() {
     const CHANGES: usize = 4500;
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();

@@ -100,6 +100,7 @@ fn transactions_span_slots_only_if_unsharded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unsharded_mset_and_del_are_atomic() {
     let cluster = Plan::nodes(3).start();
     let [mut reader, mut writer, _] = cluster.roles("a").map(|id| cluster.node(id).resp());
@@ -118,6 +119,7 @@ fn unsharded_mset_and_del_are_atomic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn oversized_commands_run_per_key_in_order() {
     for (segment, count, bytes) in [
         ("256KiB", 40, 8 << 10),
@@ -171,6 +173,7 @@ fn watch_detects_create_then_delete_across_failover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flush_reaches_offline_replica_and_survives_crash() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).with("showcase", "true").start();

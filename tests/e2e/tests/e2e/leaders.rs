@@ -8,6 +8,7 @@ use kvorum_e2e::{Layout, Load, Plan, Pulse, on_both_layouts, until};
 use crate::keyspaces::ports_without;
 
 #[test]
+#[ignore = "slow"]
 fn unsharded_keyspace_survives_successive_leader_kills() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     for key in ["first", "second", "third"] {
@@ -23,6 +24,7 @@ fn unsharded_keyspace_survives_successive_leader_kills() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leader_kill_leaves_other_partitions_unaffected() {
     let mut cluster = Plan::nodes(3).layout(Layout::Sharded).start();
     for victim in 1..=3 {
@@ -56,6 +58,7 @@ fn leader_kill_leaves_other_partitions_unaffected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolling_restart_under_load_fails_no_operation() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
@@ -86,6 +89,7 @@ fn rolling_restart_under_load_fails_no_operation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn resumed_leader_serves_no_stale_reads() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();

@@ -16,16 +16,19 @@ fn passes(name: &str, libraries: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_py_and_the_caches_of_django_work() {
     passes("test_libraries.py", &["redis", "django", "django_redis"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn django_cacheops_works() {
     passes("test_cacheops.py", &["redis", "django", "funcy"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_exporter_has_the_series_of_its_dashboard() {
     if !is_installed("prometheus-redis-exporter") {
         return;
@@ -71,11 +74,13 @@ fn redis_exporter_has_the_series_of_its_dashboard() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_redis_ioredis_and_rate_limiter_flexible_work() {
     passes("libraries.cjs", &["redis", "ioredis", "rate-limiter-flexible"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_benchmark_runs_all_its_default_tests() {
     if !is_installed("redis-benchmark") {
         return;

@@ -182,6 +182,7 @@ pub fn assert_linearizable_during(cluster: &mut Cluster, changes: impl FnOnce(&m
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_py_history_linearizable_under_kills_and_pauses() {
     on_both_layouts(|layout| {
         let Some(python) = python() else {

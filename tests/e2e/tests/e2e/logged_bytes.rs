@@ -50,6 +50,7 @@ fn run(client: &mut Resp, numbers: Range<u32>, depth: usize, line: impl Fn(u32) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipelined_set_logs_its_value_once() {
     let (cluster, mut client) = start(Plan::nodes(1));
     let value = "v".repeat(100);
@@ -61,6 +62,7 @@ fn pipelined_set_logs_its_value_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_of_string_logs_at_most_a_page() {
     let (cluster, mut client) = start(Plan::nodes(1));
     let value = vec![b'v'; 1_000_000];
@@ -80,6 +82,7 @@ fn change_of_string_logs_at_most_a_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_of_sorted_set_logs_under_a_kilobyte() {
     let (cluster, mut client) = start(Plan::nodes(1));
     let member = |n: u32| format!("{} member:{n}", n.wrapping_mul(2_654_435_761) >> 8);
@@ -93,6 +96,7 @@ fn change_of_sorted_set_logs_under_a_kilobyte() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_of_packed_hash_logs_under_a_kilobyte_after_it_spills() {
     let (cluster, mut client) = start(Plan::nodes(1));
     // One command, because a pipeline spills the hash only if it happens to span several entries.
@@ -106,6 +110,7 @@ fn change_of_packed_hash_logs_under_a_kilobyte_after_it_spills() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn trim_logs_little_and_sweep_frees_the_rest() {
     let (cluster, mut client) = start(Plan::nodes(1).with("watch_history", "0"));
     let elements = vec!["j".repeat(200); 1000].join(" ");
@@ -128,6 +133,7 @@ fn trim_logs_little_and_sweep_frees_the_rest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiting_and_waking_log_a_few_bytes_each() {
     const CLIENTS: u32 = 200;
     let (cluster, mut client) = start(Plan::nodes(1));

@@ -76,6 +76,7 @@ mod strong_commands;
 mod suspension;
 mod terminal;
 mod tls;
+mod transactions;
 mod users;
 mod users_online;
 mod watch;

@@ -59,6 +59,7 @@ fn await_sees(node: &Node, nodes: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn grown_cluster_restarts_with_original_settings() {
     let mut cluster = Plan::nodes(1).with("cluster_secret", "0123456789abcdef").prepare();
     cluster.node_mut(1).unset_flag("peers");
@@ -97,6 +98,7 @@ fn grown_cluster_restarts_with_original_settings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn joins_are_audited_and_impossible_ones_change_nothing() {
     let mut cluster = Plan::nodes(3).prepare();
     let audit = cluster.scratch().join("audit.log");
@@ -145,6 +147,7 @@ fn joins_are_audited_and_impossible_ones_change_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stopped_node_and_gateways_survive_full_membership_turnover() {
     let mut cluster = Plan::nodes(1).with("replication_factor", "1").start();
     let mut gateways = [cluster.gateway(4), cluster.gateway(5)];
@@ -168,6 +171,7 @@ fn stopped_node_and_gateways_survive_full_membership_turnover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_restart_despite_foreign_cluster_at_founder_address() {
     let mut cluster = Plan::nodes(2).with("replication_factor", "1").start();
     on_keys(cluster.node(1), 1, "SET", "old");
@@ -196,6 +200,7 @@ fn members_restart_despite_foreign_cluster_at_founder_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unreachable_joiner_reports_why_not_ready() {
     let mut cluster = Plan::nodes(1).start();
     let joiner = cluster.joiner(1);
@@ -226,6 +231,7 @@ fn joiner_with_certificate_requires_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_restarts_after_compat_keyspace_drop() {
     let mut cluster =
         Plan::nodes(1).with("showcase", "true").with("compat_keyspace", "eventual").start();
@@ -237,6 +243,7 @@ fn node_restarts_after_compat_keyspace_drop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rebalance_leaves_write_capacity_on_small_node() {
     let plan = Plan::nodes(1).with("replication_factor", "1").with("default_mode", "eventual");
     let mut cluster = plan.with("max_value", "16KiB").with("segment_size", "256KiB").start();
@@ -256,6 +263,7 @@ fn rebalance_leaves_write_capacity_on_small_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_from_two_lost_disks_rejects_returning_disk() {
     let mut cluster = both_modes().start();
     on_keys(cluster.node(3), 2, "SET", "old");
@@ -280,6 +288,7 @@ fn recovery_from_two_lost_disks_rejects_returning_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn staggered_disk_copies_restore_beside_original_cluster() {
     let mut original = both_modes().start();
     let mut restored = both_modes().prepare();

@@ -119,6 +119,7 @@ fn pending(resp: &mut Resp) -> Vec<Vec<Answer>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_redis_types_survive_export_and_import() {
     if !is_installed("redis-server") {
         return;
@@ -187,6 +188,7 @@ fn all_redis_types_survive_export_and_import() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn skips_are_reported_and_overwrite_requires_replace() {
     if !is_installed("redis-server") {
         return;
@@ -247,6 +249,7 @@ fn skips_are_reported_and_overwrite_requires_replace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_cluster_import_requires_all_masters() {
     if !is_installed("redis-server") {
         return;
@@ -280,6 +283,7 @@ fn redis_cluster_import_requires_all_masters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn busy_list_imports_exactly_once_despite_node_kill() {
     const LEN: usize = 150_000;
     if !is_installed("redis-server") {
@@ -386,6 +390,7 @@ fn json_lines_round_trip_and_reject_bad_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hash_exceeding_reply_limit_exports_completely() {
     let cluster = Plan::nodes(1).start();
     let mut resp = cluster.node(1).resp();

@@ -96,6 +96,7 @@ fn subscribe(node: &Node, user: &str, pattern: &str) -> Resp {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reach_all_nodes_filtered_by_read_permission() {
     let (cluster, [first, second]) = start();
     edit(&cluster, "role add events --keyspace @channels --prefix __key --allow read");
@@ -122,6 +123,7 @@ fn reach_all_nodes_filtered_by_read_permission() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn delivered_once_in_order_across_split_and_failover() {
     const TAGS: usize = 8;
     let mut cluster = Cluster::start();

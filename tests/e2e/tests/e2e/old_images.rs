@@ -49,6 +49,7 @@ fn assert_rebuilds(cluster: &mut Cluster, ledger: &Ledger) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn witness_watermark_survives_immediate_crash() {
     let mut cluster = without_third_node();
     write(cluster.node(1), 1, Duration::from_millis(300));
@@ -64,6 +65,7 @@ fn witness_watermark_survives_immediate_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarted_image_rebuilds_when_witness_returns() {
     let mut cluster = without_third_node();
     cluster.node_mut(1).stop();
@@ -91,6 +93,7 @@ fn restarted_image_rebuilds_when_witness_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restart_waits_for_slow_peer_despite_majority() {
     let mut cluster = Cluster::start();
     cluster.node_mut(1).kill();

@@ -20,6 +20,7 @@ fn await_serving(node: &Node) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_serve_despite_cut_leader_link() {
     on_both_layouts(|layout| {
         let Some(network) = Network::of(3) else {
@@ -40,6 +41,7 @@ fn all_nodes_serve_despite_cut_leader_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn paused_node_regains_leadership_only_after_hold_down() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(3).layout(layout).start();

@@ -70,6 +70,7 @@ fn await_answers(cluster: &Cluster, pairs: &[(u32, u32)]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn blocked_udp_causes_no_suspicion_or_disconnect() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
@@ -133,6 +134,7 @@ pub fn a_node_is_cut_off(network: &Network, cluster: &Cluster) -> Ledger {
 }
 
 #[test]
+#[ignore = "slow"]
 fn strong_majority_serves_and_minority_catches_up() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
@@ -146,6 +148,7 @@ fn strong_majority_serves_and_minority_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eventual_majority_serves_and_minority_catches_up() {
     let Some(network) = network() else { return };
     let cluster = network.start(Plan::nodes(3).with("default_mode", "eventual"));
@@ -157,6 +160,7 @@ fn eventual_majority_serves_and_minority_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn inbound_cut_marks_only_isolated_node_down() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };
@@ -180,6 +184,7 @@ fn inbound_cut_marks_only_isolated_node_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_way_cut_keeps_both_nodes_alive() {
     on_both_layouts(|layout| {
         let Some(network) = network() else { return };

@@ -205,8 +205,8 @@ impl Server {
         }
     }
 
-    /// Every write gives its key a new version, and every change of keyspaces, users, settings or the
-    /// feature level gives the metadata one.
+    /// Every write gives its key a new version, and every change of keyspaces, users or settings
+    /// gives the metadata one.
     fn state(&self) -> State {
         let keys = as_root(self.node(), "GET", "/v1/keyspaces/default/keys?limit=100", "").json();
         let metadata_version = cluster_status(self.node())["version"].take();

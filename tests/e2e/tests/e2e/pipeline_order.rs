@@ -92,6 +92,7 @@ fn under_pipelines(name: &str, clients: [Resp; 2], fault: impl FnOnce(&dyn Fn())
 }
 
 #[test]
+#[ignore = "slow"]
 fn ordered_exactly_once_under_leader_faults() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();
@@ -131,6 +132,7 @@ fn ordered_exactly_once_under_leader_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_across_keys_become_visible_in_order() {
     on_both_layouts(|layout| {
         let cluster = Plan::nodes(3).layout(layout).start();

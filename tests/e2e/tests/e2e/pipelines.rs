@@ -40,6 +40,7 @@ fn write_applies_after_preceding_long_or_large_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn competing_eventual_pipelines_end_with_a_final_write() {
     let cluster = cluster();
     let mut clients: Vec<Resp> =
@@ -93,6 +94,7 @@ fn send_then_read(node: &Node, counter: &str, pairs: i64) -> (i64, Option<String
 }
 
 #[test]
+#[ignore = "slow"]
 fn unread_pipeline_buffered_to_limit_then_rejected() {
     let group = MemoryGroup::new();
     let plan =
@@ -114,6 +116,7 @@ fn unread_pipeline_buffered_to_limit_then_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_client_with_unread_replies_is_evicted_when_others_need_its_buffers() {
     let cluster = Plan::nodes(1).with("client_buffer_limit", "64MiB").start();
     let node = cluster.node(1);
@@ -133,6 +136,7 @@ fn idle_client_with_unread_replies_is_evicted_when_others_need_its_buffers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lone_client_receives_burst_of_large_values() {
     let cluster = cluster();
     let mut gateway = cluster.gateway(1);

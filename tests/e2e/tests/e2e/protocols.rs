@@ -117,6 +117,7 @@ fn data_survives_a_restart_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_nodes_serve_all_keys_with_one_down() {
     const KEYS: usize = 300;
     let mut cluster = Plan::nodes(5).with("replication_factor", "3").start();

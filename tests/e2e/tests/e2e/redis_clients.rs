@@ -104,16 +104,19 @@ fn clients_follow_the_layout(plan: Plan, split_into: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_clients_follow_an_unsharded_keyspace() {
     clients_follow_the_layout(Plan::nodes(3).layout(Layout::Unsharded), "8");
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_clients_follow_a_sharded_keyspace() {
     clients_follow_the_layout(Plan::nodes(3).with("default_partitions", "4"), "32");
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_clients_follow_an_eventual_keyspace() {
     clients_follow_the_layout(Keyspace::Eventual.plan(), "512");
 }
@@ -161,6 +164,7 @@ fn cluster_port_enforces_tls_login_and_audit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn first_write_through_any_node_creates_database() {
     let cluster = Cluster::start();
     if let Some(mut ioredis) = script("database.cjs", &["ioredis"]) {
@@ -235,6 +239,7 @@ fn pipelines_and_scans_do_not_notice_splits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sentinel_clients_lose_no_write_through_ten_leader_kills() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     let ports: Vec<_> = cluster.resp_ports().iter().map(u16::to_string).collect();

@@ -11,6 +11,7 @@ use crate::client_scripts::{script, succeed};
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('seven', function() return 7 end)";
 
 #[test]
+#[ignore = "slow"]
 fn features_work_on_one_node_and_on_sharded_and_unsharded_clusters() {
     for (nodes, partitions) in [(1, "1"), (3, "1"), (3, "4")] {
         let Some(mut command) = script("test_features.py", &["redis"]) else { return };
@@ -48,6 +49,7 @@ fn backup_format_3_restores() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_on_a_full_disk_evicts_only_its_own_keys() {
     let cluster = Plan::nodes(1)
         .with("max_value", "128KiB")

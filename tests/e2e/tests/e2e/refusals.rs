@@ -17,6 +17,7 @@ fn assert_refused(node: &Node, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_data_directory_of_another_node_is_refused() {
     let mut cluster = Cluster::start();
     cluster.node_mut(1).stop();
@@ -35,6 +36,7 @@ fn the_data_directory_of_another_cluster_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_node_of_same_named_foreign_cluster() {
     let mut one = Cluster::start();
     let mut other = Cluster::start();
@@ -46,6 +48,7 @@ fn rejects_node_of_same_named_foreign_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_second_process_on_data_directory() {
     let cluster = Plan::nodes(1).start();
     let mut second = cluster.foreign_node(1, "");

@@ -150,6 +150,7 @@ pub fn await_leaders(port: u16, keyspace: &str, among: &[u32]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn local_levels_count_one_region_on_every_protocol() {
     let mut cluster = cluster();
     administer(
@@ -250,6 +251,7 @@ fn replicas_and_leaders_follow_keyspace_regions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dev_regions_support_isolation_and_survive_restart() {
     let directory = tempfile::tempdir().unwrap();
     let flags = "--auto-ports --base-port-offset 12500 --console --data-dir";

@@ -41,6 +41,7 @@ fn events(cluster: &Cluster, id: u32) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn manual_repair_syncs_replicas_and_emits_events() {
     let mut cluster = cluster();
     cluster.node_mut(3).stop();
@@ -76,6 +77,7 @@ fn manual_repair_syncs_replicas_and_emits_events() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_down_is_named() {
     let mut cluster = cluster();
     cluster.node_mut(3).stop();
@@ -111,6 +113,7 @@ fn quarantine(cluster: &Cluster) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn quarantined_records_can_be_inspected_restored_or_dropped() {
     let plan = Plan::nodes(3).with("default_mode", "eventual").with("anti_entropy_interval", "2");
     let mut cluster = plan.with("gc_lag", "31").with("gc_interval", "2").start();

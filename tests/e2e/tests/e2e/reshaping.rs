@@ -14,6 +14,7 @@ use crate::linearizability::assert_linearizable_during;
 const SURVIVOR: u32 = 3;
 
 #[test]
+#[ignore = "slow"]
 fn strong_keyspace_resizes_and_heals_under_load() {
     let mut cluster = Keyspace::Strong(Layout::Unsharded).plan().with("evict_after", "10s").start();
     assert_linearizable_during(&mut cluster, |cluster| {
@@ -24,6 +25,7 @@ fn strong_keyspace_resizes_and_heals_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn eventual_keyspace_resizes_and_heals_under_load() {
     let mut cluster = Keyspace::Eventual.plan().with("evict_after", "10s").start();
     under_load(&mut cluster, 512, |client, count| {

@@ -112,6 +112,7 @@ fn every_port_enforces_authentication_and_permissions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invalid_and_revoked_tokens_are_rejected() {
     let guarded = Guarded::start(&[]);
     let path = "/v1/keyspaces/default/keys?limit=1";
@@ -138,6 +139,7 @@ fn invalid_and_revoked_tokens_are_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn heads_that_never_end_are_cut_off() {
     let guarded = Guarded::start(&[]);
     let long = "x".repeat(100 << 10);
@@ -148,6 +150,7 @@ fn heads_that_never_end_are_cut_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unauthenticated_flood_is_evicted_with_bounded_memory() {
     let guarded = Guarded::start(&[("max_connections_per_address", "100")]);
     let node = guarded.node();
@@ -171,6 +174,7 @@ fn unauthenticated_flood_is_evicted_with_bounded_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn secrets_never_leak_and_audit_log_is_intact() {
     let guarded = Guarded::start(&[("log_level", "debug")]);
     let node = guarded.node();

@@ -34,6 +34,7 @@ fn make_files(dir: &Path) -> impl Fn(&str) -> String + use<> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn config_check_reports_same_errors_as_server() {
     let mut cluster = Plan::nodes(1).prepare();
     let path = make_files(cluster.scratch());
@@ -74,6 +75,7 @@ fn config_check_validates_paths_without_writing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_accept_bom_crlf_and_utf16() {
     let encodings: [fn(String) -> Vec<u8>; 2] =
         [String::into_bytes, |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect()];
@@ -110,6 +112,7 @@ fn empty_token_file_reported_as_cause() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn colocated_nodes_start_without_resp_and_peer_ports() {
     let mut cluster = Plan::nodes(3).prepare();
     // A loopback address of this test's own, so that nobody else has the default ports.

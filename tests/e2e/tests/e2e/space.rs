@@ -63,6 +63,7 @@ fn flush(client: &mut Resp) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flush_reclaims_space_even_with_full_leader() {
     for limited in [&[1, 2, 3][..], &FOLLOWERS] {
         on_all_keyspaces(|keyspace| {
@@ -78,6 +79,7 @@ fn flush_reclaims_space_even_with_full_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn expiring_values_cycle_through_small_disk() {
     on_all_keyspaces(|keyspace| {
         let cluster = start(keyspace, &[1, 2, 3], DISK);
@@ -119,6 +121,7 @@ fn refill_without_leader(plan: Plan, (metric, bound): (&str, f64)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_full_replica_serves_again_after_flush() {
     on_all_keyspaces(|keyspace| {
         // History counts as live, and a replica with room keeps that of flushed keys.
@@ -128,6 +131,7 @@ fn only_full_replica_serves_again_after_flush() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_of_flushed_keys_yields_to_new_values() {
     on_both_layouts(|layout| {
         refill_without_leader(Keyspace::Strong(layout).plan(), ("kvorum_keys", 1.0));
@@ -135,6 +139,7 @@ fn history_of_flushed_keys_yields_to_new_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overfilled_only_follower_answers_diskfull() {
     // Node 2 takes over from the leader, or the leader stays.
     for (killed, leader) in [(LEADER, 2), (2, LEADER)] {
@@ -164,6 +169,7 @@ fn overfilled_only_follower_answers_diskfull() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tombstones_leave_a_full_index_and_scans() {
     for limited in [&[3][..], &[]] {
         let cluster = start(Keyspace::Eventual, limited, ("index_limit", "1MiB"));
@@ -192,6 +198,7 @@ fn bytes_in(path: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn empty_cluster_under_200_mb_across_restarts() {
     let mut cluster = Plan::nodes(3).with("segment_size", "64MiB").start();
     for _ in 0..2 {

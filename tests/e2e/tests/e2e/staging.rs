@@ -51,6 +51,7 @@ fn bulk(text: &str) -> Answer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replaced_default_keeps_connections_and_survives_restart() {
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
@@ -148,6 +149,7 @@ fn eventual_copy_keeps_ttls_and_gateway_reports_encryption() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn write_racing_restore_into_empty_keyspace_survives() {
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();

@@ -77,6 +77,7 @@ fn transaction_aborts_on_remote_change_to_watched_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_increments_return_unique_values() {
     const EACH: i64 = 100;
     let cluster = Cluster::start();

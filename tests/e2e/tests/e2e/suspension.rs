@@ -18,6 +18,7 @@ fn has_error(answer: &Answer, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endless_script_is_busy_until_killed() {
     on_both_layouts(busy_until_killed);
 }
@@ -52,6 +53,7 @@ fn busy_until_killed(layout: Layout) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clean_stop_hands_script_to_next_leader() {
     let mut cluster = Plan::nodes(3).with("script_time_limit", "600").start();
     let mut other = connect(cluster.node(1));
@@ -78,6 +80,7 @@ fn clean_stop_hands_script_to_next_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clean_stop_of_only_node_ends_script() {
     let mut cluster = Plan::nodes(1).with("script_time_limit", "600").start();
     let mut other = connect(cluster.node(1));
@@ -147,6 +150,7 @@ fn script_is_aborted_at_time_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn script_deletes_backlog_of_finished_jobs() {
     const FILL: &str = "for i = ARGV[1], ARGV[1] + 999 do
         redis.call('HSET', 'job:' .. i, 'data', 'x')

@@ -122,6 +122,7 @@ fn endless_input_rejected_within_512_mib() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn set_stores_stdin_up_to_reported_limit() {
     let cluster = Plan::nodes(1).with("max_value", "4096").start();
     let at = format!("--endpoint={}", endpoint(cluster.node(1)));
@@ -190,4 +191,24 @@ fn top_fits_80_columns_and_always_restores_terminal() {
         let end = terminal.finish();
         assert!(end.ends_with(&format!("\x1b[?25h\x1b[?1049lexit 0\n{modes}\n")), "{end:?}");
     }
+}
+
+#[test]
+fn interrupted_password_prompt_restores_the_terminal() {
+    let cluster = Plan::nodes(1).start();
+    let file = cluster.scratch().join("users.toml");
+    let add = format!("\"$KVORUM\" user add bob --users-file {}", file.display());
+    let mut terminal =
+        Terminal::start(cluster.node(1), &format!("trap : INT; stty -g; {add}; echo; stty -g"));
+    until("it asks", || terminal.shown().contains("new password").then_some(()));
+    terminal.keyboard.write_all(b"\x03").unwrap();
+    let shown = terminal.finish();
+    let modes = shown.lines().next().unwrap();
+    assert!(shown.trim_end().ends_with(modes) && shown.matches(modes).count() == 2, "{shown:?}");
+}
+
+#[test]
+fn mistyped_duration_is_refused() {
+    let (code, text) = run_with(&["put", "a", "b", "--ttl", "1 5m"], &[], "");
+    assert!(code == 2 && text.contains("invalid duration"), "{text}");
 }

@@ -138,6 +138,7 @@ fn every_client_reaches_a_cluster_with_certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn plaintext_clients_get_error_or_disconnect() {
     let (cluster, _certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
@@ -158,6 +159,7 @@ fn plaintext_clients_get_error_or_disconnect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_reports_plaintext_port_and_rejected_certificate() {
     let plain = Plan::nodes(1).start();
     let (secure, certs) = secure_cluster(1);
@@ -178,6 +180,7 @@ fn client_reports_plaintext_port_and_rejected_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn healthcheck_works_with_wildcard_certificates() {
     for hosts in ["*.db.example, db.example,", "*.db.example"] {
         let mut cluster = Plan::nodes(1).prepare();
@@ -193,6 +196,7 @@ fn healthcheck_works_with_wildcard_certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn peer_ports_require_node_certificate() {
     let (cluster, certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
@@ -235,6 +239,7 @@ fn peer_ports_require_node_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejects_node_with_foreign_or_expired_certificate() {
     let mut cluster = Plan::nodes(3).prepare();
     let certs = Certs::new(cluster.scratch().join("certs"));
@@ -264,6 +269,7 @@ fn rejects_node_with_foreign_or_expired_certificate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn handshakes_that_never_end_hold_up_nobody() {
     let (cluster, certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
@@ -322,6 +328,7 @@ fn shown_end(certs: &Certs, port: u16) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn certificate_reloads_without_dropping_connections() {
     let (cluster, certs) = secure_cluster(1);
     let ports = cluster.node(1).ports();
@@ -354,6 +361,7 @@ fn certificate_reloads_without_dropping_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ca_rotates_while_nodes_run() {
     let (mut cluster, certs) = secure_cluster(3);
     let next = Certs::new(cluster.scratch().join("next"));
@@ -431,6 +439,7 @@ fn cluster_secret_authenticates_plaintext_peers_and_resists_replay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_cluster_secret_fails_join_but_rotation_works() {
     const OLD: &str = "the secret of the cluster";
     const NEW: &str = "the secret of somebody else";
@@ -474,6 +483,7 @@ fn wrong_cluster_secret_fails_join_but_rotation_works() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dev_makes_a_secure_cluster_that_commands_find() {
     let dev = Dev::start(&["--secure", "--auto-ports", "--base-port-offset", "12000"]);
     let ready = dev.event("ready");

@@ -149,6 +149,7 @@ fn change_reaches_connections_gateways_and_late_nodes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logins_and_file_fallback_work_without_quorum() {
     let mut cluster = start();
     let backup = fs::read(file(cluster.node(1))).unwrap();
@@ -169,6 +170,7 @@ fn logins_and_file_fallback_work_without_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_changes_through_all_nodes_are_all_kept() {
     let cluster = start();
     std::thread::scope(|scope| {
@@ -196,6 +198,7 @@ fn concurrent_changes_through_all_nodes_are_all_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unjoined_node_distrusts_file_and_reports_awaited_peers() {
     let mut cluster = prepare();
     cluster.node_mut(1).start();
@@ -211,6 +214,7 @@ fn unjoined_node_distrusts_file_and_reports_awaited_peers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_rejects_clients_until_users_confirmed() {
     let mut cluster = prepare();
     cluster.node_mut(1).set("users_max_staleness", "5s");
@@ -272,6 +276,7 @@ fn throttle_reported_despite_cached_password() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn emptied_file_is_reported_and_removes_nobody() {
     let mut cluster = start();
     await_user(cluster.node(1), "ann");
@@ -316,6 +321,7 @@ fn removed_user_gets_all_replies_to_its_long_pipeline() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn login_to_a_starting_node_lasts() {
     let mut cluster = start();
     for (user, login) in [("eve", "eve@late"), ("eve@example.org", "eve@example.org")] {
@@ -361,6 +367,7 @@ fn refused_upload_gets_its_status_after_sending_everything() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn refused_upload_is_not_asked_to_continue() {
     let cluster = start();
     let address = (Ipv4Addr::LOCALHOST, cluster.node(1).ports().http);

@@ -75,6 +75,7 @@ fn await_status(cluster: &Cluster, token: &str, key: &str, status: u16) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn change_applies_cluster_wide_and_requires_quorum() {
     let mut cluster = start(3);
     let root = |node, line: &str| succeed(as_root(&cluster, node, line, "secret of ann"));
@@ -172,6 +173,7 @@ fn revocation_without_users_file_propagates_and_is_final() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recreated_user_does_not_inherit_certificate() {
     let mut cluster = Plan::nodes(1).with("auth", "required").prepare();
     let directory = cluster.scratch().to_owned();

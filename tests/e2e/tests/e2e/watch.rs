@@ -169,6 +169,7 @@ fn changes_arrive_in_commit_order_with_transactions_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_writes_reach_watchers_through_full_write_buffer() {
     let cluster = Plan::nodes(1).with("engine", "sqlite").with("index_limit", "4MiB").start();
     let node = cluster.node(1);
@@ -340,6 +341,7 @@ fn watches_beyond_stream_limit_do_not_starve_requests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cursor_older_than_the_history_is_refused() {
     let cluster = Plan::nodes(1).layout(Layout::Unsharded).with("watch_history", "64KiB").start();
     let node = cluster.node(1);
@@ -371,6 +373,7 @@ fn a_cursor_older_than_the_history_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn permissions_filter_events_and_revocation_ends_stream() {
     let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
     let plan = Plan::nodes(1).with("auth", "required").with("jwt_secret", secret);

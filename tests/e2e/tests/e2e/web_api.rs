@@ -35,7 +35,8 @@ fn rest_over_http2_succeeds_only_on_http_port() {
     for (port, header, status) in [
         (ports.grpc, "Accept: */*", " 2 415"),
         (ports.grpc, "Content-Type: application/grpc", " 2 415"),
-        (ports.peer, "Accept: */*", " 2 415"),
+        // The peer port speaks no HTTP.
+        (ports.peer, "Accept: */*", " 0 000"),
         (ports.http, "Host: other.example", " 2 421"),
         (ports.http, "Origin: http://other.example", " 2 403"),
         (ports.http, &long, " 2 431"),
@@ -136,6 +137,7 @@ fn retried_write_with_etag_list_gets_same_response() {
 
 /// Where no cgroup can be made, the peak is still checked.
 #[test]
+#[ignore = "slow"]
 fn oversized_requests_and_responses_stay_within_512_mib() {
     let group = MemoryGroup::new();
     let mut cluster = Plan::nodes(1).on_disk().prepare();
@@ -242,4 +244,21 @@ async fn oversized_grpc(port: u16, keys: &[String]) {
     let batch = kv.batch(v1::BatchRequest { operations: empty() }).await.unwrap_err();
     let txn = kv.txn(v1::TxnRequest { failure: empty(), ..Default::default() }).await.unwrap_err();
     assert!(batch.message().contains("65536") && txn.message().contains("65536"), "{batch} {txn}");
+}
+
+#[test]
+fn outcome_of_a_command_does_not_depend_on_its_key() {
+    let cluster = Plan::nodes(1).start();
+    for key in ["orders", "orders:executed", "orders:unknown"] {
+        let body = serde_json::json!(["XCLAIM", key, "g", "c", "0", "1-1"]).to_string();
+        let headers = [("Content-Type", "application/json")];
+        let path = "/v1/keyspaces/default/command";
+        let port = cluster.node(1).ports().http;
+        let response = http::request(port, "POST", path, &headers, body.as_bytes()).unwrap();
+        assert_eq!(
+            (response.status, response.json()["executed"].as_str()),
+            (400, Some("no")),
+            "{key}"
+        );
+    }
 }

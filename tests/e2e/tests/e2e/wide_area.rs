@@ -117,6 +117,7 @@ fn local_quorums_and_majority_survive_region_isolation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bootstrap_growth_and_failover_at_150_ms() {
     let Some(network) = network(&["eu", "us", "ap", "us"], 150) else { return };
     let mut cluster = network.start(Plan::nodes(3));

@@ -7,15 +7,14 @@ use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use kvorum_core::format::SEALING_LEVEL;
-use kvorum_core::{Error, Identity, NodeId, Verbs};
+use kvorum_core::{Error, Identity, NodeId};
 
 use crate::access::Access;
 use crate::entries::Entries;
 use crate::testing::World;
 use crate::{
-    AccessSnapshot, AccessStore, Authenticator, Author, Claims, Editor, PendingSnapshot, Policy,
-    Settings, Tokens, UsersChange, UsersError,
+    AccessSnapshot, AccessStore, Authenticator, Author, Claims, Editor, PendingSnapshot, Settings,
+    Tokens, UsersChange, UsersError,
 };
 
 /// The cluster's register, which another node changes too.
@@ -52,8 +51,8 @@ impl State {
         self.snapshot.members = [1, 2].into_iter().filter_map(NodeId::new).collect();
     }
 
-    fn set_level(&mut self, level: u16) {
-        self.snapshot.feature_level = Some(level);
+    fn join_cluster(&mut self) {
+        self.snapshot.has_cluster = true;
         self.set(self.snapshot.value.clone());
     }
 }
@@ -87,13 +86,9 @@ fn grant(role: &str) -> UsersChange {
 
 /// A node whose file has been merged, in which `ann` has the roles `ann` and `metrics`.
 async fn in_cluster() -> (World, Register) {
-    at_level(SEALING_LEVEL).await
-}
-
-async fn at_level(level: u16) -> (World, Register) {
     let world = World::new();
     let register = Register::default();
-    register.0.lock().unwrap().set_level(level);
+    register.0.lock().unwrap().join_cluster();
     world.authenticator.attach(register.clone());
     apply(&world, "admin", grant("metrics")).await.unwrap();
     (world, register)
@@ -173,10 +168,8 @@ async fn write_back_not_replayed_by_restart_or_sharer() {
         |editor| editor.remove_user("both").unwrap(),
         |editor| editor.add_role("new", &[]).unwrap(),
     ];
-    let levels = [SEALING_LEVEL - 1, SEALING_LEVEL];
-    let cases = changes.into_iter().flat_map(|one| levels.map(|level| (one, level)));
-    for ((change, level), restarts) in cases.flat_map(|one| [(one, true), (one, false)]) {
-        let (world, register) = at_level(level).await;
+    for (change, restarts) in changes.into_iter().flat_map(|one| [(one, true), (one, false)]) {
+        let (world, register) = in_cluster().await;
         let author = Author { identity: Identity::named("admin"), from: None };
         let disable = |editor: &mut Editor| editor.set_disabled("nobody", true);
         world.authenticator.change_users(author.clone(), String::new(), disable).await.unwrap();
@@ -256,9 +249,8 @@ fn committed(register: &Register) -> Entries {
 
 #[tokio::test(start_paused = true)]
 async fn remote_node_skips_write_back_applies_later_edits() {
-    let cases = [(NodeId::new(2), SEALING_LEVEL), (None, SEALING_LEVEL), (None, SEALING_LEVEL - 1)];
-    for (id, level) in cases {
-        let (world, register) = at_level(level).await;
+    for id in [NodeId::new(2), None] {
+        let (world, register) = in_cluster().await;
         let mount = Mount::new(&world, &register, id).await;
         apply(&world, "admin", grant("admin")).await.unwrap();
         register.0.lock().unwrap().set_roles(&[]);
@@ -297,51 +289,15 @@ async fn overwritten_write_back_does_not_undo_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_write_back_while_old_node_could_misread() {
-    let (world, register) = at_level(SEALING_LEVEL - 1).await;
-    let mount = Mount::new(&world, &register, NodeId::new(2)).await;
-    apply(&world, "admin", grant("admin")).await.unwrap();
-    register.0.lock().unwrap().set_roles(&[]);
-    mount.fetch(&world).await;
-    assert!(roles_in_force(&world).await.is_empty());
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_mark_of_another_cluster_hides_no_edit() {
     let (world, register) = in_cluster().await;
     let (staging, other) = in_cluster().await;
     other.0.lock().unwrap().snapshot.cluster_id = 7;
-    other.0.lock().unwrap().set_level(SEALING_LEVEL);
+    other.0.lock().unwrap().join_cluster();
     apply(&staging, "admin", UsersChange::RemoveUser("both".to_owned())).await.unwrap();
     std::fs::copy(staging.file(), world.file()).unwrap();
     merge(&world.authenticator).await;
     assert!(!committed(&register).users.contains_key("both"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn acl_role_grants_nothing_below_feature_level() {
-    const ROLE: &str = "\n[users.app]\nroles = ['acl:app']\n[roles.'acl:app']\ngrants = [\
-        { keyspaces = '@acl', prefix = '&* +subscribe', verbs = [] },\
-        { keyspaces = '@channels', verbs = ['read'] }]\n";
-    for is_edit in [true, false] {
-        let (world, register) = at_level(SEALING_LEVEL - 1).await;
-        let file = if is_edit { world.file() } else { world.file().with_extension("other") };
-        std::fs::write(&file, std::fs::read_to_string(world.file()).unwrap() + ROLE).unwrap();
-        let node =
-            start_on(&file, Remote(register.clone(), NodeId::new(if is_edit { 1 } else { 2 })));
-        let grants = || committed(&register).roles["acl:app"]["grants"].as_array().unwrap().len();
-        merge(&node).await;
-        let allows_nothing = |policy: &Policy| {
-            policy.role("acl:app").unwrap().grants().iter().all(|one| one.verbs == Verbs::NONE)
-        };
-        assert!(allows_nothing(&Policy::parse(&committed(&register).text()).unwrap()));
-        assert!(allows_nothing(&node.policy()));
-        register.0.lock().unwrap().set_level(SEALING_LEVEL);
-        node.read_users().await.unwrap();
-        node.publish().await.unwrap();
-        assert_eq!(grants(), 2);
-        assert_eq!(node.policy().user("app").unwrap().roles, ["acl:app"]);
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -93,7 +93,6 @@ fn separately_recovered_nodes_refuse_each_other() {
     let [mut first, mut second, _]: [Bootstrap; 3] = cluster().try_into().unwrap();
     for (node, log_ids) in [(&mut first, [1, 22]), (&mut second, [11, 2])] {
         node.adopt(&grown(RECOVERED, |metadata| {
-            metadata.feature_level = kvorum_core::format::FEED_FENCE_LEVEL;
             metadata.survivors = vec![(id(1), log_ids[0]), (id(2), log_ids[1])];
         }));
     }

@@ -2,10 +2,10 @@
 
 use super::*;
 
-/// Three nodes at a feature level, and an image of the first from before node 2 saw it sync ten more
+/// Three nodes, and an image of the first from before node 2 saw it sync ten more
 /// records. With `cold`, the image is from before that process started.
-fn imaged(feature_level: u16, cold: bool) -> (World, Arc<Metadata>, Disk) {
-    let (mut world, metadata) = World::at_level(feature_level);
+fn imaged(cold: bool) -> (World, Arc<Metadata>, Disk) {
+    let (mut world, metadata) = World::with_metadata();
     let image = world.disks[0].clone();
     if cold {
         restart(&mut world, &metadata);
@@ -26,7 +26,7 @@ fn restart(world: &mut World, metadata: &Arc<Metadata>) {
 #[test]
 fn image_restarted_past_its_watermark_rebuilds_once() {
     for (cold, restarts, asks) in [(false, 2, true), (true, 2, false), (true, 50, true)] {
-        let (mut world, metadata, image) = imaged(SEALING_LEVEL, cold);
+        let (mut world, metadata, image) = imaged(cold);
         world.disks[0] = image;
         (0..restarts).for_each(|_| restart(&mut world, &metadata));
         if asks {
@@ -49,7 +49,7 @@ fn image_restarted_past_its_watermark_rebuilds_once() {
 fn rollback_evidence_survives_crash_during_first_hellos() {
     const STEPS: u32 = 6;
     let loses_evidence = |schedule: &u32| {
-        let (mut world, metadata, image) = imaged(SEALING_LEVEL, false);
+        let (mut world, metadata, image) = imaged(false);
         world.now = world.now + PERSIST_EVERY;
         world.carry_out(1, false);
         world.disks[0] = image;
@@ -79,7 +79,7 @@ fn rollback_evidence_survives_crash_during_first_hellos() {
 
 #[test]
 fn witness_tracks_intact_disk_from_second_hello() {
-    let (mut world, metadata, _) = imaged(SEALING_LEVEL, true);
+    let (mut world, metadata, _) = imaged(true);
     restart(&mut world, &metadata);
     let nonce = world.nonces;
     for follows in [false, true] {
@@ -91,7 +91,7 @@ fn witness_tracks_intact_disk_from_second_hello() {
 
 #[test]
 fn intact_disk_restarts_cause_no_rebuild() {
-    let (mut world, metadata, _) = imaged(SEALING_LEVEL, true);
+    let (mut world, metadata, _) = imaged(true);
     (0..50).for_each(|_| restart(&mut world, &metadata));
     let format = |world: &World| world.disks[0].persisted.watermarks.as_ref().unwrap()[0];
     assert_eq!(format(&world), 3);
@@ -102,15 +102,8 @@ fn intact_disk_restarts_cause_no_rebuild() {
 }
 
 #[test]
-fn an_earlier_feature_level_records_no_starts() {
-    let (mut world, metadata, _) = imaged(SEALING_LEVEL - 1, true);
-    restart(&mut world, &metadata);
-    assert_eq!(world.disks[0].persisted.watermarks.as_ref().unwrap()[0], 1);
-}
-
-#[test]
 fn peer_restart_and_disconnect_persist_immediately() {
-    let (mut world, metadata, _) = imaged(SEALING_LEVEL, false);
+    let (mut world, metadata, _) = imaged(false);
     world.carry_out(1, false);
     restart(&mut world, &metadata);
     world.introduce(1, 0, true);

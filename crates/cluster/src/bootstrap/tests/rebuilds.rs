@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-/// Three nodes at a feature level. Node 3 has a new disk and has reset its replicas; the old disk is
+/// Three nodes. Node 3 has a new disk and has reset its replicas; the old disk is
 /// returned.
-fn mid_rebuild(feature_level: u16) -> (World, Disk) {
-    let (mut world, _) = World::at_level(feature_level);
+fn mid_rebuild() -> (World, Disk) {
+    let (mut world, _) = World::with_metadata();
     let original = world.disks[2].clone();
     world.wipe(2);
     world.everybody_meets();
@@ -40,7 +40,7 @@ fn swap(world: &mut World, disk: Disk) -> Disk {
 
 #[test]
 fn restart_resumes_rebuild_after_meeting_majority() {
-    let (mut world, _) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, _) = mid_rebuild();
     for _ in 0..2 {
         world.start(2);
         assert!(matches!(decision(&mut world), Decision::Wait { .. }));
@@ -54,19 +54,8 @@ fn restart_resumes_rebuild_after_meeting_majority() {
 }
 
 #[test]
-fn older_feature_level_keeps_formats_and_restarts_rebuild() {
-    let (mut world, _) = mid_rebuild(SEALING_LEVEL - 1);
-    assert_eq!(world.disks[2].persisted.membership.as_ref().unwrap()[0], 4);
-    assert_eq!(world.disks[0].persisted.watermarks.as_ref().unwrap()[0], 1);
-    assert_eq!(hello(world.processes[0].as_ref().unwrap(), 3).interim, None);
-    world.start(2);
-    world.everybody_meets();
-    assert!(matches!(decision(&mut world), Decision::Rebuild { .. }));
-}
-
-#[test]
 fn earlier_mid_rebuild_image_is_not_resumed() {
-    let (mut world, _) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, _) = mid_rebuild();
     let image = world.disks[2].clone();
     world.disks[2].durable.0 += 10;
     world.everybody_meets();
@@ -90,7 +79,7 @@ fn earlier_mid_rebuild_image_is_not_resumed() {
 
 #[test]
 fn no_resume_after_another_disk_served() {
-    let (mut world, original) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, original) = mid_rebuild();
     let first = swap(&mut world, original);
     assert_eq!(decision(&mut world), Decision::Serve, "the complete log may come back");
     swap(&mut world, first);
@@ -106,7 +95,7 @@ fn no_resume_after_another_disk_served() {
 
 #[test]
 fn original_disk_is_stale_until_replicas_log_it() {
-    let (mut world, mut original) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, mut original) = mid_rebuild();
     // Starts that met nobody have taken its start number above that of the other disk.
     original.start += 3;
     let replacement = swap(&mut world, original);
@@ -133,7 +122,7 @@ fn original_disk_is_stale_until_replicas_log_it() {
 
 #[test]
 fn unannounced_finished_rebuild_is_not_stale() {
-    let (mut world, _) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, _) = mid_rebuild();
     third(&mut world).rebuilt();
     world.carry_out(2, false);
     world.start(2);
@@ -144,7 +133,7 @@ fn unannounced_finished_rebuild_is_not_stale() {
 
 #[test]
 fn corruption_during_a_rebuild_starts_it_over() {
-    let (mut world, _) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, _) = mid_rebuild();
     world.start(2);
     let me = Candidate { corrupted: true, ..third(&mut world).me.clone() };
     let process = Bootstrap::new(me, layout(3), world.disks[2].persisted.clone(), world.now);
@@ -155,7 +144,7 @@ fn corruption_during_a_rebuild_starts_it_over() {
 
 #[test]
 fn disk_swapped_mid_rebuild_reuses_no_start_number() {
-    let (mut world, original) = mid_rebuild(SEALING_LEVEL);
+    let (mut world, original) = mid_rebuild();
     let mut used = BTreeSet::from([original.start, third(&mut world).start()]);
     let mut serve = |world: &mut World| {
         world.introduce(0, 2, false);
@@ -177,7 +166,7 @@ fn disk_swapped_mid_rebuild_reuses_no_start_number() {
 
 #[test]
 fn a_hello_carries_the_interim_watermark() {
-    let (world, _) = mid_rebuild(SEALING_LEVEL);
+    let (world, _) = mid_rebuild();
     let hello = hello(world.processes[0].as_ref().unwrap(), 3);
     assert!(hello.interim.is_some());
     let greeting = Greeting::Hello(Box::new(hello));

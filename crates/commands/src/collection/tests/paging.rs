@@ -1,4 +1,4 @@
-//! The layouts of the paging level answer like the plain ones, and log little.
+//! Paged layouts answer like the plain ones, and log little.
 
 use std::collections::BTreeMap;
 

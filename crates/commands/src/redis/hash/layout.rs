@@ -124,7 +124,7 @@ impl Hash {
         field: &[u8],
         at_ms: u64,
     ) -> Result<()> {
-        self.collection.enable_auxiliary(db, "hash field expiry")?;
+        self.collection.enable_auxiliary();
         if at_ms <= db.now_ms() {
             return self.remove(db, field).map(drop);
         }

@@ -270,9 +270,6 @@ impl From<Element> for Member {
 
 /// The most that a removal logs for members that it handles one by one, well within a request's limit.
 fn eager_budget(db: &Db<'_, '_>) -> u64 {
-    if !db.evaluation.is_paging(db.keyspace) {
-        return u64::MAX;
-    }
     let runtime = &db.evaluation.environment.runtime;
     runtime.page_sizes.eager_removal.min(runtime.memory.limits().written as u64 / 4)
 }

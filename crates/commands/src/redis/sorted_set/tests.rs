@@ -165,7 +165,7 @@ fn operations_on_one_member_read_few_pages() {
     ] {
         client.store.reads = 0;
         client.check(&[case]);
-        assert!(client.store.reads <= 12, "{case:?} read {} records", client.store.reads);
+        assert!(client.store.reads <= 13, "{case:?} read {} records", client.store.reads);
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) fn xnack(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         }
     }
     let Some(ids) = ids else { return fail("syntax error, expected IDS keyword") };
-    stream.enable_auxiliary("XNACK")?;
+    stream.enable_auxiliary();
     let mut released = 0;
     for id in Id::parse_all(ids)? {
         let pending = stream.groups().pending(&group, id)?;
@@ -76,7 +76,7 @@ pub(super) fn claim_idle(
     min_idle_ms: u64,
     count: u64,
 ) -> Result<Vec<Frame>> {
-    stream.enable_auxiliary("XREADGROUP with CLAIM")?;
+    stream.enable_auxiliary();
     stream.groups().index_idle(group)?;
     let now_ms = stream.now_ms();
     let mut idle = Vec::new();

@@ -101,7 +101,7 @@ pub(in crate::redis) fn import(
             }
             (Element::Pending { id, consumer, delivered_at_ms, deliveries }, Some(group)) => {
                 if consumer.is_none() {
-                    stream.enable_auxiliary("a pending entry without a consumer")?;
+                    stream.enable_auxiliary();
                     owner = UNOWNED;
                 }
                 stream.groups().assign(

@@ -67,7 +67,7 @@ impl<'w> Idempotency<'w> {
         fields: &[Bytes],
         id: Id,
     ) -> Result<Option<Id>> {
-        stream.enable_auxiliary("an idempotent XADD")?;
+        stream.enable_auxiliary();
         let now_ms = stream.now_ms();
         let groups = &mut stream.groups();
         let limits = read_limits(groups)?;
@@ -112,7 +112,7 @@ pub(super) fn xcfgset(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     if seconds.or(messages).is_none() {
         return fail("At least one parameter must be specified");
     }
-    stream.enable_auxiliary("XCFGSET")?;
+    stream.enable_auxiliary();
     let mut groups = stream.groups();
     let old = read_limits(&mut groups)?;
     let new = IdmpLimits {
@@ -168,7 +168,7 @@ pub(super) fn import_limits(stream: &mut Stream<'_, '_, '_>, limits: IdmpLimits)
     {
         return malformed();
     }
-    stream.enable_auxiliary("a stream with the limits of XCFGSET")?;
+    stream.enable_auxiliary();
     write_limits(&mut stream.groups(), limits)
 }
 
@@ -187,7 +187,7 @@ pub(super) fn import_message(
     if is_outdated(limits, id, now_ms) {
         return Ok(());
     }
-    stream.enable_auxiliary("a stream with the state of idempotent XADD")?;
+    stream.enable_auxiliary();
     let groups = &mut stream.groups();
     if groups.tree.find(&key(&prefix(BY_MESSAGE, producer), &message))?.1.is_some() {
         return malformed();

@@ -94,9 +94,9 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         }
     }
 
-    /// See [`Collection::enable_auxiliary`].
-    pub(super) fn enable_auxiliary(&mut self, feature: &str) -> Result<()> {
-        self.collection.enable_auxiliary(self.db, feature)
+    /// Allows entries of format 4 in the tree of the groups.
+    pub(super) fn enable_auxiliary(&mut self) {
+        self.collection.enable_auxiliary();
     }
 
     /// See [`Db::announce`].

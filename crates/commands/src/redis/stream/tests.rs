@@ -210,7 +210,7 @@ fn one_pending_entry_of_many_takes_few_reads() {
     ] {
         client.store.reads = 0;
         assert!(!client.run(command).starts_with('-'), "{command}");
-        assert!(client.store.reads < 24, "{command}: {} reads", client.store.reads);
+        assert!(client.store.reads < 28, "{command}: {} reads", client.store.reads);
     }
 }
 

@@ -22,13 +22,12 @@ pub(super) fn bitfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let (old_len, _) = load_range(db, key, NO_BYTES.0, NO_BYTES.1)?;
     let written = operations.iter().filter(|one| one.change.is_some());
     let len = written.map(|one| one.field.bytes().end).fold(old_len, usize::max);
-    if len > old_len.max(db.evaluation.context(db.keyspace, db.budget).budget) {
+    if len > old_len.max(db.evaluation.context(db.keyspace).budget) {
         return Err(too_long().into());
     }
     let page_bytes = db.evaluation.environment.runtime.page_sizes.string_page;
-    let gap = if db.evaluation.is_paging(db.keyspace) { page_bytes } else { usize::MAX };
     let mut windows = Vec::new();
-    for Range { start, end } in clusters(&operations, gap) {
+    for Range { start, end } in clusters(&operations, page_bytes) {
         let (_, old) = load_range(db, key, start as i64, end as i64 - 1)?;
         let mut new = old.to_vec();
         let new_len = end.min(len).saturating_sub(start);

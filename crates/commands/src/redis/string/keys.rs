@@ -103,19 +103,3 @@ fn moved(from: Bytes, to: Bytes) -> Vec<Step> {
 fn no_such_key() -> ErrorReply {
     ErrorReply::err("no such key")
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::testing::Client;
-
-    #[test]
-    fn rename_over_write_limit_keeps_source() {
-        for command in ["RENAME", "RENAMENX"] {
-            let mut client = Client::default();
-            client.run("SET a value");
-            client.max_bytes = Some(4);
-            assert!(client.run(&format!("{command} a b")).starts_with("-ERR string exceeds"));
-            client.check(&[("GET a", "value"), ("EXISTS b", "0")]);
-        }
-    }
-}

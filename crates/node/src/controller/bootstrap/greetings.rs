@@ -46,11 +46,30 @@ pub(super) fn decode_request(
         );
         return Err(Refusal { kind: RefusalKind::OtherSettings, reason });
     }
+    check_release(options, said)?;
     // The level only rises, so a stale copy can prove a release too old, but not too new.
     if let Some(own) = metadata.filter(|own| said.feature_levels.1 < own.feature_level) {
         check_feature_level(own, said.feature_levels)?;
     }
     Ok(greeting)
+}
+
+/// Checks that the sender supports the lowest feature level of this release.
+///
+/// # Errors
+/// A refusal that is not fatal: this node waits until the other one has been stopped or upgraded.
+pub(super) fn check_release(options: &Options, said: &Announcement) -> Result<(), Refusal> {
+    let highest = said.feature_levels.1;
+    let needed = options.feature_levels.0;
+    if highest >= needed {
+        return Ok(());
+    }
+    let reason = format!(
+        "{} runs a release that ends at feature level {highest}, and {} needs level {needed}: stop \
+         all nodes, and start them with the newer release",
+        said.name, options.name
+    );
+    Err(Refusal { kind: RefusalKind::OtherProtocol, reason })
 }
 
 /// Identifies the sender of a name.

@@ -85,6 +85,7 @@ fn hints_alone_converge_replicas_after_healing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_mutation_is_noticed() {
     // Every rule has a script that its absence spoils. To store versions of the far future or what
     // comes too late breaks none of the write fences above; others need more coincidences than come

@@ -35,8 +35,6 @@ const OVERHEAD: usize = 64;
 /// Bytes that a change of the store takes beside the session.
 const CHANGE: usize = 128;
 
-const BASE_FORMAT: u8 = 1;
-
 /// The sessions of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clients {
@@ -217,8 +215,7 @@ impl Session {
     /// The value of its record.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.weight());
-        let is_newer = self.writes.values().any(|write| write.cached.needs_collections());
-        out.put_u8(if is_newer { RAFT_CLIENTS.current } else { BASE_FORMAT });
+        out.put_u8(RAFT_CLIENTS.current);
         put_varint(&mut out, self.used.0.0);
         put_varint(&mut out, self.used.1.into());
         put_optional(&mut out, self.forgotten, put_varint);

@@ -6,7 +6,6 @@ use kvorum_core::codec::{get_bytes, put_bytes};
 use kvorum_core::{Error, Hlc, Outcome, Reply};
 
 use crate::wire::WireError;
-use crate::wire::reply::needs_collections;
 use crate::wire::txn::{get_answer, put_answer};
 
 /// The longest cached reply. For a longer one, only the execution is recorded.
@@ -84,12 +83,6 @@ impl CachedReply {
             kind::ANSWERED => Ok(Ok(Reply::Txn(get_answer(&mut self.answer.clone())?))),
             _ => Ok(Err(Error::SessionLost)),
         }
-    }
-
-    /// Whether only releases with collections can decode it.
-    pub(crate) fn needs_collections(&self) -> bool {
-        get_answer(&mut self.answer.clone())
-            .is_ok_and(|answer| needs_collections(&Reply::Txn(answer)))
     }
 
     /// Bytes of the answer.

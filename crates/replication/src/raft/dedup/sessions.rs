@@ -31,10 +31,8 @@ use crate::raft::options::Options;
 use crate::wire::WireError;
 use crate::wire::reply::get_reply;
 
-/// The format that the previous release reads. Only a reply that needs more raises it.
-const BASE_FORMAT: u8 = 2;
-/// The format of replies that need collections.
-const COLLECTIONS_FORMAT: u8 = 3;
+/// The format of a record whose replies share no bytes.
+const BASE_FORMAT: u8 = 3;
 /// Marks the length of a reply that shares its end with an earlier one.
 const SHARES: u32 = 1 << 31;
 const MIN_SHARED: usize = 32;
@@ -171,17 +169,8 @@ impl Sessions {
         out.put_u32_le(shared as u32);
         set_u32(out, last.start - 4, SHARES | (last.len() - shared + 4) as u32);
         self.open.whole = [0..0, earlier];
-        self.require_format(RAFT_SESSIONS.current);
-    }
-
-    /// Marks the open entry's record as unreadable for releases without collections.
-    pub(crate) fn raise_format(&mut self) {
-        self.require_format(COLLECTIONS_FORMAT);
-    }
-
-    fn require_format(&mut self, least: u8) {
         if let Some(format) = self.open.record.first_mut() {
-            *format = least.max(*format);
+            *format = RAFT_SESSIONS.current;
         }
     }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{get_varint, put_varint};
-use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{Change, Cursor, Hlc, KeyspaceId, Store, Version, Want, Writer, mirror, mutated};
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, HardState, Snapshot};
@@ -73,11 +72,10 @@ impl Log {
         self.clock.update(self.state.time_ms(), is_source, options, ctx);
     }
 
-    /// Lets the history refer to the entries that are logged from now on, if the cluster allows it.
-    pub(crate) fn follow_feature_level(&mut self, options: &Options, ctx: &Context<'_>) {
+    /// Lets the history refer to the entries that are logged from now on.
+    pub(crate) fn share_history(&mut self, options: &Options) {
         let is_kept = options.limits.history_bytes > 0 && !options.is_staging;
-        self.history =
-            options.history().filter(|_| is_kept && ctx.peers.feature_level() >= PAGING_LEVEL);
+        self.history = options.history().filter(|_| is_kept);
     }
 
     pub(crate) const fn shares_history(&self) -> bool {

@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{NodeId, mutated};
 use raft::ProgressState;
 use raft::eraftpb::ConfChangeType::{self, AddLearnerNode, AddNode, RemoveNode};
@@ -60,7 +59,6 @@ impl Mover {
         &mut self,
         consensus: &mut Consensus,
         options: &Options,
-        ctx: &Context<'_>,
         node: NodeId,
         join: Join,
     ) {
@@ -83,9 +81,7 @@ impl Mover {
         let may_replace =
             former.is_empty() || !former.iter().any(stays) && has_active_quorum(consensus);
         if wanted && may_act(consensus, options) && may_replace {
-            // A leader of an earlier release would promote the learner and keep its predecessor too.
-            let keeps_voter = ctx.peers.feature_level() >= SEALING_LEVEL;
-            let kept = consensus.log().state().voter_on(node).filter(|_| keeps_voter);
+            let kept = consensus.log().state().voter_on(node);
             let removed = former.into_iter().filter(|&id| Some(id) != kept);
             let mut changes: Vec<_> = removed.map(|id| (RemoveNode, id)).collect();
             changes.push((AddLearnerNode, id));

@@ -5,7 +5,6 @@
 //! the entries as if their leader's appends had been delayed, and then gets the vote.
 
 use kvorum_core::NodeId;
-use kvorum_core::format::SEALING_LEVEL;
 use raft::Storage as _;
 use raft::eraftpb::{Message, MessageType};
 
@@ -28,7 +27,6 @@ pub(crate) fn offer_suffix(
         || request.to != consensus.id()
         || log.is_whole()
         || consensus.has_heard()
-        || ctx.peers.feature_level() < SEALING_LEVEL
         || !ctx.peers.has_room(from)
     {
         return;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Change, Lsn, Mono, NodeId, Store, mutated};
 use raft::eraftpb::ConfState;
 
@@ -273,18 +272,15 @@ fn replace(
             (old, term)
         }
     };
-    // Older releases would take retained entries for a log with a gap.
-    let is_allowed = ctx.peers.feature_level() >= SEALING_LEVEL;
     let mut applied = (applied_term, old.applied);
-    if is_allowed && old.applied == 0 && last_stored(keys, u64::MAX, ctx.store).is_some() {
+    if old.applied == 0 && last_stored(keys, u64::MAX, ctx.store).is_some() {
         // An entry need not be applied to be acknowledged.
         applied = (1, 0);
     }
     state.replaced = old.replaced.max(applied);
     state.lineage.ancestors.clone_from(&old.lineage.ancestors);
     state.lineage.sealed = old.lineage.sealed;
-    let can_retain =
-        is_allowed && state.retains_entries() && state.replaced == applied && !state.is_sealed();
+    let can_retain = state.retains_entries() && state.replaced == applied && !state.is_sealed();
     if can_retain || old.retains_entries() {
         create_retaining(keys, state)
     } else {

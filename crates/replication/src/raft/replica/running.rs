@@ -351,7 +351,7 @@ impl Running {
                 {
                     ctx.out.send(from, Message::Raft(RaftMessage::Sealed(clock).encode()));
                 }
-                self.mover.on_join(&mut self.consensus, options, ctx, from, join);
+                self.mover.on_join(&mut self.consensus, options, from, join);
                 Ok(())
             }
             Ok(RaftMessage::Sealed(clock)) => {
@@ -531,7 +531,7 @@ impl Running {
 
     fn update_clock(&mut self, options: &Options, ctx: &Context<'_>) {
         self.consensus.log_mut().update_clock(self.proposals.is_evaluating(), options, ctx);
-        self.consensus.log_mut().follow_feature_level(options, ctx);
+        self.consensus.log_mut().share_history(options);
     }
 
     fn handle_ready(&mut self, ready: Ready, options: &Options, ctx: &mut Context<'_>) {

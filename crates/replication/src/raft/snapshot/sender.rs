@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::FullKey;
-use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, Cursor, KeyspaceId, Mono, NodeId, Record, ScanLimit, Stored,
     Want, WriteBatch, mutated,
@@ -470,7 +469,6 @@ impl Stream {
             limit = Background::yielding_step(limit);
         }
         let store = &mut *ctx.store;
-        let sends_history = ctx.peers.feature_level() >= FEED_LEVEL;
         // Dedup and history records are many and small: only their bytes limit a chunk.
         let by_bytes = ScanLimit { items: limit.bytes.div_ceil(Change::OVERHEAD), ..limit };
         if let Some((_, page)) =
@@ -490,14 +488,11 @@ impl Stream {
             Want::Value,
         );
         self.cursor = page.next.map(|next| (keyspace, next.slot, next.key)).or_else(|| {
-            // A receiver of an older release knows no companion. One that is sent no history starts
-            // a new one.
+            // A receiver that is sent no history starts a new one.
             let first = *options.slots.start();
             let last = *options.slots.end();
-            let is_sent = |next: KeyspaceId| {
-                next == next.owner()
-                    || (sends_history || next.holds_pages()) && store.live(next, first, last) > 0
-            };
+            let is_sent =
+                |next: KeyspaceId| next == next.owner() || store.live(next, first, last) > 0;
             let next = options
                 .keyspaces
                 .iter()

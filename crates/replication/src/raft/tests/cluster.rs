@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::layout::{Assignment, LayoutParts, MoveStage, Placement};
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
@@ -33,7 +32,6 @@ pub(super) struct Cluster {
     pub(super) isolated: BTreeSet<u32>,
     pub(super) snapshots: usize,
     pub(super) limits: Limits,
-    pub(super) feature_level: u16,
     pub(super) stamp_epoch: u64,
     pub(super) clock_synchronized: bool,
     /// How far all clocks are ahead.
@@ -56,17 +54,12 @@ pub(super) struct Host {
 
 struct Reachable {
     nodes: Vec<u32>,
-    feature_level: u16,
     stamp_epoch: u64,
 }
 
 impl Peers for Reachable {
     fn is_up(&self, node: NodeId) -> bool {
         self.nodes.contains(&node.get())
-    }
-
-    fn feature_level(&self) -> u16 {
-        self.feature_level
     }
 
     fn stamp_epoch(&self) -> u64 {
@@ -111,7 +104,6 @@ impl Cluster {
             isolated: BTreeSet::new(),
             snapshots: 0,
             limits,
-            feature_level: FEATURE_LEVELS.1,
             stamp_epoch: 0,
             clock_synchronized: true,
             skew_ms: 0,
@@ -383,8 +375,7 @@ impl Cluster {
     fn turn(&mut self, id: u32) -> Vec<(PartitionId, Effect)> {
         let me = node(id);
         let nodes = (1..=6).filter(|to| self.reaches(id, *to)).collect();
-        let peers =
-            &Reachable { nodes, feature_level: self.feature_level, stamp_epoch: self.stamp_epoch };
+        let peers = &Reachable { nodes, stamp_epoch: self.stamp_epoch };
         let host = self.hosts.get_mut(&id).unwrap();
         let adopts = host.layout.version() < self.layout.version() && !self.stale.contains(&id);
         if adopts {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{
-    Cursor, Error, Executed, Frame, IdempotencyKey, KeyspaceId, NodeId, Op, Outcome, Output, Reply,
-    RequestId, SLOTS, ScanLimit, Slot, Store, Want,
+    Cursor, Error, Executed, Frame, KeyspaceId, NodeId, Op, Outcome, Output, Reply, SLOTS,
+    ScanLimit, Slot, Store, Want,
 };
 
 use super::cluster::{Cluster, catches, request};
@@ -299,29 +299,4 @@ fn pages_follow_keys_through_split_and_move() {
     for host in cluster.hosts.values_mut() {
         assert_eq!(records(&mut host.store, KEYSPACE.pages()), []);
     }
-}
-
-#[test]
-fn dedup_records_keep_previous_format_when_possible() {
-    let formats = |line: &str| {
-        let mut world = group(None);
-        run(&mut world, "RPUSH l a");
-        let (_, mut input) = world.request(command(line), SECOND);
-        if let Input::Request { request, attempt, .. } = &mut input {
-            request.key = Some(Box::new(IdempotencyKey { client: 1, seq: 1 }));
-            // A new epoch makes the leader store the session as well.
-            *attempt = Some(RequestId { seq: 1, epoch: 1, ..RequestId::default() });
-        }
-        world.turn(node(1), vec![input]);
-        world.run(SECOND);
-        let records = records(store(&mut world, 2), KeyspaceId::RAFT);
-        b"dnc".map(|kind| {
-            let (_, value) = records.iter().find(|(key, _)| key[4] == kind).unwrap();
-            value.as_ref().unwrap()[0]
-        })
-    };
-    assert_eq!(formats("INCR n"), [2, 2, 1]);
-    assert_eq!(formats("DEL l"), [2, 2, 1]);
-    assert_eq!(formats("LPOP l"), [3, 2, 2]);
-    assert_eq!(formats("INCR l"), [3, 2, 2], "WRONGTYPE is new");
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use kvorum_core::format::FEED_FENCE_LEVEL;
 use kvorum_core::{
     Error, EventKind, Executed, Expiry, FeedCursor, FeedPage, FeedRead, Hlc, Intent, KeyEvent, Op,
     Outcome, Reply, Slot, Store,
@@ -334,7 +333,7 @@ fn recovered_partition_rejects_reader_with_stale_layout() {
     cluster.crash(2);
     cluster.force(PARTITION, &[3]);
     cluster.finish_move(PARTITION);
-    let at = |version| FeedRead::head(Slot::default()).fenced(version, FEED_FENCE_LEVEL);
+    let at = |version| FeedRead::head(Slot::default()).fenced(version);
     assert_eq!(read(&mut cluster, at(before)), Err(Error::StaleLayout));
     let after = cluster.layout.version();
     assert!(read(&mut cluster, at(after)).is_ok());

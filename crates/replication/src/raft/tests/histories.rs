@@ -500,6 +500,7 @@ fn seeds_until_noticed(mutation: Mutation, seeds: u64) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_broken_rule_is_noticed() {
     // These are told by scripts of their own.
     let told = [

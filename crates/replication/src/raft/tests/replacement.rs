@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::memory_store::MemoryStore;
 use kvorum_core::{Expiry, NodeId, Op};
 
@@ -110,9 +109,8 @@ fn original_disk_rejoins_after_being_replaced() {
 
 /// A group whose leader has just made an empty disk a learner. Returns the leader, that disk's
 /// node, the third node, and the original disk.
-fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
+fn mid_replacement() -> (Cluster, [u32; 3], MemoryStore) {
     let mut cluster = Cluster::filled(&[1, 2, 3], None);
-    cluster.feature_level = feature_level;
     let leader = cluster.leader(PARTITION).unwrap();
     let first = leader % 3 + 1;
     let second = (leader + 1) % 3 + 1;
@@ -127,7 +125,7 @@ fn mid_replacement(feature_level: u16) -> (Cluster, [u32; 3], MemoryStore) {
 #[test]
 fn original_disk_restores_quorum_until_replacement_promoted() {
     for delay_ms in (0..).step_by(20) {
-        let (mut cluster, [leader, first, second], original) = mid_replacement(SEALING_LEVEL);
+        let (mut cluster, [leader, first, second], original) = mid_replacement();
         cluster.run(delay_ms);
         if cluster.snapshots > 0 {
             assert!(delay_ms > 0);
@@ -146,7 +144,7 @@ fn original_disk_restores_quorum_until_replacement_promoted() {
 #[test]
 fn original_disk_returning_midway_keeps_vote() {
     for crashes_leader in [false, true] {
-        let (mut cluster, [leader, first, second], original) = mid_replacement(SEALING_LEVEL);
+        let (mut cluster, [leader, first, second], original) = mid_replacement();
         put_back(&mut cluster, first, original);
         if crashes_leader {
             cluster.crash(leader);
@@ -156,20 +154,4 @@ fn original_disk_returning_midway_keeps_vote() {
         let conf = cluster.conf(second);
         assert_eq!((conf.voters, conf.learners), (vec![1, 2, 3], Vec::new()));
     }
-}
-
-#[test]
-fn one_member_per_node_below_feature_level() {
-    let (mut cluster, [leader, first, _], _) = mid_replacement(SEALING_LEVEL - 1);
-    assert!(!cluster.conf(leader).voters.contains(&first.into()));
-    assert!(cluster.until(|cluster| cluster.voters() == [1, 2, 3]));
-}
-
-#[test]
-fn removed_disk_does_not_count_below_feature_level() {
-    let (mut cluster, [_, first, second], original) = mid_replacement(SEALING_LEVEL - 1);
-    swap_in_empty_disk(&mut cluster, second);
-    cluster.run(3_000);
-    put_back(&mut cluster, first, original);
-    assert!(cluster.write("after", "v").is_err());
 }

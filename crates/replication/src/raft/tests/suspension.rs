@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_core::format::FEED_LEVEL;
 use kvorum_core::{
     Action, Consistency, Error, Executed, NodeId, Op, PartitionId, Queue, Reply, Request,
     RequestId, Slot, Step, Txn, Wait, WaiterId,
@@ -191,14 +190,6 @@ fn slow_read_with_short_deadline_is_served() {
     };
     request.deadline = deadline;
     assert_eq!(text(&cluster.answer(ticket)), "7");
-}
-
-#[test]
-fn older_cluster_limits_scripts_to_a_second() {
-    let mut cluster = timed(&[1, 2, 3], None);
-    cluster.feature_level = FEED_LEVEL;
-    let endless = send(&mut cluster, script("EVAL", ENDLESS));
-    assert!(text(&cluster.answer(endless)).contains("longer than 1000 ms"));
 }
 
 #[test]

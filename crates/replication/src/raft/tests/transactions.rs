@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kvorum_core::{
-    Action, Answer, Compare, Condition, Expiry, Identity, Item, KeyspaceId, Mono, Op, Output,
-    Refusal, Reply, Request, Slot, Step, Txn,
+    Action, Answer, Compare, Condition, Expiry, Identity, Item, KeyspaceId, Mono, Op, Outcome,
+    Output, Refusal, Reply, Request, Slot, Step, Txn,
 };
 
 use crate::raft::solo::Solo;
@@ -35,6 +35,11 @@ fn all(then: Vec<Step>) -> Txn {
 }
 
 fn run(solo: &mut Solo, txn: Txn) -> Answer {
+    let Ok(Reply::Txn(answer)) = try_run(solo, txn) else { panic!() };
+    answer
+}
+
+fn try_run(solo: &mut Solo, txn: Txn) -> Outcome<Reply> {
     let request = Request {
         identity: Identity::ANONYMOUS,
         keyspace: KeyspaceId(3),
@@ -46,8 +51,7 @@ fn run(solo: &mut Solo, txn: Txn) -> Answer {
         layout_version: Request::CURRENT_LAYOUT,
     };
     let slot = Slot::default();
-    let Ok(Reply::Txn(answer)) = solo.run(&request, &(slot..=slot), NOW_MS) else { panic!() };
-    answer
+    solo.run(&request, &(slot..=slot), NOW_MS)
 }
 
 fn read(solo: &mut Solo, name: &str) -> Option<Item> {
@@ -121,12 +125,11 @@ fn step_exceeding_reply_limit_is_not_applied() {
 #[test]
 fn total_value_size_of_steps_is_limited() {
     let mut solo = Solo::default();
-    let value = vec![b'v'; 3 << 20];
+    let value = vec![b'v'; 5 << 20];
     run(&mut solo, all(vec![put("a", value, Expiry::Never)]));
-    let answer = run(&mut solo, all(vec![copy("a", "b"), copy("a", "c"), copy("a", "d")]));
-    let refused = |at: usize| answer.steps[at].output == Output::Refused(Refusal::TooLong);
-    assert_eq!([refused(0), refused(1), refused(2)], [false, false, true]);
-    assert!(read(&mut solo, "c").is_some() && read(&mut solo, "d").is_none());
+    let copies = all(vec![copy("a", "b"), copy("a", "c"), copy("a", "d")]);
+    assert!(try_run(&mut solo, copies).is_err());
+    assert!(read(&mut solo, "b").is_none() && read(&mut solo, "d").is_none());
 }
 
 #[test]

@@ -101,7 +101,6 @@ async fn rejects_string_missing_key_and_bad_cursor() {
         let answer = page.get(&format!("{KEYSPACE}/collections/{rest}")).await;
         assert_eq!((answer.status.as_u16(), &answer.json()["code"]), (status, &json!(code)));
     }
-    // A node of the previous release could not decode one.
     assert!(!page.memory.seen().iter().any(|request| request.op.has_commands()));
     page.memory.command("RPUSH list a");
     for query in ["cursor=-1", "cursor=1-1", "cursor=0+0", "limit=0", "limit=1001", "start=1"] {

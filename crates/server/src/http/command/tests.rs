@@ -42,15 +42,15 @@ async fn blocking_and_connection_commands_are_refused() {
 
 #[tokio::test]
 async fn partial_mset_has_an_unknown_outcome() {
-    // At this node's feature level the session refuses the empty key, so at most one request is sent.
-    for (key, written, executed) in [("k", 1, "unknown"), ("", 0, "no")] {
+    for (written, executed) in [(1, "unknown"), (0, "no")] {
         let page = Page::new();
-        let mset = json!({ "command": ["MSET", key, "1", "", "2"] });
+        page.memory.fail_after(written, kvorum_core::Error::Unavailable { need: 2, live: 1 });
+        let mset = json!({ "command": ["MSET", "a", "1", "b", "2"] });
         let problem = page.json("POST", "/v1/keyspaces/eventual/command", &mset).await.json();
         let detail = problem["detail"].as_str().unwrap();
         assert!(detail.contains(&format!("{written} of 2 keys were written")), "{problem}");
         assert_eq!(problem["executed"], executed, "{problem}");
-        assert_eq!(page.memory.seen().len(), written);
+        assert_eq!(page.memory.seen().len(), 2, "both keys are tried");
     }
 }
 

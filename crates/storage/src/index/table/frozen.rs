@@ -22,8 +22,6 @@ use crate::engine::corrupted;
 use crate::index::SlotId;
 use crate::index::tally::{Live, Tally};
 
-/// The format that is written while a node may still go back to a release that reads no other.
-const BASE_FORMAT: u32 = 2;
 /// The first format that stores the manifest and the checksum of the slot statistics.
 const MANIFEST_FORMAT: u32 = 3;
 
@@ -84,17 +82,14 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// What stands about the log; a transaction adds the rest. A log with `parity` keeps out the
-    /// releases that know no manifest.
+    /// What stands about the log; a transaction adds the rest.
     pub(crate) fn of_log(
         store_id: u128,
         start: u32,
         highest: Hlc,
         segments: BTreeMap<u32, SegmentEnd>,
-        parity: bool,
     ) -> Head {
-        let format = if parity { MANIFEST_FORMAT } else { BASE_FORMAT };
-        Head { format, store_id, start, highest, segments, ..Head::default() }
+        Head { format: MANIFEST_FORMAT, store_id, start, highest, segments, ..Head::default() }
     }
 
     /// Whether the table stores its manifest.
@@ -114,9 +109,7 @@ impl Head {
         out.put_u64_le(*key_bytes);
         out.put_u8(u8::from(seed.is_some()));
         out.put_u64_le(seed.unwrap_or_default().0);
-        if self.has_manifest() {
-            out.put_u64_le(*stats_sum);
-        }
+        out.put_u64_le(*stats_sum);
         out.put_u32_le(u32::try_from(self.segments.len()).unwrap_or(u32::MAX));
         for (segment, end) in &self.segments {
             out.put_u32_le(*segment);
@@ -293,10 +286,10 @@ impl Frozen {
     /// An engine error, or corruption.
     pub(crate) fn write(&self, engine: &Verified, head: Head) -> io::Result<()> {
         let blank = Head::read(engine)?.is_none();
-        let mut head = Head { lsn: self.lsn, totals: self.totals.clone(), ..head };
+        let mut head =
+            Head { format: MANIFEST_FORMAT, lsn: self.lsn, totals: self.totals.clone(), ..head };
         head.totals.subtract(self.count_cleared(engine, blank)?);
-        engine.write(head.has_manifest(), |batch| {
-            head.format = if batch.stores_manifest() { MANIFEST_FORMAT } else { BASE_FORMAT };
+        engine.write(|batch| {
             if !blank {
                 batch.take(&[])?;
             }

@@ -85,19 +85,14 @@ impl Manifest {
         self.log_rows > 0
     }
 
-    /// The manifest after an edit. With a batch, it is stored there.
+    /// The manifest after an edit, which is stored in the batch.
     ///
     /// # Errors
     /// An engine error.
-    pub(super) fn edited(
-        &self,
-        edit: &Edit,
-        batch: Option<&mut dyn Batch>,
-    ) -> io::Result<Manifest> {
+    pub(super) fn edited(&self, edit: &Edit, batch: &mut dyn Batch) -> io::Result<Manifest> {
         let added = [&self.fingerprints[..], &edit.added].concat();
         let fingerprints = Edit { added, retired: edit.retired.clone() }.result();
         let mut next = Manifest { fingerprints, log_rows: 0 };
-        let Some(batch) = batch else { return Ok(next) };
         let retired = edit.retired.iter().map(|fingerprint| fingerprint | RETIRED);
         let changes: Vec<u64> = edit.added.iter().copied().chain(retired).collect();
         // A snapshot replaces a log that has grown to twice its size.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
 
+use super::checked::Rows as _;
 use super::*;
 use crate::disk::{Disk, SimDisk};
 use crate::engine::pages::Pages;
@@ -18,7 +19,6 @@ struct World {
     model: BTreeMap<(SlotId, Vec<u8>), Entry>,
     random: u64,
     lsn: u64,
-    format: u32,
 }
 
 fn load(disk: &Arc<dyn Disk>) -> io::Result<(Table, Option<Head>)> {
@@ -26,11 +26,11 @@ fn load(disk: &Arc<dyn Disk>) -> io::Result<(Table, Option<Head>)> {
 }
 
 impl World {
-    fn new(format: u32) -> World {
+    fn new() -> World {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
         let (table, head) = load(&disk).unwrap();
         assert!(head.is_none());
-        World { disk, table, model: BTreeMap::new(), random: 1, lsn: 0, format }
+        World { disk, table, model: BTreeMap::new(), random: 1, lsn: 0 }
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -86,8 +86,30 @@ impl World {
 
     fn try_write(&mut self) -> io::Result<()> {
         let frozen = Arc::clone(self.table.frozen().unwrap());
-        let head = Head { format: self.format, store_id: 7, ..Head::default() };
+        let head = Head { store_id: 7, ..Head::default() };
         frozen.write(&self.table.engine(), head)
+    }
+
+    /// Turns the written table into one of format 2, which has no manifest and no sum of its statistics.
+    fn downgrade(&mut self) {
+        let engine = self.table.engine();
+        let rows = engine.unverified();
+        let (_, mut head) = rows.first(&[]).unwrap().unwrap();
+        head[0] = 2;
+        head.drain(65..73);
+        let mut manifest = Vec::new();
+        rows.range(row::END, &mut |key, _| {
+            manifest.extend((key[0] > row::END[0]).then(|| key.to_vec()));
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        rows.write(&mut |batch| {
+            batch.put(row::HEAD, &head)?;
+            manifest.iter().try_for_each(|key| batch.remove(key))
+        })
+        .unwrap();
+        self.table = load(&self.disk).unwrap().0;
+        assert!(self.table.lacks_manifest());
     }
 
     fn compare(&mut self) {
@@ -119,11 +141,8 @@ impl World {
 
 #[test]
 fn all_layers_together_are_what_was_changed() {
-    let mut world = World::new(2);
+    let mut world = World::new();
     for round in 0..60 {
-        if round == 20 {
-            world.format = 3;
-        }
         // It grows, turns over, and shrinks.
         let puts = if round < 40 { 300 } else { 5 };
         for _ in 0..puts {
@@ -148,8 +167,13 @@ fn all_layers_together_are_what_was_changed() {
                 world.write();
                 world.table.thaw();
                 let (loaded, head) = load(&world.disk).unwrap();
-                assert_eq!(head.map(|head| head.format), Some(world.format));
-                assert_eq!(loaded.lacks_manifest(), world.format == 2);
+                assert_eq!(head.map(|head| head.format), Some(3));
+                assert!(!loaded.lacks_manifest());
+                if round < 20 {
+                    world.freeze();
+                    world.write();
+                    world.downgrade();
+                }
                 let short = world.leaves().iter().filter(|len| **len < 300).count();
                 let count = world.leaves().len();
                 let keys = world.model.len();
@@ -175,7 +199,7 @@ fn all_layers_together_are_what_was_changed() {
 
 #[test]
 fn keys_removed_before_flush_leave_no_trace() {
-    let mut world = World::new(3);
+    let mut world = World::new();
     for _ in 0..500 {
         world.put(300);
     }
@@ -196,12 +220,15 @@ fn missing_or_changed_row_never_reads_as_absent() {
 }
 
 fn notices_every_missing_or_changed_row(format: u32) {
-    let mut world = World::new(format);
+    let mut world = World::new();
     for _ in 0..2000 {
         world.put(1000);
     }
     world.freeze();
     world.write();
+    if format == 2 {
+        world.downgrade();
+    }
     let engine = Pages::default().open(&world.disk, false).unwrap();
     let mut rows = Vec::new();
     let visit = &mut |key: &[u8], value: &[u8]| {
@@ -263,25 +290,23 @@ impl Engine for Unsure {
 
 #[test]
 fn the_manifest_follows_transactions_whose_outcome_is_unknown() {
-    for format in [2, 3] {
-        let mut world = World::new(format);
-        let engine = Pages::default().open(&world.disk, false).unwrap();
-        let unsure = Arc::new(Unsure { engine, failure: Mutex::default() });
-        world.table = Table::load(unsure.clone()).unwrap().0;
-        for commits in [[true, true], [false, true], [true, false], [false, false]] {
-            (0..200).for_each(|_| world.put(1000));
-            world.remove(1000, 200);
-            world.freeze();
-            for commits in commits {
-                *unsure.failure.lock().unwrap() = Some(commits);
-                assert_eq!(world.try_write().unwrap_err().to_string(), "injected");
-                world.compare();
-            }
-            world.write();
-            world.table.thaw();
+    let mut world = World::new();
+    let engine = Pages::default().open(&world.disk, false).unwrap();
+    let unsure = Arc::new(Unsure { engine, failure: Mutex::default() });
+    world.table = Table::load(unsure.clone()).unwrap().0;
+    for commits in [[true, true], [false, true], [true, false], [false, false]] {
+        (0..200).for_each(|_| world.put(1000));
+        world.remove(1000, 200);
+        world.freeze();
+        for commits in commits {
+            *unsure.failure.lock().unwrap() = Some(commits);
+            assert_eq!(world.try_write().unwrap_err().to_string(), "injected");
             world.compare();
-            load(&world.disk).unwrap();
         }
+        world.write();
+        world.table.thaw();
+        world.compare();
+        load(&world.disk).unwrap();
     }
 }
 
@@ -311,7 +336,7 @@ impl Engine for Misdirected {
 
 #[test]
 fn duplicate_slot_statistics_are_corrupt_despite_total() {
-    let mut world = World::new(3);
+    let mut world = World::new();
     while world.model.len() < 2 {
         world.put(2);
     }

@@ -63,26 +63,23 @@ impl Verified {
         self.checked.bytes()
     }
 
-    /// See [`Engine::write`]. From the first transaction with `store_manifest` on, the manifest is
-    /// stored in the table.
+    /// See [`Engine::write`]. The transaction also stores the manifest.
     pub(super) fn write(
         &self,
-        store_manifest: bool,
         mut fill: impl FnMut(&mut Update<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
         let unknown = self.state().next.as_ref().map(|next| next.witness.clone());
         if let Some(witness) = unknown {
             self.conclude(self.holds(&witness)?);
         }
-        let stores_manifest = store_manifest || self.stores_manifest();
         self.checked.write(&mut |batch| {
             let edit = Edit::default();
-            let mut update = Update { table: self, batch, edit, witness: None, stores_manifest };
+            let mut update = Update { table: self, batch, edit, witness: None };
             fill(&mut update)?;
             let Update { batch, edit, witness, .. } = update;
             // Leaves cover all keys, so without a new row none is retired either.
             let Some(witness) = witness else { return Ok(()) };
-            let manifest = self.state().current.edited(&edit, stores_manifest.then_some(batch))?;
+            let manifest = self.state().current.edited(&edit, batch)?;
             self.state_mut().next = Some(Next { manifest, witness });
             Ok(())
         })?;
@@ -146,14 +143,9 @@ pub(super) struct Update<'a> {
     batch: &'a mut dyn Batch,
     edit: Edit,
     witness: Option<Witness>,
-    stores_manifest: bool,
 }
 
 impl Update<'_> {
-    pub(super) const fn stores_manifest(&self) -> bool {
-        self.stores_manifest
-    }
-
     /// Reads and retires the first row after a key. The caller puts or removes it; no other head or
     /// leaf may be replaced.
     ///

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kvorum_core::format::PAGING_LEVEL;
 use kvorum_core::{Change, KeyspaceId, Mono, Record, SLOTS, Slot, Store as _, WriteBatch};
 
 use super::rig::{KEYSPACE, all, get, header, open, put, put_op, record, rest, small, sync};
@@ -50,7 +49,8 @@ fn applied_value_is_stored_once_and_outlives_entry() {
     sync(&mut store);
     let bytes: Vec<u8> =
         disk.list().unwrap().iter().flat_map(|name| disk.contents(name).unwrap()).collect();
-    assert_eq!(bytes.windows(value.len()).filter(|it| it == value).count(), 1);
+    // The parity of a frame of one block is a copy of that block.
+    assert_eq!(bytes.windows(value.len()).filter(|it| it == value).count(), 2);
     drop(store);
     assert_eq!(get(&mut open(&disk, &small(), 2).0, b"a").unwrap().1, value[..]);
 }
@@ -60,7 +60,6 @@ fn shared_batch_is_stored_once_and_outlives_entry() {
     let disk = SimDisk::new();
     let value = b"a value to look for".repeat(50);
     let (mut store, _) = open(&disk, &small(), 1);
-    store.follow_feature_level(PAGING_LEVEL);
     fill(&mut store, 1, b"begins a segment");
     let before = store.stats().logged_bytes;
     let [Change::Stage { record: staged, batch, .. }, apply] =

@@ -4,8 +4,8 @@ use kvorum_core::{Change, KeyspaceId, Record, Slot, Store as _};
 
 use super::batches::{ENTRY, stage_and_apply};
 use super::rig::{
-    KEYSPACE, all, any, both, get, header, materialised, open, put, record, rest, seeds, small,
-    sync,
+    KEYSPACE, all, any, both, get, header, materialised, no_parity, open, put, record, rest, seeds,
+    small, sync,
 };
 use super::world::World;
 use crate::log::BLOCK;
@@ -146,7 +146,7 @@ fn corrupt_value_affects_only_its_record_and_entry() {
     let [salvaged, _] = stage_and_apply(&[records[0].clone(), lost, records[2].clone()]);
     let Change::Put(salvaged) = &salvaged.flatten()[0] else { panic!("a stage is a put") };
     for case in 0..12 {
-        let options = any(case);
+        let options = no_parity(any(case));
         let staged = case & 1 == 1;
         let covered = case & 2 == 2;
         let disk = SimDisk::new();
@@ -188,7 +188,7 @@ fn corrupt_value_affects_only_its_record_and_entry() {
 fn corrupt_last_frame_is_kept_unless_possibly_torn() {
     for (len, power_cut, kept) in [(100, true, true), (3000, true, false), (3000, false, true)] {
         let disk = SimDisk::new();
-        let (mut store, _) = open(&disk, &small(), 1);
+        let (mut store, _) = open(&disk, &no_parity(small()), 1);
         put(&mut store, b"a", 1, Some(&vec![7; len])).unwrap();
         sync(&mut store);
         let (name, byte) = locate(&store, b"a", len / 2);
@@ -198,7 +198,7 @@ fn corrupt_last_frame_is_kept_unless_possibly_torn() {
         }
         disk.invert(&name, byte);
         for start in 2..4 {
-            let (store, recovery) = open(&disk, &small(), start);
+            let (store, recovery) = open(&disk, &no_parity(small()), start);
             assert_eq!((recovery.corruption, store.has_ambiguous_tail()), (None, true));
             assert_eq!(header(&store, b"a").map(|it| it.corrupt), kept.then_some(true));
         }
@@ -209,7 +209,7 @@ fn corrupt_last_frame_is_kept_unless_possibly_torn() {
 fn torn_last_frame_proves_corrupt_predecessor_durable() {
     for in_header in [false, true] {
         let disk = SimDisk::new();
-        let (mut store, _) = open(&disk, &small(), 1);
+        let (mut store, _) = open(&disk, &no_parity(small()), 1);
         for key in [b"a", b"b"] {
             put(&mut store, key, 1, Some(&[7; 3000])).unwrap();
             sync(&mut store);
@@ -220,7 +220,7 @@ fn torn_last_frame_proves_corrupt_predecessor_durable() {
         disk.invert(&name, if in_header { rotten - 1 } else { rotten + 1500 });
         disk.invert(&name, torn - 1);
         for start in 2..4 {
-            let (store, recovery) = open(&disk, &small(), start);
+            let (store, recovery) = open(&disk, &no_parity(small()), start);
             assert_eq!(recovery.corruption.is_some(), in_header);
             assert_eq!(header(&store, b"a").map(|it| it.corrupt), (!in_header).then_some(true));
         }

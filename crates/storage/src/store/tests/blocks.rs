@@ -1,6 +1,5 @@
 //! One bad block costs nothing, and a log whose end may be missing says so.
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Record, Slot, Store as _};
 
 use super::batches::stage_and_apply;
@@ -8,9 +7,11 @@ use super::rig::{KEYSPACE, all, both, open, record, rest, small, sync};
 use crate::log::{BLOCK, segment};
 use crate::{Cause, Disk as _, Options, SimDisk, Store, Survival};
 
-fn upgraded(disk: &SimDisk, options: &Options) -> Store {
+fn rested(disk: &SimDisk, options: &Options) -> Store {
+    // The second start leaves the first segment, which a checkpoint then frees.
+    drop(open(disk, options, 9));
     let (mut store, _) = open(disk, options, 1);
-    store.follow_feature_level(SEALING_LEVEL);
+    store.maintenance.checkpoints.want();
     rest(&mut store);
     store
 }
@@ -40,7 +41,7 @@ fn holds(store: &mut Store, records: &[Record]) -> bool {
 /// Frames of one to three blocks on both sides of a checkpoint that the log cannot replace. The last
 /// frame is not proved durable.
 fn filled(disk: &SimDisk, options: &Options) -> (Store, Vec<Record>) {
-    let mut store = upgraded(disk, options);
+    let mut store = rested(disk, options);
     let lens = [5000, 3000, 20].into_iter().cycle().take(6).chain([10; 120]);
     let records: Vec<_> = lens.enumerate().map(|(n, len)| numbered(n, len)).collect();
     write(&mut store, &records[6..]);
@@ -125,7 +126,7 @@ fn bad_block_is_corrected_and_segment_rewritten() {
 #[test]
 fn misdirected_block_is_detected_despite_valid_records() {
     let disk = SimDisk::new();
-    let mut store = upgraded(&disk, &small());
+    let mut store = rested(&disk, &small());
     // The first record ends with the first block.
     let len = BLOCK - crate::log::frame::HEADER - crate::log::RECORD_HEADER - 7;
     let records = [numbered(0, len), numbered(1, 10), numbered(2, len), numbered(3, 10)];
@@ -142,10 +143,11 @@ fn misdirected_block_is_detected_despite_valid_records() {
 fn segments_without_parity_are_rewritten_after_the_upgrade() {
     for options in all() {
         let disk = SimDisk::new();
-        let (mut store, _) = open(&disk, &options, 1);
+        let (mut store, _) = open(&disk, &Options { omits_parity: true, ..options.clone() }, 1);
         let records: Vec<_> = (0..8).map(|n| numbered(n, 8000)).collect();
         records.chunks(1).for_each(|frame| write(&mut store, frame));
-        store.follow_feature_level(SEALING_LEVEL);
+        drop(store);
+        let (mut store, _) = open(&disk, &options, 2);
         rest(&mut store);
         assert!(store.segments.values().all(|segment| segment.incarnation.parity));
         assert!(holds(&mut store, &records));
@@ -153,14 +155,19 @@ fn segments_without_parity_are_rewritten_after_the_upgrade() {
 }
 
 #[test]
-fn idle_checkpoint_confines_bad_block_without_parity() {
-    let options = Options { segment_bytes: 256 << 10, checkpoint_min_bytes: 1 << 30, ..small() };
+fn checkpoint_confines_bad_block_without_parity() {
+    let options = Options {
+        segment_bytes: 256 << 10,
+        checkpoint_min_bytes: 1 << 30,
+        omits_parity: true,
+        ..small()
+    };
     let disk = SimDisk::new();
     let records: Vec<_> = (0..200).map(|n| numbered(n, 150)).collect();
     write(&mut open(&disk, &options, 1).0, &records);
     // This start carries all records into its first frame.
     let (mut store, _) = open(&disk, &options, 2);
-    store.checkpoint_if_cheap();
+    store.maintenance.checkpoints.want();
     rest(&mut store);
     let name = segment::name(store.tail.segment);
     drop(store);
@@ -173,10 +180,10 @@ fn idle_checkpoint_confines_bad_block_without_parity() {
 
 #[test]
 fn tail_is_ambiguous_without_clean_close() {
-    for (options, upgrades) in all().into_iter().flat_map(|it| [(it.clone(), true), (it, false)]) {
+    for options in all() {
         let disk = SimDisk::new();
-        let mut store =
-            if upgrades { upgraded(&disk, &options) } else { open(&disk, &options, 1).0 };
+        let (mut store, _) = open(&disk, &options, 1);
+        rest(&mut store);
         assert!(!store.has_ambiguous_tail(), "a blank store has lost nothing");
         write(&mut store, &[numbered(0, 10)]);
         store.close().unwrap();
@@ -210,7 +217,7 @@ fn write_is_not_durable_without_synced_durable_lsn() {
     // The calls of a sync: write and fsync of the log, then those of the durable-LSN file.
     for call in 0..4 {
         let disk = SimDisk::new();
-        let mut store = upgraded(&disk, &options);
+        let mut store = rested(&disk, &options);
         write(&mut store, &[numbered(0, 10)]);
         let durable = store.durable();
         store.put(numbered(1, 10)).unwrap();
@@ -232,7 +239,7 @@ fn synced_durable_lsn_is_reserved_at_start() {
 fn durable_lsn_is_reserved_on_full_disk() {
     let name = crate::log::durable_lsn::NAME;
     let disk = SimDisk::new();
-    let mut store = upgraded(&disk, &small());
+    let mut store = rested(&disk, &small());
     let records: Vec<_> = (0..40).map(|n| numbered(n, 5000)).collect();
     records.chunks(1).for_each(|record| write(&mut store, record));
     rest(&mut store);
@@ -251,7 +258,7 @@ fn assert_lost_last_frame_is_corruption(cuts_power: bool) {
         for count in 1..12 {
             let disk = SimDisk::new();
             let mut store =
-                if upgrades { upgraded(&disk, &options) } else { open(&disk, &options, 1).0 };
+                if upgrades { rested(&disk, &options) } else { open(&disk, &options, 1).0 };
             let records: Vec<_> = (0..count).map(|n| numbered(n, 5000)).collect();
             let (last, earlier) = records.split_last().unwrap();
             earlier.chunks(1).for_each(|record| write(&mut store, record));
@@ -279,7 +286,7 @@ fn assert_lost_last_frame_is_corruption(cuts_power: bool) {
 fn truncated_segment_is_corrupt_if_frames_may_be_missing() {
     for (blocks_left, is_corrupt) in [(0, true), (1, true), (2, true), (4, false)] {
         let disk = SimDisk::new();
-        let mut store = upgraded(&disk, &small());
+        let mut store = rested(&disk, &small());
         write(&mut store, &[numbered(0, 10)]);
         let name = segment::name(store.tail.segment);
         let len = store.tail.offset as usize + blocks_left * BLOCK;

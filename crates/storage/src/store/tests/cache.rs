@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use kvorum_core::{KeyspaceId, Record, Slot, Store as _, Want};
 
 use super::crashes::eventful_run;
-use super::rig::{KEYSPACE, all, any, get, open, put, record, rest, seeds, small, sync};
+use super::rig::{KEYSPACE, all, any, get, no_parity, open, put, record, rest, seeds, small, sync};
 use crate::{Options, SimDisk};
 
 fn cached(options: Options) -> Options {
@@ -38,7 +38,7 @@ fn repeat_read_skips_disk_and_overwrite_invalidates() {
 #[test]
 fn scrub_finds_corruption_despite_cached_value() {
     let disk = SimDisk::new();
-    let (mut store, _) = open(&disk, &cached(small()), 1);
+    let (mut store, _) = open(&disk, &cached(no_parity(small())), 1);
     put(&mut store, b"key", 1, Some(&[7; 200])).unwrap();
     sync(&mut store);
     get(&mut store, b"key").unwrap();

@@ -2,13 +2,13 @@
 
 use kvorum_core::{Mono, Slot};
 
-use super::rig::{KEYSPACE, all, get, is_checkpoint, open, put, rest, small, sync};
+use super::rig::{KEYSPACE, all, get, is_checkpoint, no_parity, open, put, rest, small, sync};
 use crate::log::segment;
 use crate::{Disk as _, Options, SimDisk, Store, Survival};
 
 /// Every kind of store, and the segment to damage. In the second, the damage is in the first frame.
 fn cases() -> impl Iterator<Item = (Options, u32)> {
-    all().into_iter().flat_map(|options| [(options.clone(), 1), (options, 2)])
+    all().map(no_parity).into_iter().flat_map(|options| [(options.clone(), 1), (options, 2)])
 }
 
 fn checkpoint(store: &mut Store) {
@@ -147,7 +147,7 @@ fn lost_log_is_reported_again_if_checkpoint_is_lost_after_a_rebuild() {
 
 #[test]
 fn checkpoint_footer_proves_a_frame_after_the_last_block() {
-    let options = small();
+    let options = no_parity(small());
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
     put(&mut store, b"covered", 1, Some(b"value")).unwrap();

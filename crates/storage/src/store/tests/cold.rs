@@ -8,7 +8,7 @@ use kvorum_core::{
 };
 
 use super::batches::stage_and_apply;
-use super::rig::{KEYSPACE, all, get, open, put, record, rest, small, sync};
+use super::rig::{KEYSPACE, all, get, no_parity, open, put, record, rest, small, sync};
 use crate::engine::pages::{Pages, Watch};
 use crate::{Options, SimDisk, Store};
 
@@ -146,7 +146,8 @@ fn key(number: u32) -> Vec<u8> {
 /// A store with 400 keys that are only in its table, and the count of the rows that are read.
 fn cold_table() -> (Store, impl Fn() -> u64) {
     let watch = Arc::new(Watch::default());
-    let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
+    let options =
+        Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..no_parity(small()) };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
     for number in 0..400 {

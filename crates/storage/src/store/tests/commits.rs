@@ -5,7 +5,9 @@ use kvorum_core::{
     Change, Cursor, KeyspaceId, Lsn, Mono, Record, Refused, ScanLimit, Slot, Store as _, Want,
 };
 
-use super::rig::{KEYSPACE, all, get, header, is_checkpoint, open, put, record, small, sync};
+use super::rig::{
+    KEYSPACE, all, destroy, get, header, is_checkpoint, no_parity, open, put, record, small, sync,
+};
 use super::world::{Checked, check};
 use crate::{Disk as _, Options, SimDisk, Store, Survival};
 
@@ -264,7 +266,7 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
     drop(store);
     for name in disk.list().unwrap() {
         if is_checkpoint(&name) {
-            disk.invert(&name, 60);
+            destroy(&disk, &name);
         }
     }
     let (mut store, recovery) = open(&disk, options, 2);
@@ -276,7 +278,7 @@ pub(super) fn removed_for_good(options: &Options) -> Checked {
 
 #[test]
 fn relocated_records_do_not_resurrect_removed_keys() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         removed_for_good(options).unwrap();
     }
 }

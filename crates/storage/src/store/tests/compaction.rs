@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use kvorum_core::{Mono, Slot, Store as _};
 
-use super::rig::{KEYSPACE, get, open, put, small, sync};
+use super::rig::{KEYSPACE, get, no_parity, open, put, small, sync};
 use crate::log::{BLOCK, segment};
 use crate::store::work::{Purpose, Task};
 use crate::{Options, SimDisk, Store};
@@ -78,7 +78,7 @@ fn assert_cold_relocated(store: &mut Store) {
 
 #[test]
 fn only_live_records_are_read() {
-    for options in super::rig::all() {
+    for options in super::rig::all().map(no_parity) {
         let Options { segment_bytes, checkpoint_min_bytes, .. } = self::options();
         let options =
             Options { segment_bytes, checkpoint_min_bytes, scrub_bytes_per_second: 0, ..options };
@@ -98,8 +98,6 @@ fn only_live_records_are_read() {
 fn damaged_live_record_is_repaired_from_its_frame() {
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options(), 1);
-    store.follow_feature_level(kvorum_core::format::SEALING_LEVEL);
-    // The segment that is open has no parity.
     overwrite(&mut store, 1 << 20);
     put_cold(&mut store);
     let key = 700_u32.to_be_bytes();
@@ -133,7 +131,7 @@ fn segment_of_earlier_process_is_read_whole_unless_nearly_dead() {
 
 #[test]
 fn steady_overwrites_recycle_their_segments() {
-    let options = Options { checkpoint_min_bytes: 16 << 20, ..options() };
+    let options = Options { checkpoint_min_bytes: 16 << 20, ..no_parity(options()) };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     overwrite(&mut store, 36 << 20);
     let counts = overwrite(&mut store, 32 << 20);

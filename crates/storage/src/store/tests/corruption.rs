@@ -4,7 +4,8 @@
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, Store as _};
 
 use super::rig::{
-    KEYSPACE, all, any, both, get, header, is_checkpoint, open, put, record, seeds, sync,
+    KEYSPACE, all, any, both, destroy, get, header, is_checkpoint, no_parity, open, put, record,
+    seeds, sync,
 };
 use super::world::{Checked, Tolerated, World, check};
 use crate::store::work::Task;
@@ -69,8 +70,10 @@ fn used_byte(world: &mut World, is_wanted: fn(&str) -> bool) -> (String, u64) {
 fn corrupt_byte_never_causes_silent_loss() {
     let mut corrupt = 0;
     let mut markers = 0;
-    for number in seeds(150) {
-        let options = Options { scrub_bytes_per_second: u64::MAX, ..any(number / 2) };
+    // With parity few bytes matter, so most runs go without.
+    let runs = seeds(240).map(|number| (number, true)).chain(seeds(60).map(|it| (it, false)));
+    for (number, omits_parity) in runs {
+        let options = Options { scrub_bytes_per_second: u64::MAX, omits_parity, ..any(number / 2) };
         match damaged_byte(&options, number) {
             Ok(Tolerated::Corrupt) => corrupt += 1,
             Ok(Tolerated::Marker) => markers += 1,
@@ -154,14 +157,14 @@ fn marker_stands_on(disk: &SimDisk, options: &Options) -> Checked {
 
 #[test]
 fn a_marker_stands_until_the_store_is_rebuilt() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         marker_stands(options).unwrap();
     }
 }
 
 #[test]
 fn gap_in_durable_frames_reports_lost_range() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         let disk = corrupted_middle(options);
         let (store, recovery) = open(&disk, options, 2);
         let corruption = recovery.corruption.unwrap();
@@ -174,7 +177,7 @@ fn gap_in_durable_frames_reports_lost_range() {
 
 #[test]
 fn corrupt_first_frame_after_restart_is_reported() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
         put(&mut store, b"a", 1, Some(b"one")).unwrap();
@@ -189,7 +192,7 @@ fn corrupt_first_frame_after_restart_is_reported() {
 
 #[test]
 fn lost_preamble_does_not_truncate_earlier_segments() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
         for n in 1..20 {
@@ -209,7 +212,7 @@ fn lost_preamble_does_not_truncate_earlier_segments() {
 
 #[test]
 fn torn_last_frame_is_not_corruption() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
         put(&mut store, b"a", 1, Some(b"one")).unwrap();
@@ -228,7 +231,7 @@ fn torn_last_frame_is_not_corruption() {
 
 #[test]
 fn corrupt_value_errors_until_same_version_is_rewritten() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
         let slot = Slot::of(b"a");
@@ -265,7 +268,7 @@ fn compacted(store: &mut Store, keys: u64) {
 
 #[test]
 fn missing_segment_is_corruption_until_rebuild_is_durable() {
-    for options in &all() {
+    for options in &all().map(no_parity) {
         let disk = SimDisk::new();
         let (mut store, _) = open(&disk, options, 1);
         compacted(&mut store, 20);
@@ -296,7 +299,7 @@ pub(super) fn moved_never_creates(options: &Options) -> Checked {
     drop(store);
     for name in disk.list().unwrap() {
         if is_checkpoint(&name) {
-            disk.invert(&name, 60);
+            destroy(&disk, &name);
         }
     }
     let (store, recovery) = open(&disk, options, 2);
@@ -329,6 +332,10 @@ pub(super) fn checkpoint_is_read_back(options: &Options) -> Checked {
     check!(garbled, "no checkpoint was written");
     drop(store);
     disk.power_cycle(Survival::Everything);
+    // A checkpoint that was written well is whole without its parity.
+    for name in disk.list().unwrap().iter().filter(|name| name.starts_with("checkpoint-")) {
+        disk.invert(name, disk.contents(name).unwrap().len() as u64 - 4000);
+    }
     let (store, recovery) = open(&disk, options, 2);
     check!(recovery.corruption.is_none(), "{:?}", recovery.corruption);
     check!(header(&store, b"old").is_some(), "a key is lost");
@@ -394,7 +401,7 @@ pub(super) fn bad_checkpoint_is_replaced(options: &Options) -> Checked {
     rest(1 << 40);
     let newest = |names: Vec<String>| names.into_iter().rfind(|it| it.starts_with("checkpoint-"));
     let bad = newest(disk.list().unwrap()).ok_or("there is no checkpoint")?;
-    disk.invert(&bad, 60);
+    destroy(&disk, &bad);
     rest(1 << 41);
     check!(newest(disk.list().unwrap()) > Some(bad), "the bad checkpoint is still there");
     drop(store);

@@ -193,7 +193,7 @@ fn every_call_may_fail() {
             }
         }
     }
-    assert_eq!(failed_in, WRITING.into());
+    assert_eq!(failed_in, WRITING.into_iter().chain(["read"]).collect());
 }
 
 #[test]

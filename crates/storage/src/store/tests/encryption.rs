@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use kvorum_core::Mono;
 
 use super::crashes::eventful_run;
-use super::rig::{encrypted, get, open, put, seed, seeds, small, sync};
+use super::rig::{encrypted, get, no_parity, open, put, roomy, seed, seeds, small, sync};
 use super::world::{Checked, Rng, World, check};
 use super::write_once::{WriteOnce, Written};
 use crate::{Disk as _, KeyStatus, MasterKey, OpenError, Options, SimDisk, Store, Survival};
@@ -128,8 +128,10 @@ fn one_key_is_left(world: &mut World) -> Checked<KeyStatus> {
 
 #[test]
 fn data_key_rotation_completes_despite_crashes() {
-    for number in seeds(8) {
-        keys_change(&encrypted(), number).unwrap_or_else(|text| panic!("seed {number}: {text}"));
+    for options in [no_parity(encrypted()), roomy(encrypted())] {
+        for number in seeds(8) {
+            keys_change(&options, number).unwrap_or_else(|text| panic!("seed {number}: {text}"));
+        }
     }
 }
 
@@ -265,7 +267,7 @@ fn exchange(disk: &SimDisk, one: (&str, u64), other: (&str, u64)) {
 #[test]
 fn blocks_that_changed_places_are_no_blocks() {
     let disk = SimDisk::new();
-    let (mut store, _) = open(&disk, &encrypted(), 1);
+    let (mut store, _) = open(&disk, &no_parity(encrypted()), 1);
     for n in 1..40 {
         put(&mut store, &[n as u8], n, Some(&[n as u8; 3980])).unwrap();
         sync(&mut store);
@@ -275,7 +277,7 @@ fn blocks_that_changed_places_are_no_blocks() {
     for other in [("0000000001.log", 6), ("0000000002.log", 4)] {
         let image = disk.snapshot();
         exchange(&image, ("0000000001.log", 4), other);
-        let (_, recovery) = open(&image, &encrypted(), 2);
+        let (_, recovery) = open(&image, &no_parity(encrypted()), 2);
         assert!(recovery.corruption.is_some(), "{other:?}");
     }
 }

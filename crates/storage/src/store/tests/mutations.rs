@@ -8,7 +8,7 @@ use super::corruption::{
 use super::crashes::{eventful_run, every_call};
 use super::encryption::{becomes_encrypted, keys_change, nonces_are_used_once};
 use super::reservations::promises_are_kept;
-use super::rig::{encrypted, small};
+use super::rig::{encrypted, no_parity, small};
 use super::space::{deletes_go_on, fills_and_empties};
 use super::world::Checked;
 use crate::{Mutation, Options};
@@ -69,19 +69,19 @@ missed! {
 
 #[test]
 fn holes_taken_for_tails_are_noticed() {
-    assert!(marker_stands(&without(Mutation::HolesAreTails)).is_err());
+    assert!(marker_stands(&no_parity(without(Mutation::HolesAreTails))).is_err());
 }
 
 #[test]
 fn a_forgotten_marker_is_noticed() {
-    assert!(marker_stands(&without(Mutation::ForgetMarker)).is_err());
+    assert!(marker_stands(&no_parity(without(Mutation::ForgetMarker))).is_err());
 }
 
 #[test]
 fn a_marker_voided_early_is_noticed() {
     // Scrub would find the corruption too, and ask for the checkpoint that is missed here.
     let options = Options { scrub_bytes_per_second: 0, ..without(Mutation::VoidMarkerEarly) };
-    assert!(marker_stands(&options).is_err());
+    assert!(marker_stands(&no_parity(options)).is_err());
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn detects_checkpoint_read_back_from_cache() {
 
 #[test]
 fn detects_unreplaced_bad_checkpoint() {
-    assert!(bad_checkpoint_is_replaced(&without(Mutation::KeepBadCheckpoint)).is_err());
+    assert!(bad_checkpoint_is_replaced(&no_parity(without(Mutation::KeepBadCheckpoint))).is_err());
 }
 
 #[test]

@@ -67,6 +67,25 @@ pub(super) fn any(number: u64) -> Options {
     }
 }
 
+/// Segments and copies that are long enough for parity to be a small part of them, as in a server.
+pub(super) fn roomy(options: Options) -> Options {
+    Options { segment_bytes: 256 << 10, compaction_turn_bytes: 64 << 10, ..options }
+}
+
+/// Segments before version 9, which have no parity. One damaged byte is beyond repair there, and a
+/// frame of one block takes one block, so that tests can count what tiny segments hold.
+pub(super) fn no_parity(options: Options) -> Options {
+    Options { omits_parity: true, ..options }
+}
+
+/// Damages the first block of a checkpoint, and the parity that could repair it.
+pub(super) fn destroy(disk: &SimDisk, name: &str) {
+    disk.invert(name, 60);
+    if name.starts_with("checkpoint") {
+        disk.invert(name, disk.contents(name).unwrap().len() as u64 - 4000);
+    }
+}
+
 /// Whether a file is a checkpoint, or the table that takes the place of one.
 pub(super) fn is_checkpoint(name: &str) -> bool {
     name.starts_with("checkpoint") || name.starts_with("engine.")

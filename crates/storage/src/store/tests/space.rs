@@ -2,7 +2,7 @@
 
 use kvorum_core::{Intent, KeyspaceId, Lsn, Mono, Refused, Store as _};
 
-use super::rig::{all, get, open, put, record, small, sync};
+use super::rig::{all, get, no_parity, open, put, record, roomy, small, sync};
 use super::world::{Checked, check};
 use crate::store::work::{Purpose, Task};
 use crate::{Disk as _, Options, SimDisk, Store, Work};
@@ -108,7 +108,11 @@ fn disk_limit_acts_like_full_disk() {
 
 #[test]
 fn delete_reserve_survives_stalled_maintenance() {
-    let options = Options { segment_bytes: 256 << 10, max_disk_bytes: 16 * (256 << 10), ..small() };
+    let options = Options {
+        segment_bytes: 256 << 10,
+        max_disk_bytes: 16 * (256 << 10),
+        ..no_parity(small())
+    };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0u64;
     while store.stats().segments < 4 {
@@ -373,24 +377,31 @@ fn smallest_disk_survives_fill_and_delete_cycles() {
 fn deletes_reclaim_space_on_externally_filled_disk() {
     // No checkpoint is due: the first one has to find room where there is none.
     let options = Options { checkpoint_min_bytes: 1 << 30, ..small() };
-    let mut slow = Slow::new(&options, 2);
-    for n in 0..200 {
-        slow.put(n, Some(VALUE));
-        slow.turn();
+    for options in [no_parity(options.clone()), roomy(options)] {
+        let mut slow = Slow::new(&options, 2);
+        for n in 0..200 {
+            slow.put(n, Some(VALUE));
+            slow.turn();
+        }
+        while slow.store.space.spares.len() < slow.store.capacity().wanted_spares() {
+            slow.turn();
+            assert!(slow.turns < 50_000, "{:?}", slow.store.stats());
+        }
+        assert_eq!(slow.store.stats().checkpoint, Lsn(0));
+        slow.disk.set_capacity(Some(slow.store.stats().disk_bytes));
+        let keys = slow.fill(VALUE, 1).max(200);
+        slow.delete(keys, 1, keys);
+        assert!(slow.store.stats().checkpoint > Lsn(0));
+        for _ in 0..100 {
+            slow.turn();
+        }
+        assert!(slow.put(0, Some(VALUE)), "{:?}", slow.store.stats());
     }
-    slow.disk.set_capacity(Some(slow.store.stats().disk_bytes));
-    let keys = slow.fill(VALUE, 1).max(200);
-    slow.delete(keys, 1, keys);
-    assert!(slow.store.stats().checkpoint > Lsn(0));
-    for _ in 0..100 {
-        slow.turn();
-    }
-    assert!(slow.put(0, Some(VALUE)), "{:?}", slow.store.stats());
 }
 
 #[test]
 fn scattered_deletes_reclaim_space_despite_slow_maintenance() {
-    let options = Options { max_disk_bytes: 96 * (64 << 10), ..small() };
+    let options = roomy(Options { max_disk_bytes: 96 * (256 << 10), ..small() });
     for (len, in_a_turn) in [(100, 8), (8000, 1)] {
         let mut slow = Slow::new(&options, 100);
         let keys = slow.fill(&vec![5; len], in_a_turn);
@@ -504,7 +515,7 @@ fn dormant_store_accepts_deletes_on_externally_filled_disk() {
 
 #[test]
 fn dormant_store_reports_an_externally_filled_disk() {
-    let mut slow = Slow::new(&growing(small()), 1);
+    let mut slow = Slow::new(&growing(no_parity(small())), 1);
     assert!(slow.put(0, Some(VALUE)));
     (0..5000).for_each(|_| slow.turn());
     assert!(!slow.store.stats().disk_full);
@@ -522,8 +533,8 @@ fn dormant_store_reports_an_externally_filled_disk() {
 
 #[test]
 fn pressure_begins_before_writes_are_rejected() {
-    let disk = Options { max_disk_bytes: 32 * (64 << 10), ..small() };
-    for options in [disk, Options { index_limit_bytes: 20_000, ..small() }] {
+    let disk = Options { max_disk_bytes: 32 * (64 << 10), ..no_parity(small()) };
+    for options in [disk, Options { index_limit_bytes: 20_000, ..no_parity(small()) }] {
         let (mut store, _) = open(&SimDisk::new(), &options, 1);
         let mut now = 0u64;
         let mut calm = 0;
@@ -538,7 +549,7 @@ fn pressure_begins_before_writes_are_rejected() {
 
 #[test]
 fn full_disk_compaction_overlaps_checkpoints_and_frees() {
-    let options = small();
+    let options = no_parity(small());
     let disk = SimDisk::new();
     disk.set_capacity(Some(24 * u64::from(options.segment_bytes)));
     let (mut store, _) = open(&disk, &options, 1);
@@ -581,7 +592,7 @@ fn full_disk_compaction_overlaps_checkpoints_and_frees() {
 /// A full node may have few turns, since it refuses writes. One copies, and the next frees.
 #[test]
 fn nearly_dead_segments_are_freed_in_two_turns() {
-    let options = Options { max_disk_bytes: 40 * (64 << 10), ..small() };
+    let options = Options { max_disk_bytes: 40 * (64 << 10), ..no_parity(small()) };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0;
     for n in 0..1000_u64 {
@@ -617,7 +628,7 @@ fn nearly_dead_segments_are_freed_in_two_turns() {
 
 #[test]
 fn routine_checkpoints_yield_to_compaction_when_full() {
-    let options = Options { checkpoint_min_bytes: 4096, ..small() };
+    let options = Options { checkpoint_min_bytes: 4096, ..no_parity(small()) };
     let disk = SimDisk::new();
     disk.set_capacity(Some(24 * u64::from(options.segment_bytes)));
     let (mut store, _) = open(&disk, &options, 1);

@@ -5,7 +5,6 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex};
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Change, Cursor, KeyspaceId, Record, SLOTS, ScanLimit, Slot, Store as _, Want};
 
 use super::rig::{KEYSPACE, open, record, rest, small, sync};
@@ -13,7 +12,6 @@ use crate::engine::pages::{Pages, Watch};
 use crate::{Disk, Engine, EngineKind, OpenEngine, Options, SimDisk, Store};
 
 const LOCAL: KeyspaceId = KeyspaceId(0);
-const LEVELS: [u16; 2] = [SEALING_LEVEL - 1, SEALING_LEVEL];
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -59,9 +57,8 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(level: u16, keyspace: KeyspaceId) -> Rig {
+    fn new(keyspace: KeyspaceId) -> Rig {
         let mut rig = Rig::open(SimDisk::new(), keyspace, BTreeMap::new());
-        rig.store.follow_feature_level(level);
         rig.store.seed_digests(kvorum_core::digest::Seed::default());
         rig.put("{z}", 0..1, 1);
         rest(&mut rig.store);
@@ -162,55 +159,52 @@ fn key(tag: &str, n: u32) -> Vec<u8> {
 /// Runs `first` and `second` with a transaction after each, then takes every run of `width` rows
 /// back to what `first` left. The store must answer correctly or fail, and be whole after a restart.
 fn survives(keyspace: KeyspaceId, width: usize, first: fn(&mut Rig), second: fn(&mut Rig)) {
-    for level in LEVELS {
-        let mut original = Rig::new(level, keyspace);
-        first(&mut original);
-        original.flush();
-        let old = original.rows();
-        second(&mut original);
-        original.flush();
-        let new = original.rows();
-        let keys: BTreeSet<_> = old.keys().chain(new.keys()).collect();
-        let changed: Vec<_> =
-            keys.into_iter().filter(|key| old.get(*key) != new.get(*key)).collect();
-        let mut noticed = 0;
-        for page in changed.windows(width.min(changed.len())) {
-            let revert = |rig: &Rig| {
-                let written = rig.engine().write(&mut |batch| {
-                    page.iter().try_for_each(|key| match old.get(*key) {
-                        Some(value) => batch.put(key, value),
-                        None => batch.remove(key),
-                    })
-                });
-                written.unwrap();
-            };
-            for when in [When::Stopped, When::Running, When::BeforeTransaction] {
-                let case = format!("level {level}, {when:?}, rows {page:?}");
-                let mut rig = original.restart();
-                assert_eq!(rig.store.stats().corrected, 0, "an intact table is restored: {case}");
-                assert!(rig.serves(&case));
-                if when == When::BeforeTransaction {
-                    let live = rig.model.clone().into_iter().filter(|(_, it)| it.is_some());
-                    for (key, _) in live.step_by(7) {
-                        let (tag, n) = std::str::from_utf8(&key).unwrap().split_at(3);
-                        let n = n.parse().unwrap();
-                        rig.put(tag, n..n + 1, 9);
-                    }
+    let mut original = Rig::new(keyspace);
+    first(&mut original);
+    original.flush();
+    let old = original.rows();
+    second(&mut original);
+    original.flush();
+    let new = original.rows();
+    let keys: BTreeSet<_> = old.keys().chain(new.keys()).collect();
+    let changed: Vec<_> = keys.into_iter().filter(|key| old.get(*key) != new.get(*key)).collect();
+    let mut noticed = 0;
+    for page in changed.windows(width.min(changed.len())) {
+        let revert = |rig: &Rig| {
+            let written = rig.engine().write(&mut |batch| {
+                page.iter().try_for_each(|key| match old.get(*key) {
+                    Some(value) => batch.put(key, value),
+                    None => batch.remove(key),
+                })
+            });
+            written.unwrap();
+        };
+        for when in [When::Stopped, When::Running, When::BeforeTransaction] {
+            let case = format!("{when:?}, rows {page:?}");
+            let mut rig = original.restart();
+            assert_eq!(rig.store.stats().corrected, 0, "an intact table is restored: {case}");
+            assert!(rig.serves(&case));
+            if when == When::BeforeTransaction {
+                let live = rig.model.clone().into_iter().filter(|(_, it)| it.is_some());
+                for (key, _) in live.step_by(7) {
+                    let (tag, n) = std::str::from_utf8(&key).unwrap().split_at(3);
+                    let n = n.parse().unwrap();
+                    rig.put(tag, n..n + 1, 9);
                 }
-                revert(&rig);
-                match when {
-                    When::Stopped => rig = rig.restart(),
-                    When::Running => {}
-                    When::BeforeTransaction => rig.flush(),
-                }
-                let is_up = rig.scans(&case) && rig.serves(&case);
-                let mut rig = rig.restart();
-                noticed += u32::from(!is_up);
-                assert!(rig.serves(&case), "it fails again: {case}");
             }
+            revert(&rig);
+            match when {
+                When::Stopped => rig = rig.restart(),
+                When::Running => {}
+                When::BeforeTransaction => rig.flush(),
+            }
+            let is_up = rig.scans(&case) && rig.serves(&case);
+            let mut rig = rig.restart();
+            noticed += u32::from(!is_up);
+            assert!(rig.serves(&case), "it fails again: {case}");
         }
-        assert!(noticed > 0 || changed.iter().all(|key| key[0] != 2), "level {level}");
     }
+    assert!(noticed > 0 || changed.iter().all(|key| key[0] != 2));
 }
 
 #[test]

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use kvorum_core::format::SEALING_LEVEL;
 use kvorum_core::{Change, Cursor, Lsn, Mono, Refused, ScanLimit, Slot, Store as _, Want};
 
 use super::corruption::damaged_byte_of;
 use super::crashes::{eventful_run, every_call};
 use super::redb::Redb;
-use super::rig::{KEYSPACE, get, header, materialised, open, put, rest, seed, seeds, small, sync};
+use super::rig::{
+    KEYSPACE, get, header, materialised, no_parity, open, put, rest, seed, seeds, small, sync,
+};
 use super::world::Tolerated;
 use crate::engine::pages::{Pages, Watch};
 use crate::store::work::Task;
@@ -103,7 +104,7 @@ fn new_keys_are_refused_until_engine_catches_up() {
 fn slow_transaction_applies_backpressure_unless_it_fails() {
     let watch = Arc::<Watch>::default();
     let engine: Option<Arc<dyn OpenEngine>> = Some(Arc::new(Pages(Arc::clone(&watch))));
-    let options = Options { index_limit_bytes: 64 << 10, engine, ..small() };
+    let options = Options { index_limit_bytes: 64 << 10, engine, ..no_parity(small()) };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
     let mut now = 0;
     let mut taken = 0;
@@ -335,7 +336,6 @@ fn startup_reads_few_rows_of_large_table() {
     let options = Options { engine: Some(Arc::new(Pages(Arc::clone(&watch)))), ..small() };
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
-    store.follow_feature_level(SEALING_LEVEL);
     for n in 0..5000_u64 {
         put(&mut store, format!("{{a}}{n}").as_bytes(), 1, Some(b"v")).unwrap();
         if n % 50 == 0 {
@@ -361,7 +361,7 @@ fn startup_reads_few_rows_of_large_table() {
 
 #[test]
 fn segment_corruption_marks_only_affected_keys() {
-    let options = Options { scrub_bytes_per_second: u64::MAX, ..materialised() };
+    let options = no_parity(Options { scrub_bytes_per_second: u64::MAX, ..materialised() });
     let disk = SimDisk::new();
     let (mut store, _) = open(&disk, &options, 1);
     let mut now = 0;

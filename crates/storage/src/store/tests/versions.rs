@@ -1,5 +1,4 @@
-//! A format version from the future is refused, and no byte changes. A new one waits for its
-//! feature level.
+//! A format version from the future is refused, and no byte changes. An older store is migrated.
 
 use std::sync::Arc;
 
@@ -80,19 +79,16 @@ fn newest_segment_version(disk: &SimDisk) -> u8 {
 }
 
 #[test]
-fn segment_version_follows_feature_level_without_downgrade() {
+fn older_store_continues_in_the_current_version() {
     for options in all() {
         let disk = SimDisk::new();
-        for (start, level, version) in
-            [(1, 1, 8), (2, format::FEED_LEVEL, 8), (3, format::SEALING_LEVEL, 9), (4, 1, 9)]
-        {
-            let (mut store, recovery) = open(&disk, &options, start);
+        for (start, omits_parity, version) in [(1, true, 8), (2, false, format::SEGMENT.current)] {
+            let (mut store, recovery) =
+                open(&disk, &Options { omits_parity, ..options.clone() }, start);
             assert_eq!(recovery.corruption, None);
-            store.follow_feature_level(level);
-            put(&mut store, &level.to_le_bytes(), 1, Some(b"v")).unwrap();
+            put(&mut store, &start.to_le_bytes(), 1, Some(b"v")).unwrap();
             sync(&mut store);
-            assert_eq!(newest_segment_version(&disk), version, "level {level}");
-            assert_eq!(store.segments[&store.tail.segment].header.version, version);
+            assert_eq!((newest_segment_version(&disk), store.stats().keys), (version, start));
         }
     }
 }

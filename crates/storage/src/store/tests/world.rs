@@ -72,7 +72,7 @@ pub(super) struct World {
     start: u32,
     log_id: u128,
     pub(super) opens: u64,
-    /// From this start on, the store has the highest feature level.
+    /// From this start on, the store writes the current segment version.
     upgrades_at: u64,
     version: u64,
     now: Mono,
@@ -110,7 +110,7 @@ impl World {
             start: 0,
             log_id: 0,
             opens: 0,
-            upgrades_at: [u64::MAX, 1, u64::MAX, 3][number as usize % 4],
+            upgrades_at: [1, 2, 1, 3][number as usize % 4],
             version: 0,
             now: Mono(1),
             rng: Rng::new(number),
@@ -519,13 +519,14 @@ impl World {
             let disk = self.disk.clone();
             let written = Arc::clone(&self.written);
             let disk = Arc::new(WriteOnce { disk, written });
-            match Store::open(disk, self.options.clone(), seed(number)) {
+            let options = Options {
+                omits_parity: self.options.omits_parity || self.opens < self.upgrades_at,
+                ..self.options.clone()
+            };
+            match Store::open(disk, options, seed(number)) {
                 Ok((mut store, recovery)) => {
                     if !self.rng.one_in(4) {
                         store.seed_digests(SEED);
-                    }
-                    if self.opens >= self.upgrades_at {
-                        store.follow_feature_level(kvorum_core::format::SEALING_LEVEL);
                     }
                     self.store = Some(store);
                     return self.verify(&recovery);

@@ -16,6 +16,7 @@ const TRANSFER: &str = "redis.call('DECRBY', KEYS[1], ARGV[1]); redis.call('INCR
                         redis.call('RPUSH', KEYS[3], ARGV[1]); return redis.call('INCR', KEYS[4])";
 
 #[test]
+#[ignore = "slow"]
 fn snapshot_under_faults_restores_into_other_cluster_sizes() {
     let minio = Minio::start();
     let mut source = Cluster::start();

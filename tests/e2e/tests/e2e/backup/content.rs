@@ -78,6 +78,7 @@ fn populate(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn encrypted_backup_restores_all_types_into_other_engine() {
     let source = Plan::nodes(1).with("master_key", KEY).start();
     populate(&source);
@@ -112,6 +113,7 @@ fn encrypted_backup_restores_all_types_into_other_engine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_are_restored_unless_changed_in_target() {
     let secret = "0123456789abcdef0123456789abcdef-of-the-nodes";
     let start = |user: &str| {
@@ -162,6 +164,7 @@ fn users_are_restored_unless_changed_in_target() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn overwrite_requires_replace_flag_and_intact_backup() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -202,6 +205,7 @@ fn overwrite_requires_replace_flag_and_intact_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interrupted_or_killed_backup_is_never_restored() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -231,6 +235,7 @@ fn interrupted_or_killed_backup_is_never_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_values_are_restored_from_the_dump_and_the_tail() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -296,6 +301,7 @@ fn restore_previews_plan_and_keeps_replication_factor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_pauses_only_under_load() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);

@@ -30,6 +30,7 @@ fn await_answer(cluster: &Cluster, node: u32, words: &[&str], expected: &Answer)
 }
 
 #[test]
+#[ignore = "slow"]
 fn drop_and_replace_are_refused_without_replica_majority() {
     let cluster = cluster();
     let ([first, second, _], via) = create(&cluster, "strong");
@@ -60,6 +61,7 @@ fn drop_and_replace_are_refused_without_replica_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_reports_an_unconfirmed_function_fence() {
     let mut cluster = Cluster::start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -86,6 +88,7 @@ fn restore_reports_an_unconfirmed_function_fence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drop_needs_a_majority_or_the_flag() {
     let mut cluster = cluster();
     let ([first, second, _], via) = create(&cluster, "eventual");

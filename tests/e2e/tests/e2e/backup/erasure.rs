@@ -32,6 +32,7 @@ fn outcomes(node: &Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logged_restore_time_undoes_only_flush() {
     let cluster = Plan::nodes(3).with("log_level", "error").start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -75,6 +76,7 @@ fn logged_restore_time_undoes_only_flush() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logged_restore_time_undoes_drop_and_replace() {
     let cluster = Plan::nodes(1).start();
     let node = cluster.node(1);
@@ -171,6 +173,7 @@ fn script_flush_is_logged_regardless_of_source_text() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn indeterminate_script_is_logged_as_possible_flush() {
     let cluster = Plan::nodes(3).start();
     let leader = until("a leader is known", || cluster.node(1).leader_of("k"));
@@ -206,6 +209,7 @@ fn leader_logs_script_flush_before_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn listed_time_undoes_a_sharded_flush() {
     let cluster = Plan::nodes(3).with("default_partitions", "4").start();
     let location = Location::directory(&cluster).at(&cluster);

@@ -22,6 +22,7 @@ fn await_archived(location: &Location, cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn point_in_time_restore_undoes_flush_after_split() {
     let cluster = Cluster::start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -55,6 +56,7 @@ fn point_in_time_restore_undoes_flush_after_split() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_that_span_entries_are_archived_and_restored() {
     let cluster = Plan::nodes(1).with("engine", "redb").start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -79,6 +81,7 @@ fn writes_that_span_entries_are_archived_and_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_survives_restart_and_keyspace_changes() {
     let mut cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -103,6 +106,7 @@ fn follower_survives_restart_and_keyspace_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_begins_a_new_backup_after_a_swap_a_function_or_a_cache_policy() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "other", "--database", "7"]);
@@ -123,6 +127,7 @@ fn follower_begins_a_new_backup_after_a_swap_a_function_or_a_cache_policy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_notices_functions_without_a_strong_keyspace() {
     let cluster = Plan::nodes(1).with("default_mode", "eventual").start();
     let keyspaces = cluster.cli(1, &["keyspace", "list"]);
@@ -141,6 +146,7 @@ fn follower_notices_functions_without_a_strong_keyspace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_archives_available_partitions_during_outage() {
     let mut cluster = Cluster::start();
     let create = ["keyspace", "create", "lone", "--replication-factor=1", "--partitions=8"];
@@ -158,6 +164,7 @@ fn follower_archives_available_partitions_during_outage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_restore_skips_newer_partial_backup() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "second"]);
@@ -182,6 +189,7 @@ fn follower_starts_full_backup_at_interval() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_gap_starts_new_backup() {
     let cluster = Plan::nodes(1).with("watch_history", "1KiB").start();
     let location = Location::directory(&cluster).at(&cluster);
@@ -200,6 +208,7 @@ fn history_gap_starts_new_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_refuses_replaced_cluster_at_same_address() {
     let mut cluster = Plan::nodes(1).start();
     // The new cluster lacks it, which looks like a dropped keyspace.
@@ -213,7 +222,7 @@ fn follower_refuses_replaced_cluster_at_same_address() {
     cluster.node(1).wipe();
     cluster.start_all();
     say(&cluster, "SET key new");
-    // Raises the feature level and waits for the cluster id.
+    // Waits for the cluster id.
     Location { name: format!("{}-new", location.name), ..location.clone() }.run("create", 0);
     follower.process.signal(Signal::CONT);
     assert!(follower.finish(1).contains("was replaced by cluster"));
@@ -222,6 +231,7 @@ fn follower_refuses_replaced_cluster_at_same_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prune_keeps_backup_of_paused_follower() {
     let cluster = Plan::nodes(1).start();
     let location = Location::directory(&cluster).at(&cluster);

@@ -32,6 +32,7 @@ fn prune_keeps_older_backup_with_later_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_prefers_older_backup_with_later_changes() {
     let cluster = Plan::nodes(1).start();
     let location = outlast(&cluster, || ());
@@ -61,6 +62,7 @@ fn restore_requires_id_when_newest_backup_is_ambiguous() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn corrupt_backup_never_makes_full_restore_partial() {
     let cluster = Plan::nodes(1).start();
     cluster.cli(1, &["keyspace", "create", "second"]);

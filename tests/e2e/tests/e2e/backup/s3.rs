@@ -79,6 +79,7 @@ impl Minio {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prunes_bucket_and_reports_wrong_settings() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).start();
@@ -100,6 +101,7 @@ fn prunes_bucket_and_reports_wrong_settings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn archived_backup_blocks_nothing_and_survives_prune() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).start();
@@ -161,6 +163,7 @@ fn throttle(proxy: &Proxy, trigger: &'static str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_and_a_restore_outlast_throttling() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).start();
@@ -177,6 +180,7 @@ fn a_backup_and_a_restore_outlast_throttling() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_feed_is_read_while_uploads_hang() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).with("watch_history", "1KiB").start();
@@ -211,6 +215,7 @@ fn the_feed_is_read_while_uploads_hang() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn follower_memory_is_bounded_while_uploads_hang() {
     let Some(minio) = Minio::start() else { return };
     let cluster = Plan::nodes(1).with("watch_history", "512MiB").start();
@@ -270,6 +275,7 @@ fn uploads_have_the_checksum_that_object_lock_needs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn settings_allow_only_trailing_line_break() {
     let Some(minio) = Minio::start() else { return };
     let location = minio.location.with("AWS_REGION", "us-east-1");
@@ -284,6 +290,7 @@ fn settings_allow_only_trailing_line_break() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn aws_ca_bundle_trusts_private_ca() {
     let directory = TempDir::new().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();

@@ -41,6 +41,7 @@ fn assert_restores(location: &Location) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn settings_are_restored_and_overwrite_only_with_replace() {
     let cluster = Cluster::start();
     say(&cluster, "SET k v");

@@ -13,6 +13,7 @@ const GUIDE: &str = include_str!("../../../../../docs/getting-started/secure-clu
 const HOSTS: [u32; 4] = [1, 2, 3, 4];
 
 #[test]
+#[ignore = "slow"]
 fn creates_and_grows_cluster_then_replaces_admin() {
     let mut hosts = Hosts::new();
     for Step { host, command, expected } in steps() {

@@ -47,11 +47,13 @@ fn normalized(resp: &mut Resp, key: &str) -> Vec<Vec<Answer>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_type_and_encoding_of_redis_is_imported() {
     every_type_and_encoding_is_imported("redis-server");
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_type_and_encoding_of_valkey_is_imported() {
     every_type_and_encoding_is_imported("valkey-server");
 }
@@ -149,6 +151,7 @@ fn every_type_and_encoding_is_imported(program: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn corrupt_file_rejected_with_offset_before_writing() {
     if !is_installed("redis-server") {
         return;
@@ -261,6 +264,7 @@ fn empty_rdb_fails_other_empty_input_warns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn database_above_15_rejected_with_hint() {
     if !is_installed("redis-server") {
         return;

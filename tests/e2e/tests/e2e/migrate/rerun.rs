@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use super::*;
 
 #[test]
+#[ignore = "slow"]
 fn interrupted_import_reports_counts_and_resumes() {
     let cluster = Plan::nodes(1).start();
     let mut resp = cluster.node(1).resp();
@@ -44,6 +45,7 @@ fn interrupted_import_reports_counts_and_resumes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn existing_key_skipped_only_if_different() {
     let cluster = Plan::nodes(1).start();
     kvorum(&cluster, &["import", "-"], SAMPLE);

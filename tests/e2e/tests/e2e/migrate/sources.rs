@@ -122,6 +122,7 @@ fn every_command_is_repeated_after_busy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tls_cluster_addresses_verified_against_url_host() {
     if !is_installed("redis-server") {
         return;

@@ -14,6 +14,7 @@ fn of_node_2(asked: &Node, user: &str, view: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn peers_filter_their_reports_by_the_callers_grants() {
     let mut cluster = Plan::nodes(3).prepare();
     require_login(&mut cluster);

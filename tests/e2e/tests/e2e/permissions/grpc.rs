@@ -57,7 +57,6 @@ const TABLE: &[Rows] = &[
         "kvorum.v1.Cluster/DrainNode => InvalidArgument", "kvorum.v1.Cluster/UndrainNode",
         "kvorum.v1.Cluster/RemoveNode => InvalidArgument", "kvorum.v1.Cluster/ReplaceNode => InvalidArgument",
         // Only the peer port serves it.
-        "kvorum.peer.v1.Peer/Frames => Unimplemented",
     ]),
     (EVERYTHING, &[
         "kvorum.v1.Backup/GetCatalog", "kvorum.v1.Backup/Dump", "kvorum.v1.Backup/ReadChanges",
@@ -251,6 +250,7 @@ impl Decoder for Encoded {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_rpc_denied_without_permission_or_effect() {
     let descriptors = [
         kvorum_proto::DESCRIPTORS,

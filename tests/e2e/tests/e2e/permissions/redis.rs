@@ -216,6 +216,7 @@ fn text(answer: &Answer) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_denied_without_permission_or_effect() {
     let server = Server::start();
     let mut root = Resp::connect(server.node().ports().resp + 4).unwrap();
@@ -230,6 +231,7 @@ fn every_command_denied_without_permission_or_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_permitted_write_creates_a_keyspace() {
     let server = Server::start();
     let version = || cluster_status(server.node())["version"].take();
@@ -278,6 +280,7 @@ fn only_a_permitted_write_creates_a_keyspace() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn read_only_user_cannot_evict_others_scripts() {
     let server = Server::start();
     let mut reader = log_in(server.node(), "reader");

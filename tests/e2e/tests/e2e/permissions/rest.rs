@@ -125,6 +125,7 @@ fn opens_stream(port: u16, path: &str, headers: &[(&str, &str)]) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_route_denied_without_permission_or_effect() {
     let server = Server::start();
     // The call that registers a route also adds it to this document.

@@ -39,6 +39,7 @@ fn subscribe(node: &Node, user: &str) -> impl Iterator<Item = String> + use<> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn revocation_ends_only_its_users_subscription() {
     let mut server = Server::start();
     let node = server.node();
@@ -101,6 +102,7 @@ fn subscriptions_count_against_the_connection_quota() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_subscribers_share_the_client_buffer_limit() {
     let mut cluster = Plan::nodes(1).prepare();
     let node = cluster.node_mut(1);
@@ -175,6 +177,7 @@ fn stall_until_unsubscribed(node: &Node) -> TcpStream {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_subscriber_gets_an_error_when_it_resumes() {
     let server = Server::start();
     let stalled = stall_until_unsubscribed(server.node());
@@ -191,6 +194,7 @@ fn stalled_subscriber_gets_an_error_when_it_resumes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stalled_subscriber_is_disconnected() {
     let server = Server::start();
     let mut stalled = stall_until_unsubscribed(server.node());

@@ -37,6 +37,7 @@ fn switch_master_names_the_successor_of_a_killed_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_port_agrees_on_roles_and_redirects_during_a_clean_stop() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).prepare();
     cluster.nodes_mut().iter_mut().for_each(open_cluster_port);

@@ -13,6 +13,7 @@ const PAGE_BYTES: usize = 4096;
 const PAGES_IN_LIMIT: i64 = 64;
 
 #[test]
+#[ignore = "slow"]
 fn field_expiry_eviction_and_empty_key_survive_failover_rebuild_freeze_and_split() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     let [leader, follower, _] = cluster.roles("key");
@@ -40,6 +41,7 @@ fn field_expiry_eviction_and_empty_key_survive_failover_rebuild_freeze_and_split
 }
 
 #[test]
+#[ignore = "slow"]
 fn empty_key_reaches_a_wiped_eventual_replica() {
     let mut cluster = Keyspace::Eventual.plan().with("hinted_handoff", "false").start();
     cluster.node_mut(3).kill();

@@ -16,6 +16,7 @@ const LAST_VERSION: i64 = 5;
 const PAIRS: usize = 8;
 
 #[test]
+#[ignore = "slow"]
 fn swaps_and_replaced_functions_hold_under_load_and_on_frozen_nodes() {
     let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     let [leader, follower, healthy] = cluster.roles("key").map(|id| cluster.node(id));

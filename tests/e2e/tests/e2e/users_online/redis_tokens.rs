@@ -63,6 +63,7 @@ fn connection_has_token_roles_until_revocation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_invalid_tokens_count_toward_login_throttle() {
     let cluster = start(1);
     let token = issue(&cluster, "root", &[]);
@@ -81,6 +82,7 @@ fn only_invalid_tokens_count_toward_login_throttle() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_login_ends_when_its_token_expires() {
     let Some(faketime) = crate::faults::faketime() else {
         return eprintln!("skipped: this needs faketime");

@@ -3,8 +3,8 @@
 use super::*;
 use crate::copy_mark::CopyMark;
 use crate::entries::fingerprint;
+use crate::withheld_roles::placeholder;
 
-const OLD_LEVEL: u16 = SEALING_LEVEL - 1;
 const APP: &str = "\n[users.app]\nroles = ['acl:app']\n[roles.'acl:app']\ngrants = [\
     { keyspaces = '@acl', prefix = '&* +subscribe', verbs = [] },\
     { keyspaces = '@channels', verbs = ['read'] }]\n";
@@ -39,14 +39,26 @@ async fn apply_on(node: &Authenticator, change: UsersChange) {
     node.apply(Author { identity: Identity::named("admin"), from: None }, change).await.unwrap();
 }
 
+/// Marks the last copy to a file as one of a cluster below feature level 5.
+fn make_mark_early(file: &Path) {
+    let mark = CopyMark { is_early: true, ..CopyMark::find(&read(file)).unwrap() };
+    std::fs::write(file, format!("{mark}\n{}", CopyMark::strip(&read(file)))).unwrap();
+}
+
+/// Replaces the role of [`APP`] as a cluster below feature level 5 stored it.
+fn withhold(entries: &mut Entries) {
+    let role = entries.roles.get_mut("acl:app").unwrap();
+    *role = placeholder("acl:app", role);
+}
+
 #[tokio::test(start_paused = true)]
 async fn early_mark_applies_edits_once_across_upgrade() {
-    let (world, register) = at_level(OLD_LEVEL).await;
+    let (world, register) = in_cluster().await;
+    make_mark_early(&world.file());
     append(&world.file(), "[users.carl]\n");
     set_role(&world.file(), "admin");
     merge(&world.authenticator).await;
     register.0.lock().unwrap().set_roles(&[]);
-    register.0.lock().unwrap().set_level(SEALING_LEVEL);
     edit(&world.file(), |editor| editor.remove_user("carl"));
     merge(&world.authenticator).await;
     assert!(!is_admin(&committed(&register)));
@@ -55,11 +67,12 @@ async fn early_mark_applies_edits_once_across_upgrade() {
 
 #[tokio::test(start_paused = true)]
 async fn member_honors_early_mark_until_baseline_stored() {
-    let (world, register) = at_level(OLD_LEVEL).await;
+    let (world, register) = in_cluster().await;
     let cache = World::new();
     std::fs::copy(world.file(), cache.file()).unwrap();
     let node = start_on_file_of(&cache, Remote(register.clone(), NodeId::new(2)));
     apply(&world, "admin", grant("admin")).await.unwrap();
+    make_mark_early(&world.file());
     register.0.lock().unwrap().set_roles(&[]);
     Mount { node, cache }.fetch(&world).await;
     assert!(!is_admin(&committed(&register)));
@@ -131,38 +144,32 @@ async fn online_change_to_withheld_role_persists() {
             role.insert("grants".to_owned(), toml::Value::Array(Vec::new()));
         },
     ];
-    for (change, is_withheld) in changes.into_iter().flat_map(|one| [(one, true), (one, false)]) {
-        // The other case stands for a role that an older release has committed.
-        let (world, register) = at_level(if is_withheld { OLD_LEVEL } else { SEALING_LEVEL }).await;
+    for change in changes {
+        let (world, register) = in_cluster().await;
         append(&world.file(), APP);
         merge(&world.authenticator).await;
+        register.0.lock().unwrap().change(withhold);
         let expected = register.0.lock().unwrap().change(change).text();
-        for level in [OLD_LEVEL, SEALING_LEVEL] {
-            register.0.lock().unwrap().set_level(level);
-            merge(&world.authenticator).await;
-            assert_eq!(committed(&register).text(), expected, "level {level}");
-        }
+        merge(&world.authenticator).await;
+        assert_eq!(committed(&register).text(), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_back_reaches_file_with_withheld_role() {
-    let (world, register) = at_level(OLD_LEVEL).await;
+async fn withheld_role_is_put_in_force() {
+    let (world, register) = in_cluster().await;
     append(&world.file(), APP);
-    apply(&world, "admin", add("bob")).await.unwrap();
-    assert!(read(&world.file()).contains("[users.bob]"));
-    assert!(read(&world.file()).contains("+subscribe"));
-    apply(&world, "admin", UsersChange::RemoveUser("app".to_owned())).await.unwrap();
-    assert!(!read(&world.file()).contains("acl:app"));
-    register.0.lock().unwrap().set_level(SEALING_LEVEL);
     merge(&world.authenticator).await;
-    assert!(!committed(&register).roles.contains_key("acl:app"));
+    let expected = committed(&register).text();
+    assert_ne!(register.0.lock().unwrap().change(withhold).text(), expected);
+    merge(&world.authenticator).await;
+    assert_eq!(committed(&register).text(), expected);
 }
 
 #[tokio::test(start_paused = true)]
 async fn online_role_revocation_holds_until_regranted() {
     for seed in 0..16 {
-        let (world, register) = at_level(OLD_LEVEL).await;
+        let (world, register) = in_cluster().await;
         let first = Contents { text: read(&world.file()), grants: false };
         let mut model = Model {
             register,
@@ -207,11 +214,11 @@ struct Contents {
 }
 
 impl Model {
-    /// Makes an online change, edits or replaces a file, raises the level or starts a node.
+    /// Makes an online change, edits or replaces a file, or starts a node.
     async fn act(&mut self, step: u32, index: usize, draw: impl Fn(&str, usize) -> usize) {
         let file = &self.worlds[index].file();
         let file_grants = || is_admin(&Entries::parse(&read(file)).unwrap());
-        let mark_of = |text: &str| CopyMark::find(text).filter(|mark| !mark.is_early);
+        let mark_of = CopyMark::find;
         let role = ["admin", "metrics"][draw("role", 2)];
         match draw("action", 12) {
             action @ 0..=2 => {
@@ -223,8 +230,7 @@ impl Model {
                     apply_on(&self.nodes[index], add(&format!("u{step}"))).await;
                 }
                 if read(file) != self.contents[index].text {
-                    let is_early = self.register.0.lock().unwrap().snapshot.may_have_old_nodes();
-                    self.contents[index].grants = is_early && file_grants();
+                    self.contents[index].grants = false;
                 }
             }
             3 | 4 => {
@@ -237,7 +243,6 @@ impl Model {
                 set_role(file, role);
             }
             7 => {
-                self.register.0.lock().unwrap().set_level(SEALING_LEVEL);
                 append(file, &format!("[users.h{step}]\n"));
             }
             action @ (8 | 9) => {

@@ -128,17 +128,6 @@ fn messages_beyond_the_limit_are_evicted() {
 }
 
 #[test]
-fn only_live_state_needs_the_feature_level() {
-    let mut client = Client::default();
-    for state in [limits(9, 1), message("p", "a", 1)] {
-        let reply = restore(&mut client, &crafted(&[state]));
-        assert!(reply.contains("needs feature level"), "{reply}");
-    }
-    client.now_ms = NOW_MS + 101_000;
-    assert_eq!(restore(&mut client, &crafted(&[message("p", "a", 1)])), "OK");
-}
-
-#[test]
 fn xinfo_shows_idempotency_state_while_there_is_any() {
     let mut client = Client::paging(PageSizes::DEFAULT);
     client.now_ms = NOW_MS;

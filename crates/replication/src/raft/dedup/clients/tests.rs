@@ -121,7 +121,7 @@ proptest! {
 
     #[test]
     fn nothing_that_is_read_can_do_harm(bytes in collection::vec(any::<u8>(), 0..60)) {
-        let value = [&[BASE_FORMAT][..], &bytes].concat();
+        let value = [&[RAFT_CLIENTS.current][..], &bytes].concat();
         if let Ok(session) = Session::decode(value.into()) {
             let mut clients = Clients::new(MOST);
             clients.put(1, session);

@@ -1,0 +1,78 @@
+//! Commands that touch no data take effect with EXEC, like all others.
+
+use kvorum_e2e::Plan;
+use kvorum_e2e::resp::{Answer, Resp};
+
+/// The SHA-1 of the script `return(1)`.
+const SHA: &str = "930269f31393d0be681588b6ab08dccee7d6bb67";
+
+/// Sends commands, and returns the reply to the last.
+fn say(client: &mut Resp, lines: &str) -> Answer {
+    let answers = lines.split("; ").map(|line| client.say(&Vec::from_iter(line.split(' '))));
+    answers.reduce(|_, last| last).unwrap()
+}
+
+fn setting(name: &str, value: &str) -> Answer {
+    Answer::Array([name, value].map(|text| Answer::Bulk(text.into())).into())
+}
+
+#[test]
+fn setting_changes_only_if_its_transaction_runs() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let set = "CONFIG SET slowlog-max-len 7";
+    let get = "CONFIG GET slowlog-max-len";
+    for lines in [
+        format!("MULTI; {set}; DISCARD"),
+        format!("MULTI; {set}; NOSUCHCOMMAND; EXEC"),
+        format!("WATCH k; SET k v; MULTI; {set}; EXEC"),
+    ] {
+        say(client, &lines);
+        assert_eq!(say(client, get), setting("slowlog-max-len", "128"), "{lines}");
+    }
+    let replies = vec![Answer::Simple("OK".into()), setting("slowlog-max-len", "7")];
+    assert_eq!(say(client, &format!("MULTI; {set}; {get}; EXEC")), Answer::Array(replies));
+    assert_eq!(say(client, get), setting("slowlog-max-len", "7"));
+    say(client, "MULTI; SET k v; CONFIG SET slowlog-max-len 8; EXEC");
+    assert_eq!(say(client, get), setting("slowlog-max-len", "8"));
+}
+
+#[test]
+fn script_is_cached_only_if_its_transaction_runs() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let exists = format!("SCRIPT EXISTS {SHA}");
+    for command in ["SCRIPT LOAD return(1)", "EVAL return(1) 0"] {
+        say(client, &format!("SCRIPT FLUSH; MULTI; {command}; DISCARD"));
+        assert_eq!(say(client, &exists), Answer::Array(vec![Answer::Integer(0)]), "{command}");
+        let replies = say(client, &format!("MULTI; {command}; EVALSHA {SHA} 0; EXEC"));
+        assert!(
+            matches!(&replies, Answer::Array(all) if all[1] == Answer::Integer(1)),
+            "{replies:?}"
+        );
+        assert_eq!(say(client, &exists), Answer::Array(vec![Answer::Integer(1)]), "{command}");
+    }
+}
+
+#[test]
+fn queued_unwatch_keeps_the_watch() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    say(client, "WATCH k; SET k other; MULTI; UNWATCH; SET k mine; EXEC");
+    assert_eq!(say(client, "GET k"), Answer::Bulk("other".into()));
+}
+
+#[test]
+fn cluster_setting_is_refused_in_a_transaction() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    for (name, default) in [("stream-node-max-entries", "100"), ("busy-reply-threshold", "5000")] {
+        let replies = say(client, &format!("MULTI; CONFIG SET {name} 2; EXEC"));
+        let Answer::Array(replies) = replies else { panic!("{replies:?}") };
+        assert!(
+            replies[0].error().is_some_and(|text| text.contains("inside a transaction")),
+            "{replies:?}"
+        );
+        assert_eq!(say(client, &format!("CONFIG GET {name}")), setting(name, default));
+    }
+}
