@@ -11,11 +11,15 @@ dev *ARGS:
 ci *STEPS:
     .ci/run {{STEPS}}
 
+# The slow tier of the tests, or one area of it; .config/nextest.toml lists the areas.
+slow AREA="":
+    SLOW_AREA={{AREA}} .ci/run slow
+
 # Run every slow suite, or the named ones, and print one line for each (hours; some need root).
 nightly *SUITES:
     scripts/nightly.sh {{SUITES}}
 
-# What to run while writing: format, lints, tests.
+# What to run while writing: format, lints, the quick tier of the tests.
 check:
     cargo fmt --all
     cargo clippy --workspace --all-targets -- -D warnings
@@ -35,7 +39,7 @@ mutations:
 
 # Damage one bit or block of a simulated cluster's disks in each trial.
 corruption-sweep TRIALS="1000":
-    KVORUM_TRIALS={{TRIALS}} cargo test --package kvorum-sim --test sim corruption::
+    KVORUM_TRIALS={{TRIALS}} cargo test --package kvorum-sim --test sim corruption:: -- --include-ignored
 
 # Run all tests and tell how much of the product they reach (needs cargo-llvm-cov).
 coverage:
@@ -55,14 +59,14 @@ redis-suite *ARGS:
 
 # Compare the replies of redis-server 7.0 and a cluster to random commands.
 redis-differential SEEDS="100" FIRST="1":
-    KVORUM_E2E_SEEDS={{SEEDS}} KVORUM_E2E_SEED={{FIRST}} cargo test --release --package kvorum-e2e -- --nocapture differential::
+    KVORUM_E2E_SEEDS={{SEEDS}} KVORUM_E2E_SEED={{FIRST}} cargo test --release --package kvorum-e2e -- --include-ignored --nocapture differential::
 
 # Kill the leader while Celery, BullMQ and list consumers work (needs python3 and npm).
 failover JOBS="10000" KILLS="10":
     tests/e2e/clients/install.sh target/clients
     KVORUM_E2E_PYTHON="$PWD/target/clients/venv/bin/python" KVORUM_E2E_NODE_PATH="$PWD/target/clients/node_modules" \
         KVORUM_E2E_JOBS={{JOBS}} KVORUM_E2E_KILLS={{KILLS}} \
-        cargo test --release --package kvorum-e2e -- --nocapture --test-threads 1 job_queues::failovers
+        cargo test --release --package kvorum-e2e -- --include-ignored --nocapture --test-threads 1 job_queues::failovers
 
 # Check k8s/ and infra/ without a Kubernetes and without AWS (needs kubectl, helm, terraform and python3).
 deploy-check:

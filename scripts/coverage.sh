@@ -20,7 +20,8 @@ cargo build --release --workspace --bins --locked
 target="$CARGO_TARGET_DIR"
 # A test that fails spoils the figures less than none at all: they are told, then the run fails.
 status=0
-KVORUM_BIN="$target/release/kvorum" cargo test --release --workspace --locked --no-fail-fast || status=$?
+KVORUM_BIN="$target/release/kvorum" cargo test --release --workspace --locked --no-fail-fast \
+    -- --include-ignored || status=$?
 # What a process that was killed had begun to write cannot be read; the others can.
 cargo llvm-cov report --release --failure-mode all --lcov --output-path "$target/coverage.lcov"
 "$target/release/xtask" coverage "$target/coverage.lcov"

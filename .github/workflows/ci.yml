@@ -32,15 +32,34 @@ jobs:
         with:
           # Pull requests read what main has left.
           save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: .ci/run
+      - run: .ci/run --all
         env:
           # This is the directory that rust-cache saves.
           CARGO_TARGET_DIR: target
-          # Each week also: do the checkers of the simulation notice what they are there for?
-          SIM_MUTATIONS: ${{ github.event_name == 'schedule' && 'all' || '' }}
       # The fuzz targets are a workspace of their own, which .ci/run does not build.
       - if: github.event_name == 'schedule'
         run: cargo check --locked --all-features --manifest-path fuzz/Cargo.toml
+
+  # What `just slow` runs: after a merge, before a release and each week.
+  slow:
+    if: github.event_name != 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@98c8021b550208e191a6a3145459bfc9fb29c4c0 # v2.8.0
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: .ci/run slow
+        env:
+          CARGO_TARGET_DIR: target
+          # Each week also: do the checkers of the simulation notice what they are there for?
+          SIM_MUTATIONS: ${{ github.event_name == 'schedule' && 'all' || '' }}
 
   # Apple Silicon. The end-to-end tests and xtask need Linux (/proc, namespaces, cgroups).
   macos:
