@@ -40,6 +40,10 @@ impl Deferred {
         self.scripts.get(sha).map(|(source, _)| source.clone())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tunables.is_empty() && self.scripts.is_empty()
+    }
+
     /// The size of its scripts.
     pub(crate) const fn bytes(&self) -> usize {
         self.script_bytes

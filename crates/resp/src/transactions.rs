@@ -329,8 +329,10 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let flush = flush_log::action_of(&txn, call);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
     let Transaction { rows, deferred, .. } = transaction;
+    // Later commands must see the deferred effects, which are applied with the reply.
+    let step = if deferred.is_empty() { Step::Job } else { Step::Barrier };
     let job = Box::new(Exec { parts, rows, deferred, written, outcome: None });
-    Ok(Step::Job(flush_log::logged_if(call, flush, job)))
+    Ok(step(flush_log::logged_if(call, flush, job)))
 }
 
 /// Adds the transaction of one command as the next step.

@@ -55,6 +55,30 @@ fn script_is_cached_only_if_its_transaction_runs() {
 }
 
 #[test]
+fn pipelined_commands_see_the_effects_of_a_transaction() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    for (queued, after, expected) in [
+        ("EVAL return(1) 1 k", format!("EVALSHA {SHA} 0"), Answer::Integer(1)),
+        ("SCRIPT LOAD return(1)", format!("EVALSHA {SHA} 0"), Answer::Integer(1)),
+        (
+            "CONFIG SET slowlog-max-len 7",
+            "CONFIG GET slowlog-max-len".to_owned(),
+            setting("slowlog-max-len", "7"),
+        ),
+    ] {
+        say(client, "SCRIPT FLUSH");
+        let lines = ["MULTI", queued, "SET k v", "EXEC", &after];
+        for line in lines {
+            client.push(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        }
+        client.flush().unwrap();
+        let [.., last] = lines.map(|_| client.receive().unwrap());
+        assert_eq!(last, expected, "{queued}");
+    }
+}
+
+#[test]
 fn queued_unwatch_keeps_the_watch() {
     let cluster = Plan::nodes(1).start();
     let client = &mut cluster.node(1).resp();
