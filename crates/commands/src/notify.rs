@@ -199,7 +199,8 @@ mod tests {
     fn writes_that_are_rolled_back_announce_nothing() {
         let mut client = Client::default();
         client.runtime.memory = kvorum_core::RequestMemory::new(0);
-        let flood = "s=string.rep('x',2^23);redis.call('set','a',s);redis.call('set','b',s)";
+        let flood =
+            ["a", "b"].map(|key| format!("redis.call('set','{key}',('x'):rep(2^23))")).join(";");
         let script = &format!("EVAL redis.call('sadd','s','x');{flood} 0");
         check(&mut client, &[(script, ""), ("SET a 1", "new a, set a")]);
     }

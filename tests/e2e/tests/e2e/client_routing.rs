@@ -33,7 +33,6 @@ async fn use_key(client: &Client, key: &str) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn requests_follow_leader_across_failover() {
     on_both_layouts(|layout| {
         let mut cluster = Plan::nodes(3).layout(layout).start();

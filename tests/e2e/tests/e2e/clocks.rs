@@ -52,7 +52,6 @@ fn leader_clock_jump_does_not_affect_expiry() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn ttls_expire_while_log_time_is_ahead() {
     with_fake_clocks(|mut cluster| {
         let [leader, follower, _] = cluster.roles("{k}");

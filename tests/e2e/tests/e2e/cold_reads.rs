@@ -51,7 +51,6 @@ fn reads_cold_data(plan: Plan, is_strong: bool) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn misses_are_read_by_the_pool() {
     if !has_strace() {
         return eprintln!("skipped: this needs strace");

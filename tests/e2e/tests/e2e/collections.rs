@@ -76,7 +76,6 @@ fn verify(cluster: &Cluster, id: u32) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn survive_rebuild_join_split_and_restart() {
     let plan = Plan::nodes(3).layout(Layout::Unsharded);
     let plan = plan.with("max_value", "16KiB");

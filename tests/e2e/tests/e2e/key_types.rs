@@ -5,7 +5,6 @@ use kvorum_e2e::{Node, Plan, http, run, run_with};
 use serde_json::json;
 
 #[test]
-#[ignore = "slow"]
 fn every_front_end_reports_and_enforces_type() {
     let cluster = Plan::nodes(2).start();
     let node = cluster.node(3 - cluster.leader_of("k"));

@@ -8,7 +8,6 @@ use kvorum_e2e::{Layout, Load, Plan, Pulse, on_both_layouts, until};
 use crate::keyspaces::ports_without;
 
 #[test]
-#[ignore = "slow"]
 fn unsharded_keyspace_survives_successive_leader_kills() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
     for key in ["first", "second", "third"] {

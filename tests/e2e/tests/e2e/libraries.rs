@@ -28,7 +28,6 @@ fn django_cacheops_works() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn redis_exporter_has_the_series_of_its_dashboard() {
     if !is_installed("prometheus-redis-exporter") {
         return;

@@ -50,7 +50,6 @@ fn run(client: &mut Resp, numbers: Range<u32>, depth: usize, line: impl Fn(u32) 
 }
 
 #[test]
-#[ignore = "slow"]
 fn pipelined_set_logs_its_value_once() {
     let (cluster, mut client) = start(Plan::nodes(1));
     let value = "v".repeat(100);

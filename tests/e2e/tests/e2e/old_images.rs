@@ -93,7 +93,6 @@ fn restarted_image_rebuilds_when_witness_returns() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn restart_waits_for_slow_peer_despite_majority() {
     let mut cluster = Cluster::start();
     cluster.node_mut(1).kill();

@@ -20,7 +20,6 @@ fn await_serving(node: &Node) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn all_nodes_serve_despite_cut_leader_link() {
     on_both_layouts(|layout| {
         let Some(network) = Network::of(3) else {

@@ -79,7 +79,6 @@ fn flush_reclaims_space_even_with_full_leader() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn expiring_values_cycle_through_small_disk() {
     on_all_keyspaces(|keyspace| {
         let cluster = start(keyspace, &[1, 2, 3], DISK);

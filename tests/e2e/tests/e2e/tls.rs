@@ -417,6 +417,9 @@ fn cluster_secret_authenticates_plaintext_peers_and_resists_replay() {
     let tapped = listen_in(ports.grpc, &said);
     let peers = cluster.peers().replace(&ports.grpc.to_string(), &tapped.to_string());
     cluster.node_mut(1).set_flag("peers", &peers);
+    // The first call of node 1 must get through: it makes no other once node 2 has called it.
+    cluster.node_mut(2).start();
+    until("node 2 listens", || TcpStream::connect(("127.0.0.1", ports.grpc)).ok());
     cluster.start_all();
     let recorded = until("an introduction was recorded", || {
         said.lock().unwrap().pop().filter(|said| said.len() > HANDSHAKE_BYTES)
