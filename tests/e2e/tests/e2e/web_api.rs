@@ -250,7 +250,8 @@ async fn oversized_grpc(port: u16, keys: &[String]) {
 fn outcome_of_a_command_does_not_depend_on_its_key() {
     let cluster = Plan::nodes(1).start();
     for key in ["orders", "orders:executed", "orders:unknown"] {
-        let body = serde_json::json!(["XCLAIM", key, "g", "c", "0", "1-1"]).to_string();
+        let command = ["XCLAIM", key, "g", "c", "0", "1-1"];
+        let body = serde_json::json!({ "command": command }).to_string();
         let headers = [("Content-Type", "application/json")];
         let path = "/v1/keyspaces/default/command";
         let port = cluster.node(1).ports().http;
@@ -260,5 +261,6 @@ fn outcome_of_a_command_does_not_depend_on_its_key() {
             (400, Some("no")),
             "{key}"
         );
+        assert!(response.json()["detail"].as_str().unwrap().contains(key), "{key}");
     }
 }
