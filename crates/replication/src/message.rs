@@ -193,8 +193,7 @@ pub enum Status {
     Applied {
         /// Whether the key was live on the replica before.
         was_live: bool,
-        /// The version that it held before, if any. Only clients' writes learn it, from
-        /// [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+        /// The version that it held before, if any. Only clients' writes learn it.
         previous: Option<Version>,
     },
     /// The replica durably holds this newer version.

@@ -48,8 +48,7 @@ pub struct Membership {
     pub bootstrapped: BootstrapRecord,
     /// The node's data is incomplete.
     pub rebuilding: bool,
-    /// Every replica has been reset since the last loss, and records its own progress. Only from
-    /// [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+    /// Every replica has been reset since the last loss, and records its own progress.
     pub replicas_reset: bool,
     /// Another disk has served in the place of this one, and not every eventual replica has logged
     /// that yet. Only from that level on.

@@ -34,8 +34,7 @@ pub(super) struct Watermarks {
     pub(super) incarnation: Version,
     /// Something was lost that is not made good yet.
     pub(super) incomplete: bool,
-    /// It is incomplete only because another disk may have acknowledged writes in its place. Only from
-    /// [`SEALING_LEVEL`](kvorum_core::format::SEALING_LEVEL) on.
+    /// It is incomplete only because another disk may have acknowledged writes in its place.
     pub(super) stale: bool,
 }
 
