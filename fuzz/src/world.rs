@@ -81,7 +81,7 @@ impl NodeView for World {
     }
 }
 
-impl kvorum_server::fuzzing::Node for World {
+impl kvorum_api::fuzzing::Node for World {
     fn run(&self, request: &Request) -> Outcome<Reply> {
         World::run(self, request)
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use kvorum_fuzz::world::World;
-use kvorum_server::fuzzing::Rest;
+use kvorum_api::fuzzing::Rest;
 
 const OCTETS: &str = "application/octet-stream";
 

@@ -1,159 +1,25 @@
-//! The HTTP front end: REST, health, metrics, and the interfaces of the reference systems.
-//!
-//! Handlers only translate. [`api::Api`] registers each route together with its privilege and its OpenAPI entry, and
-//! schemas are derived from the body types, so the document follows the code.
+//! The administrative routes of the REST API, and the UI.
 
 mod activity;
-mod admission;
-mod api;
-mod app;
-mod batch;
 mod body;
 mod cluster;
-mod collections;
-mod command;
-mod compat;
 mod control;
 mod diagnostics;
 mod encryption;
-mod event_source;
-mod health;
-mod keys;
-mod list;
-mod measure;
-mod middleware;
-mod origin;
-mod payload;
-mod precondition;
-mod problem;
 mod quarantine;
 mod repair;
 mod replicas;
-mod schema;
-mod slashes;
-mod streamed;
-mod subscribe;
-mod text;
 mod ui;
-mod unsupported;
-mod uri;
 mod users;
-mod watch;
 
-use std::convert::Infallible;
-use std::future::Future;
-use std::sync::Arc;
+use kvorum_api::http::api::{self, Api};
+use kvorum_api::http::{app, payload, problem, schema, streamed, text, uri};
 
-use axum::Router;
-use axum::extract::Request;
-use axum::middleware::{Next, from_fn, from_fn_with_state};
-use http::HeaderValue;
-use kvorum_auth::Authenticator;
-use kvorum_node::Tracer;
-use tower::ServiceExt;
-use tower::util::MapRequest;
-
-use crate::data::Data;
-use crate::history::History;
-use crate::telemetry::Metrics;
-use crate::traces::Follower;
-use crate::watch::Watches;
-
-use api::Api;
-use app::App;
 pub use diagnostics::local_report;
-pub use event_source::MEDIA_TYPE as EVENT_STREAM;
 
-/// What a client is told that connects when too many are connected.
-pub const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: \
-                          close\r\ncontent-length: 0\r\n\r\n";
-
-/// The service that answers requests.
-pub type Rest = MapRequest<Router, fn(Request) -> Request>;
-
-/// The front end, ready to be served.
-#[derive(Clone, Debug)]
-pub struct Http {
-    router: Router,
-    data: Data,
-    history: History,
-}
-
-impl Http {
-    /// Builds the front end over `data`.
-    #[must_use]
-    pub fn new(
-        data: Data,
-        authenticator: Authenticator,
-        metrics: Metrics,
-        watches: Watches,
-    ) -> Http {
-        let (router, privileges, document) = every_route().finish(authenticator.is_required());
-        let history = History::default();
-        let app = App::new(
-            data.clone(),
-            authenticator,
-            metrics,
-            privileges,
-            document,
-            history.clone(),
-            watches,
-        );
-        let router = router
-            .fallback(problem::unknown_path)
-            .method_not_allowed_fallback(problem::wrong_method)
-            .layer(from_fn_with_state(app.clone(), middleware::run))
-            .with_state(app);
-        Http { router, data, history }
-    }
-
-    /// The same front end, which answers to these names only, addresses and those of this machine; to
-    /// any without them.
-    #[must_use]
-    pub fn called(self, names: Option<Vec<String>>) -> Http {
-        let Some(names) = names else { return self };
-        let known = from_fn_with_state(Arc::from(names), origin::refuse_other_names);
-        Http { router: self.router.layer(known), ..self }
-    }
-
-    /// The same front end, for pages of this origin as well, or of all (`*`).
-    #[must_use]
-    pub fn open_to(self, origin: Option<&HeaderValue>) -> Http {
-        let Some(origin) = origin else { return self };
-        let cors = from_fn_with_state(origin.clone(), origin::cors);
-        Http { router: self.router.layer(cors), ..self }
-    }
-
-    /// The same front end, whose requests are traced if somebody wants that.
-    #[must_use]
-    pub fn traced(self, tracer: Option<&Tracer>) -> Http {
-        let Some(tracer) = tracer else { return self };
-        let follower = Follower::new(tracer, measure::Traced);
-        let follow = move |request, next: Next| follower.clone().call(request, |it| next.run(it));
-        Http { router: self.router.layer(from_fn(follow)), ..self }
-    }
-
-    /// What answers requests, without connections.
-    pub fn router(self) -> Rest {
-        // A layer would run after routing.
-        self.router.map_request(slashes::encode as fn(Request) -> Request)
-    }
-
-    /// Records the samples of `/v1/history` for as long as it is polled.
-    pub fn sample_history(&self) -> impl Future<Output = Infallible> + use<> {
-        self.history.clone().keep(self.data.clone())
-    }
-}
-
-fn every_route() -> Api {
+/// Adds the routes.
+pub fn routes(api: Api) -> Api {
     let sections = [
-        keys::routes,
-        list::routes,
-        collections::routes,
-        command::routes,
-        batch::routes,
-        watch::routes,
-        subscribe::routes,
         cluster::routes,
         control::routes,
         replicas::routes,
@@ -163,12 +29,12 @@ fn every_route() -> Api {
         quarantine::routes,
         encryption::routes,
         users::routes,
-        health::routes,
-        compat::routes,
         ui::routes,
     ];
-    sections.into_iter().fold(Api::new(), |api, section| section(api))
+    sections.into_iter().fold(api, |api, section| section(api))
 }
 
+#[cfg(test)]
+mod permission_tests;
 #[cfg(test)]
 mod tests;

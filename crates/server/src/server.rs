@@ -4,7 +4,6 @@ mod preflight;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,15 +22,16 @@ use tokio::task::JoinSet;
 use tonic::service::Routes;
 
 use crate::certificate;
-use crate::data::Data;
 use crate::file_limit::{self, TooFewFiles};
-use crate::grpc::{Grpc, GrpcError};
-use crate::http::{self, Http};
-use crate::json::Json;
-use crate::listen::{self, ListenError};
-use crate::telemetry::{self, Metrics, TelemetryError};
+use crate::grpc;
 use crate::users;
-use crate::watch::Watches;
+use kvorum_api::data::Data;
+use kvorum_api::grpc::{Grpc, GrpcError};
+use kvorum_api::http::{self, Http};
+use kvorum_api::json::Json;
+use kvorum_api::listen::{self, ListenError};
+use kvorum_api::telemetry::{self, Metrics, TelemetryError};
+use kvorum_api::watch::Watches;
 
 use preflight::Loaded;
 
@@ -121,19 +121,9 @@ impl Signals {
 /// Runs a server until the process is told to stop (SIGTERM or SIGINT) or something fails.
 /// `announce` is called when the node serves.
 ///
-/// The future is boxed, so that all that it does is compiled with this crate, and not again with each
-/// program that runs it.
-///
 /// # Errors
 /// [`ServerError`] in one sentence.
-pub fn run(
-    config: Config,
-    announce: fn(Endpoints),
-) -> Pin<Box<dyn Future<Output = Result<(), ServerError>>>> {
-    Box::pin(serve(config, announce))
-}
-
-async fn serve(config: Config, announce: fn(Endpoints)) -> Result<(), ServerError> {
+pub async fn run(config: Config, announce: fn(Endpoints)) -> Result<(), ServerError> {
     let mut server = Server::start(&config).await?;
     let data = server.data.clone();
     let endpoints = server.endpoints;
@@ -192,14 +182,21 @@ impl Server {
             .with_redis(redis);
         let peer_services = peer_services(&node, data.clone(), &authenticator);
         let watches = Watches::new(data.clone(), authenticator.clone());
-        let grpc = Grpc::new(&data, &authenticator, peer_services, watches.clone())?;
+        let services = grpc::services(peer_services, &data, &authenticator)?;
+        let grpc = Grpc::new(&data, &authenticator, services, watches.clone())?;
         let grpc = grpc.traced(tracer.as_ref())?;
-        let http = Http::new(data.clone(), authenticator.clone(), metrics.clone(), watches.clone());
+        let http = Http::new(
+            data.clone(),
+            authenticator.clone(),
+            metrics.clone(),
+            watches.clone(),
+            crate::http::routes,
+        );
         let http = opened(http, config).traced(tracer.as_ref());
         let served = data.clone();
         let (stop, stopping) = watch::channel(false);
         let mut tasks = JoinSet::new();
-        let stopped = told(stopping.clone());
+        let stopped = Box::pin(told(stopping.clone()));
         let incoming = |name, listener, refusal, listener_kind| {
             let incoming = Incoming::new(name, listener, limit, refusal).within(&budget);
             let incoming = incoming.per_address(per_address);
@@ -209,8 +206,8 @@ impl Server {
             .closing_silently_for(http::EVENT_STREAM);
         let grpc_listener = incoming("grpc", bound.grpc, b"", ListenerKind::Grpc);
         let services = grpc.services();
-        tasks.spawn(async move { Ok(grpc.serve(grpc_listener, served, stopped).await?) });
-        let stopped = told(stopping.clone());
+        tasks.spawn(async move { Ok(grpc.serve(Box::pin(grpc_listener), served, stopped).await?) });
+        let stopped = Box::pin(told(stopping.clone()));
         tasks.spawn(async move {
             listen::serve_http(http_listener, http, services, stopped).await;
             Ok(())
@@ -218,7 +215,7 @@ impl Server {
         if let Some((listener, secret)) = bound.json {
             let json = Json::new(data.clone(), authenticator.clone(), secret);
             let listener = incoming("json", listener, b"", ListenerKind::Redis);
-            let stopped = told(stopping.clone());
+            let stopped = Box::pin(told(stopping.clone()));
             tasks.spawn(async move {
                 json.serve(listener, stopped).await;
                 Ok(())
@@ -340,7 +337,7 @@ fn redis_listeners(
 /// The services that other nodes call on the gRPC port.
 fn peer_services(node: &Node, data: Data, authenticator: &Authenticator) -> Routes {
     let diagnostics = diagnostics_service(node, authenticator.is_required(), move |kind| {
-        http::local_report(&data, kind).to_string()
+        crate::http::local_report(&data, kind).to_string()
     });
     Routes::new(introduction_service(node)).add_service(diagnostics)
 }

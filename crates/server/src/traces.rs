@@ -1,25 +1,19 @@
-//! OpenTelemetry tracing of requests.
+//! Export of OpenTelemetry traces.
 //!
 //! - [`Traces`]: built from the configuration; absent if no collector is configured.
-//! - [`calls`]: spans for gRPC and HTTP calls, possibly within a client's trace.
-//! - [`parent`]: parses `traceparent`.
 //! - [`export`]: sends the spans of calls, and those the node makes of its operations.
 //! - [`retry`]: the retry policy of exports.
 //! - [`message`]: the OTLP encoding.
 //!
 //! **Invariant:** no request waits for any of this, and without a collector none passes through it.
 
-mod calls;
 mod export;
 mod message;
-mod parent;
 mod retry;
 
 use kvorum_config::Config;
 use kvorum_node::{Spans, Tracer};
 use tonic::transport::Channel;
-
-pub use calls::{Calls, Ending, Follower};
 
 /// The tracer and its exporter.
 #[derive(Debug)]

@@ -4,11 +4,13 @@ use super::source::names_path;
 use super::{Report, Rule, Tree};
 
 /// Where generated protocol buffer types may be named.
-const GENERATED_TYPES: [&str; 8] = [
+const GENERATED_TYPES: [&str; 10] = [
     "crates/proto",
     "crates/client",
     "crates/kvorum/src/bench/etcd.rs",
-    "crates/server/src/data/report.rs",
+    "crates/api/src/data/report.rs",
+    "crates/api/src/grpc",
+    "crates/api/src/grpc.rs",
     "crates/server/src/grpc",
     "crates/server/src/grpc.rs",
     "crates/node/src/peer",
@@ -57,7 +59,7 @@ impl Rule for MetricsEmission {
     }
 
     fn check(&self, tree: &Tree, report: &mut Report) {
-        let emitters = ["kvorum-node", "kvorum-auth", "kvorum-resp", "kvorum-server"];
+        let emitters = ["kvorum-node", "kvorum-auth", "kvorum-resp", "kvorum-api", "kvorum-server"];
         for package in tree.packages() {
             if emitters.contains(&package.name.as_str()) {
                 continue;
@@ -74,7 +76,7 @@ impl Rule for MetricsEmission {
     }
 }
 
-/// The front ends of kvorum-server do not know each other.
+/// The front ends do not know each other.
 #[derive(Debug)]
 pub struct FrontEnds;
 
@@ -86,11 +88,12 @@ impl Rule for FrontEnds {
     }
 
     fn check(&self, tree: &Tree, report: &mut Report) {
-        for own in FRONT_ENDS {
-            let directory = format!("crates/server/src/{own}");
+        let crates = ["crates/api/src", "crates/server/src"];
+        for (sources, own) in crates.into_iter().flat_map(|it| FRONT_ENDS.map(|own| (it, own))) {
+            let directory = format!("{sources}/{own}");
             let root = format!("{directory}.rs");
             let inside = tree
-                .sources("crates/server/src")
+                .sources(sources)
                 .filter(|(file, _)| is_below(&file.path, &directory) || file.path == root);
             for (file, source) in inside {
                 let mut import = String::new();
@@ -101,7 +104,7 @@ impl Rule for FrontEnds {
                     });
                     if let Some(other) = other {
                         let found = format!("the front end {own} uses the front end {other}");
-                        let fix = "move what both need beside them in kvorum-server, or below it";
+                        let fix = "move what both need beside them, or below them";
                         report.add(&file.path, line, found, fix);
                     }
                 }

@@ -62,8 +62,25 @@ const ALLOWED: &[Row] = &[
         ],
     ),
     (
+        "kvorum-api",
+        &[
+            "kvorum-core",
+            "kvorum-commands",
+            "kvorum-control",
+            "kvorum-proto",
+            "kvorum-node",
+            "kvorum-auth",
+            "kvorum-tls",
+            "kvorum-config",
+            "kvorum-resp",
+            // For its feature `testing`.
+            "kvorum-replication",
+        ],
+    ),
+    (
         "kvorum-server",
         &[
+            "kvorum-api",
             "kvorum-core",
             "kvorum-commands",
             "kvorum-control",
@@ -130,7 +147,7 @@ const ALLOWED: &[Row] = &[
             "kvorum-auth",
             "kvorum-config",
             "kvorum-resp",
-            "kvorum-server",
+            "kvorum-api",
         ],
     ),
 ];

@@ -38,7 +38,8 @@ pub struct Sleeps;
 const ALLOWANCE: &str = "Sleep, because";
 
 /// Where real processes and sockets leave nothing better than polling.
-const POLLERS: [&str; 4] = ["tests/e2e/", "crates/node/", "crates/server/", "crates/kvorum/"];
+const POLLERS: [&str; 5] =
+    ["tests/e2e/", "crates/api/", "crates/node/", "crates/server/", "crates/kvorum/"];
 
 impl Rule for Sleeps {
     fn name(&self) -> &'static str {

@@ -5,7 +5,7 @@ mod quarantine;
 mod repair;
 
 use kvorum_auth::Privilege;
-use kvorum_core::{CachePolicy, Keyspace, Layout, Mono, NodeId, PartitionId};
+use kvorum_core::{Layout, Mono, NodeId, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, PendingHints, Serving, Status};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
@@ -15,16 +15,7 @@ use tonic::{Request, Response};
 use super::RpcResult;
 use super::caller::{Caller, Gate};
 use super::status::refuse;
-
-/// What a method of this service needs.
-pub(super) fn privilege(method: &str) -> Privilege {
-    match method {
-        "Status" | "ListNodes" | "ListKeyspaces" | "Layout" | "Route" => Privilege::User,
-        "RepairStatus" => Privilege::Metrics,
-        "ListQuarantined" | "GetQuarantined" | "KeyStatus" => Privilege::Insight,
-        _ => Privilege::Admin,
-    }
-}
+use kvorum_api::grpc::keyspace::keyspace;
 
 /// The service.
 #[derive(Debug)]
@@ -96,7 +87,7 @@ impl Admin for AdminService {
         _: Request<v1::ListKeyspacesRequest>,
     ) -> RpcResult<v1::ListKeyspacesResponse> {
         let layout = self.gate.data.layout().map_err(refuse)?;
-        let keyspaces = crate::data::listed(&layout)
+        let keyspaces = kvorum_api::data::listed(&layout)
             .map(|one| keyspace(&layout, one, self.gate.data.cache_policy(one.id)))
             .collect();
         Ok(Response::new(v1::ListKeyspacesResponse { keyspaces }))
@@ -286,27 +277,6 @@ fn partition_health(health: PartitionHealth) -> v1::PartitionHealth {
 
 fn led(led: &Led) -> v1::Led {
     v1::Led { keyspace: led.keyspace.clone(), partitions: number(led.partitions) }
-}
-
-pub(super) fn keyspace(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> v1::Keyspace {
-    let policy = layout.placement(keyspace.placement).map(|own| own.regions.clone());
-    let policy = policy.unwrap_or_default();
-    v1::Keyspace {
-        regions: policy.replicas.into_iter().map(|(name, count)| (name, count.into())).collect(),
-        leader_region: policy.leader,
-        max_size: cache.max_bytes,
-        eviction: cache.eviction.order().map(|_| cache.eviction.name().to_owned()),
-        id: keyspace.id.0,
-        name: keyspace.name.clone(),
-        mode: keyspace.mode.to_string(),
-        read_consistency: keyspace.read.to_string(),
-        write_consistency: keyspace.write.to_string(),
-        partitions: number(layout.partitions(keyspace.id).count()),
-        replication_factor: layout
-            .placement(keyspace.placement)
-            .map_or(0, |own| own.replication.into()),
-        database: keyspace.database.map(u32::from),
-    }
 }
 
 fn partition(layout: &Layout, status: &Status, partition: PartitionId) -> Option<v1::Partition> {

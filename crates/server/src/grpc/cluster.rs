@@ -1,7 +1,6 @@
 //! `kvorum.v1.Cluster`.
 
-use kvorum_auth::{Author, Privilege};
-use kvorum_core::{Error, Outcome};
+use kvorum_auth::Author;
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::cluster_server::Cluster;
 use tonic::{Request, Response, Status};
@@ -9,15 +8,8 @@ use tonic::{Request, Response, Status};
 use super::RpcResult;
 use super::caller::Gate;
 use super::status::refuse;
-use crate::data::{Change, KeyspaceSettings};
-
-/// What a method of this service needs.
-pub(super) fn privilege(method: &str) -> Privilege {
-    match method {
-        "GetClusterStatus" | "CanStop" => Privilege::User,
-        _ => Privilege::Admin,
-    }
-}
+use kvorum_api::data::Change;
+use kvorum_api::grpc::keyspace::settings;
 
 /// The service.
 #[derive(Debug)]
@@ -120,29 +112,4 @@ impl Cluster for ClusterService {
             self.open(request)?;
         self.run(author, Change::DropKeyspace { name, accept_data_loss }, dry_run).await
     }
-}
-
-pub(super) fn settings(request: &v1::KeyspaceRequest) -> Outcome<KeyspaceSettings> {
-    let database = match (request.database, request.no_database) {
-        (Some(_), true) => return Err(Error::invalid("database conflicts with no_database")),
-        (None, false) => None,
-        (number, _) => Some(number),
-    };
-    let regions = match (request.regions.is_empty(), request.no_regions) {
-        (false, true) => return Err(Error::invalid("regions conflicts with no_regions")),
-        (true, false) => None,
-        _ => Some(request.regions.clone().into_iter().collect()),
-    };
-    Ok(KeyspaceSettings {
-        regions,
-        leader_region: request.leader_region.clone().map(Some),
-        max_size: request.max_size,
-        eviction: request.eviction.clone(),
-        mode: request.mode.clone(),
-        replication_factor: request.replication_factor,
-        partitions: request.partitions,
-        read_consistency: request.read_consistency.clone(),
-        write_consistency: request.write_consistency.clone(),
-        database,
-    })
 }

@@ -22,8 +22,11 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::*;
-use crate::backend::memory::Memory;
-use crate::watch::Watches;
+use kvorum_api::backend::memory::Memory;
+use kvorum_api::grpc::{Grpc, MIN_MESSAGE};
+use kvorum_api::watch::Watches;
+use tokio_stream::StreamExt;
+use tower::ServiceExt;
 
 /// A front end on a port of its own.
 pub struct Served {
@@ -44,7 +47,8 @@ impl Served {
         let memory = Memory::new();
         let data = Data::new(Arc::clone(&memory) as Arc<_>, "default");
         let watches = Watches::new(data.clone(), authenticator.clone());
-        let grpc = Grpc::new(&data, authenticator, Routes::default(), watches).unwrap();
+        let services = services(Routes::default(), &data, authenticator).unwrap();
+        let grpc = Grpc::new(&data, authenticator, services, watches).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (stop, stopped) = oneshot::channel();
@@ -55,7 +59,7 @@ impl Served {
             counted.fetch_add(1, Ordering::Relaxed);
             accepted
         });
-        let done = tokio::spawn(grpc.serve(incoming, data, stopped));
+        let done = tokio::spawn(grpc.serve(Box::pin(incoming), data, Box::pin(stopped)));
         let address = format!("http://127.0.0.1:{port}");
         let channel = Channel::from_shared(address).unwrap().connect().await.unwrap();
         Served { memory, channel, connections, stop, done }
@@ -316,7 +320,7 @@ fn kept(version: Version) -> Quarantined {
 
 #[tokio::test]
 async fn metrics_count_calls_by_known_method() {
-    let metrics = crate::telemetry::Metrics::of_process().unwrap();
+    let metrics = kvorum_api::telemetry::Metrics::of_process().unwrap();
     let served = Served::start().await;
     let mut health = HealthClient::new(served.channel.clone());
     health.check(HealthCheckRequest::default()).await.unwrap();
@@ -342,7 +346,7 @@ async fn services_accept_gzip_up_to_size_limit() {
     for (path, _) in DESCRIPTORS.into_iter().flat_map(|set| kvorum_proto::methods(set).unwrap()) {
         let request = http::Request::post(&path).header("grpc-encoding", "gzip");
         let response =
-            grpc.router.clone().oneshot(request.body(axum::body::Body::empty()).unwrap());
+            grpc.services().router.oneshot(request.body(axum::body::Body::empty()).unwrap());
         // This header comes with the refusal of an encoding.
         assert_eq!(response.await.unwrap().headers().get("grpc-accept-encoding"), None, "{path}");
     }

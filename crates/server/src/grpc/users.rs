@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kvorum_auth::{Authenticator, Privilege, RoleGrant, UsersChange};
+use kvorum_auth::{Authenticator, RoleGrant, UsersChange};
 use kvorum_core::{Error, Outcome};
 use kvorum_proto::kvorum::v1;
 use kvorum_proto::kvorum::v1::change_users_request::Change;
@@ -12,9 +12,6 @@ use tonic::{Request, Response};
 use super::RpcResult;
 use super::caller::Gate;
 use super::status::{refuse, refuse_users};
-
-/// Whoever manages users can give themselves any permission.
-pub(super) const PRIVILEGE: Privilege = Privilege::Everything;
 
 /// The longest wait for the metadata quorum, after which a client should try another node.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);

@@ -14,9 +14,9 @@ use super::body;
 use super::problem::Problem;
 use super::text;
 use super::uri::Query;
-use crate::data::Data;
-use crate::history::{Load, Resolution};
-use crate::log_tail::{LINES, Line, TAIL};
+use kvorum_api::data::Data;
+use kvorum_api::history::{Load, Resolution};
+use kvorum_api::log_tail::{LINES, Line, TAIL};
 
 /// How many lines of the log are answered unless the client says otherwise, and at most.
 const DEFAULT_LINES: u64 = 200;
@@ -96,7 +96,7 @@ async fn show_history(
         }
     };
     let samples = app.history().after(resolution, query.number("after")?.unwrap_or_default());
-    let sample = |sample: &crate::history::Sample| {
+    let sample = |sample: &kvorum_api::history::Sample| {
         let nodes = sample.nodes.iter().map(|(id, one)| (id.to_string(), load(one)));
         body::Sample { at_ms: sample.at_ms, nodes: nodes.collect() }
     };
@@ -231,12 +231,12 @@ mod tests {
     use kvorum_node::MemberState;
     use serde_json::json;
 
-    use super::super::tests::Page;
-    use crate::backend::memory::WALL_MS;
+    use super::super::tests::page;
+    use kvorum_api::backend::memory::WALL_MS;
 
     #[tokio::test]
     async fn problems_include_suggested_command() {
-        let page = Page::new();
+        let page = page();
         let well = page.get("/v1/problems").await.json();
         assert_eq!((&well["node"], &well["problems"]), (&json!(1), &json!([])));
         page.memory.change_status(|status| {
@@ -253,7 +253,7 @@ mod tests {
 
     #[tokio::test]
     async fn reports_binary_hot_keys_and_slow_requests() {
-        let page = Page::new();
+        let page = page();
         let activity = page.get("/v1/activity").await.json();
         let hot = json!({ "keyspace": "default", "key_base64": "/2hvdA==", "per_second": 70 });
         assert_eq!(activity["hot_keys"], json!([hot]));
@@ -267,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn log_accepts_cursor_and_rejects_invalid_filters() {
-        let page = Page::new();
+        let page = page();
         let log = page.get("/v1/log?level=warn&text=nobody+says+this&after=0&limit=5").await;
         assert_eq!((log.status, &log.json()["lines"]), (StatusCode::OK, &json!([])));
         for wrong in ["level=loud", "limit=0", "limit=1001", "after=x", "lines=3"] {

@@ -42,7 +42,7 @@ async fn list_nodes(State(app): State<App>) -> Json<body::Nodes> {
 
 async fn list_keyspaces(State(app): State<App>) -> Result<Json<body::Keyspaces>, Problem> {
     let layout = app.data().layout()?;
-    let keyspaces = crate::data::listed(&layout)
+    let keyspaces = kvorum_api::data::listed(&layout)
         .map(|one| keyspace(&layout, one, app.data().cache_policy(one.id)))
         .collect();
     Ok(Json(body::Keyspaces { keyspaces }))

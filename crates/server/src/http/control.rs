@@ -14,8 +14,8 @@ use super::app::App;
 use super::payload::Payload;
 use super::problem::Problem;
 use super::uri::{Path, Query};
-use crate::data::report::{ClusterStatus, Plan, StopCheck};
-use crate::data::{Change, Data};
+use kvorum_api::data::report::{ClusterStatus, Plan, StopCheck};
+use kvorum_api::data::{Change, Data};
 
 const JSON: &str = "application/json";
 

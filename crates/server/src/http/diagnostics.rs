@@ -20,7 +20,7 @@ use super::app::{App, Caller};
 use super::body;
 use super::problem::Problem;
 use super::uri::Query;
-use crate::data::Data;
+use kvorum_api::data::Data;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENT_PEERS: usize = 32;
@@ -175,13 +175,13 @@ async fn fetch(data: &Data, member: &NodeStatus, kind: ReportKind) -> Result<Val
 mod tests {
     use tracing_subscriber::layer::SubscriberExt;
 
-    use super::super::tests::Page;
+    use super::super::tests::page;
     use super::*;
-    use crate::log_tail::{TAIL, TailLayer};
+    use kvorum_api::log_tail::{TAIL, TailLayer};
 
     #[tokio::test]
     async fn missing_reports_are_explained_per_node() {
-        let page = Page::new();
+        let page = page();
         page.memory.change_status(|status| {
             status.nodes[1].advertised.build.clear();
             status.nodes[2].standing = MemberState::Down;
@@ -198,7 +198,7 @@ mod tests {
             tracing::subscriber::set_default(tracing_subscriber::registry().with(TailLayer(&TAIL)));
         let write = |count| (0..count).for_each(|number| tracing::warn!("paged {number}"));
         write(250);
-        let page = Page::new();
+        let page = page();
         page.memory.change_status(|status| {
             status.nodes.resize(100, status.nodes[2].clone());
         });

@@ -13,7 +13,7 @@ use super::problem::Problem;
 use super::streamed::StreamedJson;
 use super::text;
 use super::uri::{Path, Query};
-use crate::data::QuarantinedRecord;
+use kvorum_api::data::QuarantinedRecord;
 
 /// Where all of them are.
 const ALL: &str = "/v1/repair/quarantine";
@@ -143,9 +143,9 @@ mod tests {
     use kvorum_core::{Header, Hlc, KeyspaceId, Slot, ValueType, Writer};
     use kvorum_node::{Cause, Quarantined};
 
-    use super::super::tests::Page;
+    use super::super::tests::{page, page_with_users};
     use super::*;
-    use crate::backend::memory::WALL_MS;
+    use kvorum_api::backend::memory::WALL_MS;
 
     fn version(count: u64) -> Version {
         Version { hlc: Hlc(count), writer: Writer(1) }
@@ -179,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn lists_records_in_pages_and_shows_values() {
-        let page = Page::new();
+        let page = page();
         for record in
             [kept(1, b"a", Some("one")), kept(2, b"\xff", Some("two")), kept(3, b"c", None)]
         {
@@ -206,7 +206,7 @@ mod tests {
     #[tokio::test]
     async fn keys_and_values_are_hidden_without_data_permission() {
         let world = World::new();
-        let page = Page::with_users(&world.authenticator);
+        let page = page_with_users(&world.authenticator);
         page.memory.set_aside(kept(1, b"a", Some("one")));
         let send = async |user: &str, uri: &str| {
             page.send("GET", uri, &[("authorization", &basic(user, "password"))], "").await
@@ -222,7 +222,7 @@ mod tests {
 
     #[tokio::test]
     async fn restore_rewrites_key_and_removes_record() {
-        let page = Page::new();
+        let page = page();
         page.memory.set_aside(kept(1, b"a", Some("old")));
         let restored = page.json("POST", &path(1, "/restore"), &json!(null)).await.json();
         let found = page.get("/v1/keyspaces/eventual/keys/a").await.json();
@@ -234,7 +234,7 @@ mod tests {
 
     #[tokio::test]
     async fn restore_rejects_expired_corrupt_and_unconfirmed_overwrite() {
-        let page = Page::new();
+        let page = page();
         let mut expired = kept(1, b"a", Some("old"));
         expired.header.expire_ms = WALL_MS;
         let mut lost = kept(2, b"a", Some("old"));
@@ -257,7 +257,7 @@ mod tests {
 
     #[tokio::test]
     async fn failed_restore_write_keeps_record() {
-        let page = Page::new();
+        let page = page();
         page.memory.set_aside(kept(1, b"a", Some("old")));
         page.memory.fail_with(Error::Unavailable { need: 2, live: 1 });
         let failed = page.json("POST", &path(1, "/restore?replace=true"), &json!(null)).await;
@@ -267,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn drops_one_record_or_explicitly_all() {
-        let page = Page::new();
+        let page = page();
         for count in 1..=3 {
             page.memory.set_aside(kept(count, b"a", Some("old")));
         }

@@ -12,7 +12,7 @@ use super::app::App;
 use super::body;
 use super::problem::Problem;
 use super::uri::Query;
-use crate::data::{KeyspaceStatus, PeerStatus};
+use kvorum_api::data::{KeyspaceStatus, PeerStatus};
 
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::{Admin, Metrics};

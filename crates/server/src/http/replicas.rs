@@ -10,7 +10,7 @@ use super::body;
 use super::cluster::keyspace;
 use super::problem::Problem;
 use super::uri::{Path, Query};
-use crate::data::ReplicaState;
+use kvorum_api::data::ReplicaState;
 
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
@@ -81,11 +81,11 @@ mod tests {
     use kvorum_node::MemberState;
     use serde_json::json;
 
-    use super::super::tests::Page;
+    use super::super::tests::page;
 
     #[tokio::test]
     async fn each_replica_tells_its_version_or_why_not() {
-        let page = Page::new();
+        let page = page();
         let key = "/v1/keyspaces/eventual/keys/k";
         let version = page.json("PUT", key, &json!({ "value": "hello" })).await.json();
         page.memory.change_status(|status| status.nodes[2].standing = MemberState::Suspect);
@@ -106,7 +106,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_keyspace_tells_how_many_keys_it_has() {
-        let page = Page::new();
+        let page = page();
         for key in ["a", "b"] {
             let key = format!("/v1/keyspaces/eventual/keys/{key}");
             page.json("PUT", &key, &json!({ "value": "v" })).await;

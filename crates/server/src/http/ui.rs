@@ -114,12 +114,12 @@ fn serve(name: &str, headers: &HeaderMap) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::Page;
+    use super::super::tests::page;
     use super::*;
 
     #[tokio::test]
     async fn the_page_names_files_that_never_change() {
-        let server = Page::new();
+        let server = page();
         let page = server.get("/ui/").await;
         assert_eq!((page.status, page.header("cache-control")), (StatusCode::OK, "no-cache"));
         assert!(page.header("content-security-policy").contains("default-src 'none'"));
@@ -141,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn root_redirects_only_browsers() {
-        let server = Page::new();
+        let server = page();
         let browser = server.send("GET", "/", &[("Accept", "text/html,*/*;q=0.8")], "").await;
         assert_eq!(browser.header("location"), "/ui/");
         let program = server.get("/").await;

@@ -1,13 +1,8 @@
 //! Users, roles and tokens: `/v1/users`, `/v1/roles`, `/v1/tokens`, `/v1/whoami`.
 
-use std::convert::Infallible;
-
 use axum::Json;
-use axum::extract::{FromRequestParts, State};
-use http::request::Parts;
-use kvorum_auth::{
-    Author, EditError, Privilege, RoleGrant, User, UsersChange, UsersError, client_of,
-};
+use axum::extract::State;
+use kvorum_auth::{Author, EditError, Privilege, RoleGrant, User, UsersChange, UsersError};
 use kvorum_core::{Error, Permissions};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -63,15 +58,6 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Post, "/v1/roles/{role}/grants", Everything, add_grant, &grant)
         .route(Verb::Delete, "/v1/roles/{role}/grants", Everything, remove_grant, &ungrant)
         .route(Verb::Delete, "/v1/tokens/{id}", Everything, revoke_token, &revoke)
-}
-
-impl FromRequestParts<App> for Author {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Author, Infallible> {
-        let Caller(identity) = Caller::from_request_parts(parts, app).await?;
-        Ok(Author { identity, from: client_of(&parts.extensions) })
-    }
 }
 
 #[derive(Deserialize, JsonSchema)]

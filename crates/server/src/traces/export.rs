@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use super::{Traces, retry};
-use crate::data::Data;
+use kvorum_api::data::Data;
 
 const RETRIES: &str = "kvorum_span_export_retries_total";
 

@@ -4,7 +4,7 @@ use kvorum_core::{Error, Outcome, Version};
 use kvorum_proto::convert;
 use kvorum_proto::kvorum::v1;
 
-use crate::data::QuarantinedRecord;
+use kvorum_api::data::QuarantinedRecord;
 
 /// A record without its value.
 pub(super) fn listed(one: &QuarantinedRecord) -> v1::Quarantined {

@@ -6,7 +6,7 @@ use kvorum_core::NodeId;
 use kvorum_proto::kvorum::v1;
 
 use super::number;
-use crate::data::{KeyspaceStatus, PeerStatus, RepairStatus};
+use kvorum_api::data::{KeyspaceStatus, PeerStatus, RepairStatus};
 
 pub(super) fn status(status: RepairStatus) -> v1::RepairStatusResponse {
     v1::RepairStatusResponse {

@@ -1,12 +1,12 @@
-//! Request bodies of the control plane. Its responses are in [`crate::data::report`].
+//! Request bodies of the control plane. Its responses are in [`kvorum_api::data::report`].
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
-use crate::data::KeyspaceSettings;
 use crate::http::schema;
+use kvorum_api::data::KeyspaceSettings;
 
 /// Settings of a keyspace. Absent ones take their default or stay unchanged.
 #[derive(Deserialize, JsonSchema)]

@@ -4,7 +4,8 @@ use axum::http::StatusCode;
 use kvorum_auth::testing::{World, basic};
 use serde_json::{Value, json};
 
-use super::super::tests::{Answer, Page};
+use super::super::tests::page_with_users;
+use kvorum_api::http::testing::{Answer, Page};
 
 /// Asks as a user whose password is "password" unless the name says otherwise.
 async fn ask(page: &Page, who: &str, method: &str, uri: &str, body: Value) -> Answer {
@@ -24,7 +25,7 @@ const OTHER: &str = "/v1/keyspaces/default/keys/bob:1";
 #[tokio::test]
 async fn added_user_logs_in_immediately_with_roles() {
     let world = World::new();
-    let page = Page::with_users(&world.authenticator);
+    let page = page_with_users(&world.authenticator);
     let new = json!({ "roles": ["ann"], "password": "new secret" });
     let added = ask(&page, "admin", "PUT", "/v1/users/eva", new.clone()).await;
     assert_eq!(added.status, StatusCode::OK);
@@ -72,7 +73,7 @@ async fn added_user_logs_in_immediately_with_roles() {
 #[tokio::test]
 async fn listing_users_requires_full_permissions() {
     let world = World::new();
-    let page = Page::with_users(&world.authenticator);
+    let page = page_with_users(&world.authenticator);
     let operator = json!({ "roles": ["operator"], "password": "password" });
     let added = status(&page, "admin", "PUT", "/v1/users/op", operator).await;
     assert_eq!(added, StatusCode::OK);
@@ -98,7 +99,7 @@ async fn listing_users_requires_full_permissions() {
 #[tokio::test]
 async fn rejected_change_gives_reason_and_changes_nothing() {
     let world = World::new();
-    let page = Page::with_users(&world.authenticator);
+    let page = page_with_users(&world.authenticator);
     let before = std::fs::read_to_string(world.file()).unwrap();
     for (method, uri, body, code, why) in [
         ("PUT", "/v1/users/eva", json!({ "roles": ["x"] }), 400, "there is no role"),
@@ -118,7 +119,7 @@ async fn rejected_change_gives_reason_and_changes_nothing() {
         assert!(detail.contains(why), "{detail}");
     }
     assert_eq!(std::fs::read_to_string(world.file()).unwrap(), before);
-    let open = Page::new();
+    let open = super::super::tests::page();
     assert_eq!(open.get("/v1/users").await.status, StatusCode::CONFLICT);
     let nobody = json!({ "user": null, "may_administer": true, "may_change_users": false });
     assert_eq!(open.get("/v1/whoami").await.json(), nobody);
@@ -127,7 +128,7 @@ async fn rejected_change_gives_reason_and_changes_nothing() {
 #[tokio::test]
 async fn a_token_works_until_it_is_revoked() {
     let world = World::new();
-    let page = Page::with_users(&world.authenticator);
+    let page = page_with_users(&world.authenticator);
     let issued = ask(&page, "admin", "POST", "/v1/users/ann/tokens", json!({ "ttl_s": 60 })).await;
     let issued = issued.json();
     let bearer = format!("Bearer {}", issued["token"].as_str().unwrap());
@@ -147,7 +148,7 @@ async fn a_token_works_until_it_is_revoked() {
 #[tokio::test]
 async fn grants_and_roles_are_added_and_revoked() {
     let world = World::new();
-    let page = Page::with_users(&world.authenticator);
+    let page = page_with_users(&world.authenticator);
     let grant = json!({ "keyspaces": "*", "prefix": "bob:", "verbs": ["read"] });
     let revoke = "/v1/roles/bob/grants?keyspaces=*&prefix=bob:&verbs=read";
     for (method, uri, body, expected, read) in [
@@ -174,7 +175,7 @@ async fn grants_and_roles_are_added_and_revoked() {
 #[tokio::test]
 async fn token_revocation_covers_user_and_is_idempotent() {
     let world = World::new();
-    let page = Page::with_users(&world.authenticator);
+    let page = page_with_users(&world.authenticator);
     let issued = ask(&page, "admin", "POST", "/v1/users/ann/tokens", json!({ "ttl_s": 60 })).await;
     let bearer = format!("Bearer {}", issued.json()["token"].as_str().unwrap());
     assert_eq!(status(&page, "admin", "DELETE", "/v1/users/ann/tokens", json!(null)).await, 200);
