@@ -26,7 +26,7 @@ x-node: &node
 x-settings: &settings
   KVORUM_PEERS: ${KVORUM_PEERS:-node1:50051,node2:50051,node3:50051}
   KVORUM_DEFAULT_PARTITIONS: ${KVORUM_DEFAULT_PARTITIONS:-}
-  KVORUM_SHOWCASE: "true"
+  KVORUM_SHOWCASE: ${KVORUM_SHOWCASE:-false}
   KVORUM_AUTH: required
   KVORUM_USERS_FILE: /secrets/users.toml
   KVORUM_JWT_SECRET_FILE: /secrets/token.secret
@@ -46,7 +46,8 @@ services:
     build:
       context: .
       dockerfile: deploy/docker/Dockerfile
-    command: secrets --dir /secrets --authority /authority --gateway gateway node1 node2 node3 node4
+    # Its first run permits node1 to create the cluster.
+    command: secrets --dir /secrets --authority /authority --bootstrap /data --gateway gateway node1 node2 node3 node4
     environment:
       KVORUM_USERS_FILE: /secrets/users.toml
     healthcheck:
@@ -55,6 +56,7 @@ services:
     volumes:
       - secrets:/secrets
       - authority:/authority
+      - node1:/data
 
   node1:
     <<: *node

@@ -8,7 +8,8 @@ k8s/secrets.sh [--cert-manager] DIR [HOST...]
 
 DIR then holds the authority of the cluster, which stays there, certificates, secrets, and users.toml
 with the users admin and metrics. What is there is kept; the same command again renews certificates.
-Add users with \`kvorum user add --users-file DIR/users.toml\`, and run it again.
+Add users with \`kvorum user add --users-file DIR/users.toml\`, and run it again. Its first
+run also permits the nodes to create their cluster during the next hour.
 
   HOST             a further name under which clients reach the nodes; name it each time
   --cert-manager   print no certificates: cert-manager makes them (components/cert-manager)
@@ -63,6 +64,14 @@ make_secrets() {
     secret kv-secrets Opaque "${files[@]}"
 }
 
+# The nodes may create their cluster only during the hour after its secrets were made.
+make_bootstrap_permission() {
+    if [[ ! -e "$dir/cluster.secret" ]]; then
+        TZ=UTC printf '%(%FT%TZ)T' $(($(date +%s) + 3600)) >"$dir/bootstrap"
+    fi
+    [[ ! -e "$dir/bootstrap" ]] || secret kv-bootstrap Opaque KVORUM_BOOTSTRAP=bootstrap
+}
+
 make_certificates() {
     local n service="kv,kv.$namespace,kv.$namespace.svc,kv.$namespace.svc.cluster.local" pod hosts user
     [[ -e "$dir/ca.crt" ]] || "$kvorum" cert init --dir "$dir" >/dev/null
@@ -81,5 +90,6 @@ make_certificates() {
     done
 }
 
+make_bootstrap_permission
 make_secrets
 if [[ "$certificates" == own ]]; then make_certificates "$@"; fi

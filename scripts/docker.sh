@@ -61,7 +61,7 @@ start_node() {
         --memory "${MEMORY:-1g}" --read-only --cap-drop ALL --security-opt no-new-privileges \
         --restart unless-stopped --stop-timeout 30 \
         --env "KVORUM_NODE_NUM=$n" --env KVORUM_PEERS=node1:50051,node2:50051,node3:50051 \
-        --env KVORUM_SHOWCASE=true --env KVORUM_INSECURE=true \
+        --env "KVORUM_SHOWCASE=${KVORUM_SHOWCASE:-false}" --env KVORUM_INSECURE=true \
         "$image" >/dev/null
 }
 
@@ -80,8 +80,12 @@ await_node() {
 start() {
     stop
     docker network inspect "$network" >/dev/null 2>&1 || docker network create "$network" >/dev/null
-    local n
+    local n is_new=true
+    for n in "${nodes[@]}"; do
+        if docker volume inspect "kvorum-node$n" >/dev/null 2>&1; then is_new=false; fi
+    done
     for n in "${nodes[@]}"; do start_node "$n"; done
+    if "$is_new"; then docker exec node1 kvorum bootstrap >/dev/null; fi
     for n in "${nodes[@]}"; do await_node "$n"; done
     cat <<READY
 Three nodes are ready, on 127.0.0.1:

@@ -1,15 +1,33 @@
 //! Cluster bootstrap: forms a cluster from blank nodes exactly once, and detects a node that
 //! restarts without data that it had acknowledged.
 //!
-//! Initial nodes list each other. Nodes exchange a [`Hello`] (in both directions at once) until
-//! bootstrap is decided, on every reconnect, and whenever its content has changed.
+//! ```text
+//!              no peers, or all their ids known            all peers met and empty,
+//!              (alone: only with permission)               and permission to bootstrap
+//!  [empty] ------------------------------------> [proposing] ---------------------------+
+//!     |                                               |                                 |
+//!     | a member's metadata lists this node           | a peer is a member              v
+//!     +--------------------> [joining] <--------------+                           [persisting]
+//!                                |       a member's Hello                               |
+//!                                +------------------------------------------> ----------+
+//!                                                                                       |
+//!  [restarted] ---- a majority met, and every member tried ----+------------------------+
+//!                                                              |
+//!                                  no loss found               v      a loss found
+//!                     [serving] <------------------------------+---------------------> [rebuilding]
+//!                         ^                                                                  |
+//!                         +---------------------- every replica is complete -----------------+
+//! ```
 //!
-//! - **Bootstrap.** A blank node serves nothing until it has met every other node of the list. If
-//!   all of them are blank, it persists the layout and every node's log id. All nodes compute the
-//!   same layout from the same list and verify that, so it does not matter which is first; a node
-//!   that meets a bootstrapped one adopts its record. If a node loses its disk meanwhile, two nodes
-//!   may both bootstrap and record different log ids. They must share only the digest seed, and the
-//!   lower one wins when they meet.
+//! A refusal by the peers, or a removal, ends the process in any state. The driver holds the state
+//! `empty`; the others are those of [`Bootstrap`]. Nodes exchange a [`Hello`] (in both directions at once)
+//! until bootstrap is decided, on every reconnect, and whenever its content has changed.
+//!
+//! - **Bootstrap.** An empty directory looks the same on a new machine and on a member that lost its
+//!   disk, so a node creates a cluster only with [permission](Bootstrap::permit), and only if all initial
+//!   nodes are empty. It persists the layout and every node's log id, and the others adopt that record.
+//!   If several have permission and one loses its disk meanwhile, they may record different log ids.
+//!   They must share only the digest seed, and the lower one wins when they meet.
 //! - **Restart.** Members record each other's [`Watermark`]. A node has lost data if a member has
 //!   recorded another log id for it, a durable LSN that it did not recover, or a start that it has
 //!   not seen. It then durably marks itself as *rebuilding* before it serves. A loss that a rebuild
@@ -109,7 +127,7 @@ pub enum Decision {
     /// Go on introducing this node to the missing ones, and ask again: after every introduction,
     /// and at `until`.
     Wait {
-        /// The nodes that have not been met.
+        /// The nodes that have not been met; none if only the permission to bootstrap is missing.
         missing: Vec<NodeId>,
         /// When waiting ends by itself.
         until: Option<Mono>,
@@ -141,6 +159,8 @@ pub struct Bootstrap {
     /// The newest metadata known; absent only while the node may still bootstrap a cluster.
     metadata: Option<Arc<Metadata>>,
     proposal: Layout,
+    /// This node may create a cluster.
+    is_permitted: bool,
     serve_anyway_at: Mono,
     membership: Option<Membership>,
     /// The membership is durable as it is.
@@ -190,7 +210,6 @@ impl Bootstrap {
         bootstrap.note_durable_claim();
         bootstrap.resume();
         bootstrap.record_start();
-        bootstrap.bootstrap_if_all_are_met();
         Ok(bootstrap)
     }
 
@@ -206,6 +225,7 @@ impl Bootstrap {
             me,
             metadata: None,
             proposal,
+            is_permitted: false,
             serve_anyway_at: now + SERVE_ANYWAY_AFTER,
             announced: false,
             durable_claim: (0, Vec::new()),
@@ -220,6 +240,12 @@ impl Bootstrap {
             duplicates: Duplicates::default(),
             refusal: None,
         }
+    }
+
+    /// Gives or withdraws the permission to create a cluster. It has no effect on a node that knows one.
+    pub fn permit(&mut self, is_permitted: bool) {
+        self.is_permitted = is_permitted;
+        self.bootstrap_if_all_are_met();
     }
 
     /// Follows metadata that this node has stored or committed, if it is newer.
@@ -429,7 +455,7 @@ impl Bootstrap {
 
     /// Bootstrap: everybody has been met, and nobody had a cluster to adopt.
     fn bootstrap_if_all_are_met(&mut self) {
-        if self.metadata.is_some() || !self.missing().is_empty() {
+        if !self.is_permitted || self.metadata.is_some() || !self.missing().is_empty() {
             return;
         }
         let mut members = self.met.clone();

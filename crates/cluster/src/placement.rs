@@ -34,8 +34,7 @@ pub struct BootstrapOptions {
     pub replication: Option<usize>,
     /// The replication mode of the keyspace `default`; strong when absent.
     pub default_mode: Option<Mode>,
-    /// The number of partitions of `default` if it is strong. When absent: one (unsharded) if every
-    /// node holds every key anyway, otherwise [`partitions`].
+    /// The number of partitions of `default` if it is strong. When absent: one (unsharded).
     pub default_partitions: Option<u16>,
     /// Whether there is a keyspace `eventual` beside `default`.
     pub showcase: bool,
@@ -66,8 +65,7 @@ pub enum PlacementError {
 }
 
 /// The layout of a new cluster: the keyspace `default`, perhaps `eventual`, and a placement for
-/// each mode that they have. With two replicas a quorum would be all of them, so that the level of
-/// an eventual keyspace is ONE there and QUORUM otherwise.
+/// each mode that they have.
 ///
 /// # Errors
 /// [`PlacementError`] if there are no nodes or an option is impossible.
@@ -87,10 +85,9 @@ pub fn initial_layout(
     let strong = match bootstrap_options.default_partitions {
         Some(count) if count.is_power_of_two() && count <= MAX_DEFAULT_PARTITIONS => count.into(),
         Some(count) => return Err(PlacementError::Partitions(count)),
-        None if nodes.len() <= asked => 1,
-        None => partitions(Mode::Strong, nodes.len()),
+        None => 1,
     };
-    let count = |mode| if mode == Mode::Strong { strong } else { partitions(mode, nodes.len()) };
+    let count = |mode| if mode == Mode::Strong { strong } else { eventual_partitions(nodes.len()) };
     let mut modes = Vec::new();
     let mut keyspace = |id, name: &str, mode| {
         let known = modes.iter().position(|placed| *placed == mode);
@@ -100,7 +97,6 @@ pub fn initial_layout(
         });
         let (read, write) = match mode {
             Mode::Strong => (Consistency::Lease, Consistency::Quorum),
-            Mode::Eventual if asked == 2 => (Consistency::One, Consistency::One),
             Mode::Eventual => (Consistency::Quorum, Consistency::Quorum),
         };
         let placement = u16::try_from(placement).unwrap_or(u16::MAX);
@@ -117,18 +113,10 @@ pub fn initial_layout(
     Ok(Layout::new(1, nodes, keyspaces, placements)?)
 }
 
-/// How many partitions a sharded placement over `nodes` nodes has: a power of two.
-///
-/// Eventual ones have about 32 per node, and 256 at least, so that one replica more or less is a
-/// small part of what a node holds. Strong ones have about 2 per node, and 8 at least: each is a
-/// Raft group, and what a turn brings costs less the fewer groups share it.
-#[must_use]
-pub fn partitions(mode: Mode, nodes: usize) -> usize {
-    let (per_node, least) = match mode {
-        Mode::Eventual => (32, 256),
-        Mode::Strong => (2, 8),
-    };
-    (nodes.min(MAX_PARTITIONS) * per_node).next_power_of_two().clamp(least, MAX_PARTITIONS)
+/// The number of partitions of an eventual keyspace: a power of two, about 32 per node and 256 at
+/// least, so that one replica more or less is a small part of what a node holds.
+pub fn eventual_partitions(nodes: usize) -> usize {
+    (nodes.min(MAX_PARTITIONS) * 32).next_power_of_two().clamp(256, MAX_PARTITIONS)
 }
 
 /// The replicas of `partitions` partitions, primary first. Every list has `replication` distinct

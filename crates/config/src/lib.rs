@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use kvorum_core::{Mode, NodeId, RequestMemory, limits};
 use kvorum_node::{
-    Advertised, Convergence, Cuts, EngineKind, MasterKeySource, Options, PeerAddress, Secret,
-    WalSync,
+    Advertised, BootstrapPolicy, Convergence, Cuts, EngineKind, MasterKeySource, Options,
+    PeerAddress, Secret, WalSync,
 };
 
 pub use command::quoted;
@@ -83,6 +83,8 @@ pub struct Config {
     region: String,
     zone: String,
     join: Vec<PeerAddress>,
+    /// `None` for the default, which depends on `bind`.
+    bootstrap: Option<BootstrapPolicy>,
     bootstrap_wait: Duration,
     evict_after: Duration,
     background_rate: u64,
@@ -169,6 +171,7 @@ impl Config {
             region: String::new(),
             zone: String::new(),
             join: Vec::new(),
+            bootstrap: None,
             bootstrap_wait: Duration::from_secs(2),
             evict_after: Duration::from_secs(600),
             background_rate: 64 << 20,
@@ -402,7 +405,11 @@ impl Config {
             zone: self.zone.clone(),
             join: self.seeds().to_vec(),
             probes: if self.seeds().is_empty() { self.join.clone() } else { Vec::new() },
-            bootstrap_wait: self.bootstrap_wait,
+            bootstrap: self.bootstrap_policy(),
+            bootstrap_wait: match self.bind.is_loopback() && self.is_default("bootstrap_wait") {
+                true => Duration::ZERO,
+                false => self.bootstrap_wait,
+            },
             requires_auth: self.users.are_required(),
             admits_peers: self.admits_peers(),
             evict_after: self.evict_after,
@@ -464,6 +471,15 @@ impl Config {
             cuts: self.cuts.clone(),
             tracer: None,
         }
+    }
+
+    /// When an empty node creates a cluster without a marker. By default only one that no other machine
+    /// can reach does.
+    #[must_use]
+    pub fn bootstrap_policy(&self) -> BootstrapPolicy {
+        let local =
+            if self.bind.is_loopback() { BootstrapPolicy::Always } else { BootstrapPolicy::Marker };
+        self.bootstrap.unwrap_or(local)
     }
 
     /// Takes where the master key comes from; there is one place.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use http::Uri;
 use kvorum_core::{Mode, NodeId, text};
-use kvorum_node::{EngineKind, MAX_DEFAULT_PARTITIONS, PeerAddress, Secret, WalSync};
+use kvorum_node::{
+    BootstrapPolicy, EngineKind, MAX_DEFAULT_PARTITIONS, PeerAddress, Secret, WalSync,
+};
 
 /// The number of a node that is told none.
 pub const FIRST_NODE: NodeId = match NodeId::new(1) {
@@ -288,4 +290,20 @@ pub fn name_of<T: PartialEq>(value: &T, names: &[(&'static str, T)]) -> String {
 /// A list of nodes as [`peers`] reads it.
 pub fn list(peers: &[PeerAddress]) -> String {
     peers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// The values of `bootstrap` other than a time.
+pub const BOOTSTRAP_POLICIES: [(&str, Option<BootstrapPolicy>); 3] = [
+    ("local", None),
+    ("marker", Some(BootstrapPolicy::Marker)),
+    ("always", Some(BootstrapPolicy::Always)),
+];
+
+pub fn bootstrap(text: &str) -> Parsed<Option<BootstrapPolicy>> {
+    choice(text, &BOOTSTRAP_POLICIES).or_else(|_| {
+        let time = text.parse::<jiff::Timestamp>().ok();
+        let end_ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
+        let expected = "expected local, marker, always or a time like 2027-03-01T14:30:00Z";
+        end_ms.map(|ms| Some(BootstrapPolicy::Until(ms))).ok_or_else(|| expected.to_owned())
+    })
 }

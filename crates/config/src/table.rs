@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 51] = [
+pub(crate) static SETTINGS: [Setting; 52] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -245,17 +245,32 @@ pub(crate) static SETTINGS: [Setting; 51] = [
         compat: &[],
         help: "The gRPC address of a member of the cluster to join, or a list of them. The port \
                defaults to 50051. Keep it for restarts, which succeed without that member. If \
-               `peers` names this node, it only looks there for its cluster during `bootstrap_wait`.",
+               `peers` names this node, it only looks there for an existing cluster.",
         default: "",
         switch: false,
         apply: |config, text| config.parse_seeds(text).map(|seeds| config.join = seeds),
         show: |config| parse::list(&config.join),
     },
     Setting {
+        name: "bootstrap",
+        compat: &[],
+        help: "When an empty node may create a new cluster. The marker that `kvorum bootstrap` or \
+               `kvorum init` leaves in its data directory always permits it, once. `marker` permits \
+               nothing else, and `local` also a node that listens only on loopback. A time such as \
+               2027-03-01T14:30:00Z permits it until then. `always` is for throwaway nodes.",
+        default: "local",
+        switch: false,
+        apply: |config, text| parse::bootstrap(text).map(|policy| config.bootstrap = policy),
+        show: |config| match config.bootstrap {
+            Some(kvorum_node::BootstrapPolicy::Until(end_ms)) => kvorum_core::format_time(end_ms),
+            policy => parse::name_of(&policy, &parse::BOOTSTRAP_POLICIES),
+        },
+    },
+    Setting {
         name: "bootstrap_wait",
         compat: &[],
-        help: "How long a node with an empty data directory, or without other members, waits at \
-               its start to be called by an existing cluster. 0 starts at once.",
+        help: "How long the only member of a cluster waits at a restart, in case its directory is a \
+               copy from before the cluster grew. A node on loopback waits only if this is set.",
         default: "2s",
         switch: false,
         apply: |config, text| {
@@ -319,8 +334,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
         name: "default_partitions",
         compat: &[],
         help: "The number of partitions of a strong keyspace `default`: a power of two up to 256. \
-               With 1 (unsharded), transactions may span any keys. Defaults to 1 if there are no \
-               more nodes than replicas, otherwise to about 2 per node and at least 8. After \
+               With 1 (unsharded), transactions may span any keys. Defaults to 1. After \
                bootstrap, use `kvorum keyspace split`.",
         default: "",
         switch: false,
@@ -332,7 +346,7 @@ pub(crate) static SETTINGS: [Setting; 51] = [
     Setting {
         name: "showcase",
         compat: &[],
-        help: "Also creates the keyspace `eventual` at bootstrap, as `kvorum dev` does.",
+        help: "Also creates the keyspace `eventual` at bootstrap, as Redis database 1.",
         default: "false",
         switch: true,
         apply: |config, text| parse::flag(text).map(|on| config.showcase = on),

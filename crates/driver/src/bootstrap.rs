@@ -14,24 +14,24 @@ use kvorum_control::Metadata;
 use kvorum_core::{Layout, Mono, NodeId};
 
 /// How long a restarted member waits for the first Hello to every other one to be answered or fail.
-const CANVASS_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a process knows of its cluster.
 #[derive(Debug)]
 pub struct BootstrapState {
     candidate: Candidate,
     stage: Stage,
-    /// Until then the node neither founds a cluster nor serves as its only member, so that the
-    /// members of an existing cluster can call it first.
-    wait_until: Mono,
+    /// Until then a restarted node does not serve as the only member of its cluster. Its directory may
+    /// be a copy from before the cluster grew, which the later members can tell it.
+    alone_at: Mono,
     /// Present until a restarted member serves.
-    canvass_until: Option<Mono>,
+    first_round_until: Option<Mono>,
 }
 
 #[derive(Debug)]
 enum Stage {
     /// A blank node has neither found a cluster nor proposed one.
-    Learning,
+    Empty,
     /// The nodes are known.
     Known(Box<Bootstrap>),
     /// A gateway takes no part in bootstrap, and registers with the members.
@@ -48,9 +48,7 @@ impl Awaited {
 
 /// What the runtime has found out about the addresses of the other nodes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Discovery {
-    /// Another cluster may expect one of its members at this node's address.
-    pub is_address_claimed: bool,
+pub struct Findings {
     /// The first Hello to some member has neither been answered nor failed.
     pub has_unasked_member: bool,
     /// The configured list of peers names a node that is not a member.
@@ -80,12 +78,12 @@ pub enum Step {
 /// What a process waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// A cluster to join, or the nodes to found one with.
+    /// A cluster to join, or the nodes and the permission to create one.
     Cluster,
-    /// The end of the time in which an existing cluster may call this node.
-    Call,
-    /// The end of another cluster's claim to its address.
-    Claim,
+    /// The permission to create a cluster.
+    Permission,
+    /// The end of the time in which later members may contact this single node.
+    Contact,
     /// A member that admits this gateway.
     Admission,
     /// A Hello of these nodes.
@@ -95,7 +93,7 @@ pub enum Awaited {
     /// The sync of its membership record.
     Membership,
     /// The members that may know that its disk is out of date.
-    Canvass,
+    FirstRound,
     /// The wall clock, which must pass its last timestamp.
     Clock,
 }
@@ -105,17 +103,21 @@ pub enum Awaited {
 pub enum StopReason {
     /// It does not fit its cluster, or was removed from it.
     Refused(Refusal),
-    /// [`Discovery::lists_non_member`].
+    /// [`Findings::lists_non_member`].
     ListsNonMember,
     /// The cluster of this gateway was replaced by another one.
     ClusterReplaced,
 }
 
 impl BootstrapState {
-    /// The state of a node without a membership. It founds no cluster before `wait_until`.
-    #[must_use]
-    pub const fn blank(candidate: Candidate, wait_until: Mono) -> BootstrapState {
-        BootstrapState { candidate, stage: Stage::Learning, wait_until, canvass_until: None }
+    /// The state of a node without a membership.
+    pub const fn blank(candidate: Candidate) -> BootstrapState {
+        BootstrapState {
+            candidate,
+            stage: Stage::Empty,
+            alone_at: Mono(0),
+            first_round_until: None,
+        }
     }
 
     /// The state of a gateway that has met nobody.
@@ -123,31 +125,35 @@ impl BootstrapState {
     pub fn for_gateway(candidate: Candidate) -> BootstrapState {
         let gateway = Gateway::new(candidate.cluster.clone(), candidate.node, candidate.nonce);
         let stage = Stage::Gateway(Box::new(gateway));
-        BootstrapState { stage, ..BootstrapState::blank(candidate, Mono(0)) }
+        BootstrapState { stage, ..BootstrapState::blank(candidate) }
     }
 
-    /// Continues as a member that has restarted at `now`.
-    pub(crate) fn restart(&mut self, core: Bootstrap, now: Mono) {
+    /// Continues as a member that has restarted at `now`. If it is the only one, it first waits for `wait`.
+    pub(crate) fn restart(&mut self, core: Bootstrap, now: Mono, wait: Duration) {
         self.stage = Stage::Known(Box::new(core));
-        self.canvass_until = Some(now + CANVASS_TIMEOUT);
+        self.alone_at = now + wait;
+        self.first_round_until = Some(now + FIRST_ROUND_TIMEOUT);
     }
 
-    /// Whether [`BootstrapState::found`] would have an effect.
-    #[must_use]
-    pub fn may_found(&self, now: Mono) -> bool {
-        self.is_learning() && now >= self.wait_until
-    }
-
-    /// Proposes a new cluster to the nodes of `proposal`, if this node may. It adopts theirs if they
-    /// have one.
+    /// Proposes a new cluster to the nodes of `proposal`. With `is_permitted` this node creates it once it
+    /// has met them all. It adopts their cluster if they have one, or create one.
     ///
     /// # Errors
     /// None, as long as a blank node has no records to decode.
-    pub fn found(&mut self, proposal: &Layout, now: Mono) -> Result<(), Refusal> {
-        if self.may_found(now) {
+    pub fn propose(
+        &mut self,
+        proposal: &Layout,
+        is_permitted: bool,
+        now: Mono,
+    ) -> Result<(), Refusal> {
+        // Without peers and permission there is nobody to propose to: it waits for a member's Hello.
+        if self.is_empty_node() && (is_permitted || proposal.nodes().len() > 1) {
             let me = self.candidate.clone();
             let core = Bootstrap::new(me, proposal.clone(), Persisted::default(), now)?;
             self.stage = Stage::Known(Box::new(core));
+        }
+        if let Some(core) = self.core_mut() {
+            core.permit(is_permitted);
         }
         Ok(())
     }
@@ -155,7 +161,7 @@ impl BootstrapState {
     /// Continues as a blank member of the cluster whose `metadata` lists this node, unless it has a
     /// cluster already.
     pub fn join(&mut self, metadata: Arc<Metadata>, now: Mono) {
-        if self.is_learning() {
+        if self.is_empty_node() {
             let core = Bootstrap::joining(self.candidate.clone(), metadata, now);
             self.stage = Stage::Known(Box::new(core));
         }
@@ -166,7 +172,7 @@ impl BootstrapState {
         match &mut self.stage {
             Stage::Known(core) => core.adopt(metadata),
             Stage::Gateway(gateway) => gateway.adopt(metadata),
-            Stage::Learning => {}
+            Stage::Empty => {}
         }
     }
 
@@ -174,7 +180,7 @@ impl BootstrapState {
     pub(crate) fn step(
         &mut self,
         now: Mono,
-        discovery: Discovery,
+        findings: Findings,
         feature_levels: (u16, u16),
         is_serving: bool,
     ) -> Step {
@@ -184,7 +190,7 @@ impl BootstrapState {
             return Step::Stop(StopReason::Refused(refusal));
         }
         let core = match &self.stage {
-            Stage::Learning => return Step::Wait(Awaited::Cluster),
+            Stage::Empty => return Step::Wait(Awaited::Cluster),
             Stage::Gateway(gateway) if gateway.is_lost() => {
                 return Step::Stop(StopReason::ClusterReplaced);
             }
@@ -194,14 +200,11 @@ impl BootstrapState {
             Stage::Gateway(_) => return Step::Serve(Decision::Serve),
             Stage::Known(core) => core,
         };
-        // Nobody's vote is needed here, but the directory may be from before the cluster grew.
-        if core.nodes().len() == 1 && now < self.wait_until {
-            return Step::Wait(Awaited::Call);
-        }
-        if discovery.is_address_claimed {
-            return Step::Wait(Awaited::Claim);
+        if core.nodes().len() == 1 && now < self.alone_at {
+            return Step::Wait(Awaited::Contact);
         }
         match core.decide(now) {
+            Decision::Wait { missing, .. } if missing.is_empty() => Step::Wait(Awaited::Permission),
             Decision::Wait { missing, .. } => Step::Wait(Awaited::Nodes(missing)),
             Decision::Persist(_) => Step::Wait(Awaited::Membership),
             Decision::Refuse(refusal) if !refusal.kind.is_fatal() => {
@@ -215,30 +218,28 @@ impl BootstrapState {
             // writes which an old disk image lacks. The member that can tell must not lose a race
             // against the one that cannot.
             Decision::Serve | Decision::Resume
-                if discovery.has_unasked_member && self.is_canvassing(now) =>
+                if findings.has_unasked_member && self.is_in_first_round(now) =>
             {
-                Step::Wait(Awaited::Canvass)
+                Step::Wait(Awaited::FirstRound)
             }
-            _ if discovery.lists_non_member && !is_serving => {
-                Step::Stop(StopReason::ListsNonMember)
-            }
+            _ if findings.lists_non_member && !is_serving => Step::Stop(StopReason::ListsNonMember),
             decision => {
-                self.canvass_until = None;
+                self.first_round_until = None;
                 Step::Serve(decision)
             }
         }
     }
 
-    /// Whether [`Discovery::has_unasked_member`] still counts.
+    /// Whether [`Findings::has_unasked_member`] still counts.
     #[must_use]
-    pub fn is_canvassing(&self, now: Mono) -> bool {
-        self.canvass_until.is_some_and(|until| now < until)
+    pub fn is_in_first_round(&self, now: Mono) -> bool {
+        self.first_round_until.is_some_and(|until| now < until)
     }
 
     /// Whether this node is blank, and has neither found a cluster nor proposed one.
     #[must_use]
-    pub const fn is_learning(&self) -> bool {
-        matches!(self.stage, Stage::Learning)
+    pub const fn is_empty_node(&self) -> bool {
+        matches!(self.stage, Stage::Empty)
     }
 
     /// The identity of this process.
@@ -303,61 +304,59 @@ mod tests {
             highest: Hlc(0),
             corrupted: false,
         };
-        BootstrapState::blank(candidate, WAIT_UNTIL)
+        BootstrapState::blank(candidate)
     }
 
-    fn found(state: &mut BootstrapState, now: Mono) {
+    fn propose(state: &mut BootstrapState, is_permitted: bool) {
         let proposal = initial_layout(&[NodeId::FIRST], &BootstrapOptions::default()).unwrap();
-        state.found(&proposal, now).unwrap();
+        state.propose(&proposal, is_permitted, Mono(0)).unwrap();
     }
 
     /// The only member of a cluster, which has restarted at time zero.
     fn restarted() -> BootstrapState {
         let mut state = blank();
-        found(&mut state, WAIT_UNTIL);
+        propose(&mut state, true);
         let mut core = state.core().unwrap().clone();
         core.persisted();
-        state.restart(core, Mono(0));
+        state.restart(core, Mono(0), WAIT_UNTIL.since(Mono(0)));
         state
     }
 
-    fn step(state: &mut BootstrapState, now: Mono, discovery: Discovery) -> Step {
-        state.step(now, discovery, FEATURE_LEVELS, false)
+    fn step(state: &mut BootstrapState, now: Mono, findings: Findings) -> Step {
+        state.step(now, findings, FEATURE_LEVELS, false)
     }
 
     #[test]
-    fn blank_node_founds_only_after_wait() {
+    fn blank_node_bootstraps_only_with_permission() {
         let mut state = blank();
-        found(&mut state, Mono(WAIT_UNTIL.0 - 1));
-        assert!(state.is_learning());
-        found(&mut state, WAIT_UNTIL);
-        let next = step(&mut state, WAIT_UNTIL, Discovery::default());
+        propose(&mut state, false);
+        assert_eq!(step(&mut state, WAIT_UNTIL, Findings::default()), Step::Wait(Awaited::Cluster));
+        propose(&mut state, true);
+        let next = step(&mut state, Mono(0), Findings::default());
         assert_eq!(next, Step::Wait(Awaited::Membership));
     }
 
     #[test]
-    fn single_node_waits_for_calls_and_claims() {
+    fn restarted_single_node_waits_for_contact() {
         let mut state = restarted();
-        let nothing = Discovery::default();
-        assert_eq!(step(&mut state, Mono(0), nothing), Step::Wait(Awaited::Call));
-        let claimed = Discovery { is_address_claimed: true, ..nothing };
-        assert_eq!(step(&mut state, WAIT_UNTIL, claimed), Step::Wait(Awaited::Claim));
+        let nothing = Findings::default();
+        assert_eq!(step(&mut state, Mono(0), nothing), Step::Wait(Awaited::Contact));
         assert_eq!(step(&mut state, WAIT_UNTIL, nothing), Step::Serve(Decision::Serve));
     }
 
     #[test]
-    fn canvass_delays_serving_until_its_timeout() {
+    fn first_round_delays_serving_until_its_timeout() {
         let mut state = restarted();
-        let unasked = Discovery { has_unasked_member: true, ..Discovery::default() };
-        assert_eq!(step(&mut state, WAIT_UNTIL, unasked), Step::Wait(Awaited::Canvass));
-        let timeout = Mono(0) + CANVASS_TIMEOUT;
+        let unasked = Findings { has_unasked_member: true, ..Findings::default() };
+        assert_eq!(step(&mut state, WAIT_UNTIL, unasked), Step::Wait(Awaited::FirstRound));
+        let timeout = Mono(0) + FIRST_ROUND_TIMEOUT;
         assert_eq!(step(&mut state, timeout, unasked), Step::Serve(Decision::Serve));
     }
 
     #[test]
     fn wrong_peer_list_stops_only_starting_node() {
         let mut state = restarted();
-        let wrong = Discovery { lists_non_member: true, ..Discovery::default() };
+        let wrong = Findings { lists_non_member: true, ..Findings::default() };
         assert_eq!(step(&mut state, WAIT_UNTIL, wrong), Step::Stop(StopReason::ListsNonMember));
         let serving = state.step(WAIT_UNTIL, wrong, FEATURE_LEVELS, true);
         assert_eq!(serving, Step::Serve(Decision::Serve));

@@ -17,7 +17,7 @@ use kvorum_shard::{Broker, Class, ControlOptions, In, Out, Shard};
 use kvorum_storage::{Fatal, ReadDone, ReadJob, Store, SyncDone, SyncJob, Work};
 
 use crate::backlog::{Backlog, Caller, Cost, Next, QueuedRequest, ReceivedFrame};
-use crate::bootstrap::{Awaited, BootstrapState, Discovery, Step};
+use crate::bootstrap::{Awaited, BootstrapState, Findings, Step};
 use crate::capacity::CapacityMeter;
 use crate::config::{Config, Mutation};
 use crate::group_commit::{GroupCommit, SyncTime};
@@ -428,10 +428,10 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         &mut self,
         now: Now,
         state: &mut BootstrapState,
-        discovery: Discovery,
+        findings: Findings,
     ) -> Progress {
         let feature_levels = self.config.info.feature_levels;
-        let mut step = state.step(now.mono, discovery, feature_levels, self.shard.is_some());
+        let mut step = state.step(now.mono, findings, feature_levels, self.shard.is_some());
         let mut rebuild = None;
         match (&step, state.core()) {
             (Step::Stop(_), _) => {

@@ -28,7 +28,7 @@ mod startup;
 mod write_rounds;
 
 pub use backlog::{Caller, QueuedRequest, ReceivedFrame, weight};
-pub use bootstrap::{Awaited, BootstrapState, Discovery, Step, StopReason, counts_as_asked};
+pub use bootstrap::{Awaited, BootstrapState, Findings, Step, StopReason, counts_as_asked};
 pub use capacity::index_headroom;
 pub use config::{Config, Mutation};
 pub use driver::{Driver, Progress, Rebuild, SealedFrame, Synced};

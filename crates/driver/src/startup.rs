@@ -73,8 +73,8 @@ impl Stored {
         }
     }
 
-    /// The bootstrap state of a data node that starts at `now`. For `wait`, it neither founds a
-    /// cluster nor serves as the only member of one.
+    /// The bootstrap state of a data node that starts at `now`. The only member of a cluster
+    /// first waits for `wait`.
     ///
     /// # Errors
     /// [`StartError`].
@@ -85,7 +85,7 @@ impl Stored {
         now: Mono,
         wait: Duration,
     ) -> Result<BootstrapState, StartError> {
-        let mut state = BootstrapState::blank(candidate.clone(), now + wait);
+        let mut state = BootstrapState::blank(candidate.clone());
         let Some(record) = &self.persisted.membership else { return Ok(state) };
         let founded =
             Membership::decode(record.clone()).map_err(Refusal::unreadable)?.bootstrapped.layout;
@@ -101,7 +101,7 @@ impl Stored {
                 store.complete(job.run())?;
             }
         }
-        state.restart(bootstrap, now);
+        state.restart(bootstrap, now, wait);
         Ok(state)
     }
 }

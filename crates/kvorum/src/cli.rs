@@ -35,6 +35,8 @@ pub enum Command {
     Server(server::Options),
     /// Write a node's configuration interactively.
     Init(init::Options),
+    /// Let an empty node create a new cluster.
+    Bootstrap(crate::bootstrap::Options),
     /// Issue the file with which a new node joins a secure cluster.
     Invite(invite::Options),
     /// Inspect a node's configuration.
@@ -147,6 +149,7 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
     match command {
         Command::Dev(options) => dev::run(&options),
         Command::Server(options) => server::run(options),
+        Command::Bootstrap(options) => crate::bootstrap::run(options),
         Command::Init(options) => init::run(&options),
         Command::Invite(options) => invite::run(&options),
         Command::Config(command) => config::run(command),

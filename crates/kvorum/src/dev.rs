@@ -10,7 +10,6 @@ mod command;
 mod console;
 mod cuts;
 mod drain;
-mod hint;
 mod holder;
 mod members;
 mod plan;
@@ -74,9 +73,12 @@ pub struct Options {
     /// Try other offsets if a port is busy.
     #[arg(long)]
     auto_ports: bool,
-    /// Do not create the keyspaces `eventual`, `local` and `global`, which leaves their Redis
-    /// databases free.
-    #[arg(long)]
+    /// Give a new cluster the keyspace `eventual` as Redis database 1. With --regions, `local` and
+    /// `global` become databases 2 and 3.
+    #[arg(long, overrides_with = "no_showcase")]
+    showcase: bool,
+    /// Create no keyspace but `default`, not even those of --regions.
+    #[arg(long, overrides_with = "showcase")]
     no_showcase: bool,
     /// Do not restart nodes that exit.
     #[arg(long)]

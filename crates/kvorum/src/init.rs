@@ -10,8 +10,10 @@ mod settings;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
+use crate::bootstrap;
 use anyhow::Context;
 use clap::Args;
+use kvorum_node::BootstrapPolicy;
 use kvorum_server::config::{Config, Inputs, file_with, quoted};
 
 use crate::exit::{Exit, WrongUsage};
@@ -108,7 +110,10 @@ fn set_up_from_answers(options: &Options) -> anyhow::Result<PathBuf> {
         answers.make_secrets(dir)?;
         output::line(&format!("{}: certificates, users and secrets", dir.display()))?;
     }
-    write_config(&file, &answers.settings(dir)?, answers.node)?;
+    let config = write_config(&file, &answers.settings(dir)?, answers.node)?;
+    if answers.node == 1 && config.bootstrap_policy() == BootstrapPolicy::Marker {
+        permit_bootstrap(&config, &file)?;
+    }
     let invited = invite_initial_nodes(&answers, &file, options)?;
     output::write(answers.other_nodes(dir, &invited).as_bytes())?;
     print_start(&file, options, answers.secure)?;
@@ -160,12 +165,26 @@ fn set_up_from_join_file(path: &Path, options: &Options) -> anyhow::Result<PathB
     Ok(file)
 }
 
-fn write_config(file: &Path, settings: &[(&str, String)], node: u32) -> anyhow::Result<()> {
+fn write_config(file: &Path, settings: &[(&str, String)], node: u32) -> anyhow::Result<Config> {
     std::fs::write(file, file_with(settings))
         .with_context(|| format!("cannot write {}", file.display()))?;
     // A mistake shows now, and not when the node is started.
-    Config::load(&Inputs { file: Some(file.to_owned()), ..Inputs::default() })?.tls()?;
+    let config = Config::load(&Inputs { file: Some(file.to_owned()), ..Inputs::default() })?;
+    config.tls()?;
     output::line(&format!("{}: the settings of node {node}", file.display()))?;
+    Ok(config)
+}
+
+/// The data directory may belong to the user of a service, who then has to give the permission.
+fn permit_bootstrap(config: &Config, file: &Path) -> anyhow::Result<()> {
+    let data_dir = config.data_dir();
+    output::line(&match bootstrap::permit(&data_dir) {
+        Ok(()) => format!("{}: permitted to create the cluster, once", data_dir.display()),
+        Err(error) => format!(
+            "{error:#}\nThe node creates its cluster only after this has run as its user:\n  kvorum bootstrap --config {}",
+            quoted(&file.to_string_lossy())
+        ),
+    })?;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ mod advice;
 mod audit;
 mod backup;
 mod bench;
+mod bootstrap;
 mod cert;
 mod cli;
 mod cluster;

@@ -51,6 +51,9 @@ pub struct Options {
     /// Gateway host; repeat for each. Gateways share one certificate.
     #[arg(long, value_name = "HOST")]
     gateway: Vec<String>,
+    /// If the CA is new, also do what `kvorum bootstrap` does for this data directory.
+    #[arg(long, value_name = "DIR")]
+    bootstrap: Option<PathBuf>,
     /// The host of each node, from node 1 on. Its certificate is for localhost as well.
     #[arg(required = true, value_name = "HOST")]
     hosts: Vec<String>,
@@ -61,7 +64,7 @@ pub struct Options {
 /// # Errors
 /// Those of the file system, and names that are none for a certificate.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
-    let Options { dir, authority, cluster, gateway, hosts } = options;
+    let Options { dir, authority, cluster, gateway, bootstrap, hosts } = options;
     let wanted = SecretsSpec {
         cluster,
         authority: authority.as_deref().unwrap_or(dir),
@@ -69,6 +72,11 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
         gateways: (!gateway.is_empty()).then(|| gateway.clone()),
         users: &[("admin", "admin"), ("metrics", "metrics")],
     };
+    // Before the CA exists, so that a run that is interrupted is repeated in full.
+    if let Some(data_dir) = bootstrap.as_ref().filter(|_| !wanted.authority.join(CA_CERT).exists())
+    {
+        crate::bootstrap::permit(data_dir)?;
+    }
     wanted.make(dir)?;
     let nodes = if hosts.len() == 1 { "one node needs" } else { "the nodes need" };
     output::line(&format!("{} has all that {nodes}", dir.display()))?;

@@ -41,8 +41,8 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
-pub(crate) use self::bootstrap::Bootstrap;
 use self::bootstrap::Contact;
+pub(crate) use self::bootstrap::Discovery;
 use self::connector::Connectors;
 use self::gossip::GossipTask;
 use self::quarantine::QuarantineAdmin;
@@ -72,7 +72,7 @@ pub(crate) struct Controller {
     shared: Arc<Shared>,
     links: Rc<Links>,
     members: Rc<GossipTask>,
-    bootstrap: Rc<RefCell<Bootstrap>>,
+    bootstrap: Rc<RefCell<Discovery>>,
     ourselves: Announcement,
     connectors: Connectors,
     /// The callers of administrative commands, by ticket.
@@ -99,7 +99,7 @@ impl Controller {
         shared: &Arc<Shared>,
         inbox: &Rc<Inbox>,
         links: &Rc<Links>,
-        bootstrap: Bootstrap,
+        bootstrap: Discovery,
         ourselves: Announcement,
         socket: UdpSocket,
     ) -> Controller {
@@ -199,7 +199,7 @@ impl Controller {
     }
 
     /// The bootstrap state. Connectors and gossip share it, so it must be released before a yield.
-    pub(crate) fn bootstrap(&self) -> RefMut<'_, Bootstrap> {
+    pub(crate) fn bootstrap(&self) -> RefMut<'_, Discovery> {
         self.bootstrap.borrow_mut()
     }
 
@@ -211,7 +211,7 @@ impl Controller {
     /// Whether client requests may enter the shard.
     #[inline]
     pub(crate) const fn accepts_requests(&self, driver: &Driver) -> bool {
-        !self.shutdown.is_stopping() && driver.shard().is_some() && !self.readiness.is_suspended()
+        !self.shutdown.is_stopping() && driver.shard().is_some()
     }
 
     /// The error for a request that is not accepted.
@@ -226,7 +226,6 @@ impl Controller {
         }
         let was_serving = driver.shard().is_some();
         let progress = self.bootstrap().advance(driver, now);
-        self.readiness.set_suspension(self.bootstrap.borrow().suspension());
         let Progress { step, rebuild, is_stale, metadata } = match progress {
             Ok(progress) => progress,
             Err(error) => return self.refuse(driver, now, error),
@@ -384,7 +383,6 @@ impl Controller {
         let reply = move |greeting: Greeting| {
             drop(answer.send(Announcement { body: greeting.encode(), ..ourselves }));
         };
-        self.bootstrap.borrow().note_unadmitted(&said, from);
         let request = self.bootstrap.borrow().decode_request(&said);
         match request {
             Ok(Greeting::Registration(registration)) => {
@@ -416,9 +414,7 @@ impl Controller {
             && hello.bootstrapped.is_some()
         {
             self.connectors.inquire(hello, &said.advertised);
-            let mut bootstrap = self.bootstrap.borrow_mut();
-            if bootstrap.is_learning() {
-                bootstrap.called(hello, &said.advertised);
+            if self.bootstrap.borrow().is_empty_node() {
                 // The id of a blank node may be wrong, so its answer must not stop a member.
                 let reason = "the node there has no cluster yet".to_owned();
                 return Err(Refusal { kind: RefusalKind::Behind, reason });

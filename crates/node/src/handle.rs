@@ -25,7 +25,6 @@ use crate::cuts::{Cuts, Gate};
 use crate::guard::Guard;
 use crate::inbox::{Arrival, Control};
 use crate::keys::{KeyChange, MasterKeySource};
-use crate::knock::Knocks;
 use crate::options::Options;
 use crate::protocol::{NodeView, PendingPlan};
 use crate::quarantine::{Quarantine, QuarantinePage};
@@ -66,7 +65,6 @@ pub(crate) struct Shared {
     pub(crate) master_key: Option<MasterKeySource>,
     /// The transport authentication method.
     pub(crate) guard: Guard,
-    pub(crate) knocks: Arc<Knocks>,
     pub(crate) broker: Broker,
     pub(crate) cuts: Option<Cuts>,
     /// Set if requests are traced.
@@ -312,12 +310,6 @@ impl Node {
     #[must_use]
     pub fn guard(&self) -> &Guard {
         &self.shared.guard
-    }
-
-    /// Where its client listeners report the knocks of another cluster's members.
-    #[must_use]
-    pub fn knocks(&self) -> &Arc<Knocks> {
-        &self.shared.knocks
     }
 
     /// Has the shard send what a session on the caller's thread has given the broker.

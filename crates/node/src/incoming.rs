@@ -29,7 +29,6 @@ use tokio_stream::Stream;
 use tonic::transport::server::Connected;
 
 use crate::guard::{Guard, Remote};
-use crate::knock::Knocks;
 use crate::socket::Socket;
 
 /// How long to wait when accepting fails (too many open files).
@@ -101,9 +100,7 @@ pub struct Incoming {
     /// The handshake that precedes serving a connection.
     guard: Guard,
     listener_kind: ListenerKind,
-    knocks: Option<Arc<Knocks>>,
-    /// A knock yields no connection.
-    greetings: JoinSet<(io::Result<Option<Connection>>, SocketAddr)>,
+    greetings: JoinSet<(io::Result<Connection>, SocketAddr)>,
     /// The log is silent about refusals until then.
     silent_until: Option<Instant>,
     open: Gauge,
@@ -192,7 +189,6 @@ impl Incoming {
             pause: None,
             guard: Guard::Nothing,
             listener_kind: ListenerKind::Redis,
-            knocks: None,
             greetings: JoinSet::new(),
             silent_until: None,
             open: metrics::gauge!("kvorum_connections", "protocol" => name),
@@ -234,12 +230,6 @@ impl Incoming {
         Incoming { guard: guard.clone(), listener_kind, ..self }
     }
 
-    /// Reports the connections that are knocks instead of serving them, while `knocks` listens.
-    #[must_use]
-    pub fn reporting(self, knocks: &Arc<Knocks>) -> Incoming {
-        Incoming { knocks: Some(Arc::clone(knocks)), ..self }
-    }
-
     /// The next connection that has a permit and has completed its handshake, and its address.
     pub async fn accept(&mut self) -> (Connection, SocketAddr) {
         poll_fn(|context| self.poll_accept(context)).await
@@ -257,8 +247,7 @@ impl Incoming {
         loop {
             if let Poll::Ready(Some(greeted)) = self.greetings.poll_join_next(context) {
                 match greeted {
-                    Ok((Ok(Some(connection)), client)) => return Poll::Ready((connection, client)),
-                    Ok((Ok(None), _)) => {}
+                    Ok((Ok(connection), client)) => return Poll::Ready((connection, client)),
                     Ok((Err(error), client)) => self.note_refusal(client, &error),
                     Err(error) => tracing::error!(%error, "a handshake task failed"),
                 }
@@ -271,14 +260,13 @@ impl Incoming {
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, client)) => {
                     let Some(connection) = self.admit(stream, client.ip()) else { continue };
-                    let knocks = self.knocks.clone().filter(|knocks| knocks.is_listening());
-                    if knocks.is_none() && !self.guard.greets(self.listener_kind) {
+                    if !self.guard.greets(self.listener_kind) {
                         return Poll::Ready((connection, client));
                     }
                     let guard = self.guard.clone();
                     let listener_kind = self.listener_kind;
                     self.greetings.spawn(async move {
-                        (greet(&guard, listener_kind, knocks, connection).await, client)
+                        (greet(&guard, listener_kind, connection).await, client)
                     });
                 }
                 Err(error) => {
@@ -373,27 +361,18 @@ async fn refuse_unless(text: &str, mut stream: TcpStream, refusal: &[u8]) {
     }
 }
 
-/// Has a connection prove what it must, in time; `None` if it is a knock.
+/// Has a connection prove what it must, in time.
 async fn greet(
     guard: &Guard,
     listener_kind: ListenerKind,
-    knocks: Option<Arc<Knocks>>,
     connection: Connection,
-) -> io::Result<Option<Connection>> {
+) -> io::Result<Connection> {
     let Connection { socket, remote, permit } = connection;
     let stream = socket.into_parts().0;
-    if let Some(knocks) = knocks
-        && knocks.receive(&stream).await
-    {
-        return Ok(None);
-    }
-    if !guard.greets(listener_kind) {
-        return Ok(Some(Connection { socket: Socket::Plain(stream), remote, permit }));
-    }
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "handshake timed out");
     let greeted = timeout(GREETING_TIMEOUT, guard.greet(listener_kind, stream)).await;
     let (socket, proof) = greeted.map_err(late)??;
-    Ok(Some(Connection { socket, remote: remote.proving(proof), permit }))
+    Ok(Connection { socket, remote: remote.proving(proof), permit })
 }
 
 impl Stream for Incoming {

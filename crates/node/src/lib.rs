@@ -39,11 +39,11 @@ mod incoming;
 mod io_threads;
 mod join;
 mod keys;
-mod knock;
 mod listener;
 mod notifier;
 mod options;
 mod peer;
+mod permission;
 mod propagation;
 mod protocol;
 mod quarantine;
@@ -75,7 +75,6 @@ pub use command_failure::CommandFailure;
 pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, ConnectionBudget, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
-pub use knock::Knocks;
 pub use kvorum_shard::{
     Broker, BrokerStats, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Origin,
     Subscriber, Topic, TopicKind,
@@ -86,6 +85,7 @@ pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
 pub use peer::{
     IntroductionService, LogFilter, ReportKind, diagnostics_service, introduction_service,
 };
+pub use permission::{BootstrapPolicy, permit_bootstrap};
 pub use propagation::{await_fences, propagate};
 pub use protocol::{
     Background, CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol,

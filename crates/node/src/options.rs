@@ -79,9 +79,11 @@ pub struct Options {
     pub zone: String,
     /// Members of the cluster to join; empty to bootstrap one with `peers`.
     pub join: Vec<PeerAddress>,
-    /// Addresses at which a blank initial node looks for its cluster during `bootstrap_wait`.
+    /// Addresses at which a blank initial node looks for its cluster.
     pub probes: Vec<PeerAddress>,
-    /// How long a blank or single node waits at its start for the call of an existing cluster.
+    /// When a blank node may create a cluster.
+    pub bootstrap: crate::BootstrapPolicy,
+    /// How long the only member of a cluster waits at its start to be contacted by later members.
     pub bootstrap_wait: Duration,
     /// Whether clients must authenticate. If so, a node that joins must require it too.
     pub requires_auth: bool,

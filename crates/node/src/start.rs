@@ -29,14 +29,13 @@ use crate::batcher::Batcher;
 use crate::callers::Driver;
 use crate::client_buffers::BufferShare;
 use crate::clock::Clock;
-use crate::controller::{Bootstrap, Controller};
+use crate::controller::{Controller, Discovery};
 use crate::guard::Guard;
 use crate::handle::{self, Ending, Node, QUEUED_BATCHES, Shared};
 use crate::inbox::{Arrival, Control, Inbox};
 use crate::incoming::Incoming;
 use crate::io_threads::IoThreads;
 use crate::join;
-use crate::knock::Knocks;
 use crate::options::{Convergence, Options, STORE_DIRECTORY};
 use crate::peer::{self, Links, LocalNode};
 use crate::protocol::Protocol;
@@ -168,9 +167,7 @@ async fn prepare(
         let status = handle::first_status(&options, shared.status().started_s);
         shared.publish(Status { encryption: store.key_status(), ..status });
     }
-    let knocks = Arc::clone(&shared.knocks);
-    let bootstrap =
-        Bootstrap::open(&options, process, &recovery, &mut store, joined, knocks, clock.mono());
+    let bootstrap = Discovery::open(&options, process, &recovery, &mut store, joined, clock.mono());
     store.check_reads().map_err(|error| StartError::Failed(error.to_string()))?;
     let bootstrap = bootstrap?;
     let inbox = Rc::new(Inbox::default());
@@ -201,7 +198,7 @@ async fn prepare(
     Ok(report(ready, Ok(node)).then_some(shard_loop))
 }
 
-fn driver_config(options: &Options, process: u64, bootstrap: &Bootstrap) -> Config {
+fn driver_config(options: &Options, process: u64, bootstrap: &Discovery) -> Config {
     Config {
         shard: shard_options(options, process),
         info: bootstrap.info(),
@@ -264,7 +261,6 @@ fn share(
         peer_address,
         master_key: options.master_key.clone(),
         guard: Guard::of(options),
-        knocks: Arc::new(Knocks::new(!options.bootstrap_wait.is_zero())),
         tracer: options.tracer.clone(),
         ended,
     })
@@ -473,7 +469,7 @@ async fn bind_all(
             .within(&options.connection_budget);
         let incoming = incoming.per_address(options.max_connections_per_address);
         let incoming = incoming.guarded(node.guard(), ListenerKind::Redis);
-        listeners.push((incoming.reporting(node.knocks()), protocol));
+        listeners.push((incoming, protocol));
     }
     Ok(listeners)
 }

@@ -75,8 +75,7 @@ pub(crate) fn selection(call: &Call<'_, '_>) -> String {
     }
 }
 
-/// Logs the first refusal in each database, because some libraries swallow the error. `kvorum dev`
-/// watches for the beginning of this line.
+/// Logs the first refusal in each database, because some libraries swallow the error.
 fn note_refusal(call: &Call<'_, '_>) {
     static LOGGED: AtomicU32 = AtomicU32::new(0);
     let Ok(database @ ..32) = u8::try_from(call.client.entry.profile().database) else { return };

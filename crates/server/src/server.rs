@@ -200,7 +200,7 @@ impl Server {
         let incoming = |name, listener, refusal, listener_kind| {
             let incoming = Incoming::new(name, listener, limit, refusal).within(&budget);
             let incoming = incoming.per_address(per_address);
-            incoming.guarded(node.guard(), listener_kind).reporting(node.knocks())
+            incoming.guarded(node.guard(), listener_kind)
         };
         let http_listener = incoming("http", bound.http, http::FULL, ListenerKind::Http)
             .closing_silently_for(http::EVENT_STREAM);

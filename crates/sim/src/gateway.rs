@@ -11,7 +11,7 @@ use kvorum_cluster::bootstrap::BootstrapRecord;
 use kvorum_cluster::gateway::{Admission, id_of};
 use kvorum_control::Metadata;
 use kvorum_core::{Layout, Mono, NodeId, Now, Request};
-use kvorum_driver::{BootstrapState, Discovery, Driver, QueuedRequest, ReceivedFrame, Stored};
+use kvorum_driver::{BootstrapState, Driver, Findings, QueuedRequest, ReceivedFrame, Stored};
 use kvorum_replication::Ticket;
 use kvorum_shard::{Broker, Class, In, Out};
 use kvorum_storage::{Fatal, Seed, SimDisk, Store};
@@ -74,7 +74,7 @@ impl Gateway {
         };
         bootstrap.gateway_mut().map(|gateway| gateway.receive(&admission)).transpose()?;
         let mut driver = Driver::new(settings.driver(ID, rng.any()), store, Broker::default());
-        driver.advance_bootstrap(clock(Mono(0)), &mut bootstrap, Discovery::default());
+        driver.advance_bootstrap(clock(Mono(0)), &mut bootstrap, Findings::default());
         Ok(Gateway { driver, bootstrap, rng, connections: BTreeMap::new(), deadline: None })
     }
 
@@ -195,7 +195,7 @@ impl World {
             if layout.version() < metadata.version() {
                 return self.step_gateway(|Gateway { driver, bootstrap, .. }, now| {
                     bootstrap.adopt(&metadata);
-                    driver.advance_bootstrap(now, bootstrap, Discovery::default());
+                    driver.advance_bootstrap(now, bootstrap, Findings::default());
                 });
             }
             if layout.nodes().contains(&id) && gateway.rng.permille(300) {

@@ -11,7 +11,7 @@ use kvorum_cluster::bootstrap::{Bootstrap, Hello, Refusal};
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now, Request};
 use kvorum_driver::{
-    BootstrapState, Config, Discovery, Driver, QueuedRequest, ReceivedFrame, StartError, Step,
+    BootstrapState, Config, Driver, Findings, QueuedRequest, ReceivedFrame, StartError, Step,
     StopReason, Stored, counts_as_asked,
 };
 use kvorum_replication::Ticket;
@@ -66,6 +66,8 @@ pub struct Node {
     bootstrap: BootstrapState,
     /// The cluster of its list of peers; `None` if it is configured to join.
     proposal: Option<Layout>,
+    /// Its disk has the marker that permits a bootstrap.
+    pub(crate) may_bootstrap: bool,
     /// The nodes whose first Hello has been answered or has failed.
     asked: BTreeSet<NodeId>,
     /// The inputs of the next turn other than frames and requests.
@@ -110,6 +112,7 @@ impl Node {
             news: 0,
             bootstrap,
             proposal,
+            may_bootstrap: false,
             asked: BTreeSet::new(),
             inbox: Vec::new(),
             reads_done: Vec::new(),
@@ -144,7 +147,7 @@ impl Node {
 
     /// What the node asks to join with, until it is admitted.
     pub fn join_request(&self) -> Option<NodeInfo> {
-        let joins = self.proposal.is_none() && self.bootstrap.is_learning();
+        let joins = self.proposal.is_none() && self.bootstrap.is_empty_node();
         joins.then(|| self.driver.config().info.clone())
     }
 
@@ -248,13 +251,13 @@ impl Node {
     /// The node is refused for good: no schedule of faults may lead to that.
     pub fn advance(&mut self, now: Now) -> Result<(), Refusal> {
         if let Some(proposal) = &self.proposal {
-            self.bootstrap.found(proposal, now.mono)?;
+            self.bootstrap.propose(proposal, self.may_bootstrap, now.mono)?;
         }
         let me = self.bootstrap.candidate().node;
         let members = self.bootstrap.core().map(Bootstrap::nodes).unwrap_or_default();
         let has_unasked_member = members.iter().any(|id| *id != me && !self.asked.contains(id));
-        let discovery = Discovery { has_unasked_member, ..Discovery::default() };
-        match self.driver.advance_bootstrap(now, &mut self.bootstrap, discovery).step {
+        let findings = Findings { has_unasked_member, ..Findings::default() };
+        match self.driver.advance_bootstrap(now, &mut self.bootstrap, findings).step {
             Step::Stop(StopReason::Refused(refusal)) | Step::Contested(refusal) => Err(refusal),
             _ => Ok(()),
         }

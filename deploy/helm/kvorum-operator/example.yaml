@@ -29,7 +29,6 @@ metadata:
 spec:
   cluster: kv
   mode: eventual
-  database: 1
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

@@ -12,7 +12,7 @@ data:
   # The nodes that bootstrap the cluster. The StatefulSet has as many replicas.
   KVORUM_PEERS: 1=kv-1.kv-nodes:50051,2=kv-2.kv-nodes:50051,3=kv-3.kv-nodes:50051
   KVORUM_TOTAL_NODES: "3"
-  # Fixed at bootstrap. Empty means unsharded on three nodes; see docs/reference/guarantees.md.
+  # Fixed at bootstrap. Empty means unsharded; see docs/reference/guarantees.md.
   KVORUM_DEFAULT_PARTITIONS: ""
   # Not the volume itself, whose file system has a folder of its own there.
   KVORUM_DATA_DIR: /data/node

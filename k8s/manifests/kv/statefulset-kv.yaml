@@ -52,6 +52,10 @@ spec:
           envFrom:
             - configMapRef:
                 name: kv
+            # The time until which empty nodes may create a new cluster, from k8s/secrets.sh.
+            - secretRef:
+                name: kv-bootstrap
+                optional: true
           env:
             - name: KVORUM_NODE_NUM
               valueFrom:

@@ -61,8 +61,10 @@ impl Node {
             .collect();
         flags.insert("node_num".to_owned(), id.to_string());
         flags.insert("peers".to_owned(), peers.to_owned());
-        // Only the tests of the wait spend time on it.
-        let environment = BTreeMap::from([("KVORUM_BOOTSTRAP_WAIT".to_owned(), "0".to_owned())]);
+        // Nodes in network namespaces would need a marker, and wait at a restart.
+        let environment = [("KVORUM_BOOTSTRAP", "always"), ("KVORUM_BOOTSTRAP_WAIT", "0")];
+        let environment =
+            environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         Node {
             id,
             ports,

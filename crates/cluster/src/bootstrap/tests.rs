@@ -101,7 +101,8 @@ impl World {
             highest: Hlc(0),
             corrupted: false,
         };
-        let bootstrap = Bootstrap::new(me, self.proposal.clone(), disk.persisted.clone(), self.now);
+        let bootstrap =
+            Bootstrap::permitted(me, self.proposal.clone(), disk.persisted.clone(), self.now);
         self.processes[at] = Some(bootstrap.unwrap());
         (self.served[at], self.rebuilt[at]) = (false, false);
     }
@@ -307,7 +308,7 @@ fn start(node: u32, nonce: u64, nodes: u32, persisted: Persisted) -> Result<Boot
         highest: Hlc(0),
         corrupted: false,
     };
-    Bootstrap::new(me, layout(nodes), persisted, Mono(0))
+    Bootstrap::permitted(me, layout(nodes), persisted, Mono(0))
 }
 
 fn hello(from: &Bootstrap, to: u32) -> Hello {
@@ -449,7 +450,7 @@ fn lost_log_tail_causes_exactly_one_rebuild() {
             corrupted: false,
         };
         let persisted = Persisted { membership, watermarks: None };
-        Bootstrap::new(me, layout(3), persisted, Mono(0)).unwrap()
+        Bootstrap::permitted(me, layout(3), persisted, Mono(0)).unwrap()
     };
     let mut whole = restarted(21, 2, 100, membership.clone());
     whole.receive(&hello(&all[0], 2), Mono(0)).unwrap();
@@ -494,7 +495,7 @@ fn corrupted_log_rebuilds_regardless_of_log_id() {
             corrupted,
         };
         let persisted = Persisted { membership: membership.clone(), watermarks: None };
-        let mut node = Bootstrap::new(me, layout(3), persisted, Mono(0)).unwrap();
+        let mut node = Bootstrap::permitted(me, layout(3), persisted, Mono(0)).unwrap();
         assert!(matches!(node.decide(Mono(0)), Decision::Persist(_)));
         node.persisted();
         assert!(matches!(node.decide(Mono(0) + SERVE_ANYWAY_AFTER), Decision::Rebuild { .. }));
@@ -594,7 +595,7 @@ fn a_replaced_log_is_persisted_at_once() {
 #[test]
 fn a_node_born_corrupted_rebuilds() {
     let me = Candidate { corrupted: true, ..bootstrap(1, 2).me };
-    let mut node = Bootstrap::new(me, layout(2), Persisted::default(), Mono(0)).unwrap();
+    let mut node = Bootstrap::permitted(me, layout(2), Persisted::default(), Mono(0)).unwrap();
     node.receive(&hello(&bootstrap(2, 2), 1), Mono(0)).unwrap();
     node.persisted();
     assert!(matches!(node.decide(Mono(0)), Decision::Rebuild { .. }));
@@ -703,7 +704,7 @@ fn start_number_wraparound_waits_for_clock_past_log() {
             highest: Hlc::from_wall_ms(1_700_000_000_000),
             corrupted: false,
         };
-        Bootstrap::new(me, layout(1), Persisted::default(), Mono(0)).unwrap()
+        Bootstrap::permitted(me, layout(1), Persisted::default(), Mono(0)).unwrap()
     };
     let last = begun(Writer::STARTS - 1);
     assert!(last.clock(0).is_some(), "nobody has stamped as this start before");
@@ -712,4 +713,18 @@ fn start_number_wraparound_waits_for_clock_past_log() {
     let mut clock = repeated.clock(1_700_000_000_001).unwrap();
     assert_eq!(clock.writer(), Writer::new(id(1), 0));
     assert!(clock.tick(0).hlc > Hlc::from_wall_ms(1_700_000_000_001), "the clock was set back");
+}
+
+impl Bootstrap {
+    /// A process that may create a cluster.
+    pub(crate) fn permitted(
+        me: Candidate,
+        proposal: Layout,
+        persisted: Persisted,
+        now: Mono,
+    ) -> Result<Bootstrap, Refusal> {
+        let mut bootstrap = Bootstrap::new(me, proposal, persisted, now)?;
+        bootstrap.permit(true);
+        Ok(bootstrap)
+    }
 }

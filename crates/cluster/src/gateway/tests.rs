@@ -56,7 +56,7 @@ fn member(bootstrapped: bool) -> Bootstrap {
         highest: kvorum_core::Hlc(0),
         corrupted: false,
     };
-    let mut member = Bootstrap::new(me, layout(1), Persisted::default(), Mono(0)).unwrap();
+    let mut member = Bootstrap::permitted(me, layout(1), Persisted::default(), Mono(0)).unwrap();
     if bootstrapped {
         assert!(matches!(member.decide(Mono(0)), Decision::Persist(_)));
         member.persisted();

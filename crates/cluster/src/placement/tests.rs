@@ -67,9 +67,10 @@ proptest! {
 #[test]
 fn partition_count_scales_with_node_count() {
     let nodes = [1, 3, 8, 9, 16, 17, 100, 128, 129, 100_000];
-    let of = |mode| nodes.map(|nodes| partitions(mode, nodes));
-    assert_eq!(of(Mode::Eventual), [256, 256, 256, 512, 512, 1024, 4096, 4096, 4096, 4096]);
-    assert_eq!(of(Mode::Strong), [8, 8, 16, 32, 32, 64, 256, 256, 512, 4096]);
+    assert_eq!(
+        nodes.map(eventual_partitions),
+        [256, 256, 256, 512, 512, 1024, 4096, 4096, 4096, 4096]
+    );
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn a_new_cluster_has_sensible_defaults() {
         initial_layout(&nodes(1..=count), &bootstrap_options)
     };
     assert_eq!(factor(&layout(1, None).unwrap()), (1, Consistency::Quorum));
-    assert_eq!(factor(&layout(2, None).unwrap()), (2, Consistency::One));
+    assert_eq!(factor(&layout(2, None).unwrap()), (2, Consistency::Quorum));
     let strong = initial_layout(&nodes(1..=2), &BootstrapOptions::default()).unwrap();
     assert_eq!(factor(&strong), (2, Consistency::Quorum));
     assert_eq!(factor(&layout(5, None).unwrap()), (3, Consistency::Quorum));
@@ -121,7 +122,7 @@ fn initial_keyspaces_follow_default_mode_and_showcase() {
 }
 
 #[test]
-fn fully_replicated_default_is_unsharded_unless_overridden() {
+fn default_is_unsharded_at_every_size_unless_overridden() {
     let counts = |count, replication, default_partitions| {
         let options = BootstrapOptions {
             replication,
@@ -137,10 +138,10 @@ fn fully_replicated_default_is_unsharded_unless_overridden() {
         (2, None, None, 1),
         (3, None, None, 1),
         (5, Some(5), None, 1),
-        (3, Some(2), None, 8),
-        (4, None, None, 8),
-        (5, None, None, 16),
-        (5, None, Some(1), 1),
+        (3, Some(2), None, 1),
+        (4, None, None, 1),
+        (50, None, None, 1),
+        (5, None, Some(16), 16),
         (1, None, Some(256), 256),
     ] {
         assert_eq!(counts(nodes, replication, asked), Ok([expected, 256]), "{nodes} nodes");

@@ -99,8 +99,6 @@ pub(super) fn add(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outcome
     let replication = sum.or(spec.replication).unwrap_or(draft.metadata.default_replication);
     let (read, write) = match mode {
         Mode::Strong => (Consistency::Lease, Consistency::Quorum),
-        // A quorum of two would tolerate no failure.
-        Mode::Eventual if replication == 2 => (Consistency::One, Consistency::One),
         Mode::Eventual => (Consistency::Quorum, Consistency::Quorum),
     };
     check_placement_ids(draft)?;
@@ -390,8 +388,13 @@ fn check_replication(draft: &mut Draft, mode: Mode, asked: u8) -> Outcome<()> {
              add nodes with `kvorum server --join`"
         );
     }
-    if mode == Mode::Strong && asked == 2 {
-        draft.note("a strong keyspace with two replicas is unavailable while either is down");
+    if asked == 2 {
+        draft.note(match mode {
+            Mode::Strong => {
+                "a strong keyspace with two replicas is unavailable while either is down"
+            }
+            Mode::Eventual => "a quorum of two replicas is both, so it fails while either is down",
+        });
     }
     Ok(())
 }

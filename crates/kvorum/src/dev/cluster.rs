@@ -17,7 +17,7 @@ use super::plan::Plan;
 use super::process::{Channels, Event, NodePlan, RunState, supervise};
 use super::reporter::{Ready, Reporter};
 use super::restart::{Next, Restarts, Termination};
-use super::{drain, hint, probe};
+use super::{drain, probe};
 use crate::exit::{Exit, Refused};
 
 /// How long all nodes together may take until they serve for the first time.
@@ -44,12 +44,6 @@ pub async fn run(mut plan: Plan, restart: bool, reporter: Reporter) -> anyhow::R
     let console = plan.console.then(|| Console::open(controls, reporter)).transpose();
     let console = console.context("cannot read commands")?;
 
-    let logs = plan.nodes.iter().map(|node| node.log.clone()).collect();
-    let hints = async {
-        hint::first_refusal(logs).await;
-        reporter.hint(hint::REMEDY);
-        std::future::pending().await
-    };
     let mut watcher = Watcher {
         plan: &mut plan,
         tasks: &mut tasks,
@@ -61,7 +55,6 @@ pub async fn run(mut plan: Plan, restart: bool, reporter: Reporter) -> anyhow::R
     };
     let result = tokio::select! {
         result = watcher.watch() => result,
-        never = hints => never,
         () = signals.next() => Ok(Exit::Ok),
     };
     reporter.stopping();

@@ -70,6 +70,9 @@ impl Plan {
         let (offset, reservation) = choose_offset(options, last)?;
         claim.make_newest().context("cannot record the cluster's location")?;
         members.save(&data_dir).context("cannot record the cluster's members")?;
+        if members.ids().all(|id| !node_dir(&data_dir, id).exists()) {
+            crate::bootstrap::permit(&node_dir(&data_dir, 1))?;
+        }
         let log_dir = data_dir.join(LOGS);
         fs::create_dir_all(&log_dir)
             .with_context(|| format!("cannot create {}", log_dir.display()))?;
@@ -122,7 +125,7 @@ impl Plan {
         let client = client::connect(&self.cluster)?;
         if self.members.showcase_pending() {
             if !self.options.no_showcase {
-                showcase::create(&client, self.members.regions()).await?;
+                showcase::create(&client, self.members.regions(), self.options.showcase).await?;
             }
             self.members.finish_showcase(&self.cluster.data_dir)?;
         }
@@ -220,11 +223,9 @@ impl Plan {
             let seeds = seeds.map(|seed| grpc(seed).map(|address| address.to_string()));
             settings.push(("--join", seeds.collect::<Result<Vec<_>, _>>()?.join(",").into()));
         }
-        // A node that is alone, or was outgrown, may be restarted blank while later members run.
-        if initial > 1 && self.members.ids().all(|member| member <= initial) {
-            settings.push(("--bootstrap-wait", "0".into()));
-        }
-        let showcase = if self.options.no_showcase { "--showcase=false" } else { "--showcase" };
+        // A member whose directory was deleted must rejoin, and not create a cluster of its own.
+        settings.push(("--bootstrap", "marker".into()));
+        let showcase = format!("--showcase={}", self.options.showcase);
         let mut arguments: Vec<OsString> = vec!["server".into(), showcase.into()];
         arguments.extend(settings.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
         arguments.extend(self.options.server_flags.iter().cloned());

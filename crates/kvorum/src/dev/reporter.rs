@@ -67,11 +67,6 @@ impl Reporter {
         self.say(&text, &json!({"event": "starting", "data_dir": cluster.data_dir}));
     }
 
-    /// Advice for the user.
-    pub fn hint(self, text: &str) {
-        self.say(text, &json!({"event": "hint", "text": text}));
-    }
-
     /// All nodes serve for the first time.
     pub fn ready(self, ready: &Ready<'_>) {
         let Ready { cluster, regions, log_dir, took, console, .. } = *ready;

@@ -11,12 +11,13 @@ const LOCAL: &str = "local";
 /// Strong, with a leader region.
 const GLOBAL: &str = "global";
 
-/// Creates the keyspaces. Repeating it changes nothing.
+/// Creates the keyspaces. Repeating it changes nothing. With `numbered` they are Redis databases.
 ///
 /// # Errors
 /// Those of the cluster.
-pub async fn create(client: &Client, regions: &Regions) -> anyhow::Result<()> {
-    for (name, settings) in [(LOCAL, local(regions)), (GLOBAL, global(regions))] {
+pub async fn create(client: &Client, regions: &Regions, numbered: bool) -> anyhow::Result<()> {
+    for (name, mut settings, number) in [(LOCAL, local(regions), 2), (GLOBAL, global(regions), 3)] {
+        settings.database = numbered.then_some(Some(number));
         client.apply(&Change::CreateKeyspace(name.to_owned(), settings)).await?;
     }
     Ok(())
@@ -35,10 +36,8 @@ pub fn tour(regions: &Regions, program: &str, console: bool) -> Vec<String> {
     let Some((home, near)) = entries.next() else { return Vec::new() };
     let (away, far) = entries.next().unwrap_or((home, near));
     let mut lines = vec![
-        format!(
-            "Keyspace {LOCAL} (Redis database 2) is eventual and acknowledges at local_quorum."
-        ),
-        format!("Keyspace {GLOBAL} (Redis database 3) is strong and has its leader in {home}."),
+        format!("Keyspace {LOCAL} is eventual and acknowledges at local_quorum."),
+        format!("Keyspace {GLOBAL} is strong and has its leader in {home}."),
         format!("  {program} put --keyspace {LOCAL} --node {near} city Paris"),
         format!("  {program} get --keyspace {LOCAL} --node {far} city"),
         format!("  {program} put --keyspace {GLOBAL} --node {far} owner Ada"),
@@ -60,7 +59,6 @@ pub fn tour(regions: &Regions, program: &str, console: bool) -> Vec<String> {
 fn local(regions: &Regions) -> KeyspaceSettings {
     let mut settings = KeyspaceSettings::default();
     settings.mode = Some(Mode::Eventual);
-    settings.database = Some(Some(2));
     // Every node holds every partition, so more would only slow the start.
     settings.partitions = Some(16);
     settings.regions = Some(replicas(regions, |_| NODES_PER_REGION));
@@ -76,7 +74,6 @@ fn global(regions: &Regions) -> KeyspaceSettings {
     let first = (regions.count() | 1).max(3) + 1 - regions.count();
     let mut settings = KeyspaceSettings::default();
     settings.mode = Some(Mode::Strong);
-    settings.database = Some(Some(3));
     settings.regions = Some(replicas(regions, |index| if index == 0 { first } else { 1 }));
     settings.leader_region = Some(regions.names().next().map(str::to_owned));
     settings

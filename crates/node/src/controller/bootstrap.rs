@@ -1,17 +1,14 @@
-//! The part of bootstrap that depends on addresses: discovers node ids, handles Hellos and gateway
-//! registrations, and tells the driver when another cluster may expect this node.
+//! Peer findings: the part of bootstrap that depends on addresses. It finds the ids of the listed
+//! nodes, and handles Hellos and gateway registrations. [`kvorum_cluster::bootstrap`] has the states.
 
 mod addresses;
-mod calls;
-mod canvass;
-mod claims;
-mod displacement;
+mod conflicts;
+mod first_round;
 mod foreign;
 mod gateway;
 mod greetings;
 mod joiner;
 mod remedy;
-mod suspension;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,43 +23,44 @@ use kvorum_cluster::placement::{self, BootstrapOptions};
 use kvorum_control::{Metadata, NodeInfo};
 use kvorum_core::{Hlc, Layout, Lsn, Mono, NodeId, Now, counted};
 use kvorum_driver::{
-    Awaited, BootstrapState, Discovery, Progress, Step, StopReason, Stored, counts_as_asked,
+    Awaited, BootstrapState, Findings, Progress, Step, StopReason, Stored, counts_as_asked,
 };
 use kvorum_storage::{Recovery, Store};
 
 use crate::announcement::Announcement;
 use crate::callers::Driver;
 use crate::join::Joined;
-use crate::knock::Knocks;
 use crate::options::{Advertised, Options, PeerAddress};
-use crate::removal;
 use crate::start_error::{self, StartError};
+use crate::{permission, removal};
 
 use self::addresses::Addresses;
-use self::calls::Calls;
-use self::canvass::Canvass;
+use self::conflicts::Conflicts;
+use self::first_round::FirstRound;
 use self::foreign::ForeignPeers;
 pub(crate) use self::greetings::Contact;
-use self::suspension::Suspension;
 
-const AWAITING_CALL: &str = "waiting for an existing cluster to call first (bootstrap_wait)";
+const AWAITING_PERMISSION: &str = "the data directory is empty, and no cluster has contacted this node; \
+    to create a new cluster, run `kvorum bootstrap` with this node's settings; to enter an existing \
+    one, start it with --join";
 
 /// The bootstrap state of this node, shared by the controller, its connectors and gossip.
 #[derive(Debug)]
-pub(crate) struct Bootstrap {
+pub(crate) struct Discovery {
     state: BootstrapState,
     options: Options,
     /// The peer list, with the ids of the nodes that answer there once they are known.
     peers: Vec<PeerAddress>,
-    /// Why a blank node or a gateway must not go on.
+    /// Why this process must not go on.
     failure: Option<StartError>,
     addresses: Addresses,
     /// The nodes whose last Hello showed no cluster secret in common with this one.
     other_secret: BTreeSet<NodeId>,
     foreign_peers: ForeignPeers,
-    calls: Calls,
-    suspension: Suspension,
-    canvass: Canvass,
+    conflicts: Conflicts,
+    /// The marker that permits a bootstrap has been deleted.
+    is_marker_withdrawn: bool,
+    first_round: FirstRound,
     /// The newest metadata version that a member has announced.
     announced_version: u64,
     /// How many membership records this process has made durable.
@@ -72,7 +70,7 @@ pub(crate) struct Bootstrap {
     clock: Hlc,
 }
 
-impl Bootstrap {
+impl Discovery {
     /// The state at the start of the process `process`.
     ///
     /// # Errors
@@ -83,9 +81,8 @@ impl Bootstrap {
         recovery: &Recovery,
         store: &mut Store,
         joined: Option<Joined>,
-        knocks: Arc<Knocks>,
         now: Mono,
-    ) -> Result<Bootstrap, StartError> {
+    ) -> Result<Discovery, StartError> {
         let mut stored = Stored::read(recovery, store);
         let founded = stored.membership.as_ref().map(|own| &own.bootstrapped.layout);
         let members = stored.metadata.as_ref().map(|metadata| &*metadata.layout).or(founded);
@@ -98,13 +95,11 @@ impl Bootstrap {
             tracing::error!("a local metadata record is corrupt: {error}");
         }
         let candidate = stored.candidate(options.cluster.clone(), options.id, process);
-        let is_secured =
-            options.requires_auth || options.tls.is_some() || options.cluster_secret.is_some();
         let state = if options.gateway {
             BootstrapState::for_gateway(candidate)
         } else if let Some(Joined { response, seed }) = joined {
             addresses.note(response.seed, &seed);
-            let mut state = BootstrapState::blank(candidate, now + options.bootstrap_wait);
+            let mut state = BootstrapState::blank(candidate);
             state.join(response.metadata, now);
             state
         } else {
@@ -118,7 +113,7 @@ impl Bootstrap {
                 kvorum_driver::StartError::Disk(error) => StartError::Failed(error.to_string()),
             })?
         };
-        let mut bootstrap = Bootstrap {
+        let bootstrap = Discovery {
             state,
             options: options.clone(),
             peers: options.peers.clone(),
@@ -126,18 +121,14 @@ impl Bootstrap {
             addresses,
             other_secret: BTreeSet::new(),
             foreign_peers: ForeignPeers::default(),
-            calls: Calls::new(!stored.is_member()),
-            suspension: Suspension::new(knocks, is_secured),
-            canvass: Canvass::default(),
+            conflicts: Conflicts::new(!stored.is_member()),
+            is_marker_withdrawn: false,
+            first_round: FirstRound::default(),
             announced_version: 0,
             revision: 0,
             durable: recovery.recovered.max(store.durable()),
             clock: recovery.highest,
         };
-        bootstrap.found_if_all_are_learned(now);
-        if let Some(error) = bootstrap.failure {
-            return Err(error);
-        }
         // With other members, this waits for their metadata.
         if bootstrap.state.core().is_some_and(|core| core.nodes() == [options.id]) {
             bootstrap.check_peers()?;
@@ -155,7 +146,7 @@ impl Bootstrap {
     }
 
     /// The layout of a new cluster of these nodes and this one.
-    fn propose(&self, mut nodes: Vec<NodeId>) -> Result<Layout, StartError> {
+    fn proposal(&self, mut nodes: Vec<NodeId>) -> Result<Layout, StartError> {
         nodes.push(self.candidate().node);
         let Options { replication_factor, default_mode, default_partitions, showcase, .. } =
             self.options;
@@ -169,48 +160,50 @@ impl Bootstrap {
             .map_err(|error| StartError::refused(error.to_string()))
     }
 
-    fn found_if_all_are_learned(&mut self, now: Mono) {
-        let is_expected = self.calls.called_by().or(self.suspension()).is_some();
-        if !self.state.may_found(now) || self.failure.is_some() || is_expected {
-            return;
+    /// Proposes a new cluster, once the ids of all listed nodes are known.
+    fn propose(&mut self, now: Now) -> Result<(), StartError> {
+        if self.is_gateway() || self.metadata().is_some() {
+            return Ok(());
         }
-        let Some(nodes) = listed_ids(&self.peers) else { return };
-        let founded = self.propose(nodes).and_then(|proposal| {
-            self.state.found(&proposal, now).map_err(|refusal| StartError::refused(refusal.reason))
-        });
-        self.failure = founded.err();
+        let is_permitted = self.options.bootstrap.permits(&self.options.data_dir, now.wall_ms);
+        let proposal = match (self.layout(), listed_ids(&self.peers)) {
+            (Some(proposed), _) => proposed.clone(),
+            (None, Some(nodes)) => self.proposal(nodes)?,
+            (None, None) => return Ok(()),
+        };
+        let proposed = self.state.propose(&proposal, is_permitted, now.mono);
+        proposed.map_err(|refusal| StartError::refused(refusal.reason))
     }
 
     /// Whether this node is blank, and has neither found a cluster nor proposed one.
-    pub(crate) const fn is_learning(&self) -> bool {
-        self.state.is_learning() && self.failure.is_none()
+    pub(crate) const fn is_empty_node(&self) -> bool {
+        self.state.is_empty_node() && self.failure.is_none()
     }
 
     /// What the node waits for, in words.
     pub(crate) fn describe(&self, awaited: Awaited) -> String {
         let text = match awaited {
-            Awaited::Cluster => return self.describe_learning(),
+            Awaited::Cluster => return self.describe_empty_node(),
             Awaited::Nodes(missing) => {
                 let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
                 return format!("waiting for node {}", missing.join(", node "));
             }
             Awaited::Retry(refusal) => return refusal.reason,
-            Awaited::Call => AWAITING_CALL,
-            Awaited::Claim => self.suspension().unwrap_or_default(),
+            Awaited::Permission => AWAITING_PERMISSION,
+            Awaited::Contact => {
+                "waiting in case the cluster has more members than this node knows (bootstrap_wait)"
+            }
             Awaited::Admission => "waiting for a node of the cluster that serves",
             Awaited::Membership => "joining the cluster",
-            Awaited::Canvass => "asking the other nodes whether this disk is up to date",
+            Awaited::FirstRound => "asking the other nodes whether this disk is up to date",
             Awaited::Clock => "waiting for the clock to pass this node's last timestamp",
         };
         text.to_owned()
     }
 
-    fn describe_learning(&self) -> String {
-        if let Some(call) = self.calls.called_by().or(self.suspension()) {
-            return format!("not bootstrapping a new cluster: {call}");
-        }
+    fn describe_empty_node(&self) -> String {
         match self.peers.iter().filter(|peer| peer.id.is_none()).count() {
-            0 => AWAITING_CALL.to_owned(),
+            0 => AWAITING_PERMISSION.to_owned(),
             silent => format!("waiting for {} of the list of peers", counted(silent, "node")),
         }
     }
@@ -297,25 +290,23 @@ impl Bootstrap {
         driver: &mut Driver,
         now: Now,
     ) -> Result<Progress, StartError> {
-        if let Some(error) = self.calls.displaced() {
-            return Err(error.clone());
-        }
-        self.suspension.update(self.standing(), now.mono);
-        self.found_if_all_are_learned(now.mono);
         if let Some(error) = &self.failure {
             return Err(error.clone());
         }
-        let peers = if driver.shard().is_some() { Ok(()) } else { self.check_peers() };
-        let is_canvassing = self.state.is_canvassing(now.mono);
-        if !is_canvassing {
-            self.canvass = Canvass::default();
+        self.propose(now)?;
+        if driver.shard().is_some() && !std::mem::replace(&mut self.is_marker_withdrawn, true) {
+            permission::withdraw(&self.options.data_dir);
         }
-        let discovery = Discovery {
-            is_address_claimed: self.suspension().is_some(),
-            has_unasked_member: is_canvassing && self.has_unasked_member(),
+        let peers = if driver.shard().is_some() { Ok(()) } else { self.check_peers() };
+        let is_in_first_round = self.state.is_in_first_round(now.mono);
+        if !is_in_first_round {
+            self.first_round = FirstRound::default();
+        }
+        let findings = Findings {
+            has_unasked_member: is_in_first_round && self.has_unasked_member(),
             lists_non_member: peers.is_err(),
         };
-        let progress = driver.advance_bootstrap(now, &mut self.state, discovery);
+        let progress = driver.advance_bootstrap(now, &mut self.state, findings);
         match &progress.step {
             Step::Stop(StopReason::Refused(refusal)) => {
                 let is_member = self.state.core().is_some_and(|core| core.membership().is_some());
@@ -337,10 +328,10 @@ impl Bootstrap {
     fn has_unasked_member(&self) -> bool {
         let mut addresses: Vec<_> =
             self.peers.iter().filter(|peer| peer.id.is_none()).cloned().collect();
-        for id in self.contacts().into_iter().filter(|id| !self.canvass.has_answered(*id)) {
+        for id in self.contacts().into_iter().filter(|id| !self.first_round.has_answered(*id)) {
             addresses.extend(self.candidates(id));
         }
-        self.canvass.awaits(&addresses)
+        self.first_round.awaits(&addresses)
     }
 
     /// Whether a Hello for a node must be followed by another one.
@@ -483,7 +474,7 @@ impl Bootstrap {
             self.meet(&greeting, now)
         });
         if counts_as_asked(met.as_ref().err()) {
-            self.canvass.note(from);
+            self.first_round.note(from);
         }
         let met = match met {
             Ok(met) => met,
@@ -505,7 +496,7 @@ impl Bootstrap {
         let id = match met {
             Contact::Peer(id, _) => {
                 self.note_hello(id, said);
-                self.canvass.note_answer(id);
+                self.first_round.note_answer(id);
                 id
             }
             Contact::NameOnly(id) => id,
@@ -513,9 +504,13 @@ impl Bootstrap {
         };
         if let Some(peer) = self.peers.iter_mut().find(|peer| *peer == from && peer.id.is_none()) {
             peer.id = Some(id);
-            self.found_if_all_are_learned(now);
         }
         Ok(met)
+    }
+
+    /// Notes that a Hello to an address got no answer.
+    pub(crate) fn unanswered(&mut self, address: &PeerAddress) {
+        self.first_round.note(address);
     }
 
     /// Takes note of a refusal that concerns this node.

@@ -10,15 +10,14 @@ use kvorum_core::NodeId;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 
-use super::bootstrap::{Bootstrap, Contact};
+use super::bootstrap::{Contact, Discovery};
 use crate::announcement::Announcement;
 use crate::inbox::{Arrival, Control, Inbox};
-use crate::knock;
 use crate::options::{Advertised, Options, PeerAddress};
 use crate::peer::{Links, connect, introduce};
 
 /// The pauses between attempts: doubling from the first to the last. The last is half the default
-/// `bootstrap_wait`, so a blank node at a member's address is called before it bootstraps.
+/// `bootstrap_wait`, so an old copy of a single node is contacted before it serves.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// While this node does not serve yet, pauses stay short.
 const EAGER_PAUSE: Duration = Duration::from_millis(500);
@@ -39,7 +38,7 @@ impl Connectors {
     pub(super) fn start(
         options: &Options,
         ourselves: &Announcement,
-        bootstrap: &Rc<RefCell<Bootstrap>>,
+        bootstrap: &Rc<RefCell<Discovery>>,
         links: &Rc<Links>,
         inbox: &Rc<Inbox>,
     ) -> Connectors {
@@ -107,7 +106,7 @@ impl Connectors {
 struct Connector {
     /// This node's announcement, without its bootstrap state.
     ourselves: Announcement,
-    bootstrap: Rc<RefCell<Bootstrap>>,
+    bootstrap: Rc<RefCell<Discovery>>,
     links: Rc<Links>,
     inbox: Rc<Inbox>,
 }
@@ -131,10 +130,10 @@ impl Connector {
         }
     }
 
-    /// Greets an address for as long as this node is blank and may bootstrap a cluster.
+    /// Greets an address for as long as this node knows no cluster.
     async fn probe(self: Rc<Self>, address: PeerAddress) {
         let mut pause = Backoff::new();
-        while self.bootstrap.borrow().is_learning() {
+        while self.bootstrap.borrow().metadata().is_none() {
             // Nobody answers there before the first bootstrap.
             drop(self.greet(&address).await);
             tokio::time::sleep(pause.next(false)).await;
@@ -223,7 +222,7 @@ impl Connector {
         let ours = Announcement { body, ..self.ourselves.clone() };
         let gate = address.id.and_then(|id| self.links.gate(id));
         let answer = introduce(address, ours, self.links.guard(), gate).await;
-        let answer = answer.inspect_err(|_| self.unanswered(address))?;
+        let answer = answer.inspect_err(|_| self.bootstrap.borrow_mut().unanswered(address))?;
         let met = self.bootstrap.borrow_mut().answered(address, &answer, self.links.mono());
         self.inbox.push(Arrival::Control(Control::HelloAnswered));
         if let Ok(Contact::Peer(id, process)) = met {
@@ -233,15 +232,6 @@ impl Connector {
             }
         }
         Ok((met?, answer.advertised.peer_port))
-    }
-
-    /// Knocks at the client ports of a member that does not answer, in case another node has them.
-    fn unanswered(&self, address: &PeerAddress) {
-        let ports = self.bootstrap.borrow_mut().unanswered(address);
-        let Some(id) = address.id.filter(|id| !self.links.is_up(*id)) else { return };
-        for port in ports {
-            spawn_local(knock::send(id, address.host.clone(), port, self.links.gate(id)));
-        }
     }
 }
 

@@ -26,7 +26,7 @@ use tokio::task::spawn_local;
 
 use self::metrics::GossipMetrics;
 use self::targets::Targets;
-use super::bootstrap::Bootstrap;
+use super::bootstrap::Discovery;
 use crate::announcement::Announcement;
 use crate::clock::Clock;
 use crate::options::{Advertised, Options};
@@ -46,7 +46,7 @@ pub(crate) struct GossipTask {
     clock: Clock,
     socket: UdpSocket,
     links: Rc<Links>,
-    bootstrap: Rc<RefCell<Bootstrap>>,
+    bootstrap: Rc<RefCell<Discovery>>,
     /// There is none before this node serves, and after it has stopped.
     gossip: RefCell<Option<Gossip>>,
     opened: Notify,
@@ -66,7 +66,7 @@ impl GossipTask {
         socket: UdpSocket,
         options: &Options,
         ourselves: &Announcement,
-        bootstrap: &Rc<RefCell<Bootstrap>>,
+        bootstrap: &Rc<RefCell<Discovery>>,
         links: &Rc<Links>,
     ) -> Rc<GossipTask> {
         let ipv6 = socket.local_addr().is_ok_and(|address| address.is_ipv6());

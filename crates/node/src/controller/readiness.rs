@@ -33,8 +33,6 @@ pub(super) struct Readiness {
     waiting: String,
     /// The kind of that reason, if it is a refusal by a peer.
     refusal: Option<RefusalKind>,
-    /// Why the node rejects requests although bootstrap is complete.
-    suspension: Option<String>,
     bootstrapped: Option<Mono>,
     /// A majority of the nodes was connected once, or the wait for it timed out.
     connected: bool,
@@ -56,20 +54,9 @@ impl Readiness {
         self.refusal == Some(RefusalKind::OtherProtocol)
     }
 
-    pub(super) fn set_suspension(&mut self, reason: Option<&str>) {
-        if self.suspension.as_deref() != reason {
-            self.suspension = reason.map(str::to_owned);
-            self.changed = true;
-        }
-    }
-
-    pub(super) const fn is_suspended(&self) -> bool {
-        self.suspension.is_some()
-    }
-
-    /// The error for a request that arrives before bootstrap is complete, or during a suspension.
+    /// The error for a request that arrives before bootstrap is complete.
     pub(super) fn not_serving(&self) -> Error {
-        Error::NotServing(self.suspension.as_ref().unwrap_or(&self.waiting).clone().into())
+        Error::NotServing(self.waiting.clone().into())
     }
 
     pub(super) const fn bootstrapped(&mut self, now: Mono) {
@@ -119,8 +106,6 @@ impl Readiness {
             Serving::No("stopping".to_owned())
         } else if shard.is_none() {
             Serving::No(self.waiting.clone())
-        } else if let Some(reason) = &self.suspension {
-            Serving::No(reason.clone())
         } else if self.unreached {
             Serving::No(UNREACHED.to_owned())
         } else if !connected {

@@ -16,7 +16,7 @@ use kvorum_replication::Report;
 use kvorum_shard::Stats;
 use kvorum_storage::{EngineKind, Store};
 
-use super::bootstrap::Bootstrap;
+use super::bootstrap::Discovery;
 use super::gauges::{self, Gauges};
 use super::gossip::GossipTask;
 use super::huge_pages::HugePages;
@@ -54,7 +54,7 @@ pub(super) struct StatusPublisher {
     shared: Arc<Shared>,
     links: Rc<Links>,
     members: Rc<GossipTask>,
-    bootstrap: Rc<RefCell<Bootstrap>>,
+    bootstrap: Rc<RefCell<Discovery>>,
     ourselves: Announcement,
     measured: Option<Mono>,
     /// Ticks since the start: this node's own heartbeat.
@@ -76,7 +76,7 @@ impl StatusPublisher {
         shared: &Arc<Shared>,
         links: &Rc<Links>,
         members: &Rc<GossipTask>,
-        bootstrap: &Rc<RefCell<Bootstrap>>,
+        bootstrap: &Rc<RefCell<Discovery>>,
         ourselves: &Announcement,
     ) -> StatusPublisher {
         // A gateway draws a new id at every start, which would leave stale series behind.

@@ -91,6 +91,7 @@ impl World {
             zone: String::new(),
             join: Vec::new(),
             probes: Vec::new(),
+            bootstrap: kvorum_node::BootstrapPolicy::Always,
             bootstrap_wait: Duration::ZERO,
             requires_auth: false,
             admits_peers: true,

@@ -142,7 +142,7 @@ impl<'a> Manifests<'a> {
 
     /// The settings of a node that it reads at its next start, and that need no restart.
     ///
-    /// After the bootstrap no node has `peers`, so no set of blank nodes can start a new cluster.
+    /// After the bootstrap no node has `peers` or the permission, so no set of blank nodes can start a new cluster.
     pub fn node_config(
         &self,
         id: u32,
@@ -161,6 +161,7 @@ impl<'a> Manifests<'a> {
         let data = present([
             ("KVORUM_REGION", Some(&location.region)),
             ("KVORUM_ZONE", Some(&location.zone)),
+            ("KVORUM_BOOTSTRAP", state.bootstrap.map(|_| "always")),
             ("KVORUM_PEERS", peers.as_deref()),
             ("KVORUM_DEFAULT_PARTITIONS", partitions.as_deref()),
             ("KVORUM_JOIN", seeds.as_deref()),

@@ -25,9 +25,9 @@ const FIXED: [(&str, &str); 8] = [
     ("cluster_secret_file", "/etc/kvorum/secrets/cluster.secret"),
 ];
 /// Further settings that the operator sets or relies on, and secrets, which belong in a Secret.
-const RESERVED: &str = "advertise_host bind cluster cluster_secret config default_partitions \
-    gossip_peers gossip_port grpc_port http_port insecure join jwt_secret master_key name node_num \
-    peer_port peers region resp_port total_nodes weight zone";
+const RESERVED: &str = "advertise_host bind bootstrap cluster cluster_secret config \
+    default_partitions gossip_peers gossip_port grpc_port http_port insecure join jwt_secret master_key \
+    name node_num peer_port peers region resp_port total_nodes weight zone";
 /// The user of the image.
 const NOBODY: u32 = 65534;
 

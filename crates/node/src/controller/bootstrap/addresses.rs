@@ -98,15 +98,6 @@ impl Addresses {
         })
     }
 
-    /// The ports on which a node served clients, given the gRPC port at which it is sought. Its other ports
-    /// are known only if it announced that one: a cluster restored elsewhere must not disturb its original.
-    pub(super) fn client_ports(&self, id: NodeId, grpc_port: u16) -> Vec<u16> {
-        let known = self.known.get(&id).filter(|(_, said)| said.grpc_port == grpc_port);
-        let others =
-            known.map(|(_, said)| [said.resp_port, said.resp_cluster_port, said.http_port]);
-        others.into_iter().flatten().chain([grpc_port]).filter(|port| *port != 0).collect()
-    }
-
     /// The addresses at which to try a node. One that the list of peers covers is never sought at a stored
     /// address: a cluster restored elsewhere would disturb its original.
     pub(super) fn candidates(

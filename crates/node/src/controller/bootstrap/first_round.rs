@@ -8,14 +8,14 @@ use crate::options::PeerAddress;
 
 /// The first round of Hellos of a process.
 #[derive(Debug, Default)]
-pub(super) struct Canvass {
+pub(super) struct FirstRound {
     /// The addresses at which a Hello was answered or has failed.
     asked: BTreeSet<(String, u16)>,
     /// The members that have answered, whose other addresses need not be asked.
     answered: BTreeSet<NodeId>,
 }
 
-impl Canvass {
+impl FirstRound {
     pub(super) fn note(&mut self, address: &PeerAddress) {
         self.asked.insert((address.host.clone(), address.port));
     }
