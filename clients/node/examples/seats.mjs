@@ -24,7 +24,6 @@ async function buy(name) {
   const { text } = (await db.get("{show}:free")) ?? { text: "0" };
   if (text === "0") return false;
   const { succeeded } = await db.txn({
-    atomic: true,
     compare: [{ key: "{show}:free", value: text }],
     then: [
       { op: "increment", key: "{show}:free", by: -1 },

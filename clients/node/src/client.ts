@@ -41,7 +41,7 @@ export interface Txn<Then extends readonly Step[], Else extends readonly Step[]>
   compare?: readonly Compare[];
   then?: Then;
   else?: Else;
-  /** If a step fails, roll back and reject with an error that names it. False when absent. */
+  /** If a step fails, roll back and reject with an error that names it. True when absent. */
   atomic?: boolean;
 }
 
@@ -154,6 +154,7 @@ export class Kvorum {
       compare: [expected ? { key, version: expected.version } : { key, exists: false }],
       then: [{ op: "put", key, value, ...options }],
       else: [{ op: "get", key }],
+      atomic: false,
     });
     return succeeded
       ? { swapped: true, version: done(results[0]).version }
@@ -162,18 +163,18 @@ export class Kvorum {
 
   /** Adds to the decimal integer that the value is, and returns the sum. A missing value counts as zero. */
   async incr(key: Data, by: bigint | number = 1): Promise<bigint> {
-    const { results } = await this.txn({ then: [{ op: "increment", key, by }] });
+    const { results } = await this.txn({ then: [{ op: "increment", key, by }], atomic: false });
     return done(results[0] ?? named("BROKEN", "", "the answer has no sum", "writes"));
   }
 
   /**
    * Compares and then reads and writes, in one step. In a sharded keyspace all keys must share a slot: `{user}:1`.
-   * Unless `atomic` is set, a step fails alone: its result is a `KvorumError`, and the other steps are applied.
+   * With `atomic: false` a step fails alone: its result is a `KvorumError`, and the other steps are applied.
    */
   async txn<const Then extends readonly Step[] = [], const Else extends readonly Step[] = []>(
     txn: Txn<Then, Else>,
   ): Promise<TxnResult<Then, Else>> {
-    const { compare = [], then = [], else: otherwise = [], atomic = false } = txn;
+    const { compare = [], then = [], else: otherwise = [], atomic = true } = txn;
     const request = {
       keyspace: this.#requests.settings.keyspace,
       compares: compare.map(wireCompare),

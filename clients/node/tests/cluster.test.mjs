@@ -156,7 +156,7 @@ test("a failed step rolls back an atomic transaction", async (t) => {
   await db.put("{atomic}word", "abc");
   const steps = ["{atomic}number", "{atomic}word"].map((key) => ({ op: "increment", key }));
   const error = { code: "INVALID", executed: "no", message: /step at index 1/ };
-  await assert.rejects(db.txn({ atomic: true, then: steps }), error);
+  await assert.rejects(db.txn({ then: steps }), error);
   await assert.rejects(db.txn({ atomic: true, compare: [{ key: "{atomic}word", exists: false }], else: steps }), error);
   assert.equal(await db.get("{atomic}number"), undefined);
   assert.deepEqual((await db.txn({ atomic: true, then: steps.slice(0, 1) })).results, [1n]);

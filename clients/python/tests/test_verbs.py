@@ -163,11 +163,11 @@ def test_a_failed_step_rolls_back_only_an_atomic_transaction(client: Client) -> 
     client.batch([Put(number, "1"), Put(word, "abc")])
     steps = [Increment(number, 1), Increment(word, 1)]
     with pytest.raises(InvalidRequest, match="step at index 1"):
-        client.txn(then=steps, atomic=True)
+        client.txn(then=steps)
     with pytest.raises(InvalidRequest, match="step at index 1"):
         client.txn(compare=[Absent(word)], otherwise=steps, atomic=True)
     assert client.get(number) == b"1"
-    applied, failed = client.txn(then=steps).results
+    applied, failed = client.txn(then=steps, atomic=False).results
     assert applied == 2
     assert isinstance(failed, InvalidRequest)
     assert client.txn(then=steps[:1], atomic=True).results == [3]

@@ -77,6 +77,23 @@ impl Client {
         Ok(results.await?.into_iter().map(|result| result.map(drop)).collect())
     }
 
+    /// Stores a string in a strong keyspace unless its key exists, and returns whether it has.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn create_record(&self, record: &Record) -> Result<bool, Error> {
+        let Record { key, value, expires_at_ms, tag } = record.clone();
+        let absent = v1::Compare {
+            key: key.clone(),
+            condition: Some(v1::compare::Condition::Exists(false)),
+        };
+        let expiry = expires_at_ms.map(v1::put_request::Expiry::ExpiresAtMs);
+        let put = v1::PutRequest { key, value, expiry, tag, ..Default::default() };
+        let success = vec![v1::Operation { kind: Some(operation::Kind::Put(put)) }];
+        let txn = v1::TxnRequest { compares: vec![absent], success, ..Default::default() };
+        Ok(self.send_wire_txn(Effect::Writes, &txn).await?.succeeded)
+    }
+
     /// Whether each key exists, with any type, in one batch.
     ///
     /// # Errors

@@ -122,23 +122,27 @@ impl Client {
     /// Runs a transaction, all or nothing: if a step fails, no step takes effect.
     ///
     /// # Errors
-    /// Those of [`Client::transact`], and [`Error::Invalid`] naming the step that failed.
+    /// [`Error`]; [`Error::Invalid`] naming the step that failed, one with the code `NOTSTRONG` in an
+    /// eventual keyspace, `CROSSSLOT` if the keys span slots of a sharded one (hash tags such as
+    /// `{user}:1` put keys into one).
+    pub async fn transact(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
+        self.send_txn(txn, true).await
+    }
+
+    /// The same as [`Client::transact`].
+    ///
+    /// # Errors
+    /// Those of [`Client::transact`].
     pub async fn transact_atomic(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
-        let outcome = self.send_txn(txn, true).await?;
-        // A server that predates the option ignores it, as protobuf does with unknown fields.
-        if outcome.steps.iter().any(|step| matches!(step, StepOutcome::Refused(_))) {
-            return Err(broken("a step failed, and the server is too old to roll back the others"));
-        }
-        Ok(outcome)
+        self.transact(txn).await
     }
 
     /// Runs a transaction without rollback: a step that fails is [`StepOutcome::Refused`] and the
-    /// others take effect, as in Redis. See [`Client::transact_atomic`] for all or nothing.
+    /// others take effect, as in Redis.
     ///
     /// # Errors
-    /// [`Error`]; one with the code `NOTSTRONG` in an eventual keyspace, `CROSSSLOT` if the keys
-    /// span slots of a sharded one (hash tags such as `{user}:1` put keys into one).
-    pub async fn transact(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
+    /// Those of [`Client::transact`], except for a step that fails.
+    pub async fn transact_without_rollback(&self, txn: &Txn) -> Result<TxnOutcome, Error> {
         self.send_txn(txn, false).await
     }
 
@@ -150,7 +154,7 @@ impl Client {
             compares: txn.compare.iter().map(wire_compare).collect(),
             success: txn.then.iter().map(wire_step).collect(),
             failure: txn.otherwise.iter().map(wire_step).collect(),
-            atomic,
+            atomic: Some(atomic),
             ..Default::default()
         };
         let answer = self.send_wire_txn(effect, &request).await?;
@@ -162,7 +166,7 @@ impl Client {
         Ok(TxnOutcome { held: answer.succeeded, steps: steps.collect::<Result<_, _>>()? })
     }
 
-    async fn send_wire_txn(
+    pub(crate) async fn send_wire_txn(
         &self,
         effect: Effect,
         txn: &v1::TxnRequest,
@@ -241,6 +245,8 @@ impl Client {
             compares: compare.iter().map(wire_compare).collect(),
             success: vec![wire_step(&step)],
             failure: compare.iter().map(header).collect(),
+            // There is one step, whose own error is wanted.
+            atomic: Some(false),
             ..Default::default()
         };
         let answer = self.send_wire_txn(Effect::Writes, &request).await?;

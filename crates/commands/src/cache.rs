@@ -1,7 +1,8 @@
-//! What a node remembers about the use of a cache's keys, in order to choose which to evict.
+//! What a node remembers about the use of keys, to choose which to evict and to tell their idle time.
 //!
 //! Accesses are neither logged nor replicated. A key without a record ranks by its last write.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kvorum_core::{CachePolicy, Eviction, EvictionOrder, Header};
@@ -13,6 +14,8 @@ const MIN_BUCKETS: usize = 1 << 10;
 /// The table then takes 64 MiB.
 const MAX_BUCKETS: usize = 1 << 20;
 
+/// The table of a keyspace that does not evict by it takes 4 KiB to 4 MiB.
+const IDLE_BUCKETS: RangeInclusive<usize> = 1 << 6..=1 << 16;
 /// Redis's logarithmic counter, with the default `lfu-log-factor` and `lfu-decay-time`.
 const INITIAL_FREQUENCY: u8 = 5;
 const LOG_FACTOR: u64 = 10;
@@ -26,6 +29,10 @@ pub struct Cache {
     /// Their number is zero or a power of two.
     buckets: Arc<Mutex<Vec<[Access; WAYS]>>>,
     touches: u64,
+    /// The records that were replaced since the table has last grown by itself.
+    displaced: usize,
+    /// Uses before this time may have gone to another leader.
+    complete_since_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,10 +50,21 @@ impl Access {
 }
 
 impl Cache {
+    /// Whether its policy needs to know the uses of keys.
+    #[must_use]
+    pub const fn evicts_by_use(&self) -> bool {
+        matches!(self.policy.eviction.order(), Some(EvictionOrder::Lru | EvictionOrder::Lfu))
+    }
+
+    /// Notes that this node has begun to lead a partition, and knows nothing of its earlier uses.
+    pub const fn begin_term(&mut self, now_ms: u64) {
+        self.complete_since_ms = now_ms;
+    }
+
     /// Grows the table towards a size that suits so many keys.
     pub fn reserve(&mut self, keys: u64) {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        if !matches!(self.policy.eviction.order(), Some(EvictionOrder::Lru | EvictionOrder::Lfu)) {
+        if !self.evicts_by_use() {
             *buckets = Vec::new();
         } else if buckets.is_empty() {
             buckets.resize(MIN_BUCKETS, Default::default());
@@ -59,6 +77,10 @@ impl Cache {
     /// Notes an access.
     pub fn touch(&mut self, key: &[u8], now_ms: u64) {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let grows = !self.evicts_by_use() && buckets.len() < *IDLE_BUCKETS.end();
+        if grows && buckets.is_empty() {
+            buckets.resize(*IDLE_BUCKETS.start(), Default::default());
+        }
         let (index, fingerprint) = locate(key, buckets.len());
         let bucket = buckets.get_mut(index).into_iter().flatten();
         let Some(access) = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms))
@@ -66,7 +88,8 @@ impl Cache {
             return;
         };
         let mut frequency = INITIAL_FREQUENCY;
-        if access.fingerprint == fingerprint {
+        let displaces = access.fingerprint != fingerprint && access.at_ms != 0;
+        if access.fingerprint == fingerprint && self.evicts_by_use() {
             self.touches += 1;
             frequency = access.frequency_at(now_ms);
             let odds = u64::from(frequency.saturating_sub(INITIAL_FREQUENCY)) * LOG_FACTOR + 1;
@@ -74,6 +97,24 @@ impl Cache {
                 .saturating_add(xxh3_64(&self.touches.to_le_bytes()).is_multiple_of(odds).into());
         }
         *access = Access { fingerprint, at_ms: now_ms, frequency };
+        self.displaced += usize::from(grows && displaces);
+        if grows && self.displaced > buckets.len() / 4 {
+            self.displaced = 0;
+            buckets.extend_from_within(..);
+        }
+    }
+
+    /// A time after which a key has not been used. It is later than its last use if that is forgotten.
+    pub(crate) fn unused_since_ms(&self, key: &[u8], header: &Header) -> u64 {
+        let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let (index, fingerprint) = locate(key, buckets.len());
+        // A record is replaced only if it is the oldest of its bucket.
+        let bucket = buckets.get(index).into_iter().flatten();
+        let access = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms));
+        access
+            .map_or(0, |one| one.at_ms)
+            .max(header.version.hlc.wall_ms())
+            .max(self.complete_since_ms)
     }
 
     /// The frequency counter of a key, and the time of its last access. Times are log times.

@@ -35,12 +35,16 @@ pub struct Runtime {
     pub stats: KeyStats,
     /// The keyspaces whose policy is not the default.
     pub caches: BTreeMap<KeyspaceId, Cache>,
+    /// The uses of keys in the keyspaces that do not evict by them, for `OBJECT IDLETIME`.
+    pub reads: BTreeMap<KeyspaceId, Cache>,
     /// The most entries of a stream that approximate trimming removes as one; `None` for the default.
     pub stream_block_entries: Option<u64>,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
-    /// The one that the last task has used, for the next.
+    /// The one that runs scripts while a task has the other.
     spare_interpreter: Option<Interpreter>,
+    /// The [`Runtime::FUNCTIONS_SETTING`] under which they have loaded their libraries.
+    functions_version: Option<String>,
     /// How long an evaluation may run that cannot be suspended.
     pub(crate) slice: Duration,
     /// Each task holds a reference.
@@ -98,6 +102,8 @@ impl Default for Runtime {
             stream_block_entries: None,
             interpreter: None,
             spare_interpreter: None,
+            functions_version: None,
+            reads: BTreeMap::new(),
             check_interval: Runtime::CHECK_INTERVAL,
             time_share: TimeShare::default(),
             slice: SLICE,
@@ -113,7 +119,23 @@ impl Runtime {
     pub fn configure(&mut self, settings: &BTreeMap<String, String>) {
         self.stream_block_entries =
             settings.get(Self::STREAM_BLOCK_SETTING).and_then(|text| text.parse().ok());
+        // A library that is loaded again starts with new variables, also if its source is the same.
+        let version = settings.get(Self::FUNCTIONS_SETTING).cloned();
+        if std::mem::replace(&mut self.functions_version, version) != self.functions_version {
+            (self.interpreter, self.spare_interpreter) = (None, None);
+        }
     }
+
+    /// The table in which a leader notes the uses of a keyspace's keys.
+    pub fn uses(&mut self, keyspace: KeyspaceId) -> &mut Cache {
+        match self.caches.get_mut(&keyspace).filter(|cache| cache.evicts_by_use()) {
+            Some(cache) => cache,
+            None => self.reads.entry(keyspace).or_default(),
+        }
+    }
+
+    /// The cluster setting that changes whenever a library is replaced or deleted.
+    const FUNCTIONS_SETTING: &str = "functions-changed";
 
     /// The cluster setting for [`Runtime::stream_block_entries`].
     pub const STREAM_BLOCK_SETTING: &str = "stream-node-max-entries";
@@ -124,7 +146,8 @@ impl Runtime {
     /// A runtime for a task, which goes on with the current request.
     pub(crate) fn lend(&mut self) -> Runtime {
         let Runtime { stopwatch, check_interval, max_value, seed, draws, .. } = *self;
-        let interpreter = self.spare_interpreter.take();
+        // The task may be a call that has begun in this turn, so it needs the same library variables.
+        let interpreter = std::mem::replace(&mut self.interpreter, self.spare_interpreter.take());
         Runtime {
             stopwatch,
             check_interval,
@@ -134,6 +157,8 @@ impl Runtime {
             interpreter,
             memory: self.memory.clone(),
             caches: self.caches.clone(),
+            reads: self.reads.clone(),
+            functions_version: self.functions_version.clone(),
             page_sizes: self.page_sizes,
             stream_block_entries: self.stream_block_entries,
             is_under_pressure: self.is_under_pressure,
@@ -144,7 +169,9 @@ impl Runtime {
     /// Keeps the interpreter of a task that has finished.
     pub(crate) fn take_back(&mut self, lent: Runtime) {
         self.stats += lent.stats;
-        self.spare_interpreter = lent.interpreter.or(self.spare_interpreter.take());
+        if lent.interpreter.is_some() && lent.functions_version == self.functions_version {
+            self.spare_interpreter = std::mem::replace(&mut self.interpreter, lent.interpreter);
+        }
     }
 
     pub(crate) const fn seed(&mut self, seed: u64) {

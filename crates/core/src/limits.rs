@@ -36,8 +36,8 @@ pub const MAX_BATCH_REPLY: usize = 512 << 10;
 pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(2);
 /// The longest deadline a request may name.
 pub const MAX_DEADLINE: Duration = Duration::from_secs(30);
-/// The longest time to live, in milliseconds: about a hundred years.
-pub const MAX_TTL_MS: u64 = 3_155_760_000_000;
+/// The longest time to live in milliseconds. As in Redis, the expiry time must fit an `i64`.
+pub const MAX_TTL_MS: u64 = i64::MAX as u64 - crate::time::MAX_TIME_MS;
 /// How far ahead of a replica's clock a client write's version may be, in milliseconds.
 pub const MAX_SKEW_MS: u64 = 500;
 

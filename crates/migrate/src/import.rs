@@ -2,6 +2,7 @@
 
 mod commands;
 mod comparison;
+mod small;
 mod staging;
 
 use std::collections::BTreeSet;
@@ -9,24 +10,23 @@ use std::io::BufRead;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use kvorum_core::limits::{self, HARD_MAX_STRONG_VALUE, MAX_TTL_MS};
+use kvorum_core::limits::{self, HARD_MAX_STRONG_VALUE};
 
 use crate::cluster::{Cluster, Keyspace};
 use crate::error::{Error, Result};
 use crate::jsonl::Reader;
-use crate::link::{Reply, Server, command};
+use crate::link::{Server, command};
 use crate::record::{Record, Value};
 use crate::retry::{per_key, retry};
 use crate::sink::{Event, Events, Sink};
 
-use commands::{Builder, expire_at, transaction};
 use comparison::{Digest, are_stored};
 use staging::Staging;
 
 const BATCH_KEYS: usize = 1000;
 /// A larger value is a batch of its own, so that only it fails if the message is too large.
 const BATCH_BYTES: usize = 1 << 20;
-/// A collection up to this size is written in one transaction.
+/// A collection up to this size is written by one command.
 const MAX_SMALL_BYTES: usize = 64 << 10;
 
 /// What an import does with a key that the keyspace has already.
@@ -75,8 +75,6 @@ pub(crate) struct Importer<'a> {
     staging: Option<Staging>,
     /// Or the one that exists already, and is being compared.
     compared: Option<Digest>,
-    /// The cluster has accepted the expiry of a hash field.
-    takes_field_expiry: bool,
 }
 
 /// Whole records with distinct keys.
@@ -124,7 +122,6 @@ impl<'a> Importer<'a> {
             batch: Batch::default(),
             staging: None,
             compared: None,
-            takes_field_expiry: false,
         }
     }
 
@@ -132,24 +129,24 @@ impl<'a> Importer<'a> {
     pub(crate) async fn flush(&mut self) -> Result<()> {
         let records = std::mem::take(&mut self.batch).records;
         let kept = self.are_kept(records.iter().map(|record| record.key.clone()).collect());
-        let mut strings = Vec::new();
-        let mut collections = Vec::new();
+        let mut absent = Vec::new();
         let mut existing = Vec::new();
         for (is_kept, record) in kept.await?.into_iter().zip(records) {
-            match record {
-                _ if is_kept.is_err() => self.report(&record.key, is_kept.map(drop))?,
-                _ if matches!(is_kept, Ok(true)) => existing.push(Digest::of(&record)),
-                Record { key, value: Value::String(value), expires_at_ms, tag, .. }
-                    if !key.is_empty() =>
-                {
-                    strings.push(kvorum_client::Record { key, value: value.0, expires_at_ms, tag });
-                }
-                _ => collections.push(record),
+            match is_kept {
+                Err(error) => self.report(&record.key, Err(error))?,
+                Ok(true) => existing.push(Digest::of(&record)),
+                Ok(false) => absent.push(record),
             }
         }
-        self.compare(&existing).await?;
-        self.write_strings(&strings).await?;
-        self.write_collections(&collections).await
+        let written = small::write(&mut self.keyspace, &absent, self.existing).await;
+        for (record, is_written) in absent.iter().zip(written.map_err(fatal)?) {
+            match is_written {
+                // A client has created it meanwhile, or an attempt whose reply was lost.
+                Ok(false) => existing.push(Digest::of(record)),
+                outcome => self.report(&record.key, outcome.map(drop))?,
+            }
+        }
+        self.compare(&existing).await
     }
 
     async fn write(&mut self, mut record: Record) -> Result<()> {
@@ -174,8 +171,6 @@ impl<'a> Importer<'a> {
         let is_small = match record.value {
             Value::String(_) => true,
             Value::Stream(_) => false,
-            // A cluster that refuses the expiries must not keep the fields without them.
-            Value::Hash(_) if record.value.has_field_expiry() && !self.takes_field_expiry => false,
             _ => size <= MAX_SMALL_BYTES && !record.more && !self.is_inside_key(),
         };
         let Batch { records, keys, bytes } = &self.batch;
@@ -201,9 +196,6 @@ impl<'a> Importer<'a> {
         let value_type = record.value.value_type();
         if value_type.is_collection() && self.keyspace.info.mode != "strong" {
             return Err(Error::Key(format!("a {} needs a strong keyspace", value_type.name())));
-        }
-        if record.expires_at_ms > Some(self.keyspace.clock.now_ms() + MAX_TTL_MS) {
-            return Err(Error::Key("its TTL exceeds the limit of 100 years".to_owned()));
         }
         Ok(())
     }
@@ -245,42 +237,6 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    async fn write_strings(&mut self, strings: &[kvorum_client::Record]) -> Result<()> {
-        if strings.is_empty() {
-            return Ok(());
-        }
-        let results = retry(async || per_key(self.keyspace.client.put_records(strings).await?));
-        let results = match results.await {
-            Err(error) if strings.len() == 1 => vec![Err(error)],
-            results => results.map_err(fatal)?,
-        };
-        strings.iter().zip(results).try_for_each(|(one, result)| self.report(&one.key, result))
-    }
-
-    /// Each transaction begins with `DEL`, so it can be repeated.
-    async fn write_collections(&mut self, records: &[Record]) -> Result<()> {
-        if records.is_empty() {
-            return Ok(());
-        }
-        let mut pipeline = Vec::new();
-        let mut lengths = Vec::new();
-        for Record { key, value, expires_at_ms, .. } in records {
-            let writes = Builder::new(key.clone()).commands(value);
-            let expiry = expires_at_ms.map(|ms| expire_at(key, ms));
-            let commands =
-                transaction([command(&[b"DEL", key])].into_iter().chain(writes).chain(expiry));
-            lengths.push(commands.len());
-            pipeline.extend(commands);
-        }
-        let replies = self.keyspace.session.pipeline(&pipeline).await?;
-        let mut replies = replies.as_slice();
-        for (record, length) in records.iter().zip(lengths) {
-            let own = replies.split_off(..length).unwrap_or_default();
-            self.report(&record.key, own.iter().find_map(Reply::error).map_or(Ok(()), Err))?;
-        }
-        Ok(())
-    }
-
     async fn write_staged(&mut self, record: Record) -> Result<()> {
         if let Some(digest) = &mut self.compared {
             digest.add(&record);
@@ -297,7 +253,6 @@ impl<'a> Importer<'a> {
         let now_ms = self.keyspace.clock.now_ms();
         let staging = self.staging.get_or_insert_with(|| Staging::new(&key, now_ms));
         staging.append(&mut self.keyspace, &value).await?;
-        self.takes_field_expiry |= value.has_field_expiry();
         if more {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -339,6 +340,14 @@ impl Node {
 }
 
 impl NodeView for Node {
+    fn read_on(
+        &self,
+        node: NodeId,
+        request: Request,
+    ) -> Pin<Box<dyn Future<Output = Outcome<Reply>> + Send + '_>> {
+        Box::pin(self.read_at(None, node, request))
+    }
+
     fn now(&self) -> Now {
         Node::now(self)
     }

@@ -260,6 +260,15 @@ pub trait NodeView {
         None
     }
 
+    /// See [`Node::read_at`](crate::Node::read_at). Only a [detached](Self::detach) view can ask.
+    fn read_on(
+        &self,
+        _node: NodeId,
+        _request: Request,
+    ) -> Pin<Box<dyn Future<Output = Outcome<Reply>> + Send + '_>> {
+        Box::pin(async { Err(Error::NotServing("it cannot ask a replica".into())) })
+    }
+
     /// The id of this node or gateway.
     fn id(&self) -> NodeId {
         self.status().id

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::{BlockingTimeout, Plan};
 use kvorum_core::{
-    Action, Command, Error, Executed, Frame, Mono, Op, Outcome, Output, Reply, Slot,
+    Action, Command, Error, Executed, Frame, KeyspaceId, Mono, Op, Outcome, Output, Reply, Slot,
     Step as TxnStep, Txn, Wait, WaiterId,
 };
 
@@ -33,12 +33,12 @@ const CLAIM_ROUND: Duration = Duration::from_millis(200);
 /// Why a wait ends early. The greater reason wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Unblock {
+    /// SWAPDB has exchanged its database, so the next round goes to the other keyspace.
+    Swapped,
     /// `CLIENT UNBLOCK id TIMEOUT`
     Timeout,
     /// `CLIENT UNBLOCK id ERROR`
     Error,
-    /// SWAPDB has exchanged its database.
-    Swapped,
     /// The client has disconnected.
     Gone,
 }
@@ -52,6 +52,8 @@ pub(crate) struct Blocked {
     waits: bool,
     /// [`Unblock::Gone`] outlasts the command.
     unblock: Option<Unblock>,
+    /// The keyspace that a swap has given its database.
+    pub(crate) swapped_to: Option<KeyspaceId>,
 }
 
 impl Blocked {
@@ -192,7 +194,7 @@ impl Blocking {
         let now = calls.now().mono;
         let timed_out = self.remaining(now).is_zero();
         let polled = std::mem::take(&mut self.polls);
-        let pause = match outcome {
+        let mut pause = match outcome {
             _ if polled => Duration::ZERO,
             Ok(Reply::Txn(mut answer)) => {
                 calls.principal.note_denials(&answer);
@@ -231,20 +233,24 @@ impl Blocking {
             }
         };
         calls.principal.renew();
+        if let Some(keyspace) = calls.blocked.swapped_to.take() {
+            self.aim.keyspace = keyspace;
+            calls.blocked.unblock.take_if(|reason| *reason == Unblock::Swapped);
+            pause = Duration::ZERO;
+        }
         match calls.blocked.unblock {
             Some(Unblock::Gone) => Ok(Progress::Done(None)),
             Some(Unblock::Error) => {
                 Err(ErrorReply::new("UNBLOCKED", "client unblocked via CLIENT UNBLOCK"))
-            }
-            Some(Unblock::Swapped) => {
-                Err(ErrorReply::new("UNBLOCKED", "the database was swapped; nothing was executed"))
             }
             None if calls.principal.is_unauthenticated() => Err(no_login(calls.principal)),
             None if !timed_out => {
                 self.start_round(pause, calls);
                 Ok(Progress::Waiting)
             }
-            None | Some(Unblock::Timeout) => Ok(Progress::Done(Some(Frame::NullArray))),
+            None | Some(Unblock::Timeout | Unblock::Swapped) => {
+                Ok(Progress::Done(Some(Frame::NullArray)))
+            }
         }
     }
 }

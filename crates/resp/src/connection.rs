@@ -68,15 +68,6 @@ pub(crate) fn valid_name(name: Arg) -> Result<Arg, ErrorReply> {
     }
 }
 
-/// `WAIT replicas timeout`: how many replicas had acknowledged the last write of this connection
-/// when it was answered, this node's own included. It never waits: a write is only answered when
-/// its consistency level is reached.
-pub(crate) fn wait(call: &mut Call<'_, '_>) -> Handled {
-    call.integer(1)?;
-    timeout_ms(call.args.get(2))?;
-    Ok(Step::Late(|finish| finish.out.count(finish.client.last_acked as u64)))
-}
-
 /// `WAITAOF local replicas timeout`: a replica acknowledges a write only after it has synced it.
 pub(crate) fn waitaof(call: &mut Call<'_, '_>) -> Handled {
     if !(0..=1).contains(&call.integer(1)?) {

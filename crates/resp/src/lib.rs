@@ -65,6 +65,7 @@ mod sentinel;
 mod since;
 mod tracking;
 mod transfer;
+mod wait;
 mod words;
 
 mod info;

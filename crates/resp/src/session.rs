@@ -323,7 +323,7 @@ impl Session {
     /// Encodes finished replies, executes the backlog and starts calls, as far as there is room.
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
         self.unpack();
-        if std::mem::take(&mut self.is_displaced) {
+        if std::mem::take(&mut self.is_displaced) && self.queue.blocked.swapped_to.is_some() {
             self.queue.unblock(Unblock::Swapped, port);
         }
         self.advance_once(port);

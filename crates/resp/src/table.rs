@@ -212,6 +212,7 @@ fn classify(command: Command) -> Command {
                     | "flushdb"
                     | "flushall"
                     | "swapdb"
+                    | "wait"
                     | "move"
                     | "copy"
                     | "monitor"

@@ -1,5 +1,5 @@
--- Runs function libraries. The body of a library runs before each call of one of its functions, so
--- no local variable outlives a call.
+-- Runs function libraries. The body of a library runs before the first call of one of its functions.
+-- Its local variables last as long as this Lua state.
 local globals, internals, flag_bits = ...
 local freeze, setfenv, strict = internals.freeze, internals.setfenv, internals.strict
 local error, ipairs, pairs, select, type = error, ipairs, pairs, select, type
@@ -89,14 +89,26 @@ local function describe(entries)
   return entries
 end
 
+-- The functions of each library that has been called, by its SHA-1 and their names.
+local loaded = {}
+
+local function functions_of(library, sha)
+  if not loaded[sha] then
+    local functions = {}
+    for _, entry in ipairs(run_body(library)) do functions[entry.function_name] = entry.callback end
+    loaded[sha] = functions
+  end
+  -- The body of another library may have been aborted.
+  scope.__index, registered = globals, nil
+  return loaded[sha]
+end
+
 -- Returns a script that calls a function or, without a name, lists them all.
-return function(library, name, keys, args)
+return function(library, sha, name, keys, args)
   return function()
-    local entries = run_body(library)
-    if not name then return describe(entries) end
-    for _, entry in ipairs(entries) do
-      if entry.function_name == name then return (entry.callback(keys, args)) end
-    end
-    check(false, "Function not found")
+    if not name then return describe(run_body(library)) end
+    local callback = functions_of(library, sha)[name]
+    check(callback, "Function not found")
+    return (callback(keys, args))
   end
 end

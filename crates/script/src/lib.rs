@@ -1,7 +1,7 @@
 //! The Lua sandbox of EVAL and FCALL: Lua 5.1 with the environment of Redis 7.0.
 //!
 //! **Invariant:** a script reaches nothing but its arguments and its [`Host`], and leaves nothing
-//! that a later script can use.
+//! that a later script can use. Only the functions of one library share its local variables.
 //!
 //! **Invariant:** a script that exceeds its time or memory is [`Aborted`] and cannot catch that.
 

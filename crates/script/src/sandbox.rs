@@ -118,6 +118,11 @@ impl Sandbox {
             return Ok(true);
         }
         self.meter.collect(&self.lua);
+        if self.lua.used_memory() > MAX_RESIDENT {
+            // Scripts can be compiled again, but the variables of libraries would be lost.
+            self.cache.clear()?;
+            self.meter.collect(&self.lua);
+        }
         Ok(self.lua.used_memory() <= MAX_RESIDENT)
     }
 
@@ -152,7 +157,9 @@ impl Sandbox {
                 Ok(chunk)
             }
             EntryPoint::Library => self.bind.call(chunk),
-            EntryPoint::Function(name) => self.bind.call((chunk, call.string(name)?, keys, args)),
+            EntryPoint::Function(name) => {
+                self.bind.call((chunk, call.string(script.sha)?, call.string(name)?, keys, args))
+            }
         }
     }
 

@@ -99,7 +99,7 @@ class AsyncClient(Configured):
         compare: Sequence[Condition] = (),
         then: Sequence[Step] = (),
         otherwise: Sequence[Step] = (),
-        atomic: bool = False,
+        atomic: bool = True,
     ) -> TxnResult:
         """See :meth:`kvorum.Client.txn`."""
         return await self._do(self._core.txn(compare, then, otherwise, atomic))

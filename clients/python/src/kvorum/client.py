@@ -109,15 +109,15 @@ class Client(Configured):
         compare: Sequence[Condition] = (),
         then: Sequence[Step] = (),
         otherwise: Sequence[Step] = (),
-        atomic: bool = False,
+        atomic: bool = True,
     ) -> TxnResult:
         """Takes the steps of `then` if all conditions hold, and else those of `otherwise`, as one step that
         nobody sees half done. Needs a strong keyspace and, if that is sharded, keys of one slot: hash tags
         such as ``{user}:1`` see to that.
 
-        A step can fail, such as an increment of a value that is no integer. By default its result is the
-        error and the other steps are applied. With `atomic` the transaction is rolled back, and
-        :class:`InvalidRequest` names the step."""
+        A step can fail, such as an increment of a value that is no integer. The transaction is then rolled
+        back, and :class:`InvalidRequest` names the step. With ``atomic=False`` its result is the error and
+        the other steps are applied."""
         return self._do(self._core.txn(compare, then, otherwise, atomic))
 
     def watch(

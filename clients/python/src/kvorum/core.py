@@ -90,7 +90,7 @@ class Core:
         compare: Sequence[Condition],
         then: Sequence[Step],
         otherwise: Sequence[Step],
-        atomic: bool = False,
+        atomic: bool = True,
     ) -> Steps[TxnResult]:
         request = v1.TxnRequest(
             keyspace=self.options.keyspace,
@@ -115,11 +115,11 @@ class Core:
             condition = HasValue(put.key, expected)
         if version is not None:
             condition = HasVersion(put.key, version)
-        outcome = yield from self.txn([condition], [put], [])
+        outcome = yield from self.txn([condition], [put], [], atomic=False)
         return _only(outcome, Written) if outcome.held else None
 
     def incr(self, key: Text, by: int) -> Steps[int]:
-        outcome = yield from self.txn([], [Increment(key, by)], [])
+        outcome = yield from self.txn([], [Increment(key, by)], [], atomic=False)
         return _only(outcome, int)
 
     def _operation(self, operation: Operation, consistency: str | None = None) -> v1.Operation:

@@ -151,10 +151,9 @@ struct Transaction {
     then: Vec<Operation>,
     #[serde(default, rename = "else")]
     otherwise: Vec<Operation>,
-    /// If a step fails, roll back and answer 400. By default the step's result is an error and the
-    /// other steps take effect.
-    #[serde(default)]
-    atomic: bool,
+    /// By default a step that fails rolls the others back, and the answer is 400. If this is false, the
+    /// step's result is an error and the other steps take effect.
+    atomic: Option<bool>,
 }
 
 /// A condition on a key: exactly one of `version`, `value` and `exists`.
@@ -247,7 +246,7 @@ async fn transact(
         compare: compare.collect::<Outcome<_>>()?,
         then: steps(asked.then)?,
         otherwise: steps(asked.otherwise)?,
-        atomic: asked.atomic,
+        atomic: asked.atomic.unwrap_or(true),
         large_reply: false,
     };
     let done = app.data().transact(&identity, options.call(keyspace, Op::Txn(txn))).await?;

@@ -69,11 +69,11 @@ fn refcount(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn idletime(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let Some(header) = db.header(args.at(2))? else { return Ok(Frame::Null) };
-    let (_, used_ms) = use_of(db, args.at(2), &header);
+    let used_ms =
+        db.evaluation.environment.runtime.uses(db.keyspace).unused_since_ms(args.at(2), &header);
     Ok(Frame::count(log_now_ms(db).saturating_sub(used_ms) / 1000))
 }
 
-/// Only caches record reads, so elsewhere the last use is the last write.
 fn use_of(db: &Db<'_, '_>, key: &[u8], header: &Header) -> (u8, u64) {
     let cache = db.evaluation.environment.runtime.caches.get(&db.keyspace);
     cache.unwrap_or(&Cache::default()).usage(key, header, log_now_ms(db))

@@ -133,13 +133,15 @@ impl Attempt {
 impl Evaluator {
     /// Starts from the applied state. [`Self::load`] must finish before the first entry.
     pub(crate) fn new(state: &State, options: &Options) -> Evaluator {
+        let mut clients = Clients::new(options.limits.client_sessions);
+        clients.release(state.clock);
         Evaluator {
             overlay: Overlay::new(options.seed),
             sessions: Sessions::default(),
-            clients: Clients::new(options.limits.client_sessions),
+            clients,
             inherited: Inherited::new(state, options),
             loading: (!mutated!(options, Mutation::ForgetSessions))
-                .then(|| DedupScan::new(LogKeys::of(options), state.applied)),
+                .then(|| DedupScan::without_clients(LogKeys::of(options), state.applied)),
             unreadable: Vec::new(),
             repair_deadline: None,
             has_legacy_ring: false,
@@ -167,7 +169,6 @@ impl Evaluator {
                 }
                 let value = record.value.filter(|_| !stored.corrupt);
                 match kind {
-                    kind::CLIENT => self.clients.restore(&record.key, record.version, value)?,
                     kind::LEGACY_RING => self.has_legacy_ring = true,
                     _ => self.sessions.restore(kind, &record.key, record.version.hlc, value)?,
                 }
@@ -210,12 +211,18 @@ impl Evaluator {
     pub(crate) fn release(&mut self, state: &State) {
         if std::mem::replace(&mut self.applied, state.applied) != state.applied {
             self.overlay.release(state.clock);
+            self.clients.release(state.clock);
         }
+    }
+
+    /// Looks for the sessions of clients whose hour is over.
+    pub(crate) fn sweep(&mut self, time_ms: u64, options: &Options, store: &mut dyn Store) {
+        self.clients.sweep(time_ms, LogKeys::of(options), store);
     }
 
     /// Whether an entry is due just to delete cached replies.
     pub(crate) fn has_garbage(&self, time_ms: u64) -> bool {
-        self.sessions.has_garbage(time_ms)
+        self.sessions.has_garbage(time_ms) || self.clients.has_garbage()
     }
 
     /// Starts the entry with this index.
@@ -386,6 +393,15 @@ impl Evaluator {
                 return Ok(None);
             }
         }
+        // A session is a record like any other. Deletes always get one, since they make room.
+        if key.is_some_and(|(key, _)| self.clients.would_grow(key.client))
+            && !matches!(self.extent, Extent::Spans(_))
+            && self.overlay.cost_since(savepoint).0 != Intent::Delete
+            && let Err(refused) = ctx.store.room_for(Intent::NewKey, 1, 0)
+        {
+            self.overlay.roll_back(savepoint);
+            return Err(Error::no_room(refused).into());
+        }
         if has_flushed(&reply) && ops.iter().any(Op::has_script) {
             ctx.out.report(Report::ScriptFlush {
                 keyspace: request.keyspace,
@@ -447,6 +463,12 @@ impl Evaluator {
         });
         by_id.or_else(|| {
             let (key, print) = key?;
+            let time_ms = self.next.stamp.wall_ms();
+            if let Err(lost) =
+                self.clients.load(key.client, time_ms, LogKeys::of(options), ctx.store)
+            {
+                return Some(Err(lost));
+            }
             let own = self.clients.answer(key, print, majority);
             own.unwrap_or(Some(Err(Error::SessionLost)))
                 .or_else(|| self.inherited.answer(key, print, majority, ctx.store))

@@ -279,6 +279,8 @@ impl Evictor {
 pub(crate) fn touch(cache: &mut Cache, op: &Op, time_ms: u64) {
     for op in op.parts() {
         match op {
+            // The version of a key tells when it was written.
+            Op::Put { .. } if !cache.evicts_by_use() => {}
             Op::Get { key, .. } | Op::Put { key, .. } => cache.touch(key, time_ms),
             Op::Txn(txn)
                 if txn

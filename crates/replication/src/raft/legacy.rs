@@ -41,7 +41,7 @@ impl Legacy {
                 let value = record.value.filter(|_| !stored.corrupt).ok_or(UNREADABLE)?;
                 match kind {
                     kind::LEGACY_RING => ring.push(RingRecord::decode(value)?),
-                    kind::CLIENT => clients.restore(&record.key, record.version, Some(value))?,
+                    kind::CLIENT => clients.restore(&record.key, value)?,
                     _ => {}
                 }
             }

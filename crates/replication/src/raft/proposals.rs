@@ -280,6 +280,9 @@ impl Proposals {
         if applier.is_done() && self.suspended.is_none() {
             evaluator.release(state);
         }
+        if self.suspended.is_none() {
+            evaluator.sweep(consensus.log().clock_ms(ctx), options, ctx.store);
+        }
         let splits = options.children.is_some() && consensus.may_change_members();
         // An entry just before the split trims the reply cache. It is empty only if no write waits:
         // behind one that waits for time, every pass would log another.

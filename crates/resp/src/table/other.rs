@@ -56,8 +56,8 @@ pub(super) const OTHER: &[Command] = &[
         ("wait", 3),
         CONNECTION,
         &[],
-        Run::Handler(connection::wait),
-        "Returns how many replicas acknowledged the last write of the connection.",
+        Run::Handler(crate::wait::wait),
+        "Waits until so many further replicas have the writes of the connection.",
     ),
     row(
         ("kv.consistency", -1),

@@ -30,14 +30,17 @@ impl Router {
         mut request: Request,
         ctx: &mut Context<'_>,
     ) -> Result<(), Error> {
-        request.consistency = None;
+        let follows = request.consistency.take() == Some(Consistency::Follower);
         let route = admission::route(&request, None, ctx.layout, ctx.now)?;
         if request.op.is_write() || !ctx.layout.replicas(route.partition).contains(&node) {
             return Err(Error::invalid(format!("node {node} holds no replica that can be asked")));
         }
-        // It answers by itself, however old what it holds is.
-        let alone =
-            if route.strong { Consistency::Stale { max_ms: u32::MAX } } else { Consistency::One };
+        // It answers by itself, however old what it holds is, unless it is asked to catch up first.
+        let alone = match route.strong {
+            true if follows => Consistency::Follower,
+            true => Consistency::Stale { max_ms: u32::MAX },
+            false => Consistency::One,
+        };
         request.consistency = Some(alone);
         let weight = admission::weight(&request, route, ctx.layout, ctx.store);
         // The request is not routed to a leader, so a refusal is final. Its receiver sets the stage.

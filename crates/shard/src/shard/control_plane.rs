@@ -100,6 +100,7 @@ impl Shard {
 
     pub(super) fn adopt_runtime_settings(&mut self, metadata: &Metadata) {
         self.pace.runtime.configure(&metadata.settings);
+        self.pace.runtime.reads.retain(|id, _| metadata.layout.keyspace(*id).is_some());
         let caches = &mut self.pace.runtime.caches;
         let mut old = std::mem::take(caches);
         for keyspace in metadata.layout.keyspaces() {

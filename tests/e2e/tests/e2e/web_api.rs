@@ -108,11 +108,11 @@ fn atomic_transaction_rolls_back_on_failed_step() {
         let client = Client::new(Options::new([address])).unwrap();
         let then = keys.map(|key| Step::Increment { key: key.into(), by: 1 }).to_vec();
         let txn = Txn { compare: Vec::new(), then, otherwise: Vec::new() };
-        let error = client.transact_atomic(&txn).await.unwrap_err();
+        let error = client.transact(&txn).await.unwrap_err();
         assert!(error.executed() == Executed::No && error.to_string().contains(reason), "{error}");
         assert_eq!(client.get("{t}n").await.unwrap(), None);
-        let default = client.transact(&txn).await.unwrap();
-        assert!(matches!(default.steps[1], StepOutcome::Refused(_)));
+        let partial = client.transact_without_rollback(&txn).await.unwrap();
+        assert!(matches!(partial.steps[1], StepOutcome::Refused(_)));
         client.delete("{t}word").await.unwrap();
         client.transact_atomic(&txn).await.unwrap();
         assert_eq!(client.get("{t}n").await.unwrap().unwrap().value, "4");

@@ -25,7 +25,7 @@ impl IntoCall for v1::TxnRequest {
             compare: compare.collect::<Outcome<_>>()?,
             then: steps(self.success)?,
             otherwise: steps(self.failure)?,
-            atomic: self.atomic,
+            atomic: self.atomic.unwrap_or(true),
             large_reply: false,
         };
         let timeout = caller.timeout(self.timeout_ms);

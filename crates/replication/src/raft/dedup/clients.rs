@@ -1,8 +1,11 @@
 //! Client sessions: cached replies to writes with an idempotency key. A session keeps its last few
 //! writes for an hour of log time.
 //!
-//! Each session is one record, rewritten by every entry with one of its writes.
+//! Each session is one record, rewritten by every entry with one of its writes. The leader caches the
+//! recent ones, reads the others from the store, and sweeps those whose hour is over.
 
+use crate::background_scan::BackgroundScan;
+use kvorum_core::{Cursor, ScanLimit, Store, Want};
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -11,7 +14,7 @@ use kvorum_core::codec::{
     get_optional, get_size, get_varint, put_bytes, put_optional, put_size, put_varint,
 };
 use kvorum_core::format::RAFT_CLIENTS;
-use kvorum_core::{Error, Hlc, IdempotencyKey, KeyspaceId, Op, Outcome, Reply, Version};
+use kvorum_core::{Error, Hlc, IdempotencyKey, KeyspaceId, Op, Outcome, Reply};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::records::{delete_record, kind, put_record, suffix};
@@ -21,24 +24,31 @@ use crate::raft::options::Limits;
 use crate::wire::WireError;
 use crate::wire::txn::{put_expiry, put_txn_with};
 
-/// For each this many sessions of capacity, the table may hold [`MOST_BYTES`].
+/// For each this many sessions of capacity, the cache may hold [`MOST_BYTES`].
 const MOST: usize = 10_000;
 const MOST_BYTES: usize = 8 << 20;
 /// How many writes a session keeps.
 const WRITES: usize = 16;
 /// How long a session is kept, in milliseconds of the log's time.
 pub(super) const KEPT_MS: u64 = 60 * 60 * 1000;
-/// How many sessions are forgotten at once: each is a change of the store.
-const AT_ONCE: usize = 8;
+/// The records that one step of the sweep examines.
+const SWEEP_PAGE: ScanLimit = ScanLimit { items: 256, bytes: 64 << 10 };
+/// A step is due after this long or so many new sessions, so that the sweep outpaces any load.
+const SWEEP_PAUSE_MS: u64 = 100;
+const SWEEP_AFTER_SESSIONS: usize = SWEEP_PAGE.items / 4;
 /// Bytes of a session, and of one of its writes, beside answers.
 const OVERHEAD: usize = 64;
 /// Bytes that a change of the store takes beside the session.
 const CHANGE: usize = 128;
 
 /// The sessions of clients.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct Clients {
+    /// How many sessions stay cached once the store has them.
     capacity: usize,
+    /// The timestamp of the last applied entry.
+    applied: Hlc,
+    sweep: Sweep,
     sessions: BTreeMap<u128, Session>,
     /// The sessions by their last write.
     order: BTreeMap<(Hlc, u32), u128>,
@@ -47,6 +57,19 @@ pub(crate) struct Clients {
     changed: BTreeSet<u128>,
     /// Bytes of a commit that this takes, at most.
     changed_bytes: usize,
+}
+
+/// A pass over all stored sessions, in steps.
+#[derive(Debug, Default)]
+struct Sweep {
+    /// No session expires before this time.
+    due_ms: u64,
+    next_step_ms: u64,
+    /// The sessions that were created since the last step.
+    created: usize,
+    /// Where the pass goes on, and the oldest use that it has kept.
+    position: Option<(Cursor, u64)>,
+    steps: BackgroundScan,
 }
 
 /// One session.
@@ -75,18 +98,86 @@ impl Clients {
         Clients { capacity, ..Clients::default() }
     }
 
-    /// Adds a stored session. If its value is lost, so are the outcomes of all its writes.
-    pub(crate) fn restore(
-        &mut self,
-        key: &[u8],
-        version: Version,
-        value: Option<Bytes>,
-    ) -> Result<(), WireError> {
+    /// Caches a stored session.
+    pub(crate) fn restore(&mut self, key: &[u8], value: Bytes) -> Result<(), WireError> {
         let client = suffix(key).ok_or(WireError("invalid key of a client session"))?;
-        let used = (version.hlc, version.writer.0);
-        let lost = Session { used, forgotten: Some(u64::MAX), ..Session::default() };
-        self.put(u128::from_be_bytes(client), value.map_or(Ok(lost), Session::decode)?);
+        self.put(u128::from_be_bytes(client), Session::decode(value)?);
         Ok(())
+    }
+
+    /// Notes that the store has the sessions of the entries up to this one.
+    pub(crate) const fn release(&mut self, applied: Hlc) {
+        self.applied = applied;
+    }
+
+    /// Caches a stored session, unless its hour is over.
+    ///
+    /// # Errors
+    /// Its record is unreadable, and so are the outcomes of all its writes.
+    pub(crate) fn load(
+        &mut self,
+        client: u128,
+        time_ms: u64,
+        keys: LogKeys,
+        store: &mut dyn Store,
+    ) -> Outcome<()> {
+        if !self.sessions.contains_key(&client) {
+            let stored = store.value(KeyspaceId::RAFT, keys.slot, &session_key(keys, client));
+            let Some((_, value)) = stored.map_err(|_| Error::SessionLost)? else { return Ok(()) };
+            self.trim();
+            self.put(client, Session::decode(value).map_err(|_| Error::SessionLost)?);
+        }
+        if self.sessions.get(&client).is_some_and(|session| has_expired(session.used.0, time_ms)) {
+            self.take(client);
+        }
+        Ok(())
+    }
+
+    /// Whether a write would add a session to so many that they must count as keys of the index.
+    pub(crate) fn would_grow(&self, client: u128) -> bool {
+        self.is_full() && !self.sessions.contains_key(&client)
+    }
+
+    /// Takes a step of the sweep if one is due. The next entry deletes what it has found.
+    pub(crate) fn sweep(&mut self, time_ms: u64, keys: LogKeys, store: &mut dyn Store) {
+        let sweep = &mut self.sweep;
+        let is_due = time_ms >= sweep.next_step_ms || sweep.created >= SWEEP_AFTER_SESSIONS;
+        if time_ms < sweep.due_ms
+            || !is_due
+            || !self.changed.is_empty()
+            || !sweep.steps.begin_step(store)
+        {
+            return;
+        }
+        let (from, oldest_ms) = sweep.position.clone().unzip();
+        let page = keys.page(kind::CLIENT, from, SWEEP_PAGE, Want::Header, store);
+        if sweep.steps.end_step(store) {
+            return;
+        }
+        sweep.next_step_ms = time_ms + SWEEP_PAUSE_MS;
+        sweep.created = sweep.created.saturating_sub(SWEEP_AFTER_SESSIONS);
+        let mut oldest_ms = oldest_ms.unwrap_or(time_ms);
+        for (record, _) in &page.items {
+            let Some(client) = suffix(&record.key).map(u128::from_be_bytes) else { continue };
+            // The cache may have a write that is not applied yet.
+            let used = self.sessions.get(&client).map_or(record.version.hlc, |one| one.used.0);
+            if has_expired(used, time_ms) {
+                self.take(client);
+                self.note_change(client, 0, 0);
+            } else {
+                oldest_ms = oldest_ms.min(used.wall_ms());
+            }
+        }
+        self.sweep.position = page.next.map(|next| (next, oldest_ms));
+        if self.sweep.position.is_none() {
+            self.sweep.due_ms = oldest_ms + KEPT_MS;
+            self.sweep.created = 0;
+        }
+    }
+
+    /// Whether an entry is due to delete what the sweep has found.
+    pub(crate) fn has_garbage(&self) -> bool {
+        !self.changed.is_empty()
     }
 
     /// Adds the effects that persist the dirty sessions.
@@ -103,7 +194,7 @@ impl Clients {
         self.committed();
     }
 
-    /// The reply to a duplicate; `None` if the write must be executed.
+    /// The reply to a duplicate in a [loaded](Self::load) session; `None` if the write must be executed.
     ///
     /// # Errors
     /// [`WireError`] if a cached reply is malformed.
@@ -118,7 +209,7 @@ impl Clients {
             .map_or(Ok(None), |session| session.answer(key, fingerprint, majority))
     }
 
-    /// Caches a reply of up to `most` bytes and evicts old sessions.
+    /// Caches a reply of up to `most` bytes in a [loaded](Self::load) or new session.
     pub(crate) fn remember(
         &mut self,
         at: CommandPosition,
@@ -130,6 +221,7 @@ impl Clients {
         let CommandPosition { stamp, ordinal, .. } = at;
         let cached = CachedReply::of(reply, most);
         let former = self.take(key.client);
+        self.sweep.created += usize::from(former.is_none());
         let before = former.as_ref().map_or(0, Session::weight);
         let mut session = former.unwrap_or_default();
         session.used = (stamp, ordinal);
@@ -141,16 +233,23 @@ impl Clients {
         }
         self.note_change(key.client, before, session.weight());
         self.put(key.client, session);
-        for _ in 0..AT_ONCE {
-            let Some((&(used, _), &oldest)) = self.order.first_key_value() else { break };
-            let too_old = used.wall_ms().saturating_add(KEPT_MS) <= stamp.wall_ms();
-            let too_many = self.sessions.len() > self.capacity
-                || self.bytes > self.capacity.div_ceil(MOST) * MOST_BYTES;
-            if !too_old && !too_many {
-                break;
+        self.trim();
+    }
+
+    fn is_full(&self) -> bool {
+        self.sessions.len() >= self.capacity
+            || self.bytes >= self.capacity.div_ceil(MOST) * MOST_BYTES
+    }
+
+    /// Drops the least recently used sessions that the store has from the cache, until it is just full.
+    fn trim(&mut self) {
+        while let Some((&(used, _), &oldest)) = self.order.first_key_value()
+            && used <= self.applied
+            && let Some(session) = self.take(oldest)
+        {
+            if !self.is_full() {
+                return self.put(oldest, session);
             }
-            let before = self.take(oldest).map_or(0, |session| session.weight());
-            self.note_change(oldest, before, 0);
         }
     }
 
@@ -174,7 +273,7 @@ impl Clients {
         Some(session)
     }
 
-    /// The dirty sessions; `None` for an evicted one.
+    /// The dirty sessions; `None` for one that has expired.
     fn changed(&self) -> impl Iterator<Item = (u128, Option<&Session>)> {
         self.changed.iter().map(|client| (*client, self.sessions.get(client)))
     }
@@ -254,6 +353,10 @@ impl Session {
         }
         Ok(session)
     }
+}
+
+const fn has_expired(used: Hlc, time_ms: u64) -> bool {
+    used.wall_ms().saturating_add(KEPT_MS) <= time_ms
 }
 
 pub(super) fn session_key(keys: LogKeys, client: u128) -> Vec<u8> {

@@ -31,6 +31,16 @@ impl DedupScan {
         DedupScan { keys, kinds: &kind::ALL, from: None, applied }
     }
 
+    /// A scan of what a leader keeps in memory: all but the sessions of clients.
+    pub(crate) const fn without_clients(keys: LogKeys, applied: u64) -> DedupScan {
+        DedupScan {
+            keys,
+            kinds: &[kind::REPLIES, kind::SESSION, kind::LEGACY_RING],
+            from: None,
+            applied,
+        }
+    }
+
     /// A scan of a sealed group's node sessions and their replies.
     pub(super) const fn of_sessions(keys: LogKeys) -> DedupScan {
         DedupScan { keys, kinds: &[kind::REPLIES, kind::SESSION], from: None, applied: u64::MAX }

@@ -66,6 +66,8 @@ pub(crate) struct Running {
     sweep: Sweep,
     /// Present while it leads a partition of a cache.
     evictor: Option<Evictor>,
+    /// The last term in which it has noted the use of a key.
+    uses_term: u64,
     space: SpaceReporter,
     follower_space: FollowerSpace,
     random: Random,
@@ -143,6 +145,7 @@ impl Running {
             ticker: Ticker::new(&options.limits, ctx.now.mono),
             sweep: Sweep::default(),
             evictor: None,
+            uses_term: 0,
             space: SpaceReporter::default(),
             follower_space: FollowerSpace::default(),
             random,

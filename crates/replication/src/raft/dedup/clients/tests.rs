@@ -1,6 +1,7 @@
 //! Reply caching and eviction in client sessions.
 
-use kvorum_core::{Executed, Writer};
+use kvorum_core::memory_store::MemoryStore;
+use kvorum_core::{Change, Executed, PartitionId, Slot, Writer};
 use proptest::collection;
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use xxhash_rust::xxh3::xxh3_64;
@@ -50,7 +51,6 @@ fn changed_bytes_tracks_uncommitted_sessions() {
     };
     for round in 0..3 {
         for seq in 0..40 {
-            // The sessions of the round before are too old by now.
             let at = at(round * 2 * KEPT_MS + seq, 0);
             remember(&mut clients, at, key(u128::from(10 * round + seq % 3), seq));
             assert_eq!(clients.changed_bytes(), weighed(&clients), "{round}, {seq}");
@@ -75,33 +75,102 @@ fn session_rejects_sequence_numbers_below_window() {
     assert_eq!(told(&clients, key(1, 21)), None);
 }
 
-#[test]
-fn idle_session_expires_after_one_log_hour() {
-    let mut clients = Clients::new(MOST);
-    remember(&mut clients, at(0, 0), key(1, 0));
-    remember(&mut clients, at(0, 1), key(2, 0));
-    remember(&mut clients, at(KEPT_MS - 1, 0), key(2, 1));
-    assert!(told(&clients, key(1, 0)).is_some());
-    clients.committed();
-    remember(&mut clients, at(KEPT_MS, 0), key(3, 0));
-    assert_eq!(told(&clients, key(1, 0)), None);
-    assert!(told(&clients, key(2, 0)).is_some());
-    let changed: Vec<_> = clients.changed().map(|(client, s)| (client, s.is_some())).collect();
-    assert_eq!(changed, [(1, false), (3, true)]);
+/// A leader's sessions over a store that applies each entry at once.
+struct Leader {
+    clients: Clients,
+    store: MemoryStore,
+    keys: LogKeys,
+}
+
+impl Leader {
+    fn new() -> Leader {
+        let keys = LogKeys::new(PartitionId { placement: 0, number: 0 }, &Slot::ALL);
+        Leader { clients: Clients::new(4), store: MemoryStore::default(), keys }
+    }
+
+    fn ask(&mut self, ms: u64, key: IdempotencyKey) -> Option<Outcome<Reply>> {
+        self.clients
+            .load(key.client, at(ms, 0).stamp.wall_ms(), self.keys, &mut self.store)
+            .unwrap();
+        told(&self.clients, key)
+    }
+
+    fn write(&mut self, ms: u64, key: IdempotencyKey) {
+        assert_eq!(self.ask(ms, key), None);
+        remember(&mut self.clients, at(ms, 0), key);
+        self.apply(ms);
+    }
+
+    fn sweep(&mut self, ms: u64) {
+        self.clients.sweep(at(ms, 0).stamp.wall_ms(), self.keys, &mut self.store);
+        self.apply(ms);
+    }
+
+    fn apply(&mut self, ms: u64) {
+        for (client, session) in self.clients.changed() {
+            let key = Bytes::from(session_key(self.keys, client));
+            let change = match session {
+                Some(one) => {
+                    Change::Put(self.keys.record(key, command_version(one.used.0, 0), one.encode()))
+                }
+                None => {
+                    let to = [&key[..], b"\0"].concat().into();
+                    Change::Remove {
+                        keyspace: KeyspaceId::RAFT,
+                        slot: self.keys.slot,
+                        from: key,
+                        to,
+                    }
+                }
+            };
+            self.store.commit(&[change]).unwrap();
+        }
+        self.clients.committed();
+        self.clients.release(at(ms, 0).stamp);
+    }
+
+    fn stored(&self) -> u64 {
+        self.store.live(KeyspaceId::RAFT, self.keys.slot, self.keys.slot)
+    }
 }
 
 #[test]
-fn least_recently_used_session_is_evicted() {
-    let mut clients = Clients::new(MOST);
-    let most = MOST as u128;
-    for client in 0..most {
-        remember(&mut clients, at(client as u64, 0), key(client, 0));
+fn session_outlasts_the_cache_for_its_hour() {
+    let mut leader = Leader::new();
+    for client in 0..100 {
+        leader.write(client, key(client.into(), 0));
     }
-    remember(&mut clients, at(MOST as u64, 0), key(0, 1));
-    remember(&mut clients, at(MOST as u64, 1), key(most, 0));
-    assert_eq!(clients.sessions.len(), MOST);
+    assert!(leader.clients.sessions.len() <= 5);
+    assert_eq!(leader.ask(KEPT_MS - 1, key(0, 0)), Some(Ok(wrote(at(0, 0)))));
+    leader.write(KEPT_MS - 1, key(1, 1));
+    assert_eq!(leader.ask(KEPT_MS + 50, key(1, 0)), Some(Ok(wrote(at(1, 0)))));
+    assert_eq!(leader.ask(KEPT_MS + 50, key(0, 0)), None);
+}
+
+#[test]
+fn unapplied_sessions_stay_cached() {
+    let mut clients = Clients::new(4);
+    for client in 0..100 {
+        remember(&mut clients, at(client, 0), key(client.into(), 0));
+    }
     assert!(told(&clients, key(0, 0)).is_some());
-    assert_eq!(told(&clients, key(1, 0)), None);
+    assert!(clients.would_grow(100) && !clients.would_grow(0));
+}
+
+#[test]
+fn sweep_keeps_up_and_empties_an_idle_store() {
+    let mut leader = Leader::new();
+    let per_hour = 2000;
+    let step_ms = KEPT_MS / per_hour;
+    for n in 0..3 * per_hour {
+        leader.write(n * step_ms, key(xxh3_64(&n.to_le_bytes()).into(), 0));
+        leader.sweep(n * step_ms);
+        assert!((n.min(per_hour)..per_hour * 3 / 2).contains(&leader.stored()), "{n}");
+    }
+    for step in 0..100 {
+        leader.sweep(4 * KEPT_MS + step * SWEEP_PAUSE_MS);
+    }
+    assert_eq!(leader.stored(), 0);
 }
 
 proptest! {
@@ -116,7 +185,7 @@ proptest! {
         for (&client, session) in &clients.sessions {
             read.put(client, Session::decode(session.encode()).unwrap());
         }
-        prop_assert_eq!(read, clients);
+        prop_assert_eq!((read.sessions, read.order, read.bytes), (clients.sessions, clients.order, clients.bytes));
     }
 
     #[test]

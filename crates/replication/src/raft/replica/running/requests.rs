@@ -41,11 +41,13 @@ impl Running {
             ctx.out.reply(ticket, Err(Error::NotLeader { leader }));
             return;
         }
-        if self.evictor.is_some() {
+        if self.consensus.leads() {
             let time_ms = self.consensus.log().clock_ms(ctx);
-            if let Some(cache) = ctx.pace.runtime.caches.get_mut(&request.keyspace) {
-                eviction::touch(cache, &request.op, time_ms);
+            let uses = ctx.pace.runtime.uses(request.keyspace);
+            if std::mem::replace(&mut self.uses_term, self.consensus.term()) != self.uses_term {
+                uses.begin_term(time_ms);
             }
+            eviction::touch(uses, &request.op, time_ms);
         }
         if matches!(request.op, Op::Kill { .. }) {
             let reads = self.suspended_reads.kill(ctx.out);
