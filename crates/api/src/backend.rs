@@ -1,9 +1,12 @@
 //! The interface from the gRPC and HTTP front ends to the node, so that they can be tested without
 //! one.
 
+use kvorum_core::Error;
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
+use std::time::Duration;
 
 use kvorum_auth::present_client;
 use kvorum_core::{NodeId, Outcome, Reply, Request, ScanLimit, Version};
@@ -14,6 +17,9 @@ use kvorum_node::{
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, clippy::panic)]
 pub mod memory;
+
+/// How often a held write looks whether its pause is over.
+const PAUSE_POLL: Duration = Duration::from_millis(50);
 
 /// A boxed future.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -67,12 +73,12 @@ impl fmt::Debug for dyn Backend {
 impl Backend for Node {
     fn run(&self, request: Request) -> Pending<'_, Outcome<Reply>> {
         Box::pin(async move {
-            self.run_for(present_client(), vec![request]).await.pop().unwrap_or(Err(STOPPING))
+            run_unpaused(self, present_client(), vec![request]).await.pop().unwrap_or(Err(STOPPING))
         })
     }
 
     fn run_all(&self, requests: Vec<Request>) -> Pending<'_, Vec<Outcome<Reply>>> {
-        Box::pin(self.run_for(present_client(), requests))
+        Box::pin(run_unpaused(self, present_client(), requests))
     }
 
     fn read_at(&self, node: NodeId, request: Request) -> Pending<'_, Outcome<Reply>> {
@@ -109,5 +115,32 @@ impl Backend for Node {
         kind: ReportKind,
     ) -> Pending<'a, Result<String, String>> {
         Box::pin(Node::fetch_report(self, peer, kind))
+    }
+}
+
+/// Runs requests once CLIENT PAUSE no longer holds their writes, unless their deadline comes first.
+async fn run_unpaused(
+    node: &Node,
+    client: Option<IpAddr>,
+    requests: Vec<Request>,
+) -> Vec<Outcome<Reply>> {
+    loop {
+        // Most clusters were never paused, and need not read the clock.
+        let end_ms = node.pause().writes_ms;
+        let write = requests
+            .iter()
+            .find(|one| end_ms > 0 && one.op.is_write() && end_ms > node.now().wall_ms);
+        match write {
+            None => return node.run_for(client, requests).await,
+            Some(write) if write.deadline > node.now().mono + 2 * PAUSE_POLL => {
+                tokio::time::sleep(PAUSE_POLL).await
+            }
+            Some(_) => {
+                return vec![
+                    Err(Error::NotServing("CLIENT PAUSE holds all writes".into()));
+                    requests.len()
+                ];
+            }
+        }
     }
 }

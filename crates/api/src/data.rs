@@ -24,6 +24,7 @@ mod repair;
 pub mod report;
 mod restore;
 mod scan;
+mod split;
 pub mod subscription;
 pub mod transfer;
 mod txn;
@@ -237,13 +238,16 @@ impl Data {
     async fn count_in(&self, identity: &Identity, layout: &Layout, id: KeyspaceId) -> Outcome<u64> {
         let partitions: Vec<PartitionId> = layout.partitions(id).collect();
         let deadline = self.backend.now().mono + limits::DEFAULT_DEADLINE;
+        let is_eventual =
+            layout.keyspace(id).is_some_and(|one| one.mode == kvorum_core::Mode::Eventual);
         let mut total: u64 = 0;
         for some in partitions.chunks(COUNTS_AT_ONCE) {
             let request = |&partition: &PartitionId| Request {
                 identity: identity.clone(),
                 keyspace: id,
                 op: Op::Count { partition },
-                consistency: None,
+                // An estimate will do.
+                consistency: is_eventual.then_some(Consistency::One),
                 min_version: None,
                 key: None,
                 deadline,
@@ -321,7 +325,8 @@ impl Data {
         // An eventual keyspace looks for expired keys for as long as it may.
         let is_strong = self.require_strong(DEFAULT_KEYSPACE, "").is_ok();
         let timeout = if is_strong { limits::DEFAULT_DEADLINE } else { Duration::from_millis(20) };
-        let request = self.internal_request(keyspace, Op::Count { partition }, timeout);
+        let mut request = self.internal_request(keyspace, Op::Count { partition }, timeout);
+        request.consistency = (!is_strong).then_some(Consistency::One);
         tokio::time::timeout(STUCK, self.backend.run(request)).await.is_ok()
     }
 

@@ -4,6 +4,8 @@
 //! keyspace u32 | first slot u16 | last slot u16 | time u64 | length u32 | write batch
 //! ```
 
+use crate::manifest::Manifest;
+use kvorum_core::{BatchOp, Header, KeyspaceId, ValueType, Version};
 use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes};
@@ -23,6 +25,40 @@ pub(crate) struct Block {
 }
 
 impl Block {
+    /// The block of a change of the catalog: one record with a manifest that has no dumps.
+    pub(crate) fn of_catalog(manifest: &Manifest, time_ms: u64) -> Block {
+        let value = &serde_json::to_vec(manifest).unwrap_or_default();
+        let value_len = u32::try_from(value.len()).unwrap_or(u32::MAX);
+        let header = Header {
+            version: Version::default(),
+            tombstone: false,
+            value_type: ValueType::STRING,
+            tag: 0,
+            expire_ms: 0,
+            value_len,
+        };
+        let keyspace = KeyspaceId::METADATA;
+        let op = BatchOp {
+            keyspace,
+            slot: Slot::default(),
+            kind: BatchOpKind::Put { key: b"catalog", header, value },
+        };
+        Block {
+            keyspace: keyspace.0,
+            slots: Slot::ALL,
+            time_ms,
+            batch: WriteBatch::from_iter([op]),
+        }
+    }
+
+    /// The manifest, if it is such a block.
+    pub(crate) fn catalog(&self) -> Option<serde_json::Result<Manifest>> {
+        match self.batch.ops().next().filter(|_| self.keyspace == KeyspaceId::METADATA.0)?.kind {
+            BatchOpKind::Put { value, .. } => Some(serde_json::from_slice(value)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let records = self.batch.bytes();
         out.put_u32_le(self.keyspace);
@@ -52,15 +88,20 @@ impl Block {
         self.batch.ops().filter(|op| op.keyspace == op.keyspace.owner()).count() as u64
     }
 
-    /// The highest clock reading of its versions.
+    /// See [`newest`].
     pub(crate) fn newest(&self) -> u64 {
-        let readings = self.batch.ops().map(|op| match op.kind {
-            BatchOpKind::Put { header, .. } => header.version.hlc.0,
-            BatchOpKind::Delete { version, .. } => version.hlc.0,
-            BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => 0,
-        });
-        readings.max().unwrap_or_default()
+        newest(&self.batch)
     }
+}
+
+/// The highest clock reading of a batch's versions.
+pub(crate) fn newest(batch: &WriteBatch) -> u64 {
+    let readings = batch.ops().map(|op| match op.kind {
+        BatchOpKind::Put { header, .. } => header.version.hlc.0,
+        BatchOpKind::Delete { version, .. } => version.hlc.0,
+        BatchOpKind::DeleteRange { .. } | BatchOpKind::Clear { .. } => 0,
+    });
+    readings.max().unwrap_or_default()
 }
 
 pub(crate) fn slots(first: u32, last: u32) -> Result<RangeInclusive<Slot>, DecodeError> {

@@ -1,12 +1,12 @@
 //! Creation of a backup: a fuzzy dump, and the changes made meanwhile, which make it consistent.
 
+use kvorum_client::backup::BackupReport;
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use kvorum_client::Client;
 use kvorum_client::backup::{Catalog, CatalogKeyspace};
 
@@ -52,15 +52,26 @@ pub async fn create(
         () = stop => Err(Error::Interrupted),
     };
     creator.discard_unfinished().await;
-    creator.report(created?.started_ms).await;
+    let created = created?;
+    creator.report(&created.coverage, created.coverage.started_ms, false).await;
     Ok(())
 }
 
 /// A complete backup.
 pub(crate) struct Created<'a> {
-    pub(crate) started_ms: u64,
+    pub(crate) coverage: Coverage,
     pub(crate) manifest: Manifest,
+    /// Of the catalog that the manifest has.
+    pub(crate) catalog: Catalog,
     pub(crate) tail: Tail<'a>,
+}
+
+/// What a backup holds, for the metric of the last backup's time.
+#[derive(Clone)]
+pub(crate) struct Coverage {
+    started_ms: u64,
+    /// The ids of its keyspaces, each with whether it is strong.
+    keyspaces: Vec<(u32, bool)>,
 }
 
 /// Creates backups, one at a time.
@@ -95,7 +106,7 @@ impl<'a> Creator<'a> {
     pub(crate) async fn create(&self, follows: bool) -> Result<Created<'a>, Error> {
         let service = self.client.backup();
         let location = self.location;
-        let catalog = service.catalog().await?;
+        let mut catalog = service.catalog().await?;
         check_cluster(
             self.cluster_id.get_or_init(|| catalog.cluster_id.clone()),
             &catalog.cluster_id,
@@ -106,11 +117,7 @@ impl<'a> Creator<'a> {
         let mut keyspaces: Vec<_> = selected.into_iter().map(Keyspace::of).collect();
         let codec = Rc::new(codec);
 
-        let strong = keyspaces
-            .iter()
-            .filter(|one| one.is_strong())
-            .map(|one| (one.id, one.name.clone()))
-            .collect();
+        let strong = strong_names(&keyspaces);
         let reads = Rc::clone(&self.reads);
         let uploads = Uploads::new(location, Rc::clone(&self.queued));
         let mut tail =
@@ -119,21 +126,42 @@ impl<'a> Creator<'a> {
         // Finds out at once whether the location is writable, and makes the backup show in it.
         tail.seal(false)?;
         tail.flush().await?;
-        tokio::select! {
-            dumped = self.dump(&codec, &mut keyspaces, &mut summary, total) => dumped?,
+        let mut dumped = 0;
+        while let Some(new) = keyspaces.get_mut(dumped..).filter(|new| !new.is_empty()) {
+            dumped += new.len();
+            tokio::select! {
+            dumped = self.dump(&codec, new, &mut summary, total) => dumped?,
             error = tail.run() => return Err(error),
+            }
+            tail.catch_up().await?;
+            // The names, users and settings must be those of the same moment, and a key may have been moved
+            // to a database that is new.
+            catalog = service.catalog().await?;
+            check_cluster(&summary.cluster_id, &catalog.cluster_id)?;
+            let is_new = |one: &&CatalogKeyspace| {
+                !summary.partial && keyspaces.iter().all(|known| known.id != one.id)
+            };
+            let new: Vec<_> = catalog.keyspaces.iter().filter(is_new).map(Keyspace::of).collect();
+            if !new.is_empty() {
+                tail.add(strong_names(&new)).await?;
+                keyspaces.extend(new);
+            }
         }
-        tail.catch_up().await?;
         tail.seal(!follows)?;
 
         let (segments, last_segment) = tail.segments();
         (summary.segments, summary.consistent_ms) = (segments, tail.latest_ms());
+        let ids: Vec<_> = keyspaces.iter().map(|one| one.id).collect();
+        // One that was dropped or replaced meanwhile would share its name with another.
+        keyspaces.retain(|one| catalog.keyspaces.iter().any(|listed| listed.id == one.id));
+        let coverage = Coverage {
+            started_ms: summary.started_ms,
+            keyspaces: keyspaces.iter().map(|one| (one.id, one.is_strong())).collect(),
+        };
+        let mut body = Manifest { keyspaces, last_segment, ..Manifest::default() };
+        body.update(Manifest::of(&catalog, &ids, summary.partial));
+        tail.follow_catalog(&catalog, ids, summary.partial);
         tail.flush().await?;
-        let users = if summary.partial { String::new() } else { STANDARD.encode(&catalog.users) };
-
-        let functions = catalog.functions.into_iter().filter(|_| !summary.partial).collect();
-        let settings = catalog.settings.into_iter().filter(|_| !summary.partial).collect();
-        let body = Manifest { keyspaces, users, last_segment, functions, settings };
         let manifest = codec.seal_manifest(&summary, &body)?;
         // A write that fails or is cancelled may still arrive, and then needs the other files.
         self.unfinished.set(None);
@@ -144,7 +172,7 @@ impl<'a> Creator<'a> {
             _ = tail.run(), if follows => writing.await?,
         }
         (self.observer)(Event::Created { id: &codec.id, summary: &summary });
-        Ok(Created { started_ms: summary.started_ms, manifest: body, tail })
+        Ok(Created { coverage, manifest: body, catalog, tail })
     }
 
     /// `total` is an estimate of the keys.
@@ -188,22 +216,22 @@ impl<'a> Creator<'a> {
         }
     }
 
-    /// Updates the metric of the last backup's time.
-    pub(crate) async fn report(&self, time_ms: u64) {
-        self.send_report(self.client.backup().report(time_ms)).await;
-    }
-
-    /// Also tells the cluster that a drop or a replacing restore should wait for the next poll.
-    pub(crate) async fn report_following(&self, time_ms: u64) {
-        self.send_report(self.client.backup().report_following(time_ms)).await;
-    }
-
-    async fn send_report(&self, call: impl Future<Output = Result<(), kvorum_client::Error>>) {
-        let why = match tokio::time::timeout(OPTIONAL_STEP, call).await {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "timeout".to_owned(),
+    /// Updates the metric of the last backup's time. Its strong keyspaces are archived up to `archived_ms`.
+    /// While a backup is `following`, a drop or a replacing restore waits for its next poll.
+    pub(crate) async fn report(&self, coverage: &Coverage, archived_ms: u64, following: bool) {
+        let time = |&(id, is_strong): &(u32, bool)| {
+            (id, if is_strong { archived_ms } else { coverage.started_ms })
         };
+        let times = coverage.keyspaces.iter().map(time);
+        let oldest = times.clone().map(|(_, time_ms)| time_ms).min();
+        let time_ms = oldest.filter(|_| self.options.keyspaces.is_empty()).unwrap_or(0);
+        let report = BackupReport { time_ms, following, keyspaces: times.collect() };
+        let why =
+            match tokio::time::timeout(OPTIONAL_STEP, self.client.backup().report(report)).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "timeout".to_owned(),
+            };
         (self.observer)(Event::Note(&format!("the backup metric was not updated: {why}")));
     }
 
@@ -241,4 +269,9 @@ impl<'a> Creator<'a> {
         };
         Ok((Codec { id, cipher }, summary))
     }
+}
+
+fn strong_names(keyspaces: &[Keyspace]) -> BTreeMap<u32, String> {
+    let strong = keyspaces.iter().filter(|one| one.is_strong());
+    strong.map(|one| (one.id, one.name.clone())).collect()
 }

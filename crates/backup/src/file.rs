@@ -25,6 +25,8 @@ const MID_WRITE_VERSION: u16 = 2;
 const REDIS_EXTRAS_VERSION: u16 = 3;
 /// Of a manifest with settings, for the same reason.
 const SETTINGS_VERSION: u16 = 4;
+/// That of the segments from the first change of the catalog on.
+const CATALOG_VERSION: u16 = 5;
 const MAX_HEADER: usize = 64 << 10;
 const COMPRESSION_LEVEL: i32 = 1;
 /// A chunk or segment is written once its body has this size.
@@ -75,7 +77,11 @@ impl Codec {
         header: &SegmentHeader,
         body: &[u8],
     ) -> Result<File, Error> {
-        let version = if header.mid_write { MID_WRITE_VERSION } else { VERSION };
+        let version = match header {
+            SegmentHeader { catalog: Some(_), .. } => CATALOG_VERSION,
+            SegmentHeader { mid_write: true, .. } => MID_WRITE_VERSION,
+            _ => VERSION,
+        };
         self.seal_as(version, Name::Segment(number), header, body)
     }
 
@@ -148,8 +154,7 @@ impl File {
         let mut input = Reader::new(&content);
         let malformed = |error| Error::malformed(&path, error);
         let version = input.bytes(MAGIC.len()).and_then(|_| input.u16()).map_err(malformed)?;
-        if !matches!(version, VERSION | MID_WRITE_VERSION | REDIS_EXTRAS_VERSION | SETTINGS_VERSION)
-        {
+        if !(VERSION..=CATALOG_VERSION).contains(&version) {
             return Err(Error::Unsupported { file: path, version });
         }
         let header = input.u32().and_then(|len| input.bytes(len as usize)).map_err(malformed)?;

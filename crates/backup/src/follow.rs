@@ -1,7 +1,11 @@
 //! Continuous archiving: a series of backups, each of which follows the change feed until the next
 //! is complete.
 
+use crate::create::Coverage;
+use kvorum_client::backup::Catalog;
+use kvorum_core::format::NEW_FORMATS_LEVEL;
 use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -9,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_client::Client;
 use kvorum_client::backup::ChangesRequest;
-use kvorum_core::{FunctionLibrary, Keyspace};
+use kvorum_core::Keyspace;
 use tokio::time::{sleep, timeout};
 
 use crate::create::{Created, Creator, OPTIONAL_STEP};
@@ -43,6 +47,7 @@ pub async fn follow(
         interval,
         is_partial: !options.keyspaces.is_empty(),
         archived_ms: Cell::new(None),
+        coverage: RefCell::new(None),
         next_catalog_read: Cell::new(Instant::now()),
     };
     let mut current = None;
@@ -52,9 +57,7 @@ pub async fn follow(
     };
     let closed = follower.close(current).await;
     follower.creator.discard_unfinished().await;
-    if let Some(time_ms) = follower.archived_ms.get() {
-        follower.creator.report(time_ms).await;
-    }
+    follower.report(false).await;
     outcome.and(closed)
 }
 
@@ -66,6 +69,8 @@ struct Follower<'a> {
     is_partial: bool,
     /// The time up to which the location holds every change; `None` before the first backup.
     archived_ms: Cell<Option<u64>>,
+    /// What the newest complete backup holds.
+    coverage: RefCell<Option<Coverage>>,
     next_catalog_read: Cell<Instant>,
 }
 
@@ -74,21 +79,21 @@ impl<'a> Follower<'a> {
     async fn run(&self, current: &mut Option<Tail<'a>>) -> Result<Infallible, Error> {
         loop {
             let mut creating = pin!(self.create());
-            let Created { manifest, tail, .. } = loop {
+            let Created { coverage, manifest, catalog, tail } = loop {
                 if let Some(created) = self.archive_during(current, creating.as_mut()).await? {
                     break created?;
                 }
             };
-            let archived_ms = tail.archived_ms();
-            self.archived_ms.set(Some(archived_ms));
+            self.archived_ms.set(Some(tail.archived_ms()));
+            self.coverage.replace(Some(coverage));
             // The last read of the old tail makes the two windows overlap.
             let old = current.replace(tail);
             let waiting = async {
                 if let Err(error) = self.close(old).await {
                     self.note(&error.to_string());
                 }
-                self.creator.report_following(archived_ms).await;
-                self.until_next_backup(&manifest).await;
+                self.report(true).await;
+                self.until_next_backup(&manifest, &catalog).await;
             };
             self.archive_during(current, pin!(waiting)).await?;
         }
@@ -150,54 +155,53 @@ impl<'a> Follower<'a> {
     async fn report_regularly(&self) -> Infallible {
         loop {
             sleep(REPORT_INTERVAL).await;
-            self.creator.report_following(self.archived_ms.get().unwrap_or_default()).await;
+            self.report(true).await;
         }
     }
 
-    async fn until_next_backup(&self, manifest: &Manifest) {
+    async fn report(&self, following: bool) {
+        let coverage = self.coverage.borrow().clone();
+        if let Some((coverage, archived_ms)) = coverage.zip(self.archived_ms.get()) {
+            self.creator.report(&coverage, archived_ms, following).await;
+        }
+    }
+
+    async fn until_next_backup(&self, manifest: &Manifest, catalog: &Catalog) {
         let began = Instant::now();
         while let Some(left) = self.interval.checked_sub(began.elapsed()) {
             sleep(left.min(KEYSPACE_CHECK_INTERVAL)).await;
-            if let Some(what) = self.change_since(manifest).await {
+            if let Some(what) = self.change_since(manifest, catalog).await {
                 return self.note(&format!("{what} has changed, so a new backup begins"));
             }
         }
     }
 
-    /// A change that the feed does not carry.
-    async fn change_since(&self, manifest: &Manifest) -> Option<&'static str> {
+    /// A change that the tail does not archive.
+    async fn change_since(&self, manifest: &Manifest, catalog: &Catalog) -> Option<&'static str> {
         let listed = self.client.keyspaces().await.ok()?;
-        for old in &manifest.keyspaces {
-            if listed.iter().any(|new| {
-                new.id == old.id && (new.max_size != old.max_size || new.eviction != old.eviction)
-            }) {
-                return Some("a cache policy");
-            }
-        }
-        if self.is_partial {
-            return None;
-        }
-        let names =
-            listed.iter().map(|one| &one.name).filter(|name| !name.starts_with(Keyspace::STAGING));
-        if names.collect::<BTreeSet<_>>()
-            != manifest.keyspaces.iter().map(|one| &one.name).collect()
+        let ids =
+            listed.iter().filter(|one| !one.name.starts_with(Keyspace::STAGING)).map(|one| one.id);
+        if !self.is_partial
+            && ids.collect::<BTreeSet<_>>() != manifest.keyspaces.iter().map(|one| one.id).collect()
         {
             return Some("the set of keyspaces");
         }
         let service = self.client.backup();
-        let checksum = if let Some(strong) = manifest.keyspaces.iter().find(|one| one.is_strong()) {
-            let head = ChangesRequest { keyspace_id: strong.id, ..ChangesRequest::default() };
-            service.read_changes(head).await.ok()?.functions_checksum
-        } else if self.next_catalog_read.get() <= Instant::now() {
+        let checksum = match manifest.keyspaces.iter().find(|one| one.is_strong()) {
+            Some(_) if catalog.feature_level >= NEW_FORMATS_LEVEL.into() => return None,
+            Some(strong) => {
+                let head = ChangesRequest { keyspace_id: strong.id, ..ChangesRequest::default() };
+                service.read_changes(head).await.ok()?.catalog_checksum
+            }
             // Each read of the catalog counts keys and is audited.
-            self.next_catalog_read.set(Instant::now() + REPORT_INTERVAL);
-            FunctionLibrary::checksum(
-                &service.catalog().await.ok()?.functions.into_iter().collect(),
-            )
-        } else {
-            return None;
+            None if self.next_catalog_read.get() <= Instant::now() => {
+                self.next_catalog_read.set(Instant::now() + REPORT_INTERVAL);
+                service.catalog().await.ok()?.checksum
+            }
+            None => return None,
         };
-        (checksum != FunctionLibrary::checksum(&manifest.functions)).then_some("a function library")
+        // Nodes of the previous release send none.
+        (checksum != 0 && checksum != catalog.checksum).then_some("a user, function or setting")
     }
 
     /// Archives the last changes, and marks the backup as finished.

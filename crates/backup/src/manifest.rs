@@ -1,5 +1,8 @@
 //! The JSON documents of the format: the manifest, and the header of a segment.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kvorum_client::backup::Catalog;
 use std::collections::BTreeMap;
 
 use kvorum_client::backup::{CatalogKeyspace, KeyspaceRequest};
@@ -50,6 +53,41 @@ pub(crate) struct Manifest {
     /// The cluster-wide values of `CONFIG SET`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) settings: BTreeMap<String, String>,
+}
+
+impl Manifest {
+    /// What a catalog says of these keyspaces and, unless the backup `is_partial`, of the cluster.
+    pub(crate) fn of(catalog: &Catalog, ids: &[u32], is_partial: bool) -> Manifest {
+        let keyspaces = catalog
+            .keyspaces
+            .iter()
+            .filter(|one| ids.contains(&one.id))
+            .map(Keyspace::of)
+            .collect();
+        if is_partial {
+            return Manifest { keyspaces, ..Manifest::default() };
+        }
+        Manifest {
+            keyspaces,
+            users: STANDARD.encode(&catalog.users),
+            last_segment: String::new(),
+            functions: catalog.functions.clone().into_iter().collect(),
+            settings: catalog.settings.clone().into_iter().collect(),
+        }
+    }
+
+    /// Takes the users, settings and definitions of a later one, and keeps its own dumps.
+    pub(crate) fn update(&mut self, later: Manifest) {
+        for new in later.keyspaces {
+            if let Some(old) = self.keyspaces.iter_mut().find(|old| old.id == new.id) {
+                *old =
+                    Keyspace { newest: old.newest, chunks: std::mem::take(&mut old.chunks), ..new };
+            }
+        }
+        self.users = later.users;
+        self.functions = later.functions;
+        self.settings = later.settings;
+    }
 }
 
 /// The definition and the dump of a keyspace.
@@ -127,7 +165,11 @@ pub(crate) struct SegmentHeader {
     pub(crate) newest: u64,
     /// Whether the writer has finished.
     pub(crate) last: bool,
-    /// It ends amid the parts of a large write, and is of use only with later segments.
+    /// It ends amid the parts of a large write, or its partitions end at different times. It is of use
+    /// only with later segments.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) mid_write: bool,
+    /// The newest segment up to this one that has a change of the catalog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) catalog: Option<u64>,
 }

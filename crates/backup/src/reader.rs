@@ -82,6 +82,43 @@ impl<'a> Reader<'a> {
         Ok(Reader { location, observer, codec, summary, manifest, users, segments, files_read })
     }
 
+    /// Takes the users, settings and definitions as they were at a time, or at the end. The files are
+    /// checked against each other when the changes are read.
+    pub(crate) async fn follow_catalog(&mut self, until_ms: Option<u64>) -> Result<(), Error> {
+        let id = &self.codec.id;
+        let mut end = self.segments;
+        // The manifest is newer than the segments that its dump needs.
+        while end > self.summary.segments {
+            let last = self.location.read(id, Name::Segment(end - 1)).await;
+            let header = match last.and_then(|file| file.header::<SegmentHeader>()) {
+                // A damaged segment may lie after the time. If not, reading the changes reports it.
+                Err(Error::File { .. }) => {
+                    end -= 1;
+                    continue;
+                }
+                header => header?,
+            };
+            let Some(number) = header.catalog.filter(|number| *number < end) else { break };
+            let file = self.location.read(id, Name::Segment(number)).await?;
+            let mut newest = None;
+            for block in decode_blocks(self.codec.body(&file)?, file.path.clone()) {
+                let block = block?;
+                newest = block
+                    .catalog()
+                    .filter(|_| until_ms.is_none_or(|until| block.time_ms <= until))
+                    .or(newest);
+            }
+            if let Some(later) = newest {
+                self.manifest.update(later.map_err(|error| Error::malformed(&file.path, error))?);
+                let users = STANDARD.decode(&self.manifest.users);
+                self.users = users.map_err(|error| Error::malformed(&file.path, error))?.into();
+                break;
+            }
+            end = number;
+        }
+        Ok(())
+    }
+
     pub(crate) fn keyspaces(&self) -> &[Keyspace] {
         &self.manifest.keyspaces
     }

@@ -34,6 +34,8 @@ pub struct RestoreOptions {
     pub keyspace: Option<String>,
     /// The new name of that keyspace.
     pub rename: Option<String>,
+    /// The number of partitions of the strong keyspaces, instead of that in the backup.
+    pub partitions: Option<u32>,
     /// Replaces keyspaces that hold keys.
     pub replace: bool,
     /// Sets users and roles back to the backup, removed ones included.
@@ -56,6 +58,8 @@ pub struct Restore<'a> {
     users: Bytes,
     cluster_users: Bytes,
     settings: Settings,
+    /// The eventual keyspaces that the backup does not cover at the time.
+    skipped: Vec<String>,
     occupied: Vec<(String, u64)>,
 }
 
@@ -95,6 +99,20 @@ impl<'a> Restore<'a> {
                 (keyspace.name, keyspace.database) = (name, None);
             }
         }
+        // An eventual keyspace is as of the start of the backup, so it would lose writes from before the time.
+        let is_uncovered = |one: &mut Keyspace| {
+            options.at_ms.is_some() && options.keyspace.is_none() && !one.is_strong()
+        };
+        let skipped: Vec<_> = keyspaces.extract_if(.., is_uncovered).map(|one| one.name).collect();
+        if keyspaces.is_empty() {
+            let text = "--at restores only strong keyspaces, and the backup has none; name an eventual one with --keyspace";
+            return Err(Error::Invalid(text.to_owned()));
+        }
+        for keyspace in
+            keyspaces.iter_mut().filter(|one| one.is_strong() || options.keyspace.is_some())
+        {
+            keyspace.partitions = options.partitions.or(keyspace.partitions);
+        }
         let service = client.backup();
         let catalog = service.catalog().await?;
         for name in &catalog.staging {
@@ -124,6 +142,7 @@ impl<'a> Restore<'a> {
             users,
             cluster_users: catalog.users,
             settings,
+            skipped,
             occupied,
         })
     }
@@ -195,6 +214,9 @@ impl<'a> Restore<'a> {
             let time = format_time(started_ms);
             format!("eventual keyspace {name} has no change feed; it is as of the backup at {time}")
         }));
+        notes.extend(self.skipped.iter().map(|name| {
+format!("eventual keyspace {name} is left as it is, since it has no change feed; --keyspace {name} restores it as of the start of the backup")
+}));
         notes.extend_from_slice(&self.settings.notes);
         Restored {
             id: self.listing.id.clone(),

@@ -4,6 +4,9 @@
 //! segment is kept until it is written. So every future here may be cancelled, and retried after an
 //! error.
 
+use crate::manifest::{Keyspace, Manifest};
+use kvorum_client::backup::Catalog;
+use kvorum_core::format::NEW_FORMATS_LEVEL;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -26,8 +29,20 @@ use crate::{Error, Summary};
 
 /// Well within the time for which a partition always keeps its history.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Log time has a resolution of one millisecond.
+const CLOCK_TICK: Duration = Duration::from_millis(2);
 /// How often a segment without changes advances the time.
 const HEARTBEAT: Duration = Duration::from_secs(10);
+
+/// The catalog that a tail keeps up to date.
+struct Archived {
+    checksum: u64,
+    /// All keyspaces of the backup, the eventual ones too.
+    ids: Vec<u32>,
+    is_partial: bool,
+    /// The format for changes of the catalog may be used.
+    takes_changes: bool,
+}
 
 /// Reads the feed and writes segments.
 pub(crate) struct Tail<'a> {
@@ -36,8 +51,16 @@ pub(crate) struct Tail<'a> {
     codec: Rc<Codec>,
     reads: Rc<Reads>,
     feed: Feed,
-    /// The names of its keyspaces at the start, by id.
+    /// The names of its keyspaces, by id.
     names: BTreeMap<u32, String>,
+    /// Its partitions were read up to one moment, and no further.
+    is_cut: bool,
+    /// No restore may end with the last sealed segment.
+    ends_uncut: bool,
+    /// The checksum of the catalog in the last response; zero if the node has none.
+    seen_checksum: u64,
+    /// The catalog as it is archived, once the manifest has been made.
+    archived: Option<Archived>,
     /// The header of the next segment.
     header: SegmentHeader,
     /// The number of sealed segments.
@@ -65,6 +88,10 @@ impl<'a> Tail<'a> {
             reads,
             feed: Feed::new(names.keys().copied(), summary.started_ms),
             names,
+            is_cut: true,
+            ends_uncut: false,
+            seen_checksum: 0,
+            archived: None,
             header: SegmentHeader { complete_ms: summary.started_ms, ..SegmentHeader::default() },
             sealed: 0,
             sealed_at: Instant::now(),
@@ -79,7 +106,9 @@ impl<'a> Tail<'a> {
     pub(crate) async fn step(&mut self) -> Result<(), Error> {
         self.uploads.during(sleep(POLL_INTERVAL)).await;
         self.catch_up().await?;
-        self.seal_if_due()?;
+        if self.is_seal_due() {
+            self.seal(false)?;
+        }
         self.uploads.take_failure()
     }
 
@@ -92,8 +121,71 @@ impl<'a> Tail<'a> {
         }
     }
 
-    /// Reads every change that was acknowledged before the call.
+    /// Follows further keyspaces, from their present positions on.
+    pub(crate) async fn add(&mut self, names: BTreeMap<u32, String>) -> Result<(), Error> {
+        self.feed.ranges.extend(Feed::new(names.keys().copied(), 0).ranges);
+        self.names.extend(names);
+        self.catch_up().await
+    }
+
+    /// From now on, archives the changes of this catalog, which the manifest has.
+    pub(crate) fn follow_catalog(&mut self, catalog: &Catalog, ids: Vec<u32>, is_partial: bool) {
+        let takes_changes = catalog.feature_level >= NEW_FORMATS_LEVEL.into();
+        self.archived =
+            Some(Archived { checksum: catalog.checksum, ids, is_partial, takes_changes });
+        self.rename(catalog);
+    }
+
+    /// Reads every change that was acknowledged before the call, and ends all partitions at one moment.
+    ///
+    /// The first pass reads each partition at another time. So it may have a write, and lack an earlier one
+    /// in another partition. The second gets those: it reads up to the time of the latest change of the first.
     pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
+        self.is_cut = false;
+        self.read_until(None).await?;
+        if self.feed.ranges.len() > 1 {
+            // What is written from now on must have a later time.
+            sleep(CLOCK_TICK).await;
+            self.read_until(Some(self.feed.latest_ms)).await?;
+        }
+        self.archive_catalog().await?;
+        self.is_cut = true;
+        Ok(())
+    }
+
+    /// Adds the catalog to the next segment if it has changed.
+    async fn archive_catalog(&mut self) -> Result<(), Error> {
+        let is_changed = |old: &&mut Archived| {
+            old.takes_changes && ![0, old.checksum].contains(&self.seen_checksum)
+        };
+        let Some(archived) = self.archived.as_mut().filter(is_changed) else { return Ok(()) };
+        let catalog = self.client.backup().catalog().await?;
+        check_cluster(&self.cluster_id, &catalog.cluster_id)?;
+        if std::mem::replace(&mut archived.checksum, catalog.checksum) != catalog.checksum {
+            let manifest = Manifest::of(&catalog, &archived.ids, archived.is_partial);
+            Block::of_catalog(&manifest, self.header.complete_ms).encode(&mut self.feed.body);
+            self.header.catalog = Some(self.sealed);
+            self.rename(&catalog);
+        }
+        Ok(())
+    }
+
+    fn rename(&mut self, catalog: &Catalog) {
+        for keyspace in catalog.keyspaces.iter().map(Keyspace::of) {
+            self.names.entry(keyspace.id).and_modify(|name| *name = keyspace.name);
+        }
+    }
+
+    /// Whether the backup can express that SWAPDB has given a keyspace this name.
+    fn takes_name(&self, keyspace: u32, name: &String) -> bool {
+        name.is_empty()
+            || self.names.get(&keyspace) == Some(name)
+            || self.archived.as_ref().is_none_or(|archived| archived.takes_changes)
+                && self.names.values().any(|known| known == name)
+    }
+
+    /// Reads each partition until it has no more changes, or none up to a time.
+    async fn read_until(&mut self, until_ms: Option<u64>) -> Result<(), Error> {
         let service = self.client.backup();
         let limit = Rc::clone(&self.reads);
         let call = async |request| service.read_changes(request).await;
@@ -119,24 +211,25 @@ impl<'a> Tail<'a> {
                 if complete.len() < self.feed.ranges.len() {
                     due.append(&mut idle);
                 }
-                if self.sealed > 0 {
-                    self.seal_if_due()?;
+                // Their changes are of use even if this one never returns.
+                if self.sealed > 0 && self.is_seal_due() {
+                    self.seal_as(false, true)?;
                 }
                 next_poll = Instant::now() + POLL_INTERVAL;
                 continue;
             };
             let Some((index, response)) = next else { break };
-            let (response, took) = response?;
+            let (mut response, took) = response?;
             let known = self.feed.ranges.len();
             check_cluster(&self.cluster_id, &response.cluster_id)?;
             self.feed.check_recovery(response.recovery_id)?;
-            let name = self
-                .feed
-                .ranges
-                .get(index)
-                .and_then(|range: &Range| self.names.get(&range.keyspace));
-            if !response.keyspace.is_empty() && name != Some(&response.keyspace) {
+            let Some(range) = self.feed.ranges.get(index) else { break };
+            if !self.takes_name(range.keyspace, &response.keyspace) {
                 return Err(Error::Swapped);
+            }
+            self.seen_checksum = response.catalog_checksum;
+            if let Some(until_ms) = until_ms {
+                range.truncate(&mut response, until_ms);
             }
             if response.complete_at_ms == 0 {
                 due.push(index);
@@ -155,9 +248,13 @@ impl<'a> Tail<'a> {
 
     /// Queues a segment. `last` marks the end of the backup.
     pub(crate) fn seal(&mut self, last: bool) -> Result<(), Error> {
+        self.seal_as(last, self.is_cut || self.feed.ranges.len() == 1)
+    }
+
+    fn seal_as(&mut self, last: bool, may_end_restore: bool) -> Result<(), Error> {
         (self.header.last, self.header.newest) = (last, self.feed.newest);
         // No restore may end with a segment that holds only some parts of a write.
-        let mid_write = self.feed.is_mid_write();
+        let mid_write = self.feed.is_mid_write() || !may_end_restore;
         if !mid_write {
             self.sealed_ms = self.header.complete_ms;
         }
@@ -168,6 +265,7 @@ impl<'a> Tail<'a> {
         self.feed.body.shrink_to(2 * FULL_BODY);
         self.header.previous = file.digest();
         self.sealed += 1;
+        self.ends_uncut = mid_write;
         self.sealed_at = Instant::now();
         self.uploads.push(file, self.sealed_ms);
         Ok(())
@@ -213,9 +311,10 @@ impl<'a> Tail<'a> {
     }
 
     /// While the location is behind, changes collect in the body instead of in many small segments.
-    fn seal_if_due(&mut self) -> Result<(), Error> {
-        let is_due = !self.feed.body.is_empty() || self.sealed_at.elapsed() >= HEARTBEAT;
-        if is_due && self.uploads.is_empty() { self.seal(false) } else { Ok(()) }
+    fn is_seal_due(&self) -> bool {
+        let is_behind = self.sealed_ms < self.header.complete_ms && self.ends_uncut;
+        (!self.feed.body.is_empty() || is_behind || self.sealed_at.elapsed() >= HEARTBEAT)
+            && self.uploads.is_empty()
     }
 }
 
@@ -249,6 +348,26 @@ struct Range {
     took: Duration,
     /// Its last change is a part of a write that goes on.
     is_mid_write: bool,
+}
+
+impl Range {
+    /// Drops the changes after a time from a response, so that the next read gets them again.
+    fn truncate(&self, response: &mut ChangesResponse, until_ms: u64) {
+        let Some(after) = self.after else { return };
+        let kept = response.changes.iter().take_while(|change| change.time_ms <= until_ms).count();
+        // The parts of a large write stay together.
+        let splits_write = match kept.checked_sub(1).and_then(|last| response.changes.get(last)) {
+            Some(last) => WriteBatch::decode(last.records.clone())
+                .is_ok_and(|batch| block::newest(&batch) > last.stamp),
+            None => self.is_mid_write,
+        };
+        if kept < response.changes.len() && !splits_write {
+            response.changes.truncate(kept);
+            response.through = response.changes.last().map_or(after, |last| last.stamp);
+            response.complete_at_ms = until_ms;
+        }
+        response.complete_at_ms = response.complete_at_ms.min(until_ms);
+    }
 }
 
 impl Feed {

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use kvorum_proto::kvorum::v1;
 use tonic::{Request, Response, Status};
 pub use v1::{
-    BeginRestoreRequest, Catalog, CatalogKeyspace, ChangeSet, ChangesRequest, ChangesResponse,
-    CommitRestoreRequest, DumpRequest, DumpResponse, KeyspaceRequest, LoadRequest, Restore,
-    RestoredKeyspace,
+    BackupReport, BeginRestoreRequest, Catalog, CatalogKeyspace, ChangeSet, ChangesRequest,
+    ChangesResponse, CommitRestoreRequest, DumpRequest, DumpResponse, KeyspaceRequest, LoadRequest,
+    Restore, RestoredKeyspace,
 };
 
 use crate::client::Attempt;
@@ -68,24 +68,12 @@ impl Backup {
         .await
     }
 
-    /// Records a backup that holds every write up to `time_ms`.
+    /// Records a backup for the metric of the last backup's time. While a backup that is `following`
+    /// reports every minute, a drop or a replacing restore first gives it time to read the last changes.
     ///
     /// # Errors
     /// As [`Backup::dump`].
-    pub async fn report(&self, time_ms: u64) -> Result<(), Error> {
-        self.send_report(v1::BackupReport { time_ms, following: false }).await
-    }
-
-    /// Like [`Backup::report`], for a backup that keeps reading the changes every second. While it
-    /// reports every minute, a drop or a replacing restore first gives it time to read the last ones.
-    ///
-    /// # Errors
-    /// As [`Backup::dump`].
-    pub async fn report_following(&self, time_ms: u64) -> Result<(), Error> {
-        self.send_report(v1::BackupReport { time_ms, following: true }).await
-    }
-
-    async fn send_report(&self, report: v1::BackupReport) -> Result<(), Error> {
+    pub async fn report(&self, report: BackupReport) -> Result<(), Error> {
         let reported = self.persist(report, |attempt, report| async move {
             attempt.backup().report_backup(report).await
         });

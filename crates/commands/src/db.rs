@@ -1,6 +1,7 @@
 //! The keyspace as an interpreted command sees it.
 
 use bytes::Bytes;
+use kvorum_core::CrossSlotLog;
 use kvorum_core::{
     Command, CommandReply, Cursor, Denial, DeniedCall, DeniedObject, Done, Frame, Header,
     KeyspaceId, NotifyEvent, Output, Permissions, Publication, SLOTS, Slot, ValueType, Verbs,
@@ -43,12 +44,17 @@ pub struct Db<'e, 'a> {
 pub(crate) fn interpret<'a>(
     evaluation: &mut Evaluation<'a>,
     keyspace: KeyspaceId,
-    key: &[u8],
+    key: &Bytes,
     command: &Command,
     budget: &mut Budget<'a>,
 ) -> Result<Done, CommandError> {
     let slots = evaluation.slots;
     let slot = (slots.end().get() - slots.start().get() + 1 < SLOTS).then(|| Slot::of(key));
+    // One whose declared keys span slots is noted by its front end.
+    let declared = command.keys.iter().map(|(key, _)| key);
+    let is_watched =
+        slot.is_none() && command.is_script() && CrossSlotLog::spanning(declared).is_none();
+    budget.script_home.set(is_watched.then(|| (key.clone(), Slot::of(key))));
     let mut db = Db {
         evaluation,
         budget,
@@ -357,6 +363,14 @@ impl<'a> Db<'_, 'a> {
                 "Script attempted to access a non local key: in a sharded keyspace, all keys of a \
                  command or script must lie in the slot of its first key",
             );
+        }
+        match self.budget.script_home.take() {
+            Some((first, home)) if home != slot => {
+                let log = &self.evaluation.environment.runtime.cross_slot;
+                let first = if first == Command::NO_KEY { key } else { &first };
+                log.note(self.keyspace, CrossSlotLog::UNDECLARED, [first, key], || None);
+            }
+            home => self.budget.script_home.set(home),
         }
         Ok((self.keyspace, slot, key.clone()))
     }

@@ -1,5 +1,6 @@
 //! Evaluation of one operation: it reads through the overlay and adds its effects to it.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -191,6 +192,7 @@ impl<'a> Evaluation<'a> {
             large_reply: false,
             meter: None,
             scripts: Vec::new(),
+            script_home: Cell::new(None),
             stats: KeyStats::default(),
         }
     }
@@ -527,6 +529,8 @@ pub(crate) struct Budget<'a> {
     meter: Option<Meter<'a>>,
     /// The SHA-1 and source of the scripts that they have carried.
     pub(crate) scripts: Vec<(Bytes, Bytes)>,
+    /// The first key of the running script and its slot, while a split would not change it.
+    pub(crate) script_home: Cell<Option<(Bytes, Slot)>>,
     /// Counted only if the operation succeeds, because it may start again.
     pub(crate) stats: KeyStats,
 }

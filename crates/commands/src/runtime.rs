@@ -1,5 +1,6 @@
 //! What interpreted commands need from their node: the Lua state, limits and a share of its time.
 
+use kvorum_core::CrossSlotLog;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub struct Runtime {
     pub page_sizes: PageSizes,
     /// A replica of the partition that is being evaluated is short of space.
     pub is_under_pressure: bool,
+    /// Where scripts are noted that a split would refuse.
+    pub cross_slot: CrossSlotLog,
     /// What this node has counted.
     pub stats: KeyStats,
     /// The keyspaces whose policy is not the default.
@@ -97,6 +100,7 @@ impl Default for Runtime {
             memory: RequestMemory::NONE,
             page_sizes: PageSizes::DEFAULT,
             is_under_pressure: false,
+            cross_slot: CrossSlotLog::default(),
             stats: KeyStats::default(),
             caches: BTreeMap::new(),
             stream_block_entries: None,
@@ -156,6 +160,7 @@ impl Runtime {
             draws,
             interpreter,
             memory: self.memory.clone(),
+            cross_slot: self.cross_slot.clone(),
             caches: self.caches.clone(),
             reads: self.reads.clone(),
             functions_version: self.functions_version.clone(),

@@ -8,6 +8,8 @@ mod regions;
 mod restore;
 mod settings;
 
+use crate::metadata::Pause;
+use kvorum_core::KeyspaceId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -49,8 +51,11 @@ pub enum Command {
     CreateDatabase(u16),
     /// Changes the given settings of a keyspace.
     AlterKeyspace(String, KeyspaceSpec),
-    /// Exchanges the data of two Redis databases, and creates them if need be.
-    SwapDatabases(u16, u16),
+    /// Exchanges the data of two Redis databases, and creates them if need be. The last field is the
+    /// present cluster time.
+    SwapDatabases(u16, u16, u64),
+    /// Prolongs the pause of clients, or ends it.
+    Pause(Option<Pause>),
     /// Changes the function libraries.
     Functions(FunctionChange),
     /// Splits a keyspace into this many partitions.
@@ -67,7 +72,12 @@ pub enum Command {
         value: String,
     },
     /// Moves [`Metadata::last_backup_ms`] forward.
-    RecordBackup(u64),
+    RecordBackup {
+        /// The time of its oldest keyspace; zero unless it has them all.
+        whole_ms: u64,
+        /// The time up to which it holds every write of each of its keyspaces.
+        keyspaces: Vec<(KeyspaceId, u64)>,
+    },
     /// Creates the staging keyspace for a restore under this name, with its settings reduced to what
     /// the cluster can do. [`staged`] finds it.
     Stage(String, KeyspaceSpec),
@@ -117,7 +127,8 @@ pub fn apply(
         Command::Join(..)
             | Command::Upgrade
             | Command::Set { .. }
-            | Command::RecordBackup(_)
+            | Command::RecordBackup { .. }
+            | Command::Pause(_)
             | Command::SetAccess { .. }
             | Command::Functions(_)
     );
@@ -142,11 +153,16 @@ pub fn apply(
         Command::DropKeyspace(name)
             if is_waived && metadata.layout.keyspace_named(name).is_none() => {}
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
-        Command::SwapDatabases(one, other) => keyspaces::swap(&mut draft, [*one, *other])?,
+        Command::SwapDatabases(one, other, time_ms) => {
+            keyspaces::swap(&mut draft, [*one, *other], *time_ms)?
+        }
+        Command::Pause(pause) => settings::pause(&mut draft, *pause)?,
         Command::Functions(change) => functions::change(&mut draft, change)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,
-        Command::RecordBackup(time_ms) => settings::record_backup(&mut draft, *time_ms),
+        Command::RecordBackup { whole_ms, keyspaces } => {
+            settings::record_backup(&mut draft, *whole_ms, keyspaces)
+        }
         Command::Stage(name, spec) => restore::stage(&mut draft, name, spec)?,
         Command::Publish(restore) => {
             restore::publish(&mut draft, restore)?;

@@ -36,7 +36,7 @@ pub use command::{
 };
 pub use fence::Fence;
 pub use local_lease::LOCAL_LEASE;
-pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState};
+pub use metadata::{METADATA_KEY, Metadata, NodeInfo, NodeRecord, NodeState, Pause, Times};
 pub use plan::{Loss, Plan, PlannedMove};
 pub use policy::Policy;
 pub use reconciler::Reconciler;

@@ -1,5 +1,6 @@
 //! The replicated description of a cluster.
 
+use kvorum_core::format::NEW_FORMATS_LEVEL;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::codec::{Codec, enum_codec, struct_codec};
 /// The key of the metadata in its Raft group, and of each node's local copy.
 pub const METADATA_KEY: &[u8] = b"metadata";
 
-/// The setting behind [`Metadata::last_backup_ms`].
+/// The setting that has the time of the last backup of the whole cluster.
 pub(crate) const LAST_BACKUP: &str = "last-backup-ms";
 
 /// The position of the recovery epoch in a version.
@@ -50,6 +51,28 @@ pub struct Metadata {
     pub access: Bytes,
     /// Cluster-wide values by name. A release ignores the names that it does not know.
     pub settings: BTreeMap<String, String>,
+    /// Empty below [`NEW_FORMATS_LEVEL`].
+    pub times: Times,
+}
+
+/// Points in cluster time, in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Times {
+    /// Up to when the newest backup of a keyspace holds every write.
+    pub backups: BTreeMap<KeyspaceId, u64>,
+    /// When SWAPDB last gave a keyspace another number.
+    pub swaps: BTreeMap<KeyspaceId, u64>,
+    /// The last CLIENT PAUSE.
+    pub pause: Pause,
+}
+
+/// Until when the commands of clients are held, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pause {
+    /// Those that write. It is never the earlier of the two.
+    pub writes_ms: u64,
+    /// All of them.
+    pub all_ms: u64,
 }
 
 /// A node of the cluster.
@@ -145,6 +168,7 @@ impl Metadata {
             survivors: Vec::new(),
             access: Bytes::new(),
             settings: BTreeMap::new(),
+            times: Times::default(),
         }
     }
 
@@ -172,20 +196,36 @@ impl Metadata {
         xxh3_64_with_seed(&input, self.epoch()).max(1)
     }
 
-    /// The time up to which the newest backup holds every write, in milliseconds since 1970.
+    /// The time up to which every keyspace is backed up, in milliseconds since 1970. One that was created
+    /// after the last backup of the whole cluster counts as of that backup.
     #[must_use]
     pub fn last_backup_ms(&self) -> Option<u64> {
+        let whole = self.whole_backup_ms();
+        let keyspaces = self.layout.keyspaces().iter().filter(|one| !one.is_staging());
+        keyspaces.map(|one| whole.max(self.times.backups.get(&one.id).copied())).min()?
+    }
+
+    pub(crate) fn whole_backup_ms(&self) -> Option<u64> {
         self.settings.get(LAST_BACKUP)?.parse().ok()
+    }
+
+    /// Whether the cluster may use the formats and messages of this release.
+    #[must_use]
+    pub const fn has_new_formats(&self) -> bool {
+        self.feature_level >= NEW_FORMATS_LEVEL
     }
 
     /// The stored form.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(format::METADATA.current);
+        out.put_u8(if self.has_new_formats() { format::METADATA.current } else { 3 });
         self.put(&mut out);
         self.region_section().put(&mut out);
         self.settings.put(&mut out);
+        if self.has_new_formats() {
+            self.times.put(&mut out);
+        }
         out.freeze()
     }
 
@@ -205,6 +245,9 @@ impl Metadata {
         }
         if version > 2 {
             metadata.settings = Codec::get(&mut bytes)?;
+        }
+        if version > 3 {
+            metadata.times = Codec::get(&mut bytes)?;
         }
         if bytes.is_empty() { Ok(metadata) } else { Err(DecodeError("trailing bytes")) }
     }
@@ -280,7 +323,9 @@ struct RegionSection {
 
 struct_codec!(RegionSection: nodes, placements);
 struct_codec!(Metadata: cluster_id, feature_level, layout, nodes, targets, splits, successors,
-    default_replication, next_keyspace, next_placement, survivors, access; settings);
+    default_replication, next_keyspace, next_placement, survivors, access; settings, times);
+struct_codec!(Times: backups, swaps, pause);
+struct_codec!(Pause: writes_ms, all_ms);
 struct_codec!(NodeRecord: state, info);
 struct_codec!(NodeInfo: name, address, zone, weight, log_id, feature_levels; region);
 enum_codec!(NodeState: Joining = 0, Active = 1, Draining = 2, Evicted = 3, Removing = 4, Removed = 5);

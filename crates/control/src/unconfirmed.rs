@@ -111,7 +111,7 @@ impl Unconfirmed {
                         .as_ref()
                         .is_none_or(|own| own.split('-').next() == Some(&format!("db{number}")))
             }
-            Command::SwapDatabases(one, other) => [*one, *other]
+            Command::SwapDatabases(one, other, _) => [*one, *other]
                 .into_iter()
                 .any(|number| self.conflicts_with(&Command::CreateDatabase(number))),
             Command::DropKeyspace(name) | Command::Stage(name, _) => uses(name, None),

@@ -33,8 +33,8 @@ pub struct NodeReport {
     pub free_bytes: u64,
     /// The largest commit that its log takes, which limits the metadata; zero if unknown.
     pub max_commit_bytes: u64,
-    /// The multi-slot transactions that it has led since its start.
-    pub cross_slot: Vec<(KeyspaceId, u64)>,
+    /// Not used; the wire format has it.
+    pub reserved: Vec<(KeyspaceId, u64)>,
     /// Its replicas.
     pub replicas: BTreeMap<PartitionId, ReplicaReport>,
     /// Whether it encrypts its data at rest.
@@ -135,5 +135,5 @@ impl NodeReport {
 }
 
 struct_codec!(NodeReport: version, info, unreachable, used_bytes, free_bytes, max_commit_bytes,
-    cross_slot, replicas; encrypted, never_met);
+    reserved, replicas; encrypted, never_met);
 struct_codec!(ReplicaReport: progress, rebuilding, leads, keys, bytes, load; awaits_snapshot);

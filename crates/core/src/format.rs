@@ -3,8 +3,8 @@
 //! Data that passes its checksum but has an unknown version was written by another release. That is
 //! not corruption: the node refuses to start and changes nothing.
 //!
-//! **Invariant:** a new version of any stored format also raises [`SEGMENT`], so that older releases
-//! refuse the directory before they read a record.
+//! **Invariant:** a release that adds a stored format also raises [`SEGMENT`] or [`METADATA`]. Older
+//! releases check both at their start, and so refuse the directory before they use a record.
 //!
 //! **Invariant:** a new format, local or replicated, and a new peer message wait for the highest level
 //! in [`FEATURE_LEVELS`], and are neither written nor sent until the cluster has that level. So this
@@ -61,8 +61,9 @@ pub const NOTIFICATIONS: Format = Format { name: "notification record", oldest: 
 pub const FUNCTION_LIBRARY: Format = Format { name: "function library", oldest: 1, current: 1 };
 /// The size limit and eviction policy of a keyspace, in the metadata's settings. Replicated.
 pub const CACHE_POLICY: Format = Format { name: "cache policy", oldest: 1, current: 1 };
-/// The cluster's metadata. Version 2 adds regions, and version 3 settings. Replicated.
-pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 3 };
+/// The cluster's metadata. Version 2 adds regions, 3 settings, and 4 the times of backups, swaps and
+/// pauses. Replicated.
+pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 4 };
 /// Users, roles and revocations in the metadata. Replicated.
 pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
 /// The replicas that may have missed a change of a keyspace, in the metadata's settings.
@@ -80,7 +81,9 @@ pub const PEER_PROTOCOL: u16 = 5;
 
 /// The lowest and highest feature level that this release supports. The lowest is the highest of its
 /// predecessor. Stored metadata of a lower level is read as that of the lowest.
-pub const FEATURE_LEVELS: (u16, u16) = (5, 5);
+pub const FEATURE_LEVELS: (u16, u16) = (5, NEW_FORMATS_LEVEL);
+/// The level that the formats and messages of this release wait for.
+pub const NEW_FORMATS_LEVEL: u16 = 6;
 
 impl Format {
     /// Checks that this release reads a version.

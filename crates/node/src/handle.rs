@@ -1,9 +1,12 @@
 //! The handle by which front ends reach a node from any thread.
 
+use kvorum_control::Pause;
+use kvorum_core::CrossSlotLog;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::pin::Pin;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -67,6 +70,9 @@ pub(crate) struct Shared {
     /// The transport authentication method.
     pub(crate) guard: Guard,
     pub(crate) broker: Broker,
+    pub(crate) cross_slot: CrossSlotLog,
+    /// The ends of the [`Pause`] in the metadata, which every command looks at.
+    pub(crate) pause: [AtomicU64; 2],
     pub(crate) cuts: Option<Cuts>,
     /// Set if requests are traced.
     pub(crate) tracer: Option<Tracer>,
@@ -340,6 +346,16 @@ impl Node {
 }
 
 impl NodeView for Node {
+    fn pause(&self) -> Pause {
+        let [writes_ms, all_ms] =
+            self.shared.pause.each_ref().map(|end| end.load(Ordering::Relaxed));
+        Pause { writes_ms, all_ms }
+    }
+
+    fn cross_slot(&self) -> Option<&CrossSlotLog> {
+        Some(&self.shared.cross_slot)
+    }
+
     fn read_on(
         &self,
         node: NodeId,
@@ -428,6 +444,10 @@ impl Shared {
 
     /// Replaces them, and with them the layout.
     pub(crate) fn publish_cluster(&self, cluster: ClusterState) {
+        let Pause { writes_ms, all_ms } = cluster.metadata.times.pause;
+        for (end, end_ms) in self.pause.iter().zip([writes_ms, all_ms]) {
+            end.store(end_ms, Ordering::Relaxed);
+        }
         self.metadata.send_if_modified(|known| {
             let old = known.replace(Arc::clone(&cluster.metadata));
             old.is_none_or(|old| old.version() != cluster.metadata.version())

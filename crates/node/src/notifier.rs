@@ -6,6 +6,7 @@
 //! **Invariant:** a subscriber gets a partition's notifications in commit order and once each, or is
 //! disconnected.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
@@ -29,6 +30,8 @@ use crate::protocol::NodeView;
 
 /// How long writes may have been notified before this process learns that a database notifies.
 const METADATA_LAG: Duration = Duration::from_secs(2);
+/// How long after a swap its reader is kept for the subscribers of the old number.
+const SWAP_LAG_MS: u64 = 60_000;
 /// The pause after a failed read.
 const RETRY: Duration = Duration::from_millis(50);
 /// After this much delivering, the thread gets as long for other work.
@@ -38,7 +41,7 @@ const TIME_SLICE: Duration = Duration::from_millis(2);
 pub(crate) async fn run(node: Node, broker: Broker) {
     let mut changes = node.metadata_changes();
     let mut tasks = JoinSet::new();
-    let mut followed: BTreeMap<Database, AbortHandle> = BTreeMap::new();
+    let mut followed: BTreeMap<Database, (AbortHandle, Rc<RefCell<Names>>)> = BTreeMap::new();
     let mut databases = Vec::new();
     let mut was_enabled = false;
     let mut recovery_id = 0;
@@ -51,17 +54,47 @@ pub(crate) async fn run(node: Node, broker: Broker) {
         let Some(metadata) = changes.borrow_and_update().clone() else { continue };
         // A recovery may have lost notified writes, and may use their positions again.
         if std::mem::replace(&mut recovery_id, metadata.recovery_id()) != recovery_id {
-            for (database, task) in std::mem::take(&mut followed) {
+            for (database, (task, _)) in std::mem::take(&mut followed) {
                 task.abort();
                 broker.lose_notifications(database.number);
             }
         }
         let known = std::mem::replace(&mut databases, Database::all(&metadata));
         let is_enabled = metadata.settings.contains_key(NotifyFlags::SETTING);
+        for database in &databases {
+            let old = known.iter().find(|old| old.id == database.id && *old != database);
+            let (Some(old), Some(&time_ms)) = (old, metadata.times.swaps.get(&database.id)) else {
+                continue;
+            };
+            // Its reader goes on, since it may not have delivered the last events under the old number.
+            let (task, names) = followed.remove(old).unwrap_or_else(|| {
+                let names = Names::of(old);
+                let follower = Follower {
+                    node: node.clone(),
+                    broker: broker.clone(),
+                    id: old.id,
+                    names: Rc::clone(&names),
+                };
+                (tasks.spawn_local(follower.run(Position::Swapped(time_ms))), names)
+            });
+            names.borrow_mut().swap(database.clone(), time_ms);
+            followed.insert(database.clone(), (task, names));
+        }
         // Followers outlast the setting, or they would repeat events if it came back at once.
-        let is_wanted =
-            |one: &Database| databases.contains(one) && broker.is_interested(one.number);
-        followed.extract_if(.., |one, _| !is_wanted(one)).for_each(|(_, task)| task.abort());
+        let is_wanted = |one: &Database, names: &Names| {
+            let former = names
+                .former
+                .as_ref()
+                .filter(|(_, until_ms)| node.now().wall_ms < until_ms + SWAP_LAG_MS);
+            databases.contains(one)
+                && [one]
+                    .into_iter()
+                    .chain(former.map(|(old, _)| old))
+                    .any(|one| broker.is_interested(one.number))
+        };
+        followed
+            .extract_if(.., |one, (_, names)| !is_wanted(one, &names.borrow()))
+            .for_each(|(_, (task, _))| task.abort());
         while tasks.try_join_next().is_some() {}
         for database in
             databases.iter().filter(|one| is_enabled && broker.is_interested(one.number))
@@ -71,18 +104,20 @@ pub(crate) async fn run(node: Node, broker: Broker) {
                     Some(preparation) if was_enabled && known.contains(database) => {
                         Position::Head(Rc::clone(preparation))
                     }
-                    // It has a new number, under which its recent events must not appear again.
+                    // Below feature level 6 the time of a swap is unknown.
                     _ if known.iter().any(|old| old.id == database.id && old != database) => {
                         Position::Interrupted
                     }
                     _ => Position::Since(Instant::now()),
                 };
+                let names = Names::of(database);
                 let follower = Follower {
                     node: node.clone(),
                     broker: broker.clone(),
-                    database: database.clone(),
+                    id: database.id,
+                    names: Rc::clone(&names),
                 };
-                tasks.spawn_local(follower.run(start))
+                (tasks.spawn_local(follower.run(start)), names)
             });
         }
         was_enabled = is_enabled;
@@ -108,6 +143,28 @@ impl Database {
     }
 }
 
+/// The number and name of a keyspace, which SWAPDB changes.
+struct Names {
+    present: Database,
+    /// Those before the last swap, and its time.
+    former: Option<(Database, u64)>,
+}
+
+impl Names {
+    fn of(database: &Database) -> Rc<RefCell<Names>> {
+        Rc::new(RefCell::new(Names { present: database.clone(), former: None }))
+    }
+
+    fn swap(&mut self, database: Database, time_ms: u64) {
+        self.former = Some((std::mem::replace(&mut self.present, database), time_ms));
+    }
+
+    fn at(&self, time_ms: u64) -> Database {
+        let former = self.former.as_ref().filter(|(_, until_ms)| time_ms <= *until_ms);
+        former.map_or(&self.present, |(old, _)| old).clone()
+    }
+}
+
 /// Where a slot range is read from.
 #[derive(Clone)]
 enum Position {
@@ -115,6 +172,8 @@ enum Position {
     Head(#[expect(dead_code, reason = "held until the read has ended")] Rc<Preparation>),
     /// From [`METADATA_LAG`] before this time, because nobody waits.
     Since(Instant),
+    /// From the time of a swap, before which nobody was subscribed.
+    Swapped(u64),
     /// From the time at which the history resumes after a recovery. Subscribers are disconnected then.
     Interrupted,
     /// From an estimate of that position, or from `head` if the history is shorter.
@@ -135,14 +194,15 @@ struct Reader {
 struct Follower {
     node: Node,
     broker: Broker,
-    database: Database,
+    id: KeyspaceId,
+    names: Rc<RefCell<Names>>,
 }
 
 impl Follower {
     async fn run(self, start: Position) {
         let mut reads = JoinSet::new();
         if let Some(layout) = self.node.layout() {
-            for slots in layout.partitions(self.database.id).filter_map(|one| layout.slots(one)) {
+            for slots in layout.partitions(self.id).filter_map(|one| layout.slots(one)) {
                 reads.spawn_local(self.read(Reader { slots, position: start.clone() }, None));
             }
         }
@@ -172,6 +232,11 @@ impl Follower {
                     let after = Hlc::from_wall_ms(page.through.wall_ms().saturating_sub(back_ms));
                     Position::Rewound { after, head: page.through }
                 }
+                Position::Swapped(time_ms) => {
+                    let back_ms = self.node.now().wall_ms.saturating_sub(time_ms);
+                    let after = Hlc::from_wall_ms(page.through.wall_ms().saturating_sub(back_ms));
+                    Position::Rewound { after, head: page.through }
+                }
                 Position::Interrupted => {
                     self.disconnect(&Error::Compacted);
                     Position::After(page.through)
@@ -189,11 +254,12 @@ impl Follower {
         delay: Option<Duration>,
     ) -> impl Future<Output = (Reader, Outcome<FeedPage>)> + use<> {
         let node = self.node.clone();
-        let keyspace = self.database.id;
+        let keyspace = self.id;
         let mut read = match reader.position {
-            Position::Head(_) | Position::Since(_) | Position::Interrupted => {
-                FeedRead::head(*reader.slots.start())
-            }
+            Position::Head(_)
+            | Position::Since(_)
+            | Position::Swapped(_)
+            | Position::Interrupted => FeedRead::head(*reader.slots.start()),
             Position::Rewound { after, .. } | Position::After(after) => {
                 FeedRead::after(*reader.slots.start(), after, FeedRead::MAX_WAIT)
             }
@@ -246,21 +312,21 @@ impl Follower {
 
     /// Delivers an entry's notifications for some slots. `busy` is the work since the last pause.
     async fn deliver(&self, entry: &FeedEntry, slots: &RangeInclusive<Slot>, busy: &mut Duration) {
-        let notifications = match Notification::of(self.database.id, &entry.batch) {
+        let notifications = match Notification::of(self.id, &entry.batch) {
             Ok(notifications) => notifications,
             Err(error) => return self.disconnect(&error),
         };
+        let database = self.names.borrow().at(entry.time_ms);
         let flags = self.node.cluster().map(|cluster| NotifyFlags::of(&cluster.metadata.settings));
         for one in notifications.iter().filter(|one| slots.contains(&Slot::of(&one.key))) {
             let begun = Instant::now();
             let origin = Arc::new(Origin {
-                keyspace: Arc::clone(&self.database.name),
+                keyspace: Arc::clone(&database.name),
                 // A slice would keep the page alive.
                 key: Bytes::copy_from_slice(&one.key),
                 time_ms: entry.time_ms,
             });
-            for (channel, message) in flags.unwrap_or_default().messages(self.database.number, one)
-            {
+            for (channel, message) in flags.unwrap_or_default().messages(database.number, one) {
                 self.broker.notify(&Publication { channel, message, sharded: false }, &origin);
             }
             *busy += begun.elapsed();
@@ -271,10 +337,10 @@ impl Follower {
     }
 
     fn disconnect(&self, error: &dyn std::error::Error) {
-        let Database { number, name, .. } = &self.database;
+        let Database { number, name, .. } = self.names.borrow().present.clone();
         tracing::warn!(
             "notifications of {name} were lost; disconnecting their subscribers: {error}"
         );
-        self.broker.lose_notifications(*number);
+        self.broker.lose_notifications(number);
     }
 }

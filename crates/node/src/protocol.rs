@@ -260,6 +260,16 @@ pub trait NodeView {
         None
     }
 
+    /// The last CLIENT PAUSE in the cluster.
+    fn pause(&self) -> kvorum_control::Pause {
+        kvorum_control::Pause::default()
+    }
+
+    /// Where the requests are noted that a split would change.
+    fn cross_slot(&self) -> Option<&kvorum_core::CrossSlotLog> {
+        None
+    }
+
     /// See [`Node::read_at`](crate::Node::read_at). Only a [detached](Self::detach) view can ask.
     fn read_on(
         &self,

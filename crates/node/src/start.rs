@@ -190,7 +190,9 @@ async fn prepare(
         .within(&options.connection_budget);
     spawn_local(peer::listen(incoming.guarded(&guard, ListenerKind::Peers), Rc::clone(&links)));
     let ourselves = announcement(&options, peer_address.port(), gossip_port);
-    let driver = Driver::new(driver_config(&options, process, &bootstrap), store, broker);
+    let mut config = driver_config(&options, process, &bootstrap);
+    config.shard.cross_slot = shared.cross_slot.clone();
+    let driver = Driver::new(config, store, broker);
     let controller =
         Controller::start(&options, &shared, &inbox, &links, bootstrap, ourselves, socket);
     let shard_loop = ShardLoop::new(&options, shared, inbox, io_threads, links, driver, controller)
@@ -243,6 +245,8 @@ fn share(
     let clock = Clock::start();
     Arc::new(Shared {
         broker: Broker::default(),
+        cross_slot: kvorum_core::CrossSlotLog::default(),
+        pause: Default::default(),
         cuts: options.cuts.clone(),
         clock,
         batcher: Batcher::new(commands.clone(), options.request_memory.clone()),

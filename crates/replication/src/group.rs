@@ -201,6 +201,11 @@ pub trait Peers {
         LeaderPreference::Willing
     }
 
+    /// Whether the cluster may use the formats and messages of this release.
+    fn has_new_formats(&self) -> bool {
+        true
+    }
+
     /// The recovery epoch whose [mark](Hlc::with_mark) new entries get, as far as this node knows.
     fn stamp_epoch(&self) -> u64 {
         0

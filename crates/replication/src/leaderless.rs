@@ -40,6 +40,7 @@ mod pending;
 mod pressure;
 mod purge;
 pub mod quarantine;
+mod quorum_count;
 mod read;
 mod rebuild;
 mod repair;

@@ -93,6 +93,20 @@ pub enum Message {
         /// The page, or nothing if the replica cannot answer (it is rebuilding).
         page: Option<ScannedPage>,
     },
+    /// Asks for the digest of a keyspace's records in the partition. From feature level 6 on.
+    Digest {
+        /// The operation that asks.
+        op: OpId,
+        /// The keyspace.
+        keyspace: KeyspaceId,
+    },
+    /// The answer to [`Message::Digest`].
+    Digested {
+        /// The operation answered.
+        op: OpId,
+        /// The digest, or nothing if the replica cannot answer.
+        digest: Option<u64>,
+    },
     /// A message of a session in which two replicas find and repair what they hold differently.
     Sync {
         /// The name of the session, given by the replica that has begun it.
@@ -141,9 +155,11 @@ impl Message {
             Message::Sync { body, .. } => body.asks(),
             Message::CatchUp { body, .. } => body.asks(),
             Message::Horizon { body, .. } => body.asks(),
+            Message::Digest { .. } => true,
             Message::Written { .. }
             | Message::Held { .. }
             | Message::Scanned { .. }
+            | Message::Digested { .. }
             | Message::Raft(_)
             | Message::RaftAppend { .. } => false,
         }
@@ -168,6 +184,8 @@ impl Message {
             Message::Written { .. }
             | Message::Held { .. }
             | Message::Scanned { .. }
+            | Message::Digest { .. }
+            | Message::Digested { .. }
             | Message::Sync { .. }
             | Message::Horizon { .. }
             | Message::CatchUp { .. }

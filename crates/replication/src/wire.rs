@@ -17,6 +17,8 @@
 //! | 8 | Sync | step varint, message (`sync`) |
 //! | 9 | Horizon | message (`horizon`) |
 //! | 10 | CatchUp | epoch varint, message (`catch_up`) |
+//! | 12 | Digest | keyspace u32 |
+//! | 13 | Digested | 0; or 1, digest u64 |
 //!
 //! A head is `flags u8 | version | [tag u32] | [expiry u64]` with the flags 1 tombstone, 2 tag
 //! present, 4 expiry present. A header is a head and the varint length of the value. An item is
@@ -53,6 +55,8 @@ mod kind {
     pub(super) const HORIZON: u8 = 9;
     pub(super) const CATCH_UP: u8 = 10;
     pub(super) const SKIPPING_SCAN: u8 = 11;
+    pub(super) const DIGEST: u8 = 12;
+    pub(super) const DIGESTED: u8 = 13;
 }
 
 /// What became of a write.

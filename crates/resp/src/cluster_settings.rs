@@ -36,7 +36,8 @@ pub(crate) fn administer(
 
 /// Replies once no node can reach either database under its old number.
 pub(crate) fn swap_databases(call: &mut Call<'_, '_>, numbers: [u16; 2]) -> Step {
-    let plan = call.calls.node().administer(Command::SwapDatabases(numbers[0], numbers[1]), false);
+    let swap = Command::SwapDatabases(numbers[0], numbers[1], call.calls.now().wall_ms);
+    let plan = call.calls.node().administer(swap, false);
     let node = call.calls.node().detach();
     let task = async move {
         let metadata = plan.await?.metadata;

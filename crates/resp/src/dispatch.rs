@@ -161,6 +161,23 @@ fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
 
 /// Executes a command that is not to be queued.
 pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
+    let handled = run(call);
+    if let Some([one, other]) = call.calls.spanning.take()
+        && let Some(log) = call.calls.node().cross_slot()
+    {
+        log.note(call.client.keyspace, call.command.name, [&one, &other], || {
+            let entry = &call.client.entry;
+            Some(
+                format!("{} {}", entry.address.ip(), entry.profile().name.text())
+                    .trim_end()
+                    .to_owned(),
+            )
+        });
+    }
+    handled
+}
+
+fn run(call: &mut Call<'_, '_>) -> Handled {
     match call.command.run {
         Run::Handler(handler) => handler(call),
         Run::Strong if !call.is_strong() => Err(strong_only::command(call)),

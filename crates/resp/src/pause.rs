@@ -1,13 +1,17 @@
-//! CLIENT PAUSE and CLIENT UNPAUSE, which hold the commands of this port.
+//! CLIENT PAUSE and CLIENT UNPAUSE, which hold the commands of the whole cluster.
+//!
+//! The end of a pause is in the metadata, and each node holds the commands of its own clients.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kvorum_core::Mono;
+use kvorum_control::{Command as Change, Fence, Pause};
+use kvorum_core::Frame;
+use kvorum_node::propagate;
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::client::Client;
+use crate::cluster_settings::{administer, offload};
 use crate::error::ErrorReply;
 use crate::table::Command;
 use crate::transactions::Transaction;
@@ -15,31 +19,23 @@ use crate::transactions::Transaction;
 /// How often a held connection looks whether the pause has been lifted.
 const POLL: Duration = Duration::from_millis(50);
 
-/// The ends of the pauses, as [`Mono`]. That of writes is never the earlier.
-#[derive(Default)]
-pub(crate) struct Pause {
-    writes: AtomicU64,
-    all: AtomicU64,
-}
-
-impl Pause {
-    pub(crate) fn is_active(&self, now: Mono) -> bool {
-        self.writes.load(Ordering::Relaxed) > now.0
+/// How long a command must wait before it asks again.
+pub(crate) fn delay(
+    pause: Pause,
+    command: &Command,
+    client: &Client,
+    wall_ms: u64,
+) -> Option<Duration> {
+    // Otherwise nothing could end a pause that is too long.
+    if pause.writes_ms <= wall_ms || matches!(command.name, "client|unpause" | "auth" | "hello") {
+        return None;
     }
-
-    /// How long a command must wait before it asks again.
-    pub(crate) fn delay(&self, command: &Command, client: &Client, now: Mono) -> Option<Duration> {
-        // Otherwise only a restart could end a pause that is too long.
-        if !self.is_active(now) || matches!(command.name, "client|unpause" | "auth" | "hello") {
-            return None;
-        }
-        let writes = match command.name {
-            "exec" => client.transaction.as_ref().is_some_and(Transaction::changes_anything),
-            _ => client.transaction.is_none() && command.changes_anything(),
-        };
-        let end = Mono(if writes { &self.writes } else { &self.all }.load(Ordering::Relaxed));
-        (end > now).then(|| end.since(now).min(POLL))
-    }
+    let writes = match command.name {
+        "exec" => client.transaction.as_ref().is_some_and(Transaction::changes_anything),
+        _ => client.transaction.is_none() && command.changes_anything(),
+    };
+    let end_ms = if writes { pause.writes_ms } else { pause.all_ms };
+    (end_ms > wall_ms).then(|| Duration::from_millis(end_ms - wall_ms).min(POLL))
 }
 
 /// `CLIENT PAUSE milliseconds [WRITE | ALL]`
@@ -50,21 +46,30 @@ pub(crate) fn pause(call: &mut Call<'_, '_>) -> Handled {
         [_] => return Err(ErrorReply::err("CLIENT PAUSE mode must be WRITE or ALL")),
         _ => return Err(ErrorReply::syntax()),
     };
-    let end =
-        call.calls.now().mono.0.saturating_add(timeout_ms(call.args.get(2))?.saturating_mul(1000));
-    call.calls.principal.note_administration("client pause");
-    call.server.pause.writes.fetch_max(end, Ordering::Relaxed);
-    if holds_all {
-        call.server.pause.all.fetch_max(end, Ordering::Relaxed);
+    let asked_ms = timeout_ms(call.args.get(2))?;
+    if asked_ms == 0 {
+        return call.simple("OK");
     }
-    call.simple("OK")
+    // The reply waits for the writes that have passed their nodes already. That time is added.
+    let end_ms = call.calls.now().wall_ms + Fence::GRACE.as_millis() as u64 + asked_ms;
+    let pause = Pause { writes_ms: end_ms, all_ms: if holds_all { end_ms } else { 0 } };
+    call.calls.principal.note_administration("client pause");
+    let plan = call.calls.node().administer(Change::Pause(Some(pause)), false);
+    let node = call.calls.node().detach();
+    let task = async move {
+        plan.await?;
+        if let Some(node) = node {
+            propagate(&*node).await;
+            tokio::time::sleep(Fence::GRACE).await;
+        }
+        Ok(Frame::OK)
+    };
+    Ok(offload(call, task, |_| {}))
 }
 
 /// `CLIENT UNPAUSE`
 pub(crate) fn unpause(call: &mut Call<'_, '_>) -> Handled {
-    call.server.pause.all.store(0, Ordering::Relaxed);
-    call.server.pause.writes.store(0, Ordering::Relaxed);
-    call.simple("OK")
+    Ok(administer(call, vec![Change::Pause(None)], |_| {}))
 }
 
 /// A timeout argument in milliseconds.

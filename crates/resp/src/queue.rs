@@ -3,10 +3,11 @@
 //! Calls are answered in any order; replies are written in the order of the commands. The
 //! [`Scheduler`] decides when each call starts.
 
+use bytes::Bytes;
+use kvorum_core::CrossSlotLog;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kvorum_core::{
     Consistency, Denial, Frame, KeyspaceId, Mono, Now, Op, Outcome, Permissions, Reply, Request,
 };
@@ -177,6 +178,8 @@ pub(crate) struct Calls<'a, 'p> {
     pub(crate) principal: &'a mut Principal,
     /// The state of a blocking command.
     pub(crate) blocked: &'a mut Blocked,
+    /// Two keys in different slots of a transaction that was submitted.
+    pub(crate) spanning: Option<[Bytes; 2]>,
     port: &'a mut Port<'p>,
     scheduler: &'a mut Scheduler,
     control: &'a mut ControlPlane,
@@ -199,6 +202,14 @@ impl Calls<'_, '_> {
                 self.scheduler.finish(owner, Err(error));
             }
             return;
+        }
+        if let Op::Txn(txn) = &op
+            && (txn.operations() > 1 || txn.command().is_some_and(|command| command.keys.len() > 1))
+            && let Some(keys) = CrossSlotLog::spanning(
+                txn.keys().filter(|key| **key != kvorum_core::Command::NO_KEY),
+            )
+        {
+            self.spanning = Some(keys.map(Bytes::clone));
         }
         let consistency = if op.is_write() { aim.write } else { aim.read };
         let request = Request {
@@ -334,6 +345,7 @@ impl Queue {
     ) -> Calls<'a, 'p> {
         let entry = self.next();
         Calls {
+            spanning: None,
             principal,
             blocked: &mut self.blocked,
             port,
@@ -440,6 +452,7 @@ impl Queue {
                 let control = &mut self.control;
                 let now = port.node().now();
                 let mut calls = Calls {
+                    spanning: None,
                     principal,
                     blocked: &mut self.blocked,
                     port,

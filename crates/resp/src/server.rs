@@ -16,7 +16,6 @@ use crate::latency::LatencyMonitor;
 use crate::meters::Meters;
 use crate::monitor::Monitors;
 use crate::mutation::Mutation;
-use crate::pause::Pause;
 use crate::slow_log::SlowLog;
 use crate::time_budget::TimeBudget;
 use crate::topology::{Topologies, Topology};
@@ -48,7 +47,6 @@ pub(crate) struct Server {
     pub(crate) slow_log: SlowLog,
     pub(crate) latency: LatencyMonitor,
     pub(crate) monitors: Monitors,
-    pub(crate) pause: Pause,
     pub(crate) tracker: Arc<Tracker>,
     pub(crate) functions: Functions,
     /// A client has used it as a Sentinel. Until then, pattern subscribers get no messages of one.
@@ -76,7 +74,6 @@ impl Server {
             slow_log: SlowLog::default(),
             latency: LatencyMonitor::default(),
             monitors: Monitors::default(),
-            pause: Pause::default(),
             tracker: Arc::default(),
             functions: Functions::default(),
             sentinel_services: Mutex::default(),

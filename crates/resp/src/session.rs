@@ -401,7 +401,7 @@ impl Session {
             && found
                 .command
                 .as_ref()
-                .is_ok_and(|command| self.must_hold(command, &parsed.args, now.mono, port.node()))
+                .is_ok_and(|command| self.must_hold(command, &parsed.args, port.node()))
         {
             self.held = Some(parsed);
             return;

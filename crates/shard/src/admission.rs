@@ -180,7 +180,6 @@ fn level(request: &Request, keyspace: &Keyspace) -> Result<Consistency, Error> {
         level.check(keyspace.mode, &request.op)?;
     }
     Ok(match (request.consistency, &request.op) {
-        (_, Op::Count { .. }) if keyspace.mode == Mode::Eventual => Consistency::One,
         // Only the leader serves these, whatever the keyspace's default.
         (_, Op::Feed(_) | Op::Dump(_) | Op::Kill { .. }) => Consistency::Safe,
         (Some(level), _) => level,

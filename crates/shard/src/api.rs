@@ -66,12 +66,14 @@ pub struct Options {
     pub page_sizes: PageSizes,
     /// The budget for large requests, which the node's sessions share.
     pub request_memory: RequestMemory,
+    /// Where the requests are noted that a split would change.
+    pub cross_slot: kvorum_core::CrossSlotLog,
 }
 
 impl Options {
     /// The limits of a server, for node `me`.
     #[must_use]
-    pub const fn new(me: NodeId) -> Options {
+    pub fn new(me: NodeId) -> Options {
         Options {
             me,
             max_pending_bytes: 64 << 20,
@@ -95,6 +97,7 @@ impl Options {
             max_value: limits::DEFAULT_MAX_VALUE,
             page_sizes: PageSizes::DEFAULT,
             request_memory: RequestMemory::NONE,
+            cross_slot: kvorum_core::CrossSlotLog::default(),
         }
     }
 }

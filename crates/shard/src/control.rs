@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use kvorum_control::{ClusterState, Command, Metadata, NodeState, Plan, Policy, Reconciler, apply};
 use kvorum_core::{
-    Error, Keyspace, KeyspaceId, Layout, Lsn, Mono, NodeId, Op, Outcome, PartitionId, Reply,
-    Request, Slot, Store,
+    Error, Keyspace, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request,
+    Store,
 };
 use kvorum_replication::{Message, Ticket, WriteKind};
 
@@ -25,7 +25,7 @@ use self::loss::DataLoss;
 use self::reporter::{IDLE_INTERVAL, Reporter};
 use self::seals::Seals;
 use self::updates::{Update, Updates};
-use crate::groups::{Entry, Groups};
+use crate::groups::Groups;
 use crate::held::Held;
 use crate::links::Links;
 use crate::turn::Turn;
@@ -132,6 +132,11 @@ impl Control {
 
     pub(crate) fn stamp_epoch(&self) -> u64 {
         self.copy.running().epoch()
+    }
+
+    /// Whether the cluster may use the formats and messages of this release.
+    pub(crate) fn has_new_formats(&self) -> bool {
+        self.copy.running().has_new_formats()
     }
 
     /// Whether Redis keyspace notifications are enabled.
@@ -387,16 +392,6 @@ impl Control {
         }
     }
 
-    /// Counts a request to a local strong group.
-    pub(crate) fn count_load(&mut self, entry: &mut Entry, request: &Request, me: NodeId) {
-        for op in request.op.parts() {
-            entry.operations += 1;
-            if spans_slots(op) && entry.leads(me).is_some() {
-                self.reporter.count_cross_slot(request.keyspace);
-            }
-        }
-    }
-
     /// Takes the version that the local replica of the metadata group has applied.
     pub(crate) fn follow_replica(&mut self, store: &mut dyn Store) {
         self.copy.follow_replica(store);
@@ -546,15 +541,4 @@ pub(crate) fn timekeepers(metadata: &Metadata) -> Vec<NodeId> {
     let hosts = metadata.layout.assignments().flat_map(|(_, one)| &one.current);
     let nodes: BTreeSet<NodeId> = active.map(|(id, _)| id).chain(hosts).copied().collect();
     nodes.into_iter().collect()
-}
-
-/// Whether a sharded keyspace would refuse the operation.
-fn spans_slots(op: &Op) -> bool {
-    let Op::Txn(txn) = op else { return false };
-    if txn.operations() < 2 {
-        return false;
-    }
-    let mut keys = txn.keys();
-    keys.next()
-        .is_some_and(|first| keys.any(|key| key != first && Slot::of(key) != Slot::of(first)))
 }

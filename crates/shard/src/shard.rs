@@ -142,6 +142,7 @@ impl Shard {
         pace.runtime.max_value = options.max_value;
         pace.runtime.page_sizes = options.page_sizes;
         pace.runtime.memory = options.request_memory.clone();
+        pace.runtime.cross_slot = options.cross_slot.clone();
         Shard {
             options,
             layout,

@@ -124,20 +124,29 @@ impl Backups<'_> {
         Ok((layout, keyspace))
     }
 
-    /// Records a backup that holds every write up to `time_ms`, and whether it follows the feed.
+    /// Records up to when a backup holds every write of the cluster and of each keyspace, and whether it
+    /// follows the feed.
     ///
     /// # Errors
     /// Those of the metadata group.
-    pub async fn record(self, author: Author, time_ms: u64, following: bool) -> Outcome<Plan> {
+    pub async fn record(
+        self,
+        author: Author,
+        time_ms: u64,
+        mut keyspaces: Vec<(KeyspaceId, u64)>,
+        following: bool,
+    ) -> Outcome<Plan> {
         // A time in the future would silence the alert.
-        let time_ms = time_ms.min(self.data.wall_ms());
+        let now_ms = self.data.wall_ms();
+        let whole_ms = time_ms.min(now_ms);
+        keyspaces.iter_mut().for_each(|(_, time_ms)| *time_ms = now_ms.min(*time_ms));
         let plan = self.data.audited(author, "record a backup".into(), async move |data| {
             if following {
                 let value = data.wall_ms().to_string();
                 let command = Command::Set { name: FOLLOWED_AT.to_owned(), value };
                 data.backend.administer(command, false).await?;
             }
-            data.backend.administer(Command::RecordBackup(time_ms), false).await
+            data.backend.administer(Command::RecordBackup { whole_ms, keyspaces }, false).await
         });
         Ok(report::plan(plan.await?, false))
     }

@@ -39,16 +39,21 @@ impl Data {
             _ => None,
         };
         let dropped = keyspace.clone().filter(|_| matches!(change, Change::DropKeyspace { .. }));
+        let impact = match &change {
+            Change::SplitKeyspace(name, 2..) => self.split_notes(&author.identity, name).await,
+            _ => Vec::new(),
+        };
         let work = async move |data: Data| {
             data.backend.administer(change.validate(dry_run)?, dry_run).await
         };
-        let plan = match dropped {
+        let mut plan = match dropped {
             Some(name) => self.erasing(author, entry, ("drop", vec![name]), work).await?,
             None => self.audited(author, entry, work).await?,
         };
         if let Some(name) = keyspace {
             self.await_propagation(&name, plan.metadata.version()).await;
         }
+        plan.notes.extend(impact);
         Ok(report::plan(plan, dry_run))
     }
 

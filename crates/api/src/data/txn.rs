@@ -1,6 +1,8 @@
 //! Transactions of strong keyspaces, and their results.
 
 use bytes::Bytes;
+use kvorum_auth::present_client;
+use kvorum_core::CrossSlotLog;
 use kvorum_core::{
     Action, Answer, Condition, Done, Error, Expiry, Identity, Item, KeyspaceId, Layout, Mode, Op,
     Outcome, Output, Refusal, Reply, Slot, Step, Txn, ValueType, Version, limits,
@@ -81,6 +83,13 @@ impl Data {
         let lost = answer::lost(txn.is_write());
         let actions = |steps: &[Step]| steps.iter().map(kind_of).collect::<Vec<Kind>>();
         let kinds = (actions(&txn.then), actions(&txn.otherwise));
+        if let Some((log, [one, other])) =
+            self.backend.cross_slot().zip(CrossSlotLog::spanning(txn.keys()))
+        {
+            log.note(id, CrossSlotLog::TRANSACTION, [one, other], || {
+                Some(present_client()?.to_string())
+            });
+        }
         let atomic = txn.atomic;
         let Reply::Txn(answer) = self.run(identity, call).await? else { return Err(lost) };
         if let Some((index, refusal)) = answer.first_refusal().filter(|_| atomic) {

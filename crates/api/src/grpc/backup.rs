@@ -1,5 +1,10 @@
 //! `kvorum.v1.Backup`.
 
+use kvorum_control::Metadata;
+use kvorum_resp::is_cluster_setting;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use kvorum_auth::Author;
@@ -94,6 +99,7 @@ impl BackupService {
                 .map(|now| now.name.clone())
                 .unwrap_or_default(),
             functions_checksum: FunctionLibrary::checksum(&metadata.settings),
+            catalog_checksum: catalog_checksum(metadata),
         })
     }
 }
@@ -123,8 +129,10 @@ impl Backup for BackupService {
     }
 
     async fn report_backup(&self, request: Request<v1::BackupReport>) -> RpcResult<v1::Plan> {
-        let (author, v1::BackupReport { time_ms, following }) = self.open(request)?;
-        let outcome = self.gate.data.backups().record(author, time_ms, following).await;
+        let (author, v1::BackupReport { time_ms, following, keyspaces }) = self.open(request)?;
+        let keyspaces =
+            keyspaces.into_iter().map(|(id, time_ms)| (KeyspaceId(id), time_ms)).collect();
+        let outcome = self.gate.data.backups().record(author, time_ms, keyspaces, following).await;
         outcome.map(Response::new).map_err(refuse)
     }
 
@@ -224,6 +232,8 @@ fn catalog(
     v1::Catalog {
         cluster_id: format!("{:032x}", metadata.cluster_id),
         encrypted: *encrypted,
+        checksum: catalog_checksum(metadata),
+        feature_level: metadata.feature_level.into(),
         keyspaces: keyspaces.collect(),
         users: metadata.access.clone(),
         functions: functions.map(|(name, value)| (name.clone(), value.clone())).collect(),
@@ -232,6 +242,26 @@ fn catalog(
         nodes: u32::try_from(nodes.count()).unwrap_or(u32::MAX),
         staging: staging.map(|keyspace| keyspace.name.clone()).collect(),
     }
+}
+
+/// Covers what a backup takes from the catalog. It is compared only within one run of a backup.
+fn catalog_checksum(metadata: &Metadata) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    metadata.access.hash(&mut hasher);
+    let is_saved = |(name, value): &(&String, &String)| {
+        name.starts_with(FunctionLibrary::SETTING) || is_cluster_setting(name, value)
+    };
+    metadata.settings.iter().filter(is_saved).for_each(|setting| setting.hash(&mut hasher));
+    for keyspace in metadata.layout.keyspaces().iter().filter(|one| !one.is_staging()) {
+        let mut definition = definition(
+            &metadata.layout,
+            keyspace,
+            CachePolicy::of(&metadata.settings, keyspace.id),
+        );
+        let regions: BTreeMap<_, _> = std::mem::take(&mut definition.regions).into_iter().collect();
+        (keyspace.id, regions, definition.encode_to_vec()).hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 fn definition(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> v1::KeyspaceRequest {

@@ -201,7 +201,7 @@ fn set_cache_policy(draft: &mut Draft, keyspace: &Keyspace, spec: &KeyspaceSpec)
 
 /// Exchanges the partitions of two databases. Each keeps its name, and so its permissions, its default
 /// levels and its cache policy.
-pub(super) fn swap(draft: &mut Draft, numbers: [u16; 2]) -> Outcome<()> {
+pub(super) fn swap(draft: &mut Draft, numbers: [u16; 2], time_ms: u64) -> Outcome<()> {
     let holder = |draft: &Draft, number| {
         draft.layout.keyspaces.iter().find(|one| one.database == Some(number)).cloned()
     };
@@ -230,6 +230,9 @@ pub(super) fn swap(draft: &mut Draft, numbers: [u16; 2]) -> Outcome<()> {
     for ((named, data), policy) in [(&one, &other), (&other, &one)].into_iter().zip(policies) {
         policy.store(&mut draft.metadata.settings, data.id);
         Fence::Swap(data.id).raise(draft);
+        if draft.metadata.has_new_formats() {
+            draft.metadata.times.swaps.insert(data.id, time_ms);
+        }
         update(draft, Keyspace { id: data.id, placement: data.placement, ..named.clone() });
     }
     Ok(())
@@ -252,14 +255,11 @@ pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u1
     check_placement_ids(draft)?;
     draft.note(format!("keyspace {name} goes from {has} to {count}; a split cannot be undone"));
     if partitions == 1 && keyspace.mode == Mode::Strong {
-        let counts = view.reports.values().flat_map(|report| &report.cross_slot);
-        let served: u64 = counts.filter(|(id, _)| *id == keyspace.id).map(|(_, n)| n).sum();
         draft.note(
             "once it is sharded, the keys of a transaction must share a slot (CROSSSLOT \
              otherwise; use hash tags), and MSET is atomic and pipelined writes are ordered only \
              per slot",
         );
-        draft.note(format!("cross-slot operations served since the nodes started: {served}"));
     }
     note_shared_placement(draft, &keyspace);
     draft.metadata.splits.insert(keyspace.placement, count);
@@ -284,6 +284,8 @@ pub(super) fn remove(draft: &mut Draft, name: &str) -> Outcome<()> {
 pub(super) fn delete(draft: &mut Draft, &Keyspace { id, placement, .. }: &Keyspace) {
     draft.layout.keyspaces.retain(|keyspace| keyspace.id != id);
     seal::lift(draft, id);
+    draft.metadata.times.backups.remove(&id);
+    draft.metadata.times.swaps.remove(&id);
     draft.metadata.settings.remove(&Fence::Swap(id).setting());
     CachePolicy::default().store(&mut draft.metadata.settings, id);
     if draft.layout.keyspaces.iter().all(|keyspace| keyspace.placement != placement) {

@@ -53,14 +53,28 @@ fn status_names_an_unfinished_restore() {
 #[test]
 fn settings_are_stored_and_backup_time_is_monotonic() {
     let mut cluster = settled(3);
-    for command in [set("a", "b"), set("a", ""), Command::RecordBackup(9)] {
+    for command in
+        [set("a", "b"), set("a", ""), Command::RecordBackup { whole_ms: 9, keyspaces: Vec::new() }]
+    {
         let metadata = cluster.run(&command).metadata;
         let encoded = metadata.encode();
         assert!(Metadata::decode(encoded.slice(..encoded.len() - 1)).is_err());
         assert_eq!(Metadata::decode(encoded).unwrap(), *metadata);
     }
-    assert_eq!(cluster.run(&Command::RecordBackup(8)).metadata.last_backup_ms(), Some(9));
-    assert_eq!(cluster.run(&Command::RecordBackup(10)).metadata.last_backup_ms(), Some(10));
+    assert_eq!(
+        cluster
+            .run(&Command::RecordBackup { whole_ms: 8, keyspaces: Vec::new() })
+            .metadata
+            .last_backup_ms(),
+        Some(9)
+    );
+    assert_eq!(
+        cluster
+            .run(&Command::RecordBackup { whole_ms: 10, keyspaces: Vec::new() })
+            .metadata
+            .last_backup_ms(),
+        Some(10)
+    );
     cluster.refuses(&set("a", &"b".repeat(257)), "256 bytes");
 }
 

@@ -20,7 +20,7 @@ pub struct Options {
     /// The backup to restore [default: newest data]
     #[arg(long)]
     id: Option<String>,
-    /// Restore strong keyspaces to this RFC 3339 time [default: the end of the backup]
+    /// Restore the strong keyspaces to this RFC 3339 time, and leave the eventual ones [default: the end of the backup]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<u64>,
     /// Restore only this keyspace, and no users.
@@ -29,6 +29,9 @@ pub struct Options {
     /// Give that keyspace a new name.
     #[arg(long = "as", value_name = "NEW", requires = "keyspace")]
     rename: Option<String>,
+    /// Give the strong keyspaces, or that keyspace, this many partitions; 1 undoes a split.
+    #[arg(long, value_name = "N")]
+    partitions: Option<u32>,
     /// Overwrite keyspaces that hold keys.
     #[arg(long)]
     replace: bool,
@@ -60,6 +63,7 @@ pub fn run(flags: Options) -> anyhow::Result<Exit> {
         at_ms: flags.at,
         keyspace: flags.keyspace,
         rename: flags.rename,
+        partitions: flags.partitions,
         replace: flags.replace,
         replace_users: flags.users,
         accept_data_loss: flags.accept_data_loss,

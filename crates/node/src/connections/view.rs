@@ -46,6 +46,14 @@ impl View {
 }
 
 impl NodeView for View {
+    fn pause(&self) -> kvorum_control::Pause {
+        self.node.pause()
+    }
+
+    fn cross_slot(&self) -> Option<&kvorum_core::CrossSlotLog> {
+        self.node.cross_slot()
+    }
+
     fn now(&self) -> Now {
         self.now.get()
     }

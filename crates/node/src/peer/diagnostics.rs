@@ -1,6 +1,7 @@
 //! `kvorum.peer.v1.Diagnostics` on the gRPC port: client and service. The calling node has authorized
 //! its user, as for forwarded requests.
 
+use kvorum_core::KeyspaceId;
 use kvorum_core::{Grant, Identity, Permissions, Verbs};
 use kvorum_proto::kvorum::peer::v1 as wire;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
@@ -25,6 +26,8 @@ pub enum ReportKind {
     Activity(Identity),
     /// The tail of the log.
     Log(LogFilter),
+    /// The requests to a keyspace that have spanned slots.
+    CrossSlot(KeyspaceId),
 }
 
 /// A filter on log lines.
@@ -60,6 +63,11 @@ impl Node {
                 client.get_activity(activity_request(&identity)).await
             }
             ReportKind::Log(filter) => client.get_log(log_request(filter)).await,
+            ReportKind::CrossSlot(keyspace) => {
+                client
+                    .get_cross_slot_usage(wire::CrossSlotUsageRequest { keyspace_id: keyspace.0 })
+                    .await
+            }
         };
         let report = response.map_err(|status| status.message().to_owned())?.into_inner();
         if report.node != peer.id.get() {
@@ -133,6 +141,13 @@ impl<F: Fn(&ReportKind) -> String + Send + Sync + 'static> Diagnostics for Diagn
             None => Identity::ANONYMOUS,
         };
         Ok(self.report(&ReportKind::Activity(identity)))
+    }
+
+    async fn get_cross_slot_usage(
+        &self,
+        request: Request<wire::CrossSlotUsageRequest>,
+    ) -> Result<Response<wire::Report>, Status> {
+        Ok(self.report(&ReportKind::CrossSlot(KeyspaceId(request.into_inner().keyspace_id))))
     }
 
     async fn get_log(

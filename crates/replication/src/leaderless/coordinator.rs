@@ -7,7 +7,7 @@ use crate::quorum::{MemberSet, Rule};
 use crate::{Context, Message, OpId, Ticket};
 
 /// The client request behind an operation.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Client {
     pub(super) ticket: Ticket,
     /// When it stops waiting.
@@ -23,6 +23,8 @@ pub(super) enum Progress {
     Done,
     /// A write has a new version or epoch and must be sent under a new operation id.
     SendAgain,
+    /// A quorum has what this replica has, so its count of the keyspace is the answer.
+    Count(Client, kvorum_core::KeyspaceId),
 }
 
 /// The coordinator's context for one input of one operation.

@@ -1,5 +1,6 @@
 //! Dispatch over the kinds of coordinated operation, and their retries across epochs.
 
+use super::quorum_count::Comparison;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,6 +77,7 @@ impl Pinned {
             _ if patient => Progress::Wait,
             Operation::Read(read) => at.reply(read.client(), Err(Error::StaleLayout)),
             Operation::Scan(scan) => at.reply(scan.client(), Err(Error::StaleLayout)),
+            Operation::Compare(count) => at.reply(count.client(), Err(Error::StaleLayout)),
         }
     }
 
@@ -131,6 +133,7 @@ pub(super) enum Operation {
     Write(Write),
     Read(Read),
     Scan(Scan),
+    Compare(Comparison),
 }
 
 /// An input to a pending operation.
@@ -138,6 +141,7 @@ pub(super) enum Step {
     Written(NodeId, Status),
     Held(NodeId, Found),
     Scanned(NodeId, Option<ScannedPage>),
+    Digested(NodeId, Option<u64>),
     Lost(NodeId),
     Wake,
 }
@@ -149,11 +153,24 @@ impl Operation {
             Operation::Write(write) => write.wake(),
             Operation::Read(read) => read.wake(),
             Operation::Scan(scan) => scan.wake(),
+            Operation::Compare(count) => count.wake(),
         }
     }
 
     /// Takes a step.
     fn step(&mut self, at: &mut Coordinator<'_, '_>, step: Step) -> Progress {
+        if let Operation::Compare(count) = self {
+            let (progress, scan) = match step {
+                Step::Digested(from, digest) => count.on_digest(at, from, digest),
+                Step::Lost(node) => count.on_digest(at, node, None),
+                Step::Wake => (count.on_wake(at), None),
+                _ => (Progress::Wait, None),
+            };
+            if let Some(scan) = scan {
+                *self = Operation::Scan(scan);
+            }
+            return progress;
+        }
         match (self, step) {
             (Operation::Write(write), Step::Written(from, status)) => {
                 write.on_answer(at, from, status)
@@ -172,6 +189,7 @@ impl Operation {
                 scan.on_lost(at, node)
             }
             (Operation::Scan(scan), Step::Wake) => scan.on_wake(at),
+            (Operation::Compare(_), _) | (_, Step::Digested(..)) => Progress::Wait,
             // Only a faulty peer answers a question with the answer to another.
             (Operation::Write(_) | Operation::Read(_), Step::Scanned(..))
             | (Operation::Scan(_), Step::Written(..) | Step::Held(..)) => Progress::Wait,

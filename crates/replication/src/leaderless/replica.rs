@@ -1,5 +1,6 @@
 //! One replica of a leaderless partition, and the coordinator of the requests it is given.
 
+use super::quorum_count::{self, Comparison};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -136,7 +137,16 @@ impl Replica {
                 let range = Range { keyspace, from, prefix, limit, want, consistency };
                 Operation::Scan(Scan::start(&mut at, client, range)?)
             }
-            Op::Count { .. } => return self.count(ctx, client, keyspace),
+            Op::Count { .. } if rebuilding => {
+                return Err(Error::NotServing("this replica is being rebuilt".into()));
+            }
+            Op::Count { .. } => match Comparison::start(&mut at, client, keyspace, consistency)? {
+                Some(comparison) => Operation::Compare(comparison),
+                None => {
+                    self.count(ctx, client, keyspace);
+                    return Ok(());
+                }
+            },
             Op::Kill { .. } => return Err(Error::NotStrong("a script")),
             Op::Txn(_) => return Err(Error::NotStrong("a transaction")),
             Op::Flush { .. } => return Err(Error::NotStrong("a range delete")),
@@ -162,18 +172,9 @@ impl Replica {
         &mut self.hints
     }
 
-    fn count(
-        &mut self,
-        ctx: &mut Context<'_>,
-        client: Client,
-        keyspace: KeyspaceId,
-    ) -> Outcome<()> {
-        if self.is_rebuilding() {
-            return Err(Error::NotServing("this replica is being rebuilt".into()));
-        }
+    fn count(&mut self, ctx: &mut Context<'_>, client: Client, keyspace: KeyspaceId) {
         self.counts.push(&self.options, ctx, (client.ticket, keyspace), client.deadline);
         self.upkeep = self.upkeep.into_iter().chain(self.counts.wake()).min();
-        Ok(())
     }
 
     fn message(&mut self, ctx: &mut Context<'_>, from: NodeId, message: Message) {
@@ -223,6 +224,14 @@ impl Replica {
                 self.scanned(ctx, from, op, None);
             }
             Message::Held { op, found } => self.step(ctx, op, Step::Held(from, found)),
+            Message::Digest { op, keyspace } => {
+                let knows =
+                    !rebuilding && self.options.holds(keyspace, *self.options.slots.start());
+                let digest =
+                    knows.then(|| quorum_count::digest(&self.options, ctx.store, keyspace));
+                ctx.out.send(from, Message::Digested { op, digest });
+            }
+            Message::Digested { op, digest } => self.step(ctx, op, Step::Digested(from, digest)),
             Message::Scanned { op, page } => {
                 if let Some(rebuild) = &mut self.rebuild {
                     rebuild.on_state((from, op), page.is_some());
@@ -310,6 +319,10 @@ impl Replica {
             Progress::Wait => self.pending.wake_at(id, wake),
             Progress::Done => self.finish(ctx, id),
             Progress::SendAgain => self.send_again(ctx, id),
+            Progress::Count(client, keyspace) => {
+                self.finish(ctx, id);
+                self.count(ctx, client, keyspace);
+            }
         }
     }
 

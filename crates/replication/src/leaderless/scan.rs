@@ -40,6 +40,8 @@ pub(super) struct Scan {
     range: Range,
     rule: Rule,
     seats: Vec<(NodeId, MemberState)>,
+    /// The keys of the earlier pages, if it counts all of them instead of returning one.
+    counted: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -76,9 +78,31 @@ impl Scan {
         range.limit.items = range.limit.items.clamp(1, PAGE.items);
         range.limit.bytes = range.limit.bytes.min(PAGE.bytes);
         let seats = at.seats(|| MemberState::Free);
-        let mut scan = Scan { client, range, rule, seats };
+        let mut scan = Scan { client, range, rule, seats, counted: None };
         while !rule.is_met(scan.engaged(at)) && scan.ask_next(at) {}
         Ok(scan)
+    }
+
+    /// Starts a scan that answers with the number of keys from a place on.
+    ///
+    /// # Errors
+    /// As [`Scan::start`].
+    pub(super) fn count(
+        at: &mut Coordinator<'_, '_>,
+        client: Client,
+        keyspace: KeyspaceId,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> Outcome<Scan> {
+        let range = Range {
+            keyspace,
+            from,
+            prefix: Bytes::new(),
+            limit: PAGE,
+            want: Want::Header,
+            consistency,
+        };
+        Ok(Scan { counted: Some(0), ..Scan::start(at, client, range)? })
     }
 
     pub(super) const fn client(&self) -> Client {
@@ -144,10 +168,32 @@ impl Scan {
             return at.reply(self.client, Err(Error::ClockSkew { executed: Executed::No }));
         }
         match self.merge(at.ctx.now.wall_ms) {
-            Ok((items, next)) => at.reply(self.client, Ok(Reply::Page(items, next))),
+            Ok((items, next)) => self.on_merged(at, items, next),
             Err(Corrupted) if self.engaged(at) != told || self.ask_next(at) => Progress::Wait,
             Err(Corrupted) => at.reply(self.client, Err(Error::Corrupt { executed: Executed::No })),
         }
+    }
+
+    fn on_merged(
+        &mut self,
+        at: &mut Coordinator<'_, '_>,
+        items: Vec<Item>,
+        next: Option<Cursor>,
+    ) -> Progress {
+        let Some(counted) = &mut self.counted else {
+            return at.reply(self.client, Ok(Reply::Page(items, next)));
+        };
+        *counted += items.len() as u64;
+        let Some(next) = next else { return at.reply(self.client, Ok(Reply::Count(*counted))) };
+        self.range.from = next;
+        for (_, seat) in &mut self.seats {
+            *seat = match seat {
+                MemberState::Told(..) | MemberState::Free => MemberState::Free,
+                // Its late page must not pass for the next one.
+                MemberState::Asked(_) | MemberState::Out => MemberState::Out,
+            };
+        }
+        self.advance(at)
     }
 
     /// Asks the members again that have skipped the first value of any page.

@@ -65,6 +65,13 @@ pub fn decode(input: &mut Bytes) -> Result<Message, WireError> {
             let page = get_optional(input, get_page)?;
             Ok(Message::Scanned { op, page })
         }
+        kind::DIGEST => {
+            Ok(Message::Digest { op, keyspace: kvorum_core::KeyspaceId(input.try_get_u32_le()?) })
+        }
+        kind::DIGESTED => {
+            let digest = get_optional(input, |input| Ok(input.try_get_u64_le()?))?;
+            Ok(Message::Digested { op, digest })
+        }
         kind::CATCH_UP => Ok(Message::CatchUp {
             op,
             epoch: get_varint(input)?,

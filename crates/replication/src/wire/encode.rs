@@ -91,6 +91,14 @@ pub fn encode(message: &Message, out: &mut BytesMut) {
             begin(out, kind::SCANNED, *op);
             put_optional(out, page.as_ref(), put_page);
         }
+        Message::Digest { op, keyspace } => {
+            begin(out, kind::DIGEST, *op);
+            out.put_u32_le(keyspace.0);
+        }
+        Message::Digested { op, digest } => {
+            begin(out, kind::DIGESTED, *op);
+            put_optional(out, *digest, BufMut::put_u64_le);
+        }
         Message::CatchUp { op, epoch, body } => {
             begin(out, kind::CATCH_UP, *op);
             put_varint(out, *epoch);

@@ -47,7 +47,7 @@ impl Session {
         let now = node.now();
         if !self.is_idle()
             || !self.has_default_settings()
-            || self.server.pause.is_active(now.mono)
+            || node.pause().writes_ms > now.wall_ms
             || node.client_buffers_are_full()
         {
             return None;

@@ -1,6 +1,6 @@
 //! Commands that cannot start yet, because of a pause, the time budget or the control plane.
 
-use kvorum_core::{Error, Mono};
+use kvorum_core::Error;
 use kvorum_node::{NodeView, Port};
 
 use super::{Arrival, Session};
@@ -23,10 +23,9 @@ impl Session {
         &mut self,
         command: &Command,
         args: &[Arg],
-        now: Mono,
         node: &dyn NodeView,
     ) -> bool {
-        let delay = self.server.pause.delay(command, &self.client, now);
+        let delay = crate::pause::delay(node.pause(), command, &self.client, node.now().wall_ms);
         self.is_paused = delay.is_some();
         if self.is_paused {
             self.pause = delay;

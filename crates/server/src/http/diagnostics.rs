@@ -153,6 +153,7 @@ pub fn local_report(data: &Data, kind: &ReportKind) -> Value {
     match kind {
         ReportKind::Activity(identity) => json!(activity(data, identity)),
         ReportKind::Log(filter) => json!(log(filter)),
+        ReportKind::CrossSlot(keyspace) => json!(data.cross_slot_usage(*keyspace)),
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kvorum_control::{NodeInfo, NodeReport, ReplicaReport};
 use kvorum_core::layout::MoveStage;
-use kvorum_core::{KeyspaceId, Layout, Lsn, Mono, NodeId, PartitionId, Store};
+use kvorum_core::{Layout, Lsn, Mono, NodeId, PartitionId, Store};
 use kvorum_replication::Peers;
 
 use crate::groups::{Groups, is_splitting};
@@ -26,7 +26,6 @@ pub(super) struct Reporter {
     unsent: Option<Lsn>,
     /// Used and free bytes.
     capacity: (u64, u64),
-    cross_slot: BTreeMap<KeyspaceId, u64>,
     /// The members that this process has been connected to.
     met: BTreeSet<NodeId>,
     polled: Mono,
@@ -44,10 +43,6 @@ impl Reporter {
 
     pub(super) const fn set_capacity(&mut self, used_bytes: u64, free_bytes: u64) {
         self.capacity = (used_bytes, free_bytes);
-    }
-
-    pub(super) fn count_cross_slot(&mut self, keyspace: KeyspaceId) {
-        *self.cross_slot.entry(keyspace).or_default() += 1;
     }
 
     pub(super) const fn hasten(&mut self) {
@@ -90,7 +85,7 @@ impl Reporter {
             info: self.last.info.clone(),
             unreachable: members().filter(|node| !peers.is_up(*node)).collect(),
             never_met: members().filter(|node| !self.met.contains(node)).collect(),
-            cross_slot: self.last.cross_slot.clone(),
+            reserved: Vec::new(),
             replicas: self.replicas(me, groups),
             ..*self.last
         };
@@ -138,8 +133,6 @@ impl Reporter {
             let operations = std::mem::take(&mut entry.operations);
             replica.load = replica.leads.map_or(0, |_| operations * 1000 / millis);
         }
-        report.cross_slot =
-            self.cross_slot.iter().map(|(keyspace, count)| (*keyspace, *count)).collect();
     }
 
     fn measure_size(

@@ -106,6 +106,10 @@ impl Peers for PeerView<'_> {
         self.links.leader_preference(node)
     }
 
+    fn has_new_formats(&self) -> bool {
+        self.control.is_none_or(Control::has_new_formats)
+    }
+
     fn stamp_epoch(&self) -> u64 {
         self.control.map_or(0, Control::stamp_epoch)
     }

@@ -249,6 +249,7 @@ pub(super) fn not_a_replica(request: &Message) -> Option<Message> {
         Message::Read { op, .. } | Message::Scan { op, .. } => {
             Some(Message::Held { op, found: Found::NotReplica })
         }
+        Message::Digest { op, .. } => Some(Message::Digested { op, digest: None }),
         _ => None,
     }
 }

@@ -1,5 +1,6 @@
 //! Runs the router, and carries out its decisions.
 
+use kvorum_core::{CrossSlotLog, Op, Request};
 use kvorum_core::{Outcome, PartitionId, Reply};
 use kvorum_replication::{Input, Ticket};
 
@@ -44,7 +45,12 @@ impl Shard {
                 if let (Some(entry), Some(control)) =
                     (self.groups.get_mut(group), &mut self.control)
                 {
-                    control.count_load(entry, &request, self.options.me);
+                    entry.operations += request.op.parts().len() as u64;
+                    if matches!(request.op, Op::Batch(_))
+                        && !self.layout.is_sharded(request.keyspace)
+                    {
+                        note_pipeline(&self.options.cross_slot, &request);
+                    }
                     if entry.partition == PartitionId::METADATA
                         && from_peer
                         && request.op.is_write()
@@ -73,5 +79,17 @@ impl Shard {
             }
             turn.out.push(Out::Reply { ticket, outcome });
         }
+    }
+}
+
+/// Notes a batch whose writes a split would no longer keep in order.
+fn note_pipeline(log: &CrossSlotLog, request: &Request) {
+    let written = request.op.parts().iter().filter(|op| op.is_write()).filter_map(|op| match op {
+        Op::Txn(txn) => txn.then.first().map(|step| &step.key),
+        op => op.key(),
+    });
+    if let Some([one, other]) = CrossSlotLog::spanning(written) {
+        let user = || Some(format!("user {}", request.identity.user()?));
+        log.note(request.keyspace, CrossSlotLog::PIPELINE, [one, other], user);
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn missed_swap(world: &mut World) -> anyhow::Result<()> {
     for stale in [leader, via] {
         world.pass_ms(3_000)?;
         world.delay_metadata(stale, true);
-        world.administer(follower, Command::SwapDatabases(9, 10))?;
+        world.administer(follower, Command::SwapDatabases(9, 10, 0))?;
         world.pass(Fence::GRACE * 2)?;
         let outcome = world.call(stale, keyspace, PROBE.put())?;
         require!(DiscardedIsFenced, outcome.is_err(), "host {stale} wrote to a swapped keyspace");
@@ -127,7 +127,7 @@ pub(super) fn missed_swap(world: &mut World) -> anyhow::Result<()> {
     for stale in [leader, third] {
         world.pass_ms(3_000)?;
         world.delay_metadata(stale, true);
-        world.administer(follower, Command::SwapDatabases(9, 10))?;
+        world.administer(follower, Command::SwapDatabases(9, 10, 0))?;
         world.pass_ms(3_000)?;
         let target = (keyspace, Some(Consistency::Follower));
         let read = world.send_at(stale, target, PROBE.get(), MAX_DEADLINE);

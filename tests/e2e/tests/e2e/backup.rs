@@ -5,6 +5,7 @@ mod content;
 mod cut_off;
 mod erasure;
 mod follow;
+mod moment;
 mod proxy;
 mod retention;
 mod s3;

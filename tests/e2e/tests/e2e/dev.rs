@@ -34,17 +34,7 @@ fn starts_cluster_restarts_killed_node_and_cleans_up() {
     let mut client = Resp::connect(first[0].resp).unwrap();
     assert_eq!(client.say(&["INCR", "visits"]), Answer::Integer(1), "default is strong");
     assert!(client.say(&["SELECT", "1"]).is_ok());
-    let refused = client.say(&["INCR", "visits"]);
-    let text = refused.error().unwrap_or_else(|| panic!("{refused:?}"));
-    assert!(text.starts_with("NOTSTRONG ") && text.contains("SELECT 0"), "{text}");
-    assert_eq!(dev.count("hint"), 0);
-    let hint = dev.event("hint");
-    assert!(hint["text"].as_str().unwrap().contains("kvorum dev --no-showcase"), "{hint}");
-    for node in &first {
-        let mut client = Resp::connect(node.resp).unwrap();
-        client.select(1).unwrap();
-        until("every node refuses", || client.say(&["INCR", "visits"]).error()?.find("NOTSTRONG"));
-    }
+    assert_eq!(client.say(&["INCR", "visits"]), Answer::Integer(1), "database 1 is ordinary");
 
     let pid = i32::try_from(first[1].pid).ok().and_then(Pid::from_raw).unwrap();
     kill_process(pid, Signal::KILL).unwrap();

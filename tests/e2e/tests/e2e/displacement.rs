@@ -8,12 +8,10 @@ use std::time::{Duration, Instant};
 use kvorum_e2e::resp::Resp;
 use kvorum_e2e::{Cluster, Ledger, Node, Plan, Reader, Refusal, exec, http, until};
 
-/// Long enough that a busy machine cannot make a blank node bootstrap before it is called.
+/// Long enough that a busy machine cannot make a single node serve before it is contacted.
 const LONG_WAIT: &str = "10m";
 const SECRET: &str = "the secret of the cluster";
 const OTHER_SECRET: &str = "the secret of somebody else";
-/// What a node says when members knock.
-const KNOCKED: &str = "expects its member 1 at this address but cannot connect";
 
 /// A single node without `peers` that has grown to three, and what was written to it.
 fn grown(plan: Plan) -> (Cluster, Ledger) {
@@ -46,13 +44,13 @@ fn assert_rejoins(cluster: &mut Cluster, id: u32, ledger: &Ledger) {
     ledger.verify(&[port]);
 }
 
-/// Asserts that a node which nobody has called yet acknowledges no write, and says why.
-fn assert_awaits_call(node: &Node) {
-    until("the node waits for a call", || {
+/// Asserts that a node acknowledges no write, and says what it waits for.
+fn assert_waits(node: &Node, reason: &str) {
+    until(reason, || {
         let answer = Resp::connect(node.ports().resp).ok()?.say(&["SET", "stray", "write"]);
         assert!(answer.is_not_executed(), "{answer:?}");
         let readiness = http::get(node.ports().http, "/readyz").ok()?.text();
-        readiness.contains("waiting for an existing cluster").then_some(())
+        readiness.contains(reason).then_some(())
     });
 }
 
@@ -80,7 +78,7 @@ fn assert_undisturbed(node: &mut Node) {
 fn a_wiped_member_rejoins_without_peers_or_join() {
     let (mut cluster, ledger) = grown(Plan::nodes(1).with("cluster_secret", "0123456789abcdef"));
     for id in [1, 3] {
-        blank(&mut cluster, id).set("bootstrap_wait", LONG_WAIT);
+        blank(&mut cluster, id).set("bootstrap", "marker");
         assert_rejoins(&mut cluster, id, &ledger);
     }
 }
@@ -93,7 +91,7 @@ fn wiped_founder_rejoins_through_peers_or_join() {
     // The members call its old port.
     let moved = cluster.foreign_node(4, "").ports().grpc;
     let founder = blank(&mut cluster, 1);
-    founder.set("bootstrap_wait", LONG_WAIT);
+    founder.set("bootstrap", "marker");
     founder.set_flag("grpc_port", &moved.to_string());
     founder.set_flag("peers", &format!("1=127.0.0.1:{moved}"));
     founder.set_flag("join", &seed);
@@ -110,7 +108,7 @@ fn misidentified_blank_node_stops_and_rejoins_as_advised() {
     let (mut cluster, ledger) = grown(Plan::nodes(1));
     for (id, flag, value) in [(3, "node_num", ""), (2, "node_num", "7"), (1, "cluster", "other")] {
         let node = blank(&mut cluster, id);
-        node.set("bootstrap_wait", LONG_WAIT);
+        node.set("bootstrap", "marker");
         match value {
             "" => node.unset_flag(flag),
             _ => node.set_flag(flag, value),
@@ -143,7 +141,7 @@ fn stale_founder_copy_does_not_serve_alone() {
     first.set("bootstrap_wait", LONG_WAIT);
     cluster.kill_all();
     cluster.node_mut(1).start();
-    assert_awaits_call(cluster.node(1));
+    assert_waits(cluster.node(1), "more members");
     cluster.start_all();
     ledger.verify(&cluster.resp_ports());
 }
@@ -167,10 +165,10 @@ fn later_member_prevents_bootstrap_by_wiped_founders() {
     cluster.kill_all();
     for id in [1, 2] {
         cluster.node(id).wipe();
-        cluster.node_mut(id).set("bootstrap_wait", LONG_WAIT);
+        cluster.node_mut(id).set("bootstrap", "marker");
         cluster.node_mut(id).start();
     }
-    assert_awaits_call(cluster.node(1));
+    assert_waits(cluster.node(1), "kvorum bootstrap");
     cluster.node_mut(3).start();
     for id in [1, 2] {
         await_log(cluster.node(id), "are being rebuilt");
@@ -280,122 +278,17 @@ fn callers_that_cannot_authenticate_stop_no_established_node() {
     }
     await_log(cluster.node(1), "is not authenticated as a node");
     assert_undisturbed(cluster.node_mut(1));
-    // Nor do their knocks keep it from starting on its data.
+    // Nor do they keep it from starting on its data.
     cluster.node_mut(1).stop();
     cluster.node_mut(1).set("bootstrap_wait", "2s");
     cluster.node_mut(1).start();
     cluster.node_mut(1).await_whole();
 }
 
-/// Gives a node a certificate of the CA in the scratch directory `ca`.
-fn give_certificate(cluster: &mut Cluster, id: u32, ca: &str) {
-    let dir = cluster.scratch().join(ca);
-    let path = dir.to_str().unwrap();
-    let name = format!("node-{id}");
-    if !dir.exists() {
-        assert!(exec("cert", &["init", "--dir", path]).status.success());
-    }
-    assert!(exec("cert", &["issue", "--dir", path, "--node", &name]).status.success());
-    let node = cluster.node_mut(id);
-    node.set("tls_ca", &format!("{path}/ca.crt"));
-    node.set("tls_cert", &format!("{path}/{name}.crt"));
-    node.set("tls_key", &format!("{path}/{name}.key"));
-}
-
-/// Starts the blank node 1, waits until it says that members knock, and makes it blank again.
-fn assert_knocked(cluster: &mut Cluster) {
-    let node = cluster.node_mut(1);
-    node.set("bootstrap_wait", LONG_WAIT);
-    let before = node.log().len();
-    node.start();
-    until("the members knock", || node.log()[before..].contains(KNOCKED).then_some(()));
-    blank(cluster, 1);
-}
-
-fn await_suspension(node: &Node) {
-    until("the node is not ready and says why", || {
-        http::get(node.ports().http, "/readyz").ok()?.text().contains(KNOCKED).then_some(())
-    });
-    assert!(node.resp().say(&["SET", "stray", "write"]).is_not_executed());
-}
-
 #[test]
 #[ignore = "slow"]
-fn founder_without_secret_is_suspended_while_contacted() {
-    let (mut cluster, _) = grown(Plan::nodes(1).with("cluster_secret", SECRET));
-    let node = blank(&mut cluster, 1);
-    node.unset("cluster_secret");
-    node.unset("bootstrap_wait");
-    node.start();
-    await_suspension(node);
-    let since = Instant::now();
-    until("bootstrap_wait has passed", || {
-        assert!(node.resp().say(&["SET", "stray", "write"]).is_not_executed());
-        (since.elapsed() > Duration::from_secs(3)).then_some(())
-    });
-    for id in [2, 3] {
-        cluster.node_mut(id).kill();
-    }
-    cluster.node_mut(1).await_whole();
-    assert!(cluster.node(1).resp().say(&["SET", "own", "write"]).is_ok());
-
-    // It has no credentials, so members that come back late suspend it too.
-    cluster.node_mut(2).start();
-    await_suspension(cluster.node(1));
-}
-
-#[test]
-#[ignore = "slow"]
-fn wiped_founder_detects_members_with_any_credentials() {
-    let mut cluster = Plan::nodes(2).with("cluster_secret", SECRET).start();
-    blank(&mut cluster, 1).set("cluster_secret", OTHER_SECRET);
-    assert_knocked(&mut cluster);
-    give_certificate(&mut cluster, 1, "other");
-    assert_knocked(&mut cluster);
-
-    cluster.node_mut(2).kill();
-    give_certificate(&mut cluster, 2, "own");
-    cluster.node_mut(2).start();
-    assert_knocked(&mut cluster);
-    for setting in ["tls_ca", "tls_cert", "tls_key", "cluster_secret"] {
-        cluster.node_mut(1).unset(setting);
-    }
-    assert_knocked(&mut cluster);
-}
-
-#[test]
-fn wiped_founder_admitting_no_peers_detects_members() {
-    let mut cluster = Plan::nodes(2).start();
-    let users = cluster.scratch().join("users.toml");
-    let users = users.to_str().unwrap();
-    let added =
-        exec("user", &["add", "root", "--role", "admin", "--no-password", "--users-file", users]);
-    assert!(added.status.success(), "{added:?}");
-    blank(&mut cluster, 1).set("users_file", users);
-    cluster.node_mut(1).set("auth", "required");
-    assert_knocked(&mut cluster);
-}
-
-#[test]
-#[ignore = "slow"]
-fn wiped_founder_on_other_grpc_port_is_suspended() {
-    let (mut cluster, ledger) = grown(Plan::nodes(1));
-    let seed = cluster.node(2).endpoint();
-    let moved = cluster.foreign_node(4, "").ports().grpc;
-    let node = blank(&mut cluster, 1);
-    node.set_flag("grpc_port", &moved.to_string());
-    node.unset("bootstrap_wait");
-    node.start();
-    await_suspension(node);
-    blank(&mut cluster, 1).set_flag("join", &seed);
-    assert_rejoins(&mut cluster, 1, &ledger);
-}
-
-#[test]
-#[ignore = "slow"]
-fn joiner_with_wrong_secret_exits_without_suspending_seed() {
+fn joiner_with_wrong_secret_exits_without_disturbing_seed() {
     let mut cluster = Plan::nodes(1).with("cluster_secret", SECRET).prepare();
-    cluster.node_mut(1).set("bootstrap_wait", "100ms");
     cluster.start_all();
     cluster.joiner(1).set("cluster_secret", OTHER_SECRET);
     let wrong = cluster.node(2).refuse();
@@ -412,4 +305,59 @@ fn joiner_with_wrong_secret_exits_without_suspending_seed() {
     cluster.node_mut(2).set("cluster_secret", SECRET);
     let refusal = cluster.node(2).refuse();
     assert!(refusal.code == Some(78) && refusal.sentence.contains("cluster_secret"), "{refusal:?}");
+}
+
+#[test]
+fn reachable_node_bootstraps_once_and_only_when_told() {
+    let mut cluster =
+        Plan::nodes(1).with("insecure", "true").with("advertise_host", "127.0.0.1").prepare();
+    let founder = cluster.node_mut(1);
+    founder.unset_flag("peers");
+    founder.unset("bootstrap");
+    founder.set_flag("bind", "0.0.0.0");
+    founder.start();
+    assert_waits(founder, "kvorum bootstrap");
+    let permitted = exec("bootstrap", &["--data-dir", founder.data_dir().to_str().unwrap()]);
+    assert!(permitted.status.success(), "{permitted:?}");
+    founder.await_whole();
+    until("the marker is used up", || {
+        (!founder.data_dir().join("BOOTSTRAP").exists()).then_some(())
+    });
+    let ledger = Ledger::write(founder.ports().resp, 20, 10);
+    cluster.join();
+    cluster.join();
+    cluster.cli(1, &["cluster", "wait"]);
+
+    // Without its disk and out of the others' reach, it must not take itself for a new cluster.
+    cluster.kill_all();
+    blank(&mut cluster, 1).start();
+    assert_waits(cluster.node(1), "kvorum bootstrap");
+    cluster.start_all();
+    ledger.verify(&cluster.resp_ports());
+}
+
+#[test]
+#[ignore = "slow"]
+fn permission_of_one_initial_node_creates_the_cluster() {
+    let mut cluster = Plan::nodes(3).with("bootstrap", "2020-01-01T00:00:00Z").prepare();
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    cluster.nodes().iter().for_each(|node| assert_waits(node, "kvorum bootstrap"));
+    assert!(
+        exec("bootstrap", &["--data-dir", cluster.node(2).data_dir().to_str().unwrap()])
+            .status
+            .success()
+    );
+    cluster.await_whole();
+}
+
+#[test]
+#[ignore = "slow"]
+fn wiped_founder_with_other_credentials_does_not_bootstrap() {
+    let mut cluster = Plan::nodes(2).with("cluster_secret", SECRET).start();
+    let node = blank(&mut cluster, 1);
+    node.set("cluster_secret", OTHER_SECRET);
+    node.set("bootstrap", "marker");
+    node.start();
+    await_log(node, "is not authenticated as a node");
+    assert_waits(node, "kvorum bootstrap");
 }

@@ -25,6 +25,7 @@ mod containers;
 mod convergence;
 mod corruption;
 mod crashes;
+mod defaults;
 mod dev;
 mod differential;
 mod displacement;

@@ -98,7 +98,12 @@ fn replaced_default_keeps_connections_and_survives_restart() {
         assert_eq!((tail.first_slot, tail.last_slot), (4096, 8191));
         assert_eq!(tail.changes.last().unwrap().stamp, written.version.hlc.0);
     });
-    runtime.block_on(backup.report(catalog.time_ms)).unwrap();
+    runtime
+        .block_on(backup.report(kvorum_client::backup::BackupReport {
+            time_ms: catalog.time_ms,
+            ..Default::default()
+        }))
+        .unwrap();
     assert_eq!(runtime.block_on(client.keyspaces()).unwrap()[0].name, "default");
 
     cluster.kill_all();

@@ -94,8 +94,7 @@ fn atomic_transaction_rolls_back_on_failed_step() {
     for node in cluster.nodes() {
         // Through the leader and through followers, executed and replayed.
         for headers in [&[][..], &[("Idempotency-Key", "once")]] {
-            let answer =
-                post(node.ports().http, "txn", headers, &json!({ "atomic": true, "then": steps }));
+            let answer = post(node.ports().http, "txn", headers, &json!({ "then": steps }));
             assert_eq!((answer.status, &answer.json()["executed"]), (400, &json!("no")));
             assert!(answer.text().contains(reason), "{}", answer.text());
         }

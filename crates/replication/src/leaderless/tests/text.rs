@@ -9,6 +9,8 @@ use crate::{Found, Message, OpId, PageItem, Report, Status, WriteKind};
 
 pub(super) fn message(message: &Message) -> String {
     match message {
+        Message::Digest { .. } => "digest?".to_owned(),
+        Message::Digested { digest, .. } => format!("digest known={}", digest.is_some()),
         Message::Write { op, record, kind, .. } => {
             let kind = match kind {
                 WriteKind::Client => "write",

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::{Location, bulk, fill, say};
 
 /// Waits until the newest backup covers every write so far, and returns a time after them.
-fn await_archived(location: &Location, cluster: &Cluster) -> String {
+pub(super) fn await_archived(location: &Location, cluster: &Cluster) -> String {
     let mut ends = Vec::new();
     // The second poll from now begins after the writes.
     until("the archive advances", || {
@@ -103,27 +103,6 @@ fn follower_survives_restart_and_keyspace_changes() {
     follower.finish(0);
     location.run("restore --keyspace orders", 0);
     assert_eq!(cluster.cli(1, &["get", "order", "--keyspace", "orders"]).trim(), "1");
-}
-
-#[test]
-#[ignore = "slow"]
-fn follower_begins_a_new_backup_after_a_swap_a_function_or_a_cache_policy() {
-    let cluster = Plan::nodes(1).start();
-    cluster.cli(1, &["keyspace", "create", "other", "--database", "7"]);
-    let location = Location::directory(&cluster).at(&cluster);
-    let _follower = location.start("create --follow");
-    let mut states = vec!["following"];
-    location.await_states(&states);
-    let library = "#!lua name=lib\nredis.register_function('f', function() end)";
-    for command in [
-        &["SWAPDB", "0", "7"][..],
-        &["FUNCTION", "LOAD", library],
-        &["CONFIG", "SET", "maxmemory", "1gb"],
-    ] {
-        assert_eq!(cluster.node(1).resp().say(command).error(), None);
-        states.insert(0, "complete");
-        location.await_states(&states);
-    }
 }
 
 #[test]

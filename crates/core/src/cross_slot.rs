@@ -1,0 +1,80 @@
+//! A tally of the requests to unsharded keyspaces that span slots, for the plan of a split.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+
+use crate::{KeyspaceId, Slot};
+
+/// Keyspaces times commands; later ones are not noted.
+const MAX_TALLIES: usize = 1024;
+const MAX_CLIENTS: usize = 4;
+const MAX_KEY_BYTES: usize = 128;
+
+/// The tallies of one process, by keyspace and command. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct CrossSlotLog(Arc<Mutex<BTreeMap<(KeyspaceId, &'static str), CrossSlotTally>>>);
+
+/// The requests of one kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CrossSlotTally {
+    /// Their number.
+    pub count: u64,
+    /// Two keys of the first that lie in different slots, cut if they are long.
+    pub keys: [Bytes; 2],
+    /// The first few of their senders.
+    pub clients: Vec<String>,
+}
+
+impl CrossSlotLog {
+    /// Stands for the command of scripts that use keys which they have not declared.
+    pub const UNDECLARED: &str = "scripts with undeclared keys";
+    /// Stands for the writes of one pipeline.
+    pub const PIPELINE: &str = "pipelined writes";
+    /// Stands for the transactions of gRPC and REST.
+    pub const TRANSACTION: &str = "gRPC and REST transactions";
+
+    /// The first key and the first of another slot, if there is one.
+    pub fn spanning<'k>(mut keys: impl Iterator<Item = &'k Bytes>) -> Option<[&'k Bytes; 2]> {
+        let first = keys.next()?;
+        let mut slot = None;
+        let other = keys.find(|key| {
+            *key != first && Slot::of(key) != *slot.get_or_insert_with(|| Slot::of(first))
+        })?;
+        Some([first, other])
+    }
+
+    /// Counts a request. `client` is called only for some, since naming it is costly.
+    pub fn note(
+        &self,
+        keyspace: KeyspaceId,
+        command: &'static str,
+        keys: [&[u8]; 2],
+        client: impl FnOnce() -> Option<String>,
+    ) {
+        let mut tallies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if tallies.len() >= MAX_TALLIES && !tallies.contains_key(&(keyspace, command)) {
+            return;
+        }
+        let tally = tallies.entry((keyspace, command)).or_insert_with(|| {
+            let keys =
+                keys.map(|key| Bytes::copy_from_slice(key.get(..MAX_KEY_BYTES).unwrap_or(key)));
+            CrossSlotTally { keys, ..CrossSlotTally::default() }
+        });
+        let is_sampled = tally.count < 64 || tally.count.is_multiple_of(61);
+        tally.count += 1;
+        if is_sampled && tally.clients.len() < MAX_CLIENTS {
+            let new = client().filter(|client| !tally.clients.contains(client));
+            tally.clients.extend(new);
+        }
+    }
+
+    /// The tallies of a keyspace, by command.
+    #[must_use]
+    pub fn of(&self, keyspace: KeyspaceId) -> Vec<(&'static str, CrossSlotTally)> {
+        let tallies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = tallies.iter().filter(|((id, _), _)| *id == keyspace);
+        own.map(|((_, command), tally)| (*command, tally.clone())).collect()
+    }
+}

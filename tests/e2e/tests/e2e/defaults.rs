@@ -1,0 +1,214 @@
+//! Replies that must be true, and promises that must hold, with default settings.
+
+use std::fs;
+use std::thread;
+
+use kvorum_e2e::resp::{Answer, Resp};
+use kvorum_e2e::{Cluster, Network, Plan, exec, http, until};
+use serde_json::json;
+
+fn say(client: &mut Resp, line: &str) -> Answer {
+    client.say(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn send(client: &mut Resp, line: &str) {
+    client.push(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    client.flush().unwrap();
+}
+
+fn bulk(text: &str) -> Answer {
+    Answer::Bulk(text.into())
+}
+
+#[test]
+fn four_nodes_stay_unsharded_and_the_split_plan_names_what_breaks() {
+    let cluster = Plan::nodes(4).start();
+    let client = &mut cluster.node(2).resp();
+    say(client, "CLIENT SETNAME worker");
+    say(client, "RPUSH high job");
+    assert!(matches!(say(client, "BRPOP high low 1"), Answer::Array(_)));
+    assert!(say(client, "MSET a 1 b 2").is_ok());
+    say(client, "MSET {t}a 1 {t}b 2");
+    let script = "redis.call('set', KEYS[1], 1) return redis.call('set', 'hidden', 1)";
+    assert!(client.say(&["EVAL", script, "1", "a"]).is_ok());
+    client.pipeline(&[vec![b"SET", b"job", b"1"], vec![b"SET", b"queue", b"1"]]);
+
+    let plan = cluster.cli(1, &["keyspace", "split", "default", "--partitions", "4", "--dry-run"]);
+    for line in [
+        r#"BRPOP will be refused: 1 so far, such as on "high" and "low", from 127.0.0.1 worker"#,
+        "MSET will lose its atomicity: 1 so far",
+        "scripts with undeclared keys will be refused",
+        r#""a" and "hidden""#,
+        "pipelined writes will lose their order",
+    ] {
+        assert!(plan.contains(line), "{line}: {plan}");
+    }
+    until("status names the idle node", || cluster.cli(1, &["status"]).find("uses 3 of 4 nodes"));
+}
+
+#[test]
+fn wait_counts_only_further_replicas() {
+    let mut cluster = Cluster::start();
+    let client = &mut cluster.node(1).resp();
+    assert!(say(client, "SET k 1").is_ok());
+    assert_eq!(say(client, "WAIT 2 0"), Answer::Integer(2));
+    assert_eq!(say(client, "WAIT 5 0"), Answer::Integer(2));
+    cluster.node_mut(3).kill();
+    until("a write", || say(client, "SET k 2").is_ok().then_some(()));
+    assert_eq!(say(client, "WAIT 2 200"), Answer::Integer(1));
+}
+
+#[test]
+fn client_pause_holds_the_writes_of_all_nodes() {
+    let cluster = Cluster::start();
+    let admin = &mut cluster.node(1).resp();
+    assert!(say(admin, "CLIENT PAUSE 600000 WRITE").is_ok());
+    let other = &mut cluster.node(2).resp();
+    send(other, "SET k written");
+    let path = "/v1/keyspaces/default/keys/k";
+    let put = http::request(cluster.node(3).ports().http, "PUT", path, &[], b"v").unwrap();
+    assert_eq!((put.status, &put.json()["executed"]), (503, &json!("no")));
+    assert_eq!(say(admin, "GET k"), Answer::Null);
+    assert!(say(admin, "CLIENT UNPAUSE").is_ok());
+    assert!(other.receive().unwrap().is_ok());
+}
+
+#[test]
+fn single_node_replies_like_redis() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    say(client, "MSET read v unused v");
+    assert_eq!(say(client, "WAIT 1 100"), Answer::Integer(0));
+
+    let library = "#!lua name=ids\nlocal n = 0\nredis.register_function('id', function() n = n + 1 return n end)";
+    for _ in 0..2 {
+        assert_eq!(client.say(&["FUNCTION", "LOAD", "REPLACE", library]), bulk("ids"));
+        let ids = [(); 3].map(|()| match say(client, "FCALL id 0") {
+            Answer::Integer(id) => id,
+            other => panic!("{other:?}"),
+        });
+        // A call that a busy machine makes slow starts again, and counts twice.
+        assert!(ids[0] < 3 && ids[0] < ids[1] && ids[1] < ids[2], "{ids:?}");
+        assert!(say(client, "FUNCTION DELETE ids").is_ok());
+    }
+
+    until("the unused key is idle", || {
+        matches!(say(client, "OBJECT IDLETIME unused"), Answer::Integer(3..)).then_some(())
+    });
+    say(client, "GET read");
+    assert!(matches!(say(client, "OBJECT IDLETIME read"), Answer::Integer(0 | 1)));
+}
+
+#[test]
+fn swapdb_serves_blocked_clients_and_keeps_subscribers() {
+    let cluster = Plan::nodes(1).start();
+    let [admin, worker, subscriber] = &mut [(); 3].map(|()| cluster.node(1).resp());
+    admin.select(3).unwrap();
+    say(admin, "RPUSH jobs job");
+    admin.select(0).unwrap();
+    assert!(say(admin, "CONFIG SET notify-keyspace-events E$").is_ok());
+    say(subscriber, "SUBSCRIBE __keyevent@0__:set");
+    send(worker, "BLPOP jobs 0");
+    until("the worker blocks", || {
+        String::from_utf8_lossy(say(admin, "INFO clients").value()?).find("blocked_clients:1")
+    });
+    say(admin, "SET before 1");
+    assert!(say(admin, "SWAPDB 0 3").is_ok());
+    assert_eq!(worker.receive().unwrap(), Answer::Array(vec![bulk("jobs"), bulk("job")]));
+    say(admin, "SET after 1");
+    for key in ["before", "after"] {
+        let event = ["message", "__keyevent@0__:set", key].map(bulk);
+        assert_eq!(subscriber.receive().unwrap(), Answer::Array(event.into()));
+    }
+}
+
+#[test]
+fn import_keeps_keys_that_clients_create_meanwhile() {
+    let cluster = Plan::nodes(1).start();
+    let path = cluster.scratch().join("keys.jsonl");
+    let line = |n: u32| match n % 2 {
+        0 => json!({ "key": format!("k{n}"), "value": "imported" }),
+        _ => json!({ "key": format!("k{n}"), "type": "list", "value": ["imported"] }),
+    };
+    let far = json!({ "key": "far", "value": "v", "expires_at_ms": 11_799_999_999_000_u64 });
+    let lines = (0..4000).map(line).chain([far]).map(|line| format!("{line}\n"));
+    fs::write(&path, lines.collect::<String>()).unwrap();
+    let arguments = [path.to_str().unwrap(), "--endpoint", &cluster.node(1).endpoint()];
+    let client = &mut cluster.node(1).resp();
+    let mut won = Vec::new();
+    thread::scope(|scope| {
+        let import = scope.spawn(|| exec("import", &arguments));
+        let mut n = 0;
+        while !import.is_finished() && n < 4000 {
+            let is_won = say(client, &format!("SET k{n} application NX")).is_ok();
+            won.extend(is_won.then_some(n));
+            n += if is_won { 1 } else { 25 };
+        }
+    });
+    assert!(!won.is_empty());
+    for n in won {
+        assert_eq!(say(client, &format!("GET k{n}")), bulk("application"), "k{n}");
+    }
+    assert_eq!(say(client, "DBSIZE"), Answer::Integer(4001), "a TTL of 317 years is imported too");
+}
+
+#[test]
+#[ignore = "slow"]
+fn idempotency_key_outlasts_many_others_and_a_restart() {
+    let mut cluster = Plan::nodes(1).with("default_partitions", "16").start();
+    let port = cluster.node(1).ports().http;
+    let body = json!({ "then": [{ "op": "increment", "key": "{a}balance" }] }).to_string();
+    let pay = || {
+        let path = "/v1/keyspaces/default/txn";
+        http::request(port, "POST", path, &[("Idempotency-Key", "payment")], body.as_bytes())
+            .unwrap()
+            .json()["results"][0]["integer"]
+            .clone()
+    };
+    assert_eq!(pay(), 1);
+    // Each operation of a batch has a key of its own.
+    let puts: Vec<_> = (0..500)
+        .map(|n| json!({ "op": "put", "key": format!("{{a}}{n}"), "value": "v" }))
+        .collect();
+    let batch = json!({ "operations": puts }).to_string();
+    for round in 0..44 {
+        let headers = [("Idempotency-Key", &*round.to_string())];
+        let answer =
+            http::request(port, "POST", "/v1/keyspaces/default/batch", &headers, batch.as_bytes())
+                .unwrap();
+        assert!(answer.status == 200 && !answer.text().contains("code"), "{}", answer.text());
+    }
+    assert_eq!(pay(), 1);
+    cluster.kill_all();
+    cluster.start_all();
+    assert_eq!(pay(), 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn eventual_dbsize_is_that_of_a_quorum() {
+    let Some(network) = Network::of(3) else {
+        return eprintln!("skipped: networks are made by root, with ip and nft");
+    };
+    // Nothing repairs the replica that was cut off.
+    let plan = Plan::nodes(3)
+        .with("default_mode", "eventual")
+        .with("hinted_handoff", "false")
+        .with("anti_entropy_interval", "1h");
+    let cluster = network.start(plan);
+    let behind = &mut cluster.node(3).resp();
+    network.isolate(3);
+    let client = &mut cluster.node(1).resp();
+    for n in 0..100 {
+        until("a write", || say(client, &format!("SET k{n} v")).is_ok().then_some(()));
+    }
+    assert!(say(behind, "DBSIZE").is_not_executed());
+    network.heal();
+    until("a count", || match say(behind, "DBSIZE") {
+        Answer::Integer(keys) => {
+            assert_eq!(keys, 100);
+            Some(())
+        }
+        _ => None,
+    });
+}
