@@ -159,7 +159,7 @@ impl<'a> Creator<'a> {
             keyspaces: keyspaces.iter().map(|one| (one.id, one.is_strong())).collect(),
         };
         let mut body = Manifest { keyspaces, last_segment, ..Manifest::default() };
-        body.update(Manifest::of(&catalog, &ids, summary.partial));
+        body.update(Manifest::of(&catalog, &ids, summary.partial), None);
         tail.follow_catalog(&catalog, ids, summary.partial);
         tail.flush().await?;
         let manifest = codec.seal_manifest(&summary, &body)?;

@@ -76,12 +76,16 @@ impl Manifest {
         }
     }
 
-    /// Takes the users, settings and definitions of a later one, and keeps its own dumps.
-    pub(crate) fn update(&mut self, later: Manifest) {
-        for new in later.keyspaces {
-            if let Some(old) = self.keyspaces.iter_mut().find(|old| old.id == new.id) {
-                *old =
-                    Keyspace { newest: old.newest, chunks: std::mem::take(&mut old.chunks), ..new };
+    /// Takes the users, settings and keyspaces of a later one, and keeps its own dumps. A keyspace that was
+    /// dropped meanwhile stays only if its name is `wanted`, and no other has taken it.
+    pub(crate) fn update(&mut self, later: Manifest, wanted: Option<&str>) {
+        for old in std::mem::replace(&mut self.keyspaces, later.keyspaces) {
+            if let Some(new) = self.keyspaces.iter_mut().find(|new| new.id == old.id) {
+                (new.newest, new.chunks) = (old.newest, old.chunks);
+            } else if wanted == Some(&old.name)
+                && self.keyspaces.iter().all(|new| new.name != old.name)
+            {
+                self.keyspaces.push(old);
             }
         }
         self.users = later.users;

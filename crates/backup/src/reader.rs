@@ -84,7 +84,11 @@ impl<'a> Reader<'a> {
 
     /// Takes the users, settings and definitions as they were at a time, or at the end. The files are
     /// checked against each other when the changes are read.
-    pub(crate) async fn follow_catalog(&mut self, until_ms: Option<u64>) -> Result<(), Error> {
+    pub(crate) async fn follow_catalog(
+        &mut self,
+        until_ms: Option<u64>,
+        wanted: Option<&str>,
+    ) -> Result<(), Error> {
         let id = &self.codec.id;
         let mut end = self.segments;
         // The manifest is newer than the segments that its dump needs.
@@ -109,7 +113,8 @@ impl<'a> Reader<'a> {
                     .or(newest);
             }
             if let Some(later) = newest {
-                self.manifest.update(later.map_err(|error| Error::malformed(&file.path, error))?);
+                self.manifest
+                    .update(later.map_err(|error| Error::malformed(&file.path, error))?, wanted);
                 let users = STANDARD.decode(&self.manifest.users);
                 self.users = users.map_err(|error| Error::malformed(&file.path, error))?.into();
                 break;

@@ -42,6 +42,10 @@ struct Archived {
     is_partial: bool,
     /// The format for changes of the catalog may be used.
     takes_changes: bool,
+    /// A newer catalog, which is archived once all its keyspaces have been read.
+    changed: Option<Manifest>,
+    /// A time before the first change of the keyspaces that it adds.
+    grown_ms: Option<u64>,
 }
 
 /// Reads the feed and writes segments.
@@ -131,8 +135,14 @@ impl<'a> Tail<'a> {
     /// From now on, archives the changes of this catalog, which the manifest has.
     pub(crate) fn follow_catalog(&mut self, catalog: &Catalog, ids: Vec<u32>, is_partial: bool) {
         let takes_changes = catalog.feature_level >= NEW_FORMATS_LEVEL.into();
-        self.archived =
-            Some(Archived { checksum: catalog.checksum, ids, is_partial, takes_changes });
+        self.archived = Some(Archived {
+            checksum: catalog.checksum,
+            ids,
+            is_partial,
+            takes_changes,
+            changed: None,
+            grown_ms: None,
+        });
         self.rename(catalog);
     }
 
@@ -142,32 +152,66 @@ impl<'a> Tail<'a> {
     /// in another partition. The second gets those: it reads up to the time of the latest change of the first.
     pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
         self.is_cut = false;
-        self.read_until(None).await?;
+        while self.read_present().await? {}
         if self.feed.ranges.len() > 1 {
             // What is written from now on must have a later time.
             sleep(CLOCK_TICK).await;
             self.read_until(Some(self.feed.latest_ms)).await?;
         }
-        self.archive_catalog().await?;
+        self.archive_catalog();
         self.is_cut = true;
         Ok(())
     }
 
-    /// Adds the catalog to the next segment if it has changed.
-    async fn archive_catalog(&mut self) -> Result<(), Error> {
+    /// The first pass. Returns whether it must be repeated, because keyspaces were created or dropped.
+    async fn read_present(&mut self) -> Result<bool, Error> {
+        let before_ms = self.header.complete_ms;
+        let read = self.read_until(None).await;
+        let misses_keyspace =
+            matches!(&read, Err(Error::Cluster(error)) if error.code() == "NOKEYSPACE");
         let is_changed = |old: &&mut Archived| {
-            old.takes_changes && ![0, old.checksum].contains(&self.seen_checksum)
+            old.takes_changes
+                && (misses_keyspace
+                    || read.is_ok() && ![0, old.checksum].contains(&self.seen_checksum))
         };
-        let Some(archived) = self.archived.as_mut().filter(is_changed) else { return Ok(()) };
+        let Some(archived) = self.archived.as_mut().filter(is_changed) else {
+            return read.map(|()| false);
+        };
         let catalog = self.client.backup().catalog().await?;
         check_cluster(&self.cluster_id, &catalog.cluster_id)?;
+        let listed: Vec<_> = catalog.keyspaces.iter().map(Keyspace::of).collect();
+        let mut repeats = false;
+        if !archived.is_partial {
+            let followed = self.feed.ranges.len();
+            self.feed.ranges.retain(|range| listed.iter().any(|one| one.id == range.keyspace));
+            repeats = self.feed.ranges.len() < followed;
+            // A new keyspace needs no dump, since its feed goes back to its creation.
+            for new in listed.iter().filter(|one| one.is_strong()) {
+                if !archived.ids.contains(&new.id) {
+                    archived.ids.push(new.id);
+                    // A key may have been moved there, so it must be known from before its first change.
+                    archived.grown_ms.get_or_insert(before_ms);
+                    self.names.insert(new.id, new.name.clone());
+                    self.feed.ranges.push(Range::whole(new.id, Some(0)));
+                    repeats = true;
+                }
+            }
+        }
         if std::mem::replace(&mut archived.checksum, catalog.checksum) != catalog.checksum {
-            let manifest = Manifest::of(&catalog, &archived.ids, archived.is_partial);
-            Block::of_catalog(&manifest, self.header.complete_ms).encode(&mut self.feed.body);
-            self.header.catalog = Some(self.sealed);
+            archived.changed = Some(Manifest::of(&catalog, &archived.ids, archived.is_partial));
             self.rename(&catalog);
         }
-        Ok(())
+        if repeats { Ok(true) } else { read.map(|()| false) }
+    }
+
+    /// Adds the catalog to the next segment if it has changed.
+    fn archive_catalog(&mut self) {
+        let Some(archived) = &mut self.archived else { return };
+        if let Some(manifest) = archived.changed.take() {
+            let time_ms = archived.grown_ms.take().unwrap_or(self.header.complete_ms);
+            Block::of_catalog(&manifest, time_ms).encode(&mut self.feed.body);
+            self.header.catalog = Some(self.sealed);
+        }
     }
 
     fn rename(&mut self, catalog: &Catalog) {
@@ -351,6 +395,11 @@ struct Range {
 }
 
 impl Range {
+    /// All slots of a keyspace, after a position or from the present on.
+    const fn whole(keyspace: u32, after: Option<u64>) -> Range {
+        Range { keyspace, slots: Slot::ALL, after, took: Duration::ZERO, is_mid_write: false }
+    }
+
     /// Drops the changes after a time from a response, so that the next read gets them again.
     fn truncate(&self, response: &mut ChangesResponse, until_ms: u64) {
         let Some(after) = self.after else { return };
@@ -372,13 +421,7 @@ impl Range {
 
 impl Feed {
     fn new(keyspaces: impl Iterator<Item = u32>, latest_ms: u64) -> Feed {
-        let ranges = keyspaces.map(|keyspace| Range {
-            keyspace,
-            slots: Slot::ALL,
-            after: None,
-            took: Duration::ZERO,
-            is_mid_write: false,
-        });
+        let ranges = keyspaces.map(|keyspace| Range::whole(keyspace, None));
         Feed { ranges: ranges.collect(), body: Vec::new(), newest: 0, latest_ms, recovery_id: None }
     }
 

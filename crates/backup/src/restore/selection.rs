@@ -53,7 +53,7 @@ pub(super) async fn select<'a>(
             observer(Event::Note(&format!("{text}, and there is no complete backup of all")));
         }
         let mut reader = Reader::open(location, &listing, options.keys.as_ref(), observer).await?;
-        reader.follow_catalog(options.at_ms).await?;
+        reader.follow_catalog(options.at_ms, options.keyspace.as_deref()).await?;
         if let Some(name) = &options.keyspace
             && reader.keyspaces().iter().all(|one| one.name != *name)
         {
@@ -105,7 +105,10 @@ async fn furthest<'a>(
             |why: &str| Error::Invalid(format!("{later}, but {why}; choose one with --id"));
         let opened = Reader::open(location, &older, options.keys.as_ref(), observer).await;
         let mut older_reader = opened.map_err(|error| refusal(&error.to_string()))?;
-        older_reader.follow_catalog(None).await.map_err(|error| refusal(&error.to_string()))?;
+        older_reader
+            .follow_catalog(None, options.keyspace.as_deref())
+            .await
+            .map_err(|error| refusal(&error.to_string()))?;
         let is_wanted =
             |one: &&Keyspace| options.keyspace.as_ref().is_none_or(|name| one.name == *name);
         let is_followed = |one: &&Keyspace| {
