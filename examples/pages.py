@@ -52,7 +52,7 @@ class Dev:
 
     def __init__(self, folder: Path) -> None:
         self.log, self.read, self.offset = folder / "dev.log", 0, 0
-        command = ["kvorum", "dev", "--no-showcase", "--console"]
+        command = ["kvorum", "dev", "--console"]
         command += ["--auto-ports", "--base-port-offset=13000"]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(command, cwd=folder, stdin=subprocess.PIPE, stdout=log, stderr=log)

@@ -133,7 +133,7 @@ async fn run_unpaused(
         match write {
             None => return node.run_for(client, requests).await,
             Some(write) if write.deadline > node.now().mono + 2 * PAUSE_POLL => {
-                tokio::time::sleep(PAUSE_POLL).await
+                tokio::time::sleep(PAUSE_POLL).await;
             }
             Some(_) => {
                 return vec![

@@ -46,6 +46,9 @@ use crate::backend::Backend;
 use budget::Budget;
 use guard::Guard;
 
+pub use backup::Backups;
+pub use kvorum_resp::CommandRunner;
+
 pub use answer::{Lookup, Written};
 pub use backup::Catalog;
 pub use budget::Reservation;

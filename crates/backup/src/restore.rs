@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use kvorum_client::Client;
 use kvorum_client::backup::{
     Backup, BeginRestoreRequest, CommitRestoreRequest, LoadRequest, RestoredKeyspace,
 };
+use kvorum_core::KeyspaceId;
+use kvorum_core::moves::UnfinishedMoves;
 
 use self::settings::Settings;
 use crate::manifest::Keyspace;
@@ -279,9 +281,17 @@ format!("eventual keyspace {name} is left as it is, since it has no change feed;
             let staging = staged.get(&keyspace).map(|one| one.staging.clone()).unwrap_or_default();
             self.service.load(LoadRequest { staging, records }).await.map_err(Error::from)
         };
+        let mut moves = UnfinishedMoves::default();
+        let mut without_moves = |keyspace, batch| {
+            moves
+                .extract(KeyspaceId(keyspace), batch)
+                .map_err(|error| Error::malformed("the backup", error))
+        };
         for keyspace in &self.keyspaces {
             let pages = self.reader.dump(keyspace);
-            let loads = pages.map_ok(|page| send(keyspace.id, page.batch.bytes().clone()));
+            let loads = pages.map(|page| {
+                Ok(send(keyspace.id, without_moves(keyspace.id, page?.batch)?.bytes().clone()))
+            });
             loads.try_buffer_unordered(LOADS_AT_ONCE).try_collect::<()>().await?;
         }
         // One call at a time keeps the order; the node spreads each over the partitions.
@@ -299,7 +309,7 @@ format!("eventual keyspace {name} is left as it is, since it has no change feed;
                 continue;
             }
             // A node applies a load in one turn, so a large write is cut. Nobody reads a staging keyspace.
-            for piece in block.batch.split(LOAD_BYTES) {
+            for piece in without_moves(block.keyspace, block.batch)?.split(LOAD_BYTES) {
                 if bytes + piece.bytes().len() > LOAD_BYTES {
                     flush(std::mem::take(&mut merged)).await?;
                     bytes = 0;
@@ -308,7 +318,11 @@ format!("eventual keyspace {name} is left as it is, since it has no change feed;
                 bytes += piece.bytes().len();
             }
         }
-        flush(merged).await
+        flush(merged).await?;
+        for (keyspace, deletion) in moves.deletions() {
+            send(keyspace.0, deletion.bytes().clone()).await?;
+        }
+        Ok(())
     }
 }
 

@@ -244,9 +244,9 @@ async fn newer_format_and_oversized_body_are_rejected() {
     let fixture = Fixture::copy("plain").await;
     let manifest = fixture.path(Name::Manifest);
     let mut content = without_checksum(&manifest);
-    content[8] = 5;
+    content[8] = 6;
     fixture.forge(&manifest, content);
-    assert!(matches!(fixture.verify().await, Err(Error::Unsupported { version: 5, .. })));
+    assert!(matches!(fixture.verify().await, Err(Error::Unsupported { version: 6, .. })));
 
     let bomb = zstd::bulk::compress(&vec![0; 41 << 20], 1).unwrap();
     let mut content = [b"KVBACKUP\x01\0\0\0\0\0", &bomb[..]].concat();

@@ -141,8 +141,7 @@ impl<'a> Db<'_, 'a> {
 
     /// Cluster time, in milliseconds since 1970. It stands still during an operation.
     pub(crate) fn now_ms(&self) -> u64 {
-        let log_ms = self.evaluation.time_ms().max(self.evaluation.wall_ms);
-        log_ms.saturating_sub(self.evaluation.environment.offset.0)
+        self.evaluation.cluster_ms()
     }
 
     /// A uniformly random number below `bound`, or zero.
@@ -329,6 +328,7 @@ impl<'a> Db<'_, 'a> {
 
     /// Some live keys with a prefix that the user may list, from a cursor on, and where to go on.
     pub(crate) fn list(&mut self, from: &Cursor, prefix: &[u8]) -> Result<Listing> {
+        self.evaluation.check_all_unlocked(self.keyspace)?;
         let Evaluation { overlay, store, slots, .. } = &mut *self.evaluation;
         let (keys, next) = overlay.list(*store, self.keyspace, (from, *slots.end()), prefix);
         let mut live = Vec::with_capacity(keys.len());

@@ -112,7 +112,7 @@ impl<'a> Evaluation<'a> {
                 self.key_step(full(key), &step, Position::default(), &mut self.budget())?.existed
             }
             Op::Flush { .. } => {
-                self.flush(keyspace);
+                self.flush(keyspace)?;
                 false
             }
             Op::Load(load) => {
@@ -177,12 +177,14 @@ impl<'a> Evaluation<'a> {
         Ok(())
     }
 
-    pub(crate) fn flush(&mut self, keyspace: KeyspaceId) {
+    pub(crate) fn flush(&mut self, keyspace: KeyspaceId) -> Result<(), CommandError> {
+        self.check_all_unlocked(keyspace)?;
         let stamp = self.version.hlc;
         if self.overlay.count(self.store, keyspace.pages(), self.slots) > 0 {
             self.overlay.flush(keyspace.pages(), self.slots, stamp);
         }
         self.overlay.flush(keyspace, self.slots, stamp);
+        Ok(())
     }
 
     pub(crate) fn budget(&self) -> Budget<'a> {
@@ -199,6 +201,11 @@ impl<'a> Evaluation<'a> {
 
     pub(crate) const fn time_ms(&self) -> u64 {
         self.version.hlc.wall_ms()
+    }
+
+    /// Cluster time, in milliseconds since 1970. It stands still during an operation.
+    pub(crate) fn cluster_ms(&self) -> u64 {
+        self.time_ms().max(self.wall_ms).saturating_sub(self.environment.offset.0)
     }
 
     /// Whether a value has not expired.
@@ -477,6 +484,7 @@ impl<'a> Evaluation<'a> {
         key: &FullKey,
         bytes: bool,
     ) -> Result<Option<Value>, CommandError> {
+        self.check_unlocked(key)?;
         let time_ms = self.time_ms();
         let stored = match bytes {
             true => self.overlay.value(self.store, key, time_ms)?,

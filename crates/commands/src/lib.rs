@@ -26,6 +26,7 @@ mod error_codes;
 mod evaluate;
 mod key_spec;
 mod meter;
+pub mod moves;
 mod notify;
 mod overlay;
 mod plan;

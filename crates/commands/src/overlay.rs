@@ -38,6 +38,8 @@ pub struct Overlay {
     sequence: u64,
     /// The timestamp of the newest write.
     newest: Hlc,
+    /// That of the newest intent of a move, until it is applied.
+    newest_intent: Option<Hlc>,
     effects: BytesMut,
     weight: usize,
     /// Upper bound on the key and value of any of them, in bytes.
@@ -221,6 +223,17 @@ impl Overlay {
             self.writes.retain(|write| write.stamp > applied);
         }
         self.flushes.retain(|flush| flush.stamp > applied);
+        self.newest_intent.take_if(|stamp| *stamp <= applied);
+    }
+
+    /// Notes that the last write is the intent of a move.
+    pub(crate) const fn note_intent(&mut self) {
+        self.newest_intent = Some(self.newest);
+    }
+
+    /// Whether it may hold an intent.
+    pub(crate) const fn has_intents(&self) -> bool {
+        self.newest_intent.is_some()
     }
 
     /// The current state.

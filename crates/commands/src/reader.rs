@@ -13,6 +13,7 @@ use crate::bulk;
 use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::evaluate::{Evaluation, command_version};
+use crate::moves::{LOCKED, is_locked, may_have_intents};
 use crate::overlay::{CorruptValue, FullKey, Overlay};
 use crate::prefetch::Prefetcher;
 use crate::runtime::Environment;
@@ -166,6 +167,9 @@ impl Reader<'_> {
         key: &Bytes,
         want: Want,
     ) -> Result<Outcome<Reply>, ReadError> {
+        if is_locked(self.store, keyspace, self.slots, key) {
+            return Ok(Err(LOCKED));
+        }
         let found = match want {
             Want::Header => Ok(self.store.header(keyspace, slot, key).map(|s| (s, Bytes::new()))),
             Want::Value => self.store.cached_value(keyspace, slot, key),
@@ -202,7 +206,16 @@ impl Reader<'_> {
         let page = self.store.page(keyspace, from, *self.slots.end(), prefix, limit, want);
         let mut items = Vec::with_capacity(page.items.len());
         let mut paged_bytes = 0;
+        let may_meet_locks = may_have_intents(self.store, keyspace, *self.slots.start());
         for (record, stored) in page.items {
+            if may_meet_locks && is_locked(self.store, keyspace, self.slots, &record.key) {
+                let here = Cursor { slot: record.slot, key: record.key };
+                return Ok(if here == *from {
+                    Err(LOCKED)
+                } else {
+                    Ok(Reply::Page(items, Some(here)))
+                });
+            }
             if !self.visible(&stored.header)? {
                 continue;
             }

@@ -30,6 +30,7 @@ pub use self::object::string_encoding;
 pub use self::string::{SetOptions, TimeUnit, time_to_live};
 use crate::args::is;
 use crate::error::ErrorReply;
+use crate::moves;
 use crate::plan::Invocation;
 use crate::spec::{Run, Spec};
 
@@ -52,8 +53,18 @@ const FAMILIES: &[&[Spec]] = &[
 ];
 
 /// Commands that nodes send for their own purposes. Neither clients nor scripts can name them.
-const INTERNAL: &[Spec] =
-    &[string::SET_IF, hash::EXPIRE_FIELDS, transfer::EXPORT, transfer::IMPORT, transfer::REMOVE];
+const INTERNAL: &[Spec] = &[
+    string::SET_IF,
+    hash::EXPIRE_FIELDS,
+    transfer::EXPORT,
+    transfer::IMPORT,
+    transfer::REMOVE,
+    moves::LOCK,
+    moves::READ,
+    moves::DECIDE,
+    moves::UNLOCK,
+    moves::CLOSE,
+];
 
 /// The commands by [`name_key`].
 static INDEX: LazyLock<BTreeMap<(u128, usize), &Spec>> =

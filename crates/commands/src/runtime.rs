@@ -11,6 +11,7 @@ use kvorum_script::Interpreter;
 use crate::cache::Cache;
 use crate::collection::PageSizes;
 use crate::meter::Suspender;
+use crate::moves::MoveRules;
 use crate::time_offset::TimeOffset;
 use crate::time_share::{SLICE, TimeShare};
 
@@ -32,6 +33,8 @@ pub struct Runtime {
     pub page_sizes: PageSizes,
     /// A replica of the partition that is being evaluated is short of space.
     pub is_under_pressure: bool,
+    /// What the moves of keys in that partition depend on.
+    pub moves: MoveRules,
     /// Where scripts are noted that a split would refuse.
     pub cross_slot: CrossSlotLog,
     /// What this node has counted.
@@ -100,6 +103,7 @@ impl Default for Runtime {
             memory: RequestMemory::NONE,
             page_sizes: PageSizes::DEFAULT,
             is_under_pressure: false,
+            moves: MoveRules::default(),
             cross_slot: CrossSlotLog::default(),
             stats: KeyStats::default(),
             caches: BTreeMap::new(),
@@ -167,6 +171,7 @@ impl Runtime {
             page_sizes: self.page_sizes,
             stream_block_entries: self.stream_block_entries,
             is_under_pressure: self.is_under_pressure,
+            moves: self.moves,
             ..Runtime::default()
         }
     }
@@ -174,6 +179,7 @@ impl Runtime {
     /// Keeps the interpreter of a task that has finished.
     pub(crate) fn take_back(&mut self, lent: Runtime) {
         self.stats += lent.stats;
+        self.moves.contended_ms = self.moves.contended_ms.max(lent.moves.contended_ms);
         if lent.interpreter.is_some() && lent.functions_version == self.functions_version {
             self.spare_interpreter = std::mem::replace(&mut self.interpreter, lent.interpreter);
         }

@@ -42,7 +42,7 @@ pub struct TaskPermit {
 
 /// An evaluation in progress. Dropping it discards its overlay.
 pub struct Task {
-    coroutine: Coroutine<Answer, Question, (Finished, Runtime)>,
+    coroutine: Coroutine<Answer, Question, (Finished, Box<Runtime>)>,
     slice: Slice,
     /// Log time as the evaluation sees it.
     time_ms: u64,
@@ -123,8 +123,12 @@ impl Task {
         let read_ahead = ReadAhead::new(keyspace, &op);
         let Evaluation { version, max_bytes, majority, wall_ms, .. } = *evaluation;
         let Environment { offset, woken, .. } = evaluation.environment;
+        // No intent is logged while a write is suspended, and a read takes effect at its beginning.
+        let ignores_locks = !evaluation.may_meet_locks(keyspace);
         let mut overlay = std::mem::take(evaluation.overlay);
-        let mut runtime = evaluation.environment.runtime.lend();
+        // A coroutine takes and returns at most a kilobyte.
+        let mut runtime = Box::new(evaluation.environment.runtime.lend());
+        runtime.moves.ignores_locks = ignores_locks;
         let deletions = evaluation.deletions.clone();
         let slots = evaluation.slots.clone();
         let slice = Slice::new(permit.stopwatch);
@@ -192,7 +196,7 @@ impl Task {
                 }
                 CoroutineResult::Yield(Question::Suspend) => break None,
                 CoroutineResult::Return((finished, lent)) => {
-                    runtime.take_back(lent);
+                    runtime.take_back(*lent);
                     break Some(finished);
                 }
             };

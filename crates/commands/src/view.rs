@@ -112,8 +112,9 @@ impl Store for View<'_> {
         0
     }
 
-    fn next_purgeable(&self, _: KeyspaceId, _: Slot, _: Slot) -> Option<Slot> {
-        None
+    /// Any slot may be.
+    fn next_purgeable(&self, _: KeyspaceId, from: Slot, _: Slot) -> Option<Slot> {
+        Some(from)
     }
 
     fn digest_seed(&self) -> Seed {

@@ -154,14 +154,14 @@ pub fn apply(
             if is_waived && metadata.layout.keyspace_named(name).is_none() => {}
         Command::DropKeyspace(name) => keyspaces::remove(&mut draft, name)?,
         Command::SwapDatabases(one, other, time_ms) => {
-            keyspaces::swap(&mut draft, [*one, *other], *time_ms)?
+            keyspaces::swap(&mut draft, [*one, *other], *time_ms)?;
         }
         Command::Pause(pause) => settings::pause(&mut draft, *pause)?,
         Command::Functions(change) => functions::change(&mut draft, change)?,
         Command::Upgrade => nodes::upgrade(&mut draft, view)?,
         Command::Set { name, value } => settings::set(&mut draft, name, value)?,
         Command::RecordBackup { whole_ms, keyspaces } => {
-            settings::record_backup(&mut draft, *whole_ms, keyspaces)
+            settings::record_backup(&mut draft, *whole_ms, keyspaces);
         }
         Command::Stage(name, spec) => restore::stage(&mut draft, name, spec)?,
         Command::Publish(restore) => {

@@ -1,6 +1,8 @@
 //! Bulk transfer of a strong keyspace's records, for backup and restore.
 
-use crate::{Cursor, Hlc, Slot, WriteBatch};
+use bytes::Bytes;
+
+use crate::{Cursor, Hlc, Slot, Version, WriteBatch};
 
 /// A linearizable read of one page of stored records ([`Op::Dump`](crate::Op::Dump)).
 ///
@@ -33,4 +35,13 @@ pub struct Load {
     /// Puts, deletes and clears of the partition's slots. Of their keyspace it only matters which
     /// companion it is; operations on a history are ignored.
     pub batch: WriteBatch,
+}
+
+/// The key of a record in the companion keyspace that asks the sweep to delete the pages of its slot that
+/// have no owner, and were created up to this version.
+#[must_use]
+pub fn audit_marker(version: Version) -> Bytes {
+    [&[0][..], &version.hlc.0.to_be_bytes(), &version.writer.0.to_be_bytes(), &[0xff]]
+        .concat()
+        .into()
 }

@@ -73,6 +73,8 @@ pub const UNCONFIRMED: Format = Format { name: "unconfirmed change", oldest: 1, 
 pub const REPLICA_LIST: Format = Format { name: "replica list", oldest: 1, current: 1 };
 /// How far the log was durable.
 pub const DURABLE_LSN: Format = Format { name: "durable-LSN file", oldest: 1, current: 1 };
+/// The intent and the receipt of a `MOVE`. Replicated.
+pub const MOVE_RECORD: Format = Format { name: "move record", oldest: 1, current: 1 };
 /// A quarantined record.
 pub const QUARANTINE: Format = Format { name: "quarantine record", oldest: 1, current: 1 };
 
@@ -122,7 +124,7 @@ pub struct UnknownFormat {
 mod tests {
     use super::*;
 
-    const REPLICATED: [Format; 11] = [
+    const REPLICATED: [Format; 12] = [
         RAFT_ENTRY,
         RAFT_SESSIONS,
         RAFT_CLIENTS,
@@ -134,6 +136,7 @@ mod tests {
         UNCONFIRMED,
         FUNCTION_LIBRARY,
         CACHE_POLICY,
+        MOVE_RECORD,
     ];
     const LOCAL: [Format; 12] = [
         CHECKPOINT,
@@ -161,6 +164,7 @@ mod tests {
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (9, 5, &[6, 4, 2, 3, 1, 4, 2, 2, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 4, 2, 4, 1, 4, 2, 2, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]
@@ -169,8 +173,10 @@ mod tests {
         let local = LOCAL.map(|f| f.current);
         let current = (SEGMENT.current, PEER_PROTOCOL, &replicated[..], &local[..]);
         assert_eq!(GENERATIONS.last(), Some(&current), "append a generation and add a fixture");
+        let metadata = REPLICATED.iter().position(|format| *format == METADATA).unwrap();
         for (old, new) in GENERATIONS.iter().zip(&GENERATIONS[1..]) {
-            assert!((old.2, old.3) == (new.2, new.3) || new.0 > old.0, "raise SEGMENT");
+            let is_refused = new.0 > old.0 || new.2.get(metadata) > old.2.get(metadata);
+            assert!((old.2, old.3) == (new.2, new.3) || is_refused, "raise SEGMENT or METADATA");
             assert!(
                 old.2 == new.2 || new.1 > old.1 || old.1 == PEER_PROTOCOL,
                 "raise PEER_PROTOCOL"

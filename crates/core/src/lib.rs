@@ -35,6 +35,7 @@ pub mod limits;
 #[allow(clippy::indexing_slicing, clippy::panic, reason = "only tests use it")]
 pub mod memory_store;
 pub mod mirror;
+pub mod moves;
 mod mutation;
 mod node;
 mod notification;
@@ -54,7 +55,7 @@ mod version;
 
 pub use address::{network_of, with_default_port};
 pub use batch::{BatchOp, BatchOpKind, WriteBatch};
-pub use bulk::{Dump, DumpPage, Load};
+pub use bulk::{Dump, DumpPage, Load, audit_marker};
 pub use cache::{CachePolicy, Eviction, EvictionOrder};
 pub use chunk::{Chunk, ChunkCounts};
 pub use clock::HybridClock;

@@ -76,8 +76,8 @@ pub use guard::{Guard, Proof, Remote};
 pub use incoming::{Connection, ConnectionBudget, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
 pub use kvorum_shard::{
-    Broker, BrokerStats, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX, MAX_SUBSCRIPTIONS, Origin,
-    Subscriber, Topic, TopicKind,
+    Broker, BrokerStats, DELIVERY_TIMEOUT, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX,
+    MAX_SUBSCRIPTIONS, Origin, Subscriber, Topic, TopicKind,
 };
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};

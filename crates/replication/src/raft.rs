@@ -118,6 +118,7 @@ mod solo;
 mod space;
 mod spanning;
 mod split;
+mod stalled_moves;
 mod suspended;
 #[cfg(test)]
 mod tests;

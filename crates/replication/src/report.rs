@@ -1,6 +1,7 @@
 //! Replica events for the operator.
 
 use bytes::Bytes;
+use kvorum_core::moves::MoveIntent;
 use kvorum_core::{Chunk, ChunkCounts, Hlc, KeyspaceId, NodeId, Slot, Version};
 
 use crate::WriteKind;
@@ -10,6 +11,13 @@ use crate::WriteKind;
 pub enum Report {
     /// A Raft replica has stopped, because a commit exceeds what its `segment_size` allows.
     Halted,
+    /// A leader has found a `MOVE` whose driver has gone. The shard finishes it.
+    StalledMove {
+        /// The locked key.
+        key: Bytes,
+        /// Its intent.
+        intent: MoveIntent,
+    },
     /// A leader is about to propose a flush that a script has run. The client's node learns of it only
     /// from the reply.
     ScriptFlush {

@@ -53,7 +53,7 @@ pub(crate) struct Blocked {
     /// [`Unblock::Gone`] outlasts the command.
     unblock: Option<Unblock>,
     /// The keyspace that a swap has given its database.
-    pub(crate) swapped_to: Option<KeyspaceId>,
+    pub(crate) swapped_to: Option<(KeyspaceId, u64)>,
 }
 
 impl Blocked {
@@ -233,8 +233,13 @@ impl Blocking {
             }
         };
         calls.principal.renew();
-        if let Some(keyspace) = calls.blocked.swapped_to.take() {
-            self.aim.keyspace = keyspace;
+        if let Some(swapped) = calls.blocked.swapped_to.take() {
+            (self.aim.keyspace, self.aim.layout_version) = swapped;
+            // The node cancels every later round of a waiter that it has unblocked.
+            self.waiter.number = calls.node().next_waiter();
+            if let Some((waiter, _)) = &mut calls.blocked.running {
+                *waiter = self.waiter;
+            }
             calls.blocked.unblock.take_if(|reason| *reason == Unblock::Swapped);
             pause = Duration::ZERO;
         }

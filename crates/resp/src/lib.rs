@@ -58,6 +58,7 @@ mod latency;
 mod memory;
 mod meters;
 mod monitor;
+mod move_key;
 mod pause;
 mod pushes;
 mod role;

@@ -1,8 +1,8 @@
 //! The SUBSCRIBE and PUBLISH families, and PUBSUB. Channels are cluster-wide.
 
 use bytes::Bytes;
-use kvorum_core::{CHANNELS, Error, Executed, Publication, Verbs, glob};
-use kvorum_node::{MAX_CHANNEL, MAX_SUBSCRIPTIONS, Topic, TopicKind};
+use kvorum_core::{CHANNELS, Error, Executed, Mono, Publication, Verbs, glob};
+use kvorum_node::{DELIVERY_TIMEOUT, MAX_CHANNEL, MAX_SUBSCRIPTIONS, NodeView, Topic, TopicKind};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -18,8 +18,39 @@ use crate::table::Command;
 /// Whether a command must not start before the earlier ones have replied, because messages would
 /// get out of order.
 pub(crate) fn must_wait(command: &Command, client: &Client) -> bool {
-    let may_publish = || command.name == "exec" || command.is_script();
-    command.changes_subscriptions || (client.subscriptions.is_publishing() && may_publish())
+    command.changes_subscriptions || (client.subscriptions.is_publishing() && may_publish(command))
+}
+
+fn may_publish(command: &Command) -> bool {
+    command.name == "exec" || command.is_script()
+}
+
+/// The state of the messages that a connection has sent with PUBLISH.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Sent {
+    #[default]
+    Delivered,
+    InFlight,
+    /// With the broker's mark, and the end of the wait for it.
+    Awaited(u64, Mono),
+}
+
+/// Whether a script or transaction must wait for the connection's earlier messages. Its own leave from
+/// the leader, and could overtake them.
+pub(crate) fn awaits_delivery(command: &Command, client: &mut Client, node: &dyn NodeView) -> bool {
+    let sent = &mut client.subscriptions.sent;
+    if matches!(sent, Sent::Delivered) || !may_publish(command) {
+        return false;
+    }
+    let Some(broker) = node.broker() else { return false };
+    let now = node.now().mono;
+    let (mark, deadline) = match *sent {
+        Sent::Awaited(mark, deadline) => (mark, deadline),
+        Sent::Delivered | Sent::InFlight => (broker.ask_for_delivery(), now + DELIVERY_TIMEOUT),
+    };
+    let waits = now < deadline && !broker.has_delivered(mark);
+    *sent = if waits { Sent::Awaited(mark, deadline) } else { Sent::Delivered };
+    waits
 }
 
 /// Whether replies could be mistaken for messages, which restricts the connection.
@@ -134,6 +165,9 @@ pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
         let receivers =
             finish.server.time_budget.charge(finish.node, || sender.publish(&publication));
         finish.out.count(receivers);
+        if receivers > 0 {
+            finish.client.subscriptions.sent = Sent::InFlight;
+        }
         drop(pending);
     };
     Ok(if broker.is_busy() { when_confirmed(call, &broker, send) } else { in_turn(send) })

@@ -24,6 +24,8 @@ pub(crate) struct Subscriptions {
     checked: Option<u64>,
     /// Each PUBLISH that waits for earlier commands holds a clone.
     publishing: Rc<()>,
+    /// What is known of the delivery of the messages that it has published.
+    pub(crate) sent: crate::pubsub::Sent,
     /// Found while unsubscribing, and reported by the next delivery.
     eviction: Option<Eviction>,
 }

@@ -273,7 +273,7 @@ fn replies_keep_order_despite_reordered_completions() {
     let replies = talk(&world, sent.as_bytes());
     let unknown = "-ERR unknown command \\'FOO\\', with args beginning with: \\r\\n";
     let expected = format!(
-        "+OK\\r\\n$1\\r\\n1\\r\\n+PONG\\r\\n:1\\r\\n*2\\r\\n$-1\\r\\n$-1\\r\\n{unknown}$-1\\r\\n:2\\r\\n"
+        "+OK\\r\\n$1\\r\\n1\\r\\n+PONG\\r\\n:1\\r\\n*2\\r\\n$-1\\r\\n$-1\\r\\n{unknown}$-1\\r\\n:1\\r\\n"
     );
     assert_eq!(replies, expected);
 }

@@ -1,10 +1,8 @@
 //! MOVE, COPY and SWAPDB between databases, which are different Raft groups.
 //!
-//! A move reads the key, stores the copy, and deletes the source if it is unchanged. If it has changed,
-//! the move takes its copy back and starts again.
-//!
-//! **Invariant:** a key is deleted from its source only after that very version is durable in the
-//! destination. A failure may leave it in both databases, but never in neither.
+//! A move is [atomic](crate::move_key) once all nodes have feature level 6. Before that it works like a
+//! copy, and then deletes the source if it is unchanged. If it has changed, it takes its copy back and
+//! starts again. A failure may then leave the key in both databases, but never in neither.
 
 use bytes::Bytes;
 use kvorum_commands::transfer::{self, Exported};
@@ -102,6 +100,7 @@ fn start(call: &mut Call<'_, '_>, [from, to]: [Bytes; 2], number: u16, kind: Kin
     {
         return Err(Error::NotStrong("MOVE or COPY between databases").into());
     }
+    let is_atomic = node.cluster().is_none_or(|cluster| cluster.metadata.has_new_formats());
     // A stale read could miss the key.
     let source = Target { read: Some(kvorum_core::Consistency::Lease), ..call.client.aim(node) };
     let keyspace = Selection::Number(number).resolve(Some(&layout)).ok_or_else(layout_unknown)?;
@@ -111,8 +110,11 @@ fn start(call: &mut Call<'_, '_>, [from, to]: [Bytes; 2], number: u16, kind: Kin
             permissions.check_key(name, &from, Verbs::READ | Verbs::WRITE | Verbs::DELETE)
         })?;
     }
-    call.calls.submit(source, Op::Txn(transfer::export(&from)?), 0);
     let destination = Target { keyspace, ..source };
+    if kind == Kind::Move && is_atomic {
+        return Ok(crate::move_key::start(&mut call.calls, from, [source, destination], number));
+    }
+    call.calls.submit(source, Op::Txn(transfer::export(&from)?), 0);
     Ok(Step::Barrier(Box::new(Transfer {
         kind,
         source,

@@ -9,6 +9,7 @@
 //! **Invariant:** a subscriber that has missed a message of a process gets no later one.
 
 mod backlog;
+mod committed;
 mod epochs;
 mod interest;
 mod mesh;
@@ -30,6 +31,8 @@ use kvorum_core::{Mono, NodeId, Now, Publication, limits};
 
 #[cfg(test)]
 pub(crate) use self::backlog::RESEND_TIMEOUT;
+pub use self::committed::DELIVERY_TIMEOUT;
+pub(crate) use self::committed::MessageId;
 use self::interest::Interest;
 use self::mesh::Mesh;
 #[cfg(test)]
@@ -93,6 +96,7 @@ struct State {
     scripts: Scripts,
     mesh: Mesh,
     sources: Sources,
+    delivered: committed::Delivered,
     confirmations: VecDeque<Confirmation>,
     /// The version of the last confirmation that has ended.
     confirmed: u64,
@@ -100,6 +104,17 @@ struct State {
 }
 
 impl State {
+    /// Returns the number of subscribers on this process and on the others.
+    fn publish(&mut self, id: Option<MessageId>, publication: &Publication) -> (u64, u64) {
+        if publication.channel.len() > MAX_CHANNEL {
+            return (0, 0);
+        }
+        self.published += 1;
+        let is_new = self.delivered.admit(id);
+        let here = if is_new { self.subscribers.deliver(publication, None, None) } else { 0 };
+        (here, self.mesh.publish(id, publication))
+    }
+
     fn announce(&mut self, topic: &Topic, count: u32, begun: bool) {
         self.interest.count(topic, begun);
         self.mesh.broadcast(&StreamItem::Count { topic: topic.detached(), count });
@@ -155,19 +170,27 @@ impl Broker {
 
     /// Sends a message to its subscribers in the whole cluster, and returns their number.
     pub fn publish(&self, publication: &Publication) -> u64 {
-        self.publish_all(&[publication])
+        let (here, elsewhere) = self.lock().publish(None, publication);
+        here + elsewhere
     }
 
-    /// The same for the messages of a script or transaction, between which no other may come.
-    pub(crate) fn publish_all(&self, publications: &[&Publication]) -> u64 {
+    /// The same for the messages of a script or transaction, between which no other may come. Returns
+    /// whether another process has a subscriber.
+    pub(crate) fn publish_committed(&self, messages: &[(Option<MessageId>, Publication)]) -> bool {
         let state = &mut *self.lock();
-        let mut receivers = 0;
-        for publication in publications.iter().filter(|one| one.channel.len() <= MAX_CHANNEL) {
-            state.published += 1;
-            receivers += state.subscribers.deliver(publication, None, None)
-                + state.mesh.publish(publication);
-        }
-        receivers
+        messages.iter().map(|(id, publication)| state.publish(*id, publication).1).sum::<u64>() > 0
+    }
+
+    /// Asks the peers to acknowledge the messages so far. Returns the mark for [`Broker::has_delivered`].
+    #[must_use]
+    pub fn ask_for_delivery(&self) -> u64 {
+        self.lock().mesh.next_version()
+    }
+
+    /// Whether the messages before a mark are in the mailboxes of their subscribers.
+    #[must_use]
+    pub fn has_delivered(&self, mark: u64) -> bool {
+        self.lock().mesh.has_delivered(mark)
     }
 
     /// What [`Broker::publish`] would return.
@@ -338,12 +361,13 @@ impl Broker {
             StreamItem::Publish(publication) => {
                 state.subscribers.deliver(&publication, None, None);
             }
-            StreamItem::Numbered { sequence, publication, .. } => {
+            StreamItem::Numbered { sequence, id, publication, .. } => {
                 let Some(source) = state.mesh.source(path) else { return };
                 let order = state.sources.on_message(source, sequence);
                 state.disconnect_after(order);
-                if order != Order::Repeated {
-                    state.subscribers.deliver(&publication, None, Some(source));
+                if order != Order::Repeated && state.delivered.admit(id) {
+                    // If a leader is lost, the next one publishes what its clients were not told of.
+                    state.subscribers.deliver(&publication, None, id.is_none().then_some(source));
                 }
             }
             StreamItem::Next { sequence, is_last, .. } => {

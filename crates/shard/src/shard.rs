@@ -10,8 +10,10 @@ mod control_plane;
 mod effects;
 mod parking;
 mod peers;
+mod publishing;
 mod reconfigure;
 mod routing;
+mod stalled_moves;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -76,6 +78,8 @@ pub struct Shard {
     /// What groups are to be told by this node itself, before the step ends.
     local: VecDeque<(usize, Input)>,
     rounds: Rounds,
+    stalled_moves: stalled_moves::StalledMoves,
+    undelivered: publishing::Undelivered,
     broker: Broker,
     outbox: Outbox,
     /// Lists that are empty between steps and only keep their memory.
@@ -163,6 +167,8 @@ impl Shard {
             parked: ParkedInputs::default(),
             may_park: true,
             is_unparking: false,
+            stalled_moves: stalled_moves::StalledMoves::new(),
+            undelivered: publishing::Undelivered::default(),
             pace,
             local: VecDeque::new(),
             rounds,
@@ -333,6 +339,7 @@ impl Shard {
         self.sync_clock(turn);
         self.tell_locally(turn);
         self.end_turn_of_groups(turn);
+        self.release_delivered(turn);
         self.run_broker(turn);
         for ticket in self.links.send_fragments(turn.out) {
             self.route(turn, |router, ctx| router.note_progress(ticket, ctx));
@@ -357,6 +364,7 @@ impl Shard {
             self.control.as_ref().map(|control| control.deadline()),
             self.time.next_deadline(),
             self.broker.next_deadline(),
+            self.undelivered.deadline(),
             self.has_unfinished_turn().then_some(Mono(0)),
         ];
         deadlines.into_iter().flatten().min()

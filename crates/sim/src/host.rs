@@ -67,6 +67,8 @@ pub struct Host {
     pub retired: bool,
     /// The metadata that the running process has adopted.
     pub metadata: Option<Arc<Metadata>>,
+    /// The marker that permits a bootstrap. The first node that serves here deletes it.
+    pub(crate) has_marker: bool,
     cache: Cache,
     rng: Rng,
 }
@@ -117,6 +119,7 @@ impl Host {
             unfit: false,
             retired: false,
             metadata: None,
+            has_marker: true,
             cache: settings.cache,
             rng,
         }

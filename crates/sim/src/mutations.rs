@@ -16,6 +16,8 @@ pub enum Mutation {
     Shard(kvorum_shard::Mutation),
     /// One of the Redis sessions'.
     Resp(kvorum_resp::Mutation),
+    /// The permission to bootstrap outlasts its use, and the disk.
+    KeepBootstrapMarker,
 }
 
 const OVERTAKE: Mutation = Mutation::Resp(kvorum_resp::Mutation::OvertakeLongCommands);
@@ -28,11 +30,11 @@ impl Mutation {
         let leaderless = kvorum_replication::leaderless::Mutation::ALL.into_iter();
         let raft = kvorum_replication::raft::Mutation::ALL.into_iter().map(Mutation::Raft);
         let shard = kvorum_shard::Mutation::ALL.into_iter().map(Mutation::Shard);
-        storage
-            .chain(leaderless.map(Mutation::Leaderless))
-            .chain(raft)
-            .chain(shard)
-            .chain([OVERTAKE, KEEP_CACHES])
+        storage.chain(leaderless.map(Mutation::Leaderless)).chain(raft).chain(shard).chain([
+            OVERTAKE,
+            KEEP_CACHES,
+            Mutation::KeepBootstrapMarker,
+        ])
     }
 
     /// The mutations that must show in whole clusters under faults, each with the properties that
@@ -100,6 +102,7 @@ impl Mutation {
             Mutation::Resp(mutation) => format!("{mutation:?}"),
             Mutation::Shard(mutation) => format!("{mutation:?}"),
             Mutation::Raft(mutation) => format!("{mutation:?}"),
+            Mutation::KeepBootstrapMarker => format!("{self:?}"),
         }
     }
 
@@ -124,6 +127,7 @@ impl Settings {
             Some(Mutation::Raft(mutation)) => self.shard.raft_mutation = Some(mutation),
             Some(Mutation::Shard(mutation)) => self.shard.mutation = Some(mutation),
             Some(Mutation::Resp(mutation)) => self.resp_mutation = Some(mutation),
+            Some(Mutation::KeepBootstrapMarker) => self.keeps_marker = true,
             None => {}
         }
     }

@@ -66,8 +66,6 @@ pub struct Node {
     bootstrap: BootstrapState,
     /// The cluster of its list of peers; `None` if it is configured to join.
     proposal: Option<Layout>,
-    /// Its disk has the marker that permits a bootstrap.
-    pub(crate) may_bootstrap: bool,
     /// The nodes whose first Hello has been answered or has failed.
     asked: BTreeSet<NodeId>,
     /// The inputs of the next turn other than frames and requests.
@@ -112,7 +110,6 @@ impl Node {
             news: 0,
             bootstrap,
             proposal,
-            may_bootstrap: false,
             asked: BTreeSet::new(),
             inbox: Vec::new(),
             reads_done: Vec::new(),
@@ -249,9 +246,9 @@ impl Node {
     ///
     /// # Errors
     /// The node is refused for good: no schedule of faults may lead to that.
-    pub fn advance(&mut self, now: Now) -> Result<(), Refusal> {
+    pub fn advance(&mut self, now: Now, may_bootstrap: bool) -> Result<(), Refusal> {
         if let Some(proposal) = &self.proposal {
-            self.bootstrap.propose(proposal, self.may_bootstrap, now.mono)?;
+            self.bootstrap.propose(proposal, may_bootstrap, now.mono)?;
         }
         let me = self.bootstrap.candidate().node;
         let members = self.bootstrap.core().map(Bootstrap::nodes).unwrap_or_default();

@@ -173,7 +173,7 @@ impl World {
     }
 
     /// A member that responds, if there is one.
-    fn any_server(&mut self) -> usize {
+    pub(crate) fn any_server(&mut self) -> usize {
         let serving = self.members().filter(|host| !host.paused && host.shard().is_some());
         let hosts: Vec<_> = serving.map(|host| self.host_of(host.id)).collect();
         self.operator.rng.pick(&hosts).copied().unwrap_or(usize::MAX)

@@ -71,6 +71,9 @@ pub enum Property {
     /// S10: A value that a client has cached under `CLIENT TRACKING` is invalidated within five
     /// seconds of an acknowledged overwrite, not counting the time for which its node is paused.
     CachesAreInvalidated,
+    /// S11: A key that moves between two keyspaces is never seen in both or in neither, stays if its move
+    /// was not executed, and is unlocked 30 s after the last fault.
+    MovesAreAtomic,
     /// W1: Between its start and its cursor, a watcher gets exactly the committed changes of each
     /// slot, in order and in whole entries. A current position covers every acknowledged write.
     FeedIsExact,
@@ -84,6 +87,8 @@ pub enum Property {
     /// W4: A dump, with its tail replayed up to the final positions, equals the committed state at
     /// those positions, pages of collections included.
     BackupIsExact,
+    /// W5: A restore of all keyspaces up to any one time has each moving key in exactly one.
+    CutsAreConsistent,
     /// T1: Values expire neither early nor late by true time. In random runs E6 reports this for
     /// eventual keyspaces.
     ExpiryFollowsTrueTime,
@@ -114,11 +119,13 @@ pub enum Property {
     /// C3: Once a drop or a replacing restore has returned, no member acknowledges a quorum write
     /// to the old keyspace, or answers a quorum, lease or follower read.
     DiscardedIsFenced,
+    /// C4: A node that has lost its disk never creates another cluster.
+    BootstrapsOnce,
 }
 
 impl Property {
     /// Every property.
-    pub const ALL: [Property; 35] = [
+    pub const ALL: [Property; 38] = [
         Property::DurableIsRecovered,
         Property::NoAcknowledgedWriteLost,
         Property::ReplicasConverge,
@@ -140,10 +147,12 @@ impl Property {
         Property::PagesHaveOwners,
         Property::RespRepliesMatch,
         Property::CachesAreInvalidated,
+        Property::MovesAreAtomic,
         Property::FeedIsExact,
         Property::ReadersCatchUp,
         Property::CompactedIsJustified,
         Property::BackupIsExact,
+        Property::CutsAreConsistent,
         Property::ExpiryFollowsTrueTime,
         Property::AvailableDuringFault,
         Property::LeadershipIsStable,
@@ -154,6 +163,7 @@ impl Property {
         Property::ClusterSettles,
         Property::MetadataIsConsistent,
         Property::DiscardedIsFenced,
+        Property::BootstrapsOnce,
     ];
 
     /// Its number.
@@ -181,10 +191,12 @@ impl Property {
             Property::PagesHaveOwners => "S8",
             Property::RespRepliesMatch => "S9",
             Property::CachesAreInvalidated => "S10",
+            Property::MovesAreAtomic => "S11",
             Property::FeedIsExact => "W1",
             Property::ReadersCatchUp => "W2",
             Property::CompactedIsJustified => "W3",
             Property::BackupIsExact => "W4",
+            Property::CutsAreConsistent => "W5",
             Property::ExpiryFollowsTrueTime => "T1",
             Property::AvailableDuringFault => "A1",
             Property::LeadershipIsStable => "A2",
@@ -195,6 +207,7 @@ impl Property {
             Property::ClusterSettles => "C1",
             Property::MetadataIsConsistent => "C2",
             Property::DiscardedIsFenced => "C3",
+            Property::BootstrapsOnce => "C4",
         }
     }
 }
@@ -223,10 +236,12 @@ impl fmt::Display for Property {
             Property::PagesHaveOwners => "no page is orphaned or missing",
             Property::RespRepliesMatch => "Redis commands reply as if run in order",
             Property::CachesAreInvalidated => "client-side caches keep no stale value",
+            Property::MovesAreAtomic => "a moving key is in one keyspace",
             Property::FeedIsExact => "watchers see the committed changes",
             Property::ReadersCatchUp => "watchers and backups finish after healing",
             Property::CompactedIsJustified => "the history is kept",
             Property::BackupIsExact => "a backup restores the committed state",
+            Property::CutsAreConsistent => "a backup is one moment of all keyspaces",
             Property::ExpiryFollowsTrueTime => "expiry follows true time",
             Property::AvailableDuringFault => "requests succeed during a partial fault",
             Property::LeadershipIsStable => "leadership is stable",
@@ -237,6 +252,7 @@ impl fmt::Display for Property {
             Property::ClusterSettles => "the cluster settles",
             Property::MetadataIsConsistent => "metadata is consistent",
             Property::DiscardedIsFenced => "a dropped or replaced keyspace is not served",
+            Property::BootstrapsOnce => "a cluster is created once",
         };
         write!(f, "{} {text}", self.number())
     }

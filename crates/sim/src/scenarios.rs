@@ -11,6 +11,7 @@ mod feed;
 mod layouts;
 mod local_quorums;
 mod majority;
+mod moves;
 mod network;
 mod power_cuts;
 mod regions;
@@ -183,6 +184,12 @@ pub enum Scenario {
     FeedCompacted,
     /// The node of a tracking client is cut off.
     CutOffCache,
+    /// Keys move between two keyspaces under random faults, while those are split.
+    MovesUnderFaults,
+    /// Keys move between two keyspaces whose leaders' clocks differ.
+    MovesWithSkew,
+    /// The node that has created the cluster starts on an empty disk, out of the others' reach.
+    WipedFounder,
 }
 
 /// Each scenario with a mutation that it catches, and the properties that are then violated.
@@ -255,6 +262,17 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
     (Scenario::FeedAfterSnapshot, Mutation::Raft(Raft::SnapshotOmitsHistoryEffects), &[W1]),
     (Scenario::FeedAfterSplits, Mutation::Raft(Raft::FeedIgnoresSplit), &[W3]),
     (Scenario::FeedCompacted, Mutation::Raft(Raft::IgnoresHistoryFloor), &[W1, W4]),
+    (
+        Scenario::MovesUnderFaults,
+        Mutation::Raft(Raft::AbandonStalledMoves),
+        &[Property::MovesAreAtomic],
+    ),
+    (
+        Scenario::MovesWithSkew,
+        Mutation::Raft(Raft::IgnoreOrderOfMove),
+        &[Property::CutsAreConsistent],
+    ),
+    (Scenario::WipedFounder, Mutation::KeepBootstrapMarker, &[Property::BootstrapsOnce]),
 ];
 
 impl Scenario {
@@ -272,7 +290,11 @@ impl Scenario {
         (settings.nodes, settings.replicas, settings.strong.replicas) = (3, 3, 3);
         (settings.clients, settings.keys, settings.partitions) = (0, 2, 2);
         settings.cache = Cache::Protected;
+        let faults = settings.faults;
         settings.disable_faults();
+        if self == Scenario::MovesUnderFaults {
+            moves::inject(&mut settings, faults);
+        }
         (settings.strong.clients, settings.strong.objects) = (0, 0);
         settings.strong.partitions = if seed % 2 == 1 { 1 } else { 8 };
         self.configure(&mut settings);
@@ -306,7 +328,9 @@ impl Scenario {
             Scenario::PowerCutAtFree => power_cuts::configure(settings, 16 << 10),
             Scenario::NoMetadataQuorum => scaling::configure(settings, 5, 16),
             Scenario::OnlineChanges => scaling::configure(settings, 3, 1),
-            Scenario::OneToThree => scaling::configure(settings, 1, settings.strong.partitions),
+            Scenario::OneToThree | Scenario::WipedFounder => {
+                scaling::configure(settings, 1, settings.strong.partitions);
+            }
             Scenario::RefusedDrop | Scenario::SealedDrop | Scenario::MissedSwap => {
                 seals::configure(settings);
             }
@@ -417,6 +441,9 @@ impl Scenario {
             Scenario::FeedAfterSplits => feed::after_splits,
             Scenario::FeedCompacted => feed::compacted,
             Scenario::CutOffCache => feed::cut_off_cache,
+            Scenario::MovesUnderFaults => moves::under_faults,
+            Scenario::MovesWithSkew => moves::with_skew,
+            Scenario::WipedFounder => scaling::wiped_founder,
         };
         if world.settings.scripted {
             // The first elections, moves and leadership transfers.

@@ -50,6 +50,8 @@ pub struct Settings {
     pub resp_client: bool,
     /// A deliberate fault of its sessions.
     pub resp_mutation: Option<kvorum_resp::Mutation>,
+    /// A deliberate fault: the permission to bootstrap is never withdrawn.
+    pub keeps_marker: bool,
     /// Which kinds of faults may happen.
     pub faults: Faults,
     /// Which changes the operator makes.
@@ -239,6 +241,7 @@ impl Settings {
             feed: Feed { readers: true, gateway: Rng::new(seed ^ 0x6761_7465).permille(300) },
             resp_client: false,
             resp_mutation: None,
+            keeps_marker: false,
             page_cache_blocks: None,
             index_on_disk: false,
             faults,

@@ -139,7 +139,7 @@ pub struct World {
     pub(crate) tracking: TrackingClient,
     pub(crate) readers: Readers,
     pub(crate) gateway: Option<Gateway>,
-    journal: Rc<RefCell<Journal>>,
+    pub(crate) journal: Rc<RefCell<Journal>>,
     pub(crate) calls: Calls,
     pub(crate) rng: Rng,
     pub(crate) nemesis: Nemesis,
@@ -493,7 +493,7 @@ impl World {
     }
 
     /// Ends all faults.
-    fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.network.heal();
         let now = self.now;
         for host in 0..self.hosts.len() {

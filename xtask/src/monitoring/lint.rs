@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn every_metric_in_the_source_has_help_text() {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
-        let text = ["node", "server", "resp", "auth"]
+        let text = ["node", "api", "server", "resp", "auth"]
             .map(|name| source(&crates.join(name).join("src")))
             .concat();
         let names = |call: &str| -> BTreeSet<&str> {

@@ -19,7 +19,7 @@ const ALLOWED: &[Row] = &[
     ("kvorum-replication", &["kvorum-core", "kvorum-commands"]),
     ("kvorum-cluster", &["kvorum-core", "kvorum-control"]),
     ("kvorum-proto", &["kvorum-core"]),
-    ("kvorum-shard", &["kvorum-core", "kvorum-control", "kvorum-replication"]),
+    ("kvorum-shard", &["kvorum-core", "kvorum-commands", "kvorum-control", "kvorum-replication"]),
     (
         "kvorum-driver",
         &[

@@ -60,6 +60,14 @@ impl Data {
 }
 
 impl Backups<'_> {
+    /// The settings and function libraries that a backup holds.
+    pub fn saved_settings(metadata: &Metadata) -> impl Iterator<Item = (&String, &String)> {
+        metadata.settings.iter().filter(|(name, value)| {
+            name.starts_with(kvorum_core::FunctionLibrary::SETTING)
+                || is_cluster_setting(name, value)
+        })
+    }
+
     /// Reads the metadata linearizably.
     ///
     /// # Errors

@@ -109,7 +109,7 @@ fn describe(command: &str, usage: &CrossSlotUsage, may_see: impl Fn(&[u8]) -> bo
         .clients
         .iter()
         .take(MAX_CLIENTS)
-        .map(|client| escape::text(client.as_bytes()).to_string())
+        .map(|client| escape::text(client.as_bytes()))
         .collect();
     if !clients.is_empty() {
         text += &format!(", from {}", clients.join(", "));

@@ -1,7 +1,6 @@
 //! `kvorum.v1.Backup`.
 
 use kvorum_control::Metadata;
-use kvorum_resp::is_cluster_setting;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -21,6 +20,7 @@ use super::RpcResult;
 use super::caller::Gate;
 use super::keyspace::settings;
 use super::status::refuse;
+use crate::data::Backups;
 use crate::data::{BackupUsers, Catalog, RedisState};
 
 /// The longest request: the largest log entry, after a full batch of others.
@@ -248,10 +248,7 @@ fn catalog(
 fn catalog_checksum(metadata: &Metadata) -> u64 {
     let mut hasher = DefaultHasher::new();
     metadata.access.hash(&mut hasher);
-    let is_saved = |(name, value): &(&String, &String)| {
-        name.starts_with(FunctionLibrary::SETTING) || is_cluster_setting(name, value)
-    };
-    metadata.settings.iter().filter(is_saved).for_each(|setting| setting.hash(&mut hasher));
+    Backups::saved_settings(metadata).for_each(|setting| setting.hash(&mut hasher));
     for keyspace in metadata.layout.keyspaces().iter().filter(|one| !one.is_staging()) {
         let mut definition = definition(
             &metadata.layout,

@@ -61,7 +61,7 @@ impl Page {
         let data = Data::new(Arc::clone(&memory) as Arc<_>, compat_keyspace);
         let data = data.limited_by(authenticator);
         let metrics = Metrics::of_process().unwrap();
-        let data = data.with_redis(kvorum_resp::CommandRunner::new(0, authenticator.clone()));
+        let data = data.with_redis(crate::data::CommandRunner::new(0, authenticator.clone()));
         let watches = Watches::new(data.clone(), authenticator.clone());
         Page { memory, http: Http::new(data, authenticator.clone(), metrics, watches, more_routes) }
     }

@@ -201,7 +201,7 @@ async fn a_transaction_compares_and_then_writes() {
         { "op": "get", "key": "{t}a" },
         { "op": "delete", "key": "{t}a" },
     ]);
-    let refused = page.json("POST", uri, &json!({ "then": word })).await.json();
+    let refused = page.json("POST", uri, &json!({ "then": word, "atomic": false })).await.json();
     assert_eq!(refused["results"][1]["error"]["executed"], "no");
     assert_eq!(refused["results"][2]["was_live"], true);
     assert_eq!(refused["results"][3]["expires_at_ms"], WALL_MS + 5000);

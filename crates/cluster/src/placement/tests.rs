@@ -140,7 +140,7 @@ fn default_is_unsharded_at_every_size_unless_overridden() {
         (5, Some(5), None, 1),
         (3, Some(2), None, 1),
         (4, None, None, 1),
-        (50, None, None, 1),
+        (6, None, None, 1),
         (5, None, Some(16), 16),
         (1, None, Some(256), 256),
     ] {

@@ -170,10 +170,7 @@ fn discard(
             pages.id().key(GARBAGE, &[])
         }
         Some(_) => return,
-        None => {
-            let stamp = version.hlc.0.to_be_bytes();
-            [GARBAGE, &stamp, &version.writer.0.to_be_bytes(), &[0xff]].concat().into()
-        }
+        None => kvorum_core::audit_marker(version),
     };
     overlay.put((key.0.pages(), key.1, name), marker, Intent::Delete);
 }

@@ -105,7 +105,7 @@ fn flushdb(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         _ => return syntax(),
     }
     db.work(usize::MAX)?;
-    db.evaluation.flush(db.keyspace);
+    db.evaluation.flush(db.keyspace)?;
     db.evaluation.overlay.add_weight(FLUSH_WEIGHT);
     Ok(Frame::OK)
 }

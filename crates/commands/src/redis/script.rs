@@ -203,7 +203,10 @@ impl Caller<'_, '_, '_> {
 
     fn execute(&mut self, Plan { mut txn, render }: Plan) -> Result<Frame> {
         let db = &mut *self.db;
-        if db.slot.is_some() {
+        let home = db.budget.script_home.take();
+        let is_watched = home.is_some();
+        db.budget.script_home.set(home);
+        if db.slot.is_some() || is_watched {
             keys(&txn).try_for_each(|key| db.locate(key).map(drop))?;
         }
         if txn.command().is_some()

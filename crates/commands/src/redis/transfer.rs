@@ -103,21 +103,38 @@ fn transaction(
 }
 
 fn run_export(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    let Some((header, payload)) = db.header(args.at(1))?.zip(serialize(db, args.at(1))?) else {
-        return Ok(Frame::Null);
-    };
-    let expire_ms = header.expire_ms.saturating_sub(db.evaluation.environment.offset.0);
-    Ok(Frame::Array(vec![Frame::Bulk(payload), Frame::count(expire_ms)]))
+    Ok(export_value(db, args.at(1))?.map_or(Frame::Null, |parts| Frame::Array(parts.into())))
 }
 
 fn run_import(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let event =
         NotifyEvent::named(&String::from_utf8_lossy(args.at(4))).ok_or_else(ErrorReply::syntax)?;
-    deserialize(db, args.at(1), args.at(2), args.integer(3)?.unsigned_abs(), event)
-        .map(|()| Frame::OK)
+    import_value(db, args.at(1), args.at(2), args.integer(3)?, event).map(|()| Frame::OK)
 }
 
 fn run_remove(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    store(db, args.at(1), Action::Delete)?;
-    db.relabel(NotifyEvent::MoveFrom).map(|()| Frame::OK)
+    delete_moved(db, args.at(1)).map(|()| Frame::OK)
+}
+
+/// The payload of a key, and its expiry in cluster time.
+pub(crate) fn export_value(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Option<[Frame; 2]>> {
+    let Some((header, payload)) = db.header(key)?.zip(serialize(db, key)?) else { return Ok(None) };
+    let expire_ms = header.expire_ms.saturating_sub(db.evaluation.environment.offset.0);
+    Ok(Some([Frame::Bulk(payload), Frame::count(expire_ms)]))
+}
+
+/// Stores what [`export_value`] has returned.
+pub(crate) fn import_value(
+    db: &mut Db<'_, '_>,
+    key: &Bytes,
+    payload: &[u8],
+    expire_ms: i64,
+    event: NotifyEvent,
+) -> Result<()> {
+    deserialize(db, key, payload, expire_ms.unsigned_abs(), event)
+}
+
+pub(crate) fn delete_moved(db: &mut Db<'_, '_>, key: &Bytes) -> Result<()> {
+    store(db, key, Action::Delete)?;
+    db.relabel(NotifyEvent::MoveFrom)
 }

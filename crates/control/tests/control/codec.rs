@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, bootstrap, id};
 fn genesis_and_its_encoding_are_stable() {
     let encoded: Vec<Bytes> =
         (1..=8).map(|nodes| Metadata::genesis(&bootstrap(nodes, 16)).encode()).collect();
-    assert_eq!(xxh3_64(&encoded.concat()), 83_260_536_851_070_876);
+    assert_eq!(xxh3_64(&encoded.concat()), 5_808_547_437_896_176_572);
 }
 
 #[test]

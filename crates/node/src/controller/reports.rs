@@ -256,7 +256,8 @@ impl Reports {
                  too large for its segment_size. No data is lost; restart with the largest \
                  segment_size that the cluster has used"
             ),
-            Report::SessionBegun { .. }
+            Report::StalledMove { .. }
+            | Report::SessionBegun { .. }
             | Report::Mismatch { .. }
             | Report::ChunkDiffers { .. }
             | Report::SessionFailed { .. }

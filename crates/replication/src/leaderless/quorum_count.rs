@@ -88,7 +88,7 @@ impl Comparison {
             Some(theirs)
                 if [earlier, digest(at.options, at.ctx.store, self.keyspace)].contains(&theirs) =>
             {
-                self.agreeing.push(from)
+                self.agreeing.push(from);
             }
             Some(_) if round < ROUNDS => self.ask(at, from, round + 1),
             Some(_) => differs = true,

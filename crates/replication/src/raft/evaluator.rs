@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvorum_commands::moves::has_intents;
 use kvorum_commands::{
     CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, Savepoint,
     Task, TaskPermit, TimeOffset, command_version, ends_batch, evict, expire, field_expiry_op,
@@ -330,6 +331,13 @@ impl Evaluator {
         self.overlay.take_stats()
     }
 
+    /// Whether a key of the partition is being moved to another keyspace.
+    pub(crate) fn has_intents(&self, options: &Options, store: &mut dyn Store) -> bool {
+        let mut keyspaces = options.keyspaces.iter().filter(|one| one.holds_pages());
+        keyspaces
+            .any(|pages| has_intents(&self.overlay, store, pages.owner(), *options.slots.start()))
+    }
+
     /// Whether a key has a value, expired or not.
     pub(crate) fn contains(&self, key: &FullKey, store: &dyn Store) -> bool {
         self.overlay.contains(store, key)
@@ -463,10 +471,7 @@ impl Evaluator {
         });
         by_id.or_else(|| {
             let (key, print) = key?;
-            let time_ms = self.next.stamp.wall_ms();
-            if let Err(lost) =
-                self.clients.load(key.client, time_ms, LogKeys::of(options), ctx.store)
-            {
+            if let Err(lost) = self.clients.load(key.client, LogKeys::of(options), ctx.store) {
                 return Some(Err(lost));
             }
             let own = self.clients.answer(key, print, majority);
@@ -598,6 +603,8 @@ impl Evaluator {
         }
         let runtime = &mut ctx.pace.runtime;
         runtime.is_under_pressure = entry.in_flight.is_under_pressure;
+        runtime.moves.is_splitting = entry.options.children.is_some();
+        runtime.moves.ignores_order = mutated!(entry.options, Mutation::IgnoreOrderOfMove);
         check_size(op, entry.options)?;
         // Only a task has an entry to itself.
         let may_span = runtime.stopwatch.is_some()

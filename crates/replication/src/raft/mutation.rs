@@ -129,6 +129,10 @@ pub enum Mutation {
     IgnoresHistoryFloor,
     /// Let a child serve the feed as if it had never had a parent.
     FeedIgnoresSplit,
+    /// Log a step of a `MOVE` although the clock has not reached the time of the step before.
+    IgnoreOrderOfMove,
+    /// Leave a `MOVE` alone whose driver has gone.
+    AbandonStalledMoves,
     /// Apply each part of a write as soon as it is committed.
     ApplyPartsAtOnce,
     /// Apply staged parts when another entry follows them.
@@ -141,7 +145,7 @@ pub enum Mutation {
 
 impl Mutation {
     /// Every mutation.
-    pub const ALL: [Mutation; 66] = [
+    pub const ALL: [Mutation; 68] = [
         Mutation::PromiseBeforeDurable,
         Mutation::ReadWithoutRound,
         Mutation::KeepIdentity,
@@ -204,6 +208,8 @@ impl Mutation {
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,
+        Mutation::IgnoreOrderOfMove,
+        Mutation::AbandonStalledMoves,
         Mutation::ApplyPartsAtOnce,
         Mutation::KeepAbandonedParts,
         Mutation::ContinueInterruptedParts,

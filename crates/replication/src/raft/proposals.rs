@@ -283,7 +283,10 @@ impl Proposals {
         if self.suspended.is_none() {
             evaluator.sweep(consensus.log().clock_ms(ctx), options, ctx.store);
         }
-        let splits = options.children.is_some() && consensus.may_change_members();
+        // Moves of keys end first, since only the first child would inherit their intents.
+        let splits = options.children.is_some()
+            && consensus.may_change_members()
+            && !evaluator.has_intents(options, ctx.store);
         // An entry just before the split trims the reply cache. It is empty only if no write waits:
         // behind one that waits for time, every pass would log another.
         let mut needs_entry = splits;
@@ -333,7 +336,8 @@ impl Proposals {
                 }
             }
         }
-        if splits && !needs_entry && !self.has_work() {
+        if splits && !needs_entry && !self.has_work() && !evaluator.has_intents(options, ctx.store)
+        {
             // No effects follow: the next evaluator would start after this entry is applied.
             consensus.propose_members(&[], Milestone::Split);
         } else {

@@ -31,8 +31,14 @@ impl Session {
             self.pause = delay;
             return true;
         }
-        !self.queue.is_empty() && must_wait(command, args, &self.client)
-            || is_budgeted(command, &self.client) && self.must_pause(node)
+        if !self.queue.is_empty() && must_wait(command, args, &self.client) {
+            return true;
+        }
+        if crate::pubsub::awaits_delivery(command, &mut self.client, node) {
+            self.pause = Some(std::time::Duration::from_millis(1));
+            return true;
+        }
+        is_budgeted(command, &self.client) && self.must_pause(node)
             || !self.principal.is_unauthenticated()
                 && tracking::must_wait(command, args, &self.client, &self.server, node)
     }

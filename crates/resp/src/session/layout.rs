@@ -48,9 +48,9 @@ impl Session {
         }
         if layout.keyspace(old).is_some_and(|old| !old.is_staging()) {
             self.is_displaced = self.queue.blocked.is_running();
-            self.queue.blocked.swapped_to = self.is_displaced.then_some(self.client.keyspace);
-            self.swap =
-                Some(Swap { old, old_versions, after: (self.client.keyspace, layout.version()) });
+            let after = (self.client.keyspace, layout.version());
+            self.queue.blocked.swapped_to = self.is_displaced.then_some(after);
+            self.swap = Some(Swap { old, old_versions, after });
         }
     }
 

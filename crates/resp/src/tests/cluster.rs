@@ -123,7 +123,7 @@ fn a_stopping_node_answers_what_cluster_clients_retry() {
     publish(&world, &[1, 2, 3], [1; 4]);
     for (line, op, reply) in [
         ("EVAL return 0", "txn", "-MOVED 0 host:2"),
-        ("MOVE foo 2", "txn", "-MOVED 12182 host:2"),
+        ("MOVE foo 2", "get", "-MOVED 12182 host:2"),
         ("SCAN 0", "scan", "-TRYAGAIN "),
     ] {
         world.obey(&format!("fail {op} with stopping after 0"));

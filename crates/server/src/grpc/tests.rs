@@ -26,7 +26,6 @@ use kvorum_api::backend::memory::Memory;
 use kvorum_api::grpc::{Grpc, MIN_MESSAGE};
 use kvorum_api::watch::Watches;
 use tokio_stream::StreamExt;
-use tower::ServiceExt;
 
 /// A front end on a port of its own.
 pub struct Served {

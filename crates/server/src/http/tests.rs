@@ -199,3 +199,38 @@ async fn a_page_of_another_site_changes_nothing() {
         assert_eq!(status("GET", other).await, StatusCode::OK, "{other:?}");
     }
 }
+
+#[tokio::test]
+async fn the_slashes_of_a_key_need_no_encoding() {
+    let page = page();
+    let keys = "/v1/keyspaces/default/keys";
+    for key in ["a/b/c", "/a", "a/", "a//b", "a/replicas/b", "keys/a", "replicas"] {
+        let uri = format!("{keys}/{key}");
+        assert_eq!(page.send("PUT", &format!("{uri}?ttl_ms=9"), &[], key).await.status, 200);
+        let got = page.get(&format!("{keys}/{}", key.replace('/', "%2F"))).await.json();
+        assert_eq!(
+            (&got["key"], &got["expires_at_ms"]),
+            (&json!(key), &json!(kvorum_api::backend::memory::WALL_MS + 9))
+        );
+        for prefix in [keys, "/api/kv", "/kv"] {
+            assert_eq!(page.get(&format!("{prefix}/{key}")).await.json()["value"], key);
+        }
+        assert!(page.get(&format!("{uri}/replicas")).await.json()["replicas"].is_array(), "{key}");
+        assert_eq!(page.send("DELETE", &uri, &[], "").await.json()["was_live"], true);
+    }
+    assert_eq!(page.send("PUT", &format!("{keys}/a/replicas"), &[], "v").await.status, 405);
+    assert_eq!(page.send("PUT", &format!("{keys}/a/b%2Freplicas"), &[], "v").await.status, 200);
+}
+
+#[tokio::test]
+async fn the_root_varies_by_accept() {
+    assert_eq!(page().get("/").await.header("vary"), "Accept");
+}
+
+#[tokio::test]
+async fn the_replicas_of_a_collection_show_no_value() {
+    let page = page();
+    page.memory.command("HSET k f v");
+    let replica = page.get(&format!("{KEY}/replicas")).await.json()["replicas"][0].take();
+    assert_eq!((&replica["type"], &replica["value_length"]), (&json!("hash"), &json!(0)));
+}

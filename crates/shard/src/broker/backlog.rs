@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kvorum_core::{Mono, Publication};
 
+use super::committed::MessageId;
 use super::message::StreamItem;
 
 /// How long both ends wait for a lost stream to be replaced.
@@ -19,7 +20,7 @@ pub(super) struct Backlog {
     process: u64,
     /// The sequence number of the first message.
     first: u64,
-    messages: VecDeque<Publication>,
+    messages: VecDeque<(Option<MessageId>, Publication)>,
     bytes: usize,
     /// The current stream, and the position in it after each message that it has carried.
     epoch: Option<u64>,
@@ -44,9 +45,9 @@ impl Backlog {
         }
     }
 
-    pub(super) fn push(&mut self, publication: Publication) {
+    pub(super) fn push(&mut self, id: Option<MessageId>, publication: Publication) {
         self.bytes += weight(&publication);
-        self.messages.push_back(publication);
+        self.messages.push_back((id, publication));
         self.is_closed = false;
         while self.bytes > MAX_BYTES && self.messages.len() > 1 {
             self.pop();
@@ -69,8 +70,13 @@ impl Backlog {
             send(StreamItem::Next { process, sequence: self.first, is_last: false });
         }
         let mut sequence = self.first + self.positions.len() as u64;
-        for publication in self.messages.range(self.positions.len()..) {
-            let item = StreamItem::Numbered { process, sequence, publication: publication.clone() };
+        for (id, publication) in self.messages.range(self.positions.len()..) {
+            let item = StreamItem::Numbered {
+                process,
+                sequence,
+                id: *id,
+                publication: publication.clone(),
+            };
             self.positions.push_back(send(item));
             sequence += 1;
         }
@@ -94,7 +100,7 @@ impl Backlog {
     }
 
     fn pop(&mut self) {
-        if let Some(publication) = self.messages.pop_front() {
+        if let Some((_, publication)) = self.messages.pop_front() {
             self.bytes -= weight(&publication);
             self.positions.pop_front();
             self.first += 1;
@@ -103,5 +109,5 @@ impl Backlog {
 }
 
 const fn weight(publication: &Publication) -> usize {
-    size_of::<Publication>() + size_of::<u64>() + publication.weight()
+    size_of::<(Option<MessageId>, Publication)>() + size_of::<u64>() + publication.weight()
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kvorum_core::{Mono, NodeId, Publication};
 
 use super::backlog::Backlog;
+use super::committed::MessageId;
 use super::epochs::Epochs;
 use super::message::{BrokerMessage, Position, StreamItem};
 use super::sources::Source;
@@ -86,6 +87,8 @@ struct Outbound {
     /// The last position that the peer was asked to acknowledge.
     asked: Position,
     acknowledged: Position,
+    /// The first version that covers its last message.
+    delivering: u64,
     /// It has missed a confirmation and not answered since.
     lagging: bool,
 }
@@ -244,8 +247,14 @@ impl Mesh {
         for &path in &paths {
             self.epochs += 1;
             let start = Position { epoch: self.epochs, version: 0, bytes: 0 };
-            let stream =
-                Outbound { path, sent_bytes: 0, asked: start, acknowledged: start, lagging: false };
+            let stream = Outbound {
+                path,
+                sent_bytes: 0,
+                asked: start,
+                acknowledged: start,
+                delivering: 0,
+                lagging: false,
+            };
             self.outbound.insert(path.peer, stream);
             self.send(path.peer, StreamItem::Open { process: role.process, epoch: self.epochs });
         }
@@ -272,7 +281,7 @@ impl Mesh {
     }
 
     /// Sends a message to the peers that have subscribers for it, and returns their number.
-    pub(super) fn publish(&mut self, publication: &Publication) -> u64 {
+    pub(super) fn publish(&mut self, id: Option<MessageId>, publication: &Publication) -> u64 {
         self.published += 1;
         let mut receivers = 0;
         let mut copy = None;
@@ -292,10 +301,10 @@ impl Mesh {
                 message: Bytes::copy_from_slice(&publication.message),
                 sharded: publication.sharded,
             });
-            backlog.push(copy.clone());
-            if let Some((stream, _)) = stream
-                && stream.send_backlog(backlog, self.leaving, &mut self.links)
-            {
+            backlog.push(id, copy.clone());
+            let Some((stream, _)) = stream else { continue };
+            stream.delivering = self.version + 1;
+            if stream.send_backlog(backlog, self.leaving, &mut self.links) {
                 receivers += there.unwrap_or(0);
             }
         }
@@ -353,6 +362,13 @@ impl Mesh {
 
     pub(super) fn has_confirmed(&self, version: u64) -> bool {
         !self.routes_are_stale && self.outbound.values().all(|one| !self.awaits(one, version))
+    }
+
+    /// Whether the peers that were sent a message before this version have processed it.
+    pub(super) fn has_delivered(&self, version: u64) -> bool {
+        self.outbound
+            .values()
+            .all(|one| one.lagging || one.acknowledged.version >= version.min(one.delivering))
     }
 
     /// Marks the peers that have not confirmed a version as lagging.

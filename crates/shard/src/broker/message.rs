@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{
-    get_bytes, get_flag, get_size, get_varint, put_bytes, put_flag, put_size, put_varint,
+    get_bytes, get_flag, get_size, get_varint, get_version, put_bytes, put_flag, put_size,
+    put_varint, put_version,
 };
-use kvorum_core::{NodeId, Publication};
+use kvorum_core::{NodeId, PartitionId, Publication};
 use kvorum_replication::wire::WireError;
 
+use super::committed::MessageId;
 use super::scripts::{Script, Sha};
 use super::topics::{Topic, TopicKind};
 
@@ -37,7 +39,7 @@ pub(crate) enum StreamItem {
     /// A message for the receiver's subscribers.
     Publish(Publication),
     /// The same with a number that counts the sender's messages to one process of the receiver.
-    Numbered { process: u64, sequence: u64, publication: Publication },
+    Numbered { process: u64, sequence: u64, id: Option<MessageId>, publication: Publication },
     /// The number of the next message. None follows the last, because the sender is stopping.
     Next { process: u64, sequence: u64, is_last: bool },
     /// Asks for [`StreamItem::Synced`].
@@ -159,10 +161,16 @@ impl StreamItem {
                 out.put_u8(3);
                 put_publication(out, publication);
             }
-            StreamItem::Numbered { process, sequence, publication } => {
-                out.put_u8(10);
+            StreamItem::Numbered { process, sequence, id, publication } => {
+                out.put_u8(if id.is_some() { 12 } else { 10 });
                 out.put_u64_le(*process);
                 put_varint(out, *sequence);
+                if let Some(MessageId { partition, version, number }) = *id {
+                    out.put_u16_le(partition.placement);
+                    out.put_u16_le(partition.number);
+                    put_version(out, version);
+                    out.put_u32_le(number);
+                }
                 put_publication(out, publication);
             }
             StreamItem::Next { process, sequence, is_last } => {
@@ -225,9 +233,10 @@ impl StreamItem {
             9 => StreamItem::Cached(
                 (0..get_size(input)?).map(|_| get_sha(input)).collect::<Result<_, _>>()?,
             ),
-            10 => StreamItem::Numbered {
+            kind @ (10 | 12) => StreamItem::Numbered {
                 process: input.try_get_u64_le()?,
                 sequence: get_varint(input)?,
+                id: (kind == 12).then(|| get_message_id(input)).transpose()?,
                 publication: get_publication(input)?,
             },
             11 => StreamItem::Next {
@@ -251,6 +260,17 @@ fn get_publication(input: &mut Bytes) -> Result<Publication, WireError> {
         channel: get_bytes(input)?,
         message: get_bytes(input)?,
         sharded: get_flag(input)?,
+    })
+}
+
+fn get_message_id(input: &mut Bytes) -> Result<MessageId, WireError> {
+    Ok(MessageId {
+        partition: PartitionId {
+            placement: input.try_get_u16_le()?,
+            number: input.try_get_u16_le()?,
+        },
+        version: get_version(input)?,
+        number: input.try_get_u32_le()?,
     })
 }
 

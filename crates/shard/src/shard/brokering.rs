@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use kvorum_core::NodeId;
 use kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD;
-use kvorum_core::{Answer, NodeId, Output, Publication, Reply};
 use kvorum_replication::{LeaderPreference, Peers};
 
 use super::Shard;
@@ -54,31 +54,6 @@ impl Shard {
         let me = self.options.me;
         let process = self.options.seed;
         self.broker.start(me, process, self.is_member(me), self.links.connected());
-    }
-
-    /// Delivers the messages that the scripts and transactions of a request have published.
-    pub(super) fn publish_from(&self, reply: &Reply) {
-        match reply {
-            Reply::Txn(answer) => {
-                let mut publications = Vec::new();
-                collect_publications(answer, &mut publications);
-                if !publications.is_empty() {
-                    self.broker.publish_all(&publications);
-                }
-            }
-            Reply::Batch(replies) => replies.iter().for_each(|reply| self.publish_from(reply)),
-            _ => {}
-        }
-    }
-}
-
-fn collect_publications<'a>(answer: &'a Answer, publications: &mut Vec<&'a Publication>) {
-    for done in &answer.steps {
-        match &done.output {
-            Output::Txn(inner) => collect_publications(inner, publications),
-            Output::Command(reply) => publications.extend(&reply.published),
-            _ => {}
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Executes group effects, immediately or once their LSN is durable.
 
-use kvorum_core::{Error, Lsn, NodeId, PartitionId};
+use kvorum_core::{Error, Lsn, NodeId, PartitionId, Reply};
 use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
 
 use super::Shard;
@@ -130,6 +130,18 @@ impl Shard {
         // happens.
         while let Some(wanted) = self.outbox.pop() {
             let (after, effect) = match wanted {
+                Wanted::Reply {
+                    ticket,
+                    outcome: Ok(reply @ (Reply::Txn(_) | Reply::Batch(_))),
+                    after: None,
+                } => {
+                    let Some(reply) =
+                        self.publish_committed(partition, ticket, reply, turn.now.mono)
+                    else {
+                        continue;
+                    };
+                    (None, Effect::Reply { ticket, outcome: Ok(reply) })
+                }
                 Wanted::Reply { ticket, outcome, after } => {
                     (after, Effect::Reply { ticket, outcome })
                 }
@@ -164,6 +176,10 @@ impl Shard {
                     self.groups.begin_rebuild(group);
                     self.notify_control(Control::on_replica_change);
                     turn.out.push(Out::GaveUp { partition, reason });
+                    continue;
+                }
+                Wanted::Report(kvorum_replication::Report::StalledMove { key, intent }) => {
+                    self.resume_move(key, intent, turn);
                     continue;
                 }
                 Wanted::Report(report) => {

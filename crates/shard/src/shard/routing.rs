@@ -70,11 +70,13 @@ impl Shard {
         }
     }
 
-    fn reply(&mut self, ticket: Ticket, outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
+    fn reply(&mut self, ticket: Ticket, mut outcome: Outcome<Reply>, turn: &mut Turn<'_>) {
         if ticket == CONTROL_TICKET {
             self.notify_control(|control| control.on_reply(outcome));
+        } else if super::stalled_moves::TICKETS.contains(&ticket.0) {
+            self.advance_move(ticket, outcome, turn);
         } else {
-            if let Ok(reply) = &outcome {
+            if let Ok(reply) = &mut outcome {
                 self.publish_from(reply);
             }
             turn.out.push(Out::Reply { ticket, outcome });

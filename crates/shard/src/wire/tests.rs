@@ -263,7 +263,15 @@ fn stream_item() -> impl Strategy<Value = StreamItem> {
             8 => {
                 let publication =
                     kvorum_core::Publication { channel: a, message: b, sharded: flag };
-                StreamItem::Numbered { process: n[1], sequence: n[0], publication }
+                let partition = PartitionId { placement: 1, number: n[0] as u16 };
+                let version =
+                    kvorum_core::Version { hlc: kvorum_core::Hlc(n[1]), ..Default::default() };
+                let id = (n[0] % 2 == 1).then_some(crate::broker::MessageId {
+                    partition,
+                    version,
+                    number: 3,
+                });
+                StreamItem::Numbered { process: n[1], sequence: n[0], id, publication }
             }
             9 => StreamItem::Next { process: n[1], sequence: n[0], is_last: flag },
             _ => StreamItem::Cached(vec![sha; a.len() % 3]),

@@ -138,6 +138,27 @@ pub(super) fn one_to_three(world: &mut World) -> anyhow::Result<()> {
     verify(world, 0..written)
 }
 
+/// The founder has no list of peers, so only the lack of a permission keeps it from starting anew.
+pub(super) fn wiped_founder(world: &mut World) -> anyhow::Result<()> {
+    let mut written = 0;
+    for nodes in 1..3 {
+        world.add_host();
+        written = load_until_settled(world, written, nodes)?;
+    }
+    world.put_back(0, &kvorum_storage::SimDisk::new());
+    world.isolate(0);
+    world.start(0);
+    for _ in 0..30 {
+        world.pass_ms(1_000)?;
+        let serves = world.hosts.first().is_some_and(|founder| founder.shard().is_some());
+        require!(BootstrapsOnce, !serves, "the founder serves an empty cluster");
+    }
+    world.heal_network();
+    world.admit(0, std::sync::Arc::clone(world.versions.newest()));
+    world.wait("the founder has rejoined", World::is_complete)?;
+    verify(world, 0..written)
+}
+
 /// All traffic during a join is at most 1.3 times the new node's fair share of the data.
 pub(super) fn join_cost(world: &mut World) -> anyhow::Result<()> {
     const KEYS: usize = 1024;

@@ -333,13 +333,15 @@ impl World {
     /// Lets a node do what its bootstrap state asks for.
     pub(super) fn advance(&mut self, host: usize) {
         let mono = self.now;
+        let keeps_marker = self.settings.keeps_marker;
         let Some(target) = self.host(host).filter(|host| !host.paused) else { return };
         let now = target.now(mono);
         let Some(node) = &mut target.node else { return };
+        target.has_marker &= node.shard().is_none() || keeps_marker;
         if node.store_mut().check_reads().is_err() {
             return self.exit_on_index_failure(host);
         }
-        if let Err(refusal) = node.advance(now) {
+        if let Err(refusal) = node.advance(now, target.has_marker) {
             match target.retired && refusal.kind == RefusalKind::Removed {
                 true => self.crash(host, false),
                 false => self.unfit(host, &refusal.to_string()),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::{Defect, is_retained, verify_collection};
 use kvorum_core::codec::get_varint;
+use kvorum_core::moves::is_move_key;
 use kvorum_core::{Change, Cursor, SLOTS, Slot, Store, Want};
 
 use super::World;
@@ -64,7 +65,7 @@ fn page_bytes(store: &mut dyn Store, floor_ms: u64) -> BTreeMap<(Slot, Bytes), (
     let mut all = BTreeMap::<_, (u64, u64)>::new();
     let pages = store.page(KEYSPACE.pages(), &first, last, b"", EVERYTHING, Want::Header);
     let mut retained = Vec::new();
-    for (page, stored) in pages.items {
+    for (page, stored) in pages.items.into_iter().filter(|(page, _)| !is_move_key(&page.key)) {
         retained.extend(is_retained(&page, floor_ms).then(|| (page.slot, id(&page.key))));
         let bytes = u64::from(stored.header.value_len) + Change::OVERHEAD as u64;
         all.entry((page.slot, id(&page.key))).or_default().1 += bytes;

@@ -191,11 +191,11 @@ fn invalid_http_requests_get_problem_document() {
         ("PUT", key, &[("If-Match", "*")], b"v", 412, "no value"),
         (
             "PUT",
-            "/v1/keyspaces/default/keys/k?ttl_ms=3155760000001",
+            "/v1/keyspaces/default/keys/k?ttl_ms=9223372036854775807",
             &[],
             b"v",
             400,
-            "3155760000000",
+            "9223118634553975808",
         ),
         ("POST", "/v1/keyspaces/default/txn", &json, b"{\"then\": [{\"op\": ", 400, "EOF"),
         ("POST", "/v1/keyspaces/default/txn", &json, BY_TOO_MUCH, 400, "i64"),

@@ -105,7 +105,7 @@ fn swapdb_serves_blocked_clients_and_keeps_subscribers() {
     let [admin, worker, subscriber] = &mut [(); 3].map(|()| cluster.node(1).resp());
     admin.select(3).unwrap();
     say(admin, "RPUSH jobs job");
-    admin.select(0).unwrap();
+    say(admin, "SELECT 0");
     assert!(say(admin, "CONFIG SET notify-keyspace-events E$").is_ok());
     say(subscriber, "SUBSCRIBE __keyevent@0__:set");
     send(worker, "BLPOP jobs 0");
@@ -211,4 +211,43 @@ fn eventual_dbsize_is_that_of_a_quorum() {
         }
         _ => None,
     });
+}
+
+#[test]
+fn messages_of_scripts_arrive_in_commit_order() {
+    const EACH: usize = 100;
+    let cluster = Cluster::start();
+    let mut subscribers = [1, 2, 3].map(|node| cluster.node(node).resp());
+    for subscriber in &mut subscribers {
+        say(subscriber, "SUBSCRIBE n");
+        say(subscriber, "SUBSCRIBE own");
+    }
+    let script = "redis.call('PUBLISH', 'n', redis.call('INCR', KEYS[1]))";
+    thread::scope(|scope| {
+        for mut client in [1, 2, 3].map(|node| cluster.node(node).resp()) {
+            scope.spawn(move || {
+                for _ in 0..EACH {
+                    assert_eq!(client.say(&["EVAL", script, "1", "n"]).error(), None);
+                }
+            });
+        }
+    });
+    // Nor do they overtake a connection's other messages, or fall behind them.
+    let echo = "redis.call('PUBLISH', 'own', ARGV[1])";
+    for number in 0..EACH {
+        let client = &mut cluster.node(number as u32 % 3 + 1).resp();
+        let texts = [0, 1, 2].map(|part| format!("{number}.{part}"));
+        client.pipeline(&[
+            vec![b"PUBLISH", b"own", texts[0].as_bytes()],
+            vec![b"EVAL", echo.as_bytes(), b"0", texts[1].as_bytes()],
+            vec![b"PUBLISH", b"own", texts[2].as_bytes()],
+        ]);
+        for subscriber in &mut subscribers {
+            let counted = (1..=3 * EACH).filter(|_| number == 0).map(|n| ("n", n.to_string()));
+            for (channel, text) in counted.chain(texts.clone().map(|text| ("own", text))) {
+                let message = ["message", channel, &text].map(bulk);
+                assert_eq!(subscriber.receive().unwrap(), Answer::Array(message.into()));
+            }
+        }
+    }
 }

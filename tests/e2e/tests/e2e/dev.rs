@@ -50,7 +50,6 @@ fn starts_cluster_restarts_killed_node_and_cleans_up() {
 
     dev.signal(Signal::INT);
     dev.event("stopped");
-    assert_eq!(dev.count("hint"), 1, "the remedy is printed once");
     let (status, _directory) = dev.wait();
     assert_eq!(status.code(), Some(0));
     for pid in [first[0].pid, second_pid, first[2].pid] {

@@ -329,8 +329,9 @@ fn reachable_node_bootstraps_once_and_only_when_told() {
     cluster.cli(1, &["cluster", "wait"]);
 
     // Without its disk and out of the others' reach, it must not take itself for a new cluster.
+    blank(&mut cluster, 1);
     cluster.kill_all();
-    blank(&mut cluster, 1).start();
+    cluster.node_mut(1).start();
     assert_waits(cluster.node(1), "kvorum bootstrap");
     cluster.start_all();
     ledger.verify(&cluster.resp_ports());
@@ -358,6 +359,6 @@ fn wiped_founder_with_other_credentials_does_not_bootstrap() {
     node.set("cluster_secret", OTHER_SECRET);
     node.set("bootstrap", "marker");
     node.start();
-    await_log(node, "is not authenticated as a node");
+    await_log(node, "it does not know the cluster_secret");
     assert_waits(node, "kvorum bootstrap");
 }

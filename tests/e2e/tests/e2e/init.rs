@@ -20,7 +20,8 @@ fn separately_initialized_nodes_form_secure_cluster() {
         let file = file.to_str().unwrap().to_owned();
         let node = id.to_string();
         let answers = ["--nodes", "3", "--node", &node, "--secure", "yes", "--yes"];
-        let places = ["--secrets", &secrets, "--file", &file];
+        let data = cluster.node(id).data_dir().to_str().unwrap().to_owned();
+        let places = ["--secrets", &secrets, "--file", &file, "--data-dir", &data];
         let done = exec("init", &[&answers[..], &places].concat());
         let said = String::from_utf8_lossy(&done.stdout).into_owned();
         assert!(done.status.success() && said.contains("kvorum server --config"), "{done:?}");
@@ -50,7 +51,8 @@ fn remote_node_waits_for_first_nodes_secrets() {
     let secrets = path("secrets");
     let init = |node: &str| {
         let answers = ["--hosts", "db1,db2,db3", "--nodes", "3", "--node", node, "--yes"];
-        let places = ["--secrets", &secrets, "--file", &file, "--force"];
+        let places =
+            ["--secrets", &secrets, "--file", &file, "--force", "--data-dir", &path("data")];
         run_with(&[&["init"], &answers[..], &places].concat(), &[], "")
     };
     let (code, said) = init("2");

@@ -52,6 +52,7 @@ mod linearizability;
 mod logged_bytes;
 mod membership;
 mod migrate;
+mod move_key;
 mod notifications;
 mod old_images;
 mod partial_faults;

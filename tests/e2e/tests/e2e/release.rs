@@ -49,9 +49,16 @@ fn assert_whole(cluster: &Cluster, manifest: &Value) {
         let headers = check["headers"].as_object().unwrap().iter();
         let headers: Vec<_> =
             headers.map(|(name, value)| (name.as_str(), value.as_str().unwrap())).collect();
+        // Transactions were not atomic unless they said so.
+        let mut body = text("body").to_owned();
+        if text("path").ends_with("/txn") {
+            let mut txn: Value = serde_json::from_str(&body).unwrap();
+            txn["atomic"] = json!(txn["atomic"] == true);
+            body = txn.to_string();
+        }
         let response = until("the partition serves", || {
             let port = node.ports().http;
-            let body = text("body").as_bytes();
+            let body = body.as_bytes();
             let response = http::request(port, text("method"), text("path"), &headers, body);
             response.ok().filter(|response| response.status < 500)
         });
@@ -460,4 +467,14 @@ fn unknown_segment_version_stops_node_without_writing() {
     assert_eq!(refusal.code, Some(78));
     assert!(refusal.sentence.contains("unknown log segment format version 99"), "{refusal:?}");
     assert!(files() == before, "the data has changed");
+}
+
+#[test]
+fn metadata_format_4_and_move_records_open() {
+    let (mut cluster, manifest) = unpack("level-6/moves/log");
+    cluster.start_all();
+    assert_whole(&cluster, &manifest);
+    let mut client = cluster.node(1).resp();
+    client.select(5).unwrap();
+    assert_eq!(client.say(&["MOVE", "moved", "0"]), Answer::Integer(1));
 }

@@ -79,7 +79,8 @@ async fn collection_get_returns_type_but_rejects_value() {
     let operations = gets.map(|get| v1::Operation { kind: Some(v1::operation::Kind::Get(get)) });
     let batch = v1::BatchRequest { operations: operations.to_vec() };
     let batch = kv.batch(Request::new(batch)).await.unwrap().into_inner();
-    let txn = v1::TxnRequest { success: operations.to_vec(), ..Default::default() };
+    let txn =
+        v1::TxnRequest { success: operations.to_vec(), atomic: Some(false), ..Default::default() };
     let txn = kv.txn(Request::new(txn)).await.unwrap().into_inner();
     for results in [batch.results, txn.results] {
         let named = results.into_iter().map(|result| match result.kind {
@@ -191,6 +192,7 @@ async fn a_transaction_compares_and_then_writes() {
         ],
         failure: vec![step(Kind::Get(get("{t}a"))), step(Kind::Get(get("{t}none")))],
         timeout_ms: 0,
+        atomic: Some(false),
         ..Default::default()
     };
     let run = async |request| kv.txn(Request::new(request)).await.unwrap().into_inner();

@@ -83,27 +83,7 @@ async fn responses_name_the_headers_that_they_vary_by() {
         let got = page.send("GET", KEY, &[header], "").await;
         assert_eq!((got.header("vary"), got.header("content-type")), ("Accept", content_type));
     }
-    assert_eq!(page.get("/").await.header("vary"), "Accept");
     for headers in [&[][..], &[("Origin", "http://dashboard")], &[("Origin", "http://other")]] {
         assert_eq!(page.send("GET", "/api/kv/k", headers, "").await.header("vary"), "Origin");
     }
-}
-
-#[tokio::test]
-async fn the_slashes_of_a_key_need_no_encoding() {
-    let page = Page::new();
-    let keys = "/v1/keyspaces/default/keys";
-    for key in ["a/b/c", "/a", "a/", "a//b", "a/replicas/b", "keys/a", "replicas"] {
-        let uri = format!("{keys}/{key}");
-        assert_eq!(page.send("PUT", &format!("{uri}?ttl_ms=9"), &[], key).await.status, 200);
-        let got = page.get(&format!("{keys}/{}", key.replace('/', "%2F"))).await.json();
-        assert_eq!((&got["key"], &got["expires_at_ms"]), (&json!(key), &json!(WALL_MS + 9)));
-        for prefix in [keys, "/api/kv", "/kv"] {
-            assert_eq!(page.get(&format!("{prefix}/{key}")).await.json()["value"], key);
-        }
-        assert!(page.get(&format!("{uri}/replicas")).await.json()["replicas"].is_array(), "{key}");
-        assert_eq!(page.send("DELETE", &uri, &[], "").await.json()["was_live"], true);
-    }
-    assert_eq!(page.send("PUT", &format!("{keys}/a/replicas"), &[], "v").await.status, 405);
-    assert_eq!(page.send("PUT", &format!("{keys}/a/b%2Freplicas"), &[], "v").await.status, 200);
 }

@@ -171,6 +171,7 @@ pub(super) fn report(report: &Report) -> String {
         Report::HintsOverflowed { to } => format!("remembers only slots for n{to}"),
         Report::HorizonRaised { floor: horizon } => format!("floor {}", reading(*horizon)),
         Report::Halted => "halts".to_owned(),
+        Report::StalledMove { .. } => "finds a stalled move".to_owned(),
         Report::ScriptFlush { .. } => "flushes in a script".to_owned(),
         Report::Purged { items } => format!("purges {items}"),
         Report::LostFence { peer, floor: horizon, promise: fence } => format!(

@@ -1,5 +1,5 @@
 //! Client sessions: cached replies to writes with an idempotency key. A session keeps its last few
-//! writes for an hour of log time.
+//! writes for at least an hour of log time.
 //!
 //! Each session is one record, rewritten by every entry with one of its writes. The leader caches the
 //! recent ones, reads the others from the store, and sweeps those whose hour is over.
@@ -31,6 +31,9 @@ const MOST_BYTES: usize = 8 << 20;
 const WRITES: usize = 16;
 /// How long a session is kept, in milliseconds of the log's time.
 pub(super) const KEPT_MS: u64 = 60 * 60 * 1000;
+/// The sweep of a new leader waits this long, unless sessions are added. An outage counts as log time, and
+/// its clients could not retry.
+const SWEEP_DELAY_MS: u64 = 10 * 60 * 1000;
 /// The records that one step of the sweep examines.
 const SWEEP_PAGE: ScanLimit = ScanLimit { items: 256, bytes: 64 << 10 };
 /// A step is due after this long or so many new sessions, so that the sweep outpaces any load.
@@ -64,6 +67,8 @@ pub(crate) struct Clients {
 struct Sweep {
     /// No session expires before this time.
     due_ms: u64,
+    /// When it was first asked for a step.
+    began_ms: Option<u64>,
     next_step_ms: u64,
     /// The sessions that were created since the last step.
     created: usize,
@@ -110,14 +115,13 @@ impl Clients {
         self.applied = applied;
     }
 
-    /// Caches a stored session, unless its hour is over.
+    /// Caches a stored session.
     ///
     /// # Errors
     /// Its record is unreadable, and so are the outcomes of all its writes.
     pub(crate) fn load(
         &mut self,
         client: u128,
-        time_ms: u64,
         keys: LogKeys,
         store: &mut dyn Store,
     ) -> Outcome<()> {
@@ -126,9 +130,6 @@ impl Clients {
             let Some((_, value)) = stored.map_err(|_| Error::SessionLost)? else { return Ok(()) };
             self.trim();
             self.put(client, Session::decode(value).map_err(|_| Error::SessionLost)?);
-        }
-        if self.sessions.get(&client).is_some_and(|session| has_expired(session.used.0, time_ms)) {
-            self.take(client);
         }
         Ok(())
     }
@@ -141,7 +142,9 @@ impl Clients {
     /// Takes a step of the sweep if one is due. The next entry deletes what it has found.
     pub(crate) fn sweep(&mut self, time_ms: u64, keys: LogKeys, store: &mut dyn Store) {
         let sweep = &mut self.sweep;
-        let is_due = time_ms >= sweep.next_step_ms || sweep.created >= SWEEP_AFTER_SESSIONS;
+        let start_ms = *sweep.began_ms.get_or_insert(time_ms) + SWEEP_DELAY_MS;
+        let is_due =
+            time_ms >= sweep.next_step_ms.max(start_ms) || sweep.created >= SWEEP_AFTER_SESSIONS;
         if time_ms < sweep.due_ms
             || !is_due
             || !self.changed.is_empty()

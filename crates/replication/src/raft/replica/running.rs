@@ -36,6 +36,7 @@ use crate::raft::repair::{
 };
 use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
+use crate::raft::stalled_moves::report_stalled_moves;
 use crate::raft::suspended::SuspendedReads;
 use crate::{Context, Event, Input, Message};
 
@@ -647,6 +648,9 @@ impl Running {
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
         self.mover.tick(&mut self.consensus, options, ctx);
         self.expire_ancestor();
+        if self.proposals.is_evaluating() {
+            report_stalled_moves(self.consensus.log().clock_ms(ctx), ticks, options, ctx);
+        }
         self.follower_space.tick(&mut self.consensus, now);
         self.follower_space.watch_quorum(&self.consensus, self.sender.take_failed(), ctx);
         if let Some(reason) = self.follower_space.stall_refusal(&self.consensus, ctx) {

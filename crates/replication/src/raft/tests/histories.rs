@@ -551,6 +551,8 @@ fn every_broken_rule_is_noticed() {
         Mutation::SnapshotOmitsHistoryEffects,
         Mutation::IgnoresHistoryFloor,
         Mutation::FeedIgnoresSplit,
+        Mutation::IgnoreOrderOfMove,
+        Mutation::AbandonStalledMoves,
         Mutation::ApplyPartsAtOnce,
         Mutation::KeepAbandonedParts,
         Mutation::ContinueInterruptedParts,

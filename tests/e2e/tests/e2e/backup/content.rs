@@ -161,6 +161,20 @@ fn users_are_restored_unless_changed_in_target() {
     location.fails("restore --users", 2, "the changes of user ann, user eve");
     location.run("restore --users --yes", 0);
     assert_eq!(logins(), [true, true, false]);
+
+    // A follower archives such changes, so a new cluster gets them too.
+    let follower = location.start("create --follow");
+    location.await_states(&["complete", "complete", "following"]);
+    administer("DELETE", "/v1/users/eve", "");
+    administer("PUT", "/v1/users/ann/password", r#"{"password": "newer"}"#);
+    follower.process.signal(rustix::process::Signal::INT);
+    follower.finish(0);
+    let (fresh, cy) = start("cy");
+    location.at(&fresh).with("KVORUM_TOKEN", &cy).run("restore", 0);
+    for (login, is_ok) in [("eve pw", false), ("ann pw", false), ("ann newer", true)] {
+        let words = Vec::from_iter(["AUTH"].into_iter().chain(login.split(' ')));
+        assert_eq!(fresh.node(1).resp().say(&words).is_ok(), is_ok, "{login}");
+    }
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn archive_follows_swaps_functions_and_settings_without_a_gap() {
             setting("notify-keyspace-events", events)
         );
         assert_eq!(say(&restored, "CONFIG GET maxmemory"), setting("maxmemory", limit));
-        assert_eq!(say(&restored, "FCALL f 0") == Answer::Integer(7), flags.is_empty());
+        assert_eq!(say_in(&restored, 0, "FCALL f 0") == Answer::Integer(7), flags.is_empty());
     }
 }
 
@@ -145,7 +145,84 @@ fn restore_undoes_a_split_and_the_oldest_keyspace_dates_the_backups() {
     location.run("create --keyspace default", 0);
     until("both keyspaces have a backup", last_backup);
 
-    assert!(say(&cluster, "RENAME a b").error().is_some_and(|text| text.starts_with("CROSSSLOT")));
+    assert!(
+        say_in(&cluster, 0, "RENAME a b").error().is_some_and(|text| text.starts_with("CROSSSLOT"))
+    );
     location.run("restore --keyspace default --partitions 1 --replace --yes", 0);
     assert!(say(&cluster, "RENAME a b").is_ok());
+}
+
+#[test]
+#[ignore = "slow"]
+fn moving_key_is_restored_into_one_database() {
+    let cluster = Plan::nodes(1).start();
+    let location = Location::directory(&cluster).at(&cluster);
+    let keys: Vec<_> = (0..16).map(|number| format!("k{number}")).collect();
+    say_in(&cluster, 2, "SET created 1");
+    keys.iter().for_each(|key| drop(say(&cluster, &format!("RPUSH {key} {}", "v".repeat(20_000)))));
+    let mut clients: Vec<_> = keys.iter().map(|_| cluster.node(1).resp()).collect();
+    let shuttle = || {
+        thread::scope(|scope| {
+            for (key, client) in keys.iter().zip(&mut clients) {
+                scope.spawn(move || {
+                    for (from, to) in [("0", "2"), ("2", "0")] {
+                        client.say(&["SELECT", from]);
+                        assert_eq!(client.say(&["MOVE", key, to]), Answer::Integer(1));
+                    }
+                });
+            }
+        });
+    };
+    under_load(shuttle, || (0..8).for_each(|_| drop(location.run("create", 0))));
+    for backup in location.list() {
+        location
+            .run(&format!("restore --replace --yes --id {}", backup["id"].as_str().unwrap()), 0);
+        for key in &keys {
+            let found = [0, 2].map(|database| say_in(&cluster, database, &format!("LLEN {key}")));
+            assert!([0, 1].iter().all(|len| found.contains(&Answer::Integer(*len))), "{found:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn archive_follows_new_and_dropped_keyspaces_until_the_next_backup() {
+    let cluster = Plan::nodes(1).start();
+    cluster.cli(1, &["keyspace", "create", "obsolete"]);
+    say(&cluster, "SET job 1");
+    let location = Location::directory(&cluster).at(&cluster);
+    let follower = location.start("create --follow --rate 4KiB");
+    location.await_states(&["following"]);
+    let first = location.list()[0]["id"].as_str().unwrap().to_owned();
+    // At this rate the next backup takes minutes.
+    fill(&cluster, 5000);
+    assert_eq!(say(&cluster, "MOVE job 5"), Answer::Integer(1));
+    cluster.cli(1, &["keyspace", "drop", "obsolete", "--yes"]);
+    say_in(&cluster, 5, "SET later 1");
+    let mut ends = Vec::new();
+    until("the first backup goes on", || {
+        say(&cluster, "INCR ticks");
+        ends.push(location.list()[0]["restorable_to"].clone());
+        ends.dedup();
+        ends.get(2).map(drop)
+    });
+    drop(follower);
+
+    let restored = Plan::nodes(1).start();
+    location.at(&restored).run(&format!("restore --id {first}"), 0);
+    assert_eq!(say(&restored, "EXISTS job"), Answer::Integer(0));
+    assert_eq!(say_in(&restored, 5, "EXISTS job later"), Answer::Integer(2));
+    assert!(!restored.cli(1, &["keyspace", "list"]).contains("obsolete"));
+}
+
+/// Its follower has archived a new database, a move to it and a setting.
+#[test]
+fn backup_format_5_restores() {
+    let name = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/backup/fixtures/format-5/plain");
+    let cluster = Plan::nodes(1).start();
+    Location { name: name.to_owned(), environment: Vec::new() }.at(&cluster).run("restore", 0);
+    assert_eq!(say(&cluster, "EXISTS job"), Answer::Integer(0));
+    assert_eq!(say_in(&cluster, 5, "LPOP job"), bulk("a"));
+    let setting = Answer::Array(vec![bulk("notify-keyspace-events"), bulk("AKE")]);
+    assert_eq!(say(&cluster, "CONFIG GET notify-keyspace-events"), setting);
 }

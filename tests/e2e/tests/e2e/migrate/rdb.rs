@@ -224,7 +224,7 @@ fn functions_and_field_ttls_are_imported_and_large_elements_reported() {
     redis.run("HSET ttls a 1 b 2\nHEXPIRE ttls 1000 FIELDS 1 b\nSETRANGE huge 70000000 v\nSET k v");
     let (code, text) = import(&cluster, &redis.save(), &[]);
     assert!(code == 1 && text.starts_with("imported 2 keys, skipped 2\n"), "{text}");
-    for (name, reason) in [("half", "1048576"), ("huge", "4194304")] {
+    for (name, reason) in [("half", "1048576"), ("huge", "1048576")] {
         assert!(text.lines().any(|line| line.contains(name) && line.contains(reason)), "{text}");
     }
     let mut resp = cluster.node(1).resp();

@@ -88,15 +88,13 @@ impl Leader {
         Leader { clients: Clients::new(4), store: MemoryStore::default(), keys }
     }
 
-    fn ask(&mut self, ms: u64, key: IdempotencyKey) -> Option<Outcome<Reply>> {
-        self.clients
-            .load(key.client, at(ms, 0).stamp.wall_ms(), self.keys, &mut self.store)
-            .unwrap();
+    fn ask(&mut self, key: IdempotencyKey) -> Option<Outcome<Reply>> {
+        self.clients.load(key.client, self.keys, &mut self.store).unwrap();
         told(&self.clients, key)
     }
 
     fn write(&mut self, ms: u64, key: IdempotencyKey) {
-        assert_eq!(self.ask(ms, key), None);
+        assert_eq!(self.ask(key), None);
         remember(&mut self.clients, at(ms, 0), key);
         self.apply(ms);
     }
@@ -141,10 +139,21 @@ fn session_outlasts_the_cache_for_its_hour() {
         leader.write(client, key(client.into(), 0));
     }
     assert!(leader.clients.sessions.len() <= 5);
-    assert_eq!(leader.ask(KEPT_MS - 1, key(0, 0)), Some(Ok(wrote(at(0, 0)))));
+    assert_eq!(leader.ask(key(0, 0)), Some(Ok(wrote(at(0, 0)))));
     leader.write(KEPT_MS - 1, key(1, 1));
-    assert_eq!(leader.ask(KEPT_MS + 50, key(1, 0)), Some(Ok(wrote(at(1, 0)))));
-    assert_eq!(leader.ask(KEPT_MS + 50, key(0, 0)), None);
+    leader.sweep(KEPT_MS + 50);
+    assert_eq!(leader.ask(key(1, 0)), Some(Ok(wrote(at(1, 0)))));
+    assert_eq!(leader.ask(key(0, 0)), None);
+}
+
+#[test]
+fn retry_after_a_long_outage_finds_its_session() {
+    let mut leader = Leader::new();
+    leader.write(0, key(0, 0));
+    leader.sweep(9 * KEPT_MS);
+    assert_eq!(leader.ask(key(0, 0)), Some(Ok(wrote(at(0, 0)))));
+    leader.sweep(9 * KEPT_MS + SWEEP_DELAY_MS);
+    assert_eq!(leader.ask(key(0, 0)), None);
 }
 
 #[test]

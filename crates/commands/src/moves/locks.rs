@@ -1,0 +1,130 @@
+//! Intents as locks: the requests that must wait for them, and the moves that have stalled.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use kvorum_core::moves::{INTENT_PREFIX, MoveIntent};
+use kvorum_core::{Cursor, Error, Header, KeyspaceId, ScanLimit, Slot, Store, Want};
+
+use crate::error::CommandError;
+use crate::evaluate::Evaluation;
+use crate::overlay::{FullKey, Overlay};
+
+/// The error of a request that must wait for a move. Its node tries it again after a pause.
+pub(crate) const LOCKED: Error = Error::NotLeader { leader: None };
+/// The age at which the source's leader takes a move over.
+const STALLED_AFTER_MS: u64 = 1000;
+const STALLED_PAGE: ScanLimit = ScanLimit { items: 256, bytes: 256 << 10 };
+/// How long new moves give way to a request that needs all keys. It is tried again within this time.
+const YIELD_MS: u64 = 100;
+
+/// What the evaluation of moves depends on, besides the store.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MoveRules {
+    /// The partition waits for its intents to end, since only its first child would inherit them.
+    pub is_splitting: bool,
+    /// A fault for the simulator: steps do not wait for the time of their predecessors.
+    pub ignores_order: bool,
+    /// No key is taken for locked: a task has begun without intents, or a move reads its own key.
+    pub(crate) ignores_locks: bool,
+    /// The cluster time at which a request that needs all keys last had to wait.
+    pub(crate) contended_ms: u64,
+}
+
+impl MoveRules {
+    pub(super) const fn admits_move(self, now_ms: u64) -> bool {
+        !self.is_splitting && now_ms.abs_diff(self.contended_ms) >= YIELD_MS
+    }
+}
+
+pub(super) fn intent_key(
+    keyspace: KeyspaceId,
+    slots: &RangeInclusive<Slot>,
+    key: &[u8],
+) -> FullKey {
+    (keyspace.pages(), *slots.start(), [INTENT_PREFIX, key].concat().into())
+}
+
+/// Whether a store may hold intents of a partition. They have an expiry, and few other records in their
+/// slot do, so this spares nearly all requests a second lookup.
+pub(crate) fn may_have_intents(store: &dyn Store, keyspace: KeyspaceId, first: Slot) -> bool {
+    store.next_purgeable(keyspace.pages(), first, first).is_some()
+}
+
+/// Whether a key has an applied intent.
+pub(crate) fn is_locked(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+    slots: &RangeInclusive<Slot>,
+    key: &[u8],
+) -> bool {
+    may_have_intents(store, keyspace, *slots.start()) && {
+        let (pages, slot, intent) = intent_key(keyspace, slots, key);
+        store.header(pages, slot, &intent).is_some()
+    }
+}
+
+/// Whether the partition that begins at slot `first` has an intent.
+pub fn has_intents(
+    overlay: &Overlay,
+    store: &mut dyn Store,
+    keyspace: KeyspaceId,
+    first: Slot,
+) -> bool {
+    let from = Cursor { slot: first, key: Bytes::from_static(INTENT_PREFIX) };
+    let (intents, next) = overlay.list(store, keyspace.pages(), (&from, first), INTENT_PREFIX);
+    !intents.is_empty() || next.is_some()
+}
+
+/// The keys and intents of the moves that a leader must take over at a log time.
+pub fn stalled_moves(
+    store: &mut dyn Store,
+    keyspace: KeyspaceId,
+    first: Slot,
+    time_ms: u64,
+) -> Vec<(Bytes, MoveIntent)> {
+    if !may_have_intents(store, keyspace, first) {
+        return Vec::new();
+    }
+    let from = Cursor { slot: first, key: Bytes::from_static(INTENT_PREFIX) };
+    let page = store.page(keyspace.pages(), &from, first, INTENT_PREFIX, STALLED_PAGE, Want::Value);
+    let stalled = page.items.into_iter().filter(|(_, stored)| has_stalled(&stored.header, time_ms));
+    stalled
+        .filter_map(|(record, _)| {
+            let intent = MoveIntent::decode(record.value?).ok()?;
+            Some((record.key.slice(INTENT_PREFIX.len()..), intent))
+        })
+        .collect()
+}
+
+const fn has_stalled(intent: &Header, time_ms: u64) -> bool {
+    intent.version.hlc.wall_ms().saturating_add(STALLED_AFTER_MS) <= time_ms
+}
+
+impl Evaluation<'_> {
+    /// Whether a key of this keyspace may be locked.
+    pub(crate) fn may_meet_locks(&self, keyspace: KeyspaceId) -> bool {
+        !keyspace.holds_pages()
+            && !self.environment.runtime.moves.ignores_locks
+            && (self.overlay.has_intents()
+                || may_have_intents(self.store, keyspace, *self.slots.start()))
+    }
+
+    /// Fails while a key is being moved away.
+    pub(crate) fn check_unlocked(&self, (keyspace, _, key): &FullKey) -> Result<(), CommandError> {
+        let is_locked = self.may_meet_locks(*keyspace)
+            && self.overlay.contains(self.store, &intent_key(*keyspace, self.slots, key));
+        if is_locked { Err(LOCKED.into()) } else { Ok(()) }
+    }
+
+    /// Fails while any key is being moved away. New moves then wait, or they would starve the request.
+    pub(crate) fn check_all_unlocked(&mut self, keyspace: KeyspaceId) -> Result<(), CommandError> {
+        if !self.may_meet_locks(keyspace)
+            || !has_intents(self.overlay, self.store, keyspace, *self.slots.start())
+        {
+            return Ok(());
+        }
+        self.environment.runtime.moves.contended_ms = self.cluster_ms();
+        Err(LOCKED.into())
+    }
+}
