@@ -19,6 +19,8 @@ ip link set lo up
 
 scratch="$(mktemp -d)"
 export DOCKER_HOST="unix://$scratch/docker.sock" DOCKER_CONFIG="$scratch/config" COMPOSE_PROJECT_NAME=kvorum
+# The checks use both modes.
+export KVORUM_SHOWCASE=true
 engine=""
 
 clean_up() {

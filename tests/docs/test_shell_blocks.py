@@ -113,8 +113,10 @@ def test_cluster_settles_after_losing_a_region(shell, create, remove):
 
 
 def start_cluster(shell, first):
-    """Starts three nodes, given the command of the first."""
-    nodes = [shell.start(re.sub(r"(--node-num |--bind 10.0.0.)1", rf"\g<1>{n}", first), f"db{n}") for n in (1, 2, 3)]
+    """Starts three nodes, given the commands of the first."""
+    other = re.sub(r"kvorum bootstrap .*", "", first)
+    commands = {n: re.sub(r"(--node-num |--bind 10.0.0.)1", rf"\g<1>{n}", other) for n in (2, 3)}
+    nodes = [shell.start(command, f"db{n}") for n, command in {1: first, **commands}.items()]
     shell.until("kvorum cluster wait && kvorum put greeting hello")
     return nodes
 

@@ -26,5 +26,5 @@ mod tests;
 
 pub use self::driver::{Move, MoveFailure, Side};
 pub(crate) use self::locks::{LOCKED, is_locked, may_have_intents};
-pub use self::locks::{MoveRules, has_intents, stalled_moves};
+pub use self::locks::{MoveRules, hand_down_intents, stalled_moves};
 pub(crate) use self::steps::{CLOSE, DECIDE, LOCK, READ, UNLOCK};

@@ -161,7 +161,7 @@ fn check_format(input: &mut Bytes) -> Result<(), DecodeError> {
 /// The moves that are under way at the end of a restore, which must leave each key in one keyspace.
 #[derive(Debug, Default)]
 pub struct UnfinishedMoves {
-    intents: BTreeMap<(KeyspaceId, Bytes), MoveId>,
+    intents: BTreeMap<(KeyspaceId, Slot, Bytes), MoveId>,
     /// The open receipts for stored keys, by their slot.
     stored: BTreeSet<(Slot, MoveId)>,
 }
@@ -185,7 +185,7 @@ impl UnfinishedMoves {
                     self.put(keyspace, op.slot, key, Bytes::copy_from_slice(value))?;
                 }
                 BatchOpKind::Delete { key, .. } => {
-                    self.intents.remove(&(keyspace, Bytes::copy_from_slice(key)));
+                    self.intents.remove(&(keyspace, op.slot, Bytes::copy_from_slice(key)));
                 }
                 BatchOpKind::Clear { .. } | BatchOpKind::DeleteRange { .. } => {}
             }
@@ -202,7 +202,7 @@ impl UnfinishedMoves {
     ) -> Result<(), DecodeError> {
         let Some(id) = MoveId::of_receipt(key) else {
             let id = MoveIntent::decode(value)?.id;
-            self.intents.insert((keyspace, Bytes::copy_from_slice(key)), id);
+            self.intents.insert((keyspace, slot, Bytes::copy_from_slice(key)), id);
             return Ok(());
         };
         if Receipt::decode(value)? == (Receipt { verdict: Verdict::Stored, is_closed: false }) {
@@ -215,7 +215,7 @@ impl UnfinishedMoves {
 
     /// For each key that its destination has stored, its source and the batch that deletes it there.
     pub fn deletions(&self) -> impl Iterator<Item = (KeyspaceId, WriteBatch)> {
-        self.intents.iter().filter_map(|(&(keyspace, ref intent), id)| {
+        self.intents.iter().filter_map(|(&(keyspace, _, ref intent), id)| {
             let key = intent.strip_prefix(INTENT_PREFIX)?;
             let slot = Slot::of(key);
             self.stored.get(&(slot, *id))?;

@@ -363,6 +363,8 @@ impl Scenario {
                 feed::keep_history(settings);
             }
             Scenario::FeedCompacted => feed::shorten_history(settings),
+            // Every node leads some of them.
+            Scenario::MovesWithSkew => settings.script_partitions = Some(8),
             _ => {}
         }
     }

@@ -99,15 +99,16 @@ class Databases(Case):
     def test_wait_counts_the_replicas_of_a_move(self):
         self.redis.set("k", "v")
         self.assertEqual(self.run_command("MOVE k 4"), 1)
-        self.assertGreater(self.run_command("WAIT 1 0"), 0)
+        self.assertEqual(self.run_command("WAIT 2 0"), len(set(PORTS)) - 1)
 
-    def test_a_blocked_command_learns_of_a_swap(self):
+    def test_a_blocked_command_follows_a_swap(self):
         connect(0, 4).set("k", "v")
         self.run_command.send("BLPOP q 0")
         until(lambda: self.redis.info()["blocked_clients"])
         self.redis.swapdb(0, 4)
         self.addCleanup(self.redis.swapdb, 0, 4)
-        self.assertRaisesRegex(redis.ResponseError, "UNBLOCKED.*swapped", self.run_command.read)
+        self.redis.rpush("q", "job")
+        self.assertEqual(self.run_command.read(), ["q", "job"])
 
     def test_a_refused_move_keeps_the_key(self):
         full = connect(1, 5)

@@ -68,6 +68,7 @@ fn upgrade(plan: Plan) {
     run.replace(2, kvorum(), Node::kill);
     await_upgraded(run.cluster.node(1), &[1, 2]);
     run.change_keyspaces("mixed");
+    run.move_and_publish();
     run.rebuild(1);
     run.replace(3, kvorum(), Node::stop);
     run.change_keyspaces("upgraded");
@@ -84,10 +85,19 @@ fn upgrade(plan: Plan) {
     run.cluster.cli(1, &["cluster", "upgrade", "--yes"]);
     assert_eq!(run.feature_level(), u64::from(FEATURE_LEVELS.1));
     run.change_keyspaces("finished");
+    run.move_and_publish();
     run.await_checkpoints();
     for id in 1..=3 {
         run.replace(id, kvorum(), Node::kill);
     }
+
+    // The old release must not misread the formats of the new level.
+    let node = run.cluster.node_mut(1);
+    node.stop();
+    node.set_binary(&old);
+    assert_eq!(node.refuse().code, Some(78));
+    node.set_binary(kvorum());
+    run.cluster.start_all();
     run.verify();
 }
 
@@ -165,6 +175,25 @@ impl Run {
         }
         self.cluster.cli(2, &["cluster", "wait"]);
         self.cluster.cli(2, &["keyspace", "drop", name, "--yes"]);
+    }
+
+    /// These work in another way from the new level on.
+    fn move_and_publish(&self) {
+        let mut subscribers: Vec<_> = self.cluster.nodes().iter().map(Node::resp).collect();
+        subscribers.iter_mut().for_each(|client| drop(client.say(&["SUBSCRIBE", "moved"])));
+        for (number, node) in self.cluster.nodes().iter().enumerate() {
+            let text = number.to_string();
+            let mut client = node.resp();
+            client.say(&["SET", "moving", &text]);
+            assert_eq!(client.say(&["MOVE", "moving", "7"]), Answer::Integer(1));
+            client.select(7).unwrap();
+            let script = "redis.call('PUBLISH', 'moved', redis.call('GETDEL', KEYS[1]))";
+            assert_eq!(client.say(&["EVAL", script, "1", "moving"]).error(), None);
+            let message = ["message", "moved", &text].map(|part| Answer::Bulk(part.into()));
+            for subscriber in &mut subscribers {
+                assert_eq!(subscriber.receive().unwrap(), Answer::Array(message.to_vec()));
+            }
+        }
     }
 
     /// Waits for the cluster to settle, and adds to a collection of each type through every node.

@@ -1,10 +1,13 @@
 //! Intents as locks: the requests that must wait for them, and the moves that have stalled.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use kvorum_core::moves::{INTENT_PREFIX, MoveIntent};
-use kvorum_core::{Cursor, Error, Header, KeyspaceId, ScanLimit, Slot, Store, Want};
+use kvorum_core::{
+    Cursor, Error, Header, Intent, KeyspaceId, ScanLimit, Slot, Store, Version, Want,
+};
 
 use crate::error::CommandError;
 use crate::evaluate::Evaluation;
@@ -14,27 +17,21 @@ use crate::overlay::{FullKey, Overlay};
 pub(crate) const LOCKED: Error = Error::NotLeader { leader: None };
 /// The age at which the source's leader takes a move over.
 const STALLED_AFTER_MS: u64 = 1000;
-const STALLED_PAGE: ScanLimit = ScanLimit { items: 256, bytes: 256 << 10 };
+/// Further moves wait, so that one page lists all intents of a partition and one entry holds them.
+const MAX_INTENTS: usize = 32;
+const STALLED_PAGE: ScanLimit = ScanLimit { items: MAX_INTENTS, bytes: 256 << 10 };
 /// How long new moves give way to a request that needs all keys. It is tried again within this time.
 const YIELD_MS: u64 = 100;
 
 /// What the evaluation of moves depends on, besides the store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MoveRules {
-    /// The partition waits for its intents to end, since only its first child would inherit them.
-    pub is_splitting: bool,
     /// A fault for the simulator: steps do not wait for the time of their predecessors.
     pub ignores_order: bool,
     /// No key is taken for locked: a task has begun without intents, or a move reads its own key.
     pub(crate) ignores_locks: bool,
     /// The cluster time at which a request that needs all keys last had to wait.
     pub(crate) contended_ms: u64,
-}
-
-impl MoveRules {
-    pub(super) const fn admits_move(self, now_ms: u64) -> bool {
-        !self.is_splitting && now_ms.abs_diff(self.contended_ms) >= YIELD_MS
-    }
 }
 
 pub(super) fn intent_key(
@@ -64,16 +61,52 @@ pub(crate) fn is_locked(
     }
 }
 
-/// Whether the partition that begins at slot `first` has an intent.
-pub fn has_intents(
+/// The intents in a slot.
+fn list(
     overlay: &Overlay,
     store: &mut dyn Store,
     keyspace: KeyspaceId,
-    first: Slot,
-) -> bool {
-    let from = Cursor { slot: first, key: Bytes::from_static(INTENT_PREFIX) };
-    let (intents, next) = overlay.list(store, keyspace.pages(), (&from, first), INTENT_PREFIX);
-    !intents.is_empty() || next.is_some()
+    slot: Slot,
+) -> BTreeMap<FullKey, Header> {
+    let from = Cursor { slot, key: Bytes::from_static(INTENT_PREFIX) };
+    overlay.list(store, keyspace.pages(), (&from, slot), INTENT_PREFIX).0
+}
+
+/// Before a split, copies each intent to the first slot of the child that gets its key. The parent needs
+/// the original until it is sealed, and the first child deletes it afterwards.
+///
+/// # Errors
+/// An intent is unreadable.
+pub fn hand_down_intents(
+    overlay: &mut Overlay,
+    store: &mut dyn Store,
+    (keyspace, slots): (KeyspaceId, &RangeInclusive<Slot>),
+    children: usize,
+    version: Version,
+) -> Result<(), CommandError> {
+    let range = slots.start().get()..=slots.end().get();
+    let starts: Vec<_> = range
+        .clone()
+        .step_by((range.len() / children).max(1))
+        .skip(1)
+        .filter_map(Slot::new)
+        .collect();
+    // An earlier attempt may have copied the intents of moves that have ended since.
+    for start in &starts {
+        for (key, header) in list(overlay, store, keyspace, *start) {
+            overlay.delete(key, &header, version);
+        }
+    }
+    for key in list(overlay, store, keyspace, *slots.start()).into_keys() {
+        let slot = Slot::of(&key.2.slice(INTENT_PREFIX.len()..));
+        if let Some(&start) = starts.iter().rfind(|start| **start <= slot && slots.contains(&slot))
+            && let Some(mut copy) = overlay.value(store, &key, 0)?
+        {
+            copy.header.version = version;
+            overlay.put((key.0, start, key.2), copy, Intent::Delete);
+        }
+    }
+    Ok(())
 }
 
 /// The keys and intents of the moves that a leader must take over at a log time.
@@ -110,6 +143,12 @@ impl Evaluation<'_> {
                 || may_have_intents(self.store, keyspace, *self.slots.start()))
     }
 
+    /// Whether a move may begin now.
+    pub(super) fn admits_move(&mut self, keyspace: KeyspaceId) -> bool {
+        self.cluster_ms().abs_diff(self.environment.runtime.moves.contended_ms) >= YIELD_MS
+            && list(self.overlay, self.store, keyspace, *self.slots.start()).len() < MAX_INTENTS
+    }
+
     /// Fails while a key is being moved away.
     pub(crate) fn check_unlocked(&self, (keyspace, _, key): &FullKey) -> Result<(), CommandError> {
         let is_locked = self.may_meet_locks(*keyspace)
@@ -120,7 +159,7 @@ impl Evaluation<'_> {
     /// Fails while any key is being moved away. New moves then wait, or they would starve the request.
     pub(crate) fn check_all_unlocked(&mut self, keyspace: KeyspaceId) -> Result<(), CommandError> {
         if !self.may_meet_locks(keyspace)
-            || !has_intents(self.overlay, self.store, keyspace, *self.slots.start())
+            || list(self.overlay, self.store, keyspace, *self.slots.start()).is_empty()
         {
             return Ok(());
         }

@@ -47,7 +47,7 @@ fn lock(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     if db.header(args.at(1))?.is_none() {
         return Ok(reply(db, []));
     }
-    if !db.evaluation.environment.runtime.moves.admits_move(db.now_ms()) {
+    if !db.evaluation.admits_move(db.keyspace) {
         return Err(CommandError::from(LOCKED).into());
     }
     let destination = u32::try_from(args.integer(2)?).map_err(|_| ErrorReply::syntax())?;

@@ -114,7 +114,7 @@ fn payload_that_may_have_outlived_a_receipt_aborts_the_move() {
 }
 
 #[test]
-fn new_moves_give_way_to_a_flush_and_to_a_split() {
+fn new_moves_give_way_to_a_flush() {
     let mut pair = Pair::new();
     let (mut driver, next) = pair.stall(1);
     pair.0[0].check(&[("SET other v", "OK")]);
@@ -125,8 +125,5 @@ fn new_moves_give_way_to_a_flush_and_to_a_split() {
     assert_eq!(lock(&mut pair), Err(LOCKED));
     pair.0[0].apply();
     pair.set_time(NOW_MS + 100);
-    pair.0[0].runtime.moves.is_splitting = true;
-    assert_eq!(lock(&mut pair), Err(LOCKED));
-    pair.0[0].runtime.moves.is_splitting = false;
     assert!(lock(&mut pair).is_ok());
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_commands::moves::has_intents;
+use kvorum_commands::moves::hand_down_intents;
 use kvorum_commands::{
     CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, Savepoint,
     Task, TaskPermit, TimeOffset, command_version, ends_batch, evict, expire, field_expiry_op,
@@ -331,11 +331,14 @@ impl Evaluator {
         self.overlay.take_stats()
     }
 
-    /// Whether a key of the partition is being moved to another keyspace.
-    pub(crate) fn has_intents(&self, options: &Options, store: &mut dyn Store) -> bool {
-        let mut keyspaces = options.keyspaces.iter().filter(|one| one.holds_pages());
-        keyspaces
-            .any(|pages| has_intents(&self.overlay, store, pages.owner(), *options.slots.start()))
+    /// Gives the children of a split the locks of the keys that are being moved. Returns whether it could.
+    pub(crate) fn hand_down_intents(&mut self, options: &Options, store: &mut dyn Store) -> bool {
+        let version = command_version(self.next.stamp, self.next.ordinal);
+        let children = options.children.unwrap_or(1);
+        options.keyspaces.iter().filter(|one| one.holds_pages()).all(|pages| {
+            let partition = (pages.owner(), &options.slots);
+            hand_down_intents(&mut self.overlay, store, partition, children, version).is_ok()
+        })
     }
 
     /// Whether a key has a value, expired or not.
@@ -603,7 +606,6 @@ impl Evaluator {
         }
         let runtime = &mut ctx.pace.runtime;
         runtime.is_under_pressure = entry.in_flight.is_under_pressure;
-        runtime.moves.is_splitting = entry.options.children.is_some();
         runtime.moves.ignores_order = mutated!(entry.options, Mutation::IgnoreOrderOfMove);
         check_size(op, entry.options)?;
         // Only a task has an entry to itself.

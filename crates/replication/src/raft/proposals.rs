@@ -283,10 +283,7 @@ impl Proposals {
         if self.suspended.is_none() {
             evaluator.sweep(consensus.log().clock_ms(ctx), options, ctx.store);
         }
-        // Moves of keys end first, since only the first child would inherit their intents.
-        let splits = options.children.is_some()
-            && consensus.may_change_members()
-            && !evaluator.has_intents(options, ctx.store);
+        let mut splits = options.children.is_some() && consensus.may_change_members();
         // An entry just before the split trims the reply cache. It is empty only if no write waits:
         // behind one that waits for time, every pass would log another.
         let mut needs_entry = splits;
@@ -310,6 +307,7 @@ impl Proposals {
             };
             let Some(entry) = built else { continue };
             needs_entry = false;
+            splits = splits && evaluator.hand_down_intents(options, ctx.store);
             let payload = match evaluator.finish(options, ctx.store) {
                 Closed::Entry(payload) => payload,
                 Closed::Parts(parts) => {
@@ -336,8 +334,7 @@ impl Proposals {
                 }
             }
         }
-        if splits && !needs_entry && !self.has_work() && !evaluator.has_intents(options, ctx.store)
-        {
+        if splits && !needs_entry && !self.has_work() {
             // No effects follow: the next evaluator would start after this entry is applied.
             consensus.propose_members(&[], Milestone::Split);
         } else {

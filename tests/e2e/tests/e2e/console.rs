@@ -13,7 +13,7 @@ struct Session {
 impl Session {
     fn start() -> Session {
         let ports = ["--auto-ports", "--base-port-offset", "11000"];
-        let dev = Dev::start(&[&ports[..], &["--ephemeral", "--console"]].concat());
+        let dev = Dev::start(&[&ports[..], &["--ephemeral", "--console", "--showcase"]].concat());
         let ready = dev.event("ready");
         let nodes = ready["nodes"].as_array().expect("a list of nodes");
         let nodes = nodes.iter().map(DevNode::of).collect();

@@ -212,21 +212,21 @@ fn skips_are_reported_and_overwrite_requires_replace() {
 
     let (code, text) = kvorum(&cluster, &["import", &redis.url, "--output", "json"], "");
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(lines.last(), Some(&json!({"imported": 3, "skipped": 6, "expired": 0})), "{text}");
+    assert_eq!(lines.last(), Some(&json!({"imported": 4, "skipped": 5, "expired": 0})), "{text}");
     assert_eq!(code, 1);
     for (field, name, reason) in [
         ("key", "k".repeat(4097).as_str(), "4096"),
         ("key", "large", "1048576"),
         ("key", "huge", "limit"),
         ("key", "half", "1048576"),
-        ("key", "eternal", "100 years"),
         ("key", "taken", "--replace"),
     ] {
         let line = lines.iter().find(|line| line[field] == name).unwrap();
         assert!(line["reason"].as_str().unwrap().contains(reason), "{line}");
     }
     let mut resp = cluster.node(1).resp();
-    assert_eq!(resp.say(&["DBSIZE"]), Answer::Integer(4));
+    assert_eq!(resp.say(&["DBSIZE"]), Answer::Integer(5));
+    assert!(matches!(resp.say(&["TTL", "eternal"]), Answer::Integer(3_999_999_000..)));
     assert_eq!(resp.say(&["EXISTS", ""]), Answer::Integer(1));
     assert_eq!(resp.say(&["FCALL", "f", "0"]).error(), None);
     assert!(matches!(resp.say(&["TTL", "session"]), Answer::Integer(900..=1000)));
@@ -237,7 +237,7 @@ fn skips_are_reported_and_overwrite_requires_replace() {
     cluster.cli(1, &["keyspace", "create", "loose", "--mode", "eventual"]);
     let (_, text) = kvorum(&cluster, &["import", &redis.url, "-k", "loose"], "");
     assert!(text.contains("skipped key \"set\" (loose): a set needs a strong keyspace"), "{text}");
-    assert_eq!(export(&cluster, "loose").len(), 2);
+    assert_eq!(export(&cluster, "loose").len(), 3);
 
     let (code, text) = kvorum(&cluster, &["import", &redis.url.replace('@', "x@")], "");
     assert!(code == 1 && text.contains("WRONGPASS"), "{text}");

@@ -120,7 +120,8 @@ fn data_survives_a_restart_of_all_nodes() {
 #[ignore = "slow"]
 fn five_nodes_serve_all_keys_with_one_down() {
     const KEYS: usize = 300;
-    let mut cluster = Plan::nodes(5).with("replication_factor", "3").start();
+    let mut cluster =
+        Plan::nodes(5).with("replication_factor", "3").with("default_partitions", "16").start();
     let keys: Vec<String> = (0..KEYS).map(|number| format!("key{number}")).collect();
     let mut writer = cluster.node(1).resp();
     let commands: Vec<Vec<&[u8]>> =

@@ -254,7 +254,7 @@ fn replicas_and_leaders_follow_keyspace_regions() {
 #[ignore = "slow"]
 fn dev_regions_support_isolation_and_survive_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let flags = "--auto-ports --base-port-offset 12500 --console --data-dir";
+    let flags = "--auto-ports --base-port-offset 12500 --showcase --console --data-dir";
     let flags: Vec<&str> = flags.split(' ').chain(directory.path().to_str()).collect();
     let mut dev = Dev::start(&[&flags[..], &["--regions", "3", "--nodes", "3"]].concat());
     let ready = dev.event("ready");

@@ -649,7 +649,11 @@ impl Running {
         self.mover.tick(&mut self.consensus, options, ctx);
         self.expire_ancestor();
         if self.proposals.is_evaluating() {
-            report_stalled_moves(self.consensus.log().clock_ms(ctx), ticks, options, ctx);
+            let foreign =
+                report_stalled_moves(self.consensus.log().clock_ms(ctx), ticks, options, ctx);
+            if !self.proposals.is_expiring() {
+                self.proposals.expire(foreign);
+            }
         }
         self.follower_space.tick(&mut self.consensus, now);
         self.follower_space.watch_quorum(&self.consensus, self.sender.take_failed(), ctx);

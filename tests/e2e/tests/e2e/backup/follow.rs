@@ -119,7 +119,7 @@ fn follower_notices_functions_without_a_strong_keyspace() {
     // The catalog is read after two seconds, and then once a minute.
     within(Duration::from_secs(60) + PATIENCE, "the follower notices the library", || {
         let log = fs::read_to_string(follower.log.path()).unwrap();
-        log.contains("a function library has changed").then_some(())
+        log.contains("a user, function or setting has changed").then_some(())
     });
     location.await_states(&["complete", "following"]);
 }

@@ -27,6 +27,7 @@ const TABLE: &[Rows] = &[
         "kvorum.peer.v1.Introduction/Hello => not authenticated as a node",
         "kvorum.peer.v1.Diagnostics/GetActivity => not authenticated as a node",
         "kvorum.peer.v1.Diagnostics/GetLog => not authenticated as a node",
+        "kvorum.peer.v1.Diagnostics/GetCrossSlotUsage => not authenticated as a node",
     ]),
     (ANY_USER, &[
         "kvorum.v1.Admin/Status", "kvorum.v1.Admin/ListNodes", "kvorum.v1.Admin/ListKeyspaces",
