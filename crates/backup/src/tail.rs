@@ -44,8 +44,8 @@ struct Archived {
     takes_changes: bool,
     /// A newer catalog, which is archived once all its keyspaces have been read.
     changed: Option<Manifest>,
-    /// A time before the first change of the keyspaces that it adds.
-    grown_ms: Option<u64>,
+    /// Its time, if that must not be the end of the poll.
+    changed_ms: Option<u64>,
 }
 
 /// Reads the feed and writes segments.
@@ -141,7 +141,7 @@ impl<'a> Tail<'a> {
             is_partial,
             takes_changes,
             changed: None,
-            grown_ms: None,
+            changed_ms: None,
         });
         self.rename(catalog);
     }
@@ -190,7 +190,7 @@ impl<'a> Tail<'a> {
                 if !archived.ids.contains(&new.id) {
                     archived.ids.push(new.id);
                     // A key may have been moved there, so it must be known from before its first change.
-                    archived.grown_ms.get_or_insert(before_ms);
+                    archived.changed_ms.get_or_insert(before_ms);
                     self.names.insert(new.id, new.name.clone());
                     self.feed.ranges.push(Range::whole(new.id, Some(0)));
                     repeats = true;
@@ -198,6 +198,12 @@ impl<'a> Tail<'a> {
             }
         }
         if std::mem::replace(&mut archived.checksum, catalog.checksum) != catalog.checksum {
+            // The writes after a swap belong to the other database, so its time must be exact.
+            let renamed = catalog.keyspaces.iter().filter(|one| {
+                self.names.get(&one.id).is_some_and(|name| *name != Keyspace::of(one).name)
+            });
+            let swapped_ms = renamed.map(|one| one.swapped_ms).max();
+            archived.changed_ms = swapped_ms.filter(|time_ms| *time_ms > 0).or(archived.changed_ms);
             archived.changed = Some(Manifest::of(&catalog, &archived.ids, archived.is_partial));
             self.rename(&catalog);
         }
@@ -208,7 +214,7 @@ impl<'a> Tail<'a> {
     fn archive_catalog(&mut self) {
         let Some(archived) = &mut self.archived else { return };
         if let Some(manifest) = archived.changed.take() {
-            let time_ms = archived.grown_ms.take().unwrap_or(self.header.complete_ms);
+            let time_ms = archived.changed_ms.take().unwrap_or(self.header.complete_ms);
             Block::of_catalog(&manifest, time_ms).encode(&mut self.feed.body);
             self.header.catalog = Some(self.sealed);
         }

@@ -328,7 +328,7 @@ impl<'a> Db<'_, 'a> {
 
     /// Some live keys with a prefix that the user may list, from a cursor on, and where to go on.
     pub(crate) fn list(&mut self, from: &Cursor, prefix: &[u8]) -> Result<Listing> {
-        self.evaluation.check_all_unlocked(self.keyspace)?;
+        self.evaluation.check_no_move(self.keyspace, kvorum_core::moves::INTENT_PREFIX)?;
         let Evaluation { overlay, store, slots, .. } = &mut *self.evaluation;
         let (keys, next) = overlay.list(*store, self.keyspace, (from, *slots.end()), prefix);
         let mut live = Vec::with_capacity(keys.len());

@@ -178,7 +178,8 @@ impl<'a> Evaluation<'a> {
     }
 
     pub(crate) fn flush(&mut self, keyspace: KeyspaceId) -> Result<(), CommandError> {
-        self.check_all_unlocked(keyspace)?;
+        // Without its receipt, a key that has arrived would be stored again.
+        self.check_no_move(keyspace, kvorum_core::moves::OPEN_PREFIX)?;
         let stamp = self.version.hlc;
         if self.overlay.count(self.store, keyspace.pages(), self.slots) > 0 {
             self.overlay.flush(keyspace.pages(), self.slots, stamp);

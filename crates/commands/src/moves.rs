@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Every step after the first may be repeated by anyone. The client's node [drives](Move) them, and the
-//! source's leader takes over a move that has [stalled](stalled_moves).
+//! leader of either keyspace takes over a move that has [stalled](stalled_moves).
 //!
 //! **Invariant:** no request sees a key in its source while that has an intent. So the move takes effect
 //! at step 3, and nobody sees the key in both keyspaces or in neither.

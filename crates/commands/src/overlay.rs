@@ -226,7 +226,7 @@ impl Overlay {
         self.newest_intent.take_if(|stamp| *stamp <= applied);
     }
 
-    /// Notes that the last write is the intent of a move.
+    /// Notes that the last write is the intent or the open receipt of a move.
     pub(crate) const fn note_intent(&mut self) {
         self.newest_intent = Some(self.newest);
     }

@@ -180,6 +180,7 @@ impl Runtime {
     pub(crate) fn take_back(&mut self, lent: Runtime) {
         self.stats += lent.stats;
         self.moves.contended_ms = self.moves.contended_ms.max(lent.moves.contended_ms);
+        self.moves.flushing = self.moves.flushing.max(lent.moves.flushing);
         if lent.interpreter.is_some() && lent.functions_version == self.functions_version {
             self.spare_interpreter = std::mem::replace(&mut self.interpreter, lent.interpreter);
         }

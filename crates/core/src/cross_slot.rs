@@ -30,6 +30,10 @@ pub struct CrossSlotTally {
 impl CrossSlotLog {
     /// Stands for the command of scripts that use keys which they have not declared.
     pub const UNDECLARED: &str = "scripts with undeclared keys";
+    /// Stands for the commands on all keys that a script or MULTI runs.
+    pub const ALL_KEYS: &str = "KEYS, SCAN, RANDOMKEY, DBSIZE and FLUSHDB in scripts or MULTI";
+    /// Stands for a SORT whose patterns may match keys of other slots.
+    pub const SORT: &str = "SORT with BY or GET patterns";
     /// Stands for the writes of one pipeline.
     pub const PIPELINE: &str = "pipelined writes";
     /// Stands for the transactions of gRPC and REST.

@@ -9,17 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::bulk::audit_marker;
-use crate::codec::{DecodeError, get_flag, get_version, put_flag, put_version};
+use crate::codec::{DecodeError, get_version, put_version};
 use crate::format::MOVE_RECORD;
 use crate::{BatchOp, BatchOpKind, Header, KeyspaceId, Slot, ValueType, Version, WriteBatch};
 
-/// The prefix of an intent's key, which the moving key follows. Intents lie in the first slot of their
-/// partition, so that one look shows whether there are any.
-pub const INTENT_PREFIX: &[u8] = &[0xff];
-/// A receipt's key is its move's id between these. It begins like a garbage marker, so that the expiry
-/// sweep finds it, and is longer than any of those. It lies in the slot of the moving key.
-const RECEIPT_PREFIX: &[u8] = &[0];
-const RECEIPT_SUFFIX: &[u8] = b"receipt";
+/// The prefix of the keys of intents and open receipts. They lie in the first slot of their partition, so
+/// that one look shows whether there are any.
+pub const OPEN_PREFIX: &[u8] = &[0xff];
+/// That of intents, which the moving key follows.
+pub const INTENT_PREFIX: &[u8] = &[0xff, 0];
+/// That of open receipts, which the move's id and the moving key follow.
+pub const RECEIPT_PREFIX: &[u8] = &[0xff, 1];
+/// A closed receipt's key is its move's id between these. It begins like a garbage marker, so that the
+/// expiry sweep finds it, and is longer than any of those. It lies in the slot of the moving key.
+const CLOSED_PREFIX: &[u8] = &[0];
+const CLOSED_SUFFIX: &[u8] = b"receipt";
+const ID_BYTES: usize = 4 + Version::LEN;
 
 /// Identifies one move of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +42,7 @@ pub struct MoveIntent {
     pub id: MoveId,
     /// The keyspace that decides it.
     pub destination: KeyspaceId,
-    /// A layout that has the destination. If a later one does not, it was dropped.
+    /// A layout that has both keyspaces. If a later one lacks one, that was dropped.
     pub layout_version: u64,
 }
 
@@ -52,73 +57,42 @@ pub enum Verdict {
     Aborted = 2,
 }
 
-/// The destination's record of its decision, which answers every later attempt.
+/// An intent, or the receipt with which the destination answers every later attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Receipt {
-    /// The decision.
-    pub verdict: Verdict,
-    /// The source has dropped its intent, so the receipt expires soon.
-    pub is_closed: bool,
+pub struct MoveRecord {
+    /// The move.
+    pub intent: MoveIntent,
+    /// Present in a receipt.
+    pub verdict: Option<Verdict>,
 }
 
 impl MoveId {
-    /// Its stored form.
-    #[must_use]
-    pub fn encode(self) -> Bytes {
+    fn encode(self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u32_le(self.source.0);
         put_version(&mut out, self.version);
         out.freeze()
     }
 
-    /// Reads what [`MoveId::encode`] wrote.
-    ///
-    /// # Errors
-    /// The input is too short.
-    pub fn decode(input: &mut Bytes) -> Result<MoveId, DecodeError> {
-        Ok(MoveId { source: KeyspaceId(input.try_get_u32_le()?), version: get_version(input)? })
+    /// The key of its receipt until the source has dropped its intent.
+    #[must_use]
+    pub fn open_receipt_key(self, key: &[u8]) -> Bytes {
+        [RECEIPT_PREFIX, &self.encode(), key].concat().into()
     }
 
-    /// The key of its receipt.
+    /// The key of its receipt afterwards.
     #[must_use]
-    pub fn receipt_key(self) -> Bytes {
-        [RECEIPT_PREFIX, &self.encode(), RECEIPT_SUFFIX].concat().into()
-    }
-
-    /// The move that a key of the companion keyspace is the receipt of.
-    #[must_use]
-    pub fn of_receipt(key: &[u8]) -> Option<MoveId> {
-        let id = key.strip_prefix(RECEIPT_PREFIX)?.strip_suffix(RECEIPT_SUFFIX)?;
-        let input = &mut Bytes::copy_from_slice(id);
-        MoveId::decode(input).ok().filter(|_| input.is_empty())
+    pub fn closed_receipt_key(self) -> Bytes {
+        [CLOSED_PREFIX, &self.encode(), CLOSED_SUFFIX].concat().into()
     }
 }
 
-impl MoveIntent {
-    /// The value of its record.
-    #[must_use]
-    pub fn encode(self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put_u8(MOVE_RECORD.current);
-        out.put_slice(&self.id.encode());
-        out.put_u32_le(self.destination.0);
-        out.put_u64_le(self.layout_version);
-        out.freeze()
-    }
-
-    /// Reads what [`MoveIntent::encode`] wrote.
-    ///
-    /// # Errors
-    /// The value is no intent.
-    pub fn decode(mut value: Bytes) -> Result<MoveIntent, DecodeError> {
-        let input = &mut value;
-        check_format(input)?;
-        Ok(MoveIntent {
-            id: MoveId::decode(input)?,
-            destination: KeyspaceId(input.try_get_u32_le()?),
-            layout_version: input.try_get_u64_le()?,
-        })
-    }
+/// The moving key in the key of an intent or an open receipt.
+#[must_use]
+pub fn moving_key(record: &[u8]) -> Option<&[u8]> {
+    record
+        .strip_prefix(INTENT_PREFIX)
+        .or_else(|| record.strip_prefix(RECEIPT_PREFIX)?.get(ID_BYTES..))
 }
 
 impl Verdict {
@@ -131,25 +105,38 @@ impl Verdict {
     }
 }
 
-impl Receipt {
-    /// The value of its record.
+impl MoveRecord {
+    /// Its stored value.
     #[must_use]
     pub fn encode(self) -> Bytes {
-        let mut out = BytesMut::from(&[MOVE_RECORD.current, self.verdict as u8][..]);
-        put_flag(&mut out, self.is_closed);
+        let mut out = BytesMut::new();
+        out.put_u8(MOVE_RECORD.current);
+        out.put_slice(&self.intent.id.encode());
+        out.put_u32_le(self.intent.destination.0);
+        out.put_u64_le(self.intent.layout_version);
+        out.extend(self.verdict.map(|verdict| verdict as u8));
         out.freeze()
     }
 
-    /// Reads what [`Receipt::encode`] wrote.
+    /// Reads what [`MoveRecord::encode`] wrote.
     ///
     /// # Errors
-    /// The value is no receipt.
-    pub fn decode(mut value: Bytes) -> Result<Receipt, DecodeError> {
+    /// The value is no such record.
+    pub fn decode(mut value: Bytes) -> Result<MoveRecord, DecodeError> {
         let input = &mut value;
         check_format(input)?;
-        let verdict = Verdict::of(input.try_get_u8()?.into());
-        let verdict = verdict.ok_or(DecodeError("unknown verdict on a move"))?;
-        Ok(Receipt { verdict, is_closed: get_flag(input)? })
+        let intent = MoveIntent {
+            id: MoveId {
+                source: KeyspaceId(input.try_get_u32_le()?),
+                version: get_version(input)?,
+            },
+            destination: KeyspaceId(input.try_get_u32_le()?),
+            layout_version: input.try_get_u64_le()?,
+        };
+        let verdict = input.first().map(|number| {
+            Verdict::of((*number).into()).ok_or(DecodeError("unknown verdict on a move"))
+        });
+        Ok(MoveRecord { intent, verdict: verdict.transpose()? })
     }
 }
 
@@ -161,9 +148,8 @@ fn check_format(input: &mut Bytes) -> Result<(), DecodeError> {
 /// The moves that are under way at the end of a restore, which must leave each key in one keyspace.
 #[derive(Debug, Default)]
 pub struct UnfinishedMoves {
-    intents: BTreeMap<(KeyspaceId, Slot, Bytes), MoveId>,
-    /// The open receipts for stored keys, by their slot.
-    stored: BTreeSet<(Slot, MoveId)>,
+    /// The intents and open receipts.
+    records: BTreeMap<(KeyspaceId, Slot, Bytes), MoveRecord>,
 }
 
 impl UnfinishedMoves {
@@ -180,45 +166,29 @@ impl UnfinishedMoves {
             return Ok(batch);
         }
         for op in batch.ops().filter(is_move_record) {
+            let full = |key| (keyspace, op.slot, Bytes::copy_from_slice(key));
             match op.kind {
-                BatchOpKind::Put { key, value, .. } => {
-                    self.put(keyspace, op.slot, key, Bytes::copy_from_slice(value))?;
+                BatchOpKind::Put { key, value, .. } if key.starts_with(OPEN_PREFIX) => {
+                    self.records
+                        .insert(full(key), MoveRecord::decode(Bytes::copy_from_slice(value))?);
                 }
-                BatchOpKind::Delete { key, .. } => {
-                    self.intents.remove(&(keyspace, op.slot, Bytes::copy_from_slice(key)));
-                }
-                BatchOpKind::Clear { .. } | BatchOpKind::DeleteRange { .. } => {}
+                BatchOpKind::Delete { key, .. } => drop(self.records.remove(&full(key))),
+                _ => {}
             }
         }
         Ok(batch.ops().filter(|op| !is_move_record(op)).collect())
     }
 
-    fn put(
-        &mut self,
-        keyspace: KeyspaceId,
-        slot: Slot,
-        key: &[u8],
-        value: Bytes,
-    ) -> Result<(), DecodeError> {
-        let Some(id) = MoveId::of_receipt(key) else {
-            let id = MoveIntent::decode(value)?.id;
-            self.intents.insert((keyspace, slot, Bytes::copy_from_slice(key)), id);
-            return Ok(());
-        };
-        if Receipt::decode(value)? == (Receipt { verdict: Verdict::Stored, is_closed: false }) {
-            self.stored.insert((slot, id));
-        } else {
-            self.stored.remove(&(slot, id));
-        }
-        Ok(())
-    }
-
     /// For each key that its destination has stored, its source and the batch that deletes it there.
     pub fn deletions(&self) -> impl Iterator<Item = (KeyspaceId, WriteBatch)> {
-        self.intents.iter().filter_map(|(&(keyspace, _, ref intent), id)| {
+        let receipts =
+            self.records.iter().filter(|(_, record)| record.verdict == Some(Verdict::Stored));
+        let stored: BTreeSet<_> = receipts.map(|((_, _, key), _)| key).collect();
+        self.records.iter().filter_map(move |(&(keyspace, _, ref intent), record)| {
             let key = intent.strip_prefix(INTENT_PREFIX)?;
             let slot = Slot::of(key);
-            self.stored.get(&(slot, *id))?;
+            let id = record.intent.id;
+            stored.get(&id.open_receipt_key(key))?;
             let version = id.version;
             let delete = BatchOpKind::Delete { key, version, expired: false };
             // If it was a collection, the audit finds its pages.
@@ -241,7 +211,8 @@ impl UnfinishedMoves {
 /// Whether a key of the companion keyspace is that of an intent or a receipt.
 #[must_use]
 pub fn is_move_key(key: &[u8]) -> bool {
-    key.starts_with(INTENT_PREFIX) || MoveId::of_receipt(key).is_some()
+    let id = || key.strip_prefix(CLOSED_PREFIX)?.strip_suffix(CLOSED_SUFFIX);
+    key.starts_with(OPEN_PREFIX) || id().is_some_and(|id| id.len() == ID_BYTES)
 }
 
 fn is_move_record(op: &BatchOp<'_>) -> bool {
@@ -261,12 +232,13 @@ mod tests {
     fn records_of_format_1_are_read() {
         let intent = MoveIntent { id: ID, destination: KeyspaceId(4), layout_version: 7 };
         let stored = b"\x01\x03\0\0\0\x09\0\0\0\0\0\0\0\x02\0\0\0\x04\0\0\0\x07\0\0\0\0\0\0\0";
-        assert_eq!(MoveIntent::decode(Bytes::from_static(stored)), Ok(intent));
-        assert_eq!(intent.encode(), stored[..]);
-        let receipt = Receipt { verdict: Verdict::Exists, is_closed: true };
-        assert_eq!(Receipt::decode(Bytes::from_static(b"\x01\x01\x01")), Ok(receipt));
-        assert_eq!(receipt.encode(), b"\x01\x01\x01"[..]);
-        assert_eq!(MoveId::of_receipt(&ID.receipt_key()), Some(ID));
-        assert!(Receipt::decode(Bytes::from_static(b"\x02\x01\x01")).is_err());
+        for (suffix, verdict) in [(&b""[..], None), (b"\x01", Some(Verdict::Exists))] {
+            let value = Bytes::from([stored, suffix].concat());
+            assert_eq!(MoveRecord::decode(value.clone()), Ok(MoveRecord { intent, verdict }));
+            assert_eq!(MoveRecord { intent, verdict }.encode(), value);
+        }
+        assert!(MoveRecord::decode([&[2], &stored[1..]].concat().into()).is_err());
+        assert!(is_move_key(&ID.closed_receipt_key()));
+        assert_eq!(moving_key(&ID.open_receipt_key(b"k")), Some(&b"k"[..]));
     }
 }

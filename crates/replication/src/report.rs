@@ -1,7 +1,7 @@
 //! Replica events for the operator.
 
 use bytes::Bytes;
-use kvorum_core::moves::MoveIntent;
+use kvorum_core::moves::MoveRecord;
 use kvorum_core::{Chunk, ChunkCounts, Hlc, KeyspaceId, NodeId, Slot, Version};
 
 use crate::WriteKind;
@@ -13,10 +13,10 @@ pub enum Report {
     Halted,
     /// A leader has found a `MOVE` whose driver has gone. The shard finishes it.
     StalledMove {
-        /// The locked key.
+        /// The moving key.
         key: Bytes,
-        /// Its intent.
-        intent: MoveIntent,
+        /// Its intent or open receipt.
+        record: MoveRecord,
     },
     /// A leader is about to propose a flush that a script has run. The client's node learns of it only
     /// from the reply.

@@ -50,8 +50,10 @@ pub(crate) struct Client {
     pub(crate) transaction: Option<Transaction>,
     /// The keys that the next transaction wants unchanged (`WATCH`).
     pub(crate) watched: Vec<Watched>,
-    /// How many replicas had acknowledged its last write when that was answered.
+    /// How many replicas had acknowledged its last write in the selected keyspace when that was answered.
     pub(crate) last_acked: usize,
+    /// The same for the other keyspaces that it has written to.
+    pub(crate) acked_elsewhere: std::collections::BTreeMap<KeyspaceId, usize>,
     /// The slots whose last command was answered with MOVED.
     pub(crate) redirected: BTreeSet<Slot>,
     /// Its channels and patterns.
@@ -81,6 +83,7 @@ impl Client {
             transaction: None,
             watched: Vec::new(),
             last_acked: 0,
+            acked_elsewhere: std::collections::BTreeMap::new(),
             redirected: BTreeSet::new(),
             subscriptions: Subscriptions::default(),
             tracking: None,
@@ -217,8 +220,25 @@ impl Client {
         }
     }
 
+    /// The replicas besides the first that had acknowledged its last write in each keyspace.
+    pub(crate) fn acknowledgements(&self) -> impl Iterator<Item = (KeyspaceId, usize)> {
+        let is_written = self.last_acked > 0;
+        let elsewhere = self.acked_elsewhere.iter().map(|(keyspace, acked)| (*keyspace, *acked));
+        let elsewhere =
+            elsewhere.filter(move |(keyspace, _)| !is_written || *keyspace != self.keyspace);
+        let selected = (is_written || self.acked_elsewhere.is_empty())
+            .then_some((self.keyspace, self.last_acked));
+        elsewhere.chain(selected).map(|(keyspace, acked)| (keyspace, acked.saturating_sub(1)))
+    }
+
     fn switch(&mut self, selection: Selection, node: &dyn NodeView) -> Option<()> {
         let layout = node.layout();
+        if self.last_acked > 0 {
+            self.acked_elsewhere.insert(self.keyspace, std::mem::take(&mut self.last_acked));
+            self.acked_elsewhere.retain(|id, _| {
+                layout.as_ref().is_none_or(|layout| layout.keyspace(*id).is_some())
+            });
+        }
         selection.resolve(layout.as_deref())?;
         self.selection = selection;
         self.follow(layout.as_deref());

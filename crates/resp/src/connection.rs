@@ -80,7 +80,8 @@ pub(crate) fn waitaof(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Late(|finish| {
         finish.out.array(2);
         finish.out.count(1);
-        finish.out.count(finish.client.last_acked.saturating_sub(1) as u64);
+        let replicas = finish.client.acknowledgements().map(|(_, acked)| acked).min();
+        finish.out.count(replicas.unwrap_or(0) as u64);
     }))
 }
 

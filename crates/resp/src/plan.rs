@@ -124,8 +124,10 @@ pub(crate) fn note_write_in(keyspace: KeyspaceId, written: Option<Slot>, finish:
         let partition = layout.partition_of(keyspace, slot)?;
         Some(layout.replicas(partition).len())
     });
-    if let Some(replicas) = replicas {
-        finish.client.last_acked = replicas / 2 + 1;
+    match replicas.map(|replicas| replicas / 2 + 1) {
+        Some(acked) if keyspace == finish.client.keyspace => finish.client.last_acked = acked,
+        Some(acked) => drop(finish.client.acked_elsewhere.insert(keyspace, acked)),
+        None => {}
     }
 }
 

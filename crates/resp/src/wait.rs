@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kvorum_core::{Consistency, Frame, Identity, KeyspaceId, NodeId, Op, PartitionId, Request};
+use kvorum_core::{
+    Consistency, Frame, Identity, KeyspaceId, Mode, NodeId, Op, PartitionId, Request,
+};
 use kvorum_node::NodeView;
 use tokio::time::{Instant, sleep_until};
 
@@ -24,28 +26,54 @@ const RETRY: Duration = Duration::from_millis(50);
 pub(crate) fn wait(call: &mut Call<'_, '_>) -> Handled {
     let wanted = usize::try_from(call.integer(1)?).unwrap_or(0);
     let timeout = Duration::from_millis(timeout_ms(call.args.get(2))?);
-    let known = call.client.last_acked.saturating_sub(1);
-    let may_wait = known < wanted && call.is_strong() && !call.client.is_unassigned();
-    let Some(node) = call.calls.node().detach().filter(|_| may_wait) else {
-        call.reply.count(known as u64);
+    let layout = call.calls.node().layout();
+    let is_strong = |id| {
+        layout
+            .as_ref()
+            .and_then(|layout| layout.keyspace(id))
+            .is_some_and(|one| one.mode == Mode::Strong)
+    };
+    let (asked, settled): (Vec<_>, Vec<_>) = call
+        .client
+        .acknowledgements()
+        .partition(|(keyspace, known)| *known < wanted && is_strong(*keyspace));
+    let fewest = |all: &[(KeyspaceId, usize)]| {
+        all.iter().map(|(_, known)| *known).min().unwrap_or(usize::MAX)
+    };
+    let mut count = fewest(&settled);
+    let Some(node) = call.calls.node().detach().filter(|_| !asked.is_empty()) else {
+        call.reply.count(count.min(fewest(&asked)) as u64);
         return Ok(Step::Replied);
     };
-    let keyspace = call.client.keyspace;
     let end = Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero());
     let task = async move {
-        let mut best = known;
-        loop {
-            let began = Instant::now();
-            let left = end.map_or(ROUND, |end| end.saturating_duration_since(began).min(ROUND));
-            let (confirmed, possible) = ask_replicas(&node, keyspace, wanted, left).await;
-            best = best.max(confirmed);
-            if best >= wanted.min(possible) || end.is_some_and(|end| end <= Instant::now()) {
-                return Ok(Frame::count(best));
-            }
-            sleep_until(end.map_or(began + RETRY, |end| end.min(began + RETRY))).await;
-        }
+        let waits = asked
+            .into_iter()
+            .map(|(keyspace, known)| await_replicas(&node, keyspace, known, wanted, end));
+        count = join_all(waits).await.into_iter().fold(count, usize::min);
+        Ok(Frame::count(count))
     };
     Ok(offload(call, task, |_| {}))
+}
+
+/// Waits until a keyspace has as many further replicas up to date as are wanted, or all. Returns their number.
+async fn await_replicas(
+    node: &Arc<dyn NodeView + Send + Sync>,
+    keyspace: KeyspaceId,
+    mut best: usize,
+    wanted: usize,
+    end: Option<Instant>,
+) -> usize {
+    loop {
+        let began = Instant::now();
+        let left = end.map_or(ROUND, |end| end.saturating_duration_since(began).min(ROUND));
+        let (confirmed, possible) = ask_replicas(node, keyspace, wanted, left).await;
+        best = best.max(confirmed);
+        if best >= wanted.min(possible) || end.is_some_and(|end| end <= Instant::now()) {
+            return best;
+        }
+        sleep_until(end.map_or(began + RETRY, |end| end.min(began + RETRY))).await;
+    }
 }
 
 /// The fewest further replicas of any partition that are up to date, and that there are.

@@ -300,6 +300,9 @@ impl Scenario {
         self.configure(&mut settings);
         settings.leave_out(mutation);
         let mut world = World::new(seed, settings, trace)?;
+        if self == Scenario::MovesWithSkew {
+            moves::skew_clocks(&mut world);
+        }
         world.begin();
         self.play(&mut world)?;
         // That script checks its own end state, in which a zone stays down.
@@ -363,7 +366,7 @@ impl Scenario {
                 feed::keep_history(settings);
             }
             Scenario::FeedCompacted => feed::shorten_history(settings),
-            // Every node leads some of them.
+            // Every node leads some of these partitions.
             Scenario::MovesWithSkew => settings.script_partitions = Some(8),
             _ => {}
         }

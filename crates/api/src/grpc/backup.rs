@@ -223,6 +223,7 @@ fn catalog(
         )),
         id: keyspace.id.0,
         keys: *keys,
+        swapped_ms: metadata.times.swaps.get(&keyspace.id).copied().unwrap_or(0),
     });
     let states = metadata.nodes.values().map(|node| node.state);
     let nodes = states.filter(|state| matches!(state, NodeState::Joining | NodeState::Active));

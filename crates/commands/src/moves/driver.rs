@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kvorum_core::moves::{MoveId, Verdict};
+use kvorum_core::moves::{MoveId, MoveIntent, MoveRecord, Verdict};
 use kvorum_core::{
     Command, Error, Executed, Frame, KeyspaceId, Outcome, Output, Reply, Txn, Version,
 };
@@ -41,14 +41,14 @@ type Next = ControlFlow<Result<bool, MoveFailure>, (Side, Txn)>;
 #[derive(Debug)]
 pub struct Move {
     key: Bytes,
-    /// Empty until the key is locked.
-    id: Bytes,
+    /// Its encoded intent; empty until the key is locked.
+    intent: Bytes,
     /// The cluster time of the last step.
     time_ms: i64,
     /// The step in flight.
     step: Step,
-    /// Why this driver has asked for an abort.
-    failure: Option<MoveFailure>,
+    /// The result if the move is aborted, which depends on why this driver has asked for that.
+    if_aborted: Result<bool, MoveFailure>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,22 +66,39 @@ impl Move {
     pub fn begin(key: Bytes, destination: KeyspaceId, layout_version: u64) -> (Move, Txn) {
         let rest = [destination.0.to_string().into(), layout_version.to_string().into()];
         let txn = transaction(&LOCK, &key, rest);
-        (Move { key, id: Bytes::new(), time_ms: 0, step: Step::Lock, failure: None }, txn)
+        (Move::new(key, Bytes::new(), 0), txn)
     }
 
-    /// A move that has stalled, and its next step for the source. It is aborted if the destination is gone.
-    pub fn resume(key: Bytes, id: MoveId, has_destination: bool) -> (Move, Txn) {
-        let mut resumed =
-            Move { key, id: id.encode(), time_ms: 0, step: Step::Read, failure: None };
-        let step = if has_destination { Step::Read } else { Step::Unlock(Verdict::Aborted) };
-        let (_, txn) = resumed.take(step, Vec::new());
-        (resumed, txn)
+    /// The move of a stalled record at a cluster time, and its next step. `has_peer` is false if the other
+    /// keyspace is gone.
+    pub fn resume(
+        key: Bytes,
+        record: MoveRecord,
+        time_ms: u64,
+        has_peer: bool,
+    ) -> (Move, (Side, Txn)) {
+        let mut resumed = Move::new(key, record.encode(), time_ms.cast_signed());
+        let step = match (record.verdict, has_peer) {
+            (None, true) => Step::Read,
+            (None, false) => Step::Unlock(Verdict::Aborted),
+            (Some(verdict), true) => Step::Unlock(verdict),
+            (Some(verdict), false) => Step::Close(verdict),
+        };
+        let next = resumed.take(step, Vec::new());
+        (resumed, next)
     }
 
     /// A write that changes no key, for a destination that only a write creates.
     pub fn placeholder(key: Bytes) -> Txn {
         let id = MoveId { source: KeyspaceId::DEFAULT, version: Version::default() };
-        Move::resume(key, id, true).0.take(Step::Close(Verdict::Aborted), Vec::new()).1
+        let intent = MoveIntent { id, destination: id.source, layout_version: 0 };
+        let (_, (_, close)) =
+            Move::resume(key, MoveRecord { intent, verdict: Some(Verdict::Aborted) }, 0, false);
+        close
+    }
+
+    const fn new(key: Bytes, intent: Bytes, time_ms: i64) -> Move {
+        Move { key, intent, time_ms, step: Step::Lock, if_aborted: Err(MoveFailure::Aborted) }
     }
 
     /// Takes the outcome of the last step.
@@ -89,8 +106,8 @@ impl Move {
         let results = self.results(outcome);
         let (step, payload) = match (self.step, results.as_deref()) {
             (Step::Lock, Ok([])) => return ControlFlow::Break(Ok(false)),
-            (Step::Lock, Ok([Frame::Bulk(id)])) => {
-                self.id = id.clone();
+            (Step::Lock, Ok([Frame::Bulk(intent)])) => {
+                self.intent = intent.clone();
                 (Step::Read, Vec::new())
             }
             (Step::Lock, Err(failure)) => return ControlFlow::Break(Err(failure.clone())),
@@ -111,13 +128,14 @@ impl Move {
             }
             // Another driver may still store the key, so only the destination can abort the move.
             (Step::Read | Step::Store, results) => {
-                self.failure = results.err().cloned();
+                // A read without a payload has found that the key has expired.
+                self.if_aborted = results.map(|_| false).map_err(MoveFailure::clone);
                 (Step::Abort, Vec::new())
             }
             (Step::Unlock(verdict), Ok([Frame::Integer(had_intent)])) => {
                 // The move has ended so long ago that its receipt may have expired before the abort.
                 if *had_intent == 0 && verdict == Verdict::Aborted {
-                    self.failure = Some(MoveFailure::Unknown);
+                    self.if_aborted = Err(MoveFailure::Unknown);
                 }
                 (Step::Close(verdict), Vec::new())
             }
@@ -127,7 +145,7 @@ impl Move {
             (Step::Unlock(verdict) | Step::Close(verdict), _) => {
                 return ControlFlow::Break(match verdict {
                     Verdict::Stored | Verdict::Exists => Ok(verdict == Verdict::Stored),
-                    Verdict::Aborted => Err(self.failure.take().unwrap_or(MoveFailure::Aborted)),
+                    Verdict::Aborted => self.if_aborted.clone(),
                 });
             }
         };
@@ -164,7 +182,7 @@ impl Move {
         if let Step::Unlock(verdict) | Step::Close(verdict) = step {
             rest.push((verdict as u8).to_string().into());
         }
-        let common = [self.id.clone(), self.time_ms.to_string().into()];
+        let common = [self.intent.clone(), self.time_ms.to_string().into()];
         (side, transaction(spec, &self.key, common.into_iter().chain(rest)))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use kvorum_core::moves::{INTENT_PREFIX, MoveIntent};
+use kvorum_core::moves::{INTENT_PREFIX, MoveRecord, OPEN_PREFIX, moving_key};
 use kvorum_core::{
     Cursor, Error, Header, Intent, KeyspaceId, ScanLimit, Slot, Store, Version, Want,
 };
@@ -17,9 +17,10 @@ use crate::overlay::{FullKey, Overlay};
 pub(crate) const LOCKED: Error = Error::NotLeader { leader: None };
 /// The age at which the source's leader takes a move over.
 const STALLED_AFTER_MS: u64 = 1000;
-/// Further moves wait, so that one page lists all intents of a partition and one entry holds them.
-const MAX_INTENTS: usize = 32;
-const STALLED_PAGE: ScanLimit = ScanLimit { items: MAX_INTENTS, bytes: 256 << 10 };
+/// The intents, and the open receipts, of one partition. Further moves wait, so that one page lists them
+/// all and one entry holds them.
+const MAX_OPEN: usize = 64;
+const STALLED_PAGE: ScanLimit = ScanLimit { items: 4 * MAX_OPEN, bytes: 1 << 20 };
 /// How long new moves give way to a request that needs all keys. It is tried again within this time.
 const YIELD_MS: u64 = 100;
 
@@ -32,6 +33,8 @@ pub struct MoveRules {
     pub(crate) ignores_locks: bool,
     /// The cluster time at which a request that needs all keys last had to wait.
     pub(crate) contended_ms: u64,
+    /// When a flush last had to wait for nothing but receipts, and in which keyspace.
+    pub(crate) flushing: Option<(u64, KeyspaceId)>,
 }
 
 pub(super) fn intent_key(
@@ -61,18 +64,19 @@ pub(crate) fn is_locked(
     }
 }
 
-/// The intents in a slot.
+/// The records in a slot that have a prefix.
 fn list(
     overlay: &Overlay,
     store: &mut dyn Store,
     keyspace: KeyspaceId,
     slot: Slot,
+    prefix: &'static [u8],
 ) -> BTreeMap<FullKey, Header> {
-    let from = Cursor { slot, key: Bytes::from_static(INTENT_PREFIX) };
-    overlay.list(store, keyspace.pages(), (&from, slot), INTENT_PREFIX).0
+    let from = Cursor { slot, key: Bytes::from_static(prefix) };
+    overlay.list(store, keyspace.pages(), (&from, slot), prefix).0
 }
 
-/// Before a split, copies each intent to the first slot of the child that gets its key. The parent needs
+/// Before a split, copies each intent and open receipt to the first slot of the child that gets its key. The parent needs
 /// the original until it is sealed, and the first child deletes it afterwards.
 ///
 /// # Errors
@@ -93,12 +97,12 @@ pub fn hand_down_intents(
         .collect();
     // An earlier attempt may have copied the intents of moves that have ended since.
     for start in &starts {
-        for (key, header) in list(overlay, store, keyspace, *start) {
+        for (key, header) in list(overlay, store, keyspace, *start, OPEN_PREFIX) {
             overlay.delete(key, &header, version);
         }
     }
-    for key in list(overlay, store, keyspace, *slots.start()).into_keys() {
-        let slot = Slot::of(&key.2.slice(INTENT_PREFIX.len()..));
+    for key in list(overlay, store, keyspace, *slots.start(), OPEN_PREFIX).into_keys() {
+        let slot = Slot::of(moving_key(&key.2).unwrap_or_default());
         if let Some(&start) = starts.iter().rfind(|start| **start <= slot && slots.contains(&slot))
             && let Some(mut copy) = overlay.value(store, &key, 0)?
         {
@@ -109,24 +113,21 @@ pub fn hand_down_intents(
     Ok(())
 }
 
-/// The keys and intents of the moves that a leader must take over at a log time.
+/// The keys and values of the records whose moves a leader must take over at a log time.
 pub fn stalled_moves(
     store: &mut dyn Store,
     keyspace: KeyspaceId,
     first: Slot,
     time_ms: u64,
-) -> Vec<(Bytes, MoveIntent)> {
+) -> Vec<(Bytes, MoveRecord)> {
     if !may_have_intents(store, keyspace, first) {
         return Vec::new();
     }
-    let from = Cursor { slot: first, key: Bytes::from_static(INTENT_PREFIX) };
-    let page = store.page(keyspace.pages(), &from, first, INTENT_PREFIX, STALLED_PAGE, Want::Value);
+    let from = Cursor { slot: first, key: Bytes::from_static(OPEN_PREFIX) };
+    let page = store.page(keyspace.pages(), &from, first, OPEN_PREFIX, STALLED_PAGE, Want::Value);
     let stalled = page.items.into_iter().filter(|(_, stored)| has_stalled(&stored.header, time_ms));
     stalled
-        .filter_map(|(record, _)| {
-            let intent = MoveIntent::decode(record.value?).ok()?;
-            Some((record.key.slice(INTENT_PREFIX.len()..), intent))
-        })
+        .filter_map(|(record, _)| Some((record.key, MoveRecord::decode(record.value?).ok()?)))
         .collect()
 }
 
@@ -143,10 +144,17 @@ impl Evaluation<'_> {
                 || may_have_intents(self.store, keyspace, *self.slots.start()))
     }
 
-    /// Whether a move may begin now.
-    pub(super) fn admits_move(&mut self, keyspace: KeyspaceId) -> bool {
-        self.cluster_ms().abs_diff(self.environment.runtime.moves.contended_ms) >= YIELD_MS
-            && list(self.overlay, self.store, keyspace, *self.slots.start()).len() < MAX_INTENTS
+    /// Whether a further intent, or open receipt, may be logged now.
+    pub(super) fn admits_move(&mut self, keyspace: KeyspaceId, prefix: &'static [u8]) -> bool {
+        let MoveRules { contended_ms, flushing, .. } = self.environment.runtime.moves;
+        let waited_ms = match flushing {
+            _ if prefix == INTENT_PREFIX => contended_ms,
+            Some((time_ms, flushed)) if flushed == keyspace => time_ms,
+            _ => 0,
+        };
+        self.cluster_ms().abs_diff(waited_ms) >= YIELD_MS
+            && list(self.overlay, self.store, keyspace, *self.slots.start(), prefix).len()
+                < MAX_OPEN
     }
 
     /// Fails while a key is being moved away.
@@ -156,14 +164,24 @@ impl Evaluation<'_> {
         if is_locked { Err(LOCKED.into()) } else { Ok(()) }
     }
 
-    /// Fails while any key is being moved away. New moves then wait, or they would starve the request.
-    pub(crate) fn check_all_unlocked(&mut self, keyspace: KeyspaceId) -> Result<(), CommandError> {
-        if !self.may_meet_locks(keyspace)
-            || list(self.overlay, self.store, keyspace, *self.slots.start()).is_empty()
-        {
+    /// Fails while a move has a record with this prefix. New moves then wait, or they would starve the request.
+    pub(crate) fn check_no_move(
+        &mut self,
+        keyspace: KeyspaceId,
+        prefix: &'static [u8],
+    ) -> Result<(), CommandError> {
+        if !self.may_meet_locks(keyspace) {
             return Ok(());
         }
-        self.environment.runtime.moves.contended_ms = self.cluster_ms();
+        let records = list(self.overlay, self.store, keyspace, *self.slots.start(), prefix);
+        let Some((_, _, first)) = records.keys().next() else { return Ok(()) };
+        let now_ms = self.cluster_ms();
+        let rules = &mut self.environment.runtime.moves;
+        rules.contended_ms = now_ms;
+        // Arriving keys do not give way to a wait for intents, or two flushes would wait for each other.
+        if !first.starts_with(INTENT_PREFIX) {
+            rules.flushing = Some((now_ms, keyspace));
+        }
         Err(LOCKED.into())
     }
 }

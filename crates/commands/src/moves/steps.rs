@@ -1,10 +1,9 @@
 //! The steps of a move, as commands that the leaders of its two keyspaces interpret.
 //!
-//! Each has the key as its first argument. All but the first have the move's id as their second, and as
+//! Each has the key as its first argument. All but the first have the move's intent as their second, and as
 //! their third the cluster time of the step before. Each replies with its own time and its results.
 
-use bytes::Bytes;
-use kvorum_core::moves::{MoveId, MoveIntent, Receipt, Verdict};
+use kvorum_core::moves::{INTENT_PREFIX, MoveId, MoveIntent, MoveRecord, RECEIPT_PREFIX, Verdict};
 use kvorum_core::{Frame, Intent, KeyspaceId, MAX_TIME_MS, NotifyEvent, Slot, ValueType};
 
 use super::locks::{LOCKED, intent_key};
@@ -21,7 +20,7 @@ const WRITES: Kind = ("generic", &["write"]);
 const SOURCE: &[KeySpec] = &[KeySpec::at(1, KeySpec::DELETE)];
 const DESTINATION: &[KeySpec] = &[KeySpec::at(1, KeySpec::OVERWRITE)];
 
-/// `key destination layout-version`; replies with the id, unless the key does not exist.
+/// `key destination layout-version`; replies with the intent, unless the key does not exist.
 pub(crate) const LOCK: Spec = row(("kv.move-lock", 4), WRITES, SOURCE, lock, "Logs an intent.");
 /// Replies with the payload and its expiry, unless the intent or the key is gone.
 pub(crate) const READ: Spec =
@@ -40,16 +39,12 @@ pub(crate) const CLOSE: Spec =
 /// attempt stores the key again.
 const PAYLOAD_VALID_MS: u64 = 60_000;
 const CLOSED_RECEIPT_MS: u64 = 3 * PAYLOAD_VALID_MS;
-/// An open receipt waits this long for its source. It stays open if the driver dies before the last step.
-const OPEN_RECEIPT_MS: u64 = 365 * 24 * 60 * 60 * 1000;
 
 fn lock(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     if db.header(args.at(1))?.is_none() {
         return Ok(reply(db, []));
     }
-    if !db.evaluation.admits_move(db.keyspace) {
-        return Err(CommandError::from(LOCKED).into());
-    }
+    admit(db, INTENT_PREFIX)?;
     let destination = u32::try_from(args.integer(2)?).map_err(|_| ErrorReply::syntax())?;
     let intent = MoveIntent {
         id: MoveId { source: db.keyspace, version: db.evaluation.version },
@@ -57,9 +52,9 @@ fn lock(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         layout_version: args.integer(3)?.unsigned_abs(),
     };
     let key = intent_key(db.keyspace, db.evaluation.slots, args.at(1));
-    put(db, key, intent.encode(), MAX_TIME_MS, Intent::Value);
-    db.evaluation.overlay.note_intent();
-    Ok(reply(db, [Frame::Bulk(intent.id.encode())]))
+    let record = MoveRecord { intent, verdict: None };
+    put_open(db, key, record);
+    Ok(reply(db, [Frame::Bulk(record.encode())]))
 }
 
 fn read(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -75,23 +70,30 @@ fn read(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn decide(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let read_ms = await_predecessor(db, args)?;
-    let key = receipt_key(db, args)?;
-    let verdict = match (db.evaluation.stored(&key, true)?, args.rest(4)) {
-        (Some(receipt), _) => {
-            return Ok(reply(db, [number(Receipt::decode(receipt.bytes)?.verdict)]));
+    let [open, closed] = receipt_keys(db, args)?;
+    for key in [&open, &closed] {
+        if let Some(receipt) = db.evaluation.stored(key, true)? {
+            return Ok(reply(db, MoveRecord::decode(receipt.bytes)?.verdict.map(number)));
         }
-        (None, []) => Verdict::Aborted,
-        (None, _) if db.now_ms() > read_ms.saturating_add(PAYLOAD_VALID_MS) => {
-            return fail("the key took too long to reach its destination");
-        }
-        (None, _) if db.header(args.at(1))?.is_some() => Verdict::Exists,
-        (None, _) => {
-            import_value(db, args.at(1), args.at(4), args.integer(5)?, NotifyEvent::MoveTo)?;
-            Verdict::Stored
-        }
+    }
+    let verdict = if args.rest(4).is_empty() {
+        Verdict::Aborted
+    } else if db.now_ms() > read_ms.saturating_add(PAYLOAD_VALID_MS) {
+        return fail("the key took too long to reach its destination");
+    } else {
+        admit(db, RECEIPT_PREFIX)?;
+        store(db, args)?
     };
-    put_receipt(db, key, Receipt { verdict, is_closed: false });
+    put_open(db, open, MoveRecord { intent: intent(args)?, verdict: Some(verdict) });
     Ok(reply(db, [number(verdict)]))
+}
+
+fn store(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Verdict> {
+    if db.header(args.at(1))?.is_some() {
+        return Ok(Verdict::Exists);
+    }
+    import_value(db, args.at(1), args.at(4), args.integer(5)?, NotifyEvent::MoveTo)?;
+    Ok(Verdict::Stored)
 }
 
 fn unlock(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -109,9 +111,18 @@ fn unlock(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 
 fn close(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     await_predecessor(db, args)?;
-    let key = receipt_key(db, args)?;
-    put_receipt(db, key, Receipt { verdict: verdict(args)?, is_closed: true });
+    let [open, closed] = receipt_keys(db, args)?;
+    if let Some(receipt) = db.evaluation.stored(&open, false)? {
+        db.evaluation.overlay.delete(open, &receipt.header, db.evaluation.version);
+    }
+    let receipt = MoveRecord { intent: intent(args)?, verdict: Some(verdict(args)?) };
+    put(db, closed, receipt, db.evaluation.time_ms() + CLOSED_RECEIPT_MS);
     Ok(reply(db, []))
+}
+
+fn admit(db: &mut Db<'_, '_>, prefix: &'static [u8]) -> Result<()> {
+    let is_admitted = db.evaluation.admits_move(db.keyspace, prefix);
+    if is_admitted { Ok(()) } else { Err(CommandError::from(LOCKED).into()) }
 }
 
 /// Returns the time of the step before, once this leader's clock has reached it.
@@ -127,28 +138,35 @@ fn await_predecessor(db: &Db<'_, '_>, args: Args<'_>) -> Result<u64> {
 fn own_intent(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Option<(FullKey, Value)>> {
     let key = intent_key(db.keyspace, db.evaluation.slots, args.at(1));
     let Some(value) = db.evaluation.stored(&key, true)? else { return Ok(None) };
-    let is_own = MoveIntent::decode(value.bytes.clone())?.id == id(args)?;
+    let is_own = MoveRecord::decode(value.bytes.clone())?.intent == intent(args)?;
     Ok(is_own.then_some((key, value)))
 }
 
-fn receipt_key(db: &Db<'_, '_>, args: Args<'_>) -> Result<FullKey> {
-    Ok((db.keyspace.pages(), Slot::of(args.at(1)), id(args)?.receipt_key()))
+/// Where the receipt lies while it is open, and once it is closed.
+fn receipt_keys(db: &Db<'_, '_>, args: Args<'_>) -> Result<[FullKey; 2]> {
+    let pages = db.keyspace.pages();
+    let id = intent(args)?.id;
+    Ok([
+        (pages, *db.evaluation.slots.start(), id.open_receipt_key(args.at(1))),
+        (pages, Slot::of(args.at(1)), id.closed_receipt_key()),
+    ])
 }
 
-/// A receipt draws on the reserve for deletes, so that a full disk cannot keep a key locked.
-fn put_receipt(db: &mut Db<'_, '_>, key: FullKey, receipt: Receipt) {
-    let lifetime_ms = if receipt.is_closed { CLOSED_RECEIPT_MS } else { OPEN_RECEIPT_MS };
-    put(db, key, receipt.encode(), db.evaluation.time_ms() + lifetime_ms, Intent::Delete);
+fn put_open(db: &mut Db<'_, '_>, key: FullKey, record: MoveRecord) {
+    put(db, key, record, MAX_TIME_MS);
+    db.evaluation.overlay.note_intent();
 }
 
-fn put(db: &mut Db<'_, '_>, key: FullKey, bytes: Bytes, expire_ms: u64, intent: Intent) {
-    let mut value = Value::new(db.evaluation.version, ValueType::STRING, bytes);
+/// The records draw on the reserve for deletes, so that a key can leave a full keyspace, and a full disk
+/// keeps none locked.
+fn put(db: &mut Db<'_, '_>, key: FullKey, record: MoveRecord, expire_ms: u64) {
+    let mut value = Value::new(db.evaluation.version, ValueType::STRING, record.encode());
     value.header.expire_ms = expire_ms;
-    db.evaluation.overlay.put(key, value, intent);
+    db.evaluation.overlay.put(key, value, Intent::Delete);
 }
 
-fn id(args: Args<'_>) -> Result<MoveId> {
-    Ok(MoveId::decode(&mut args.at(2).clone())?)
+fn intent(args: Args<'_>) -> Result<MoveIntent> {
+    Ok(MoveRecord::decode(args.at(2).clone())?.intent)
 }
 
 fn verdict(args: Args<'_>) -> Result<Verdict> {

@@ -52,13 +52,14 @@ impl Pair {
         (driver, next)
     }
 
-    /// Lets the source's leader finish what has stalled.
-    fn recover(&mut self) {
+    /// Lets the leader of one side finish what has stalled.
+    fn recover(&mut self, side: usize) {
         self.set_time(self.0[0].now_ms + 1000);
-        let Client { store, now_ms, .. } = &mut self.0[0];
-        for (key, intent) in stalled_moves(store, KeyspaceId::DEFAULT, Slot::default(), *now_ms) {
-            let (mut driver, txn) = Move::resume(key, intent.id, true);
-            self.drive(&mut driver, (Side::Source, txn), 9).unwrap().unwrap();
+        let Client { store, now_ms, .. } = &mut self.0[side];
+        let now_ms = *now_ms;
+        for (_, record) in stalled_moves(store, KeyspaceId::DEFAULT, Slot::default(), now_ms) {
+            let (mut driver, next) = Move::resume(KEY, record, now_ms, true);
+            self.drive(&mut driver, next, 9).unwrap().unwrap();
         }
     }
 
@@ -76,7 +77,7 @@ fn source_is_locked_until_its_leader_has_finished_a_stalled_move() {
             assert!(pair.0[0].run(line).contains("nothing was executed"), "{line} at {steps}");
         }
         pair.0[0].check(&[("SET other v", "OK")]);
-        pair.recover();
+        pair.recover(0);
         assert_eq!(pair.lists(), ["[]", "[a b]"]);
         pair.0[1].check(&[("PEXPIRETIME k", "1900000000000")]);
     }
@@ -87,7 +88,7 @@ fn late_driver_learns_the_result_and_stores_nothing_again() {
     for steps in 1..4 {
         let mut pair = Pair::new();
         let (mut driver, next) = pair.stall(steps);
-        pair.recover();
+        pair.recover(0);
         pair.0[1].check(&[("DEL k", "1")]);
         pair.0[0].check(&[("RPUSH k new", "1")]);
         assert_eq!(pair.drive(&mut driver, next, 9), Ok(Ok(true)));
@@ -126,4 +127,26 @@ fn new_moves_give_way_to_a_flush() {
     pair.0[0].apply();
     pair.set_time(NOW_MS + 100);
     assert!(lock(&mut pair).is_ok());
+}
+
+#[test]
+fn flush_of_the_destination_waits_until_its_leader_has_closed_the_receipt() {
+    for steps in 3..5 {
+        let mut pair = Pair::new();
+        pair.stall(steps);
+        assert!(pair.0[1].run("FLUSHDB").contains("nothing was executed"));
+        pair.recover(1);
+        pair.0[1].check(&[("FLUSHDB", "OK")]);
+        pair.recover(0);
+        assert_eq!(pair.lists(), ["[]", "[]"]);
+    }
+}
+
+#[test]
+fn key_that_expires_on_its_way_has_not_moved() {
+    let mut pair = Pair::new();
+    pair.0[0].check(&[("PEXPIRE k 5", "1")]);
+    let (mut driver, next) = pair.stall(1);
+    pair.set_time(NOW_MS + 10);
+    assert_eq!(pair.drive(&mut driver, next, 9), Ok(Ok(false)));
 }

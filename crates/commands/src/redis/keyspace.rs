@@ -2,7 +2,7 @@
 //! on their own, the front end runs them partition by partition.
 
 use bytes::Bytes;
-use kvorum_core::{Cursor, Frame, SLOTS, Slot, ValueType, Verbs, glob};
+use kvorum_core::{CrossSlotLog, Cursor, Frame, SLOTS, Slot, ValueType, Verbs, glob};
 
 use super::scan::{self, Options};
 use crate::args::{Args, is};
@@ -34,6 +34,8 @@ fn check(db: &mut Db<'_, '_>, verbs: Verbs) -> Result<()> {
     if db.slot.is_some() {
         return fail("in a sharded keyspace this command is not allowed in scripts or MULTI");
     }
+    let log = &db.evaluation.environment.runtime.cross_slot;
+    log.note(db.keyspace, CrossSlotLog::ALL_KEYS, [b"*", b"*"], || None);
     if verbs == Verbs::NONE {
         return Ok(());
     }

@@ -203,6 +203,13 @@ impl Caller<'_, '_, '_> {
 
     fn execute(&mut self, Plan { mut txn, render }: Plan) -> Result<Frame> {
         let db = &mut *self.db;
+        // The leader has noted the use of the declared keys.
+        for key in
+            keys(&txn).filter(|key| db.command.keys.iter().take(8).all(|(own, _)| own != *key))
+        {
+            let time_ms = db.evaluation.time_ms().max(db.evaluation.wall_ms);
+            db.evaluation.environment.runtime.uses(db.keyspace).touch(key, time_ms);
+        }
         let home = db.budget.script_home.take();
         let is_watched = home.is_some();
         db.budget.script_home.set(home);

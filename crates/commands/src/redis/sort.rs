@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use kvorum_core::{Frame, Slot, ValueType, Verbs, limits};
+use kvorum_core::{CrossSlotLog, Frame, Slot, ValueType, Verbs, limits};
 
 use super::hash::Hash;
 use super::set;
@@ -62,6 +62,15 @@ enum Pattern<'a> {
 
 fn sort<const MAY_STORE: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let options = Options::parse(args.rest(2), MAY_STORE, db.slot)?;
+    let key = args.at(1);
+    if Options::parse(args.rest(2), MAY_STORE, Some(Slot::of(key))).is_err() {
+        db.evaluation.environment.runtime.cross_slot.note(
+            db.keyspace,
+            CrossSlotLog::SORT,
+            [key, key],
+            || None,
+        );
+    }
     let mut values = Vec::new();
     for element in select(db, args.at(1), &options)? {
         for pattern in &options.get {

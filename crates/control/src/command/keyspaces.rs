@@ -253,7 +253,7 @@ pub(super) fn split(draft: &mut Draft, view: &ClusterView, name: &str, count: u1
         refuse!("keyspace {name} has {has}, and partitions cannot be merged");
     }
     check_placement_ids(draft)?;
-    draft.note(format!("keyspace {name} goes from {has} to {count}; a split cannot be undone"));
+    draft.note(format!("keyspace {name} goes from {has} to {count}; only a backup and a restore with --partitions can undo that"));
     if partitions == 1 && keyspace.mode == Mode::Strong {
         draft.note(
             "once it is sharded, the keys of a transaction must share a slot (CROSSSLOT \

@@ -149,7 +149,7 @@ fn question(change: &Change) -> Option<&'static str> {
         Change::DropKeyspace(_) | Change::DropKeyspaceAcceptingDataLoss(_) => {
             Some("Delete the keyspace and all its keys?")
         }
-        Change::SplitKeyspace(..) => Some("A split cannot be undone. Proceed?"),
+        Change::SplitKeyspace(..) => Some("Only a restore can undo a split. Proceed?"),
         _ => Some("Proceed?"),
     }
 }

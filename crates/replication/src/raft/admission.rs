@@ -216,7 +216,10 @@ fn intent_of(entry: &Entry) -> Intent {
         _ => None,
     };
     let is_value = |op: BatchOp<'_>| {
-        let is_marker = |key: &[u8]| op.keyspace.holds_pages() && key.starts_with(GARBAGE);
+        let is_marker = |key: &[u8]| {
+            op.keyspace.holds_pages()
+                && (key.starts_with(GARBAGE) || kvorum_core::moves::is_move_key(key))
+        };
         op.keyspace != KeyspaceId::RAFT
             && !op.keyspace.holds_history()
             && matches!(op.kind, BatchOpKind::Put { key, .. } if !is_marker(key))

@@ -2,14 +2,14 @@
 
 use kvorum_commands::FullKey;
 use kvorum_commands::moves::stalled_moves;
-use kvorum_core::moves::INTENT_PREFIX;
+use kvorum_core::moves::moving_key;
 use kvorum_core::{Slot, mutated};
 
 use crate::raft::Mutation;
 use crate::raft::options::Options;
 use crate::{Context, Report};
 
-/// Asks the shard to finish the moves that have stalled at a log time. Returns the intents to delete,
+/// Asks the shard to finish the moves that have stalled at a log time. Returns the records to delete,
 /// because a split has given their keys to another partition.
 pub(crate) fn report_stalled_moves(
     time_ms: u64,
@@ -24,11 +24,12 @@ pub(crate) fn report_stalled_moves(
         // The shard takes only a few, and those to an unavailable destination must not always be first.
         let turn = (ticks as usize).checked_rem(stalled.len()).unwrap_or(0);
         stalled.rotate_left(turn);
-        for (key, intent) in stalled {
+        for (name, record) in stalled {
+            let key = name.slice_ref(moving_key(&name).unwrap_or_default());
             if !options.slots.contains(&Slot::of(&key)) {
-                foreign.push((*pages, first, [INTENT_PREFIX, &key].concat().into()));
+                foreign.push((*pages, first, name));
             } else if !mutated!(options, Mutation::AbandonStalledMoves) {
-                ctx.out.report(Report::StalledMove { key, intent });
+                ctx.out.report(Report::StalledMove { key, record });
             }
         }
     }

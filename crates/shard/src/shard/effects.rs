@@ -178,8 +178,8 @@ impl Shard {
                     turn.out.push(Out::GaveUp { partition, reason });
                     continue;
                 }
-                Wanted::Report(kvorum_replication::Report::StalledMove { key, intent }) => {
-                    self.resume_move(key, intent, turn);
+                Wanted::Report(kvorum_replication::Report::StalledMove { key, record }) => {
+                    self.resume_move(key, record, turn);
                     continue;
                 }
                 Wanted::Report(report) => {

@@ -6,8 +6,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use kvorum_commands::moves::{Move, Side};
-use kvorum_core::moves::MoveIntent;
-use kvorum_core::{Consistency, Identity, KeyspaceId, Op, Outcome, Reply, Request, Txn, limits};
+use kvorum_core::moves::{MoveIntent, MoveRecord};
+use kvorum_core::{Consistency, Identity, Op, Outcome, Reply, Request, Txn, limits};
 use kvorum_replication::Ticket;
 
 use super::Shard;
@@ -22,21 +22,22 @@ pub(super) const TICKETS: Range<u64> = CONTROL_TICKET.0 - 16..CONTROL_TICKET.0;
 pub(super) type StalledMoves = BTreeMap<Ticket, (MoveIntent, Bytes, Move)>;
 
 impl Shard {
-    pub(super) fn resume_move(&mut self, key: Bytes, intent: MoveIntent, turn: &mut Turn<'_>) {
+    pub(super) fn resume_move(&mut self, key: Bytes, record: MoveRecord, turn: &mut Turn<'_>) {
+        let intent = record.intent;
         let moves = &mut self.stalled_moves;
         let is_driven = moves.values().any(|(own, moved, _)| *own == intent && *moved == key);
         let free = TICKETS.map(Ticket).find(|ticket| !moves.contains_key(ticket));
-        // An older layout cannot tell a new destination from one that was dropped.
+        // An older layout cannot tell a new keyspace from one that was dropped.
         let Some(ticket) =
             free.filter(|_| !is_driven && self.layout.version() >= intent.layout_version)
         else {
             return;
         };
-        let destination = self.layout.keyspace(intent.destination);
-        let has_destination = destination.is_some_and(|keyspace| !keyspace.is_retired());
-        let (driver, txn) = Move::resume(key.clone(), intent.id, has_destination);
+        let peer = if record.verdict.is_some() { intent.id.source } else { intent.destination };
+        let has_peer = self.layout.keyspace(peer).is_some_and(|keyspace| !keyspace.is_retired());
+        let (driver, step) = Move::resume(key.clone(), record, turn.now.wall_ms, has_peer);
         moves.insert(ticket, (intent, key, driver));
-        self.submit_step(ticket, intent.id.source, txn, turn);
+        self.submit_step(ticket, intent, step, turn);
     }
 
     pub(super) fn advance_move(
@@ -46,16 +47,22 @@ impl Shard {
         turn: &mut Turn<'_>,
     ) {
         let Some((intent, _, driver)) = self.stalled_moves.get_mut(&ticket) else { return };
-        let (keyspace, txn) = match driver.advance(outcome) {
-            ControlFlow::Continue((Side::Source, txn)) => (intent.id.source, txn),
-            ControlFlow::Continue((Side::Destination, txn)) => (intent.destination, txn),
-            // If the intent is still there, its leader reports it again.
-            ControlFlow::Break(_) => return drop(self.stalled_moves.remove(&ticket)),
-        };
-        self.submit_step(ticket, keyspace, txn, turn);
+        let intent = *intent;
+        match driver.advance(outcome) {
+            ControlFlow::Continue(step) => self.submit_step(ticket, intent, step, turn),
+            // If a record is still there, its leader reports it again.
+            ControlFlow::Break(_) => drop(self.stalled_moves.remove(&ticket)),
+        }
     }
 
-    fn submit_step(&mut self, ticket: Ticket, keyspace: KeyspaceId, txn: Txn, turn: &mut Turn<'_>) {
+    fn submit_step(
+        &mut self,
+        ticket: Ticket,
+        intent: MoveIntent,
+        (side, txn): (Side, Txn),
+        turn: &mut Turn<'_>,
+    ) {
+        let keyspace = if side == Side::Source { intent.id.source } else { intent.destination };
         let op = Op::Txn(txn);
         let request = Request {
             identity: Identity::ANONYMOUS,

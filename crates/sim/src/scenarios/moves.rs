@@ -53,11 +53,15 @@ pub(super) fn under_faults(world: &mut World) -> anyhow::Result<()> {
     if clocks || minority_clock { Ok(()) } else { check_cuts(world, &keys) }
 }
 
-/// The clocks of the leaders differ by far more than a step takes.
-pub(super) fn with_skew(world: &mut World) -> anyhow::Result<()> {
-    for (host, offset_ms) in world.hosts.iter_mut().zip([0, 40, 80]) {
+/// Makes the clocks differ by more than a step takes, yet so little that cluster time does not correct it.
+pub(super) fn skew_clocks(world: &mut World) {
+    for (host, offset_ms) in world.hosts.iter_mut().zip([-8, 0, 8]) {
         host.offset_ms = offset_ms;
     }
+}
+
+/// No fault but the skew.
+pub(super) fn with_skew(world: &mut World) -> anyhow::Result<()> {
     let mut keys = create(world)?;
     run(world, &mut keys)?;
     world.pass_ms(5_000)?;

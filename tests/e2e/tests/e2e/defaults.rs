@@ -33,6 +33,9 @@ fn four_nodes_stay_unsharded_and_the_split_plan_names_what_breaks() {
     assert!(client.say(&["EVAL", script, "1", "a"]).is_ok());
     client.pipeline(&[vec![b"SET", b"job", b"1"], vec![b"SET", b"queue", b"1"]]);
 
+    say(client, "RPUSH ids 1");
+    say(client, "SORT ids BY weight_*");
+    client.say(&["EVAL", "return redis.call('KEYS', '*')", "0"]);
     let plan = cluster.cli(1, &["keyspace", "split", "default", "--partitions", "4", "--dry-run"]);
     for line in [
         r#"BRPOP will be refused: 1 so far, such as on "high" and "low", from 127.0.0.1 worker"#,
@@ -40,6 +43,8 @@ fn four_nodes_stay_unsharded_and_the_split_plan_names_what_breaks() {
         "scripts with undeclared keys will be refused",
         r#""a" and "hidden""#,
         "pipelined writes will lose their order",
+        "SORT with BY or GET patterns will be refused",
+        "in scripts or MULTI will be refused",
     ] {
         assert!(plan.contains(line), "{line}: {plan}");
     }
@@ -53,6 +58,14 @@ fn wait_counts_only_further_replicas() {
     assert!(say(client, "SET k 1").is_ok());
     assert_eq!(say(client, "WAIT 2 0"), Answer::Integer(2));
     assert_eq!(say(client, "WAIT 5 0"), Answer::Integer(2));
+    cluster.cli(1, &["keyspace", "create", "lone", "--rf", "1", "--database", "3"]);
+    for lines in
+        [["SELECT 3", "SET lone 1", "SELECT 0"], ["SELECT 0", "SET moved 1", "MOVE moved 3"]]
+    {
+        let other = &mut cluster.node(1).resp();
+        lines.iter().for_each(|line| assert_eq!(say(other, line).error(), None));
+        assert_eq!(say(other, "WAIT 2 0"), Answer::Integer(0), "{lines:?}");
+    }
     cluster.node_mut(3).kill();
     until("a write", || say(client, "SET k 2").is_ok().then_some(()));
     assert_eq!(say(client, "WAIT 2 200"), Answer::Integer(1));
@@ -97,6 +110,8 @@ fn single_node_replies_like_redis() {
     });
     say(client, "GET read");
     assert!(matches!(say(client, "OBJECT IDLETIME read"), Answer::Integer(0 | 1)));
+    client.say(&["EVAL", "return redis.call('GET', 'unused')", "0"]);
+    assert!(matches!(say(client, "OBJECT IDLETIME unused"), Answer::Integer(0 | 1)));
 }
 
 #[test]

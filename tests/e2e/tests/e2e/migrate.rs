@@ -237,7 +237,7 @@ fn skips_are_reported_and_overwrite_requires_replace() {
     cluster.cli(1, &["keyspace", "create", "loose", "--mode", "eventual"]);
     let (_, text) = kvorum(&cluster, &["import", &redis.url, "-k", "loose"], "");
     assert!(text.contains("skipped key \"set\" (loose): a set needs a strong keyspace"), "{text}");
-    assert_eq!(export(&cluster, "loose").len(), 3);
+    assert_eq!(export(&cluster, "loose").len(), 4);
 
     let (code, text) = kvorum(&cluster, &["import", &redis.url.replace('@', "x@")], "");
     assert!(code == 1 && text.contains("WRONGPASS"), "{text}");

@@ -90,3 +90,18 @@ fn keys_end_in_one_database_when_clients_leave_and_nodes_die() {
         }
     }
 }
+
+#[test]
+fn key_leaves_a_full_keyspace_and_enters_none() {
+    let cluster = Plan::nodes(1).start();
+    let [full, other] = &mut [5, 0].map(|database| connect(&cluster, 1, database));
+    for key in ["leaves", "stays"] {
+        full.say(&["SET", key, &"v".repeat(2000)]);
+    }
+    assert!(full.say(&["CONFIG", "SET", "maxmemory", "1"]).is_ok());
+    until("the keyspace is full", || full.say(&["SET", "more", "v"]).error().map(drop));
+    assert_eq!(full.say(&["MOVE", "leaves", "0"]), Answer::Integer(1));
+    let refused = other.say(&["MOVE", "leaves", "5"]);
+    assert!(refused.error().is_some_and(|text| text.starts_with("OOM")), "{refused:?}");
+    assert_eq!([exists(other, "leaves"), exists(full, "leaves")], [1, 0]);
+}

@@ -226,3 +226,20 @@ fn backup_format_5_restores() {
     let setting = Answer::Array(vec![bulk("notify-keyspace-events"), bulk("AKE")]);
     assert_eq!(say(&cluster, "CONFIG GET notify-keyspace-events"), setting);
 }
+
+#[test]
+#[ignore = "slow"]
+fn restore_to_just_after_a_swap_has_the_swap() {
+    let cluster = Plan::nodes(1).start();
+    say_in(&cluster, 2, "SET catalog green");
+    let location = Location::directory(&cluster).at(&cluster);
+    let _follower = location.start("create --follow");
+    location.await_states(&["following"]);
+    await_archived(&location, &cluster);
+    say(&cluster, "SWAPDB 0 2");
+    say(&cluster, "SET after 1");
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    await_archived(&location, &cluster);
+    location.run(&format!("restore --at {} --replace --yes", kvorum_core::format_time(now + 5)), 0);
+    assert_eq!(say(&cluster, "EXISTS catalog after"), Answer::Integer(2));
+}
