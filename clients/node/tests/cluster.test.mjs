@@ -133,6 +133,7 @@ test("a swap tells what is there instead, and steps that fail do so alone", asyn
   assert.equal((await db.cas("{s}a", first, "word")).swapped, true);
   assert.deepEqual(await db.cas("{s}gone", first, "x"), { swapped: false, current: undefined });
   const { succeeded, results } = await db.txn({
+    atomic: false,
     compare: [{ key: "{s}a", value: "word" }, { key: "{s}a", exists: true }],
     then: [
       { op: "increment", key: "{s}a" },
@@ -157,7 +158,7 @@ test("a failed step rolls back an atomic transaction", async (t) => {
   const steps = ["{atomic}number", "{atomic}word"].map((key) => ({ op: "increment", key }));
   const error = { code: "INVALID", executed: "no", message: /step at index 1/ };
   await assert.rejects(db.txn({ then: steps }), error);
-  await assert.rejects(db.txn({ atomic: true, compare: [{ key: "{atomic}word", exists: false }], else: steps }), error);
+  await assert.rejects(db.txn({ compare: [{ key: "{atomic}word", exists: false }], else: steps }), error);
   assert.equal(await db.get("{atomic}number"), undefined);
   assert.deepEqual((await db.txn({ atomic: true, then: steps.slice(0, 1) })).results, [1n]);
 });

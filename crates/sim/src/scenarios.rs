@@ -366,8 +366,8 @@ impl Scenario {
                 feed::keep_history(settings);
             }
             Scenario::FeedCompacted => feed::shorten_history(settings),
-            // Every node leads some of these partitions.
-            Scenario::MovesWithSkew => settings.script_partitions = Some(8),
+            // With another count, many slots have different leaders in the two keyspaces.
+            Scenario::MovesWithSkew => settings.script_partitions = Some(4),
             _ => {}
         }
     }
