@@ -57,11 +57,13 @@ pub(super) fn under_faults(world: &mut World) -> anyhow::Result<()> {
 pub(super) fn skew_clocks(world: &mut World) {
     for (host, offset_ms) in world.hosts.iter_mut().zip([-8, 0, 8]) {
         host.offset_ms = offset_ms;
+        host.sync_micros = (50, 100);
     }
 }
 
 /// No fault but the skew.
 pub(super) fn with_skew(world: &mut World) -> anyhow::Result<()> {
+    world.network.steady((50, 100));
     let mut keys = create(world)?;
     run(world, &mut keys)?;
     world.pass_ms(5_000)?;
