@@ -21,7 +21,5 @@ skip-check:
   - CKV2_AWS_64
   # `dev` is there to be deleted.
   - CKV_AWS_150
-  # Let's Encrypt looks there for the proof that a name is yours.
-  - CKV_AWS_260
   # What Cluster Autoscaler changes is limited by a condition, and what it only reads is not.
   - CKV_AWS_355

@@ -27,6 +27,11 @@ Parameters:
     Description: The network that may reach the API of Kubernetes from outside the VPC, such as 203.0.113.7/32.
     Type: String
     AllowedPattern: "[0-9.]+/[0-9]+"
+  Clients:
+    Description: The network that may reach kvorum through the public load balancer. The default is the VPC itself, which closes it.
+    Type: String
+    Default: 10.0.0.0/16
+    AllowedPattern: "[0-9.]+/[0-9]+"
 
 Resources:
   Vpc:
@@ -200,8 +205,8 @@ Resources:
       GroupDescription: The load balancer in front of Traefik
       VpcId: !Ref Vpc
       SecurityGroupIngress:
-        - { Description: http, IpProtocol: tcp, FromPort: 80, ToPort: 80, CidrIp: 0.0.0.0/0 }
-        - { Description: https, IpProtocol: tcp, FromPort: 443, ToPort: 443, CidrIp: 0.0.0.0/0 }
+        - { Description: http, IpProtocol: tcp, FromPort: 80, ToPort: 80, CidrIp: !Ref Clients }
+        - { Description: https, IpProtocol: tcp, FromPort: 443, ToPort: 443, CidrIp: !Ref Clients }
       SecurityGroupEgress:
         - { Description: Traefik, IpProtocol: tcp, FromPort: 30080, ToPort: 30443, CidrIp: 10.0.0.0/16 }
 

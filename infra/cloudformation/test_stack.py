@@ -57,6 +57,11 @@ def test_stack():
     ways = [route for route in routes if route.get("DestinationCidrBlock") == "0.0.0.0/0"]
     assert sorted("NatGatewayId" in way for way in ways) == [False, True]
 
+    # Nothing is open to everybody unless the parameters say so.
+    firewalls = ec2.describe_security_groups(Filters=inside)["SecurityGroups"]
+    rules = [rule for firewall in firewalls for rule in firewall["IpPermissions"]]
+    assert {source["CidrIp"] for rule in rules for source in rule["IpRanges"]} == {"10.0.0.0/16"}
+
     # What the machines are to be added to.
     groups = boto3.client("elbv2").describe_target_groups()["TargetGroups"]
     assert {group["Port"] for group in groups} == {30080, 30443}

@@ -31,6 +31,10 @@ patches:
             labelSelector:
               matchLabels:
                 app.kubernetes.io/name: kvorum
+  # Traefik's pods have addresses of the VPC. Without this, all its clients would share one limit on failed logins.
+  - target: { kind: ConfigMap, name: kv }
+    patch: |
+      - { op: add, path: /data/KVORUM_TRUSTED_PROXIES, value: 10.0.0.0/16 }
   # Under these names Traefik and the load balancer lead to the nodes.
   - target: { group: cert-manager.io, kind: Certificate, name: kv-node-.* }
     patch: |

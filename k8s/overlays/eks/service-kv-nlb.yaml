@@ -11,6 +11,8 @@ metadata:
     service.beta.kubernetes.io/aws-load-balancer-cross-zone-load-balancing-enabled: "true"
 spec:
   type: LoadBalancer
+  # Without this, EKS opens the ports of the machines to every address.
+  loadBalancerSourceRanges: [10.0.0.0/16]
   selector:
     app.kubernetes.io/name: kvorum
   ports:

@@ -3,3 +3,9 @@ variable "api_clients" {
   type        = list(string)
   default     = []
 }
+
+variable "clients" {
+  description = "The networks from which programs outside the VPC use kvorum, such as [\"198.51.100.0/24\"]."
+  type        = list(string)
+  default     = []
+}

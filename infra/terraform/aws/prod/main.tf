@@ -8,5 +8,6 @@ module "cluster" {
   machines_per_zone    = 3
   nat_gateway_per_zone = true
   api_clients          = var.api_clients
+  clients              = var.clients
   protected            = true
 }

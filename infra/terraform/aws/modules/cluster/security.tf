@@ -28,13 +28,18 @@ resource "aws_vpc_security_group_ingress_rule" "nodes" {
 }
 
 resource "aws_vpc_security_group_ingress_rule" "balancer" {
-  for_each          = local.entrances
+  for_each = {
+    for pair in setproduct(keys(local.entrances), var.clients) : join(" from ", pair) => {
+      port = local.entrances[pair[0]].port
+      cidr = pair[1]
+    }
+  }
   security_group_id = aws_security_group.balancer.id
-  description       = "${each.key} from everywhere"
+  description       = each.key
   ip_protocol       = "tcp"
   from_port         = each.value.port
   to_port           = each.value.port
-  cidr_ipv4         = "0.0.0.0/0"
+  cidr_ipv4         = each.value.cidr
 }
 
 resource "aws_vpc_security_group_egress_rule" "balancer" {

@@ -34,6 +34,11 @@ variable "api_clients" {
   type        = list(string)
 }
 
+variable "clients" {
+  description = "The networks that may reach kvorum through the public load balancer; none closes it."
+  type        = list(string)
+}
+
 variable "protected" {
   description = "Whether the load balancer and the cluster refuse to be deleted."
   type        = bool
