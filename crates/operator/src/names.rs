@@ -17,6 +17,10 @@ pub const INITIAL_NODES: &str = "kvorum.io/initial-nodes";
 pub const LEAVING: &str = "kvorum.io/leaving";
 /// On the claim of a leaving node, once that has given up all its replicas.
 pub const EMPTIED: &str = "kvorum.io/emptied";
+/// Annotation with which a user asks for a new volume in place of a claim's.
+pub const REPLACE: &str = "kvorum.io/replace";
+/// Annotation without which the chart's admission policy refuses to delete a bound claim.
+pub const ALLOW_DELETION: &str = "kvorum.io/allow-deletion";
 /// On claims: the `storageClassName` in the spec that they were created from.
 pub const CLASS: &str = "kvorum.io/storage-class";
 /// On claims and StatefulSets: the zone that the node is pinned to.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{Node, Pod, Secret};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, EvictParams, ListParams, Patch, PatchParams,
@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
-use crate::names::{CLUSTER, Names};
+use crate::names::{ALLOW_DELETION, CLUSTER, Names};
 
 /// The field manager, and the controller in events.
 pub const MANAGER: &str = "kvorum-operator";
@@ -154,6 +154,16 @@ impl Objects {
             api.delete_opt(name, &DeleteParams::background()).await?;
         }
         Ok(())
+    }
+
+    /// Deletes a claim, which the chart's admission policy protects until it is annotated.
+    pub async fn delete_claim(&self, name: &str) -> Result<()> {
+        let claim = self.api::<PersistentVolumeClaim>().get_opt(name).await?;
+        if claim.is_some_and(|claim| self.owns(&claim)) {
+            let patch = json!({"metadata": {"annotations": {ALLOW_DELETION: "true"}}});
+            self.merge::<PersistentVolumeClaim>(name, patch).await?;
+        }
+        self.delete::<PersistentVolumeClaim>(name).await
     }
 
     /// Whether an object is part of the cluster.

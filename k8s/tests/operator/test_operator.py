@@ -439,14 +439,16 @@ def upgrade():
 
 
 def volumes():
-    """a lost volume is replaced, so are all claims when they are deleted at once, and volumes expand"""
+    """a lost volume is replaced, so are all claims when that is asked at once, and volumes expand"""
     nodes, cluster = stable(), client.get("/v1/cluster/rebalance")["cluster_id"]
     claims = f"{CORE}/persistentvolumeclaims"
     with one_pod_at_a_time():
         lose_volume("kv", nodes[0])
         stable()
         old = set(uids(claims).values())
-        run(tool("kubectl"), "--namespace=kv", "delete", "pvc", "--selector=kvorum.io/cluster=kv", "--wait=false")
+        rejected("kvorum.io/replace", lambda: api.request("DELETE", f"{claims}/data-kv-{nodes[0]}"), status=403)
+        selector = "--selector=kvorum.io/cluster=kv"
+        run(tool("kubectl"), "--namespace=kv", "annotate", "pvc", selector, "kvorum.io/replace=true")
         until("new claims", lambda: len(set(uids(claims).values()) - old) == 3)
         assert stable() == nodes
     assert client.get("/v1/cluster/rebalance")["cluster_id"] == cluster

@@ -17,8 +17,22 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const CA_LIFETIME: Duration = DAY.saturating_mul(3650);
 const LIFETIME: Duration = DAY.saturating_mul(90);
 const RENEW_BEFORE: Duration = DAY.saturating_mul(30);
-/// Each has the built-in role of its name, and logs in by certificate.
+/// Each logs in by certificate.
 const USERS: [&str; 3] = [USER, "admin", "metrics"];
+
+/// The operator needs `delete` to drop a keyspace with `deletionPolicy: Delete`.
+const USERS_FILE: &str = r#"[users.operator]
+roles = ["operator", "drop-keyspaces"]
+
+[users.admin]
+roles = ["admin"]
+
+[users.metrics]
+roles = ["metrics"]
+
+[roles.drop-keyspaces]
+grants = [{ keyspaces = "*", verbs = ["delete"] }]
+"#;
 
 /// The content of a Secret.
 type Files = BTreeMap<String, String>;
@@ -179,8 +193,7 @@ fn new_ca(cluster: &str) -> Result<Files> {
 }
 
 fn new_secrets() -> Result<Files> {
-    let users = USERS.map(|user| format!("[users.{user}]\nroles = [\"{user}\"]\n")).join("\n");
-    let mut files = Files::from([("users.toml".to_owned(), users)]);
+    let mut files = Files::from([("users.toml".to_owned(), USERS_FILE.to_owned())]);
     for key in ["cluster.secret", "token.secret"] {
         let mut bytes = [0; 32];
         getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;

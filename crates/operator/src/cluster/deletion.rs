@@ -53,8 +53,11 @@ pub async fn execute(objects: &Objects) -> Result<Option<String>> {
             return Ok(Some(node.name_any()));
         }
         let (claims, secrets) = data(objects).await?;
-        let claim = delete(objects, &record, &claims).await?;
-        let secret = delete(objects, &record, &secrets).await?;
+        let claim =
+            delete(&record, &claims, |name| async move { objects.delete_claim(&name).await });
+        let claim = claim.await?;
+        let remove = |name: String| async move { objects.delete::<Secret>(&name).await };
+        let secret = delete(&record, &secrets, remove).await?;
         if let Some(doomed) = claim.or(secret) {
             return Ok(Some(doomed));
         }
@@ -74,10 +77,10 @@ async fn data(objects: &Objects) -> Result<(Vec<PersistentVolumeClaim>, Vec<Secr
 }
 
 /// Deletes those of `found` that the record names, and returns the name of one.
-async fn delete<K: Kind>(
-    objects: &Objects,
+async fn delete<K: Kind, F: Future<Output = Result<()>>>(
     record: &Record,
     found: &[K],
+    remove: impl Fn(String) -> F,
 ) -> Result<Option<String>> {
     let uids = record.field("objects").unwrap_or_default();
     let is_named = |object: &&K| uids.split(' ').any(|uid| object.uid().as_deref() == Some(uid));
@@ -85,7 +88,7 @@ async fn delete<K: Kind>(
     for object in found.iter().filter(is_named) {
         let name = object.name_any();
         if object.meta().deletion_timestamp.is_none() {
-            objects.delete::<K>(&name).await?;
+            remove(name.clone()).await?;
             tracing::info!(name, "deleted data of a deleted cluster");
         }
         doomed = Some(name);

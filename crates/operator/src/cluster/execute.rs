@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::gateways;
 use super::manifests::Manifests;
-use super::state::{Node, State};
+use super::state::{Node, State, Volume};
 use super::status::Progress;
 use super::step::Step;
 use crate::error::{Error, Result};
@@ -50,8 +50,8 @@ pub async fn execute(
         Step::Wait(reason, message) => return Ok(Progress::waiting(reason, message)),
         Step::Reject(message) => return Err(Error::Invalid(message)),
         Step::ReleaseVolume(node) => {
-            objects.delete::<PersistentVolumeClaim>(&names.claim(node)).await?;
-            ("ReplacingVolume", format!("deleted the lost claim of node {node}"))
+            objects.delete_claim(&names.claim(node)).await?;
+            ("ReplacingVolume", format!("deleted the claim of node {node}"))
         }
         Step::RecreateClaim(node) => {
             run.delete_unbound_claim(node).await?;
@@ -60,6 +60,10 @@ pub async fn execute(
         Step::ReplaceVolume { node, gated } => {
             if !run.stop_pod(node, gated).await? {
                 return Ok(not_evicted("ReplacingVolume", node));
+            }
+            // Only now: a deleted claim goes with its pod, whoever deletes that.
+            if run.node(node).is_some_and(|node| node.volume == Volume::Condemned) {
+                objects.delete_claim(&names.claim(node)).await?;
             }
             ("ReplacingVolume", format!("node {node} restarts on a new volume"))
         }
@@ -169,7 +173,7 @@ impl Executor<'_> {
             objects.merge::<PersistentVolumeClaim>(&claim, patch).await?;
             return Ok(format!("node {id} was removed; its claim {claim} is kept"));
         }
-        objects.delete::<PersistentVolumeClaim>(&claim).await?;
+        objects.delete_claim(&claim).await?;
         Ok(format!("node {id} has left"))
     }
 

@@ -13,8 +13,8 @@ use super::state::{Check, Location, Node, Pod, State, Volume};
 use crate::connection::{connect_to, is_running};
 use crate::error::Result;
 use crate::names::{
-    CLASS, EMPTIED, INITIAL_NODES, LEAVING, REVISION, SIZE, STALE_POD, TOPOLOGY_ZONE, ZONE,
-    annotation, node_of,
+    CLASS, EMPTIED, INITIAL_NODES, LEAVING, REPLACE, REVISION, SIZE, STALE_POD, TOPOLOGY_ZONE,
+    ZONE, annotation, node_of,
 };
 use crate::objects::Objects;
 
@@ -89,7 +89,7 @@ pub async fn observe(
         // A node that was joined by hand has another address, and is not ours to manage.
         let is_member =
             node.member.as_ref().is_some_and(|member| member.address == objects.names.address(id));
-        let has_volume = matches!(node.volume, Volume::Present | Volume::Lost);
+        let has_volume = matches!(node.volume, Volume::Present | Volume::Condemned | Volume::Lost);
         if has_volume || set.is_some() || id <= initial || is_member && !node.is_departing() {
             state.nodes.push(node);
         }
@@ -124,6 +124,7 @@ fn volume_of(claim: &PersistentVolumeClaim) -> Volume {
         Some("Lost") if claim.metadata.deletion_timestamp.is_some() => Volume::Released,
         _ if claim.metadata.deletion_timestamp.is_some() => Volume::Terminating,
         Some("Lost") => Volume::Lost,
+        Some("Bound") if annotation(claim, REPLACE).as_deref() == Some("true") => Volume::Condemned,
         _ => Volume::Present,
     }
 }

@@ -70,6 +70,8 @@ pub enum Volume {
     Missing,
     /// It is bound, or waits for its pod.
     Present,
+    /// It is bound, and a user has asked for its replacement.
+    Condemned,
     /// Its PersistentVolume is gone.
     Lost,
     /// It was deleted, and goes once no scheduled pod uses it.

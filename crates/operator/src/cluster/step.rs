@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use kvorum_client::Member;
 
 use super::state::{Check, Node, State, Volume};
+use crate::names::ALLOW_DELETION;
 use crate::rebalance::is_draining;
 use crate::resources::cluster::{FeatureLevel, Spec};
 
@@ -17,9 +18,9 @@ use crate::resources::cluster::{FeatureLevel, Spec};
 pub enum Step {
     /// Delete a claim that never had a volume, and differs from the spec.
     RecreateClaim(u32),
-    /// Delete a lost claim.
+    /// Delete a claim that is lost, or that is condemned and has no pod.
     ReleaseVolume(u32),
-    /// Delete a pod whose claim was deleted; `gated` by `can-stop`.
+    /// Delete a pod and its condemned or deleted claim; `gated` by `can-stop`.
     ReplaceVolume { node: u32, gated: bool },
     /// Start the pod that checks a new revision, with the certificate of this node.
     StartCheck(u32),
@@ -126,6 +127,14 @@ fn replace_volume(_: &Spec, state: &State) -> Option<Step> {
             (Volume::Lost, Some(why)) => {
                 wait(2, format!("{why}; restore the volume of node {id}, or delete its claim"))
             }
+            (Volume::Condemned, None) if !attached => (1, Step::ReleaseVolume(id)),
+            (Volume::Condemned, Some(why)) if !node.is_running() => wait(
+                2,
+                format!(
+                    "{why}; if the disk of node {id} is broken, annotate its claim with \
+                 {ALLOW_DELETION}=true and delete it"
+                ),
+            ),
             _ if !attached => wait(2, format!("node {id} waits for a new volume{}", problem(node))),
             _ if node.is_running() => match stop_blocker(state, id) {
                 Some(why) => wait(3, why),

@@ -319,6 +319,23 @@ fn crashed_node_keeps_possibly_needed_volume() {
 }
 
 #[test]
+fn condemned_volume_outlives_its_pod_while_it_may_be_needed() {
+    let mut state = healthy(3);
+    node(&mut state, 2).volume = Volume::Condemned;
+    assert_eq!(decide(&spec(3), &state), Step::ReplaceVolume { node: 2, gated: true });
+    node(&mut state, 2).pod = None;
+    assert_eq!(decide(&spec(3), &state), Step::ReleaseVolume(2));
+    let advice = "annotate its claim with kvorum.io/allow-deletion=true";
+    let mut thin = state.clone();
+    thin.keyspaces[0].replication_factor = 1;
+    assert_waits(&spec(3), &thin, advice);
+    make_unready(&mut state, 1);
+    assert_waits(&spec(3), &state, advice);
+    lose_quorum(&mut state);
+    assert_waits(&spec(3), &state, advice);
+}
+
+#[test]
 fn volume_on_dead_machine_reports_remedy() {
     let mut state = healthy(3);
     node(&mut state, 2).volume = Volume::Terminating;
