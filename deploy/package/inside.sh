@@ -62,18 +62,20 @@ if systemctl --quiet is-active kvorum; then fail "it still runs"; fi
 [[ -d /var/lib/kvorum/node1 ]] || [[ -n "$(ls -A /var/lib/kvorum)" ]] || fail "the data is gone"
 
 # The steps of docs/operating/operations.md#systemd.
-echo "it runs a secure node that init has set up, and updates its users file"
+echo "it runs a secure node that init has set up, with its keys apart from its data"
 rm --recursive /var/lib/kvorum
 dpkg --install /kvorum.deb >/dev/null
-mkdir -p /var/lib/kvorum && cd /var/lib/kvorum
-kvorum init --nodes 1 --hosts localhost --secure yes --yes >/dev/null
-mv kvorum.toml /etc/kvorum/ && chown -R kvorum: /var/lib/kvorum
+mkdir -p /var/lib/kvorum && cd /etc/kvorum
+kvorum init --nodes 1 --hosts localhost --secure yes --yes --data-dir /var/lib/kvorum --force >/dev/null
+chown -R kvorum: kvorum-secrets /var/lib/kvorum
 systemctl enable --now kvorum 2>/dev/null
 until_true serves
 export KVORUM_ENDPOINT=127.0.0.1:50051 KVORUM_TLS_CA=kvorum-secrets/ca.crt
 [[ "$(kvorum put greeting hello 2>&1)" == *NOAUTH* ]] || fail "it does not ask for credentials"
 export KVORUM_TOKEN_FILE=kvorum-secrets/token
 kvorum put greeting hello >/dev/null
-kvorum user add ops --role admin --no-password >/dev/null
-until_true grep --quiet --word-regexp ops kvorum-secrets/users.toml
+[[ -z "$(find /var/lib/kvorum -name '*.key')" ]] || fail "a key is beside the data"
+kvorum user add ops --role admin --no-password --users-file kvorum-secrets/users.toml >/dev/null
+has_ops() { kvorum user list | grep --quiet --word-regexp ops; }
+until_true has_ops
 echo passed

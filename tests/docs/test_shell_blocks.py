@@ -65,10 +65,12 @@ def test_rescued_administrator_replaces_a_leaked_key(shell, issue, rescue, revok
         return f"--tls-cert {name}.crt --tls-key {name}.key"
 
     shell.run(issue)
-    shell.run("kvorum user add alice --role admin --no-password --users-file /etc/kvorum/users.toml")
+    users = "/etc/kvorum/kvorum-secrets/users.toml"
+    shell.run("mkdir /etc/kvorum/kvorum-secrets")
+    shell.run(f"kvorum user add alice --role admin --no-password --users-file {users}")
     shell.env["KVORUM_TLS_CA"] = "kvorum-certs/ca.crt"
     node = login("kvorum-certs/node-1")
-    shell.start(f"kvorum server --cluster shop --auth required --users-file /etc/kvorum/users.toml {node}")
+    shell.start(f"kvorum server --cluster shop --auth required --users-file {users} {node}")
     shell.until(f"kvorum put greeting hello {login('kvorum-certs/user-alice')}")
 
     shell.run(f"echo correct-horse-battery | tee password | {rescue}")

@@ -298,7 +298,12 @@ impl Log {
 
 /// Opens a file to append to, readable by its owner only.
 fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).mode(0o600).open(path)
+    let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
+    if file.metadata()?.is_file() {
+        // An existing file may belong to another user, who has chosen its mode.
+        let _ = file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600));
+    }
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -11,11 +11,13 @@ mod events;
 mod passwords;
 mod reload;
 mod replication;
+mod requirement;
+mod suspension;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -28,7 +30,8 @@ use self::bearer::VerifiedToken;
 pub use self::changes::{Author, UsersError};
 pub use self::passwords::UnverifiedPassword;
 use self::reload::FileStamps;
-use self::replication::Suspension;
+pub use self::requirement::Logins;
+use self::suspension::Suspension;
 use crate::address_limit::AddressLimits;
 use crate::audit::Audit;
 use crate::credentials::Credentials;
@@ -55,8 +58,8 @@ const WARNINGS_PER_SECOND: u64 = 5;
 /// Settings of the [`Authenticator`].
 #[derive(Debug, Default)]
 pub struct Settings {
-    /// Whether authentication is required.
-    pub required: bool,
+    /// Whether this node requires logins of its own accord.
+    pub logins: Logins,
     /// The file of users and roles.
     pub users_file: Option<Arc<Path>>,
     /// Where public keys for tokens come from.
@@ -69,7 +72,7 @@ pub struct Settings {
     pub requests_per_address: Option<u64>,
     /// The reverse proxies that may report client addresses.
     pub trusted_proxies: TrustedProxies,
-    /// How long users may go unconfirmed by the metadata group; `None` for no limit.
+    /// How long users may go unconfirmed by the cluster; `None` for no limit.
     pub max_staleness: Option<Duration>,
 }
 
@@ -82,19 +85,24 @@ struct Inner {
     /// How the files were before they were read for the first time.
     first: FileStamps,
     settings: Settings,
+    /// Set by the settings or by the cluster. It never goes back.
+    is_required: AtomicBool,
     policy: RwLock<Arc<Policy>>,
     /// The source of `policy`, locked while that is replaced.
     directory: Mutex<Directory>,
-    /// Unset without a cluster; changes are then kept in memory and in the file.
+    /// Unset without a cluster; changes are then kept in memory.
     store: OnceLock<Box<dyn AccessStore>>,
     /// Why logins are suspended, if they are.
     suspended: watch::Sender<Option<Suspension>>,
+    /// The users whose credential is only in this node's file so far.
+    local_users: RwLock<BTreeSet<String>>,
     /// The file has edits to commit.
     edited: Notify,
     /// Serializes this node's changes of users.
     changing: tokio::sync::Mutex<()>,
     /// Counts the changes of the policy.
     generation: AtomicU64,
+    listeners: Listeners,
     /// The generation in which each user appeared. An older login of that name was somebody else's.
     added: Mutex<HashMap<String, u64>>,
     tokens: Tokens,
@@ -112,6 +120,16 @@ struct Inner {
     addresses: Option<AddressLimits>,
     audit: Option<Audit>,
     denials: Denials,
+}
+
+/// What is called after each rise of the generation.
+#[derive(Default)]
+struct Listeners(Mutex<Vec<Box<dyn Fn() + Send>>>);
+
+impl std::fmt::Debug for Listeners {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Listeners").finish_non_exhaustive()
+    }
 }
 
 /// The reason for a failed login, for the audit log.
@@ -157,8 +175,11 @@ impl Authenticator {
         Authenticator(Arc::new(Inner {
             first: settings.file_stamps(),
             addresses: settings.requests_per_address.map(AddressLimits::new),
+            is_required: AtomicBool::new(settings.logins == Logins::Required),
             settings,
             policy: RwLock::default(),
+            local_users: RwLock::default(),
+            listeners: Listeners::default(),
             directory: Mutex::default(),
             store: OnceLock::new(),
             suspended: watch::Sender::default(),
@@ -181,12 +202,6 @@ impl Authenticator {
         }))
     }
 
-    /// Whether authentication is required.
-    #[must_use]
-    pub fn is_required(&self) -> bool {
-        self.0.settings.required
-    }
-
     /// The policy in force.
     #[must_use]
     pub fn policy(&self) -> Arc<Policy> {
@@ -197,6 +212,19 @@ impl Authenticator {
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::Acquire)
+    }
+
+    /// Has `listener` called whenever the generation has risen, for connections that wait. It must not
+    /// block or use the authenticator.
+    pub fn on_change(&self, listener: impl Fn() + Send + 'static) {
+        self.0.listeners.0.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(listener));
+    }
+
+    /// Makes every login ask again. The lock of the directory orders all changes of the generation.
+    fn next_generation(&self, _locked: &Directory) {
+        self.0.generation.fetch_add(1, Ordering::AcqRel);
+        let listeners = self.0.listeners.0.lock().unwrap_or_else(PoisonError::into_inner);
+        listeners.iter().for_each(|listener| listener());
     }
 
     /// Who a client is that has shown nothing: anonymous, or an unauthenticated client without permissions.
@@ -274,17 +302,19 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_certificate(&self, certificate: &UserCertificate) -> Result<Login, Reason> {
-        self.policy_for_login()?.log_in_by_certificate(certificate).map_err(|denied| {
-            if denied == Denied::WithinSkew {
-                // A Redis client is only told to log in.
-                self.warn(
-                    "certificate refused",
-                    None,
-                    &format!("{:?}: {denied}", certificate.user),
-                );
-            }
-            Reason::Denied(denied)
-        })
+        self.policy_for_login(&certificate.user)?.log_in_by_certificate(certificate).map_err(
+            |denied| {
+                if denied == Denied::WithinSkew {
+                    // A Redis client is only told to log in.
+                    self.warn(
+                        "certificate refused",
+                        None,
+                        &format!("{:?}: {denied}", certificate.user),
+                    );
+                }
+                Reason::Denied(denied)
+            },
+        )
     }
 
     /// Lets in a user whose name is proven. It checks no revocation.
@@ -292,7 +322,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_name(&self, user: &str) -> Result<Login, Reason> {
-        self.policy_for_login()?.log_in(user).map_err(Reason::Denied)
+        self.policy_for_login(user)?.log_in(user).map_err(Reason::Denied)
     }
 }
 

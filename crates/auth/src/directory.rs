@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::pin::Pin;
@@ -13,8 +13,7 @@ use kvorum_core::codec::DecodeError;
 use kvorum_core::{NodeId, Outcome, text};
 
 use crate::access::{Access, FileId, UsersFile};
-use crate::copy_mark::CopyMark;
-use crate::editor::{RoleGrant, check_characters, directory_of};
+use crate::editor::{RoleGrant, check_characters};
 use crate::entries::{Entries, fingerprint};
 use crate::policy::Policy;
 use crate::tokens::LEEWAY_S;
@@ -22,8 +21,6 @@ use crate::withheld_roles;
 
 /// An editor that saves in place leaves the file blank for less than this.
 const SAVE_TIME: Duration = Duration::from_secs(1);
-/// A process that holds the lock on the file for longer, while no user changes, is stuck.
-const LOCK_TIME: Duration = Duration::from_secs(10);
 
 /// The linearizable register that holds the cluster's users.
 pub trait AccessStore: fmt::Debug + Send + Sync {
@@ -32,6 +29,11 @@ pub trait AccessStore: fmt::Debug + Send + Sync {
 
     /// Replaces the value if it equals `expected`, and returns the value afterwards.
     fn compare_and_set(&self, expected: Bytes, new: Bytes) -> PendingSnapshot;
+
+    /// Waits a short time until the connected nodes have a version.
+    fn propagate(&self, _version: u64) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(std::future::ready(()))
+    }
 }
 
 /// The reply of an [`AccessStore`].
@@ -48,10 +50,33 @@ pub struct AccessSnapshot {
     pub members: BTreeSet<NodeId>,
     /// This node, if it is one of them.
     pub node: Option<NodeId>,
-    /// The id of the cluster.
-    pub cluster_id: u128,
-    /// False until the node knows its cluster.
-    pub has_cluster: bool,
+    /// The cluster is below feature level 6, so the value must keep its format.
+    pub keeps_format: bool,
+}
+
+impl AccessSnapshot {
+    /// Whether the cluster requires logins, if need be apart from this node. Users that cannot be read
+    /// are taken to require them.
+    pub(crate) fn requires_logins(&self, ignores_own: bool) -> bool {
+        let Ok(mut access) = self.access() else { return true };
+        if let Some(node) = self.node.filter(|_| ignores_own) {
+            access.withdraw_requirement(node);
+        }
+        access.requires_logins()
+    }
+
+    /// The value without this node's requirement of logins; `None` if it has none.
+    #[must_use]
+    pub fn without_requirement(&self) -> Option<Bytes> {
+        let mut access = self.access().ok()?;
+        access.withdraw_requirement(self.node?).then(|| access.encode().ok())?
+    }
+
+    fn access(&self) -> Result<Access, DecodeError> {
+        let mut access = Access::decode(self.value.clone())?;
+        access.retain_files(&self.members);
+        Ok(access)
+    }
 }
 
 impl fmt::Debug for AccessSnapshot {
@@ -67,16 +92,12 @@ pub(crate) struct Directory {
     /// The last valid contents of the file.
     file: Option<UsersFile>,
     file_is_valid: bool,
+    /// Whether `pending` includes an import of it.
+    file_is_pending: bool,
     /// Since when the file has nothing but comments, as after a failed write or a slip of the shell.
     blank_since: Option<Instant>,
-    /// Since when the file has been locked at every read, with the same users committed.
-    locked_since: Option<Instant>,
-    /// `committed` with the file merged in, if that differs.
+    /// `committed` with what this node has to add, if that differs.
     pending: Option<Access>,
-    /// The entries that the last merge kept although the file had lost them.
-    kept: Vec<String>,
-    /// Those of them that have been logged.
-    reported_kept: Vec<String>,
 }
 
 impl Directory {
@@ -85,7 +106,7 @@ impl Directory {
         self.pending.as_ref().unwrap_or(&self.committed)
     }
 
-    /// The value to commit, if the file has edits that the cluster lacks.
+    /// The value to commit, if this node has something that the cluster lacks.
     pub const fn pending(&self) -> Option<&Access> {
         self.pending.as_ref()
     }
@@ -94,53 +115,45 @@ impl Directory {
         &self.snapshot
     }
 
+    /// The users whose credential is only in this node's file so far.
+    pub fn local_users(&self) -> BTreeSet<String> {
+        self.pending().map(|pending| pending.users_since(&self.committed)).unwrap_or_default()
+    }
+
     /// Names the entries of the file that are not in force as written.
     pub fn overridden(&self) -> BTreeSet<String> {
         let Some(file) = &self.file else { return BTreeSet::new() };
         file.entries.differences(self.effective().entries())
     }
 
-    /// Names the entries that a marked file has lost without removing them, if they have changed since
-    /// the last call.
-    pub fn newly_kept(&mut self) -> Option<String> {
-        news(&mut self.reported_kept, self.kept.clone())
-    }
-
-    /// Takes a snapshot unless it is older. If this returns true, read the file again and merge.
+    /// Takes a snapshot unless it is older. If this returns true, read the file again and import it.
     pub fn adopt(&mut self, snapshot: AccessSnapshot) -> Result<bool, DecodeError> {
         if snapshot.version <= self.snapshot.version {
             return Ok(false);
         }
         let changed = snapshot.value != self.snapshot.value
             || snapshot.members != self.snapshot.members
-            || snapshot.has_cluster != self.snapshot.has_cluster;
+            || snapshot.keeps_format != self.snapshot.keeps_format;
         if changed {
-            self.committed = Access::decode(snapshot.value.clone())?;
-            self.committed.retain_files(&snapshot.members);
-            self.locked_since = None;
+            self.committed = snapshot.access()?;
         }
         self.snapshot = snapshot;
         Ok(changed)
     }
 
-    /// Whether the file is ignored because it is blank. Anything written to it would remove the rest.
+    /// Whether the file is ignored because it is blank.
     pub const fn file_is_blank(&self) -> bool {
         self.blank_since.is_some()
     }
 
-    /// Whether the merge must not be committed before the file is read again. The holder of its lock may be
-    /// about to make a write that the baseline expects, and a commit would replace that baseline.
-    pub fn awaits_write(&self) -> bool {
-        self.pending.is_some() && self.locked_since.is_some_and(|since| since.elapsed() < LOCK_TIME)
+    /// Whether the file is ignored because the cluster cannot store a second password yet.
+    pub fn file_awaits_upgrade(&self) -> bool {
+        self.snapshot.keeps_format && self.file.iter().any(|file| file.entries.has_old_passwords())
     }
 
-    /// Reads the file, and returns whether its entries or its mark have changed. A blank file changes none.
+    /// Reads the file, and returns whether its entries have changed. A blank file changes none.
     pub fn read_file(&mut self, path: &Path) -> Result<bool, String> {
         self.file_is_valid = false;
-        let dir = File::open(directory_of(path));
-        let lock = dir.as_ref().map(File::try_lock_shared);
-        let is_locked = matches!(lock, Ok(Err(TryLockError::WouldBlock)));
-        self.locked_since = is_locked.then(|| self.locked_since.unwrap_or_else(Instant::now));
         let text = File::open(path).and_then(text::read).map_err(|error| error.to_string())?;
         let entries = Entries::parse(&text).map_err(|fault| fault.to_string())?;
         let is_blank = text.parse::<toml::Table>().is_ok_and(|table| table.is_empty());
@@ -149,9 +162,7 @@ impl Directory {
         if is_blank && self.file.is_some() {
             return Ok(false);
         }
-        let mark = CopyMark::find(&text);
-        let changed =
-            self.file.as_ref().is_none_or(|file| file.entries != entries || file.mark != mark);
+        let changed = self.file.as_ref().is_none_or(|file| file.entries != entries);
         if let Some(file) = &mut self.file {
             // The first contents are not checked, so that a node starts with the file that it had.
             if file.entries.roles != entries.roles {
@@ -159,17 +170,15 @@ impl Directory {
                 check_characters(&grants(&entries), &known).map_err(|error| error.to_string())?;
             }
             file.entries = entries;
-            file.mark = mark;
             file.was_emptied |= was_emptied;
         } else {
-            let id = file_id(path).map_err(|error| error.to_string())?;
+            let absolute = std::path::absolute(path).map_err(|error| error.to_string())?;
             self.file = Some(UsersFile {
-                id,
+                id: file_id(&absolute).map_err(|error| error.to_string())?,
+                path: absolute.display().to_string(),
                 previous: entries.clone(),
                 entries,
-                previous_mark: mark.clone(),
-                mark,
-                merged: false,
+                is_imported: false,
                 was_emptied: is_blank,
             });
         }
@@ -177,51 +186,32 @@ impl Directory {
         Ok(changed)
     }
 
-    /// The file as it is merged into [`Directory::effective`], unless it is invalid or blank.
-    pub fn merged_file(&self) -> Option<UsersFile> {
-        self.file.as_ref().filter(|_| self.file_is_valid).map(|file| self.view(file))
-    }
-
-    /// Recomputes the users in force.
-    pub fn merge(&mut self, expired_s: u64) {
+    /// Recomputes the users in force. A member whose own settings require logins records that.
+    pub fn import(&mut self, requires_logins: bool, expired_s: u64) {
+        let node = self.snapshot.node.filter(|_| requires_logins);
+        let mut access = self.committed.clone();
+        if !self.snapshot.keeps_format {
+            access.upgrade();
+        }
         // A node that shares the file may have committed newer contents than the last valid ones here.
-        let usable = self.file_is_valid || self.pending.is_some();
-        let Some(view) = self.file.as_ref().filter(|_| usable).map(|file| self.view(file)) else {
-            return;
-        };
-        let mut merged = self.committed.clone();
-        self.kept = merged.merge(&view, self.snapshot.node, expired_s);
-        let mut entries = merged.entries().clone();
-        withheld_roles::release(&mut entries, &view.entries);
-        merged.replace(entries, Some(view.id));
-        merged.revoke_predecessors(&self.committed, expired_s + LEEWAY_S);
-        self.pending = (merged != self.committed).then_some(merged);
-        if let Some(file) = self.file.as_mut().filter(|_| self.pending.is_none()) {
-            file.previous = view.entries;
-            file.previous_mark = file.mark.clone().or(file.previous_mark.take());
-            file.merged = true;
+        let is_usable = (self.file_is_valid || self.file_is_pending) && !self.file_awaits_upgrade();
+        let file = self.file.as_mut().filter(|_| is_usable);
+        if let Some(file) = &file {
+            access.import(file, node, expired_s);
+            let mut entries = access.entries().clone();
+            withheld_roles::release(&mut entries, &file.entries);
+            access.replace(entries, Some(file.id));
+            access.revoke_predecessors(&self.committed, expired_s + LEEWAY_S);
+        }
+        node.into_iter().for_each(|node| access.require_logins(node));
+        self.pending = (access != self.committed).then_some(access);
+        self.file_is_pending = file.is_some() && self.pending.is_some();
+        if let Some(file) = file.filter(|_| self.pending.is_none()) {
+            file.previous = file.entries.clone();
+            file.is_imported = true;
             file.was_emptied = false;
         }
     }
-
-    /// A file without the marks of other clusters.
-    fn view(&self, file: &UsersFile) -> UsersFile {
-        let usable = |mark: Option<&CopyMark>| {
-            mark.filter(|mark| mark.cluster_id == self.snapshot.cluster_id).cloned()
-        };
-        UsersFile {
-            mark: usable(file.mark.as_ref()),
-            previous_mark: usable(file.previous_mark.as_ref()),
-            ..file.clone()
-        }
-    }
-}
-
-/// Records `names` as reported, and lists them unless they were already.
-fn news(reported: &mut Vec<String>, names: Vec<String>) -> Option<String> {
-    let is_news = names != *reported && !names.is_empty();
-    *reported = names;
-    is_news.then(|| reported.join(", "))
 }
 
 fn grants(entries: &Entries) -> Vec<RoleGrant> {
@@ -229,10 +219,10 @@ fn grants(entries: &Entries) -> Vec<RoleGrant> {
     policy.roles().flat_map(|(_, role)| role.grants()).map(RoleGrant::from).collect()
 }
 
-/// Identifies a file by machine, directory and name; edits replace its own inode.
+/// Identifies a file by machine, directory and path; edits replace its own inode.
 fn file_id(path: &Path) -> std::io::Result<FileId> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let directory = path.with_file_name(".").metadata()?;
-    let location = (directory.dev(), directory.ino(), directory.created().ok(), path.file_name());
+    let location = (directory.dev(), directory.ino(), directory.created().ok(), path);
     Ok(fingerprint(&[&boot, &format!("{location:?}")]))
 }

@@ -1,18 +1,17 @@
 //! Editing of the users file. Comments and formatting are preserved, the file is replaced
 //! atomically, and an invalid file is never written.
 
-mod mirror;
-
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use kvorum_core::{Grant, Verbs};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
-use crate::copy_mark::CopyMark;
+use crate::access::{OLD_PASSWORD, PASSWORD};
 use crate::entries::Entries;
 use crate::password::Hash;
 use crate::tokens::{LEEWAY_S, now_s};
@@ -27,8 +26,6 @@ pub(crate) const ACL_ROLE_PREFIX: &str = "acl:";
 pub struct Editor {
     path: PathBuf,
     document: DocumentMut,
-    /// Kept outside the document, where it would be removed with the entry that follows it.
-    mark: Option<CopyMark>,
     /// The directory, locked; the file itself is replaced, and a lock on it with it. `None` in memory.
     directory: Option<File>,
 }
@@ -116,30 +113,21 @@ impl Editor {
         let directory = directory_of(path);
         let lock = File::open(directory).map_err(|why| failed(directory, why))?;
         lock.lock().map_err(|why| failed(directory, why))?;
-        Editor::read(path, Some(lock))
-    }
-
-    /// Reads the file again, and keeps the lock.
-    pub(crate) fn reopen(self) -> Result<Editor, EditError> {
-        Editor::read(&self.path, self.directory)
-    }
-
-    fn read(path: &Path, directory: Option<File>) -> Result<Editor, EditError> {
         let text = match File::open(path).and_then(kvorum_core::text::read) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-            text => text.map_err(|why| EditError::File { path: path.to_owned(), why })?,
+            text => text.map_err(|why| failed(path, why))?,
         };
-        Ok(Editor { directory, ..Editor::in_memory(path, &text)? })
+        Ok(Editor { directory: Some(lock), ..Editor::in_memory(path, &text)? })
     }
 
     /// Edits a text instead of a file; `path` names it in errors.
     pub(crate) fn in_memory(path: &Path, text: &str) -> Result<Editor, EditError> {
         check(path, text)?;
-        let document = CopyMark::strip(text).parse().map_err(|error: toml_edit::TomlError| {
+        let document = text.parse().map_err(|error: toml_edit::TomlError| {
             let fault = Fault { line: 1, why: error.message().to_owned() };
             EditError::Fault { path: path.to_owned(), fault }
         })?;
-        Ok(Editor { path: path.to_owned(), document, mark: CopyMark::find(text), directory: None })
+        Ok(Editor { path: path.to_owned(), document, directory: None })
     }
 
     /// The entries after the edits.
@@ -182,20 +170,23 @@ impl Editor {
         self.set(name, "created", value(now_ms))
     }
 
-    /// Gives a user another password.
+    /// Replaces a user's passwords with none, one or two. The newer one comes first.
     ///
     /// # Errors
-    /// [`EditError::Unknown`].
-    pub fn set_password(&mut self, name: &str, password: &Hash) -> Result<(), EditError> {
-        self.set(name, "password", value(password.to_string()))
-    }
-
-    /// Takes a user's password away, if it has one.
-    ///
-    /// # Errors
-    /// [`EditError::Unknown`].
-    pub fn remove_password(&mut self, name: &str) -> Result<(), EditError> {
-        self.user(name)?.remove("password");
+    /// [`EditError::Unknown`]; [`EditError::Refused`] for more than two.
+    pub fn set_passwords(&mut self, name: &str, passwords: &[Hash]) -> Result<(), EditError> {
+        if passwords.len() > 2 {
+            return Err(EditError::Refused(format!(
+                "user {name} cannot have more than two passwords; drop the old one first"
+            )));
+        }
+        let user = self.user(name)?;
+        for (at, field) in [PASSWORD, OLD_PASSWORD].into_iter().enumerate() {
+            match passwords.get(at) {
+                Some(hash) => user.insert(field, value(hash.to_string())),
+                None => user.remove(field),
+            };
+        }
         Ok(())
     }
 
@@ -324,13 +315,17 @@ impl Editor {
             // A node would ignore a blank file, and keep the entry that was removed last.
             text.push_str("[users]\n");
         }
-        if let Some(mark) = &self.mark {
-            text = format!("{}\n{mark}\n", text.trim_end());
-        }
         check(&self.path, &text)?;
         let replace = || {
             // Such files are made with mode 0600.
             let mut file = tempfile::NamedTempFile::new_in(directory_of(&self.path))?;
+            // An administrator's edit must leave the file readable for the user that runs the node.
+            if let Ok(old) = self.path.metadata()
+                && old.uid() != file.as_file().metadata()?.uid()
+            {
+                // Only root can give a file away.
+                let _ = fchown(file.as_file(), Some(old.uid()), Some(old.gid()));
+            }
             file.write_all(text.as_bytes())?;
             file.as_file().sync_all()?;
             file.persist(&self.path).map_err(|error| error.error)?;
@@ -384,7 +379,7 @@ impl Editor {
 }
 
 /// The directory of a users file, which its editors lock.
-pub(crate) fn directory_of(path: &Path) -> &Path {
+fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|directory| *directory != Path::new("")).unwrap_or(Path::new("."))
 }
 

@@ -71,6 +71,11 @@ impl Entries {
         all
     }
 
+    /// Whether some user has two passwords.
+    pub fn has_old_passwords(&self) -> bool {
+        self.users.values().any(|row| row.contains_key(crate::access::OLD_PASSWORD))
+    }
+
     /// Takes roles that do not exist away from their users.
     pub fn drop_unknown_roles(&mut self) {
         let exists = |role: &str| is_built_in(role) || self.roles.contains_key(role);

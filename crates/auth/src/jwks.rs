@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
-use http::header::HOST;
+use http::header::{HOST, USER_AGENT};
 use http::{Request, StatusCode, Uri};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -35,7 +35,10 @@ pub async fn fetch(uri: &Uri, tls: Option<&ClientTls>) -> Result<KeySet, String>
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let host = uri.authority().map_or("", |authority| authority.as_str());
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
-    let request = Request::get(path).header(HOST, host).body(Body::empty());
+    // Some firewalls refuse requests without it.
+    let agent = concat!("kvorum/", env!("CARGO_PKG_VERSION"));
+    let request =
+        Request::get(path).header(HOST, host).header(USER_AGENT, agent).body(Body::empty());
     let answer = sender.send_request(request.map_err(|error| error.to_string())?).await;
     let answer = answer.map_err(|error| reasons(&error))?;
     if answer.status() != StatusCode::OK {

@@ -2,7 +2,7 @@
 //!
 //! - [`Authenticator`]: the entry point of the front ends; turns [`Credentials`] into a [`Login`].
 //! - [`Policy`]: users and roles, compiled to [`kvorum_core::Permissions`].
-//! - [`AccessStore`]: the cluster's users, into which each node merges the edits of its file.
+//! - [`AccessStore`]: the cluster's users, into which each node imports the edits of its file.
 //! - [`Editor`]: atomic edits of the users file.
 //! - [`UsersChange`]: the changes that the APIs and the CLI offer.
 //! - [`UsersRestore`]: the merge of a backup's users.
@@ -19,17 +19,16 @@ mod access;
 mod address_limit;
 pub mod audit;
 mod authenticator;
-mod copy_mark;
 mod credentials;
 mod denials;
 mod directory;
 mod editor;
 mod entries;
 mod erasure;
-mod file_copy;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::expect_used)]
 pub mod fuzzing;
+mod grant_times;
 mod jwks;
 mod login_throttle;
 pub mod outgoing;
@@ -48,7 +47,7 @@ pub use address_limit::AddressLimit;
 #[cfg(any(test, feature = "testing"))]
 pub use authenticator::testing;
 pub use authenticator::{
-    Authenticator, Author, HeldToken, LOGIN_TIMEOUT, Reason, Settings, UnverifiedPassword,
+    Authenticator, Author, HeldToken, LOGIN_TIMEOUT, Logins, Reason, Settings, UnverifiedPassword,
     UsersError,
 };
 pub use credentials::{Credentials, client_of, on_behalf_of, present_client};
@@ -56,6 +55,7 @@ pub use denials::{DenialEntry, DenialGroup, DenialReason, Denials};
 pub use directory::{AccessSnapshot, AccessStore, PendingSnapshot};
 pub use editor::{EditError, Editor, RoleGrant};
 pub use erasure::Erasure;
+pub use grant_times::ReadHistory;
 pub use jwks::KeySource;
 pub use kvorum_tls::UserCertificate;
 pub use policy::{Denied, Fault, Login, Policy, User};

@@ -10,6 +10,7 @@ use kvorum_tls::UserCertificate;
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::grant_times::GrantTimes;
 use crate::password::Hash;
 use crate::tokens::LEEWAY_S;
 use crate::user_revocation::{self, FLOOR, PROVISIONAL_S};
@@ -34,6 +35,7 @@ pub struct Policy {
     revoked_users: BTreeMap<String, u64>,
     /// The same for certificates, which only a removal revokes.
     removed_users: BTreeMap<String, u64>,
+    pub(crate) grant_times: GrantTimes,
     /// The generation in which it was put in force; zero if it never was.
     pub(crate) generation: u64,
 }
@@ -41,12 +43,13 @@ pub struct Policy {
 /// A user of the file.
 #[derive(Debug)]
 pub struct User {
-    /// Its password; `None` for a user with tokens or certificates only.
-    pub hash: Option<Hash>,
+    /// Its password and, during a rotation, the old one. A user with tokens or certificates only has none.
+    pub passwords: Vec<Hash>,
     /// Its roles by name.
     pub roles: Vec<String>,
     /// Whether it may not log in at present.
     pub disabled: bool,
+    pub(crate) created_ms: Option<u64>,
     login: Login,
 }
 
@@ -110,6 +113,7 @@ struct Document {
 #[serde(deny_unknown_fields)]
 struct UserRow {
     password: Option<Spanned<String>>,
+    old_password: Option<Spanned<String>>,
     #[serde(default)]
     roles: Vec<Spanned<String>>,
     #[serde(default)]
@@ -117,9 +121,7 @@ struct UserRow {
     operations_per_second: Option<u64>,
     bytes_per_second: Option<u64>,
     connections: Option<u64>,
-    /// Read only by the merge of a file into the cluster's users.
-    #[serde(rename = "created")]
-    _created: Option<u64>,
+    created: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -185,12 +187,13 @@ impl Policy {
     }
 
     fn compile(&self, text: &str, name: &str, row: UserRow) -> Result<User, Fault> {
-        if let Some(password) = row.password.as_ref().filter(|_| name.contains(':')) {
+        let passwords = row.password.iter().chain(&row.old_password);
+        if let Some(password) = passwords.clone().next().filter(|_| name.contains(':')) {
             let why = "a user name with a colon cannot have a password, because Basic authentication \
                        ends the name there; use a token or a certificate";
             return Err(fault(text, password.span().start, why));
         }
-        let hash = row.password.map(|password| {
+        let passwords = passwords.map(|password| {
             let wrong = |why: crate::password::HashError| {
                 fault(text, password.span().start, &why.to_string())
             };
@@ -208,7 +211,8 @@ impl Policy {
         let identity = Identity::new(name, self.permissions_of(&roles));
         let rate_limit = limited.then(|| Arc::new(rate_limit));
         let login = Login { identity, rate_limit, generation: 0 };
-        Ok(User { hash: hash.transpose()?, roles, disabled: row.disabled, login })
+        let passwords = passwords.collect::<Result<_, Fault>>()?;
+        Ok(User { passwords, roles, disabled: row.disabled, created_ms: row.created, login })
     }
 
     /// What roles allow together; those that do not exist allow nothing.

@@ -89,10 +89,17 @@ impl UsersRestore {
         }
         let mut selected = Access::default();
         selected.replace(validated(selection)?, None);
+        if selected.has_old_passwords() {
+            selected.upgrade();
+        }
         selected.inherit_tombstones(&backup);
         plan.selection = selected.encode()?;
         let mut access = cluster.clone();
         access.replace(validated(merged)?, None);
+        if access.has_old_passwords() {
+            // A cluster below feature level 6 refuses the result.
+            access.upgrade();
+        }
         access.pass_on_floor(&cluster);
         access.inherit_tombstones(&backup);
         plan.merged = (access != cluster).then(|| access.encode()).transpose()?;

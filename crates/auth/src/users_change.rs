@@ -22,13 +22,22 @@ pub enum UsersChange {
         /// The roles.
         roles: Vec<String>,
     },
-    /// Replaces a user's password.
+    /// Replaces a user's passwords with one.
     SetPassword {
         /// The name.
         user: String,
         /// The new password.
         password: String,
     },
+    /// Gives a user a new password, and lets its present one go on working.
+    AddPassword {
+        /// The name.
+        user: String,
+        /// The new password.
+        password: String,
+    },
+    /// Ends a rotation: the older of a user's two passwords stops working.
+    DropOldPassword(String),
     /// Replaces the roles of a user.
     SetRoles(String, Vec<String>),
     /// Gives a user more roles.
@@ -62,7 +71,8 @@ impl UsersChange {
     pub fn password(&self) -> Option<&str> {
         match self {
             UsersChange::AddUser { password, .. } => password.as_deref(),
-            UsersChange::SetPassword { password, .. } => Some(password),
+            UsersChange::SetPassword { password, .. }
+            | UsersChange::AddPassword { password, .. } => Some(password),
             _ => None,
         }
     }
@@ -73,15 +83,22 @@ impl UsersChange {
     /// [`EditError`], also if a grant or revocation would change nothing.
     pub fn apply(&self, editor: &mut Editor, hash: Option<&Hash>) -> Result<(), EditError> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let missing = || EditError::Refused("the password is missing".to_owned());
+        let new_password = || hash.cloned().ok_or_else(missing);
         match self {
             UsersChange::AddUser { user, roles, .. } => {
                 editor.add_user(user, hash, roles)?;
                 editor.set_created(user, now.as_millis().try_into().unwrap_or(i64::MAX))
             }
-            UsersChange::SetPassword { user, .. } => {
-                let missing = || EditError::Refused("the password is missing".to_owned());
-                editor.set_password(user, hash.ok_or_else(missing)?)
+            UsersChange::SetPassword { user, .. } => editor.set_passwords(user, &[new_password()?]),
+            UsersChange::AddPassword { user, .. } => {
+                let passwords = [vec![new_password()?], passwords_of(editor, user)?].concat();
+                editor.set_passwords(user, &passwords)
             }
+            UsersChange::DropOldPassword(user) => match &*passwords_of(editor, user)? {
+                [new, _] => editor.set_passwords(user, std::slice::from_ref(new)),
+                _ => Err(EditError::Unknown(format!("old password of user {user}"))),
+            },
             UsersChange::SetRoles(user, roles) => editor.set_roles(user, roles),
             UsersChange::GrantRoles(user, roles) => grant_roles(editor, user, roles),
             UsersChange::RevokeRoles(user, roles) => revoke_roles(editor, user, roles),
@@ -110,6 +127,8 @@ impl fmt::Display for UsersChange {
                 write!(f, "user {user} was added with the roles {roles:?}")
             }
             UsersChange::SetPassword { user, .. } => write!(f, "user {user} has another password"),
+            UsersChange::AddPassword { user, .. } => write!(f, "user {user} has a second password"),
+            UsersChange::DropOldPassword(user) => write!(f, "user {user} lost its old password"),
             UsersChange::SetRoles(user, roles) => {
                 write!(f, "user {user} has the roles {roles:?} now")
             }
@@ -137,6 +156,11 @@ impl fmt::Display for UsersChange {
 fn roles_of(editor: &Editor, user: &str) -> Result<Vec<String>, EditError> {
     let roles = editor.policy()?.user(user).map(|user| user.roles.clone());
     roles.ok_or_else(|| EditError::Unknown(format!("user {user}")))
+}
+
+fn passwords_of(editor: &Editor, user: &str) -> Result<Vec<Hash>, EditError> {
+    let passwords = editor.policy()?.user(user).map(|user| user.passwords.clone());
+    passwords.ok_or_else(|| EditError::Unknown(format!("user {user}")))
 }
 
 fn grant_roles(editor: &mut Editor, user: &str, roles: &[String]) -> Result<(), EditError> {

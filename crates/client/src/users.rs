@@ -143,6 +143,22 @@ impl Users {
         self.change(Change::SetPassword(v1::NewPassword { user, password })).await
     }
 
+    /// Gives a user a new password, and lets the present one work until [`Users::drop_old_password`].
+    ///
+    /// # Errors
+    /// [`Error`]; the code is `NOTFOUND` if there is no such user, and `INVALID` if it has two passwords.
+    pub async fn add_password(&self, user: String, password: String) -> Result<Changed, Error> {
+        self.change(Change::AddPassword(v1::NewPassword { user, password })).await
+    }
+
+    /// Removes the older of a user's two passwords.
+    ///
+    /// # Errors
+    /// [`Error`]; the code is `NOTFOUND` if there is no such user or password.
+    pub async fn drop_old_password(&self, user: String) -> Result<Changed, Error> {
+        self.change(Change::DropOldPassword(user)).await
+    }
+
     /// Replaces a user's roles.
     ///
     /// # Errors

@@ -1,9 +1,9 @@
 //! The description of a Redis data command, from which dispatch, COMMAND and permissions derive.
 
 use bytes::Bytes;
-use kvorum_core::{Command, Frame, limits};
+use kvorum_core::{Command, Frame, Verbs, limits};
 
-use crate::args::Args;
+use crate::args::{Args, is};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result};
 use crate::key_spec::KeySpec;
@@ -93,7 +93,10 @@ impl Spec {
     /// # Errors
     /// A key or another argument exceeds its limit.
     pub fn command(&self, args: Vec<Bytes>, max_value: usize) -> Result<Command, ErrorReply> {
-        let keys: Vec<_> = self.keys.iter().flat_map(|spec| spec.keys(&args)).collect();
+        let mut keys: Vec<_> = self.keys.iter().flat_map(|spec| spec.keys(&args)).collect();
+        if self.name == "zadd" && zadd_reveals_score(&args) {
+            keys.iter_mut().for_each(|(_, verbs)| *verbs |= Verbs::READ);
+        }
         keys.iter()
             .try_for_each(|(key, _)| limits::check_key_len(key))
             .and_then(|()| {
@@ -102,6 +105,15 @@ impl Spec {
             .map_err(|error| ErrorReply::invalid(&error))?;
         Ok(Command { args, keys, writes: self.writes(), ..Command::default() })
     }
+}
+
+/// `INCR` returns the score, and `CH` with `GT` or `LT` tells how it compares with any number.
+fn zadd_reveals_score(args: &[Bytes]) -> bool {
+    let is_option =
+        |arg: &&Bytes| ["NX", "XX", "GT", "LT", "CH", "INCR"].iter().any(|one| is(arg, one));
+    let options = args.iter().skip(2).take_while(is_option);
+    let has = |option| options.clone().any(|arg| is(arg, option));
+    has("INCR") || has("CH") && (has("GT") || has("LT"))
 }
 
 /// A row of the table for an interpreted command.

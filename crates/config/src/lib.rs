@@ -411,6 +411,7 @@ impl Config {
                 false => self.bootstrap_wait,
             },
             requires_auth: self.users.are_required(),
+            observer: None,
             admits_peers: self.admits_peers(),
             evict_after: self.evict_after,
             feature_levels: kvorum_core::format::FEATURE_LEVELS,

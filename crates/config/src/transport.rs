@@ -20,10 +20,31 @@ pub(crate) struct Transport {
     /// Whether a peer was given with `https://`.
     https_peers: bool,
     pub(crate) former_secret: Option<Secret>,
+    allowed_hosts: Vec<String>,
+}
+
+/// Host names, separated by commas or spaces.
+fn host_names(text: &str) -> Result<Vec<String>, String> {
+    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let names = text.split(',').flat_map(str::split_whitespace).map(|name| match is_name(name) {
+        true => Ok(name.trim_end_matches('.').to_owned()),
+        false => Err(format!("{name:?} is not a host name; give no scheme, port or wildcard")),
+    });
+    names.collect()
 }
 
 /// The settings, in documentation order.
-pub(crate) static SETTINGS: [Setting; 4] = [
+pub(crate) static SETTINGS: [Setting; 5] = [
+    Setting {
+        name: "allowed_hosts",
+        compat: &[],
+        help: "More host names under which a node without `auth` answers HTTP requests, such as \
+               that of a load balancer. Addresses, `localhost` and its own names always work.",
+        default: "",
+        switch: false,
+        apply: |config, text| host_names(text).map(|names| config.transport.allowed_hosts = names),
+        show: |config| config.transport.allowed_hosts.join(","),
+    },
     Setting {
         name: "tls_cert",
         compat: &[],
@@ -108,12 +129,13 @@ impl Config {
         }
     }
 
-    /// The names by which pages in browsers may ask a node that does not want to know who asks, beside
-    /// those of this machine; `None` if others are meant to reach it, by whatever name.
+    /// The names under which a node without logins answers HTTP requests, beside addresses and
+    /// `localhost`; `None` if it requires logins, and so takes any name.
     pub fn allowed_hosts(&self) -> Option<Vec<String>> {
-        let is_private = self.bind.is_loopback() && !self.insecure && !self.users.are_required();
-        let names = self.host_name.iter().cloned().chain([self.advertise_host()]);
-        is_private.then(|| names.filter(|name| !name.is_empty()).collect())
+        let own = self.host_name.iter().cloned().chain([self.advertise_host()]);
+        let listed = self.listed().iter().map(|peer| peer.host.clone());
+        let names = own.chain(listed).chain(self.transport.allowed_hosts.iter().cloned());
+        (!self.users.are_required()).then(|| names.filter(|name| !name.is_empty()).collect())
     }
 
     /// Parses a peer list, and notes whether it asks for TLS.

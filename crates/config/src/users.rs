@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
-use kvorum_auth::{Authenticator, ClaimNames, KeySource, MIN_SECRET_BYTES, Tokens, TrustedProxies};
+use kvorum_auth::{
+    Authenticator, ClaimNames, KeySource, Logins, MIN_SECRET_BYTES, Tokens, TrustedProxies,
+};
 use kvorum_core::text;
 
 use crate::{Config, ConfigError, Setting, parse};
@@ -15,7 +17,7 @@ use crate::{Config, ConfigError, Setting, parse};
 /// Authentication settings.
 #[derive(Clone, Debug)]
 pub struct Users {
-    required: bool,
+    logins: Logins,
     file: Option<PathBuf>,
     max_staleness: Duration,
     secret: Option<TokenSecret>,
@@ -60,9 +62,9 @@ impl TokenSecret {
 impl Default for Users {
     fn default() -> Users {
         Users {
-            required: false,
+            logins: Logins::Off,
             file: None,
-            max_staleness: Duration::ZERO,
+            max_staleness: Duration::from_secs(30),
             secret: None,
             secret_file: None,
             keys: None,
@@ -82,7 +84,7 @@ impl Default for Users {
 impl Users {
     /// Whether authentication is required.
     pub const fn are_required(&self) -> bool {
-        self.required
+        matches!(self.logins, Logins::Required)
     }
 
     /// The port of the JSON interface of distributed-key-value-store, and the secret of its tokens.
@@ -114,14 +116,14 @@ impl Users {
         if self.json_port.is_some() && self.secret.is_none() {
             return wrong("legacy_json_port needs jwt_secret, which signs its tokens".to_owned());
         }
-        if self.required && self.cors_origin.as_ref().is_some_and(|origin| origin == "*") {
+        if self.are_required() && self.cors_origin.as_ref().is_some_and(|origin| origin == "*") {
             return wrong(
                 "cors_origin is *, so any page could act for whoever is logged in: name the origin, \
                  or turn auth off"
                     .to_owned(),
             );
         }
-        if self.required
+        if self.are_required()
             && !receives_users
             && self.file.is_none()
             && self.secret.is_none()
@@ -153,7 +155,7 @@ impl Config {
     /// # Errors
     /// What is wrong with a file, in a sentence.
     pub fn authenticator(&self) -> Result<Authenticator, String> {
-        let Users { required, file, secret, keys, issuer, audience, audit_log, .. } = &self.users;
+        let Users { logins, file, secret, keys, issuer, audience, audit_log, .. } = &self.users;
         let requests = self.users.requests_per_address;
         let secret = secret.as_ref().map(TokenSecret::bytes);
         if secret.is_some_and(|secret| secret.len() < MIN_SECRET_BYTES) {
@@ -169,7 +171,7 @@ impl Config {
             _ => None,
         };
         let settings = kvorum_auth::Settings {
-            required: *required,
+            logins: *logins,
             users_file: file.as_deref().map(Arc::from),
             keys: keys.clone(),
             tls,
@@ -203,26 +205,30 @@ fn shown(path: Option<&Path>) -> String {
 }
 
 /// The names of the modes of authentication.
-const MODES: [(&str, bool); 2] = [("off", false), ("required", true)];
+const MODES: [(&str, Logins); 3] =
+    [("off", Logins::Off), ("required", Logins::Required), ("disabled", Logins::Disabled)];
 
 /// The settings, in documentation order.
 pub(crate) static SETTINGS: [Setting; 17] = [
     Setting {
         name: "auth",
         compat: &[],
-        help: "Client authentication: `off`, or `required` for everything except health checks.",
+        help: "Client authentication: `off`, or `required` for everything except health checks. \
+               Once a member requires it, no node starts with `off`. To turn it off again, \
+               restart every member with `disabled`, and then with `off`.",
         default: "off",
         switch: false,
         apply: |config, text| {
-            parse::choice(text, &MODES).map(|required| config.users.required = required)
+            parse::choice(text, &MODES).map(|logins| config.users.logins = logins)
         },
-        show: |config| parse::name_of(&config.users.required, &MODES),
+        show: |config| parse::name_of(&config.users.logins, &MODES),
     },
     Setting {
         name: "users_file",
         compat: &[],
-        help: "The file of users and roles, edited by `kvorum user` and `kvorum role`. Edits \
-               reach all nodes within a second; an invalid file is logged and ignored.",
+        help: "The file with the first users and roles, edited by `kvorum user` and `kvorum role`. \
+               Edits reach all nodes within a second; an invalid file is logged and ignored. \
+               The node never writes it.",
         default: "",
         switch: false,
         apply: |config, text| parse::path(text).map(|path| config.users.file = Some(path)),
@@ -231,9 +237,9 @@ pub(crate) static SETTINGS: [Setting; 17] = [
     Setting {
         name: "users_max_staleness",
         compat: &[],
-        help: "How long a node that cannot reach the metadata quorum goes on accepting the credentials \
-               it knows: at least 5s, or 0 for no limit. After that it refuses all clients.",
-        default: "0s",
+        help: "How long a node that reaches neither the metadata quorum nor a majority of the \
+               members goes on accepting the cluster's credentials: at least 5s, or 0 for no limit.",
+        default: "30s",
         switch: false,
         apply: |config, text| {
             parse::users_max_staleness(text).map(|span| config.users.max_staleness = span)

@@ -131,8 +131,9 @@ pub enum Error {
     KeyReused,
     /// The history of a partition no longer reaches back to the position that was asked for.
     #[error(
-        "the history does not reach back that far (it has outgrown watch_history, or a restore has \
-         replaced the keyspace); start again from the current state; nothing was executed"
+        "the history does not reach back that far (it has outgrown watch_history, a restore has \
+         replaced the keyspace, or the user could not read then); start again from the current \
+         state; nothing was executed"
     )]
     Compacted,
     /// The client has not said who it is, or not credibly.

@@ -65,7 +65,7 @@ pub const CACHE_POLICY: Format = Format { name: "cache policy", oldest: 1, curre
 /// pauses. Replicated.
 pub const METADATA: Format = Format { name: "cluster metadata", oldest: 1, current: 4 };
 /// Users, roles and revocations in the metadata. Replicated.
-pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 1 };
+pub const ACCESS: Format = Format { name: "user directory", oldest: 1, current: 2 };
 /// The replicas that may have missed a change of a keyspace, in the metadata's settings.
 /// Replicated.
 pub const UNCONFIRMED: Format = Format { name: "unconfirmed change", oldest: 1, current: 1 };

@@ -146,6 +146,9 @@ pub fn parse() -> Command {
 /// # Errors
 /// What the user is told; [`Exit::of`] finds the exit code.
 pub fn run(command: Command) -> anyhow::Result<Exit> {
+    if matches!(command, Command::Dev(_) | Command::Server(_) | Command::Bootstrap(_)) {
+        crate::server::keep_files_private();
+    }
     match command {
         Command::Dev(options) => dev::run(&options),
         Command::Server(options) => server::run(options),

@@ -4,6 +4,7 @@
 
 mod answers;
 mod join;
+mod key_location;
 mod questions;
 mod settings;
 
@@ -65,7 +66,8 @@ pub struct Options {
     /// Enable authentication, TLS and encryption at rest: yes or no.
     #[arg(long, value_name = "YES|NO")]
     secure: Option<YesNo>,
-    /// Directory of certificates, users and secrets; created if missing.
+    /// Directory of certificates, users and secrets; created if missing. It holds the master key and
+    /// the CA's key, so it must not be on the data volume.
     #[arg(long, default_value = "kvorum-secrets", value_name = "DIR")]
     secrets: PathBuf,
     /// The file to write [default: kvorum.toml, or nodeN.toml for several nodes on one machine]
@@ -92,6 +94,7 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
         None => set_up_from_answers(options)?,
     };
     if options.run {
+        server::keep_files_private();
         return server::run(server::Options::of_file(file));
     }
     Ok(Exit::Ok)
@@ -107,6 +110,7 @@ fn set_up_from_answers(options: &Options) -> anyhow::Result<PathBuf> {
     let dir = &options.secrets;
     if answers.secure && !answers.are_secrets_in(dir) {
         answers.may_make_secrets(dir).map_err(WrongUsage)?;
+        key_location::check(dir, Path::new(&answers.data_dir))?;
         answers.make_secrets(dir)?;
         output::line(&format!("{}: certificates, users and secrets", dir.display()))?;
     }
@@ -156,6 +160,7 @@ fn set_up_from_join_file(path: &Path, options: &Options) -> anyhow::Result<PathB
     cert::refuse_existing(&file, options.force)?;
     let data_dir = options.data_dir.clone().unwrap_or_else(|| settings::usual_data_dir(node));
     let settings = join::settings(&join, &options.secrets, &data_dir)?;
+    key_location::check(&options.secrets, Path::new(&data_dir))?;
     join::unpack(&join, &options.secrets, options.force)?;
     let dir = options.secrets.display();
     output::line(&format!("{dir}: the certificate, secrets and master key of node {node}"))?;

@@ -22,7 +22,7 @@ const END: &str = "-----END KVORUM JOIN FILE-----";
 const LINE_BYTES: usize = 64;
 
 /// The settings that a new node takes over from a member. None names a file or a command.
-pub const SHARED_SETTINGS: [&str; 25] = [
+pub const SHARED_SETTINGS: [&str; 26] = [
     "cluster",
     "evict_after",
     "replication_factor",
@@ -47,6 +47,7 @@ pub const SHARED_SETTINGS: [&str; 25] = [
     "jwt_roles_claim",
     "jwt_audience_claim",
     "trusted_proxies",
+    "allowed_hosts",
     "cors_origin",
 ];
 

@@ -84,3 +84,8 @@ fn announce(endpoints: Endpoints) {
     // Nobody may be listening; the node serves all the same.
     let _ = output::line(&text);
 }
+
+/// Makes the files and directories that this process creates from now on readable only by its user.
+pub fn keep_files_private() {
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+}

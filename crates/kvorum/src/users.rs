@@ -38,11 +38,22 @@ The password is asked for, or is the first line of standard input.")]
     },
     /// Change a user's password.
     #[command(after_help = "\
-Example:
-  kvorum user password ann")]
+Examples:
+  kvorum user password ann
+  kvorum user password shop --keep-old
+  kvorum user password shop --drop-old
+
+To change an application's password without an outage, set the new one with --keep-old, give it to
+the application, and then run the command with --drop-old.")]
     Password {
         /// User name.
         name: String,
+        /// Let the present password work too, until --drop-old.
+        #[arg(long)]
+        keep_old: bool,
+        /// Set no password, but remove the older of the two.
+        #[arg(long, conflicts_with = "keep_old")]
+        drop_old: bool,
         #[command(flatten)]
         location: Location,
     },
@@ -61,7 +72,7 @@ Example:
 Example:
   kvorum user list")]
     List(Location),
-    /// Remove a user and revoke its tokens. Its connections lose their permissions within a second.
+    /// Remove a user and revoke its tokens. Its connections lose their permissions at once.
     #[command(after_help = "\
 Example:
   kvorum user remove ann")]
@@ -189,10 +200,16 @@ pub fn run_user(command: &UserCommand) -> anyhow::Result<Exit> {
                 roles: roles.clone(),
             })
         }
-        UserCommand::Password { name, location } => {
+        UserCommand::Password { name, keep_old, drop_old, location } => {
             let directory = Directory::at(location)?;
-            directory
-                .change(UsersChange::SetPassword { user: name.clone(), password: new_password()? })
+            let user = name.clone();
+            directory.change(if *drop_old {
+                UsersChange::DropOldPassword(user)
+            } else if *keep_old {
+                UsersChange::AddPassword { user, password: new_password()? }
+            } else {
+                UsersChange::SetPassword { user, password: new_password()? }
+            })
         }
         UserCommand::Grant(RolesOptions { name, roles, location }) => {
             Directory::at(location)?.change(UsersChange::GrantRoles(name.clone(), roles.clone()))

@@ -59,6 +59,7 @@ pub(crate) struct Shared {
     /// How often `cluster` was replaced.
     pub(crate) cluster_generation: AtomicUsize,
     pub(crate) metadata: watch::Sender<Option<Arc<Metadata>>>,
+    pub(crate) observer: Option<crate::MetadataObserver>,
     pub(crate) join_audit: OnceLock<JoinAudit>,
     pub(crate) max_value: usize,
     pub(crate) request_memory: RequestMemory,
@@ -442,16 +443,26 @@ impl Shared {
         self.cluster.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Tells the observer of a new version of the metadata, and then those who follow it.
+    pub(crate) fn publish_metadata(&self, metadata: &Arc<Metadata>) {
+        let known = self.metadata.borrow().as_ref().map(|known| known.version());
+        let is_new = known != Some(metadata.version());
+        if let Some(observer) = self.observer.as_ref().filter(|_| is_new) {
+            observer.0(self.status().id, metadata);
+        }
+        self.metadata.send_if_modified(|known| {
+            *known = Some(Arc::clone(metadata));
+            is_new
+        });
+    }
+
     /// Replaces them, and with them the layout.
     pub(crate) fn publish_cluster(&self, cluster: ClusterState) {
         let Pause { writes_ms, all_ms } = cluster.metadata.times.pause;
         for (end, end_ms) in self.pause.iter().zip([writes_ms, all_ms]) {
             end.store(end_ms, Ordering::Relaxed);
         }
-        self.metadata.send_if_modified(|known| {
-            let old = known.replace(Arc::clone(&cluster.metadata));
-            old.is_none_or(|old| old.version() != cluster.metadata.version())
-        });
+        self.publish_metadata(&cluster.metadata);
         *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(cluster));
         self.cluster_generation.fetch_add(1, Ordering::Release);
     }

@@ -44,6 +44,7 @@ mod notifier;
 mod options;
 mod peer;
 mod permission;
+mod private_files;
 mod propagation;
 mod protocol;
 mod quarantine;
@@ -81,11 +82,12 @@ pub use kvorum_shard::{
 };
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
-pub use options::{Advertised, Convergence, Options, PeerAddress, WalSync};
+pub use options::{Advertised, Convergence, MetadataObserver, Options, PeerAddress, WalSync};
 pub use peer::{
     IntroductionService, LogFilter, ReportKind, diagnostics_service, introduction_service,
 };
 pub use permission::{BootstrapPolicy, permit_bootstrap};
+pub use private_files::make_private;
 pub use propagation::{await_fences, propagate};
 pub use protocol::{
     Background, CallId, Flow, NodeView, Offload, OffloadedTask, PendingPlan, Port, Protocol,

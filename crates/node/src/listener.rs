@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
@@ -13,9 +12,6 @@ use crate::incoming::{Connection, Incoming};
 use crate::io_threads::IoHandle;
 use crate::protocol::Protocol;
 
-/// The interval of [`Protocol::tick`].
-const TICK: Duration = Duration::from_secs(1);
-
 type SharedProtocol = Arc<Mutex<Box<dyn Protocol>>>;
 
 /// Has the first thread accept connections, and hand each to the one that has the fewest.
@@ -24,7 +20,6 @@ pub(crate) fn start(mut incoming: Incoming, protocol: Box<dyn Protocol>, threads
     let threads = threads.to_vec();
     let protocol = Arc::new(Mutex::new(protocol));
     first.run(move |_| {
-        spawn_local(tick(Arc::clone(&protocol)));
         spawn_local(async move {
             loop {
                 let (connection, client) = incoming.accept().await;
@@ -34,13 +29,6 @@ pub(crate) fn start(mut incoming: Incoming, protocol: Box<dyn Protocol>, threads
             }
         });
     });
-}
-
-async fn tick(protocol: SharedProtocol) {
-    loop {
-        tokio::time::sleep(TICK).await;
-        protocol.lock().unwrap_or_else(PoisonError::into_inner).tick();
-    }
 }
 
 fn hand_over(

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kvorum_cluster::challenge::Secrets;
 use kvorum_cluster::membership::Secret;
 use kvorum_cluster::peers::Peer;
+use kvorum_control::Metadata;
 use kvorum_core::{Mode, NodeId, RequestMemory};
 use kvorum_storage::EngineKind;
 use kvorum_tls::NodeTls;
@@ -64,6 +65,18 @@ pub enum WalSync {
     Auto,
 }
 
+/// Is called with the node's own id. It runs on the shard thread, so it must not block.
+#[derive(Clone)]
+pub struct MetadataObserver(pub Arc<Observe>);
+
+type Observe = dyn Fn(NodeId, &Metadata) + Send + Sync;
+
+impl fmt::Debug for MetadataObserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MetadataObserver")
+    }
+}
+
 /// Options of a node.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -87,6 +100,8 @@ pub struct Options {
     pub bootstrap_wait: Duration,
     /// Whether clients must authenticate. If so, a node that joins must require it too.
     pub requires_auth: bool,
+    /// Sees each version of the metadata before the node serves under it.
+    pub observer: Option<MetadataObserver>,
     /// Whether other nodes and gateways may connect. If not, they would bypass authentication.
     pub admits_peers: bool,
     /// How long a node may be down before its replicas are rebuilt elsewhere; zero for never.

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-const MARKER: &str = "BOOTSTRAP";
+pub(crate) const MARKER: &str = "BOOTSTRAP";
 
 /// When an empty node may create a cluster although its directory has no marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -37,9 +37,6 @@ pub trait Protocol: Send + 'static {
     /// A session for a new connection. `user` is the client's certificate, if it has shown one.
     fn open(&mut self, client: SocketAddr, user: Option<UserCertificate>) -> Box<dyn Session>;
 
-    /// Periodic work, about once a second.
-    fn tick(&mut self) {}
-
     /// Its work that belongs to no connection. It is asked for once.
     fn background(&self) -> Option<Box<dyn Background>> {
         None

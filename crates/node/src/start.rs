@@ -144,7 +144,9 @@ async fn prepare(
     let shared = share(&options, commands, peer_address, ended);
     // A node that waits for its seeds needs its master key too, and `key status` must say so.
     shared.publish(Status { encryption: store.key_status(), ..Status::clone(&shared.status()) });
-    shared.metadata.send_replace(local::metadata(&mut store).unwrap_or_default());
+    if let Ok(Some(stored)) = local::metadata(&mut store) {
+        shared.publish_metadata(&stored);
+    }
     let node = Node::new(Arc::clone(&shared));
     let clock = shared.clock;
     let guard = shared.guard.clone();
@@ -257,6 +259,7 @@ fn share(
         cluster: RwLock::new(None),
         cluster_generation: AtomicUsize::new(0),
         metadata: watch::Sender::new(None),
+        observer: options.observer.clone(),
         join_audit: OnceLock::new(),
         max_value: options.max_value,
         request_memory: options.request_memory.clone(),
@@ -402,6 +405,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
         _ => "none of master_key_file, master_key and master_key_command is set".to_owned(),
     };
     let disk = RealDisk::open(&path).map_err(|error| cannot_open(&path, &error))?;
+    crate::private_files::protect_data(&options.data_dir);
     if disk.copies_on_write() && options.max_disk_bytes == 0 {
         tracing::warn!(
             "{} is on a copy-on-write file system, where the node exits if the disk becomes full; \

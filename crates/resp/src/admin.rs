@@ -3,7 +3,7 @@
 use kvorum_commands::Runtime;
 use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::limits::BUSY_REPLY_THRESHOLD;
-use kvorum_core::{CachePolicy, Error, Frame, NotifyFlags, glob};
+use kvorum_core::{CachePolicy, Error, Frame, NotifyFlags, Verbs, glob};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -61,7 +61,7 @@ pub(crate) fn cache_policy(call: &Call<'_, '_>) -> CachePolicy {
 
 /// The commands that give the selected database a size limit or an eviction policy.
 fn change_cache_policy(
-    call: &Call<'_, '_>,
+    call: &mut Call<'_, '_>,
     spec: KeyspaceSpec,
 ) -> Result<Vec<Command>, ErrorReply> {
     let old = cache_policy(call);
@@ -74,6 +74,11 @@ fn change_cache_policy(
     }
     if let Some(error) = call.client.missing_keyspace() {
         return Err(error.into());
+    }
+    if spec.evicts(old) {
+        call.calls.check(call.client.keyspace, |permissions, keyspace| {
+            permissions.check_prefix(keyspace, b"", Verbs::DELETE)
+        })?;
     }
     let name = name_of(call.client.keyspace, call.calls.node().layout().as_deref())
         .ok_or_else(layout_unknown)?;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_commands::{BlockingTimeout, Plan};
 use kvorum_core::{
-    Action, Command, Error, Executed, Frame, KeyspaceId, Mono, Op, Outcome, Output, Reply, Slot,
-    Step as TxnStep, Txn, Wait, WaiterId,
+    Action, Command, Error, Executed, Frame, Identity, KeyspaceId, Mono, Op, Outcome, Output,
+    Reply, Slot, Step as TxnStep, Txn, Wait, WaiterId,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -33,8 +33,9 @@ const CLAIM_ROUND: Duration = Duration::from_millis(200);
 /// Why a wait ends early. The greater reason wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Unblock {
-    /// SWAPDB has exchanged its database, so the next round goes to the other keyspace.
-    Swapped,
+    /// The round ends and another begins, because SWAPDB has exchanged its database or its user has
+    /// other permissions.
+    Restart,
     /// `CLIENT UNBLOCK id TIMEOUT`
     Timeout,
     /// `CLIENT UNBLOCK id ERROR`
@@ -52,6 +53,8 @@ pub(crate) struct Blocked {
     waits: bool,
     /// [`Unblock::Gone`] outlasts the command.
     unblock: Option<Unblock>,
+    /// Who it was when its last round was admitted.
+    admitted: Option<Identity>,
     /// The keyspace that a swap has given its database.
     pub(crate) swapped_to: Option<(KeyspaceId, u64)>,
 }
@@ -64,6 +67,12 @@ impl Blocked {
     /// Whether the connection counts as blocked.
     pub(crate) const fn waits(&self) -> bool {
         self.waits && self.unblock.is_none()
+    }
+
+    /// Whether it waits under other permissions than its user has now.
+    pub(crate) fn is_outdated(&self, identity: &Identity) -> bool {
+        let admitted = self.admitted.as_ref().filter(|_| self.waits());
+        admitted.is_some_and(|admitted| admitted.permissions() != identity.permissions())
     }
 
     /// Whether rounds that have not started must be cancelled.
@@ -165,6 +174,7 @@ impl Blocking {
 
     fn start_round(&mut self, pause: Duration, calls: &mut Calls<'_, '_>) {
         calls.blocked.waits = true;
+        calls.blocked.admitted = Some(calls.principal.identity().clone());
         if self.awaits_keyspace(calls) {
             self.polls = true;
             self.delay(RETRY_PAUSE, calls);
@@ -233,14 +243,17 @@ impl Blocking {
             }
         };
         calls.principal.renew();
-        if let Some(swapped) = calls.blocked.swapped_to.take() {
+        let swapped = calls.blocked.swapped_to.take();
+        if let Some(swapped) = swapped {
             (self.aim.keyspace, self.aim.layout_version) = swapped;
+        }
+        let restarts = calls.blocked.unblock.take_if(|reason| *reason == Unblock::Restart);
+        if restarts.is_some() || swapped.is_some() {
             // The node cancels every later round of a waiter that it has unblocked.
             self.waiter.number = calls.node().next_waiter();
             if let Some((waiter, _)) = &mut calls.blocked.running {
                 *waiter = self.waiter;
             }
-            calls.blocked.unblock.take_if(|reason| *reason == Unblock::Swapped);
             pause = Duration::ZERO;
         }
         match calls.blocked.unblock {
@@ -253,7 +266,7 @@ impl Blocking {
                 self.start_round(pause, calls);
                 Ok(Progress::Waiting)
             }
-            None | Some(Unblock::Timeout | Unblock::Swapped) => {
+            None | Some(Unblock::Timeout | Unblock::Restart) => {
                 Ok(Progress::Done(Some(Frame::NullArray)))
             }
         }

@@ -54,12 +54,6 @@ pub(crate) struct Activity {
     pub(crate) monitors: bool,
 }
 
-impl Activity {
-    pub(crate) const fn receives_pushes(&self) -> bool {
-        self.subscriptions.any() || self.redirect.is_some() || self.monitors
-    }
-}
-
 /// What another connection asks of this one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Interrupt {

@@ -125,7 +125,7 @@ pub const NAME: &str = "resp";
 /// A recorder of metrics must be installed before: the handles of the counters are made once.
 #[must_use]
 pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
-    Resp { server: Arc::new(server::Server::new(port, false, authenticator)), generation: 0 }
+    Resp::new(Arc::new(server::Server::new(port, false, authenticator)))
 }
 
 /// The Redis protocol with a rule left out, if one is given.
@@ -134,13 +134,23 @@ pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
 pub fn mutated_protocol(authenticator: Authenticator, mutation: Option<Mutation>) -> impl Protocol {
     let mut server = server::Server::new(0, false, authenticator);
     server.mutation = mutation;
-    Resp { server: Arc::new(server), generation: 0 }
+    Resp::new(Arc::new(server))
 }
 
 struct Resp {
     server: Arc<server::Server>,
-    /// The generation of the policy at the last tick.
-    generation: u64,
+}
+
+impl Resp {
+    /// After a change of users, blocked clients and subscribers check their permissions at once.
+    fn new(server: Arc<server::Server>) -> Resp {
+        let weak = Arc::downgrade(&server);
+        server.authenticator.on_change(move || {
+            let entries = weak.upgrade().map(|server| server.clients.list()).unwrap_or_default();
+            entries.iter().for_each(|entry| entry.waker().wake());
+        });
+        Resp { server }
+    }
 }
 
 impl Protocol for Resp {
@@ -162,16 +172,6 @@ impl Protocol for Resp {
 
     fn background(&self) -> Option<Box<dyn Background>> {
         Some(Box::new(background::Duties::new(Arc::clone(&self.server))))
-    }
-
-    /// Has idle subscribers, monitors and tracking clients check their permissions after a change of users.
-    fn tick(&mut self) {
-        let generation = self.server.authenticator.generation();
-        if std::mem::replace(&mut self.generation, generation) != generation {
-            let mut entries = self.server.clients.list();
-            entries.retain(|entry| entry.activity().receives_pushes());
-            entries.iter().for_each(|entry| entry.waker().wake());
-        }
     }
 }
 

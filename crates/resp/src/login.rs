@@ -134,6 +134,7 @@ fn log_in(call: &mut Call<'_, '_>, args: LoginArgs, answer: Answer) -> Handled {
         return Ok(offload(principal, verification, generation, answer));
     }
     let (user, keyspace) = args.split(&authenticator);
+    let names = Names { whole: args.login, user: user.clone() };
     let cached = if authenticator.is_required() {
         authenticator.cached_password(user, args.password, Some(from))
     } else if user == DEFAULT_USER {
@@ -154,7 +155,7 @@ fn log_in(call: &mut Call<'_, '_>, args: LoginArgs, answer: Answer) -> Handled {
             Ok(Step::Replied)
         }
         Err(unverified) => {
-            let verification = verify(authenticator, *unverified, keyspace);
+            let verification = verify(authenticator, *unverified, names, keyspace);
             Ok(offload(principal, verification, generation, answer))
         }
     }
@@ -176,13 +177,26 @@ fn offload(
     Step::Barrier(Box::new(PendingLogin { found, generation, answer }))
 }
 
+/// The readings of a login as a user's name.
+struct Names {
+    whole: String,
+    /// Without what may be a keyspace.
+    user: String,
+}
+
 async fn verify(
     authenticator: Authenticator,
     unverified: UnverifiedPassword,
+    Names { whole, user }: Names,
     keyspace: Option<String>,
 ) -> Outcome<Option<Verified>> {
-    let found = authenticator.verify_password_or_token(unverified, DEFAULT_USER).await?;
-    Ok(found.map(|(login, token)| Verified { login, token, keyspace }))
+    // A provider's user is not among the cluster's, so only its token shows that an `@` is part of its name.
+    let is_named = |name: &str| user == DEFAULT_USER || name == user || name == whole;
+    let found = authenticator.verify_password_or_token(unverified, is_named).await?;
+    Ok(found.map(|(login, token)| {
+        let keyspace = keyspace.filter(|_| login.identity.user() != Some(&whole));
+        Verified { login, token, keyspace }
+    }))
 }
 
 async fn verify_after_suspension(
@@ -192,9 +206,10 @@ async fn verify_after_suspension(
 ) -> Outcome<Option<Verified>> {
     authenticator.await_users().await?;
     let (user, keyspace) = args.split(&authenticator);
+    let names = Names { whole: args.login, user: user.clone() };
     match authenticator.cached_password(user, args.password, Some(from)) {
         Ok(login) => Ok(Some(Verified { login, token: None, keyspace })),
-        Err(unverified) => verify(authenticator, *unverified, keyspace).await,
+        Err(unverified) => verify(authenticator, *unverified, names, keyspace).await,
     }
 }
 

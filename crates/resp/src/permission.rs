@@ -19,6 +19,8 @@ pub(crate) fn need(command: &Command) -> Privilege {
         ("acl|setuser" | "acl|deluser" | "acl|genpass" | "acl|log", _) => Privilege::Everything,
         // A function runs with the permissions of whoever calls it.
         ("function|load" | "function|restore" | "swapdb", _) => Privilege::Everything,
+        // Only who could load a library again may destroy it.
+        ("function|delete" | "function|flush", _) => Privilege::Everything,
         ("pfselftest", _) => Privilege::Admin,
         ("info" | "lastsave" | "memory|stats" | "memory|doctor", _) => Privilege::Metrics,
         (name, _) if name.starts_with("latency|") && name != "latency|reset" => Privilege::Metrics,

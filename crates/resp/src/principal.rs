@@ -78,9 +78,10 @@ impl Principal {
         certified: Option<UserCertificate>,
     ) -> Principal {
         let address = connection.address.ip();
+        // First, so that a requirement of logins that comes meanwhile is noticed later.
+        let generation = authenticator.generation();
         let login = authenticator.unauthenticated();
         let unauthenticated = authenticator.is_required();
-        let generation = authenticator.generation();
         let mut principal = Principal {
             offloaded_task: None,
             filter: CommandFilter::default(),
@@ -218,7 +219,11 @@ impl Principal {
             return;
         }
         let user = self.suspended.take().or_else(|| self.identity().user().map(str::to_owned));
-        let Some(user) = user else { return };
+        let Some(user) = user else {
+            // It is anonymous, which ends if the cluster has begun to require logins.
+            self.generation = generation;
+            return self.leave();
+        };
         let certificate = self.certificate.take();
         // This node may have seen only the result of a removal and a restore of the user.
         let certified = certificate.as_ref().map(|one| self.authenticator.by_certificate(one));

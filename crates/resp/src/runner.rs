@@ -55,7 +55,7 @@ impl CommandRunner {
     /// The protocol of that port.
     #[must_use]
     pub fn protocol(&self) -> Box<dyn Protocol> {
-        Box::new(Resp { server: Arc::clone(&self.server), generation: 0 })
+        Box::new(Resp::new(Arc::clone(&self.server)))
     }
 
     /// Adds the port for cluster-aware clients, which publishes a Redis Cluster topology and redirects.
@@ -63,7 +63,7 @@ impl CommandRunner {
     pub fn cluster_protocol(&mut self, port: u16) -> impl Protocol + use<> {
         let server = Arc::new(Server::new(port, true, self.server.authenticator.clone()));
         self.cluster = Some(Arc::clone(&server));
-        Resp { server, generation: 0 }
+        Resp::new(server)
     }
 
     /// The `limit` newest slow commands of both ports, newest first, as `user` may see them.

@@ -183,6 +183,20 @@ impl Session {
         self.advance(port)
     }
 
+    /// Takes a blocked command back from its leader if its user has changed. The next round is admitted
+    /// anew; a client whose login has ended for good gets an error and is disconnected.
+    fn reauthorize_wait(&mut self, port: &mut Port<'_>) {
+        if !self.queue.blocked.waits() {
+            return;
+        }
+        self.principal.renew();
+        let is_logged_out = self.principal.is_unauthenticated();
+        if is_logged_out || self.queue.blocked.is_outdated(self.principal.identity()) {
+            self.closing |= is_logged_out && self.principal.suspension().is_none();
+            self.queue.unblock(Unblock::Restart, port);
+        }
+    }
+
     /// Whether enough is pending, so that further commands wait.
     fn is_full(&self) -> bool {
         self.queue.has_barrier()
@@ -324,7 +338,7 @@ impl Session {
     fn advance(&mut self, port: &mut Port<'_>) -> Flow {
         self.unpack();
         if std::mem::take(&mut self.is_displaced) && self.queue.blocked.swapped_to.is_some() {
-            self.queue.unblock(Unblock::Swapped, port);
+            self.queue.unblock(Unblock::Restart, port);
         }
         self.advance_once(port);
         // After a split, the scheduler itself refuses transactions that span slots.
@@ -550,6 +564,7 @@ impl kvorum_node::Session for Session {
     fn woken(&mut self, port: &mut Port<'_>) -> Flow {
         self.unpack();
         self.follow_layout(port.node());
+        self.reauthorize_wait(port);
         let Some((interrupt, interrupters)) = self.client.entry.take_interrupt() else {
             return self.advance(port);
         };

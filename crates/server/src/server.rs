@@ -171,6 +171,7 @@ impl Server {
             max_connections_per_address: per_address,
             tls: tls.clone(),
             tracer: tracer.clone(),
+            observer: Some(users::observer(authenticator.clone())),
             ..config.node_options()
         };
         let mut redis = CommandRunner::new(config.resp_address().port(), authenticator.clone());
@@ -336,7 +337,9 @@ fn redis_listeners(
 
 /// The services that other nodes call on the gRPC port.
 fn peer_services(node: &Node, data: Data, authenticator: &Authenticator) -> Routes {
-    let diagnostics = diagnostics_service(node, authenticator.is_required(), move |kind| {
+    let authenticator = authenticator.clone();
+    let needs_proof = move || authenticator.is_required();
+    let diagnostics = diagnostics_service(node, needs_proof, move |kind| {
         crate::http::local_report(&data, kind).to_string()
     });
     Routes::new(introduction_service(node)).add_service(diagnostics)
@@ -398,7 +401,7 @@ async fn replicate_users(
     stopping: watch::Receiver<bool>,
 ) -> Result<(), ServerError> {
     tokio::select! {
-        unreadable = users::replicate(node, authenticator) => Err(refused(unreadable.to_string())),
+        why = users::replicate(node, authenticator) => Err(refused(why)),
         () = told(stopping) => Ok(()),
     }
 }

@@ -56,6 +56,75 @@ fn a_cluster_below_the_old_level_is_upgraded_under_load() {
     run.verify();
 }
 
+/// The nodes share one users file, which those of the old release write and the new ones only read.
+#[test]
+fn a_secured_cluster_is_upgraded_without_a_failed_login() {
+    const SECRET: &str = "0123456789abcdef0123456789abcdef";
+    let plan = Plan::nodes(3).binary(&old_binary()).with("auth", "required");
+    let mut cluster = plan.with("cluster_secret", SECRET).with("jwt_secret", SECRET).prepare();
+    let file = cluster.scratch().join("users.toml").display().to_string();
+    let add = |name: &str| {
+        let words = ["user", "add", name, "--role", "admin", "--users-file", &file];
+        assert_eq!(run_with(&words, &[], "pw").0, 0);
+    };
+    add("root");
+    add("removed");
+    cluster.set("users_file", &file);
+    cluster.nodes_mut().iter_mut().for_each(Node::start);
+    cluster.nodes_mut().iter_mut().for_each(Node::await_whole);
+    let log_in = |node: &Node, user: &str| {
+        let mut client = node.resp();
+        let answer = client.say(&["AUTH", user, "pw"]);
+        answer.error().map(str::to_owned).map_or(Ok(client), Err)
+    };
+    let as_root = |node: &Node, line: &str| {
+        let mut client = log_in(node, "root").unwrap();
+        let words = Vec::from_iter(line.split(' '));
+        until(line, || client.say(&words).error().is_none().then_some(()));
+    };
+    as_root(cluster.node(3), "ACL DELUSER removed");
+    let mut users = vec!["root".to_owned()];
+    for id in 1..=3 {
+        let check = |cluster: &Cluster, users: &[String]| {
+            for node in cluster.running() {
+                assert!(users.iter().all(|user| log_in(node, user).is_ok()), "node {}", node.id());
+                assert!(log_in(node, "removed").is_err_and(|error| error.starts_with("WRONGPASS")));
+            }
+        };
+        cluster.node_mut(id).stop();
+        check(&cluster, &users);
+        cluster.node_mut(id).set_binary(kvorum());
+        cluster.node_mut(id).start();
+        cluster.node_mut(id).await_whole();
+        check(&cluster, &users);
+        // One change through each release, and one in the file.
+        let names = ["new", "old", "file"].map(|kind| format!("{kind}{id}"));
+        as_root(cluster.node(1), &format!("ACL SETUSER {} on >pw ~* +@read", names[0]));
+        as_root(cluster.node(3), &format!("ACL SETUSER {} on >pw ~* +@read", names[1]));
+        add(&names[2]);
+        for node in cluster.nodes() {
+            let mut root = log_in(node, "root").unwrap();
+            until("the node has the new users", || {
+                let listed = format!("{:?}", root.say(&["ACL", "USERS"]));
+                names.iter().all(|name| listed.contains(name)).then_some(())
+            });
+        }
+        users.extend(names);
+        check(&cluster, &users);
+    }
+    let rotate =
+        || log_in(cluster.node(1), "root").unwrap().say(&["ACL", "SETUSER", "old1", ">next"]);
+    assert!(rotate().error().unwrap().contains("needs feature level 6"));
+    let endpoint = cluster.node(1).endpoint();
+    let words = ["cluster", "upgrade", "--yes", "--endpoint", &endpoint, "--user", "root"];
+    let password = cluster.scratch().join("password");
+    fs::write(&password, "pw").unwrap();
+    let environment = [("KVORUM_PASSWORD_FILE", password.to_str().unwrap())];
+    until("the level rises", || (run_with(&words, &environment, "").0 == 0).then_some(()));
+    assert!(rotate().is_ok());
+    assert!(cluster.nodes().iter().all(|node| users.iter().all(|user| log_in(node, user).is_ok())));
+}
+
 fn old_binary() -> PathBuf {
     std::env::var_os("KVORUM_OLD_BIN").expect("KVORUM_OLD_BIN is set").into()
 }

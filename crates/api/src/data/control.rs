@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_auth::{Author, Erasure};
 use kvorum_control::{ClusterState, Command, Metadata};
-use kvorum_core::{CachePolicy, Error, Executed, KeyspaceId, NodeId, Outcome};
+use kvorum_core::{CachePolicy, Error, Executed, Identity, KeyspaceId, NodeId, Outcome, Verbs};
 
 use super::change::{Change, node_id};
 use super::report::{self, ClusterStatus, Plan, StopCheck};
@@ -43,9 +43,12 @@ impl Data {
             Change::SplitKeyspace(name, 2..) => self.split_notes(&author.identity, name).await,
             _ => Vec::new(),
         };
-        let work = async move |data: Data| {
-            data.backend.administer(change.validate(dry_run)?, dry_run).await
-        };
+        let command = change.validate(dry_run);
+        let command = command.and_then(|command| {
+            self.check_destruction(&author.identity, &command).map(|()| command)
+        });
+        let dropped = dropped.filter(|_| command.is_ok());
+        let work = async move |data: Data| data.backend.administer(command?, dry_run).await;
         let mut plan = match dropped {
             Some(name) => self.erasing(author, entry, ("drop", vec![name]), work).await?,
             None => self.audited(author, entry, work).await?,
@@ -55,6 +58,25 @@ impl Data {
         }
         plan.notes.extend(impact);
         Ok(report::plan(plan, dry_run))
+    }
+
+    /// A command that destroys keys needs `delete` on them, as well as `admin`.
+    fn check_destruction(&self, identity: &Identity, command: &Command) -> Outcome<()> {
+        let cache_policy = |name: &str| {
+            let id = self.layout().ok().and_then(|layout| Some(layout.keyspace_named(name)?.id));
+            id.map(|id| self.cache_policy(id)).unwrap_or_default()
+        };
+        match command {
+            Command::AcceptDataLoss(command) => self.check_destruction(identity, command),
+            Command::DropKeyspace(name) => may_delete_all(identity, name),
+            Command::CreateKeyspace(name, spec) | Command::AlterKeyspace(name, spec)
+                if spec.evicts(cache_policy(name)) =>
+            {
+                may_delete_all(identity, name)
+            }
+            Command::Recover { .. } => may_delete_all(identity, "*"),
+            _ => Ok(()),
+        }
     }
 
     /// Members and moves, from the committed metadata if `linearizable`, else from the local copy.
@@ -181,4 +203,11 @@ impl Data {
             Some(error) => log.administered(identity, *from, &format!("{entry}: {error}")),
         }
     }
+}
+
+/// Checks that a user may delete every key of a keyspace, or of all (`*`).
+pub(super) fn may_delete_all(identity: &Identity, keyspace: &str) -> Outcome<()> {
+    let Some(permissions) = identity.permissions() else { return Ok(()) };
+    let checked = permissions.check_prefix(keyspace, b"", Verbs::DELETE);
+    checked.map_err(|denial| denial.error(identity.user().unwrap_or_default()))
 }

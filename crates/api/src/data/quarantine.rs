@@ -8,6 +8,7 @@ use kvorum_core::{
 };
 use kvorum_node::{Cause, Quarantined};
 
+use super::control::may_delete_all;
 use super::{Call, Data, Lookup, Written, answer};
 
 /// How many records are told at once unless the client says otherwise, and at most.
@@ -142,15 +143,17 @@ impl Quarantine<'_> {
         }
         let written = self.data.run(identity, call(again)).await?.try_into()?;
         // The write has been done, whatever becomes of the record.
-        self.discard(version).await.map_err(|_| answer::lost(true))?;
+        self.data.backend.discard(version..=version).await.map_err(|_| answer::lost(true))?;
         Ok(Some(written))
     }
 
     /// Drops the record of this version from quarantine on this node. Tells whether it was there.
     ///
     /// # Errors
-    /// [`Error::NotServing`], [`Error::Overloaded`].
-    pub async fn discard(self, version: Version) -> Outcome<bool> {
+    /// [`Error::Forbidden`] without `delete` on its keyspace, [`Error::NotServing`], [`Error::Overloaded`].
+    pub async fn discard(self, identity: &Identity, version: Version) -> Outcome<bool> {
+        let Some(found) = self.in_quarantine(version).await? else { return Ok(false) };
+        may_delete_all(identity, &found.keyspace)?;
         Ok(self.data.backend.discard(version..=version).await? > 0)
     }
 
@@ -158,7 +161,8 @@ impl Quarantine<'_> {
     ///
     /// # Errors
     /// As [`Quarantine::discard`]; some may have been dropped.
-    pub async fn discard_all(self) -> Outcome<u64> {
+    pub async fn discard_all(self, identity: &Identity) -> Outcome<u64> {
+        may_delete_all(identity, "*")?;
         self.data.backend.discard(ALL).await
     }
 

@@ -96,8 +96,7 @@ pub async fn refuse_other_names(
     };
     let detail = format!(
         "unknown host {host:?}: without authentication this node accepts only its \
-         addresses and this machine's names; set auth=required or insecure to accept \
-         any"
+         addresses and its own names; add the name to allowed_hosts, or set auth=required"
     );
     Problem::new(StatusCode::MISDIRECTED_REQUEST, "OTHERNAME", detail).into_response()
 }

@@ -1,7 +1,7 @@
 //! The permissions of a watch: those of a get or a scan, checked again while it runs.
 
-use kvorum_auth::{Authenticator, Credentials};
-use kvorum_core::{EventKind, Identity, KeyEvent, Mono, Outcome, Verbs, Want};
+use kvorum_auth::{Authenticator, Credentials, ReadHistory};
+use kvorum_core::{Error, EventKind, Identity, KeyEvent, Mono, Outcome, Verbs, Want};
 
 use super::index::Target;
 use crate::stream_login::StreamLogin;
@@ -58,6 +58,28 @@ impl Access {
             matches!(event.kind, EventKind::Flush { .. })
                 || self.identity.may(keyspace, &event.key, verbs)
         });
+    }
+
+    /// Checks changes from the history, which the caller may see only if it could read when they were
+    /// made. Leaving such a change out would be a gap that the client cannot notice.
+    pub fn check_history(
+        &self,
+        keyspace: &str,
+        target: &Target,
+        events: &[KeyEvent],
+        now_ms: u64,
+    ) -> Outcome<()> {
+        let history = ReadHistory::of(&self.identity, &self.authenticator.policy(), now_ms);
+        let is_allowed = |event: &KeyEvent| {
+            matches!(event.kind, EventKind::Flush { .. })
+                || history.allowed(
+                    keyspace,
+                    &event.key,
+                    self.verbs(target),
+                    event.version.hlc.wall_ms(),
+                )
+        };
+        if events.iter().all(is_allowed) { Ok(()) } else { Err(Error::Compacted) }
     }
 
     /// Like a scan, a watch of a prefix needs to see only some of its keys.

@@ -99,6 +99,11 @@ impl Source {
         self.readers.permits.is_closed()
     }
 
+    /// Cluster time, in milliseconds since 1970.
+    pub fn wall_ms(&self) -> u64 {
+        self.data.wall_ms()
+    }
+
     /// Fails if the keyspace was dropped or replaced, or the cluster was recovered.
     pub fn check(&self) -> Outcome<()> {
         let (_, id) = self.data.keyspace(&self.name)?;

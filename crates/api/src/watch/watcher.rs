@@ -176,6 +176,7 @@ impl Watcher {
                 let _ = timeout_at(until, self.subscription.changed()).await;
             }
             self.has_sent_last = self.source.is_stopping();
+            let is_history = matches!(self.phase, Phase::CatchUp(_));
             let mut events = match self.phase {
                 Phase::Take | Phase::Wait => self.take()?,
                 // Boxed, so that an idle watch stays small.
@@ -184,6 +185,10 @@ impl Watcher {
             self.source.check()?;
             self.access.renew(self.source.name(), &self.target).await?;
             self.access.filter(self.source.name(), &self.target, &mut events);
+            if is_history && !events.is_empty() {
+                let now_ms = self.source.wall_ms();
+                self.access.check_history(self.source.name(), &self.target, &events, now_ms)?;
+            }
             if self.access.want() == Want::Value
                 && events.iter().any(|one| paged_len(one).is_some())
             {

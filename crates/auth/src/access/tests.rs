@@ -13,12 +13,13 @@ fn users(words: &str) -> Entries {
     Entries::parse(&rows.collect::<String>()).unwrap()
 }
 
-/// Merges, and checks that the result is stable and survives its encoding.
-fn merge(access: &mut Access, node: u32, id: FileId, entries: Entries, merged: bool) {
-    let file = UsersFile { id, previous: entries.clone(), entries, merged, ..UsersFile::default() };
-    access.merge(&file, NodeId::new(node), 100);
+/// Imports, and checks that the result is stable and survives its encoding.
+fn import(access: &mut Access, node: u32, id: FileId, entries: Entries, is_imported: bool) {
+    let file =
+        UsersFile { id, previous: entries.clone(), entries, is_imported, ..UsersFile::default() };
+    access.import(&file, NodeId::new(node), 100);
     let mut again = Access::decode(access.encode().unwrap()).unwrap();
-    again.merge(&file, NodeId::new(node), 100);
+    again.import(&file, NodeId::new(node), 100);
     assert_eq!(again, *access);
 }
 
@@ -33,7 +34,7 @@ fn run(script: &str) -> Access {
         match verb {
             "api" => access.replace(entries, None),
             "expect" => assert_eq!(access.entries.text(), entries.text(), "{line}"),
-            _ => merge(&mut access, node, node.into(), entries, verb == "edit"),
+            _ => import(&mut access, node, node.into(), entries, verb == "edit"),
         }
     }
     access
@@ -83,12 +84,12 @@ fn stale_file_adds_nobody_after_tombstone_gc() {
     access.revoke_predecessors(&before, 1000);
     let mut file = users("ann:a:admin");
     for (node, is_edit) in [(2, false), (1, true)] {
-        merge(&mut access, node, node.into(), file.clone(), is_edit);
+        import(&mut access, node, node.into(), file.clone(), is_edit);
         assert!(access.entries.users.is_empty(), "node {node}");
     }
     file = users("ann:b:admin");
     file.users.get_mut("ann").unwrap().insert(CREATED.to_owned(), 1_001_000.into());
-    merge(&mut access, 1, 1, file.clone(), true);
+    import(&mut access, 1, 1, file.clone(), true);
     assert_eq!(access.entries.users, file.users);
 }
 
@@ -103,11 +104,11 @@ fn old_password_not_restored_after_tombstone_gc() {
     assert!(!access.has_tombstone(USER, "ann"));
     for is_edit in [false, true] {
         let mut access = access.clone();
-        merge(&mut access, 1, 1, users("ann:a:admin"), is_edit);
+        import(&mut access, 1, 1, users("ann:a:admin"), is_edit);
         assert_eq!(access.entries, current, "edit: {is_edit}");
     }
     // The file still changes other fields, and adds an administrator.
-    merge(&mut access, 1, 1, users("ann:b:metrics new:a:admin"), true);
+    import(&mut access, 1, 1, users("ann:b:metrics new:a:admin"), true);
     assert_eq!(access.entries, users("ann:b:metrics new:a:admin"));
 }
 
@@ -142,17 +143,17 @@ fn a_new_credential_restores_a_removed_user() {
                           expect - ann:b:admin");
     let mut file = users("ann:b:admin eva::admin");
     file.users.get_mut("eva").unwrap().insert(CREATED.to_owned(), 1.into());
-    merge(&mut access, 1, 1, file.clone(), true);
+    import(&mut access, 1, 1, file.clone(), true);
     assert_eq!(access.entries, file);
 }
 
 #[test]
 fn an_edit_of_a_shared_file_applies_once() {
     let mut access = run("start 1 ann:a:metrics");
-    merge(&mut access, 2, 1, users("ann:a:metrics"), false);
-    merge(&mut access, 1, 1, users("ann:a:admin"), true);
+    import(&mut access, 2, 1, users("ann:a:metrics"), false);
+    import(&mut access, 1, 1, users("ann:a:admin"), true);
     access.replace(users("ann:a:metrics"), None);
-    merge(&mut access, 2, 1, users("ann:a:admin"), true);
+    import(&mut access, 2, 1, users("ann:a:admin"), true);
     assert_eq!(access.entries, users("ann:a:metrics"));
 }
 
@@ -160,10 +161,10 @@ fn an_edit_of_a_shared_file_applies_once() {
 fn role_removal_affects_users_of_other_files() {
     let mut access = Access::default();
     let with_user = Entries::parse("roles.shop.grants = []\nusers.ann.roles = ['shop']").unwrap();
-    merge(&mut access, 1, 1, Entries::parse("roles.shop.grants = []").unwrap(), false);
-    merge(&mut access, 2, 2, with_user.clone(), false);
-    merge(&mut access, 1, 1, Entries::default(), true);
-    merge(&mut access, 3, 3, with_user, false);
+    import(&mut access, 1, 1, Entries::parse("roles.shop.grants = []").unwrap(), false);
+    import(&mut access, 2, 2, with_user.clone(), false);
+    import(&mut access, 1, 1, Entries::default(), true);
+    import(&mut access, 3, 3, with_user, false);
     assert_eq!(access.entries, Entries::parse("users.ann.roles = []").unwrap());
 }
 
@@ -171,7 +172,7 @@ fn role_removal_affects_users_of_other_files() {
 fn a_revocation_lasts_until_its_token_has_expired() {
     let mut access = Access::default();
     for text in ["revoked = { a = 99, b = 100 }", "", "revoked = { c = 200 }"] {
-        merge(&mut access, 1, 1, Entries::parse(text).unwrap(), true);
+        import(&mut access, 1, 1, Entries::parse(text).unwrap(), true);
     }
     assert_eq!(Vec::from_iter(access.entries.revoked.keys()), ["b", "c"]);
 }
@@ -190,4 +191,96 @@ fn oversized_truncated_and_future_values_are_refused() {
 fn stored_fingerprints_keep_their_meaning() {
     let file = Entries::parse("roles.r.grants = [{ verbs = ['read'], keyspaces = '*' }]").unwrap();
     assert!(file.fingerprints().contains(&0x97de_919c_c7da_85bd));
+}
+
+fn with_old_password(new: &str, old: &str) -> Entries {
+    let mut entries = users(new);
+    let old = users(old).users["ann"][PASSWORD].clone();
+    entries.users.get_mut("ann").unwrap().insert(OLD_PASSWORD.to_owned(), old);
+    entries
+}
+
+#[test]
+fn rotation_in_a_file_keeps_only_a_password_that_is_in_force() {
+    let rotated = with_old_password("ann:c:admin", "ann:a:admin");
+    for (before, expected) in [
+        ("expect - ann:a:admin", rotated.clone()),
+        ("api - ann:b:admin", with_old_password("ann:c:admin", "ann:b:admin")),
+        ("api -", users("ann:c:admin")),
+    ] {
+        let mut access = run(&format!("start 1 ann:a:admin\n{before}"));
+        access.upgrade();
+        import(&mut access, 1, 1, rotated.clone(), true);
+        assert_eq!(access.entries.text(), expected.text(), "{before}");
+    }
+}
+
+#[test]
+fn new_password_in_a_file_ends_a_rotation() {
+    let mut access = run("start 1 ann:a:admin");
+    access.replace(with_old_password("ann:b:admin", "ann:a:admin"), None);
+    assert!(access.encode().unwrap_err().to_string().contains("needs feature level 6"));
+    access.upgrade();
+    import(&mut access, 1, 1, users("ann:c:admin"), true);
+    assert_eq!(access.entries.text(), users("ann:c:admin").text());
+}
+
+#[test]
+fn first_file_of_a_member_only_seeds() {
+    let mut access = run("start 1 ann:a:metrics");
+    access.require_logins(NodeId::new(2).unwrap());
+    import(&mut access, 2, 2, users("ann:b:admin"), false);
+    assert_eq!(access.entries.text(), users("ann:a:metrics").text());
+}
+
+#[test]
+fn version_2_keeps_its_meaning() {
+    let stored = Bytes::from(
+        std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/users-2")).unwrap(),
+    );
+    let access = Access::decode(stored.clone()).unwrap();
+    assert_eq!(access.encode().unwrap(), stored);
+    assert!(access.requires_logins());
+    let mut policy = crate::Policy::parse(&access.entries.text()).unwrap();
+    policy.grant_times = access.grant_times();
+    let [new, old] = &policy.user("shop").unwrap().passwords[..] else { panic!("not two") };
+    assert!(new.is_of(b"new") && old.is_of(b"old"));
+    // The role `late` was given to a user from the first file in 2027.
+    let identity = policy.log_in("ann").unwrap().identity;
+    let history = crate::ReadHistory::of(&identity, &policy, u64::MAX);
+    let allowed = |at_ms| history.allowed("default", b"k", kvorum_core::Verbs::READ, at_ms);
+    assert!(!allowed(1_790_000_000_000) && allowed(1_810_000_000_000));
+}
+
+#[test]
+fn another_file_of_a_member_removes_nobody() {
+    let mut access = run("start 1 ann:a:admin");
+    let entries = users("rescue:a:admin");
+    let path = "/elsewhere".to_owned();
+    let file =
+        UsersFile { id: 9, path, previous: entries.clone(), entries, ..UsersFile::default() };
+    access.import(&file, NodeId::new(1), 100);
+    assert_eq!(access.entries.text(), users("ann:a:admin rescue:a:admin").text());
+}
+
+#[test]
+fn edit_made_while_logins_were_off_counts() {
+    let mut access = run("start 1 ann:a:admin bob:a:admin");
+    assert!(access.withdraw_requirement(NodeId::new(1).unwrap()) && !access.requires_logins());
+    import(&mut access, 1, 1, users("bob:a:admin"), false);
+    assert_eq!(access.entries.text(), users("bob:a:admin").text());
+    assert!(access.requires_logins());
+}
+
+#[test]
+fn edit_of_a_list_brings_back_nothing_that_was_revoked() {
+    let entries = |roles: &str, verbs: &str| {
+        let grants = format!("[{{ keyspaces = '*', verbs = [{verbs}] }}]");
+        Entries::parse(&format!("users.ann.roles = [{roles}]\nroles.r.grants = {grants}")).unwrap()
+    };
+    let mut access = Access::default();
+    import(&mut access, 1, 1, entries("'admin', 'r'", "'read', 'write'"), false);
+    access.replace(entries("'r'", "'read'"), None);
+    import(&mut access, 1, 1, entries("'admin', 'r', 'metrics'", "'read', 'write', 'scan'"), true);
+    assert_eq!(access.entries.text(), entries("'r', 'metrics'", "'read', 'scan'").text());
 }

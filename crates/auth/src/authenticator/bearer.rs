@@ -64,15 +64,15 @@ impl Authenticator {
         Ok(self.verify_token(token, from).await?.login)
     }
 
-    /// Logs in a connection. If it names a user, the token must be that user's.
+    /// Logs in a connection. The token must be that of a user whom the login names.
     pub(super) async fn hold_token(
         &self,
-        user: Option<&str>,
+        is_named: impl Fn(&str) -> bool,
         token: &str,
         from: Option<IpAddr>,
     ) -> Result<(Login, HeldToken), Reason> {
         let VerifiedToken { claims, keys, login, .. } = self.verify_token(token, from).await?;
-        if user.is_some_and(|user| user != claims.sub) {
+        if !is_named(&claims.sub) {
             return Err(Reason::Other(format!("it belongs to another user, {:?}", claims.sub)));
         }
         Ok((login, HeldToken { text: token.into(), claims, keys }))
@@ -97,7 +97,7 @@ impl Authenticator {
             None => self.check(token).await.map_err(|error| Reason::Other(error.to_string()))?,
         };
         // Logins may have been suspended during the wait for a key.
-        let policy = self.policy_for_login()?;
+        let policy = self.policy_for_login(&claims.sub)?;
         let user = &claims.sub;
         let login = policy.log_in_with(&claims).map_err(|denied| match denied {
             Denied::Unknown => Reason::Other(format!(
@@ -128,7 +128,7 @@ impl Authenticator {
     /// # Errors
     /// Why not, for the audit log.
     pub fn by_claims(&self, claims: &Claims) -> Result<Login, Reason> {
-        self.policy_for_login()?.log_in_with(claims).map_err(Reason::Denied)
+        self.policy_for_login(&claims.sub)?.log_in_with(claims).map_err(Reason::Denied)
     }
 
     /// Returns the claims, and the key set that they were checked with.

@@ -1,6 +1,5 @@
 //! User management. It needs every permission, since its callers could grant themselves any.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +9,6 @@ use kvorum_core::{Error, Executed, Identity, Outcome, Queue};
 
 use super::{Authenticator, now_s};
 use crate::editor::{EditError, Editor};
-use crate::file_copy::FileCopy;
 use crate::password::{Hash, HashError};
 use crate::policy::{Denied, Policy};
 use crate::privilege::Privilege;
@@ -19,10 +17,6 @@ use crate::users_change::UsersChange;
 
 /// How often a change of users is tried while concurrent changes win.
 const CHANGE_ATTEMPTS: usize = 32;
-/// How long a change waits for the lock on the users file before it goes ahead without the file.
-const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the issue of a token waits for the latest revocations before it uses this node's copy.
-const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest lifetime of an issued token, in seconds: a year.
 const MAX_TTL_S: u64 = 366 * 86_400;
 
@@ -164,8 +158,8 @@ impl Authenticator {
         self.change_users(author, what, move |editor| change.apply(editor, hash.as_ref())).await
     }
 
-    /// Commits a change of the cluster's users, then copies it to this node's file if possible. `what`
-    /// goes to the audit log. Authors cannot remove their own permission to do this, and nobody can
+    /// Commits a change of the cluster's users. `what` goes to the audit log.
+    /// Authors cannot remove their own permission to do this, and nobody can
     /// remove that of the last administrator.
     ///
     /// # Errors
@@ -181,58 +175,69 @@ impl Authenticator {
         // In a task, so that the change is audited even if the client has gone.
         let changed = tokio::spawn(async move {
             // Without a quorum, requests fail here side by side instead of queueing for the lock.
-            this.read_users().await?;
-            let _turn = this.0.changing.lock().await;
-            let file = this.lock_file().await;
+            this.confirm(&author).await?;
+            let turn = this.0.changing.lock().await;
             let own = author.identity.user().unwrap_or_default();
             let audit =
                 |what| this.record("users_changed", Some(own.to_owned()), author.from, what);
-            let copy = match this.commit_change(own, &change, file.is_some()).await {
-                Ok(copy) => copy,
-                Err(error) => {
-                    if error.executed() == Executed::Unknown {
-                        audit(format!("outcome unknown: {what}"));
-                    }
-                    return Err(error);
+            let locks_out = this.commit_change(own, &change).await.inspect_err(|error| {
+                if error.executed() == Executed::Unknown {
+                    audit(format!("outcome unknown: {what}"));
                 }
-            };
+            })?;
             audit(what);
-            if let Some((file, copy)) = file.zip(copy) {
-                this.mirror(file, copy).await;
+            drop(turn);
+            // What is written after the reply must not go to a blocked client on another node.
+            if let Some(store) = this.0.store.get().filter(|_| locks_out) {
+                let version = this.directory().snapshot().version;
+                store.propagate(version).await;
             }
             Ok(())
         });
         changed.await.unwrap_or(Err(UsersError::Lost))
     }
 
-    /// Returns what is to be copied to the file.
+    /// Reads the committed users, and checks that they do not lock out an author who was admitted by
+    /// this node's older copy.
+    async fn confirm(&self, author: &Author) -> Outcome<()> {
+        let old = self.policy();
+        self.read_users().await?;
+        let new = self.policy();
+        let name = author.identity.user().unwrap_or_default();
+        if new.revoked_until_s(name) > old.revoked_until_s(name)
+            || may_change_users(&old, name) && !may_change_users(&new, name)
+        {
+            return Err(Error::Unauthenticated("the login has ended".into()));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the change has ended the logins of a user.
     async fn commit_change(
         &self,
         author: &str,
         change: &impl Fn(&mut Editor) -> Result<(), EditError>,
-        holds_file: bool,
-    ) -> Result<Option<FileCopy>, UsersError> {
+    ) -> Result<bool, UsersError> {
         // An edit of the file that has not been polled yet comes first.
         let _ = self.load_users();
         for _ in 0..CHANGE_ATTEMPTS {
-            let (base, previous, file) = {
+            let (base, previous) = {
                 let directory = self.directory();
-                let file = directory.merged_file().filter(|_| holds_file);
-                (directory.snapshot().clone(), directory.effective().clone(), file)
+                (directory.snapshot().clone(), directory.effective().clone())
             };
-            let before = previous.entries().clone();
+            let before = previous.entries();
             let mut access = previous.clone();
             let mut editor = Editor::in_memory(Path::new("the cluster's users"), &before.text())?;
             let old = editor.policy()?;
             change(&mut editor)?;
             let after = editor.entries().map_err(|fault| Error::invalid(fault.why))?;
-            check_administrators(&old, &editor.policy()?, author)?;
-            access.replace(after.clone(), None);
+            let new = editor.policy()?;
+            check_administrators(&old, &new, author)?;
+            access.replace(after, None);
             access.revoke_predecessors(&previous, now_s());
-            let copy =
-                file.and_then(|file| FileCopy::plan(&base, &before, after, &mut access, file));
             if self.commit(base, access.encode()?).await? {
-                return Ok(copy);
+                let is_out = |name| old.log_in(name).is_ok() && new.log_in(name).is_err();
+                return Ok(old.users().any(|(name, _)| is_out(name)));
             }
         }
         Err(Error::Overloaded {
@@ -240,35 +245,6 @@ impl Authenticator {
             executed: Executed::No,
         }
         .into())
-    }
-
-    /// Locks this node's file before a commit, so that nodes that share it write their changes to it in
-    /// the order of their commits. `None` if there is no usable file.
-    async fn lock_file(&self) -> Option<Editor> {
-        let path = self.0.settings.users_file.clone().filter(|path| path.exists())?;
-        let opened = tokio::task::spawn_blocking(move || Editor::open(&path));
-        let Ok(opened) = tokio::time::timeout(FILE_LOCK_TIMEOUT, opened).await else {
-            note_unwritten(&"another process holds the lock on its directory");
-            return None;
-        };
-        opened.ok()?.inspect_err(note_unwritten).ok()
-    }
-
-    /// Copies a committed change to the file, which may be read-only or stale.
-    async fn mirror(&self, file: Editor, copy: FileCopy) {
-        let written = tokio::task::spawn_blocking(move || copy.write(file));
-        if let Ok(Err(error)) = written.await {
-            note_unwritten(&error);
-        }
-        // Commits the file's new baseline before the reply, so that an edit which undoes the copy is seen.
-        // `publish_edits` reports a failure.
-        let is_due = || {
-            let directory = self.directory();
-            directory.pending().is_some() && !directory.awaits_write()
-        };
-        if self.load_users().is_ok() {
-            while is_due() && self.publish().await.is_ok() {}
-        }
     }
 
     /// Makes a token with the permissions of a user, valid for `ttl_s` seconds.
@@ -286,12 +262,8 @@ impl Authenticator {
             let text = format!("ttl_s is {ttl_s}; a token is valid for 1 to {MAX_TTL_S} seconds");
             return Err(UsersError::Token(text));
         }
-        if self.policy().log_in(user).is_err() {
-            // The user may just have been added through another node.
-            self.read_users().await?;
-        } else {
-            let _ = tokio::time::timeout(REVOCATIONS_TIMEOUT, self.read_users()).await;
-        }
+        // A token outlasts this request, so no copy of the users that may be outdated can vouch for it.
+        self.confirm(author).await?;
         let policy = self.policy();
         policy.log_in(user)?;
         // Backdated as far as the last revocation allows, so that the next one covers the token even if it
@@ -328,10 +300,6 @@ impl Authenticator {
         });
         verified.await.map_err(|_| UsersError::Lost)
     }
-}
-
-fn note_unwritten(why: &impl fmt::Display) {
-    tracing::info!("a change of users is not written to users_file: {why}");
 }
 
 /// Refuses a change that its author, or anybody, could not undo.

@@ -43,10 +43,11 @@ impl Authenticator {
         let origin = if is_proxy { Some(Origin::proxied(&user)) } else { from.map(Origin::client) };
         let now = Instant::now();
         let mut attempt = None;
-        if self.suspension().is_none() && self.0.failures.has_room(origin, now) {
-            let policy = self.policy();
-            let hash = policy.user(&user).and_then(|user| user.hash.as_ref());
-            if hash.is_some_and(|hash| self.0.passwords.knows(hash, &password, now.into_std()))
+        if let Ok(policy) = self.policy_for_login(&user)
+            && self.0.failures.has_room(origin, now)
+        {
+            let knows = |hash| self.0.passwords.knows(hash, &password, now.into_std());
+            if policy.user(&user).is_some_and(|user| user.passwords.iter().any(knows))
                 && let Ok(login) = policy.log_in(&user)
             {
                 return Ok(login);
@@ -57,14 +58,14 @@ impl Authenticator {
     }
 
     /// [`Authenticator::verify_password`] for a protocol without a field for tokens: the password may
-    /// be a token of the user, or of anybody if the user is `any_user`.
+    /// be the token of a user for whom `is_named` holds.
     ///
     /// # Errors
     /// As [`Authenticator::verify_password`].
     pub async fn verify_password_or_token(
         &self,
         login: UnverifiedPassword,
-        any_user: &str,
+        is_named: impl Fn(&str) -> bool,
     ) -> Outcome<Option<(Login, Option<HeldToken>)>> {
         if let Some(token) = tokens::in_password(&login.password)
             && (login.attempt.is_some() || self.0.failures.may_try(login.origin, Instant::now()))
@@ -72,8 +73,7 @@ impl Authenticator {
             if self.suspension().is_some() {
                 self.await_users().await?;
             }
-            let user = Some(login.user.as_str()).filter(|user| *user != any_user);
-            let outcome = match self.hold_token(user, token, login.from).await {
+            let outcome = match self.hold_token(is_named, token, login.from).await {
                 Ok((found, token)) => Ok(Some((found, Some(token)))),
                 Err(Reason::Suspended(why)) => Err(Error::NotServing(why.into())),
                 Err(reason) => {
@@ -99,18 +99,20 @@ impl Authenticator {
     pub async fn verify_password(&self, mut login: UnverifiedPassword) -> Outcome<Option<Login>> {
         if self.suspension().is_some() {
             self.await_users().await?;
+            self.check_suspension(&login.user)?;
         }
         for _ in 0..MAX_VERIFICATIONS {
             let matched = self.matching_hash(&mut login).await?;
             if matched.is_some() {
-                self.check_suspension()?;
+                self.check_suspension(&login.user)?;
             }
             // The hash and the permissions come from one policy, so that both are the same user's.
             // It is read after the check, because a suspension ends with a newer policy.
             let policy = self.policy();
-            let current = policy.user(&login.user).and_then(|user| user.hash.as_ref());
-            let found = match matched {
-                Some(hash) if current == Some(&hash) => {
+            let is_current =
+                |hash| policy.user(&login.user).is_some_and(|user| user.passwords.contains(hash));
+            let found = match &matched {
+                Some(hash) if is_current(hash) => {
                     policy.log_in(&login.user).map_err(|denied| denied.to_string())
                 }
                 // The hash was replaced meanwhile, perhaps by the same password with another salt.
@@ -123,7 +125,7 @@ impl Authenticator {
         Err(Error::NotServing("the password keeps changing; try again".into()))
     }
 
-    /// The user's hash at the start of the verification, if the password matches it.
+    /// The hash that the password matches, of those that the user had at the start of the verification.
     async fn matching_hash(&self, login: &mut UnverifiedPassword) -> Outcome<Option<Hash>> {
         let attempt = login.attempt.take();
         let origin = login.origin;
@@ -146,7 +148,9 @@ impl Authenticator {
         check_throttle()?;
         let attempt = attempt.unwrap_or_else(|| self.0.failures.begin(origin, Instant::now()));
         // An unknown user is refused as slowly as a known one.
-        let hash = self.hash_of(&login.user).unwrap_or_else(Hash::of_nobody);
+        let hashes = self.policy().user(&login.user).map(|user| user.passwords.clone());
+        let hashes =
+            hashes.filter(|all| !all.is_empty()).unwrap_or_else(|| vec![Hash::of_nobody()]);
         let password = login.password.clone();
         let inner = Arc::clone(&self.0);
         let verified = tokio::task::spawn_blocking(move || {
@@ -154,19 +158,16 @@ impl Authenticator {
             let _permit = permit;
             let attempt = attempt;
             // Of a pool of connections that log in at once, only the first needs the hash.
-            if !inner.passwords.knows(&hash, &password, Instant::now().into_std()) {
-                if !hash.is_of(&password) {
-                    return None;
-                }
-                inner.passwords.remember(&hash, &password, Instant::now().into_std());
-            }
+            let knows =
+                |hash: &&Hash| inner.passwords.knows(hash, &password, Instant::now().into_std());
+            let hash = hashes.iter().find(knows).cloned().or_else(|| {
+                let hash = hashes.iter().find(|hash| hash.is_of(&password))?;
+                inner.passwords.remember(hash, &password, Instant::now().into_std());
+                Some(hash.clone())
+            })?;
             attempt.succeed();
             Some(hash)
         });
         Ok(verified.await.ok().flatten())
-    }
-
-    fn hash_of(&self, user: &str) -> Option<Hash> {
-        self.policy().user(user)?.hash.clone()
     }
 }

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,7 @@ use kvorum_core::text;
 use sha2::{Digest, Sha256};
 
 use super::changes::may_change_users;
-use super::{Authenticator, Settings, now_s};
+use super::{Authenticator, Logins, Settings, now_s};
 use crate::directory::Directory;
 use crate::entries::Entries;
 use crate::jwks::{KeySource, fetch};
@@ -97,7 +96,7 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Reads the users file, and puts the result of merging it in force.
+    /// Reads the users file, and puts the result of importing it in force.
     pub(super) fn refresh(
         &self,
         directory: &mut Directory,
@@ -118,29 +117,33 @@ impl Authenticator {
             }
             read.map_err(|why| format!("users_file, {}: {why}", path.display()))
         });
-        directory.merge(now_s().saturating_sub(LEEWAY_S));
-        if let Some(names) = directory.newly_kept() {
-            let what = format!(
-                "users_file was replaced by a marked copy with fewer entries; the cluster keeps {names}"
+        directory.import(self.logins() == Logins::Required, now_s().saturating_sub(LEEWAY_S));
+        if directory.file_awaits_upgrade() {
+            tracing::error!(
+                "users_file is ignored, because old_password needs feature level 6; run \
+                 `kvorum cluster upgrade`"
             );
-            tracing::warn!(
-                "{what}; to remove them, use `kvorum user remove` or `kvorum role remove`"
-            );
-            self.record("users_changed", None, None, what);
         }
+        *self.0.local_users.write().unwrap_or_else(PoisonError::into_inner) =
+            directory.local_users();
         let entries = directory.effective().entries();
-        if entries != before || self.generation() == 0 {
+        let grant_times = directory.effective().grant_times();
+        if entries != before
+            || grant_times != self.policy().grant_times
+            || self.policy().generation == 0
+        {
             let policy = Policy::parse(&entries.text());
-            assert!(policy.is_ok(), "a merge of valid users is valid");
+            assert!(policy.is_ok(), "an import of valid users is valid");
             let mut policy = policy.unwrap_or_default();
             policy.generation = self.generation() + 1;
+            policy.grant_times = grant_times;
             let mut added = self.0.added.lock().unwrap_or_else(PoisonError::into_inner);
             added.retain(|name, _| entries.is_same_user(before, name));
             for name in entries.users.keys() {
                 added.entry(name.clone()).or_insert(policy.generation);
             }
             *self.0.policy.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
-            self.0.generation.fetch_add(1, Ordering::AcqRel);
+            self.next_generation(directory);
         }
         if directory.pending().is_some() {
             self.0.edited.notify_one();
@@ -232,7 +235,7 @@ fn has_administrator(policy: &Policy) -> bool {
     policy.users().any(|(name, _)| may_change_users(policy, name))
 }
 
-pub(super) fn warn_of_overridden(directory: &Directory) {
+fn warn_of_overridden(directory: &Directory) {
     let names = Vec::from_iter(directory.overridden()).join(", ");
     if !names.is_empty() {
         tracing::warn!(

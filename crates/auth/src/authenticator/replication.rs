@@ -1,106 +1,15 @@
-//! Keeps the users in force in step with the cluster's, and suspends logins while they may be outdated.
+//! Keeps the users in force in step with the cluster's.
 
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Error, Outcome};
 
-use super::reload::{POLL_INTERVAL, warn_of_overridden};
-use super::{Authenticator, Reason};
+use super::Authenticator;
+use super::reload::POLL_INTERVAL;
 use crate::directory::{AccessSnapshot, AccessStore};
-use crate::policy::Policy;
-
-/// How long a login waits for a starting node to load the cluster's users.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(4);
-/// The same while it has no cluster to load them from, so that clients learn why before they time out.
-const NO_CLUSTER_TIMEOUT: Duration = Duration::from_millis(200);
-/// How often a locked users file is read again.
-const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-#[derive(Debug)]
-pub(super) struct Suspension {
-    reason: String,
-    /// Whether it ends within seconds.
-    brief: bool,
-}
 
 impl Authenticator {
-    /// Delays logins until [`Authenticator::resume`], because the users known here may be outdated.
-    pub fn suspend(&self, reason: &str) {
-        if self.is_required() {
-            self.0
-                .suspended
-                .send_replace(Some(Suspension { reason: reason.to_owned(), brief: true }));
-        }
-    }
-
-    /// Like [`Authenticator::suspend`], but logins fail with the reason instead of waiting.
-    pub fn suspend_indefinitely(&self, reason: String) {
-        self.0.suspended.send_replace(Some(Suspension { reason, brief: false }));
-    }
-
-    /// How long the users may go unconfirmed by the cluster before [`Authenticator::expire`] is due.
-    #[must_use]
-    pub fn max_staleness(&self) -> Option<Duration> {
-        self.0.settings.max_staleness
-    }
-
-    /// Suspends logins, and those of open connections too, until [`Authenticator::resume`].
-    pub fn expire(&self, reason: String) {
-        self.suspend_indefinitely(reason);
-        // Under the lock of all other changes of the generation.
-        let _directory = self.directory();
-        self.0.generation.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Accepts logins again.
-    pub fn resume(&self) {
-        warn_of_overridden(&self.directory());
-        self.0.suspended.send_replace(None);
-    }
-
-    /// Why logins are suspended, if they are.
-    #[must_use]
-    pub fn suspension(&self) -> Option<String> {
-        self.0.suspended.borrow().as_ref().map(|suspension| suspension.reason.clone())
-    }
-
-    /// Waits until logins are not suspended.
-    pub async fn resumed(&self) {
-        // The sender lives as long as `self`.
-        let _ = self.0.suspended.subscribe().wait_for(Option::is_none).await;
-    }
-
-    /// Waits a few seconds for a starting node to load the cluster's users.
-    ///
-    /// # Errors
-    /// [`Error::NotServing`] if logins are still suspended.
-    pub async fn await_users(&self) -> Outcome<()> {
-        let mut suspended = self.0.suspended.subscribe();
-        let brief = suspended.wait_for(|state| state.as_ref().is_none_or(|state| state.brief));
-        if tokio::time::timeout(NO_CLUSTER_TIMEOUT, brief).await.is_ok() {
-            let _ = tokio::time::timeout(LOAD_TIMEOUT, self.resumed()).await;
-        }
-        self.check_suspension()
-    }
-
-    /// The policy that decides a login, unless logins are suspended.
-    pub(super) fn policy_for_login(&self) -> Result<Arc<Policy>, Reason> {
-        // In this order: a policy that was read before a suspension ended may be the outdated one.
-        match self.suspension() {
-            Some(why) => Err(Reason::Suspended(why)),
-            None => Ok(self.policy()),
-        }
-    }
-
-    /// Checks that logins are accepted.
-    pub(super) fn check_suspension(&self) -> Outcome<()> {
-        self.suspension().map_or(Ok(()), |reason| Err(Error::NotServing(reason.into())))
-    }
-
     /// Puts a version of the cluster's users in force, unless a newer one is.
     ///
     /// # Errors
@@ -137,11 +46,6 @@ impl Authenticator {
     pub async fn publish_edits(&self) -> Infallible {
         loop {
             self.0.edited.notified().await;
-            while self.directory().awaits_write() {
-                tokio::time::sleep(LOCK_POLL_INTERVAL).await;
-                // `follow_files` reports an invalid file.
-                let _ = self.load_users();
-            }
             let mut warned = false;
             while let Err(error) = self.publish().await {
                 if !std::mem::replace(&mut warned, true) {
@@ -161,8 +65,7 @@ impl Authenticator {
     pub(super) async fn publish(&self) -> Outcome<()> {
         let (base, new) = {
             let directory = self.directory();
-            let pending = directory.pending().filter(|_| !directory.awaits_write());
-            let Some(pending) = pending else { return Ok(()) };
+            let Some(pending) = directory.pending() else { return Ok(()) };
             (directory.snapshot().clone(), pending.encode()?)
         };
         self.commit(base, new).await.map(drop)

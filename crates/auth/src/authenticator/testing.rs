@@ -63,7 +63,7 @@ impl World {
         std::fs::write(&path, USERS.replace("HASH", HASH)).unwrap();
         let audit_log = directory.path().join("audit.log");
         let settings = Settings {
-            required: true,
+            logins: super::Logins::Required,
             users_file: Some(path.as_path().into()),
             keys: None,
             tls: None,

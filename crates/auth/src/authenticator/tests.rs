@@ -255,7 +255,8 @@ fn logs_in_during_password_change(new: &str) -> bool {
         let other = World::new();
         let author = Author { identity: Identity::named("admin"), from: None };
         let hash = crate::password::Hash::of(new.as_bytes()).unwrap();
-        let change = move |editor: &mut Editor| editor.set_password("admin", &hash);
+        let change =
+            move |editor: &mut Editor| editor.set_passwords("admin", std::slice::from_ref(&hash));
         other.authenticator.change_users(author, String::new(), change).await.unwrap();
 
         let world = World::new();
@@ -293,7 +294,7 @@ async fn log_in_before_key_arrives<T>(
     let old = r#"{"keys":[{"kty":"RSA","kid":"old","n":"AQAB","e":"AQAB"}]}"#;
     std::fs::write(&keys, old).unwrap();
     let settings = Settings {
-        required: true,
+        logins: Logins::Required,
         users_file: Some(world.file().as_path().into()),
         keys: Some(KeySource::File(keys.as_path().into())),
         ..Settings::default()
@@ -345,7 +346,7 @@ async fn suspension_does_not_count_a_valid_token_as_a_wrong_password() {
             drop(authenticator.0.failures.begin(origin, tokio::time::Instant::now()));
         }
         let login = authenticator.cached_password("ann".to_owned(), token.into(), Some(from));
-        authenticator.verify_password_or_token(*login.unwrap_err(), "default").await
+        authenticator.verify_password_or_token(*login.unwrap_err(), |_| true).await
     };
     let (login, authenticator) = log_in_before_key_arrives(log_in, expire).await;
     assert!(matches!(login, Err(Error::NotServing(_))));

@@ -41,7 +41,7 @@ fn user_permissions_are_union_of_roles() {
     assert!(!reads(&ann, "shop-eu", "b"));
     let permissions = ann.identity.permissions().unwrap();
     assert!(permissions.all_of("*", Verbs::METRICS) && !permissions.all_of("*", Verbs::ADMIN));
-    assert!(policy.user("ann").unwrap().hash.as_ref().unwrap().is_of(b"password"));
+    assert!(policy.user("ann").unwrap().passwords[0].is_of(b"password"));
     assert!(ann.rate_limit.is_some());
     assert_eq!(policy.log_in("bob").unwrap_err(), Denied::Disabled);
     assert_eq!(policy.log_in("eve").unwrap_err(), Denied::Unknown);

@@ -47,6 +47,13 @@ pub struct KeyspaceSpec {
 }
 
 impl KeyspaceSpec {
+    /// Whether it sets a policy that evicts, or the size limit of one.
+    #[must_use]
+    pub fn evicts(&self, old: CachePolicy) -> bool {
+        let sets_cache = self.max_size.is_some() || self.eviction.is_some();
+        sets_cache && self.cache_policy(old).eviction.order().is_some()
+    }
+
     /// A policy with the changes that it asks for.
     #[must_use]
     pub fn cache_policy(&self, old: CachePolicy) -> CachePolicy {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use kvorum_core::format::NEW_FORMATS_LEVEL;
 use kvorum_core::{
     Consistency, Error, FunctionLibrary, Keyspace, KeyspaceId, Layout, Mode, Outcome, counted,
 };
@@ -101,6 +102,11 @@ pub(super) fn publish(draft: &mut Draft, restore: &Restore) -> Outcome<()> {
     if let Some((expected, new)) = &restore.access {
         if draft.metadata.access != *expected {
             return Err(Error::NotServing("the users were changed during the restore".into()));
+        }
+        if new.first() > Some(&1) && !draft.metadata.has_new_formats() {
+            refuse!(
+                "a user's second password needs feature level {NEW_FORMATS_LEVEL}; run `kvorum cluster upgrade`"
+            );
         }
         draft.metadata.access = new.clone();
     }

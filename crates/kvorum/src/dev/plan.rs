@@ -76,6 +76,7 @@ impl Plan {
         let log_dir = data_dir.join(LOGS);
         fs::create_dir_all(&log_dir)
             .with_context(|| format!("cannot create {}", log_dir.display()))?;
+        kvorum_node::make_private(&log_dir);
         let last_member = members.ids().last().unwrap_or(1);
         let secure =
             options.secure.then(|| Secure::prepare(&data_dir, last_member, options.gateway));

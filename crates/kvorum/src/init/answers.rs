@@ -77,7 +77,8 @@ pub struct Answers {
     /// The number of this node.
     pub node: u32,
     replication_factor: u32,
-    data_dir: String,
+    /// Where this node keeps its data.
+    pub data_dir: String,
     /// Whether it is to be protected.
     pub secure: bool,
 }

@@ -195,6 +195,8 @@ async fn send(users: &Users, change: UsersChange) -> Result<Changed, Error> {
             users.add_user(user, password, roles).await
         }
         UsersChange::SetPassword { user, password } => users.set_password(user, password).await,
+        UsersChange::AddPassword { user, password } => users.add_password(user, password).await,
+        UsersChange::DropOldPassword(user) => users.drop_old_password(user).await,
         UsersChange::SetRoles(user, roles) => users.set_roles(user, roles).await,
         UsersChange::GrantRoles(user, roles) => users.grant_roles(user, roles).await,
         UsersChange::RevokeRoles(user, roles) => users.revoke_roles(user, roles).await,
@@ -217,7 +219,7 @@ fn edit(path: &Path, change: &UsersChange) -> anyhow::Result<()> {
         // Scripts repeat revocations in files, and rely on the exit code 0.
         Err(EditError::Exists(_)) if matches!(change, UsersChange::RevokeToken { .. }) => {}
         Err(error @ EditError::Unknown(_)) => anyhow::bail!(
-            "{error} in {}; one that came from another node or a backup can be changed with \
+            "{error} in {}; one that exists only in the cluster can be changed with \
              --endpoint instead of --users-file",
             path.display()
         ),

@@ -1,6 +1,8 @@
 //! `kvorum.peer.v1.Diagnostics` on the gRPC port: client and service. The calling node has authorized
 //! its user, as for forwarded requests.
 
+use std::sync::Arc;
+
 use kvorum_core::KeyspaceId;
 use kvorum_core::{Grant, Identity, Permissions, Verbs};
 use kvorum_proto::kvorum::peer::v1 as wire;
@@ -78,21 +80,28 @@ impl Node {
 }
 
 /// The service, which sends the JSON of `render`. It rejects other callers than members before it reads
-/// their message. Set `needs_proof` if users must log in.
+/// their message. `needs_proof` tells whether users must log in.
 pub fn diagnostics_service<F: Fn(&ReportKind) -> String + Send + Sync + 'static>(
     node: &Node,
-    needs_proof: bool,
+    needs_proof: impl Fn() -> bool + Send + Sync + 'static,
     render: F,
 ) -> InterceptedService<DiagnosticsServer<DiagnosticsService<F>>, MembersOnly> {
     let service = DiagnosticsService { node: node.clone(), render };
+    let needs_proof = Arc::new(needs_proof);
     DiagnosticsServer::with_interceptor(service, MembersOnly { node: node.clone(), needs_proof })
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct MembersOnly {
     node: Node,
     /// Users must log in, so a caller without credentials cannot pass for a node.
-    needs_proof: bool,
+    needs_proof: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl std::fmt::Debug for MembersOnly {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MembersOnly").finish_non_exhaustive()
+    }
 }
 
 impl Interceptor for MembersOnly {
@@ -103,7 +112,7 @@ impl Interceptor for MembersOnly {
         let mut members = status.nodes.iter().chain(&status.gateways);
         let is_member =
             members.any(|member| self.node.guard().check_node(proof, &member.name).is_ok());
-        if !is_member || (self.needs_proof && *proof == Proof::Nothing) {
+        if !is_member || ((self.needs_proof)() && *proof == Proof::Nothing) {
             return Err(Status::permission_denied(format!(
                 "the requesting peer is not authenticated as a node, which needs TLS or a cluster_secret: {proof}"
             )));

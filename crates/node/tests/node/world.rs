@@ -94,6 +94,7 @@ impl World {
             bootstrap: kvorum_node::BootstrapPolicy::Always,
             bootstrap_wait: Duration::ZERO,
             requires_auth: false,
+            observer: None,
             admits_peers: true,
             evict_after: Duration::ZERO,
             feature_levels: kvorum_core::format::FEATURE_LEVELS,

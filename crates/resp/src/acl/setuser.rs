@@ -1,6 +1,5 @@
 //! The arguments of ACL SETUSER, and their effect on a user and on the role that stores its rules.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use kvorum_auth::password::Hash;
@@ -114,10 +113,17 @@ impl fmt::Display for Request {
 /// A request whose passwords are verified and hashed, so that it can be applied at once.
 pub(super) struct Update {
     request: Request,
-    /// The hash that the passwords were compared with.
-    before: Option<Hash>,
-    /// The hash afterwards, if the request changes the password.
-    after: Option<Hash>,
+    /// The hashes that the passwords were compared with.
+    before: Vec<Hash>,
+    /// The hashes afterwards, if the request changes the passwords; the newer one first.
+    after: Vec<Hash>,
+}
+
+/// One of a user's passwords, while the rules are applied.
+#[derive(PartialEq)]
+enum Password<'a> {
+    Stored(&'a Hash),
+    New(&'a str),
 }
 
 impl Update {
@@ -126,42 +132,47 @@ impl Update {
         authenticator: &Authenticator,
         author: &Author,
     ) -> Result<Update, ErrorReply> {
-        let mut before = None;
+        let mut before = Vec::new();
         if !request.resets_password && !request.passwords.is_empty() {
             authenticator.read_users().await?;
-            before = hash_of(&authenticator.policy(), &request.user);
+            before = passwords_of(&authenticator.policy(), &request.user);
         }
-        // Redis keeps a set of passwords. `None` stands for the present one, whose text is unknown.
-        let mut passwords = BTreeSet::from_iter(before.is_some().then_some(None));
+        let mut passwords = Vec::from_iter(before.iter().map(Password::Stored));
         for PasswordRule { adds, password } in &request.passwords {
-            let is_present = match before.clone() {
-                Some(hash) => {
-                    authenticator.verify(hash, password.clone()).await.map_err(failure)?
+            let mut named = Password::New(password);
+            for hash in &before {
+                if authenticator.verify(hash.clone(), password.clone()).await.map_err(failure)? {
+                    named = Password::Stored(hash);
                 }
-                None => false,
-            };
-            let password = (!is_present).then_some(password);
-            if *adds {
-                passwords.insert(password);
-            } else if !passwords.remove(&password) {
-                return Err(Refusal::new("<...", "the user does not have this password").into());
+            }
+            match (adds, passwords.contains(&named)) {
+                (true, true) => {}
+                (true, false) => passwords.insert(0, named),
+                (false, true) => passwords.retain(|one| *one != named),
+                (false, false) => {
+                    return Err(Refusal::new("<...", "the user does not have this password").into());
+                }
             }
         }
         let is_own = author.identity.user() == Some(request.user.as_str());
-        let after = match *Vec::from_iter(passwords) {
-            [] if is_own && request.changes_password() => {
-                let rule = if request.passwords.is_empty() { "resetpass" } else { "<..." };
-                let why = "you cannot remove your own password without setting another";
-                return Err(Refusal::new(rule, why).into());
-            }
-            [] => None,
-            [None] => before.clone(),
-            [Some(new)] => Some(authenticator.hash(new.clone()).await.map_err(failure)?),
-            _ => {
-                let why = "a user has one password; replace it with resetpass >password";
-                return Err(Refusal::new(">...", why).into());
-            }
-        };
+        if passwords.is_empty() && is_own && request.changes_password() {
+            let rule = if request.passwords.is_empty() { "resetpass" } else { "<..." };
+            let why = "you cannot remove your own password without setting another";
+            return Err(Refusal::new(rule, why).into());
+        }
+        if passwords.len() > 2 {
+            let why = "a user has at most two passwords; remove one with <password";
+            return Err(Refusal::new(">...", why).into());
+        }
+        let mut after = Vec::new();
+        for password in passwords {
+            after.push(match password {
+                Password::Stored(hash) => hash.clone(),
+                Password::New(text) => {
+                    authenticator.hash(text.to_owned()).await.map_err(failure)?
+                }
+            });
+        }
         Ok(Update { request, before, after })
     }
 
@@ -178,14 +189,11 @@ impl Update {
             editor.set_disabled(name, !enabled)?;
         }
         if request.changes_password() {
-            if !request.resets_password && hash_of(&policy, name) != *before {
+            if !request.resets_password && passwords_of(&policy, name) != *before {
                 let text = format!("the password of {name} was changed concurrently");
                 return Err(EditError::Refused(text));
             }
-            match after {
-                Some(hash) => editor.set_password(name, hash)?,
-                None => editor.remove_password(name)?,
-            }
+            editor.set_passwords(name, after)?;
         }
         if request.resets || !request.permissions.is_empty() {
             self.set_permissions(editor, &policy)?;
@@ -241,8 +249,8 @@ impl Update {
     }
 }
 
-fn hash_of(policy: &Policy, user: &str) -> Option<Hash> {
-    policy.user(user)?.hash.clone()
+fn passwords_of(policy: &Policy, user: &str) -> Vec<Hash> {
+    policy.user(user).map(|user| user.passwords.clone()).unwrap_or_default()
 }
 
 /// A rule without its password or hash.

@@ -101,7 +101,7 @@ fn unsupported_rule_is_named_and_changes_nothing() {
     for (rules, named) in [
         ("nopass", "nopass"),
         ("#5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8", "#..."),
-        (">secret1 >secret2", ">..."),
+        (">secret1 >secret2 >secret3", ">..."),
         ("<secret", "<..."),
         ("~exact", "~exact"),
         ("~a*b*", "~a*b*"),
@@ -132,13 +132,16 @@ fn unsupported_rule_is_named_and_changes_nothing() {
 }
 
 #[test]
-fn user_has_single_replaceable_password() {
+fn user_has_up_to_two_replaceable_passwords() {
     let mut node = Node::new();
     node.set(">one");
     assert!(!node.accepts("one"), "a new user is off");
     node.set("on >one");
-    assert!(node.say("ACL SETUSER app >two").contains("a user has one password"));
-    assert!(node.accepts("one"));
+    node.set(">other");
+    assert!(node.say("ACL SETUSER app >two").contains("at most two passwords"));
+    assert!(node.accepts("one") && node.accepts("other"));
+    node.set("<other");
+    assert!(node.accepts("one") && !node.accepts("other"));
     node.set(">two <one");
     assert!(node.accepts("two") && !node.accepts("one"));
     node.set("resetpass >hunter2");
@@ -184,14 +187,19 @@ fn rules_cannot_restrict_ordinary_role() {
 #[test]
 fn setuser_respects_edited_and_shared_roles() {
     let mut node = Node::new();
-    let edit = |users: &Users, change: &dyn Fn(&mut kvorum_auth::Editor)| {
-        let mut editor = kvorum_auth::Editor::open(&users.file()).unwrap();
-        change(&mut editor);
-        editor.save().unwrap();
-        users.authenticator.reload().unwrap();
+    let edit = |users: &Users, change: fn(&mut kvorum_auth::Editor)| {
+        let author =
+            kvorum_auth::Author { identity: kvorum_core::Identity::named("admin"), from: None };
+        let change = move |editor: &mut kvorum_auth::Editor| {
+            change(editor);
+            Ok(())
+        };
+        let changed = users.authenticator.change_users(author, String::new(), change);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.block_on(changed).unwrap();
     };
     node.set("on ~a* ~b* +@read");
-    edit(&node.users, &|editor| {
+    edit(&node.users, |editor| {
         let policy = editor.policy().unwrap();
         let kept = policy.role("acl:app").unwrap().grants().iter().filter(|one| one.prefix != "b");
         editor.set_grants("acl:app", &Vec::from_iter(kept.map(Into::into))).unwrap();
@@ -200,7 +208,7 @@ fn setuser_respects_edited_and_shared_roles() {
     node.check(&["GET a"], &["GET b"]);
     node.set("reset on ~a* +@read");
 
-    edit(&node.users, &|editor| editor.set_roles("nobody", &["acl:app".to_owned()]).unwrap());
+    edit(&node.users, |editor| editor.set_roles("nobody", &["acl:app".to_owned()]).unwrap());
     for before in ["PING", "ACL DELUSER app"] {
         node.say(before);
         assert!(node.say("ACL SETUSER app reset ~* +@all").contains("would also change nobody"));

@@ -179,9 +179,12 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::DropQuarantinedRequest>,
     ) -> RpcResult<v1::DropQuarantinedResponse> {
+        let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
         let dropped = match quarantine::dropped(request.get_ref()).map_err(refuse)? {
-            Some(version) => self.gate.data.quarantine().discard(version).await.map(u64::from),
-            None => self.gate.data.quarantine().discard_all().await,
+            Some(version) => {
+                self.gate.data.quarantine().discard(&identity, version).await.map(u64::from)
+            }
+            None => self.gate.data.quarantine().discard_all(&identity).await,
         };
         Ok(Response::new(v1::DropQuarantinedResponse { dropped: dropped.map_err(refuse)? }))
     }

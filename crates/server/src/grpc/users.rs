@@ -51,7 +51,7 @@ impl Users for UsersService {
             name: name.to_owned(),
             roles: user.roles.clone(),
             disabled: user.disabled,
-            has_password: user.hash.is_some(),
+            has_password: !user.passwords.is_empty(),
         });
         let roles = policy.roles().map(|(name, permissions)| v1::Role {
             name: name.to_owned(),
@@ -107,6 +107,10 @@ fn users_change(change: Option<Change>) -> Outcome<UsersChange> {
         Change::SetPassword(v1::NewPassword { user, password }) => {
             UsersChange::SetPassword { user, password }
         }
+        Change::AddPassword(v1::NewPassword { user, password }) => {
+            UsersChange::AddPassword { user, password }
+        }
+        Change::DropOldPassword(user) => UsersChange::DropOldPassword(user),
         Change::SetRoles(held) => UsersChange::SetRoles(held.user, held.roles),
         Change::GrantRoles(held) => UsersChange::GrantRoles(held.user, held.roles),
         Change::RevokeRoles(held) => UsersChange::RevokeRoles(held.user, held.roles),

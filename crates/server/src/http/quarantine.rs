@@ -88,23 +88,28 @@ async fn restore(
 
 async fn discard(
     State(app): State<App>,
+    Caller(identity): Caller,
     path: Path,
     query: Query,
 ) -> Result<Json<body::Dropped>, Problem> {
     query.only(&[])?;
     let version = version(&path.text("version")?)?;
-    match app.data().quarantine().discard(version).await? {
+    match app.data().quarantine().discard(&identity, version).await? {
         true => Ok(Json(body::Dropped { dropped: 1 })),
         false => Err(not_there(version)),
     }
 }
 
-async fn discard_all(State(app): State<App>, query: Query) -> Result<Json<body::Dropped>, Problem> {
+async fn discard_all(
+    State(app): State<App>,
+    Caller(identity): Caller,
+    query: Query,
+) -> Result<Json<body::Dropped>, Problem> {
     query.only(&["all"])?;
     if !query.flag("all")? {
         return Err(Error::invalid("pass all=true to drop every record in quarantine").into());
     }
-    Ok(Json(body::Dropped { dropped: app.data().quarantine().discard_all().await? }))
+    Ok(Json(body::Dropped { dropped: app.data().quarantine().discard_all(&identity).await? }))
 }
 
 fn version(text: &str) -> Outcome<Version> {

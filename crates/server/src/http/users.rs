@@ -25,6 +25,7 @@ pub fn routes(api: Api) -> Api {
     let list = answers("The users and roles of the cluster.");
     let add = answers("Add a user.").takes::<NewUser>(json);
     let password = answers("Set a user's password.").takes::<NewPassword>(json);
+    let old = answers("Remove the older of a user's two passwords.");
     let roles = answers("Set a user's roles.").takes::<NewRoles>(json);
     let remove = answers("Remove a user and revoke its tokens.");
     let issue = Doc::new("Issue a token for a user; it is shown only once.")
@@ -48,6 +49,7 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Put, "/v1/users/{user}", Everything, add_user, &add)
         .route(Verb::Delete, "/v1/users/{user}", Everything, remove_user, &remove)
         .route(Verb::Put, "/v1/users/{user}/password", Everything, set_password, &password)
+        .route(Verb::Delete, "/v1/users/{user}/old-password", Everything, drop_old_password, &old)
         .route(Verb::Put, "/v1/users/{user}/roles", Everything, set_roles, &roles)
         .route(Verb::Post, "/v1/users/{user}/tokens", Everything, issue_token, &issue)
         .route(Verb::Delete, "/v1/users/{user}/tokens", Everything, revoke_tokens_of, &revoke_all)
@@ -72,6 +74,9 @@ struct NewUser {
 #[serde(deny_unknown_fields)]
 struct NewPassword {
     password: String,
+    /// Lets the present password work too, until it is dropped.
+    #[serde(default)]
+    keep_old: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -132,7 +137,8 @@ async fn list_users(State(app): State<App>) -> Listed {
     let with_certificate = status.certificate_until_s.is_some();
     let user = |(name, user): (&str, &User)| {
         let ways = [
-            ("password", user.hash.is_some()),
+            ("password", !user.passwords.is_empty()),
+            ("old password", user.passwords.len() > 1),
             ("token", with_token),
             ("certificate", with_certificate),
         ];
@@ -175,8 +181,15 @@ async fn add_user(state: State<App>, author: Author, path: Path, payload: Payloa
 
 async fn set_password(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
     let user = path.text("user")?;
-    let NewPassword { password } = payload.json().await?;
-    apply(state, author, UsersChange::SetPassword { user, password }).await
+    let change = match payload.json().await? {
+        NewPassword { password, keep_old: true } => UsersChange::AddPassword { user, password },
+        NewPassword { password, keep_old: false } => UsersChange::SetPassword { user, password },
+    };
+    apply(state, author, change).await
+}
+
+async fn drop_old_password(state: State<App>, author: Author, path: Path) -> Listed {
+    apply(state, author, UsersChange::DropOldPassword(path.text("user")?)).await
 }
 
 async fn set_roles(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use kvorum_e2e::{Plan, exec, kvorum, run_with};
+use kvorum_e2e::{Plan, kvorum, run_with};
 
 #[test]
 #[ignore = "slow"]
@@ -22,9 +22,10 @@ fn separately_initialized_nodes_form_secure_cluster() {
         let answers = ["--nodes", "3", "--node", &node, "--secure", "yes", "--yes"];
         let data = cluster.node(id).data_dir().to_str().unwrap().to_owned();
         let places = ["--secrets", &secrets, "--file", &file, "--data-dir", &data];
-        let done = exec("init", &[&answers[..], &places].concat());
-        let said = String::from_utf8_lossy(&done.stdout).into_owned();
-        assert!(done.status.success() && said.contains("kvorum server --config"), "{done:?}");
+        // The scratch directory may be a volume of its own, where only a home directory can hold keys.
+        let home = [("HOME", cluster.scratch().to_str().unwrap())];
+        let (code, said) = run_with(&[&["init"], &answers[..], &places].concat(), &home, "");
+        assert!(code == 0 && said.contains("kvorum server --config"), "{said}");
         // The ports are free ones; everything else is as it was written.
         cluster.node_mut(id).set_flag("config", &file);
     }

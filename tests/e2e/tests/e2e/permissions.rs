@@ -21,6 +21,9 @@ users.root = { password = "HASH", roles = ["admin"] }
 users.reader = { password = "HASH", roles = ["reader"] }
 users.shop = { password = "HASH", roles = ["shop"] }
 users.tenant = { password = "HASH", roles = ["shop", "txn"] }
+users.ops = { password = "HASH", roles = ["operator"] }
+users.writer = { password = "HASH", roles = ["writer"] }
+roles.writer.grants = [{ keyspaces = "*", verbs = ["write", "delete", "txn"] }]
 roles.reader.grants = [{ keyspaces = "*", verbs = ["read", "scan"] }]
 roles.shop.grants = [{ keyspaces = "*", prefix = "cart:", verbs = ["read", "write", "delete", "scan"] }]
 roles.txn.grants = [{ keyspaces = "*", prefix = "cart:", verbs = ["txn"] }]
@@ -57,6 +60,8 @@ const READER: Caller = Caller { user: Some("reader"), prefix: "cart:" };
 const OWNER: Caller = Caller { user: Some("shop"), prefix: "cart:" };
 const OUTSIDER: Caller = Caller { user: Some("shop"), prefix: "other:" };
 const ROOT: Caller = Caller { user: Some("root"), prefix: "cart:" };
+const OPERATOR: Caller = Caller { user: Some("ops"), prefix: "cart:" };
+const WRITER: Caller = Caller { user: Some("writer"), prefix: "cart:" };
 
 /// What a caller must get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +157,7 @@ pub fn authorization(user: &str) -> &'static str {
         "root" => "Basic cm9vdDpwYXNzd29yZA==",
         "reader" => "Basic cmVhZGVyOnBhc3N3b3Jk",
         "shop" => "Basic c2hvcDpwYXNzd29yZA==",
+        "ops" => "Basic b3BzOnBhc3N3b3Jk",
         _ => panic!("no header for {user}"),
     }
 }
@@ -215,6 +221,19 @@ impl Server {
         let mut root = log_in(self.node(), "root");
         let lines = ["CONFIG GET *", &format!("SCRIPT EXISTS {}", self.sha)];
         State { metadata_version, keys, volatile: lines.map(|line| say(&mut root, line)) }
+    }
+
+    /// Tries every row as an operator, who must lack `delete` for the `destructive` requests and
+    /// change no key with any other.
+    fn check_operator(&self, protocol: &impl Protocol, table: &[Rows], destructive: &[&str]) {
+        let before = self.state().keys;
+        let others = rows(table).map(|(_, row)| split(row).0);
+        for request in others.chain(destructive.iter().copied()) {
+            let got = protocol.send(OPERATOR, request);
+            let lacks_delete = matches!(&got, Got::Denied(text) if text.contains("delete"));
+            assert!(lacks_delete || !destructive.contains(&request), "{request}: {got:?}");
+            assert_eq!(self.state().keys, before, "{request}");
+        }
     }
 
     /// Tries every row as every caller.

@@ -1,5 +1,7 @@
 //! Replication of users, roles and revocations, and its interplay with each node's users file.
 
+mod safe_defaults;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -124,7 +126,11 @@ fn change_reaches_connections_gateways_and_late_nodes() {
         });
     }
     until("the revocation spreads", || (!accepts_token(&gateway, token)).then_some(()));
-    assert_eq!(edit(cluster.node(1), "user list", ""), "ann\tadmin");
+    assert_eq!(
+        edit(cluster.node(1), "user list", ""),
+        "ann\tadmin\nbob\tadmin",
+        "a node wrote its file"
+    );
     gateway.kill();
 
     let assert_current = |node: &Node| {
@@ -157,6 +163,7 @@ fn logins_and_file_fallback_work_without_quorum() {
     administer(cluster.node(1), "PUT", "/v1/users/eva", &json!({ "roles": ["admin"] }));
     cluster.kill_all();
     fs::write(file(cluster.node(1)), backup).unwrap();
+    cluster.node_mut(1).set("users_max_staleness", "0");
     cluster.node_mut(1).start();
     assert!(!accepts(cluster.node(1), "bob", "old"));
     assert!(accepts(cluster.node(1), "ann", "old"));

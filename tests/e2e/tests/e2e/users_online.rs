@@ -161,13 +161,13 @@ fn revocation_without_users_file_propagates_and_is_final() {
     await_status(&cluster, &third, "k", 404);
     await_status(&cluster, &second, "k", 401);
 
-    // The file loses ann and all revocations; then another ann is added to it.
-    fs::write(directory.join("stale.toml"), stale).unwrap();
-    fs::rename(directory.join("stale.toml"), directory.join("node.toml")).unwrap();
+    // The file has neither ann nor the revocations, and then another ann is added to it.
+    assert_eq!(fs::read(directory.join("node.toml")).unwrap(), stale);
+    root("user remove ann");
     await_status(&cluster, &third, "k", 401);
     root("user add ann --role admin --no-password --users-file node.toml");
     until("ann is back", || root("user list").contains("ann").then_some(()));
-    for token in [&leaked, &first, &second] {
+    for token in [&leaked, &first, &second, &third] {
         await_status(&cluster, token, "k", 401);
     }
 }

@@ -1,7 +1,5 @@
 //! Tests of changes against concurrent ones, stale files and lockouts.
 
-mod stale_files;
-
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
@@ -13,8 +11,8 @@ use crate::access::Access;
 use crate::entries::Entries;
 use crate::testing::World;
 use crate::{
-    AccessSnapshot, AccessStore, Authenticator, Author, Claims, Editor, PendingSnapshot, Settings,
-    Tokens, UsersChange, UsersError,
+    AccessSnapshot, AccessStore, Authenticator, Author, Claims, PendingSnapshot, Settings, Tokens,
+    UsersChange, UsersError,
 };
 
 /// The cluster's register, which another node changes too.
@@ -24,8 +22,6 @@ struct Register(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     snapshot: AccessSnapshot,
-    /// The roles that the other node gives `ann` directly after the next commit.
-    next_roles: Option<&'static [&'static str]>,
 }
 
 impl State {
@@ -52,7 +48,6 @@ impl State {
     }
 
     fn join_cluster(&mut self) {
-        self.snapshot.has_cluster = true;
         self.set(self.snapshot.value.clone());
     }
 }
@@ -68,9 +63,6 @@ impl AccessStore for Register {
             state.set(new);
         }
         let reply = state.snapshot.clone();
-        if let Some(roles) = state.next_roles.take() {
-            state.set_roles(roles);
-        }
         Box::pin(std::future::ready(Ok(reply)))
     }
 }
@@ -105,41 +97,18 @@ async fn grant_restores_no_role_from_stale_file() {
     register.0.lock().unwrap().set_roles(&["ann"]);
     apply(&world, "admin", grant("elsewhere")).await.unwrap();
     assert_eq!(roles_in_force(&world).await, ["ann", "elsewhere"]);
-    let file = Entries::parse(&std::fs::read_to_string(world.file()).unwrap()).unwrap();
-    assert_eq!(file.users["ann"]["roles"], vec!["ann", "elsewhere"].into());
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_back_does_not_undo_later_change() {
+async fn changes_leave_the_file_alone_and_outlast_a_restart() {
     let (world, register) = in_cluster().await;
-    register.0.lock().unwrap().next_roles = Some(&[]);
+    let text = std::fs::read_to_string(world.file()).unwrap();
     apply(&world, "admin", grant("admin")).await.unwrap();
-    assert!(roles_in_force(&world).await.is_empty());
-}
-
-/// The register as a node sees it that is cut off after one commit, before whose reply `sharer` merges
-/// the same file.
-#[derive(Debug)]
-struct LastCommit {
-    register: Register,
-    sharer: Mutex<Option<Authenticator>>,
-}
-
-impl AccessStore for LastCommit {
-    fn read(&self) -> PendingSnapshot {
-        self.register.read()
-    }
-
-    fn compare_and_set(&self, expected: Bytes, new: Bytes) -> PendingSnapshot {
-        let Some(sharer) = self.sharer.lock().unwrap().take() else {
-            return Box::pin(std::future::ready(Err(Error::NotServing("cut off".into()))));
-        };
-        let reply = self.register.compare_and_set(expected, new);
-        Box::pin(async move {
-            merge(&sharer).await;
-            reply.await
-        })
-    }
+    apply(&world, "admin", UsersChange::RemoveUser("both".to_owned())).await.unwrap();
+    assert_eq!(std::fs::read_to_string(world.file()).unwrap(), text);
+    let expected = committed(&register).text();
+    merge(&start_on_file_of(&world, register.clone())).await;
+    assert_eq!(committed(&register).text(), expected);
 }
 
 fn start_on_file_of(world: &World, store: impl AccessStore + 'static) -> Authenticator {
@@ -148,7 +117,7 @@ fn start_on_file_of(world: &World, store: impl AccessStore + 'static) -> Authent
 
 fn start_on(file: &Path, store: impl AccessStore + 'static) -> Authenticator {
     let users_file = Some(file.into());
-    let settings = Settings { required: true, users_file, ..Settings::default() };
+    let settings = Settings { logins: crate::Logins::Required, users_file, ..Settings::default() };
     let node = Authenticator::start(settings, Tokens::new(None, "", "")).unwrap();
     node.attach(store);
     node
@@ -160,144 +129,134 @@ async fn merge(node: &Authenticator) {
     node.publish().await.unwrap();
 }
 
-#[tokio::test(start_paused = true)]
-async fn write_back_not_replayed_by_restart_or_sharer() {
-    let changes: [fn(&mut Editor); 4] = [
-        |editor| editor.set_roles("ann", &["admin".to_owned()]).unwrap(),
-        |editor| editor.set_disabled("nobody", false).unwrap(),
-        |editor| editor.remove_user("both").unwrap(),
-        |editor| editor.add_role("new", &[]).unwrap(),
-    ];
-    for (change, restarts) in changes.into_iter().flat_map(|one| [(one, true), (one, false)]) {
-        let (world, register) = in_cluster().await;
-        let author = Author { identity: Identity::named("admin"), from: None };
-        let disable = |editor: &mut Editor| editor.set_disabled("nobody", true);
-        world.authenticator.change_users(author.clone(), String::new(), disable).await.unwrap();
-        let original = register.0.lock().unwrap().change(|_| {});
-        let text = std::fs::read_to_string(world.file()).unwrap();
-
-        let sharer = Mutex::new(Some(world.authenticator.clone()));
-        let node = start_on_file_of(&world, LastCommit { register: register.clone(), sharer });
-        let change = move |editor: &mut Editor| {
-            change(editor);
-            Ok(())
-        };
-        node.change_users(author, String::new(), change).await.unwrap();
-        assert_ne!(std::fs::read_to_string(world.file()).unwrap(), text);
-
-        // A node with another file takes the change back.
-        let later = register.0.lock().unwrap().change(|entries| {
-            entries.users = original.users;
-            entries.roles = original.roles;
-        });
-        let survivor = if restarts {
-            start_on_file_of(&world, register.clone())
-        } else {
-            world.authenticator.clone()
-        };
-        merge(&survivor).await;
-        assert_eq!(register.0.lock().unwrap().change(|_| {}).text(), later.text());
-    }
-}
-
-/// The register as member 2 or a gateway sees it.
-#[derive(Debug)]
-struct Remote(Register, Option<NodeId>);
-
-impl Remote {
-    fn relabel(&self, reply: PendingSnapshot) -> PendingSnapshot {
-        let node = self.1;
-        Box::pin(async move { Ok(AccessSnapshot { node, ..reply.await? }) })
-    }
-}
-
-impl AccessStore for Remote {
-    fn read(&self) -> PendingSnapshot {
-        self.relabel(self.0.read())
-    }
-
-    fn compare_and_set(&self, expected: Bytes, new: Bytes) -> PendingSnapshot {
-        self.relabel(self.0.compare_and_set(expected, new))
-    }
-}
-
-/// A node on another machine that mounts the same file: it has another file id and another lock, and
-/// sees a write only after [`Mount::fetch`].
-struct Mount {
-    node: Authenticator,
-    cache: World,
-}
-
-impl Mount {
-    async fn new(world: &World, register: &Register, id: Option<NodeId>) -> Mount {
-        let cache = World::new();
-        std::fs::copy(world.file(), cache.file()).unwrap();
-        let node = start_on_file_of(&cache, Remote(register.clone(), id));
-        merge(&node).await;
-        Mount { node, cache }
-    }
-
-    async fn fetch(&self, world: &World) {
-        std::fs::copy(world.file(), self.cache.file()).unwrap();
-        merge(&self.node).await;
-    }
-}
-
 fn committed(register: &Register) -> Entries {
     Access::decode(register.0.lock().unwrap().snapshot.value.clone()).unwrap().entries().clone()
 }
 
-#[tokio::test(start_paused = true)]
-async fn remote_node_skips_write_back_applies_later_edits() {
-    for id in [NodeId::new(2), None] {
-        let (world, register) = in_cluster().await;
-        let mount = Mount::new(&world, &register, id).await;
-        apply(&world, "admin", grant("admin")).await.unwrap();
-        register.0.lock().unwrap().set_roles(&[]);
-        let mut editor = Editor::open(&world.file()).unwrap();
-        editor.set_disabled("both", true).unwrap();
-        editor.save().unwrap();
-        mount.fetch(&world).await;
-        assert!(roles_in_force(&world).await.is_empty(), "{id:?}");
-        assert!(committed(&register).users["both"].contains_key("disabled"), "{id:?}");
+const APP: &str = "\n[users.app]\nroles = ['acl:app']\n[roles.'acl:app']\ngrants = [\
+    { keyspaces = '@acl', prefix = '&* +subscribe', verbs = [] },\
+    { keyspaces = '@channels', verbs = ['read'] }]\n";
 
-        // The mark counts once, also if a save in place hides it for a moment.
-        let whole = std::fs::read_to_string(world.file()).unwrap();
-        let (start, _) = whole.split_once("[roles.ann]").unwrap();
-        std::fs::write(world.file(), start.replace("\"ann\"", "\"metrics\"")).unwrap();
-        mount.fetch(&world).await;
-        assert!(!committed(&register).roles.contains_key("ann"), "{id:?}");
-        std::fs::write(world.file(), whole).unwrap();
-        mount.fetch(&world).await;
-        assert!(committed(&register).roles.contains_key("ann"), "{id:?}");
+fn append(file: &Path, text: &str) {
+    std::fs::write(file, std::fs::read_to_string(file).unwrap() + text).unwrap();
+}
+
+/// Replaces the role of [`APP`] as a cluster below feature level 5 stored it.
+fn withhold(entries: &mut Entries) {
+    let role = entries.roles.get_mut("acl:app").unwrap();
+    *role = crate::withheld_roles::placeholder("acl:app", role);
+}
+
+#[tokio::test(start_paused = true)]
+async fn online_change_to_withheld_role_persists() {
+    let changes: [fn(&mut Entries); 2] = [
+        |entries| {
+            entries.users.remove("app");
+            entries.roles.remove("acl:app");
+        },
+        |entries| {
+            let role = entries.roles.get_mut("acl:app").unwrap();
+            role.insert("grants".to_owned(), toml::Value::Array(Vec::new()));
+        },
+    ];
+    for change in changes {
+        let (world, register) = in_cluster().await;
+        append(&world.file(), APP);
+        merge(&world.authenticator).await;
+        register.0.lock().unwrap().change(withhold);
+        let expected = register.0.lock().unwrap().change(change).text();
+        merge(&world.authenticator).await;
+        assert_eq!(committed(&register).text(), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn overwritten_write_back_does_not_undo_change() {
+async fn withheld_role_is_put_in_force() {
     let (world, register) = in_cluster().await;
-    let mount = Mount::new(&world, &register, NodeId::new(2)).await;
-    let revoke = UsersChange::RevokeRoles("ann".to_owned(), vec!["metrics".to_owned()]);
-    apply(&world, "admin", revoke).await.unwrap();
-    let author = Author { identity: Identity::named("admin"), from: None };
-    mount.node.apply(author, UsersChange::RemoveUser("both".to_owned())).await.unwrap();
+    append(&world.file(), APP);
+    merge(&world.authenticator).await;
     let expected = committed(&register).text();
-    std::fs::copy(mount.cache.file(), world.file()).unwrap();
-    assert!(!std::fs::read_to_string(world.file()).unwrap().contains("[users.both]"));
+    assert_ne!(register.0.lock().unwrap().change(withhold).text(), expected);
     merge(&world.authenticator).await;
     assert_eq!(committed(&register).text(), expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_mark_of_another_cluster_hides_no_edit() {
-    let (world, register) = in_cluster().await;
-    let (staging, other) = in_cluster().await;
-    other.0.lock().unwrap().snapshot.cluster_id = 7;
-    other.0.lock().unwrap().join_cluster();
-    apply(&staging, "admin", UsersChange::RemoveUser("both".to_owned())).await.unwrap();
-    std::fs::copy(staging.file(), world.file()).unwrap();
+async fn author_removed_elsewhere_gets_no_token_and_changes_nothing() {
+    for issues in [true, false] {
+        let (world, register) = in_cluster().await;
+        register.0.lock().unwrap().change(|entries| drop(entries.users.remove("slow")));
+        let author = Author { identity: Identity::named("slow"), from: None };
+        let outcome = match issues {
+            true => world.authenticator.issue_token(&author, "admin", 60).await.map(drop),
+            false => world.authenticator.apply(author, grant("admin")).await,
+        };
+        assert!(
+            matches!(outcome, Err(UsersError::Commit(Error::Unauthenticated(_)))),
+            "{outcome:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_node_admits_only_the_new_users_of_its_file() {
+    let (world, _register) = in_cluster().await;
+    let node = &world.authenticator;
+    node.expire("cut off".to_owned());
+    assert!(node.await_users().await.is_err());
+    // More roles do not make a replicated credential a local one.
+    let text = std::fs::read_to_string(world.file()).unwrap();
+    let text = text.replace("[users.nobody]", "[users.nobody]\nroles = ['admin']");
+    std::fs::write(world.file(), text + "[users.rescue]\nroles = ['admin']\n").unwrap();
+    node.reload().unwrap();
+    node.await_users().await.unwrap();
+    node.by_name("rescue").unwrap();
+    for user in ["admin", "nobody"] {
+        assert_eq!(node.by_name(user).unwrap_err(), crate::Reason::Suspended("cut off".to_owned()));
+        let password =
+            crate::Credentials::Password { user: user.into(), password: b"password".into() };
+        assert!(matches!(node.identify(password, None).await, Err(Error::NotServing(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_password_in_the_file_of_an_older_cluster_holds_up_no_removal() {
+    let (world, register) = (World::new(), Register::default());
+    register.0.lock().unwrap().snapshot.keeps_format = true;
+    register.0.lock().unwrap().join_cluster();
+    world.authenticator.attach(register.clone());
     merge(&world.authenticator).await;
-    assert!(!committed(&register).users.contains_key("both"));
+    let mut editor = crate::Editor::open(&world.file()).unwrap();
+    let add = UsersChange::AddPassword { user: "ann".to_owned(), password: String::new() };
+    add.apply(&mut editor, Some(&crate::password::Hash::of_nobody())).unwrap();
+    editor.save().unwrap();
+    apply(&world, "admin", UsersChange::RemoveUser("both".to_owned())).await.unwrap();
+    let passwords = || world.authenticator.policy().user("ann").unwrap().passwords.len();
+    assert_eq!(passwords(), 1);
+    register.0.lock().unwrap().snapshot.keeps_format = false;
+    register.0.lock().unwrap().join_cluster();
+    merge(&world.authenticator).await;
+    assert_eq!(passwords(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_begins_with_each_grant() {
+    let (world, _register) = in_cluster().await;
+    let before_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap() - 1;
+    let reads = |user: &str, key: &str, at_ms: u64| {
+        let policy = world.authenticator.policy();
+        let history =
+            crate::ReadHistory::of(&policy.log_in(user).unwrap().identity, &policy, u64::MAX);
+        history.allowed("default", key.as_bytes(), kvorum_core::Verbs::READ, at_ms)
+    };
+    apply(&world, "admin", grant("elsewhere")).await.unwrap();
+    let verbs = vec!["read".to_owned()];
+    let more = crate::RoleGrant { keyspaces: "*".into(), prefix: "more:".into(), verbs };
+    apply(&world, "admin", UsersChange::Grant("ann".to_owned(), more)).await.unwrap();
+    assert!(reads("ann", "ann:k", before_ms) && reads("both", "other:k", before_ms));
+    for key in ["other:k", "more:k"] {
+        assert!(!reads("ann", key, before_ms) && reads("ann", key, before_ms + 60_000), "{key}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,7 +49,11 @@ async fn serve_keys(tls: TlsAcceptor) -> (SocketAddr, JoinHandle<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let set = r#"{"keys":[{"kty":"RSA","kid":"new","n":"AQAB","e":"AQAB"}]}"#;
-    let router = axum::Router::new().route("/keys", axum::routing::get(move || async move { set }));
+    // As behind a firewall that refuses requests without `User-Agent`.
+    let keys = move |headers: axum::http::HeaderMap| async move {
+        if headers.contains_key("user-agent") { set } else { "" }
+    };
+    let router = axum::Router::new().route("/keys", axum::routing::get(keys));
     let served = tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();

@@ -261,11 +261,26 @@ fn every_rpc_denied_without_permission_or_effect() {
     let methods = descriptors.into_iter().flat_map(|set| kvorum_proto::methods(set).unwrap());
     assert_complete(methods.map(|(path, _)| path).collect(), TABLE, |path, row| path[1..] == *row);
     let server = Server::start();
+    server.check(&connect(&server), TABLE);
+}
+
+#[test]
+#[ignore = "slow"]
+fn operator_destroys_nothing() {
+    let server = Server::start();
+    let destructive = [
+        "kvorum.v1.Cluster/DropKeyspace",
+        "kvorum.v1.Cluster/Recover",
+        "kvorum.v1.Admin/DropQuarantined",
+    ];
+    server.check_operator(&connect(&server), TABLE, &destructive);
+}
+
+fn connect(server: &Server) -> Grpc {
     let runtime = Runtime::new().unwrap();
     let port = server.node().ports().grpc;
     let endpoint = Endpoint::new(format!("http://127.0.0.1:{port}")).unwrap();
     // The node closes a connection on which nobody logs in; this one then connects again.
     let channel = runtime.block_on(async { endpoint.connect_lazy() });
-    server
-        .check(&Grpc { runtime, channel, port, staging: RefCell::new("_restore.1".into()) }, TABLE);
+    Grpc { runtime, channel, port, staging: RefCell::new("_restore.1".into()) }
 }

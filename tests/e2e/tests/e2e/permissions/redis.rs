@@ -6,8 +6,8 @@ use kvorum_e2e::until;
 use super::Expect::{Allowed, Lacks, NoLogin};
 use super::{
     ADMIN, ANY_USER, COUNT, Caller, DELETE, EVERYTHING, Expect, Got, METRICS, MODIFY, OPEN,
-    Protocol, READ, Rows, SCAN, Server, TRANSACTION, WRITE, assert_complete, cluster_status,
-    log_in, say,
+    Protocol, READ, Rows, SCAN, Server, TRANSACTION, WRITE, WRITER, assert_complete,
+    cluster_status, log_in, rows, say, split,
 };
 
 /// `;` separates commands, of which the last counts. `SHA` is a cached script, and `NODE` this node.
@@ -77,7 +77,7 @@ const TABLE: &[Rows] = &[
         "LPUSH @l 0", "RPUSH @l 3", "LPUSHX @l 0", "RPUSHX @l 3", "LSET @l 0 9", "LINSERT @l BEFORE 2 9",
         "LREM @l 0 1", "LTRIM @l 1 0", "SADD @set c", "SREM @set a",
         "SUNIONSTORE @new @set", "SINTERSTORE @new @set", "SDIFFSTORE @new @set",
-        "ZADD @z 3 c", "ZREM @z a", "ZREMRANGEBYRANK @z 0 0", "ZREMRANGEBYSCORE @z 0 1",
+        "ZADD @z GT 3 incr", "ZADD @z 3 c", "ZREM @z a", "ZREMRANGEBYRANK @z 0 0", "ZREMRANGEBYSCORE @z 0 1",
         "ZREMRANGEBYLEX @z - +", "ZRANGESTORE @new @z 0 -1", "ZUNIONSTORE @new 1 @z",
         "ZINTERSTORE @new 1 @z", "ZDIFFSTORE @new 1 @z", "BITOP NOT @new @s",
         "XADD @x * f v", "XDEL @x 1-1", "XTRIM @x MAXLEN 0", "XSETID @x 9-9", "XACK @x g 1-1",
@@ -103,6 +103,8 @@ const TABLE: &[Rows] = &[
     ]),
     ([NoLogin, Lacks("write"), Allowed, Lacks("read")], &["COPY @s @new", "SORT @l STORE @new"]),
     (WRITE, &["MSETNX @new 1"]),
+    // They need `read` too, which is checked only after `write`.
+    (WRITE, &["ZADD @z INCR 0 a", "ZADD @z xx incr 0 a", "ZADD @z GT CH 0 a"]),
     (DELETE, &["DEL @s @l", "UNLINK @s"]),
     ([NoLogin, Lacks("delete"), Allowed, Lacks("read and delete")], &[
         "GETDEL @s", "DELIFEQ @s 5", "DELEX @s", "MOVE @s 0 => the same",
@@ -117,14 +119,15 @@ const TABLE: &[Rows] = &[
         "LATENCY GRAPH command => No samples", "LATENCY DOCTOR", "LATENCY HISTOGRAM",
     ]),
     (EVERYTHING, &["SWAPDB 0 0", "FUNCTION LOAD x => metadata", "FUNCTION RESTORE x => payload"]),
+    (EVERYTHING, &["FUNCTION DELETE lib => not found", "FUNCTION FLUSH"]),
     (ADMIN, &[
-        "CLIENT PAUSE 0", "CLIENT UNPAUSE", "FUNCTION DELETE lib => not found",
+        "CLIENT PAUSE 0", "CLIENT UNPAUSE",
         "FUNCTION KILL => NOTBUSY", "MONITOR", "LATENCY RESET", "SCRIPT SHOW SHA", "PFSELFTEST",
         "ACL USERS", "ACL LIST", "ACL GETUSER shop",
         "CLIENT LIST", "CLIENT KILL USER spare", "CLIENT UNBLOCK 1",
         "CONFIG GET *", "CONFIG SET notify-keyspace-events KEA", "CONFIG SET hash-max-listpack-entries 7",
         "CONFIG RESETSTAT", "CONFIG REWRITE => without a config file",
-        "DEBUG SET-ACTIVE-EXPIRE 1", "DEBUG PROTOCOL string", "FUNCTION FLUSH",
+        "DEBUG SET-ACTIVE-EXPIRE 1", "DEBUG PROTOCOL string",
         "SLOWLOG GET", "SLOWLOG LEN", "SLOWLOG RESET", "SCRIPT FLUSH", "SCRIPT KILL => NOTBUSY",
     ]),
     (EVERYTHING, &["ACL SETUSER eve on >password +@all ~*", "ACL DELUSER spare", "ACL GENPASS", "ACL LOG"]),
@@ -228,6 +231,61 @@ fn every_command_denied_without_permission_or_effect() {
     });
     let node_id = text(&say(&mut root, "CLUSTER MYID"));
     server.check(&Redis { server: &server, node_id }, TABLE);
+}
+
+#[test]
+fn operator_destroys_nothing() {
+    let server = Server::start();
+    let destructive = [
+        "FLUSHDB",
+        "FUNCTION FLUSH",
+        "FUNCTION DELETE lib => not found",
+        "CONFIG SET maxmemory 1 maxmemory-policy allkeys-lru",
+        "SELECT 3;CONFIG SET maxmemory-policy volatile-ttl",
+    ];
+    let destructive = destructive.map(|row| split(row).0);
+    let redis = Redis { server: &server, node_id: String::new() };
+    server.check_operator(&redis, TABLE, &destructive);
+    // A limit alone only refuses writes. Under a policy that evicts, it deletes keys.
+    let limit = "CONFIG SET maxmemory 1gb";
+    assert!(matches!(redis.send(super::OPERATOR, limit), Got::Done));
+    let evict = "CONFIG SET maxmemory-policy allkeys-lru";
+    assert!(matches!(redis.send(super::ROOT, evict), Got::Done));
+    assert!(matches!(redis.send(super::OPERATOR, limit), Got::Denied(_)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_command_reveals_a_value_without_read() {
+    const SECRETS: [&str; 6] = [
+        "SET cart:s 4711",
+        "HSET cart:h f 4711",
+        "RPUSH cart:l 4711",
+        "SADD cart:set 4711",
+        "ZADD cart:z 4711 a",
+        "XADD cart:x 4711-1 f 4711",
+    ];
+    let server = Server::start();
+    let redis = Redis { server: &server, node_id: String::new() };
+    let mut root = log_in(server.node(), "root");
+    let reveals = |caller, request: &str| {
+        let answers = redis.talk(caller, 0, request);
+        // A time or an id may happen to contain the digits.
+        let text = format!("{answers:?}");
+        text.split(|c: char| !c.is_ascii_digit()).any(|number| number == "4711" || number == "4712")
+    };
+    let touches_keys = |request: &&str| request.contains('@') && !request.contains(';');
+    for request in rows(TABLE).map(|(_, row)| split(row).0).filter(touches_keys) {
+        let script = format!("EVAL return(redis.call(unpack(ARGV))) 0 {request}");
+        for request in [request, &format!("MULTI;{request};EXEC"), &script] {
+            server.reset_keys(WRITER);
+            assert!(SECRETS.iter().all(|line| say(&mut root, line).error().is_none()));
+            assert!(!reveals(WRITER, request), "{request}");
+        }
+    }
+    assert!(matches!(redis.send(WRITER, "ZADD @z GT CH 0 a"), Got::Denied(_)));
+    assert!(matches!(redis.send(WRITER, "ZADD @z GT inf ch"), Got::Done));
+    assert!(reveals(super::ROOT, "SET @s 4711;GET @s"));
 }
 
 #[test]

@@ -78,6 +78,8 @@ const TABLE: &[Rows] = &[
     (EVERYTHING, &[
         "GET /v1/users", r#"PUT /v1/users/eve {"roles":["admin"]}"#,
         r#"PUT /v1/users/spare/password {"password":"another password"}"#,
+        r#"PUT /v1/users/spare/password {"password":"a third","keep_old":true}"#,
+        "DELETE /v1/users/spare/old-password",
         r#"PUT /v1/users/spare/roles {"roles":["admin"]}"#, r#"POST /v1/users/spare/tokens {"ttl_s":60}"#,
         r#"PUT /v1/roles/new {"grants":[]}"#,
         r#"POST /v1/roles/new/grants {"keyspaces":"*","prefix":"a","verbs":["read"]}"#,
@@ -143,4 +145,19 @@ fn every_route_denied_without_permission_or_effect() {
             && segments.all(|(template, given)| template == given || template.starts_with('{'))
     });
     server.check(&Rest(server.node().ports().http), TABLE);
+}
+
+#[test]
+#[ignore = "slow"]
+fn operator_destroys_nothing() {
+    let server = Server::start();
+    let destructive = [
+        "DELETE /v1/keyspaces/new",
+        "DELETE /v1/keyspaces/new?accept_data_loss=true",
+        r#"PATCH /v1/keyspaces/default {"max_size":1,"eviction":"allkeys-lru"}"#,
+        r#"POST /v1/keyspaces {"name":"cache","eviction":"allkeys-lru"}"#,
+        r#"POST /v1/cluster/recover {"accept_data_loss":true}"#,
+        "DELETE /v1/repair/quarantine?all=true",
+    ];
+    server.check_operator(&Rest(server.node().ports().http), TABLE, &destructive);
 }
