@@ -118,11 +118,20 @@ impl Access {
         self.files.values().any(|(id, _)| *id != WITHDRAWN)
     }
 
+    /// Whether another member is known to require them. Release 0.2.0 left its row behind when logins
+    /// were turned off, so such a row proves nothing.
+    pub fn is_required_by_others(&self, own: Option<NodeId>) -> bool {
+        self.files.iter().any(|(node, (id, baseline))| {
+            Some(*node) != own && *id != WITHDRAWN && (*id == NO_FILE || import::has_path(baseline))
+        })
+    }
+
     /// Records that a member requires logins.
     pub fn require_logins(&mut self, node: NodeId) {
         let (id, _) = self.files.entry(node).or_insert_with(|| (NO_FILE, Arc::default()));
-        // Any other id does, until the file can be read.
-        *id = (*id).min(WITHDRAWN - 1);
+        if *id == WITHDRAWN {
+            *id = NO_FILE;
+        }
     }
 
     /// Takes that back, and returns whether the member had required them.

@@ -55,14 +55,10 @@ pub struct AccessSnapshot {
 }
 
 impl AccessSnapshot {
-    /// Whether the cluster requires logins, if need be apart from this node. Users that cannot be read
-    /// are taken to require them.
-    pub(crate) fn requires_logins(&self, ignores_own: bool) -> bool {
-        let Ok(mut access) = self.access() else { return true };
-        if let Some(node) = self.node.filter(|_| ignores_own) {
-            access.withdraw_requirement(node);
-        }
-        access.requires_logins()
+    /// Whether this node has to require logins. Users that cannot be read are taken to require them.
+    pub(crate) fn requires_logins(&self, is_disabled: bool) -> bool {
+        let Ok(access) = self.access() else { return true };
+        if is_disabled { access.is_required_by_others(self.node) } else { access.requires_logins() }
     }
 
     /// The value without this node's requirement of logins; `None` if it has none.

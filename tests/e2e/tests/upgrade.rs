@@ -49,6 +49,8 @@ fn a_cluster_below_the_old_level_is_upgraded_under_load() {
     let mut run = Run::start(cluster, &old_binary());
     assert!(run.feature_level() < OLD_LEVEL);
     for id in 1..=3 {
+        // This cluster once required logins.
+        run.cluster.node_mut(id).set("auth", "disabled");
         run.replace(id, kvorum(), Node::stop);
         run.change_keyspaces(&format!("after{id}"));
     }

@@ -45,8 +45,8 @@ impl UsersFile {
 
     /// The empty baseline is that of a member without a file.
     fn continues(&self, baseline: &Baseline) -> bool {
-        let has = |parts: &[&str]| baseline.contains(&fingerprint(parts));
-        !baseline.is_empty() && (has(&[PATH, &self.path]) || !has(&[PATH]))
+        let has_own_path = baseline.contains(&fingerprint(&[PATH, &self.path]));
+        !baseline.is_empty() && (has_own_path || !has_path(baseline))
     }
 }
 
@@ -193,6 +193,10 @@ impl Access {
             && row.contains_key(PASSWORD)
             && self.entries.users.contains_key(name)
     }
+}
+
+pub(super) fn has_path(baseline: &Baseline) -> bool {
+    baseline.contains(&fingerprint(&[PATH]))
 }
 
 fn has_new_credential(name: &str, row: &Table, baseline: &Baseline) -> bool {

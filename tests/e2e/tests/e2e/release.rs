@@ -29,6 +29,10 @@ fn unpack(name: &str) -> (Cluster, Value) {
     assert!(tar.unwrap().success());
     let manifest = fs::read(cluster.scratch().join("manifest.json")).unwrap();
     let manifest: Value = serde_json::from_slice(&manifest).unwrap();
+    if manifest["password"].is_string() {
+        // Its nodes required logins.
+        cluster.set("auth", "disabled");
+    }
     for (number, node) in (1..).zip(cluster.nodes_mut()) {
         if let Some(region) = manifest["regions"][format!("{number}")].as_str() {
             node.set("region", region);
@@ -244,6 +248,14 @@ fn start_with_users(name: &str) -> (Cluster, String) {
     }
     cluster.node_mut(3).await_whole();
     (cluster, manifest["password"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn secured_data_of_b999370c_does_not_open_without_auth() {
+    let (mut cluster, _) = unpack("b999370c/data/log");
+    cluster.node_mut(1).unset("auth");
+    let refusal = cluster.node(1).refuse().sentence;
+    assert!(refusal.contains("the cluster requires logins"), "{refusal}");
 }
 
 #[test]
