@@ -154,7 +154,8 @@ mod tests {
         DURABLE_LSN,
     ];
 
-    /// Segment, peer protocol, replicated and local versions, from b5e232b on. Append only.
+    /// Segment, peer protocol, replicated and local versions, from b5e232b on. Append only, except that
+    /// all formats of the feature level that is not released yet share the last row.
     const GENERATIONS: &[(u8, u16, &[u8], &[u8])] = &[
         (2, 2, &[2, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
         (3, 3, &[3, 1, 1], &[2, 1, 1, 3, 1, 1, 1, 1, 1]),
@@ -164,7 +165,7 @@ mod tests {
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (9, 5, &[6, 4, 2, 3, 1, 4, 2, 2, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
-        (9, 5, &[6, 4, 2, 4, 1, 4, 2, 2, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 4, 2, 4, 2, 4, 2, 2, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]
