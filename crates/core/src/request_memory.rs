@@ -83,6 +83,7 @@ struct Pool {
     bytes: usize,
     limits: RequestLimits,
     used: AtomicUsize,
+    unfinished: RequestMemory,
 }
 
 /// A share of the budget, which is returned when this is dropped.
@@ -91,6 +92,11 @@ pub struct Reservation {
     memory: RequestMemory,
     bytes: usize,
 }
+
+/// The least budget for unfinished requests, so that a few of the longest fit.
+const MIN_UNFINISHED_BYTES: usize = 32 << 20;
+/// Unfinished requests are counted in whole units of this size, so most count nothing.
+const UNFINISHED_UNIT: usize = 32 << 10;
 
 impl RequestMemory {
     /// The default of the setting `request_memory`.
@@ -113,7 +119,34 @@ impl RequestMemory {
     #[must_use]
     pub fn with_max_value(bytes: usize, value: usize) -> RequestMemory {
         let limits = RequestLimits::of(bytes, value);
-        RequestMemory(Some(Arc::new(Pool { bytes, limits, used: AtomicUsize::new(0) })))
+        let pool = |bytes, unfinished| {
+            RequestMemory(Some(Arc::new(Pool {
+                bytes,
+                limits,
+                used: AtomicUsize::new(0),
+                unfinished,
+            })))
+        };
+        pool(bytes, pool((bytes / 4).max(MIN_UNFINISHED_BYTES), RequestMemory::NONE))
+    }
+
+    /// A budget of its own for what connections hold of smaller requests that cannot be executed yet:
+    /// uploads, open transactions and blocked commands. So large requests cannot shut those out.
+    #[must_use]
+    pub fn unfinished(&self) -> RequestMemory {
+        self.0.as_ref().map_or(RequestMemory::NONE, |pool| pool.unfinished.clone())
+    }
+
+    /// The size of the budget, if there is one.
+    #[must_use]
+    pub fn bytes(&self) -> Option<usize> {
+        self.0.as_ref().map(|pool| pool.bytes)
+    }
+
+    /// Whether more than half is reserved.
+    #[must_use]
+    pub fn is_scarce(&self) -> bool {
+        self.bytes().is_some_and(|bytes| self.used() > bytes / 2)
     }
 
     /// Whether this is [`RequestMemory::NONE`].
@@ -189,6 +222,20 @@ impl Reservation {
         }
         self.force(bytes);
         Ok(())
+    }
+
+    /// [`Reservation::resize`] for a share of [`RequestMemory::unfinished`].
+    ///
+    /// # Errors
+    /// [`RequestMemory::EXHAUSTED`]; the share is then unchanged.
+    pub fn resize_unfinished(&mut self, bytes: usize) -> Result<(), Error> {
+        self.resize(bytes - bytes % UNFINISHED_UNIT).map_err(|_| RequestMemory::EXHAUSTED)
+    }
+
+    /// Whether it holds memory that others may be short of.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        self.bytes > 0 && self.memory.is_scarce()
     }
 
     /// Changes the share even beyond the budget, for memory that can no longer be refused.

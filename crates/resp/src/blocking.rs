@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kvorum_commands::{BlockingTimeout, Plan};
 use kvorum_core::{
     Action, Command, Error, Executed, Frame, Identity, KeyspaceId, Mono, Op, Outcome, Output,
-    Reply, Slot, Step as TxnStep, Txn, Wait, WaiterId,
+    Reply, RequestMemory, Reservation, Slot, Step as TxnStep, Txn, Wait, WaiterId,
 };
 
 use crate::call::{Call, Handled, Step};
@@ -29,6 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const MAX_OUTAGE: Duration = Wait::GRACE;
 /// The round of XREADGROUP with CLAIM, since no write signals that an entry has become idle.
 const CLAIM_ROUND: Duration = Duration::from_millis(200);
+
+/// The session, the request and the leader each hold the arguments and their keys.
+const COPIES: usize = 3;
 
 /// Why a wait ends early. The greater reason wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,6 +103,7 @@ pub(crate) fn start(
         call.reply.error("UNBLOCKED", "the connection is closing; nothing was executed");
         return Ok(Step::Quit);
     }
+    let memory = reserve(&command, call)?;
     let now = call.calls.now();
     let key = command.keys.first().map_or(Command::NO_KEY, |(key, _)| key.clone());
     let resolves_ids =
@@ -122,6 +126,7 @@ pub(crate) fn start(
         failing_since: None,
         polls: false,
         reply: Ok(None),
+        _memory: memory,
     };
     call.calls.blocked.running = Some((job.waiter, key));
     // A round that is repeated after a failover would resolve `$` again and miss entries. And polling
@@ -132,6 +137,15 @@ pub(crate) fn start(
         job.start_round(Duration::ZERO, &mut call.calls);
     }
     Ok(Step::Barrier(Box::new(job)))
+}
+
+/// Reserves what a command holds while it waits. That has no time limit, so half of the budget is left
+/// for uploads and transactions.
+fn reserve(command: &Command, call: &Call<'_, '_>) -> Outcome<Reservation> {
+    let words = command.args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
+    let mut memory = call.calls.node().request_memory().unfinished().reservation();
+    memory.resize_unfinished(COPIES * words)?;
+    if memory.is_contended() { Err(RequestMemory::EXHAUSTED) } else { Ok(memory) }
 }
 
 struct Blocking {
@@ -151,6 +165,7 @@ struct Blocking {
     polls: bool,
     /// A client that is gone gets none.
     reply: Result<Option<Frame>, ErrorReply>,
+    _memory: Reservation,
 }
 
 impl Blocking {

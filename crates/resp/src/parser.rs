@@ -119,6 +119,8 @@ pub(crate) struct Parser {
     scanned: usize,
     /// The memory of a large command that is not complete.
     memory: Reservation,
+    /// That of a smaller one.
+    unfinished: Reservation,
     allows_long_values: bool,
     /// The unused rest of the buffer for keys and values. An idle connection has none.
     packed: BytesMut,
@@ -144,6 +146,7 @@ impl Parser {
             held: 0,
             scanned: 0,
             memory: Reservation::default(),
+            unfinished: Reservation::default(),
             allows_long_values: false,
             packed: BytesMut::new(),
         }
@@ -158,9 +161,15 @@ impl Parser {
         self.memory.bytes() > 0
     }
 
+    /// Whether it holds memory that a stalled client must not keep.
+    pub(crate) fn holds_scarce_memory(&self) -> bool {
+        self.is_large() || self.unfinished.is_contended()
+    }
+
     /// Takes large commands from now on, if there is a budget.
     pub(crate) fn set_memory(&mut self, memory: &RequestMemory) {
         self.memory = memory.reservation();
+        self.unfinished = memory.unfinished().reservation();
     }
 
     /// Bytes it holds of a command that is not complete.
@@ -342,13 +351,14 @@ impl Parser {
         self.reserve(max_value)
     }
 
-    /// Reserves memory for what has arrived of a large command. An announced length reserves nothing, or
+    /// Reserves memory for what has arrived of a command. An announced length reserves nothing, or
     /// a few headers could take the whole budget.
     fn reserve(&mut self, max_value: usize) -> Result<(), Rejection> {
         let small = max_value + COMMAND_SLACK;
         if self.held <= small {
-            return Ok(());
+            return self.unfinished.resize_unfinished(self.held).map_err(|_| Rejection::Exhausted);
         }
+        self.unfinished.force(0);
         match self.memory.resize(COPIES * self.held) {
             Ok(()) => Ok(()),
             Err(error) if error == RequestMemory::EXHAUSTED => Err(Rejection::Exhausted),
@@ -364,6 +374,7 @@ impl Parser {
             self.args.truncate(2);
             self.args.shrink_to_fit();
             self.memory.force(0);
+            self.unfinished.force(0);
         }
     }
 
@@ -442,6 +453,7 @@ impl Parser {
         self.state = State::Start;
         self.held = 0;
         self.memory.force(0);
+        self.unfinished.force(0);
         Progress::Complete(Command {
             args: std::mem::take(&mut self.args),
             rejected: self.rejected.take(),

@@ -721,7 +721,8 @@ impl kvorum_node::Session for Session {
 
     fn idle_timeout(&self) -> Option<Duration> {
         let transaction = self.client.transaction.as_ref();
-        let is_sending = self.parser.is_large() || transaction.is_some_and(|open| open.is_large());
+        let is_sending = self.parser.holds_scarce_memory()
+            || transaction.is_some_and(|open| open.holds_scarce_memory());
         let holds_memory = is_sending || self.memory.bytes() > 0;
         let awaits_client =
             is_sending && self.queue.is_empty() || holds_memory && self.out.len() > 0;

@@ -45,7 +45,7 @@ pub(crate) struct Tracking {
     /// Its last command on data was a flush, so it has nothing for the feed to invalidate.
     has_flushed: bool,
     /// The tracked keys, each with the number after that of its last read.
-    keys: BTreeMap<(KeyspaceId, Bytes), u64>,
+    keys: BTreeMap<tracker::TrackedKey, u64>,
     /// What the open transaction will do.
     queued: Footprint,
     /// The number after that of the last command that an invalidation must not overtake.
@@ -110,6 +110,7 @@ pub(crate) fn must_wait(
     };
     let selected = has_feed(client, node).then_some(client.keyspace);
     let mut table = server.tracker.lock();
+    table.request_memory = table.request_memory.or_else(|| node.request_memory().bytes());
     let mut waits = false;
     for keyspace in broadcast_keyspaces(&layout).filter(|_| broadcasts).chain(selected) {
         let feed = table.want(keyspace);
@@ -276,10 +277,11 @@ impl Tracking {
     /// Gives up keys while the port tracks more than a limit that has been lowered.
     fn shrink(&mut self, table: &mut Table, max_keys: u64) {
         for _ in 0..MAX_SHRINK {
-            if max_keys == 0 || table.keys <= max_keys {
+            if max_keys == 0 || table.keys() <= max_keys {
                 return;
             }
-            let Some(((keyspace, key), last_read)) = self.keys.pop_first() else { return };
+            let Some((tracked, last_read)) = self.keys.pop_first() else { return };
+            let (keyspace, key) = Arc::unwrap_or_clone(tracked);
             table.forget(keyspace, &key, self.client);
             self.invalidate_after(last_read, keyspace, vec![key], Notice::Keys);
         }
@@ -385,8 +387,12 @@ impl Tracking {
             }
             if table.is_full(max_keys) {
                 // It makes room among its own keys, so that it cannot empty the caches of others.
-                let next = self.keys.range((keyspace, key.clone())..).chain(&self.keys).next();
-                let Some(victim) = next.map(|(victim, _)| victim.clone()) else {
+                let next = self
+                    .keys
+                    .range::<(KeyspaceId, Bytes), _>((keyspace, key.clone())..)
+                    .chain(&self.keys)
+                    .next();
+                let Some(victim) = next.map(|(victim, _)| (**victim).clone()) else {
                     self.invalidate_after(end, keyspace, vec![key], Notice::Uncovered);
                     continue;
                 };
@@ -395,8 +401,7 @@ impl Tracking {
                 table.forget(victim.0, &victim.1, self.client);
                 self.invalidate_after(end, victim.0, vec![victim.1], notice);
             }
-            table.track(keyspace, &key, self.client);
-            self.keys.insert((keyspace, key), end);
+            self.keys.insert(table.track(keyspace, key, self.client), end);
         }
     }
 
@@ -465,8 +470,8 @@ impl Tracking {
     }
 
     fn forget_all(&mut self, replied: u64) {
-        for ((keyspace, key), _) in self.keys.extract_if(.., |_, last_read| *last_read <= replied) {
-            self.tracker.lock().forget(keyspace, &key, self.client);
+        for (key, _) in self.keys.extract_if(.., |_, last_read| *last_read <= replied) {
+            self.tracker.lock().forget(key.0, &key.1, self.client);
         }
     }
 }

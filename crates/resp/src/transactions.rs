@@ -51,6 +51,8 @@ pub(crate) struct Transaction {
     aborted: bool,
     /// Empty while it is within the small limits.
     memory: Reservation,
+    /// Its memory while it is not large.
+    unfinished: Reservation,
 }
 
 /// A command that waits for EXEC.
@@ -118,7 +120,8 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
         return Err(ErrorReply::err("MULTI calls can not be nested"));
     }
     let memory = call.calls.node().request_memory().reservation();
-    call.client.transaction = Some(Transaction { memory, ..Transaction::default() });
+    let unfinished = memory.memory().unfinished().reservation();
+    call.client.transaction = Some(Transaction { memory, unfinished, ..Transaction::default() });
     call.simple("OK")
 }
 
@@ -169,9 +172,9 @@ fn is_keyless(step: &TxnStep) -> bool {
 }
 
 impl Transaction {
-    /// Whether it draws on the budget for large requests.
-    pub(crate) const fn is_large(&self) -> bool {
-        self.memory.bytes() > 0
+    /// Whether it holds memory that a stalled client must not keep.
+    pub(crate) fn holds_scarce_memory(&self) -> bool {
+        self.memory.bytes() > 0 || self.unfinished.is_contended()
     }
 
     /// How many commands it holds.
@@ -218,8 +221,12 @@ impl Transaction {
             self.deferred = Deferred::default();
         } else {
             let small = RequestLimits::SMALL;
+            let held = bytes + self.queued.len() * QUEUED_OVERHEAD;
             if bytes > small.argument_bytes || self.queued.len() > small.arguments {
-                self.memory.resize(bytes + self.queued.len() * QUEUED_OVERHEAD)?;
+                self.memory.resize(held)?;
+                self.unfinished.force(0);
+            } else {
+                self.unfinished.resize_unfinished(held)?;
             }
             self.queued.push(queued);
         }
@@ -244,6 +251,7 @@ impl Transaction {
         self.rows = Vec::new();
         self.deferred = Deferred::default();
         self.memory.force(0);
+        self.unfinished.force(0);
     }
 }
 

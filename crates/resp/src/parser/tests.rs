@@ -220,3 +220,25 @@ fn exhausted_budget_skips_rest_of_argument() {
     assert_eq!(rest, "PING\r\n");
     assert_eq!(memory.used(), other.bytes());
 }
+
+#[test]
+fn unfinished_commands_share_a_budget_that_large_requests_do_not_touch() {
+    let memory = RequestMemory::new(128 << 20);
+    let mut large = memory.reservation();
+    large.force(128 << 20);
+    let upload = || {
+        let mut parser = Parser::new();
+        parser.set_memory(&memory);
+        let mut input = BytesMut::from("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n");
+        input.extend_from_slice(&vec![0; 1 << 20]);
+        assert_eq!(parser.next(&mut input, 1 << 20), Ok(None));
+        parser
+    };
+    let mut parsers = Vec::from_iter((0..40).map(|_| upload()));
+    assert_eq!(memory.unfinished().used(), 32 << 20);
+    assert!(parsers[0].holds_scarce_memory());
+    let finish = |parser: &mut Parser| parser.next(&mut "\r\n".into(), 1 << 20).unwrap().unwrap();
+    let rejected = Vec::from_iter(parsers.iter_mut().map(|parser| finish(parser).rejected));
+    assert_eq!(rejected, [vec![None; 32], vec![Some(Rejection::Exhausted); 8]].concat());
+    assert_eq!(memory.unfinished().used(), 0);
+}

@@ -10,8 +10,8 @@ use kvorum_core::{KeyspaceId, Mono, Version};
 
 use crate::clients::lock;
 
-/// The most bytes of tracked keys on one port.
-const MAX_TABLE_BYTES: usize = 256 << 20;
+/// The bytes of tracked keys on one port: an eighth of `request_memory`, within these bounds.
+const TABLE_BYTES: (usize, usize) = (16 << 20, 256 << 20);
 /// With more bytes of notices waiting for a connection, all its keys are invalidated instead.
 const MAX_MAILBOX_BYTES: usize = 4 << 20;
 /// With more bytes of repeats waiting on one port, further ones invalidate all keys of their connections.
@@ -20,6 +20,11 @@ const MAX_REPEAT_BYTES: usize = 16 << 20;
 const REPEAT_DELAY: Duration = Duration::from_millis(500);
 /// What a tracked or changed key takes besides its bytes.
 const KEY_OVERHEAD: usize = 160;
+/// What each of a tracked key's readers takes, here and in its session.
+const READER_BYTES: usize = 40;
+
+/// A tracked key, which all its readers share.
+pub(super) type TrackedKey = Arc<(KeyspaceId, Bytes)>;
 
 #[derive(Clone)]
 pub(super) struct Change {
@@ -58,10 +63,13 @@ pub(super) struct Table {
     /// The subscribers that hear of every key.
     pub(super) broadcasts: BTreeSet<u64>,
     pub(super) follower: Option<Waker>,
-    /// Each tracked key with each connection that has read it.
-    readers: BTreeSet<(KeyspaceId, Bytes, u64)>,
-    pub(super) keys: u64,
+    /// Each tracked key with the connections that have read it, sorted.
+    readers: BTreeMap<TrackedKey, Vec<u64>>,
+    /// The sum of their readers.
+    items: usize,
     bytes: usize,
+    /// The node's `request_memory`, once that is known.
+    pub(super) request_memory: Option<usize>,
     repeats: VecDeque<Repeat>,
     repeat_bytes: usize,
     /// The connections whose repeats did not fit, with when the first and the last of those are due.
@@ -130,8 +138,8 @@ impl Tracker {
         let table = self.lock();
         TrackerStats {
             clients: table.subscribers.len(),
-            keys: table.keys,
-            items: table.readers.len(),
+            keys: table.keys(),
+            items: table.items,
             prefixes: table.subscribers.values().map(|one| one.prefixes).sum(),
         }
     }
@@ -161,23 +169,42 @@ impl Table {
         feed
     }
 
-    pub(super) fn is_full(&self, max_keys: u64) -> bool {
-        self.bytes >= MAX_TABLE_BYTES || (max_keys > 0 && self.keys >= max_keys)
+    pub(super) fn keys(&self) -> u64 {
+        self.readers.len() as u64
     }
 
-    pub(super) fn track(&mut self, keyspace: KeyspaceId, key: &Bytes, client: u64) {
-        let is_first = self.readers_of(keyspace, key).next().is_none();
-        self.keys += u64::from(is_first);
-        if self.readers.insert((keyspace, key.clone(), client)) {
-            self.bytes += key.len() + KEY_OVERHEAD;
+    pub(super) fn is_full(&self, max_keys: u64) -> bool {
+        let share = self.request_memory.unwrap_or(usize::MAX) / 8;
+        self.bytes >= share.clamp(TABLE_BYTES.0, TABLE_BYTES.1)
+            || (max_keys > 0 && self.keys() >= max_keys)
+    }
+
+    pub(super) fn track(&mut self, keyspace: KeyspaceId, key: Bytes, client: u64) -> TrackedKey {
+        let len = key.len();
+        let entry = self.readers.entry(Arc::new((keyspace, key)));
+        // That of an occupied entry is the one that the other readers have.
+        let tracked = Arc::clone(entry.key());
+        let readers = entry.or_default();
+        if let Err(at) = readers.binary_search(&client) {
+            self.bytes += READER_BYTES + if readers.is_empty() { len + KEY_OVERHEAD } else { 0 };
+            self.items += 1;
+            readers.reserve_exact(1);
+            readers.insert(at, client);
         }
+        tracked
     }
 
     pub(super) fn forget(&mut self, keyspace: KeyspaceId, key: &Bytes, client: u64) {
-        if self.readers.remove(&(keyspace, key.clone(), client)) {
+        let tracked = (keyspace, key.clone());
+        let Some(readers) = self.readers.get_mut(&tracked) else { return };
+        let Ok(at) = readers.binary_search(&client) else { return };
+        readers.remove(at);
+        readers.shrink_to_fit();
+        self.bytes -= READER_BYTES;
+        self.items -= 1;
+        if readers.is_empty() {
+            self.readers.remove(&tracked);
             self.bytes -= key.len() + KEY_OVERHEAD;
-            let was_last = self.readers_of(keyspace, key).next().is_none();
-            self.keys -= u64::from(was_last);
         }
     }
 
@@ -242,9 +269,7 @@ impl Table {
     }
 
     fn readers_of(&self, keyspace: KeyspaceId, key: &Bytes) -> impl Iterator<Item = u64> {
-        self.readers
-            .range((keyspace, key.clone(), 0)..=(keyspace, key.clone(), u64::MAX))
-            .map(|(.., client)| *client)
+        self.readers.get(&(keyspace, key.clone())).into_iter().flatten().copied()
     }
 }
 
@@ -283,6 +308,22 @@ impl Subscriber {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn readers_share_a_key_and_the_limit_follows_the_node() {
+        let mut table = Table { request_memory: Some(0), ..Table::default() };
+        let key = |number: u64| Bytes::from(format!("product:{number:08}:details"));
+        let first = table.track(KeyspaceId::DEFAULT, key(0), 0);
+        assert!(Arc::ptr_eq(&first, &table.track(KeyspaceId::DEFAULT, key(0), 1)));
+        let mut items = 0;
+        while !table.is_full(0) {
+            table.track(KeyspaceId::DEFAULT, key(items / 80), items % 80);
+            items += 1;
+        }
+        assert!((390_000..400_000).contains(&table.items), "{}", table.items);
+        (0..items).for_each(|item| table.forget(KeyspaceId::DEFAULT, &key(item / 80), item % 80));
+        assert_eq!((table.bytes, table.items, table.keys()), (0, 0, 0));
+    }
 
     #[test]
     fn repeats_over_the_limit_invalidate_everything_after_the_last() {
