@@ -10,6 +10,8 @@ mod leaf;
 mod map;
 mod memory;
 mod slot;
+mod slot_copy;
+mod slots;
 mod sums;
 mod table;
 mod tally;
@@ -290,6 +292,14 @@ impl Index {
 
     /// All of it, if it is in memory.
     pub(crate) const fn memory(&self) -> Option<&MemoryIndex> {
+        match self {
+            Index::Memory(index) => Some(index),
+            Index::Table(_) => None,
+        }
+    }
+
+    /// The same, to be copied.
+    pub(crate) const fn memory_mut(&mut self) -> Option<&mut MemoryIndex> {
         match self {
             Index::Memory(index) => Some(index),
             Index::Table(_) => None,

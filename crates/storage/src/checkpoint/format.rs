@@ -33,6 +33,8 @@ const FRONT: usize = 32;
 pub(crate) const ENTRY: usize = 40;
 /// A block ends with the slot that makes it longer than this.
 pub(crate) const BLOCK_TARGET: usize = 256 << 10;
+/// The most bytes of a block in one buffer, until it is finished.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// The header of a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,41 +140,61 @@ fn header_sum(header: &[u8]) -> u32 {
 }
 
 /// A block that is being written.
+#[derive(Debug)]
 pub(crate) struct BlockWriter {
+    /// The payload before `bytes`. Growing one buffer would copy it.
+    pieces: Vec<Vec<u8>>,
+    piece_bytes: usize,
     bytes: Vec<u8>,
     slots: u32,
 }
 
 impl BlockWriter {
     pub(crate) fn new() -> BlockWriter {
-        BlockWriter { bytes: vec![0; FRONT], slots: 0 }
+        BlockWriter { pieces: Vec::new(), piece_bytes: 0, bytes: vec![0; FRONT], slots: 0 }
     }
 
     /// Bytes so far.
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
+        self.piece_bytes + self.bytes.len()
+    }
+
+    /// The length of what [`BlockWriter::finish`] returns.
+    pub(crate) fn finished_len(&self, incarnation: &Incarnation) -> usize {
+        incarnation.padded(self.len() + size_of::<u32>())
     }
 
     /// Adds all keys of a slot.
-    pub(crate) fn add(&mut self, (keyspace, slot): SlotId, keys: &SlotIndex) {
-        let out = &mut self.bytes;
-        if keys.len() > MAX_BUILT {
-            // A large collection may be most of the index, and growing would copy the block.
-            let entries = keys.unordered().map(|(key, _)| ENTRY + key.as_slice().len());
-            out.reserve(entries.sum::<usize>() + 2 * log::BLOCK);
-        }
+    pub(crate) fn add(&mut self, id: SlotId, keys: &SlotIndex) {
+        self.begin_slot(id, keys.len());
+        keys.range(b"", None).for_each(|(key, entry)| self.add_key(key.as_slice(), entry));
+    }
+
+    /// Announces a slot, whose keys must follow in order.
+    pub(crate) fn begin_slot(&mut self, (keyspace, slot): SlotId, keys: usize) {
         self.slots += 1;
-        out.put_u32_le(keyspace.0);
-        out.put_u16_le(slot.get());
-        out.put_u16_le(0);
-        out.put_u32_le(u32::try_from(keys.len()).unwrap_or(u32::MAX));
-        for (key, entry) in keys.range(b"", None) {
-            put_entry(out, key.as_slice(), entry);
+        self.bytes.put_u32_le(keyspace.0);
+        self.bytes.put_u16_le(slot.get());
+        self.bytes.put_u16_le(0);
+        self.bytes.put_u32_le(u32::try_from(keys).unwrap_or(u32::MAX));
+    }
+
+    pub(crate) fn add_key(&mut self, key: &[u8], entry: &Entry) {
+        if self.bytes.len() + ENTRY + key.len() > PIECE_BYTES {
+            self.piece_bytes += self.bytes.len();
+            self.pieces.push(std::mem::replace(&mut self.bytes, Vec::with_capacity(PIECE_BYTES)));
         }
+        put_entry(&mut self.bytes, key, entry);
     }
 
     /// The finished block: the state of the slots from `first` on at `lsn`.
     pub(crate) fn finish(mut self, first: SlotId, lsn: Lsn, incarnation: &Incarnation) -> Vec<u8> {
+        if !self.pieces.is_empty() {
+            let mut whole = Vec::with_capacity(self.finished_len(incarnation));
+            // Each piece is freed as soon as it is copied.
+            self.pieces.into_iter().chain([self.bytes]).for_each(|piece| whole.extend(piece));
+            self.bytes = whole;
+        }
         let mut front = Vec::with_capacity(FRONT);
         front.put_u32_le(BLOCK);
         front.put_u32_le(0);

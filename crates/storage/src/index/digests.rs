@@ -3,7 +3,6 @@
 use kvorum_core::digest::Seed;
 use kvorum_core::{KeyspaceId, Slot};
 
-use super::memory::CHUNK_SLOTS;
 use super::sums::Hashing;
 use super::{MemoryIndex, SlotIndex};
 
@@ -15,7 +14,7 @@ impl MemoryIndex {
         let hashed = self.keyspaces.iter_mut().filter(|(keyspace, _)| !keyspace.is_local());
         let chunks = hashed.flat_map(|(keyspace, slots)| {
             let hashing = Hashing { seed, keyspace: *keyspace, keeps_replaced };
-            slots.chunks_mut(CHUNK_SLOTS).map(move |slots| (hashing, slots))
+            slots.chunks_mut().map(move |slots| (hashing, slots))
         });
         let heap_bytes = |slots: &[SlotIndex]| slots.iter().map(|it| it.sums().heap_bytes()).sum();
         let sizes: Vec<(u64, u64)> = self.parallel.map(chunks, |(hashing, slots)| {
@@ -42,7 +41,7 @@ impl MemoryIndex {
 
     /// The sum of the item hashes of the slots.
     pub(crate) fn sum(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let totals = self.range(keyspace, first, last).iter().map(|slot| slot.sums().total());
+        let totals = self.range(keyspace, first, last).map(|(_, slot)| slot.sums().total());
         totals.fold(0, u64::wrapping_add)
     }
 
@@ -67,13 +66,11 @@ impl MemoryIndex {
         from: Slot,
         last: Slot,
     ) -> Option<Slot> {
-        let mut slots = (from.get()..).zip(self.range(keyspace, from, last));
-        let (number, _) = slots.find(|(_, slot)| slot.is_purgeable())?;
-        Slot::new(number)
+        self.range(keyspace, from, last).find(|(_, keys)| keys.is_purgeable()).map(|(slot, _)| slot)
     }
 
     /// How many keys of the slots are tombstones.
     pub(crate) fn tombstones(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        self.range(keyspace, first, last).iter().map(SlotIndex::tombstones).sum()
+        self.range(keyspace, first, last).map(|(_, slot)| slot.tombstones()).sum()
     }
 }

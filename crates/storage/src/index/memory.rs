@@ -5,8 +5,10 @@ use std::ops::ControlFlow;
 
 use foldhash::fast::FixedState;
 use kvorum_core::digest::Seed;
-use kvorum_core::{Cursor, KeyspaceId, Lookups, PREFETCHED, Slot};
+use kvorum_core::{Cursor, KeyspaceId, Lookups, PREFETCHED, SLOTS, Slot};
 
+use super::slot_copy::SlotCopy;
+use super::slots::Slots;
 use super::{Address, Entry, IndexKey, Row, SlotId, SlotIndex, Tally};
 use crate::log::record::{Kind, RecordRef};
 use crate::log::segment::Segment;
@@ -16,13 +18,12 @@ use crate::parallel::Parallel;
 /// two, in leaves that are four fifths full.
 const KEY_BYTES: u64 = 85;
 
-/// How many slots a thread takes at once.
-pub(super) const CHUNK_SLOTS: usize = 256;
-
 /// All keys of a store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryIndex {
-    pub(super) keyspaces: BTreeMap<KeyspaceId, Vec<SlotIndex>>,
+    pub(super) keyspaces: BTreeMap<KeyspaceId, Slots>,
+    /// The slot that a checkpoint is copying.
+    copy: Option<Box<SlotCopy>>,
     /// Slots that were cleared and are not yet freed.
     cleared: Vec<SlotIndex>,
     keys: u64,
@@ -79,10 +80,10 @@ impl MemoryIndex {
         keyspace: KeyspaceId,
         keys: &Lookups<'_>,
     ) -> [Option<&Entry>; PREFETCHED] {
-        let slots = self.keyspaces.get(&keyspace).map(Vec::as_slice).unwrap_or_default();
+        let slots = self.keyspaces.get(&keyspace);
         let leaves = keys.map(|key| {
             let (slot, key) = key?;
-            Some((slots.get(usize::from(slot.get()))?.leaf(key)?, key))
+            Some((slots?.get(slot)?.leaf(key)?, key))
         });
         let buckets = leaves.map(|leaf| leaf.and_then(|(leaf, key)| Some((leaf, leaf.home(key)?))));
         let rows = buckets.map(|bucket| bucket.and_then(|(leaf, bucket)| leaf.row(*bucket)));
@@ -110,11 +111,15 @@ impl MemoryIndex {
         slot: Slot,
         key: &[u8],
     ) -> Option<&mut Entry> {
-        self.present_mut(keyspace, slot)?.get_mut(key)
+        let entry = self.keyspaces.get_mut(&keyspace)?.get_mut(slot)?.get_mut(key)?;
+        if let Some(copy) = self.copy.as_mut().filter(|copy| copy.reads((keyspace, slot))) {
+            copy.note(key, Some(entry));
+        }
+        Some(entry)
     }
 
     pub(crate) fn slot(&self, keyspace: KeyspaceId, slot: Slot) -> Option<&SlotIndex> {
-        self.keyspaces.get(&keyspace)?.get(usize::from(slot.get()))
+        self.keyspaces.get(&keyspace)?.get(slot)
     }
 
     /// Sets the entry of a key and returns the one it had.
@@ -127,11 +132,15 @@ impl MemoryIndex {
     ) -> Option<Entry> {
         self.note_value(keyspace, entry.header().read_len_hint());
         let hashing = self.hashing(keyspace);
+        let id = (keyspace, slot);
         let slot = self.slot_mut(keyspace, slot)?;
         let sums_before = slot.sums().heap_bytes();
         let old = slot.insert(key, entry, hashing);
         let sums_after = slot.sums().heap_bytes();
         self.heap_bytes = self.heap_bytes + sums_after - sums_before;
+        if let Some(copy) = self.copy.as_mut().filter(|copy| copy.reads(id)) {
+            copy.note(key, old.as_ref());
+        }
         if old.is_none() {
             self.keys += 1;
             self.key_bytes += key.len() as u64;
@@ -148,33 +157,68 @@ impl MemoryIndex {
     ) {
         let RecordRef { keyspace, slot, key: from, value: to, .. } = *removal;
         let hashing = self.hashing(keyspace);
-        let slots = self.keyspaces.get_mut(&keyspace);
-        let Some(slot) = slots.and_then(|slots| slots.get_mut(usize::from(slot.get()))) else {
+        let id = (keyspace, slot);
+        let Some(slot) = self.keyspaces.get_mut(&keyspace).and_then(|slots| slots.get_mut(slot))
+        else {
             return;
         };
         let sums_before = slot.sums().heap_bytes();
-        let mut count = |len: usize, entry: &Entry| {
+        let mut copy = self.copy.as_mut().filter(|copy| copy.reads(id));
+        let mut count = |key: &[u8], entry: &Entry| {
             self.keys -= 1;
-            self.key_bytes -= len as u64;
-            self.heap_bytes -= IndexKey::heap_bytes(len) as u64;
-            removed(len, entry);
+            self.key_bytes -= key.len() as u64;
+            self.heap_bytes -= IndexKey::heap_bytes(key.len()) as u64;
+            if let Some(copy) = &mut copy {
+                copy.note(key, Some(entry));
+            }
+            removed(key.len(), entry);
         };
         if removal.kind == Kind::Removed {
-            slot.remove(from, to, hashing, |key, entry| count(key.as_slice().len(), entry));
+            slot.remove(from, to, hashing, |key, entry| count(key.as_slice(), entry));
         } else if let Some(entry) = slot.delete(from, hashing) {
-            count(from.len(), &entry);
+            count(from, &entry);
         }
         self.heap_bytes -= sums_before - slot.sums().heap_bytes();
+        if slot.is_empty() {
+            self.release(id);
+        }
+    }
+
+    /// Frees what an emptied slot was the last to use.
+    fn release(&mut self, (keyspace, slot): SlotId) {
+        if self.keyspaces.get_mut(&keyspace).is_some_and(|slots| slots.release(slot)) {
+            self.keyspaces.remove(&keyspace);
+        }
+    }
+
+    /// Begins to copy a slot as it is now, for [`MemoryIndex::copy_piece`].
+    pub(crate) fn begin_copy(&mut self, id: SlotId) {
+        self.copy = Some(Box::new(SlotCopy::new(id)));
+    }
+
+    /// Shows about `most` more keys of that copy in order. Returns whether it is complete.
+    pub(crate) fn copy_piece(&mut self, most: usize, visit: impl FnMut(&[u8], &Entry)) -> bool {
+        let Some(mut copy) = self.copy.take() else { return true };
+        let is_done = copy.advance(self.slot(copy.id.0, copy.id.1), most, visit);
+        if is_done {
+            self.cleared.extend(copy.cleared);
+        } else {
+            self.copy = Some(copy);
+        }
+        is_done
     }
 
     /// See [`Index::clear`](super::Index::clear).
-    pub(super) fn clear(&mut self, (keyspace, slot): SlotId) {
-        let Some(slot) = self.present_mut(keyspace, slot).map(std::mem::take) else { return };
+    pub(super) fn clear(&mut self, id: SlotId) {
+        let Some(slot) = self.present_mut(id.0, id.1).map(std::mem::take) else { return };
         self.keys -= slot.len() as u64;
         self.heap_bytes -= slot.sums().heap_bytes();
-        if !slot.is_empty() {
-            self.cleared.push(slot);
+        match self.copy.as_mut().filter(|copy| copy.reads(id)) {
+            Some(copy) => copy.cleared = Some(slot),
+            None if slot.is_empty() => {}
+            None => self.cleared.push(slot),
         }
+        self.release(id);
     }
 
     pub(super) fn take_cleared(&mut self) -> Vec<SlotIndex> {
@@ -207,57 +251,54 @@ impl MemoryIndex {
         }
     }
 
-    /// A slot, if there ever was anything in it or behind it.
+    /// A slot, unless it has no memory because it is empty.
     pub(super) fn present_mut(
         &mut self,
         keyspace: KeyspaceId,
         slot: Slot,
     ) -> Option<&mut SlotIndex> {
-        self.keyspaces.get_mut(&keyspace)?.get_mut(usize::from(slot.get()))
+        self.keyspaces.get_mut(&keyspace)?.get_mut(slot)
     }
 
     fn slot_mut(&mut self, keyspace: KeyspaceId, slot: Slot) -> Option<&mut SlotIndex> {
-        let place = usize::from(slot.get());
-        let slots = self.keyspaces.entry(keyspace).or_default();
-        if slots.len() <= place {
-            slots.resize_with(place + 1, SlotIndex::default);
-        }
-        slots.get_mut(place)
+        self.keyspaces.entry(keyspace).or_default().allocate(slot)
     }
 
     /// How many keys of the slots are not tombstones.
     pub(crate) fn live(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        self.range(keyspace, first, last).iter().map(SlotIndex::live).sum()
+        self.range(keyspace, first, last).map(|(_, slot)| slot.live()).sum()
     }
 
     /// How many values of the slots have an expiry.
     pub(crate) fn expiring(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        self.range(keyspace, first, last).iter().map(SlotIndex::expiring).sum()
+        self.range(keyspace, first, last).map(|(_, slot)| slot.expiring()).sum()
     }
 
-    /// The slots `first..=last`, without those at the end that never held anything.
-    pub(super) fn range(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> &[SlotIndex] {
-        let slots = self.keyspaces.get(&keyspace).map(Vec::as_slice).unwrap_or_default();
-        let behind = slots.len().min(usize::from(last.get()) + 1);
-        slots.get(usize::from(first.get())..behind).unwrap_or_default()
+    /// The slots `first..=last`, without some empty ones.
+    pub(super) fn range(
+        &self,
+        keyspace: KeyspaceId,
+        first: Slot,
+        last: Slot,
+    ) -> impl Iterator<Item = (Slot, &SlotIndex)> {
+        self.keyspaces.get(&keyspace).into_iter().flat_map(move |slots| slots.range(first, last))
     }
 
-    /// All slots in (keyspace, slot) order, from `first` on.
+    /// The slots in (keyspace, slot) order from `first` on, without some empty ones.
     pub(crate) fn slots(
         &self,
         first: (KeyspaceId, Slot),
     ) -> impl Iterator<Item = (KeyspaceId, Slot, &SlotIndex)> {
+        let last = Slot::new(SLOTS - 1).unwrap_or_default();
         self.keyspaces.range(first.0..).flat_map(move |(keyspace, slots)| {
-            let from = if *keyspace == first.0 { first.1.get() } else { 0 };
-            let rest = slots.get(usize::from(from)..).unwrap_or_default();
-            let numbered = (from..).zip(rest);
-            numbered.filter_map(|(n, slot)| Some((*keyspace, Slot::new(n)?, slot)))
+            let from = if *keyspace == first.0 { first.1 } else { Slot::default() };
+            slots.range(from, last).map(|(slot, keys)| (*keyspace, slot, keys))
         })
     }
 
     /// See [`Index::settle`](super::Index::settle).
     pub(super) fn settle(&mut self, segments: &mut BTreeMap<u32, Segment>) -> Option<u32> {
-        let chunks = self.keyspaces.values_mut().flat_map(|slots| slots.chunks_mut(CHUNK_SLOTS));
+        let chunks = self.keyspaces.values_mut().flat_map(Slots::chunks_mut);
         let mut missing = None;
         for (usage, lacked) in self.parallel.map(chunks, |slots| count_live(slots, segments)) {
             for (number, records, bytes) in usage {
@@ -281,10 +322,7 @@ impl MemoryIndex {
         mut visit: impl FnMut(Slot, &[u8], &Entry) -> ControlFlow<()>,
     ) {
         let end = prefix_end(prefix);
-        for (at, slot, keys) in self.slots((keyspace, from.slot)) {
-            if at != keyspace || slot > last {
-                return;
-            }
+        for (slot, keys) in self.range(keyspace, from.slot, last) {
             if keys.is_empty() {
                 continue;
             }

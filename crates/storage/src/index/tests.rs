@@ -231,3 +231,51 @@ fn large_slot_check_is_incremental_and_skips_on_change() {
     assert_eq!(check::step(&mut world.index, &mut check), (0, None));
     assert!(check.is_complete());
 }
+
+#[test]
+fn copy_is_exact_and_in_bounded_pieces_while_the_slot_changes() {
+    for seed in 0..20 {
+        let mut world = World { random: seed, ..World::seeded() };
+        (0..3000).for_each(|key| world.put(2 * key));
+        let expected = Vec::from_iter(world.model.clone());
+        world.index.begin_copy((SPACE, SLOT));
+        let mut copied = Vec::new();
+        loop {
+            let before = copied.len();
+            let is_done =
+                world.index.copy_piece(50, |key, it| copied.push((key.to_vec(), it.header())));
+            assert!(copied.len() - before <= 100);
+            if is_done {
+                break;
+            }
+            for _ in 0..10 {
+                let (key, len) = (world.below(6500), world.below(800));
+                match world.below(1000) {
+                    0 => {
+                        world.index.clear((SPACE, SLOT));
+                        world.model.clear();
+                    }
+                    1..10 => world.remove(key, key + len),
+                    10..300 => world.remove(key, key + 1),
+                    _ => world.put(key),
+                }
+            }
+        }
+        assert_eq!(copied, expected, "seed {seed}");
+        world.compare();
+    }
+}
+
+#[test]
+fn only_chunks_with_keys_are_kept_and_walked() {
+    let mut world = World::seeded();
+    world.put(1);
+    let entry = *world.index.get(SPACE, SLOT, &1_u64.to_be_bytes()).unwrap();
+    let last = Slot::new(kvorum_core::SLOTS - 1).unwrap();
+    world.index.insert(SPACE, last, b"k", entry);
+    assert_eq!(world.index.slots((SPACE, Slot::default())).count(), 128);
+    assert_eq!(Vec::from_iter(world.index.range(SPACE, SLOT, SLOT).map(|(slot, _)| slot)), [SLOT]);
+    world.index.clear((SPACE, last));
+    world.remove(0, 2);
+    assert!(world.index.keyspaces.is_empty());
+}

@@ -1,8 +1,8 @@
 //! Writing checkpoints, block by block between turns.
 //!
 //! Each block is an exact copy of its slots at the LSN of the moment it was made; replay adds what
-//! came later, block by block. So the foreground waits for one block at a time and nothing is
-//! pinned. The checkpoint becomes valid when the log is durable up to the newest of those LSNs.
+//! came later, block by block. So nothing is pinned. A large slot is a block of its own, which is
+//! copied over several turns. The checkpoint becomes valid when the log is durable up to the newest of those LSNs.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 use super::Store;
 use super::capacity::Tier;
 use super::maintain::RETRY;
-use super::work::{CheckpointEnd, CheckpointPart, Task};
+use super::work::{Block, CheckpointEnd, CheckpointPart, Task};
 use crate::checkpoint::{
     BLOCK_TARGET, Base, BlockWriter, ENTRY, FileHeader, Footer, SegmentEnd, len_with_parity,
 };
@@ -27,6 +27,8 @@ const EPOCH: u64 = 1 << 48;
 const LOG_PER_EARLY_CHECKPOINT: u64 = 4;
 /// But not after less than this.
 const MIN_LOG_BYTES: u64 = 32 << 10;
+/// A slot with more keys is copied in pieces of this many.
+const PIECE_KEYS: usize = 8192;
 
 /// The newest checkpoint, and the one being written.
 #[derive(Debug, Default)]
@@ -63,6 +65,8 @@ struct Run {
     incarnation: Incarnation,
     /// The first unit of the next block; nothing when all are written.
     next: Option<SlotId>,
+    /// The block of the large slot that is being copied.
+    unfinished: Option<Block>,
     offset: u64,
     blocks: u32,
     /// The LSNs of the first and of the last block.
@@ -196,39 +200,67 @@ impl Store {
             }
             None => return None,
         };
-        let task = match run.next {
-            Some(first) => Some(self.checkpoint_block(&mut run, first)),
+        let block = run
+            .unfinished
+            .take()
+            .or_else(|| run.next.map(|first| self.begin_block(&mut run, first)));
+        let task = match block {
+            Some(block) => Some(self.continue_block(&mut run, block)),
             None => self.checkpoint_end(&mut run),
         };
         self.maintenance.checkpoints.run = Some(run);
         task
     }
 
-    fn checkpoint_block(&self, run: &mut Run, first: SlotId) -> Task {
-        let mut block = BlockWriter::new();
+    /// Takes the small slots from `first` on that fit into a block, or begins to copy a large one.
+    fn begin_block(&mut self, run: &mut Run, first: SlotId) -> Block {
+        let mut writer = BlockWriter::new();
+        let mut large = None;
+        let mut is_empty = true;
         let slots = self.index.memory().into_iter().flat_map(|index| index.slots(first));
-        let mut slots = slots.filter(|(_, _, keys)| !keys.is_empty());
-        run.next = slots.find_map(|(keyspace, slot, keys)| {
-            let full = block.len() > BLOCK_TARGET;
-            if !full {
-                block.add((keyspace, slot), keys);
-            }
-            full.then_some((keyspace, slot))
-        });
+        run.next =
+            slots.filter(|(_, _, keys)| !keys.is_empty()).find_map(|(keyspace, slot, keys)| {
+                let is_large = keys.len() > PIECE_KEYS;
+                if large.is_some() || writer.len() > BLOCK_TARGET || is_large && !is_empty {
+                    return Some((keyspace, slot));
+                }
+                is_empty = false;
+                if is_large {
+                    writer.begin_slot((keyspace, slot), keys.len());
+                    large = Some((keyspace, slot));
+                } else {
+                    writer.add((keyspace, slot), keys);
+                }
+                None
+            });
+        if let Some((index, id)) = self.index.memory_mut().zip(large) {
+            index.begin_copy(id);
+        }
         let lsn = self.tail.last();
         if run.blocks == 0 {
             run.min = lsn;
         }
         run.max = lsn;
         run.blocks += 1;
+        Block { writer, first, lsn }
+    }
+
+    /// Copies a piece of the block's large slot, if it has one, and has it written once it is complete.
+    fn continue_block(&mut self, run: &mut Run, mut block: Block) -> Task {
+        let is_complete = self.index.memory_mut().is_none_or(|index| {
+            index.copy_piece(PIECE_KEYS, |key, entry| block.writer.add_key(key, entry))
+        });
+        if !is_complete {
+            run.unfinished = Some(block);
+            return Task::CheckpointPause;
+        }
         let header = (run.offset == 0).then(|| run.header.encode());
         let offset = run.offset + header.as_ref().map_or(0, Vec::len) as u64;
-        let bytes = block.finish(first, lsn, &run.incarnation);
-        run.offset = offset + bytes.len() as u64;
+        run.offset = offset + block.writer.finished_len(&run.incarnation) as u64;
         let removes = mutated!(self.options, Mutation::DropCheckpointFirst) && header.is_some();
         let remove_first = self.maintenance.checkpoints.newest().filter(|_| removes);
         let incarnation = run.incarnation.clone();
-        Task::CheckpointPart(CheckpointPart { header, bytes, offset, incarnation, remove_first })
+        Task::CheckpointPart(CheckpointPart { header, block, offset, incarnation, remove_first })
     }
 
     /// The end of the checkpoint, as soon as the log is durable up to it: a checkpoint never
@@ -266,7 +298,16 @@ impl Store {
         };
         let incarnation = header.new_incarnation(self.keys.ring());
         let next = Some((KeyspaceId(0), Slot::default()));
-        Run { header, incarnation, next, offset: 0, blocks: 0, min: Lsn(0), max: Lsn(0) }
+        Run {
+            header,
+            incarnation,
+            next,
+            unfinished: None,
+            offset: 0,
+            blocks: 0,
+            min: Lsn(0),
+            max: Lsn(0),
+        }
     }
 }
 

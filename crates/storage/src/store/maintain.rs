@@ -135,7 +135,7 @@ impl Store {
         }
         match task {
             Task::Free { .. } => self.choose_victim(),
-            Task::CheckpointPart(_) | Task::CheckpointEnd(_) => {}
+            Task::CheckpointPart(_) | Task::CheckpointPause | Task::CheckpointEnd(_) => {}
             _ => return None,
         }
         self.compaction_task()

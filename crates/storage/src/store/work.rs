@@ -6,8 +6,10 @@ use std::sync::Arc;
 use kvorum_core::Lsn;
 
 use crate::checkpoint;
+use crate::checkpoint::BlockWriter;
 use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Blocks, Incarnation, Keyring};
+use crate::index::SlotId;
 use crate::index::{Frozen, Journal, Prefetch, Search, SlotIndex, Tally};
 use crate::inventory::{UNFINISHED, checkpoint_name};
 use crate::log::frame::{self, Frame};
@@ -44,6 +46,8 @@ pub(super) enum Task {
     Free { name: String, spare: Option<String> },
     /// Write a part of a checkpoint, the first one into a new file.
     CheckpointPart(CheckpointPart),
+    /// Nothing: the checkpoint has copied a piece of a large slot, and needs another turn.
+    CheckpointPause,
     /// Write the last part of a checkpoint, make it valid, and delete the one before.
     CheckpointEnd(CheckpointEnd),
     /// Write what has changed into the table of the engine.
@@ -72,10 +76,19 @@ pub(super) enum Task {
 pub(super) struct CheckpointPart {
     /// The header of the file, with its first part.
     pub(super) header: Option<Vec<u8>>,
-    pub(super) bytes: Vec<u8>,
+    pub(super) block: Block,
     pub(super) offset: u64,
     pub(super) incarnation: Incarnation,
     pub(super) remove_first: Option<u64>,
+}
+
+/// A block whose checksums are still to be computed.
+#[derive(Debug)]
+pub(super) struct Block {
+    pub(super) writer: BlockWriter,
+    /// Its first unit.
+    pub(super) first: SlotId,
+    pub(super) lsn: Lsn,
 }
 
 /// The last part of a checkpoint.
@@ -197,6 +210,7 @@ impl Task {
             Task::Spare { name, bytes } => Outcome::Spare(create_spare(disk, name, bytes)),
             Task::Free { name, spare } => Outcome::Free(free(disk, &name, spare)),
             Task::CheckpointPart(part) => Outcome::CheckpointPart(part.write(disk)),
+            Task::CheckpointPause => Outcome::Forgotten,
             Task::CheckpointEnd(end) => Outcome::CheckpointEnd(end.write(disk, keyring)),
             Task::Transaction(transaction) => Outcome::Transaction(transaction.write(disk)),
             Task::Forget(changes) => {
@@ -257,7 +271,9 @@ impl CheckpointPart {
         let file = self.incarnation.of(file)?;
         // A write may copy its bytes, and the block of a large collection may be most of the index.
         let step = BLOCKS_PER_WRITE * self.incarnation.block();
-        let mut chunks = self.bytes.chunks(step).zip((self.offset..).step_by(step));
+        let Block { writer, first, lsn } = self.block;
+        let bytes = writer.finish(first, lsn, &self.incarnation);
+        let mut chunks = bytes.chunks(step).zip((self.offset..).step_by(step));
         let written = chunks.try_for_each(|(chunk, offset)| match &self.header {
             Some(header) if offset == self.offset => file.begin(header, chunk),
             _ => file.write_at(chunk, offset),

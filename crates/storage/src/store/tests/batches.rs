@@ -142,3 +142,43 @@ fn clear_during_checkpoint_replays_only_on_earlier_blocks() {
         assert_eq!(open(&disk, &options, 2).0.stats().keys == 100, mutation.is_none());
     }
 }
+
+#[test]
+fn large_slot_is_checkpointed_over_several_turns_while_it_changes() {
+    let key = |number: u64| format!("{{tag}}{number:06}").into_bytes();
+    for clears in [false, true] {
+        let disk = SimDisk::new();
+        let (mut store, _) = open(&disk, &small(), 1);
+        for number in 0..40_000 {
+            put(&mut store, &key(number), 1, Some(b"old")).unwrap();
+            if number % 20 == 0 {
+                sync(&mut store);
+            }
+        }
+        let mut pauses = 0;
+        while store.stats().checkpoint.0 == 0 {
+            sync(&mut store);
+            let work = store.maintain(Mono(1)).unwrap();
+            if matches!(work.task, Task::CheckpointPause) {
+                pauses += 1;
+                if clears && pauses == 2 {
+                    store.commit(&[clear_all()]).unwrap();
+                }
+                for number in [pauses, 39_000 + pauses, 50_000 + pauses] {
+                    put(&mut store, &key(number), 2, Some(b"new")).unwrap();
+                }
+                let gone = key(38_000 + pauses);
+                store.commit(&[Change::remove(KEYSPACE, Slot::of(&gone), gone.into())]).unwrap();
+            }
+            store.work_done(work.run());
+        }
+        assert_eq!(pauses, 4);
+        sync(&mut store);
+        let values = |store: &mut Store| Vec::from_iter((0..50_010).map(|it| get(store, &key(it))));
+        let expected = values(&mut store);
+        drop(store);
+        let (mut store, _) = open(&disk, &small(), 2);
+        assert!(store.stats().checkpoint.0 >= 40_000);
+        assert!(values(&mut store) == expected, "clears: {clears}");
+    }
+}

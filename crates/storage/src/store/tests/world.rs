@@ -390,7 +390,7 @@ impl World {
                 | Task::Read(..)
                 | Task::ReadLive(_)
                 | Task::Search(_) => "read",
-                Task::Forget(_) | Task::Reclaim(..) => "forget",
+                Task::Forget(_) | Task::Reclaim(..) | Task::CheckpointPause => "forget",
             };
             let failures = self.store().stats().failures;
             let done = work.run();
