@@ -170,7 +170,10 @@ fn read(db: &mut Db<'_, '_>, key: &Bytes, value_type: ValueType) -> Result<(Kind
         }
         ValueType::HASH => {
             let mut hash = Hash::open(db, key)?;
-            for field in hash.all(db)? {
+            let fields = hash.all(db)?;
+            elements.reserve_exact(fields.len());
+            for field in fields {
+                db.work(200)?;
                 let expires_at_ms = hash.expiry(db, &field.key)?;
                 elements.push(Element::Field {
                     name: field.key,

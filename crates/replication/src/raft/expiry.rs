@@ -31,6 +31,8 @@ const UNLINKED_STEP: usize = 512;
 /// The pause after a step in which at least one record in [`DENSE`] had expired.
 const SHORT_PAUSE: Duration = Duration::from_millis(1);
 const DENSE: usize = 16;
+/// The pause between two purges of a hash that has more expired fields.
+const FIELDS_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after any other step while the store is under pressure; otherwise it is a tick.
 const PRESSURE_PAUSE: Duration = Duration::from_millis(20);
 /// A step has leaves of an on-disk index read for at most this many slots, and pauses for them.
@@ -62,6 +64,10 @@ pub(crate) struct Sweep {
     has_unlinked: bool,
     /// The log index that must be applied before more are listed, or they would be the same.
     barrier: u64,
+    /// The start and the log time of the last step that has purged a hash.
+    purged: (Mono, u64),
+    /// A hash has set its timer to a time before that, so it has more expired fields.
+    has_expired_fields: bool,
     next: Mono,
 }
 
@@ -84,7 +90,10 @@ impl Scan {
 impl Sweep {
     /// When the next step is due, if slots are waiting.
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        (!self.due.is_empty() || !self.unlinked.is_empty() || self.audit.is_some())
+        (!self.due.is_empty()
+            || !self.unlinked.is_empty()
+            || self.audit.is_some()
+            || self.has_expired_fields)
             .then_some(self.next)
     }
 
@@ -97,10 +106,15 @@ impl Sweep {
             if let Some(audit) = &mut self.audit {
                 audit.record(&op);
             }
-            if let BatchOpKind::Put { header, .. } = op.kind
+            if let BatchOpKind::Put { key, header, .. } = op.kind
                 && header.expire_ms != 0
             {
                 self.schedule(op.keyspace, op.slot, header.expire_ms);
+                let (at, time_ms) = self.purged;
+                if header.expire_ms <= time_ms && op.keyspace.holds_pages() && is_timer(key) {
+                    self.has_expired_fields = true;
+                    self.next = self.next.min(at + FIELDS_PAUSE);
+                }
             }
         }
     }
@@ -126,6 +140,10 @@ impl Sweep {
             self.restart(term, options, ctx.store);
         }
         self.next = now.next_multiple(options.limits.tick);
+        self.has_expired_fields &= !ready && term.is_some();
+        if self.has_expired_fields {
+            self.next = now + COLD_PAUSE;
+        }
         if !ready || term.is_none() {
             return None;
         }
@@ -166,9 +184,9 @@ impl Sweep {
         }
         let has_missed = self.steps.end_step(ctx.store);
         let has_more = !self.due.is_empty() || !self.unlinked.is_empty();
-        // A hash with more expired fields sets its timer again.
+        // A hash with more expired fields sets its timer again, and the next step follows that write.
         if expired.iter().any(|(keyspace, _, key)| keyspace.holds_pages() && is_timer(key)) {
-            self.next = now + PRESSURE_PAUSE;
+            self.purged = (now, time_ms);
         }
         if has_more && last - committed < MAX_UNCOMMITTED {
             if has_missed {

@@ -1,5 +1,6 @@
 //! The storage of consumer groups, their consumers and their pending entries lists (PELs).
 
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -185,6 +186,16 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
 
     pub(super) fn pending_count(&mut self, pel: &Pel<'_>) -> Result<u64> {
         self.with_prefix(&pel.prefix()).map(len)
+    }
+
+    /// How many pending entries each consumer of a group has, by one pass over all of them.
+    pub(super) fn pending_by_owner(&mut self, group: &Group) -> Result<BTreeMap<u64, u64>> {
+        let owner = |_, mut value: Bytes| get_varint(&mut value);
+        let mut counts = BTreeMap::new();
+        for owner in self.list(&group.pel().prefix(), owner)? {
+            *counts.entry(owner).or_default() += 1;
+        }
+        Ok(counts)
     }
 
     /// The smallest and the greatest pending id of a group.

@@ -43,13 +43,21 @@ pub(super) fn xpending(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn totals(groups: &mut Groups<'_, '_, '_>, group: &Group) -> Result<Frame> {
-    let total = Frame::count(groups.pending_count(&group.pel())?);
+    let pending = groups.pending_count(&group.pel())?;
+    let total = Frame::count(pending);
     let Some([first, last]) = groups.pending_bounds(group)? else {
         return Ok(Frame::Array(vec![total, Frame::Null, Frame::Null, Frame::NullArray]));
     };
     let mut owners = Vec::new();
-    for consumer in groups.consumers(group)? {
-        let count = groups.pending_count(&group.pel_of(consumer.number))?;
+    let consumers = groups.consumers(group)?;
+    // Counting one consumer's entries takes two searches, which cost as much as reading several entries.
+    let reads_all = pending <= 4 * consumers.len() as u64;
+    let counts = reads_all.then(|| groups.pending_by_owner(group)).transpose()?;
+    for consumer in consumers {
+        let count = match &counts {
+            Some(counts) => counts.get(&consumer.number).copied().unwrap_or(0),
+            None => groups.pending_count(&group.pel_of(consumer.number))?,
+        };
         if count > 0 {
             owners.push(Frame::bulks([consumer.name, count.to_string().into()]));
         }
