@@ -166,7 +166,7 @@ impl Config {
         let file = given.config_file();
         let from_file = file.as_deref().map(read_file).transpose()?.unwrap_or_default();
         let mut config = Config::defaults();
-        if let Some(limit) = given.memory_limit {
+        for limit in given.memory_limit.into_iter().chain(given.physical_memory) {
             config.fit_defaults(limit);
         }
         config.host_name = given.variable("HOSTNAME").map(str::to_owned);
@@ -196,6 +196,9 @@ impl Config {
             let mut all = settings().iter().zip(&sources);
             all.any(|(setting, source)| setting.name == name && matches!(source, Source::Default))
         };
+        if is_default("index_limit") && config.engine == kvorum_node::EngineKind::Log {
+            config.grow_index_limit(given.memory_limit, given.physical_memory.unwrap_or(0));
+        }
         if is_default("request_memory") {
             config.request_memory = config.request_memory.max(8 * config.max_strong_value());
             for limit in given.memory_limit.into_iter().chain(given.physical_memory) {

@@ -1,4 +1,4 @@
-//! Memory defaults that fit the limit of the process's cgroup.
+//! Memory defaults that fit the machine, and the limit of the process's cgroup.
 
 use std::fs;
 use std::path::Path;
@@ -41,14 +41,19 @@ fn limit_of(groups: &str, root: &Path) -> Option<u64> {
 
 impl Config {
     /// Lowers the defaults to their shares of `limit`. The rest is for queues, logs and connections.
-    ///
-    /// They are never raised: an inherited limit may be shared with other processes.
     pub(crate) fn fit_defaults(&mut self, limit: u64) {
         let share = |divisor: u64| (limit / divisor / MIB).max(1) * MIB;
         // A checkpoint copies a whole slot, and one collection may be the whole index.
         self.index_limit = self.index_limit.min(share(3));
         self.client_buffer_limit = self.client_buffer_limit.min(share(8));
         self.value_cache = self.value_cache.min(share(16));
+    }
+
+    /// Raises the default of an index in memory. A machine may have other work, so the index gets less of it
+    /// than of a container.
+    pub(crate) fn grow_index_limit(&mut self, cgroup: Option<u64>, machine: u64) {
+        let share = (machine / 4).min(cgroup.unwrap_or(u64::MAX) / 3);
+        self.index_limit = self.index_limit.max(share / MIB * MIB);
     }
 
     /// Lowers the default that any client can use up, and that therefore also follows the machine.
@@ -92,6 +97,19 @@ mod tests {
         assert_eq!(in_mib(Some(1 << 30), Some(64 << 30)), 341);
         assert_eq!(in_mib(None, Some(3 << 30)), 1024);
         assert_eq!(in_mib(None, Some(64 << 30)), 2048);
+    }
+
+    #[test]
+    fn index_in_memory_follows_container_and_machine() {
+        let in_mib = |memory_limit, gib: u64, engine: &str| {
+            let (flags, physical_memory) =
+                (vec![("engine".into(), engine.into())], Some(gib << 30));
+            let given = Inputs { flags, memory_limit, physical_memory, ..Inputs::default() };
+            Config::load(&given).unwrap().index_limit / MIB
+        };
+        assert_eq!([1, 4, 64].map(|gib| in_mib(None, gib, "log")), [341, 1024, 16_384]);
+        assert_eq!(in_mib(Some(12 << 30), 64, "log"), 4096);
+        assert_eq!(in_mib(None, 64, "redb"), 1024);
     }
 
     #[test]

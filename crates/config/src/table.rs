@@ -454,7 +454,8 @@ pub(crate) static SETTINGS: [Setting; 52] = [
         compat: &[],
         help: "The memory limit of the index. With the `log` engine, new keys are refused at the \
                limit. Other engines use it for recent changes and their cache. \
-               The default is at most a third of the container's memory.",
+               The default is at most a third of the memory of the container or machine. With `log` it \
+               grows to that share of a container, and to a quarter of a machine.",
         default: "1GiB",
         switch: false,
         apply: |config, text| {
