@@ -266,8 +266,7 @@ impl Index {
     }
 
     /// Hashes the next piece. Returns how many keys that were, and the slot if its sums were found
-    /// wrong; they are right now. A slot of several pieces that changes meanwhile is left to the
-    /// next pass.
+    /// wrong; they are right now.
     pub(crate) fn check(&mut self, check: &mut Check) -> (usize, Option<SlotId>) {
         match self {
             Index::Memory(index) => check::step(index, check),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use kvorum_core::digest::{BUCKET_ITEMS, MAX_BITS};
 use kvorum_core::{Cursor, KeyspaceId, Slot};
 
+use super::slots::Content;
 use super::sums::{Hashing, Sums};
 use super::{Entry, IndexKey, KeyRange, MemoryIndex, SlotId, Table};
 
@@ -16,23 +17,22 @@ pub(super) const PIECE: usize = BUCKET_ITEMS << MAX_BITS;
 pub(crate) struct Check {
     /// The next slot, in (keyspace, slot) order; nothing at the end.
     next: Option<SlotId>,
-    /// What of it has been hashed.
-    begun: Option<PartialSlot>,
 }
 
 impl Default for Check {
     fn default() -> Check {
-        Check { next: Some((KeyspaceId(0), Slot::default())), begun: None }
+        Check { next: Some((KeyspaceId(0), Slot::default())) }
     }
 }
 
-/// A partly rehashed slot.
+/// A partly rehashed slot. Its index keeps it, and tells it of every change.
 #[derive(Clone, Debug)]
 pub(super) struct PartialSlot {
+    pub(super) unit: SlotId,
+    hashing: Hashing,
     pub(super) last: Option<IndexKey>,
+    /// The sums of the keys up to the last, as they are now.
     sums: Sums,
-    /// The slot's sum when it was begun: with another one it has changed since.
-    total: u64,
 }
 
 impl Check {
@@ -51,7 +51,7 @@ impl Check {
             && let Some(unit) = next.and_then(|from| table.next_hashed(from))
         {
             let (keyspace, slot) = unit;
-            let begun = self.begun.as_ref().filter(|_| self.next == Some(unit));
+            let begun = table.partial.as_ref().filter(|begun| begun.unit == unit);
             let key = begun.and_then(|begun| begun.last.as_ref()).map(IndexKey::as_slice);
             let from = Cursor { slot, key: Bytes::copy_from_slice(key.unwrap_or_default()) };
             let prefix = Bytes::new();
@@ -65,8 +65,25 @@ impl Check {
 }
 
 impl PartialSlot {
-    pub(super) fn add(&mut self, hashing: Hashing, key: &[u8], entry: &Entry) {
-        self.sums.replace(hashing, key, None, Some(entry));
+    pub(super) const fn new(unit: SlotId, hashing: Hashing, sums: Sums) -> PartialSlot {
+        PartialSlot { unit, hashing, last: None, sums }
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], entry: &Entry) {
+        self.sums.replace(self.hashing, key, None, Some(entry));
+    }
+
+    /// Notes that a key of some slot has the entry `new` instead of `old`.
+    pub(super) fn follow(
+        &mut self,
+        unit: SlotId,
+        key: &[u8],
+        old: Option<&Entry>,
+        new: Option<&Entry>,
+    ) {
+        if unit == self.unit && self.last.as_ref().is_some_and(|last| key <= last.as_slice()) {
+            self.sums.replace(self.hashing, key, old, new);
+        }
     }
 }
 
@@ -75,11 +92,11 @@ pub(super) trait Hashed {
     /// The first slot from `from` on that has sums of anything.
     fn next_hashed(&self, from: SlotId) -> Option<SlotId>;
 
-    /// The sum of a slot.
-    fn total(&self, unit: SlotId) -> u64;
+    /// The slot that is partly hashed.
+    fn partial(&mut self) -> &mut Option<PartialSlot>;
 
-    /// Sums as a slot has them, of no records.
-    fn cleared(&self, unit: SlotId) -> Sums;
+    /// A slot of which nothing is hashed yet, with sums of the shape that it has.
+    fn begin(&self, unit: SlotId) -> Option<PartialSlot>;
 
     /// Hashes the next [`PIECE`] of a slot and returns how many keys it had.
     fn hash(&self, unit: SlotId, begun: &mut PartialSlot) -> usize;
@@ -90,22 +107,18 @@ pub(super) trait Hashed {
 
 /// Hashes the next piece; see [`Index::check`](super::Index::check).
 pub(super) fn step(index: &mut impl Hashed, check: &mut Check) -> (usize, Option<SlotId>) {
-    let place = check.next.and_then(|from| index.next_hashed(from));
-    let begun = check.begun.take().filter(|_| place == check.next);
-    check.next = place;
-    let Some(unit) = place else { return (0, None) };
-    let total = index.total(unit);
-    let mut begun =
-        begun.unwrap_or_else(|| PartialSlot { last: None, sums: index.cleared(unit), total });
-    let unchanged = begun.total == total;
-    let hashed = if unchanged { index.hash(unit, &mut begun) } else { 0 };
+    check.next = check.next.and_then(|from| index.next_hashed(from));
+    let begun = index.partial().take().filter(|begun| Some(begun.unit) == check.next);
+    let Some(unit) = check.next else { return (0, None) };
+    check.next = behind(unit);
+    let Some(mut begun) = begun.or_else(|| index.begin(unit)) else { return (0, None) };
+    let hashed = index.hash(unit, &mut begun);
     if hashed == PIECE {
-        check.begun = Some(begun);
+        check.next = Some(unit);
+        *index.partial() = Some(begun);
         return (hashed, None);
     }
-    check.next = behind(unit);
-    let wrong = unchanged && index.correct(unit, begun.sums);
-    (hashed, wrong.then_some(unit))
+    (hashed, index.correct(unit, begun.sums).then_some(unit))
 }
 
 impl Hashed for MemoryIndex {
@@ -116,24 +129,22 @@ impl Hashed for MemoryIndex {
         Some((found.0, found.1))
     }
 
-    fn total(&self, (keyspace, slot): SlotId) -> u64 {
-        self.slot(keyspace, slot).map_or(0, |slot| slot.sums().total())
+    fn partial(&mut self) -> &mut Option<PartialSlot> {
+        &mut self.partial
     }
 
-    fn cleared(&self, (keyspace, slot): SlotId) -> Sums {
-        self.slot(keyspace, slot).map_or_else(Sums::default, |slot| slot.sums().cleared())
+    fn begin(&self, (keyspace, slot): SlotId) -> Option<PartialSlot> {
+        let sums = self.slot(keyspace, slot)?.sums().cleared();
+        Some(PartialSlot::new((keyspace, slot), self.hashing(keyspace)?, sums))
     }
 
     fn hash(&self, (keyspace, slot): SlotId, begun: &mut PartialSlot) -> usize {
-        let (Some(hashing), Some(slot)) = (self.hashing(keyspace), self.slot(keyspace, slot))
-        else {
-            return 0;
-        };
+        let Some(slot) = self.slot(keyspace, slot) else { return 0 };
         let mut hashed = 0;
         let mut last = None;
         let from = begun.last.as_ref().map(|last| [last.as_slice(), &[0]].concat());
         for (key, entry) in slot.range(&from.unwrap_or_default(), None).take(PIECE) {
-            begun.add(hashing, key.as_slice(), entry);
+            begun.add(key.as_slice(), entry);
             hashed += 1;
             last = Some(key);
         }
@@ -143,7 +154,8 @@ impl Hashed for MemoryIndex {
 
     fn correct(&mut self, (keyspace, slot): SlotId, sums: Sums) -> bool {
         let Some(slot) = self.present_mut(keyspace, slot) else { return false };
-        let wrong = sums != *slot.sums();
+        // A slot that has shrunk meanwhile may have dropped its buckets.
+        let wrong = sums.heap_bytes() == slot.sums().heap_bytes() && sums != *slot.sums();
         if wrong {
             slot.correct(sums);
         }

@@ -11,6 +11,7 @@ impl MemoryIndex {
     pub(crate) fn seed_digests(&mut self, seed: Seed, keeps_replaced: bool) {
         self.seed = Some(seed);
         self.keeps_replaced = keeps_replaced;
+        self.partial = None;
         let hashed = self.keyspaces.iter_mut().filter(|(keyspace, _)| !keyspace.is_local());
         let chunks = hashed.flat_map(|(keyspace, slots)| {
             let hashing = Hashing { seed, keyspace: *keyspace, keeps_replaced };

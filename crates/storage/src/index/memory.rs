@@ -7,6 +7,7 @@ use foldhash::fast::FixedState;
 use kvorum_core::digest::Seed;
 use kvorum_core::{Cursor, KeyspaceId, Lookups, PREFETCHED, SLOTS, Slot};
 
+use super::check::PartialSlot;
 use super::slot_copy::SlotCopy;
 use super::slots::Slots;
 use super::{Address, Entry, IndexKey, Row, SlotId, SlotIndex, Tally};
@@ -21,9 +22,11 @@ const KEY_BYTES: u64 = 85;
 /// All keys of a store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryIndex {
-    pub(super) keyspaces: BTreeMap<KeyspaceId, Slots>,
+    pub(super) keyspaces: BTreeMap<KeyspaceId, Slots<SlotIndex>>,
     /// The slot that a checkpoint is copying.
     copy: Option<Box<SlotCopy>>,
+    /// The slot that scrub is hashing again.
+    pub(super) partial: Option<PartialSlot>,
     /// Slots that were cleared and are not yet freed.
     cleared: Vec<SlotIndex>,
     keys: u64,
@@ -141,6 +144,9 @@ impl MemoryIndex {
         if let Some(copy) = self.copy.as_mut().filter(|copy| copy.reads(id)) {
             copy.note(key, old.as_ref());
         }
+        if let Some(partial) = &mut self.partial {
+            partial.follow(id, key, old.as_ref(), Some(&entry));
+        }
         if old.is_none() {
             self.keys += 1;
             self.key_bytes += key.len() as u64;
@@ -170,6 +176,9 @@ impl MemoryIndex {
             self.heap_bytes -= IndexKey::heap_bytes(key.len()) as u64;
             if let Some(copy) = &mut copy {
                 copy.note(key, Some(entry));
+            }
+            if let Some(partial) = &mut self.partial {
+                partial.follow(id, key, Some(entry), None);
             }
             removed(key.len(), entry);
         };
@@ -210,6 +219,7 @@ impl MemoryIndex {
 
     /// See [`Index::clear`](super::Index::clear).
     pub(super) fn clear(&mut self, id: SlotId) {
+        self.partial.take_if(|partial| partial.unit == id);
         let Some(slot) = self.present_mut(id.0, id.1).map(std::mem::take) else { return };
         self.keys -= slot.len() as u64;
         self.heap_bytes -= slot.sums().heap_bytes();

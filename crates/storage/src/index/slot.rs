@@ -4,6 +4,7 @@ use kvorum_core::digest::{self, MAX_BITS};
 
 use super::leaf::{Leaf, Row};
 use super::map::KeyMap;
+use super::slots::Content;
 use super::sums::{Hashing, MANY, Sums};
 use super::{Entry, IndexKey};
 
@@ -17,6 +18,12 @@ pub(crate) struct SlotIndex {
     /// How many are tombstones or expire.
     purgeable: u32,
     sums: Sums,
+}
+
+impl Content for SlotIndex {
+    fn is_blank(&self) -> bool {
+        self.is_empty() && self.sums == Sums::default()
+    }
 }
 
 impl SlotIndex {
@@ -95,11 +102,6 @@ impl SlotIndex {
 
     pub(crate) fn sums(&self) -> &Sums {
         &self.sums
-    }
-
-    /// Whether the slot is as one that never held anything.
-    pub(super) fn is_blank(&self) -> bool {
-        self.is_empty() && self.sums == Sums::default()
     }
 
     /// Puts sums right that were found wrong.

@@ -2,51 +2,49 @@
 
 use kvorum_core::Slot;
 
-use super::SlotIndex;
-
 const CHUNK_SLOTS: usize = 64;
 
-type Chunk = [SlotIndex; CHUNK_SLOTS];
+/// What is kept for a slot.
+pub(super) trait Content: Default {
+    /// Whether it is as that of a slot that never held anything.
+    fn is_blank(&self) -> bool;
+}
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Slots(Vec<Option<Box<Chunk>>>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Slots<T>(Vec<Option<Box<[T; CHUNK_SLOTS]>>>);
 
-impl Slots {
-    pub(super) fn get(&self, slot: Slot) -> Option<&SlotIndex> {
+impl<T: Content> Slots<T> {
+    pub(super) fn get(&self, slot: Slot) -> Option<&T> {
         let (chunk, place) = locate(slot);
         self.0.get(chunk)?.as_ref()?.get(place)
     }
 
-    pub(super) fn get_mut(&mut self, slot: Slot) -> Option<&mut SlotIndex> {
+    pub(super) fn get_mut(&mut self, slot: Slot) -> Option<&mut T> {
         let (chunk, place) = locate(slot);
         self.0.get_mut(chunk)?.as_mut()?.get_mut(place)
     }
 
     /// A slot, whose chunk is allocated if need be.
-    pub(super) fn allocate(&mut self, slot: Slot) -> Option<&mut SlotIndex> {
+    pub(super) fn allocate(&mut self, slot: Slot) -> Option<&mut T> {
         let (chunk, place) = locate(slot);
         if self.0.len() <= chunk {
             self.0.resize_with(chunk + 1, || None);
         }
-        let blank = || Box::new(std::array::from_fn(|_| SlotIndex::default()));
+        let blank = || Box::new(std::array::from_fn(|_| T::default()));
         self.0.get_mut(chunk)?.get_or_insert_with(blank).get_mut(place)
     }
 
     /// Frees the chunk of a slot if it holds nothing. Returns whether no chunk is left.
     pub(super) fn release(&mut self, slot: Slot) -> bool {
         if let Some(chunk) = self.0.get_mut(locate(slot).0) {
-            chunk.take_if(|slots| slots.iter().all(SlotIndex::is_blank));
+            chunk.take_if(|slots| slots.iter().all(T::is_blank));
         }
         while self.0.pop_if(|chunk| chunk.is_none()).is_some() {}
         self.0.is_empty()
     }
 
     /// The slots from `first` to `last` in order, without those of absent chunks.
-    pub(super) fn range(
-        &self,
-        first: Slot,
-        last: Slot,
-    ) -> impl Iterator<Item = (Slot, &SlotIndex)> {
+    pub(super) fn range(&self, first: Slot, last: Slot) -> impl Iterator<Item = (Slot, &T)> {
         let chunks = self.0.iter().enumerate().take(locate(last).0 + 1).skip(locate(first).0);
         let present = chunks.filter_map(|(number, chunk)| Some((number, chunk.as_deref()?)));
         present.flat_map(move |(number, chunk)| {
@@ -58,7 +56,7 @@ impl Slots {
         })
     }
 
-    pub(super) fn chunks_mut(&mut self) -> impl Iterator<Item = &mut [SlotIndex]> {
+    pub(super) fn chunks_mut(&mut self) -> impl Iterator<Item = &mut [T]> {
         self.0.iter_mut().flatten().map(|chunk| chunk.as_mut_slice())
     }
 }

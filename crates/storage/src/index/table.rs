@@ -30,6 +30,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use kvorum_core::{Cursor, KeyspaceId, Lsn, Slot, digest};
 
+use super::check::PartialSlot;
+use super::slots::Slots;
 use super::{Address, Entry, IndexKey, SlotId};
 use crate::checkpoint::SegmentEnd;
 use crate::log::segment::Segment;
@@ -53,11 +55,13 @@ pub(crate) struct Table {
     blank: bool,
     delta: Delta,
     frozen: Option<Arc<Frozen>>,
-    keyspaces: BTreeMap<KeyspaceId, Vec<SlotStats>>,
+    keyspaces: BTreeMap<KeyspaceId, Slots<SlotStats>>,
     totals: Totals,
     /// Slots whose statistics have changed though their keys have not.
     recounted: BTreeSet<SlotId>,
     keeps_replaced: bool,
+    /// The slot that scrub is hashing again.
+    pub(super) partial: Option<PartialSlot>,
     recent: Mutex<Recent>,
     failure: OnceLock<io::Error>,
 }
@@ -74,6 +78,7 @@ impl Table {
             totals: Totals::default(),
             recounted: BTreeSet::new(),
             keeps_replaced: false,
+            partial: None,
             recent: Mutex::default(),
             failure: OnceLock::new(),
         }
@@ -150,6 +155,9 @@ impl Table {
         let difference = self
             .hashing(unit.0)
             .map_or(0, |hashing| hashing.difference(digest::key_hash(hashing.seed, key), old, new));
+        if let Some(partial) = &mut self.partial {
+            partial.follow(unit, key, old, new);
+        }
         self.change_stats(unit, |stats| {
             let change = |figure: &mut u32, counts: fn(&Entry) -> bool| {
                 let count = |entry: Option<&Entry>| u32::from(entry.is_some_and(counts));
@@ -240,11 +248,8 @@ impl Table {
         prefix: &[u8],
         mut visit: impl FnMut(Slot, &[u8], &Entry) -> ControlFlow<()>,
     ) {
-        for slot in (from.slot.get()..=last.get()).filter_map(Slot::new) {
+        for (slot, _) in self.range(keyspace, from.slot, last).filter(|(_, stats)| stats.keys > 0) {
             let unit = (keyspace, slot);
-            if self.stats(unit).keys == 0 {
-                continue;
-            }
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
             let mut is_over = false;
             self.scan((unit, from_key.max(prefix)), |(_, key), entry| {
@@ -291,8 +296,9 @@ impl Table {
         is_wanted: fn(KeyspaceId) -> bool,
         mut visit: impl FnMut(RowKey<'_>, &Entry),
     ) {
-        for (keyspace, slots) in self.keyspaces.iter().filter(|(id, _)| is_wanted(**id)) {
-            for (slot, _) in (0..).map_while(Slot::new).zip(slots).filter(|(_, it)| it.keys > 0) {
+        for keyspace in self.keyspaces.keys().filter(|id| is_wanted(**id)) {
+            let slots = self.range(*keyspace, *Slot::ALL.start(), *Slot::ALL.end());
+            for (slot, _) in slots.filter(|(_, stats)| stats.keys > 0) {
                 self.scan(((*keyspace, slot), &[]), |place, entry| {
                     visit(place, entry);
                     ControlFlow::Continue(())
@@ -303,6 +309,7 @@ impl Table {
 
     /// See [`Index::clear`](super::Index::clear).
     pub(super) fn clear(&mut self, unit: SlotId) {
+        self.partial.take_if(|partial| partial.unit == unit);
         let keys = self.stats(unit).keys;
         if keys > 0 {
             self.totals.keys = self.totals.keys.saturating_sub(keys.into());

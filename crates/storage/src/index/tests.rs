@@ -210,20 +210,29 @@ fn check_detects_and_repairs_wrong_sums() {
 }
 
 #[test]
-fn large_slot_check_is_incremental_and_skips_on_change() {
+fn large_slot_check_is_incremental_and_follows_changes() {
     let mut world = World::seeded();
     for key in 0..40_000 {
         world.put(key);
     }
     assert_eq!(world.check(), (vec![], 4));
-    let mut check = Check::default();
-    assert_eq!(check::step(&mut world.index, &mut check), (16384, None));
-    world.put(39_000);
-    // It is left to the next pass, not taken for wrong.
-    assert_eq!(check::step(&mut world.index, &mut check), (0, None));
-    assert_eq!(check::step(&mut world.index, &mut check), (0, None));
-    assert!(check.is_complete());
-    world.compare();
+    for is_wrong in [false, true] {
+        world.index.keeps_replaced = is_wrong;
+        world.put(17);
+        world.index.keeps_replaced = false;
+        let mut check = Check::default();
+        let mut wrong = Vec::new();
+        while !check.is_complete() {
+            wrong.extend(check::step(&mut world.index, &mut check).1);
+            for key in [5, 16_383, 16_384, 39_000] {
+                world.put(key);
+            }
+            let from = 100 + world.below(30_000);
+            world.remove(from, from + 10);
+        }
+        assert_eq!(wrong.len(), usize::from(is_wrong));
+        world.compare();
+    }
     // All keys go between two steps.
     let mut check = Check::default();
     assert_eq!(check::step(&mut world.index, &mut check), (16384, None));

@@ -10,13 +10,20 @@ use kvorum_core::{KeyspaceId, Slot};
 use super::{SlotStats, Table};
 use crate::engine::corrupted;
 use crate::index::check::{Hashed, PIECE, PartialSlot};
+use crate::index::slots::Content;
 use crate::index::sums::{Hashing, Sums};
 use crate::index::{Entry, IndexKey, SlotId};
+
+impl Content for SlotStats {
+    fn is_blank(&self) -> bool {
+        *self == SlotStats::default()
+    }
+}
 
 impl Table {
     pub(super) fn stats(&self, (keyspace, slot): SlotId) -> SlotStats {
         let slots = self.keyspaces.get(&keyspace);
-        let stats = slots.and_then(|slots| slots.get(usize::from(slot.get())));
+        let stats = slots.and_then(|slots| slots.get(slot));
         stats.copied().unwrap_or_default()
     }
 
@@ -27,38 +34,38 @@ impl Table {
 
     pub(super) fn change_stats(&mut self, unit: SlotId, change: impl FnOnce(&mut SlotStats)) {
         let (keyspace, slot) = unit;
-        let place = usize::from(slot.get());
         let slots = self.keyspaces.entry(keyspace).or_default();
-        if slots.len() <= place {
-            slots.resize(place + 1, SlotStats::default());
-        }
-        if let Some(stats) = slots.get_mut(place) {
-            let others = self.totals.stats_sum.wrapping_sub(stats.hash(unit));
-            change(stats);
-            self.totals.stats_sum = others.wrapping_add(stats.hash(unit));
+        let Some(stats) = slots.allocate(slot) else { return };
+        let others = self.totals.stats_sum.wrapping_sub(stats.hash(unit));
+        change(stats);
+        self.totals.stats_sum = others.wrapping_add(stats.hash(unit));
+        if stats.is_blank() && slots.release(slot) {
+            self.keyspaces.remove(&keyspace);
         }
     }
 
-    /// The statistics of the slots `first..=last`, without those at the end that never held
-    /// anything.
-    fn range(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> &[SlotStats] {
-        let slots = self.keyspaces.get(&keyspace).map(Vec::as_slice).unwrap_or_default();
-        let behind = slots.len().min(usize::from(last.get()) + 1);
-        slots.get(usize::from(first.get())..behind).unwrap_or_default()
+    /// The statistics of the slots `first..=last`, without some blank ones.
+    pub(super) fn range(
+        &self,
+        keyspace: KeyspaceId,
+        first: Slot,
+        last: Slot,
+    ) -> impl Iterator<Item = (Slot, &SlotStats)> {
+        self.keyspaces.get(&keyspace).into_iter().flat_map(move |slots| slots.range(first, last))
     }
 
     pub(crate) fn live(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let live = |it: &SlotStats| u64::from(it.keys.saturating_sub(it.tombstones));
-        self.range(keyspace, first, last).iter().map(live).sum()
+        let slots = self.range(keyspace, first, last);
+        slots.map(|(_, it)| u64::from(it.keys.saturating_sub(it.tombstones))).sum()
     }
 
     pub(crate) fn tombstones(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        self.range(keyspace, first, last).iter().map(|it| u64::from(it.tombstones)).sum()
+        self.range(keyspace, first, last).map(|(_, it)| u64::from(it.tombstones)).sum()
     }
 
     pub(crate) fn expiring(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let slots = self.range(keyspace, first, last).iter();
-        slots.map(|it| u64::from(it.purgeable.saturating_sub(it.tombstones))).sum()
+        let slots = self.range(keyspace, first, last);
+        slots.map(|(_, it)| u64::from(it.purgeable.saturating_sub(it.tombstones))).sum()
     }
 
     pub(crate) fn next_purgeable(
@@ -67,9 +74,7 @@ impl Table {
         from: Slot,
         last: Slot,
     ) -> Option<Slot> {
-        let mut slots = (from.get()..).zip(self.range(keyspace, from, last));
-        let (number, _) = slots.find(|(_, stats)| stats.purgeable > 0)?;
-        Slot::new(number)
+        self.range(keyspace, from, last).find(|(_, it)| it.purgeable > 0).map(|(slot, _)| slot)
     }
 
     pub(crate) const fn digest_seed(&self) -> Option<Seed> {
@@ -89,9 +94,11 @@ impl Table {
         self.totals.seed = Some(seed);
         self.keeps_replaced = keeps_replaced;
         let mut sums = BTreeMap::<SlotId, u64>::new();
+        self.partial = None;
         for (keyspace, slots) in &self.keyspaces {
-            let slots = (0..).map_while(Slot::new).take(slots.len());
-            sums.extend(slots.map(|slot| ((*keyspace, slot), 0)));
+            let slots =
+                slots.range(*Slot::ALL.start(), *Slot::ALL.end()).filter(|(_, it)| !it.is_blank());
+            sums.extend(slots.map(|(slot, _)| ((*keyspace, slot), 0)));
         }
         self.scan_all(|(unit, key), entry| {
             if let Some(hashing) = self.hashing(unit.0) {
@@ -106,7 +113,7 @@ impl Table {
     }
 
     pub(crate) fn sum(&self, keyspace: KeyspaceId, first: Slot, last: Slot) -> u64 {
-        let sums = self.range(keyspace, first, last).iter().map(|stats| stats.sum);
+        let sums = self.range(keyspace, first, last).map(|(_, stats)| stats.sum);
         sums.fold(0, u64::wrapping_add)
     }
 
@@ -139,24 +146,21 @@ impl Hashed for Table {
     fn next_hashed(&self, (keyspace, slot): SlotId) -> Option<SlotId> {
         self.keyspaces.range(keyspace..).find_map(|(at, slots)| {
             self.hashing(*at)?;
-            let from = if *at == keyspace { slot.get() } else { 0 };
-            let rest = slots.get(usize::from(from)..).unwrap_or_default();
-            let mut rest = (from..).zip(rest);
-            let (number, _) = rest.find(|(_, stats)| **stats != SlotStats::default())?;
-            Some((*at, Slot::new(number)?))
+            let from = if *at == keyspace { slot } else { Slot::default() };
+            let (found, _) = slots.range(from, *Slot::ALL.end()).find(|(_, it)| !it.is_blank())?;
+            Some((*at, found))
         })
     }
 
-    fn total(&self, unit: SlotId) -> u64 {
-        self.stats(unit).sum
+    fn partial(&mut self) -> &mut Option<PartialSlot> {
+        &mut self.partial
     }
 
-    fn cleared(&self, _: SlotId) -> Sums {
-        Sums::default()
+    fn begin(&self, unit: SlotId) -> Option<PartialSlot> {
+        Some(PartialSlot::new(unit, self.hashing(unit.0)?, Sums::default()))
     }
 
     fn hash(&self, unit: SlotId, begun: &mut PartialSlot) -> usize {
-        let Some(hashing) = self.hashing(unit.0) else { return 0 };
         let from = begun.last.take();
         let from = from.as_ref().map(IndexKey::as_slice);
         let mut hashed = 0;
@@ -165,7 +169,7 @@ impl Hashed for Table {
                 return ControlFlow::Break(());
             }
             if from != Some(key) {
-                begun.add(hashing, key, entry);
+                begun.add(key, entry);
                 begun.last = Some(IndexKey::new(key));
                 hashed += 1;
             }
