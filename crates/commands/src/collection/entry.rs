@@ -90,9 +90,13 @@ impl<'p> Cell<'p> {
         input.split_off(..len).map(Cell::Inline)
     }
 
-    /// The cell for new bytes.
-    pub(super) fn store(bytes: &'p Bytes, pager: &mut Pager<'_, '_, '_>) -> Cell<'p> {
-        if bytes.len() <= pager.sizes().inline_cell {
+    /// The cell for new bytes, which is inline if they are at most `inline`.
+    pub(super) fn store(
+        bytes: &'p Bytes,
+        inline: usize,
+        pager: &mut Pager<'_, '_, '_>,
+    ) -> Cell<'p> {
+        if bytes.len() <= inline {
             return Cell::Inline(bytes);
         }
         Cell::Overflow { page: pager.write_overflow(bytes), len: bytes.len() }

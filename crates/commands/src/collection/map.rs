@@ -142,15 +142,16 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     pub(crate) fn insert(&mut self, key: &Bytes, value: &Bytes) -> Result<bool> {
         let (bucket, page) = self.bucket_of(key)?;
         let old = self.find(&page, key)?;
+        let inline = self.pager.sizes().inline_map_cell;
         let mut entry = Vec::with_capacity(300);
         match &old {
             Some(old) => {
                 old.value.free(&mut self.pager);
                 old.key.put(&mut entry);
             }
-            None => Cell::store(key, &mut self.pager).put(&mut entry),
+            None => Cell::store(key, inline, &mut self.pager).put(&mut entry),
         }
-        Cell::store(value, &mut self.pager).put(&mut entry);
+        Cell::store(value, inline, &mut self.pager).put(&mut entry);
         let is_new = old.is_none();
         self.root.len += u64::from(is_new);
         self.replace(bucket, &page, old.map_or(page.len()..page.len(), |old| old.span), &entry)?;
@@ -314,7 +315,7 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
             *self.root = MapRoot { len, buckets: 1, seed, bytes, ..MapRoot::default() };
         }
         self.pager.write(FIRST_BUCKET + bucket, page);
-        let bucket_bytes = self.pager.sizes().bucket;
+        let bucket_bytes = self.pager.sizes().bucket_for(self.root.bytes / self.root.len.max(1));
         while self.root.bytes > self.root.buckets * bucket_bytes {
             self.split()?;
         }

@@ -5,9 +5,12 @@
 pub struct PageSizes {
     /// A larger page of a tree is split; one below a quarter of this is merged with a neighbour.
     pub tree_page: usize,
-    /// A longer key or value gets a page of its own, so that its neighbours' changes do not rewrite it.
+    /// A longer key or value of a tree gets a page of its own, so that its neighbours' changes do not
+    /// rewrite it.
     pub inline_cell: usize,
-    /// The average size of a bucket at which one is split; at a quarter of it, two are merged.
+    /// The same in a map. Such a page costs an index entry, which matters little beside so many bytes.
+    pub inline_map_cell: usize,
+    /// The average size of a bucket of short entries at which one is split.
     pub bucket: u64,
     /// A removal of more elements than this unlinks the subtrees that it covers.
     pub unlinked_elements: u64,
@@ -24,6 +27,7 @@ impl PageSizes {
     pub const DEFAULT: PageSizes = PageSizes {
         tree_page: 1024,
         inline_cell: 128,
+        inline_map_cell: 2048,
         bucket: 384,
         unlinked_elements: 1024,
         eager_removal: 64 << 20,
@@ -35,6 +39,7 @@ impl PageSizes {
     pub const TINY: PageSizes = PageSizes {
         tree_page: 64,
         inline_cell: 12,
+        inline_map_cell: 24,
         bucket: 32,
         unlinked_elements: 4,
         eager_removal: 1024,
@@ -47,7 +52,15 @@ impl PageSizes {
     pub fn within(max_value: usize) -> PageSizes {
         let whole_string = max_value.clamp(256, PageSizes::DEFAULT.whole_string);
         let string_page = PageSizes::DEFAULT.string_page.min(1 << whole_string.ilog2());
-        PageSizes { string_page, whole_string, ..PageSizes::DEFAULT }
+        // The fullest bucket must fit too.
+        let inline_map_cell = (whole_string / 128).max(PageSizes::DEFAULT.inline_cell);
+        PageSizes { string_page, whole_string, inline_map_cell, ..PageSizes::DEFAULT }
+    }
+
+    /// The average size at which a bucket is split, given that of an entry. At a quarter of it, two are
+    /// merged. A bucket holds several long entries too, which share its index entry.
+    pub(super) fn bucket_for(&self, entry: u64) -> u64 {
+        (4 * entry).min(2 * self.inline_map_cell as u64).max(self.bucket)
     }
 
     /// The most that the metadata of a changing collection holds of a packed map or of a tree's root of

@@ -226,10 +226,11 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
 
     /// The entries of new elements.
     fn encode(&mut self, elements: &[Element]) -> Result<Vec<u8>> {
+        let inline = self.pager.sizes().inline_cell;
         let mut encoded = Vec::with_capacity(64);
         for Element { key, value } in elements {
-            Cell::store(key, &mut self.pager).put(&mut encoded);
-            Cell::store(value, &mut self.pager).put(&mut encoded);
+            Cell::store(key, inline, &mut self.pager).put(&mut encoded);
+            Cell::store(value, inline, &mut self.pager).put(&mut encoded);
         }
         self.pager.db.work(encoded.len() + self.root.page.len())?;
         Ok(encoded)

@@ -11,7 +11,7 @@ use crate::testing::{Client, text};
 
 /// The members `m0` to `m999` with their numbers as scores, of which `m100` to `m599` are stale.
 fn trimmed() -> Client {
-    let mut client = Client::paging(PageSizes::TINY);
+    let mut client = Client::paging(PageSizes { inline_map_cell: 12, ..PageSizes::TINY });
     fill(&mut client, "ZADD z", 1000, |n| format!("{n} m{n}"));
     client.check(&[("ZREMRANGEBYSCORE z 100 599", "500")]);
     assert_eq!(metadata(&mut client)[0], 3);

@@ -325,4 +325,19 @@ mod tests {
         client.runtime.stopwatch = Some(|| std::time::Duration::ZERO);
         client.check(&[("hexpire h 100 FIELDS 1 small", "[1]")]);
     }
+
+    #[test]
+    fn long_fields_share_their_index_entries() {
+        for (fields, len, most) in
+            [(10, 200, 1), (1000, 200, 400), (1000, 1000, 400), (1000, 2000, 600)]
+        {
+            let mut client = Client::paging(PageSizes::DEFAULT);
+            let value = "v".repeat(len);
+            let pairs: Vec<String> = (0..fields).map(|n| format!("f{n} {value}")).collect();
+            client.run(&format!("hset h {}", pairs.join(" ")));
+            let records = client.store.records().count();
+            assert!(records <= most, "{fields} fields of {len} bytes have {records} records");
+            assert_eq!(client.run("hstrlen h f7"), len.to_string());
+        }
+    }
 }
