@@ -1,11 +1,13 @@
 //! Background removal of expired values, to reclaim memory and disk.
 //!
-//! The leader tracks the earliest expiry of each slot, scans the slots that are due and proposes
+//! The leader tracks the earliest expiry of each slot or range of one, scans those that are due and proposes
 //! deletes. Evaluation checks each key again, since an unapplied write may have replaced the value.
 //! The pages of a deleted collection go the same way, found by their garbage marker or by an [`Audit`].
 //! So do those of the subtrees that a trim has unlinked.
 
-use std::collections::{BTreeMap, VecDeque};
+mod schedule;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,10 +15,11 @@ use kvorum_commands::{
     FullKey, GARBAGE, is_retained, is_timer, is_unlink_marker, pages_of_garbage, unlinked_keys,
 };
 use kvorum_core::{
-    BatchOpKind, Cursor, Intent, KeyspaceId, Mono, ScanLimit, Slot, Store, Want, WriteBatch,
+    BatchOpKind, Cursor, Intent, KeyspaceId, Mono, Page, ScanLimit, Slot, Store, Want, WriteBatch,
     mutated,
 };
 
+use self::schedule::{Schedule, SlotId};
 use crate::Context;
 use crate::background_scan::BackgroundScan;
 use crate::raft::Mutation;
@@ -50,10 +53,7 @@ const REAUDIT_MS: u64 = 30_000;
 pub(crate) struct Sweep {
     /// The term in which this replica leads and tracks expiries.
     term: Option<u64>,
-    /// Lower bounds on the expiries that no queued scan will see.
-    expiries: BTreeMap<(KeyspaceId, Slot), u64>,
-    /// A lower bound on all of them.
-    earliest_ms: u64,
+    schedule: Schedule,
     due: VecDeque<Scan>,
     steps: BackgroundScan,
     /// One at a time; other audit markers are met again by later scans.
@@ -71,7 +71,7 @@ pub(crate) struct Sweep {
     next: Mono,
 }
 
-/// The rest of a slot that is due.
+/// The rest of a range that is due.
 #[derive(Debug)]
 struct Scan {
     keyspace: KeyspaceId,
@@ -81,9 +81,9 @@ struct Scan {
 }
 
 impl Scan {
-    fn of((keyspace, slot): (KeyspaceId, Slot)) -> Scan {
+    fn of((keyspace, slot): SlotId, key: Bytes) -> Scan {
         let prefix = Bytes::from_static(if keyspace.holds_pages() { GARBAGE } else { b"" });
-        Scan { keyspace, from: Cursor::start_of(slot), prefix }
+        Scan { keyspace, from: Cursor { slot, key }, prefix }
     }
 }
 
@@ -109,7 +109,7 @@ impl Sweep {
             if let BatchOpKind::Put { key, header, .. } = op.kind
                 && header.expire_ms != 0
             {
-                self.schedule(op.keyspace, op.slot, header.expire_ms);
+                self.schedule.add((op.keyspace, op.slot), key, header.expire_ms);
                 let (at, time_ms) = self.purged;
                 if header.expire_ms <= time_ms && op.keyspace.holds_pages() && is_timer(key) {
                     self.has_expired_fields = true;
@@ -154,10 +154,10 @@ impl Sweep {
         if self.audit.is_some() {
             self.next = now + PRESSURE_PAUSE;
         }
-        if self.due.is_empty() && self.earliest_ms <= time_ms {
-            let due = self.expiries.extract_if(.., |_, at| *at <= time_ms);
-            self.due.extend(due.map(|(slot, _)| Scan::of(slot)));
-            self.earliest_ms = self.expiries.values().copied().min().unwrap_or(u64::MAX);
+        if self.due.is_empty() {
+            self.due.extend(
+                self.schedule.take_due(time_ms).into_iter().map(|(id, key)| Scan::of(id, key)),
+            );
         }
         // The deletes of a step must fit into the reserve, however small the segments are.
         let bytes = STEP.bytes.min(ctx.store.max_commit_bytes() / 8);
@@ -234,11 +234,8 @@ impl Sweep {
         };
         let audit = self.audit.take()?;
         // The marker stays until a later audit confirms that the pages are gone.
-        self.schedule(
-            keyspace,
-            slot,
-            time_ms + if orphans.is_some() { RECHECK_MS } else { REAUDIT_MS },
-        );
+        let pause = if orphans.is_some() { RECHECK_MS } else { REAUDIT_MS };
+        self.schedule.add((keyspace, slot), &[], time_ms + pause);
         let orphans = orphans?;
         let marker = orphans.is_empty().then(|| audit.marker().clone());
         let scan = |prefix| Scan { keyspace, from: Cursor::start_of(slot), prefix };
@@ -257,7 +254,7 @@ impl Sweep {
             let mut from = Some(*options.slots.start());
             while let Some(slot) = from.and_then(|from| store.next_purgeable(keyspace, from, last))
             {
-                self.due.push_back(Scan::of((keyspace, slot)));
+                self.due.push_back(Scan::of((keyspace, slot), Bytes::new()));
                 from = Slot::new(slot.get() + 1).filter(|next| *next <= last);
             }
         }
@@ -281,9 +278,11 @@ impl Sweep {
         {
             let slot = from.slot;
             if store.next_purgeable(keyspace, slot, slot).is_none() {
+                self.schedule.forget((keyspace, slot));
                 continue;
             }
-            let page = store.page(keyspace, &from, slot, &prefix, left, Want::Header);
+            let is_whole_step = examined == 0 && cold.is_empty();
+            let mut page = store.page(keyspace, &from, slot, &prefix, left, Want::Header);
             left.items = left.items.saturating_sub(page.items.len().max(1));
             // After a miss, the step only collects more of them.
             if store.has_missed() {
@@ -292,6 +291,9 @@ impl Sweep {
             }
             let is_garbage = keyspace.holds_pages() && prefix != GARBAGE;
             examined += page.items.len();
+            // The markers of a companion keyspace stand for pages elsewhere in its slot.
+            let is_sparse =
+                !keyspace.holds_pages() && self.clip(keyspace, &from, &mut page, is_whole_step);
             let mut earliest_ms = u64::MAX;
             for (record, _) in page.items {
                 left.bytes = left.bytes.saturating_sub(record.key.len());
@@ -329,7 +331,10 @@ impl Sweep {
                 }
             }
             if earliest_ms < u64::MAX {
-                self.schedule(keyspace, slot, earliest_ms);
+                self.schedule.add((keyspace, slot), &from.key, earliest_ms);
+            }
+            if is_sparse {
+                self.schedule.merge((keyspace, slot), &from.key);
             }
             if let Some(next) = page.next {
                 self.due.push_front(Scan { keyspace, from: next, prefix });
@@ -339,9 +344,24 @@ impl Sweep {
         (expired, examined)
     }
 
-    fn schedule(&mut self, keyspace: KeyspaceId, slot: Slot, at_ms: u64) {
-        let earliest = self.expiries.entry((keyspace, slot)).or_insert(at_ms);
-        *earliest = at_ms.min(*earliest);
-        self.earliest_ms = self.earliest_ms.min(at_ms);
+    /// Ends a page with its range, and divides a range that is longer than a whole step. Returns whether
+    /// the range has become too short to keep.
+    fn clip(
+        &mut self,
+        keyspace: KeyspaceId,
+        from: &Cursor,
+        page: &mut Page,
+        is_whole_step: bool,
+    ) -> bool {
+        let id = (keyspace, from.slot);
+        let read = page.items.len();
+        if let Some(end) = self.schedule.end(id, &from.key) {
+            page.items.retain(|(record, _)| record.key < end);
+            page.next.take_if(|next| next.key >= end);
+        }
+        if let Some(next) = page.next.as_ref().filter(|_| is_whole_step) {
+            self.schedule.divide(id, &next.key);
+        }
+        page.next.is_none() && page.items.len() <= read / 8
     }
 }

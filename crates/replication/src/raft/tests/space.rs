@@ -77,6 +77,7 @@ fn world_with_collections() -> World {
     run(&mut world, "XGROUP CREATE x g 0");
     run(&mut world, "XREADGROUP GROUP g c COUNT 5 STREAMS x >");
     run(&mut world, "SET long 0123456789");
+    run(&mut world, "HSET short old a");
     world
 }
 
@@ -122,8 +123,17 @@ fn full_store_admits_only_shrinking_or_consuming_commands() {
             // Another replica takes over, and has room for everything.
             continue;
         }
-        for line in ["RPUSH l a", "HSET h new a", "XADD x * f v", "APPEND long a", smuggle, enqueue]
-        {
+        // A short field could make the hash smaller, by folding a delta into its page.
+        let grow = format!("HSET h new {:02000}", 0);
+        for line in [
+            "RPUSH l a",
+            "HSET short new a",
+            &grow,
+            "XADD x * f v",
+            "APPEND long a",
+            smuggle,
+            enqueue,
+        ] {
             assert_eq!(world.insist(command(line)), refusal, "{line} with {full:?} full");
         }
         let [first, second, third] = keys_after(&mut world, 1);
@@ -520,4 +530,28 @@ fn sweep_waits_for_cold_leaves() {
     assert_eq!(keys_after(&mut world, 5), [2; 3]);
     assert_eq!(world.nodes.get_mut(&node(1)).unwrap().store.finish_reads().len(), 1);
     assert_eq!(keys_after(&mut world, 1), [1; 3]);
+}
+
+#[test]
+fn sweep_looks_at_one_range_of_a_large_slot() {
+    let mut world = world(4);
+    for batch in 0..20 {
+        let puts = (0..1000)
+            .map(|n| put(&format!("{{t}}{batch:02}{n:03}"), 1, Expiry::After(SECOND * 90)));
+        world.insist(Op::Batch(puts.collect())).unwrap();
+    }
+    let mut looked_for = |key: &str| {
+        let looked = |world: &World| world.nodes[&node(1)].store.looked;
+        let before = looked(&world);
+        world.insist(put(key, 1, Expiry::After(SECOND))).unwrap();
+        assert_eq!(keys_after(&mut world, 8), [20_001; 3]);
+        looked(&world) - before
+    };
+    assert!(looked_for("{t}first") >= 20_000);
+    for key in ["{t}", "{t}07500x", "{t}last"] {
+        let looked = looked_for(key);
+        // The deletion is checked by a second scan, and the range may have outgrown one step.
+        assert!(looked <= 4 * 2048, "{looked} records for {key}");
+    }
+    assert_eq!(keys_after(&mut world, 70), [1; 3]);
 }
