@@ -39,7 +39,7 @@ use kvorum_core::{
     Consistency, Error, Identity, Keyspace, KeyspaceId, Layout, Mono, NodeId, Op, Outcome,
     PartitionId, Reply, Request, RequestMemory, Slot, Version, limits,
 };
-use kvorum_node::{KeyChange, NodeStatus, ReportKind, Status};
+use kvorum_node::{BufferShare, KeyChange, NodeStatus, ReportKind, Status};
 
 use crate::backend::Backend;
 
@@ -208,6 +208,12 @@ impl Data {
     #[must_use]
     pub fn request_memory(&self) -> RequestMemory {
         self.backend.request_memory()
+    }
+
+    /// The buffers that `client_buffer_limit` bounds.
+    #[must_use]
+    pub fn buffers(&self) -> &BufferShare {
+        self.backend.buffers()
     }
 
     /// Runs one operation.

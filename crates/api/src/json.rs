@@ -124,11 +124,11 @@ impl Json {
         answer: JsonChunks,
         stream: &mut (impl AsyncWrite + Unpin),
     ) -> std::io::Result<()> {
-        let mut unsent = Unsent::new(&self.data.request_memory());
+        let mut unsent = Unsent::new(&self.data.request_memory(), self.data.buffers());
         unsent.hold(answer.weight());
         for chunk in answer {
             for piece in chunk.as_bytes().chunks(JsonChunks::SMALL_BYTES) {
-                match unsent.deadline() {
+                match unsent.deadline().filter(|_| !unsent.is_tolerated()) {
                     Some(deadline) => timeout_at(deadline, stream.write_all(piece)).await??,
                     None => stream.write_all(piece).await?,
                 }

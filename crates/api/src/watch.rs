@@ -37,8 +37,12 @@ pub use index::Target;
 pub use watcher::{Changes, Start, Watcher};
 
 const MAX_WATCHES: usize = 65_536;
+/// A small node serves one watch for so many bytes of `request_memory`.
+const BYTES_PER_WATCH: usize = 16 << 10;
 const TOO_MANY: Error = Error::Overloaded {
-    what: Queue::Other("the node's table of watches (65536)"),
+    what: Queue::Other(
+        "the node's table of watches (65536, or fewer with less than 1 GiB of request_memory)",
+    ),
     executed: Executed::No,
 };
 
@@ -66,7 +70,9 @@ pub struct WatchRequest {
 
 impl Watches {
     pub fn new(data: Data, authenticator: Authenticator) -> Watches {
-        let permits = Arc::new(Semaphore::new(MAX_WATCHES));
+        let most =
+            data.request_memory().bytes().map_or(MAX_WATCHES, |bytes| bytes / BYTES_PER_WATCH);
+        let permits = Arc::new(Semaphore::new(most.min(MAX_WATCHES)));
         Watches { data, authenticator, hubs: Arc::default(), permits, readers: Readers::new() }
     }
 

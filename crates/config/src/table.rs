@@ -205,7 +205,7 @@ pub(crate) static SETTINGS: [Setting; 52] = [
     Setting {
         name: "client_buffer_limit",
         compat: &[],
-        help: "Memory for the unread replies and unexecuted commands of all Redis connections and HTTP subscribers. \
+        help: "Memory for the unread replies of all clients, and the unexecuted commands of Redis connections. \
                Beyond it, clients that do not read their replies are slowed down, then refused. \
                The default is at most an eighth of the container's memory.",
         default: "256MiB",

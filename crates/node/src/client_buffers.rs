@@ -19,7 +19,8 @@ impl BufferShare {
     }
 
     /// An empty share of the same buffers.
-    pub(crate) fn sibling(&self) -> BufferShare {
+    #[must_use]
+    pub fn sibling(&self) -> BufferShare {
         BufferShare { limit: self.limit, own: AtomicUsize::new(0), total: Arc::clone(&self.total) }
     }
 
@@ -36,6 +37,12 @@ impl BufferShare {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.total() > self.limit
+    }
+
+    /// Whether they exceed it by more than so many percent.
+    #[must_use]
+    pub fn is_overdrawn(&self, percent: usize) -> bool {
+        self.total() > self.limit.saturating_add(self.limit / 100 * percent)
     }
 
     /// Sets the size of this share.

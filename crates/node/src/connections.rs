@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout};
 pub(crate) use self::budget::Budget;
 use self::budget::{DISCONNECT_TIMEOUT, Eviction, IDLE_RECHECK, RECHECK, Share};
 use self::connection::{Connection, Signal, State};
-use self::input::{Input, KEPT_BYTES, READ_BYTES, next_chunk};
+use self::input::{IDLE_BYTES, Input, KEPT_BYTES, READ_BYTES, next_chunk};
 use self::transfer::Transfer;
 use self::view::View;
 use crate::call_queue::CallSender;
@@ -134,6 +134,8 @@ impl Connections {
         let mut was_woken = false;
         let mut input = Input::default();
         let mut chunk = *READ_BYTES.start();
+        // It has more to send while the node is far over budget, and waits before its next read.
+        let mut is_paced = false;
         if connection.is_sealed() {
             // The first commands may have come together with the end of the handshake.
             self.take(connection, &mut input);
@@ -169,13 +171,14 @@ impl Connections {
                     Ok(()) => self.resume_writing(connection),
                     Err(_) => connection.state.borrow_mut().broken = true,
                 },
-                read = reader.read_buf(arrived), if wait.read => match read {
+                read = reader.read_buf(arrived), if wait.read && !is_paced => match read {
                     Ok(0) => connection.state.borrow_mut().ended = true,
                     Ok(bytes) => {
                         let mut state = connection.state.borrow_mut();
                         state.transfer.add(bytes);
                         state.share.received();
                         drop(state);
+                        is_paced = bytes >= chunk && self.view.budget.is_overdrawn();
                         chunk = next_chunk(chunk, bytes);
                         self.take(connection, &mut input);
                     }
@@ -191,6 +194,12 @@ impl Connections {
                     self.write(connection);
                 }
                 () = hangup(&connection.writer), if may_miss_eof => self.disconnect(connection),
+                () = recheck(true), if is_paced || chunk > IDLE_BYTES => {
+                    self.read_clock();
+                    is_paced = false;
+                    chunk = *READ_BYTES.start();
+                    input.shrink();
+                }
                 () = recheck(wait.throttled), if wait.write => self.resume_writing(connection),
                 () = expire(transfer_deadline), if transfer_deadline.is_some() => {
                     let mut state = connection.state.borrow_mut();
@@ -204,6 +213,7 @@ impl Connections {
                     connection.state.borrow_mut().broken = true;
                 }
             }
+            is_paced &= self.view.budget.is_overdrawn();
             if wait.throttled && self.view.budget.is_full() {
                 self.evict_if_stalled(connection);
             } else if wait.write {
@@ -247,8 +257,13 @@ impl Connections {
     fn evict_if_stalled(&self, connection: &Connection) {
         let limit = self.view.budget.limit;
         let sending = rustix::io::ioctl_fionread(connection.writer.as_ref()) != Ok(0);
+        let now = self.view.node.now().mono;
         let eviction =
-            connection.state.borrow_mut().share.stalled(self.view.node.now().mono, sending);
+            if self.view.budget.must_reclaim(&mut connection.state.borrow_mut().share, now) {
+                Some(Eviction::Disconnect)
+            } else {
+                connection.state.borrow_mut().share.stalled(now, sending)
+            };
         match eviction {
             Some(Eviction::DiscardInput) => {
                 tracing::warn!(

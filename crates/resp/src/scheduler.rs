@@ -14,6 +14,7 @@ mod context;
 mod lane;
 mod lanes;
 mod read_window;
+mod shared_window;
 mod unbatched;
 
 use std::collections::VecDeque;
@@ -34,6 +35,9 @@ use self::lanes::{Lanes, first_key};
 pub(crate) use self::read_window::MAX_VALUES;
 use self::read_window::Values;
 pub(crate) use self::read_window::value_bytes;
+#[cfg(test)]
+pub(crate) use self::shared_window::PLACES;
+pub(crate) use self::shared_window::SharedWindow;
 use self::unbatched::{ByKeyHash, Task, Unbatched};
 
 /// Requests outside of lanes that may be unanswered; commands behind them wait.
@@ -70,6 +74,11 @@ enum Path {
 }
 
 impl Scheduler {
+    /// Makes its unbatched requests share a window with those of other connections.
+    pub(crate) fn join(&mut self, window: &SharedWindow) {
+        self.context.places = window.places();
+    }
+
     /// Whether further commands must wait.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting.len() + self.unbatched.unanswered() >= MAX_OPEN_CALLS

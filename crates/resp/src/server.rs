@@ -16,6 +16,7 @@ use crate::latency::LatencyMonitor;
 use crate::meters::Meters;
 use crate::monitor::Monitors;
 use crate::mutation::Mutation;
+use crate::scheduler::SharedWindow;
 use crate::slow_log::SlowLog;
 use crate::time_budget::TimeBudget;
 use crate::topology::{Topologies, Topology};
@@ -37,6 +38,7 @@ pub(crate) struct Server {
     /// While the client buffers are full, only the holder of this permit builds a large reply.
     /// Without one such exception, half-built replies could wait for each other forever.
     pub(crate) large_reply: Arc<Semaphore>,
+    pub(crate) window: SharedWindow,
     /// Limits pattern matching and the compilation of scripts.
     pub(crate) time_budget: TimeBudget,
     /// A deliberate fault; nothing in a server.
@@ -68,6 +70,7 @@ impl Server {
             meters: Meters::new(),
             authenticator,
             large_reply: Arc::new(Semaphore::new(1)),
+            window: SharedWindow::default(),
             time_budget: TimeBudget::default(),
             mutation: None,
             cursors: Mutex::default(),

@@ -121,12 +121,14 @@ impl Session {
         let principal =
             Principal::new(server.authenticator.clone(), Arc::clone(&client.entry), certified);
         server.meters.connected();
+        let mut queue = Queue::default();
+        queue.scheduler.join(&server.window);
         Session {
             server,
             client,
             principal,
             parser: Parser::new(),
-            queue: Queue::default(),
+            queue,
             packed: None,
             out: Encoder::default(),
             aside: Encoder::default(),
@@ -722,7 +724,8 @@ impl kvorum_node::Session for Session {
     fn idle_timeout(&self) -> Option<Duration> {
         let transaction = self.client.transaction.as_ref();
         let is_sending = self.parser.holds_scarce_memory()
-            || transaction.is_some_and(|open| open.holds_scarce_memory());
+            || transaction.is_some_and(|open| open.holds_scarce_memory())
+            || self.client.watched.iter().any(|key| key.memory.is_contended());
         let holds_memory = is_sending || self.memory.bytes() > 0;
         let awaits_client =
             is_sending && self.queue.is_empty() || holds_memory && self.out.len() > 0;

@@ -31,6 +31,9 @@ const QUEUED_OVERHEAD: usize = 384;
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = limits::MAX_TXN_OPS / 2;
 
+/// A longer watched key counts as a part of an unfinished request.
+const SHORT_KEY: usize = 256;
+
 /// A transaction between MULTI and EXEC.
 #[derive(Default)]
 pub(crate) struct Transaction {
@@ -72,6 +75,7 @@ pub(crate) struct Watched {
     pub(crate) is_swapped: bool,
     /// Holds until the key changes.
     unchanged: Compare,
+    pub(crate) memory: Reservation,
 }
 
 impl Watched {
@@ -483,6 +487,8 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         return Err(ErrorReply::err(text));
     }
     let keys: Vec<Bytes> = (1..call.args.len()).map(|at| call.key(at)).collect::<Result<_, _>>()?;
+    let mut memory = call.calls.node().request_memory().unfinished().reservation();
+    memory.resize(keys.iter().map(|key| counted_len(key)).sum())?;
     let aim = call.client.aim(call.calls.node());
     for (part, key) in (0..).zip(&keys) {
         let txn = Txn::always(TxnStep::new(key.clone(), Action::Watch));
@@ -495,7 +501,12 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
         unchanged: Vec::new(),
         open,
         failure: None,
+        memory,
     })))
+}
+
+const fn counted_len(key: &[u8]) -> usize {
+    if key.len() > SHORT_KEY { key.len() } else { 0 }
 }
 
 /// A WATCH while it asks for the versions of its keys.
@@ -505,6 +516,7 @@ struct Watch {
     unchanged: Vec<Compare>,
     open: usize,
     failure: Option<ErrorReply>,
+    memory: Reservation,
 }
 
 impl Watch {
@@ -537,10 +549,10 @@ impl Job for Watch {
             return Err(failure);
         }
         let keyspace = self.keyspace;
-        let watched = self.unchanged.into_iter().map(|unchanged| Watched {
-            keyspace,
-            is_swapped: false,
-            unchanged,
+        let watched = self.unchanged.into_iter().map(|unchanged| {
+            let mut memory = self.memory.memory().reservation();
+            memory.force(counted_len(&unchanged.key));
+            Watched { keyspace, is_swapped: false, unchanged, memory }
         });
         finish.client.watched.extend(watched);
         finish.out.simple("OK");

@@ -8,15 +8,19 @@ use std::sync::Arc;
 
 use kvorum_auth::Authenticator;
 use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Request, RequestMemory, Want};
+use kvorum_node::BufferShare;
 
 use super::answer::without_metadata;
-use super::unsent::{SHORT_BYTES, WRITE_OVERDRAFT_PERCENT, check_reply, check_write_reply};
+use super::unsent::{
+    SHORT_BYTES, WRITE_OVERDRAFT_PERCENT, check_buffers, check_reply, check_write_reply,
+};
 use crate::backend::Backend;
 
 /// A backend with authorization and rate limits. Clones share state.
 #[derive(Clone, Debug)]
 pub struct Guard {
     backend: Arc<dyn Backend>,
+    buffers: Arc<BufferShare>,
     authenticator: Authenticator,
 }
 
@@ -46,7 +50,11 @@ struct ScanFilter {
 
 impl Guard {
     pub fn new(backend: Arc<dyn Backend>, authenticator: Authenticator) -> Guard {
-        Guard { backend, authenticator }
+        Guard { buffers: Arc::new(backend.buffer_share()), backend, authenticator }
+    }
+
+    pub fn buffers(&self) -> &BufferShare {
+        &self.buffers
     }
 
     /// The same node, whose users have the allowances that `authenticator` knows.
@@ -67,6 +75,9 @@ impl Guard {
         if matches!(reply, Reply::Txn(_)) {
             let check = if is_read { check_reply } else { check_write_reply };
             check(&self.backend.request_memory(), reply.weight())?;
+            if is_read {
+                check_buffers(&self.buffers, reply.weight())?;
+            }
         }
         self.check_read(&reply, 0)?;
         Ok(visible(reply, sight.as_ref()))
@@ -128,6 +139,7 @@ impl Guard {
             return Ok(bytes);
         }
         let bytes = bytes + reply.weight();
+        check_buffers(&self.buffers, bytes)?;
         if bytes > SHORT_BYTES {
             check_reply(&self.backend.request_memory(), bytes)?;
         }
@@ -137,10 +149,11 @@ impl Guard {
     /// Lets a request pass; what it may see, if that is limited.
     fn admit(&self, request: &mut Request) -> Outcome<Option<ScanFilter>> {
         // Only now can a write be refused as not executed, although the size of its reply is unknown.
-        if matches!(&request.op, Op::Txn(txn) if txn.is_write() && txn.may_return_values())
-            && self.backend.request_memory().is_overdrawn(WRITE_OVERDRAFT_PERCENT)
-        {
-            return Err(RequestMemory::EXHAUSTED);
+        if matches!(&request.op, Op::Txn(txn) if txn.is_write() && txn.may_return_values()) {
+            check_buffers(&self.buffers, SHORT_BYTES)?;
+            if self.backend.request_memory().is_overdrawn(WRITE_OVERDRAFT_PERCENT) {
+                return Err(RequestMemory::EXHAUSTED);
+            }
         }
         let Some(user) = request.identity.user() else { return Ok(None) };
         self.authenticator.charge(user, request.op.weight(), self.backend.now().mono)?;

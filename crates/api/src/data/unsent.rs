@@ -1,15 +1,36 @@
-//! The share of `request_memory` that a long response holds until its client has read it.
+//! The memory that a response holds until its client has read it: a share of `request_memory` if it is
+//! long, and otherwise one of `client_buffer_limit`.
 
 use kvorum_core::{Error, Executed, Outcome, Queue, RequestMemory, Reservation};
+use kvorum_node::BufferShare;
 use tokio::time::Instant;
 
 use super::transfer::Transfer;
 
-/// A response of up to this size draws nothing, so that long ones cannot shut it out.
+/// A response of up to this size is neither counted nor refused.
+pub const TINY_BYTES: usize = 1 << 10;
+/// One of up to this size has no deadline, and is the last to be refused.
+const SMALL_BYTES: usize = 64 << 10;
+/// One of up to this size draws nothing from `request_memory`, so that long ones cannot shut it out.
 pub const SHORT_BYTES: usize = 2 << 20;
 /// Beyond this overdraft no write starts that returns values. Large requests alone cause less, so they do
 /// not shut out small transactions.
 pub const WRITE_OVERDRAFT_PERCENT: usize = 25;
+
+const BUFFERS_FULL: Error = Error::Overloaded {
+    what: Queue::Other("the node's memory for unread replies (client_buffer_limit)"),
+    executed: Executed::No,
+};
+
+/// Checks that a read may add so many bytes to the client buffers. Redis connections are slowed down at
+/// the limit, so they alone cause no refusal.
+///
+/// # Errors
+/// [`Error::Overloaded`] if the buffers are well over their limit.
+pub fn check_buffers(buffers: &BufferShare, bytes: usize) -> Outcome<()> {
+    let percent = if bytes > SMALL_BYTES { 25 } else { 50 };
+    if bytes > TINY_BYTES && buffers.is_overdrawn(percent) { Err(BUFFERS_FULL) } else { Ok(()) }
+}
 
 /// Checks that the budget has room for a value of this size, which is yet to be read.
 ///
@@ -47,30 +68,43 @@ pub fn check_write_reply(memory: &RequestMemory, bytes: usize) -> Outcome<()> {
 #[derive(Debug)]
 pub struct Unsent {
     memory: Reservation,
+    buffers: BufferShare,
     transfer: Option<Transfer>,
     is_always_timed: bool,
 }
 
 impl Unsent {
-    pub fn new(memory: &RequestMemory) -> Unsent {
-        Unsent { memory: memory.reservation(), transfer: None, is_always_timed: false }
+    pub fn new(memory: &RequestMemory, buffers: &BufferShare) -> Unsent {
+        let memory = memory.reservation();
+        Unsent { memory, buffers: buffers.sibling(), transfer: None, is_always_timed: false }
     }
 
-    /// One that has a deadline even while it is short, because it holds something else that others wait for.
-    pub fn timed(memory: &RequestMemory) -> Unsent {
-        let transfer = Some(Transfer::start());
-        Unsent { memory: memory.reservation(), transfer, is_always_timed: true }
+    /// The same with a deadline even while it is short, because it holds something else that others wait for.
+    #[must_use]
+    pub fn timed(self) -> Unsent {
+        Unsent { transfer: Some(Transfer::start()), is_always_timed: true, ..self }
     }
 
     /// Records that the response now takes so many bytes. They are allocated, and cannot be refused.
     pub fn hold(&mut self, bytes: usize) {
-        if bytes > SHORT_BYTES {
-            self.memory.force(bytes);
+        let long = if bytes > SHORT_BYTES { bytes } else { 0 };
+        self.memory.force(long);
+        self.buffers.resize(bytes - long);
+        if bytes > SMALL_BYTES {
             self.transfer.get_or_insert_with(Transfer::start);
         } else {
-            self.memory.force(0);
             self.transfer.take_if(|_| !self.is_always_timed);
         }
+    }
+
+    /// An empty share of the client buffers.
+    pub fn buffer_share(&self) -> BufferShare {
+        self.buffers.sibling()
+    }
+
+    /// Whether it may miss its deadline, because nobody needs what it holds.
+    pub fn is_tolerated(&self) -> bool {
+        !self.is_always_timed && self.memory.bytes() == 0 && !self.buffers.is_full()
     }
 
     /// Records that the client has taken so many bytes.
@@ -80,7 +114,7 @@ impl Unsent {
         }
     }
 
-    /// When the response is abandoned unless the client reads more. `None` while it holds nothing.
+    /// When the response counts as stalled unless the client reads more. `None` while it holds little.
     pub fn deadline(&self) -> Option<Instant> {
         self.transfer.as_ref().map(Transfer::deadline)
     }

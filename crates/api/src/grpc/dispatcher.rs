@@ -39,7 +39,7 @@ pub struct Dispatcher {
 struct Services {
     service: Arc<KvService>,
     kv: KvServer<KvService>,
-    /// The same with room for the longest value. Only a message that is not compressed can be [`Counted`].
+    /// The same with room for the longest value. Only a message that is not compressed has a size to be [`Counted`].
     large_kv: KvServer<KvService>,
     others: Router,
     data: Arc<Data>,
@@ -88,11 +88,9 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let services = Arc::clone(&self.services);
-        let request = if may_be_large(&request) {
-            request.map(|body| Body::new(Counted::new(body, Arc::clone(&services.data))))
-        } else {
-            request.map(Body::new)
-        };
+        let may_be_large = may_be_large(&request);
+        let request = request
+            .map(|body| Body::new(Counted::new(body, Arc::clone(&services.data), may_be_large)));
         match self.follower.clone() {
             None => Box::pin(async move { Ok(services.answer(request).await) }),
             Some(follower) => Box::pin(async move {
@@ -110,7 +108,7 @@ impl Services {
             admission::admit(&self.authenticator, request, |request| self.route(request)).await;
         refusal::name(response.headers_mut());
         measurement.end(&response);
-        count_if_long(response, &self.data.request_memory())
+        count_if_long(response, &self.data.request_memory(), self.data.buffers())
     }
 
     async fn route(&self, request: Request) -> Response {

@@ -139,7 +139,7 @@ async fn send_pages(
         };
         let items = page.items.len();
         let next = page.next.clone();
-        let mut unsent = Unsent::new(&gate.data.request_memory());
+        let mut unsent = Unsent::new(&gate.data.request_memory(), gate.data.buffers());
         unsent.hold(page.items.iter().map(|item| item.value.len()).sum());
         let is_sent = match unsent.deadline() {
             Some(deadline) => pages.send_until(Ok(page.into()), sleep_until(deadline)).await,

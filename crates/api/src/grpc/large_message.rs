@@ -1,4 +1,4 @@
-//! Counts a large request against the node's request memory while it arrives.
+//! Counts a request against the node's memory while it arrives.
 //!
 //! Decoded, an empty operation takes fifty times its two bytes. So a large message must also consist of
 //! few fields, which is checked before it is complete.
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use axum::body::HttpBody;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
-use kvorum_core::{Error, Reservation};
+use kvorum_core::{Error, RequestMemory, Reservation};
 use tokio::time::{Sleep, sleep_until};
 use tower::BoxError;
 
@@ -24,25 +24,63 @@ const MAX_FIELDS: usize = 16 << 10;
 /// The flag and the length before a message.
 const PREFIX_BYTES: u64 = 5;
 
-/// The body of a call that carries one message.
+/// What a call that waits for its message takes beside the bytes that have arrived.
+const CALL_BYTES: usize = 16 << 10;
+/// A call with fewer bytes than this is refused only beyond this overdraft.
+const SHORT_OVERDRAFT: (usize, usize) = (32 << 10, 50);
+
+/// The body of a call.
 pub(super) struct Counted<B> {
     inner: B,
     data: Arc<Data>,
     received: usize,
     fields: Fields,
+    /// Whether its message may exceed the small limit, and is then counted in `memory`.
+    may_be_large: bool,
     memory: Option<Reservation>,
+    /// Its share while it is incomplete and not large.
+    unfinished: Option<Reservation>,
     /// Starts when the message first has to be waited for.
     transfer: Option<(Transfer, Pin<Box<Sleep>>)>,
 }
 
 impl<B> Counted<B> {
-    pub(super) const fn new(inner: B, data: Arc<Data>) -> Counted<B> {
-        Counted { inner, data, received: 0, fields: Fields::START, memory: None, transfer: None }
+    pub(super) const fn new(inner: B, data: Arc<Data>, may_be_large: bool) -> Counted<B> {
+        Counted {
+            inner,
+            data,
+            received: 0,
+            fields: Fields::START,
+            may_be_large,
+            memory: None,
+            unfinished: None,
+            transfer: None,
+        }
+    }
+
+    /// Counts what the call holds while it waits for more.
+    fn wait(&mut self) -> Result<(), Error> {
+        let unfinished = self
+            .unfinished
+            .get_or_insert_with(|| self.data.request_memory().unfinished().reservation());
+        let bytes = CALL_BYTES + if self.memory.is_some() { 0 } else { self.received };
+        let (short, percent) = SHORT_OVERDRAFT;
+        if self.received >= short {
+            return unfinished.resize(bytes).map_err(|_| RequestMemory::EXHAUSTED);
+        }
+        unfinished.force(bytes);
+        if unfinished.memory().is_overdrawn(percent) {
+            Err(RequestMemory::EXHAUSTED)
+        } else {
+            Ok(())
+        }
     }
 
     /// Ready once an incomplete message arrives too slowly.
     fn poll_stalled(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.received == 0 {
+        // A stream of many messages may idle, unless others need its memory.
+        let is_contended = self.unfinished.as_ref().is_some_and(Reservation::is_contended);
+        if !is_contended && (self.received == 0 || !self.may_be_large) {
             return Poll::Pending;
         }
         let (transfer, timer) = self.transfer.get_or_insert_with(|| {
@@ -61,7 +99,7 @@ impl<B> Counted<B> {
             transfer.advance(bytes.len());
         }
         let small = MIN_MESSAGE.max(self.data.max_value() + MESSAGE_OVERHEAD);
-        if self.received <= small + PREFIX_BYTES as usize {
+        if !self.may_be_large || self.received <= small + PREFIX_BYTES as usize {
             return Ok(());
         }
         let memory = self.memory.get_or_insert_with(|| self.data.request_memory().reservation());
@@ -132,6 +170,7 @@ impl<B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Unpin> HttpBody for Coun
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
+            self.wait().map_err(refuse)?;
             ready!(self.poll_stalled(context));
             return Poll::Ready(Some(Err(refuse(Error::invalid(TOO_SLOW)).into())));
         };
@@ -169,7 +208,7 @@ mod tests {
                 tokio_stream::iter((0..10).map(move |_| Ok::<_, BoxError>(vec![7; chunk])));
             let body = Body::from_stream(chunks.throttle(Duration::from_secs(9)));
             let data = Arc::new(Data::new(Memory::new(), "default"));
-            let read = to_bytes(Body::new(Counted::new(body, data)), usize::MAX).await;
+            let read = to_bytes(Body::new(Counted::new(body, data, true)), usize::MAX).await;
             assert_eq!(read.is_ok(), arrives);
         }
     }

@@ -19,7 +19,7 @@ pub async fn run(State(app): State<App>, request: Request, next: Next) -> Respon
         None => admission::admit(&app, request, |request| admitted(request, next)).await,
     };
     measurement.end();
-    let response = count_if_long(response, &app.data().request_memory());
+    let response = count_if_long(response, &app.data().request_memory(), app.data().buffers());
     if is_event_source { event_source::with_retry(response).await } else { response }
 }
 

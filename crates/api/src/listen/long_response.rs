@@ -1,40 +1,55 @@
-//! Counts the long responses of gRPC and REST against `request_memory`, and ends those that stall.
+//! Counts the responses of gRPC and REST until they are written, and ends long ones that stall.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
 use bytes::{Buf, Bytes};
 use hyper::body::{Frame, SizeHint};
 use kvorum_core::RequestMemory;
+use kvorum_node::BufferShare;
 use tokio::time::{Instant, sleep_until};
 
 use super::body::CHUNK_BYTES;
 use crate::data::Reservation;
-use crate::data::unsent::{SHORT_BYTES, Unsent};
+use crate::data::unsent::{TINY_BYTES, Unsent};
+
+/// How often a stalled response looks whether its memory is needed.
+const RECHECK: Duration = Duration::from_secs(1);
 
 /// A response extension: the bytes that its body keeps beside its frames.
 #[derive(Clone, Copy, Debug)]
 pub struct Retained(pub usize);
 
-/// The same response, which holds a share of `memory` while it has long frames or [`Retained`] bytes.
+/// The same response, which holds a share of `memory` or `buffers` for its frames and [`Retained`] bytes.
 /// It keeps a [`Reservation`] among its extensions until it is sent or abandoned.
-pub fn count_if_long(mut response: Response, memory: &RequestMemory) -> Response {
+pub fn count_if_long(
+    mut response: Response,
+    memory: &RequestMemory,
+    buffers: &BufferShare,
+) -> Response {
     let retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
     let reservation = response.extensions_mut().remove::<Reservation>().unwrap_or_default();
     if reservation.is_empty()
-        && response.body().size_hint().upper().is_some_and(|length| length <= SHORT_BYTES as u64)
+        && response.body().size_hint().upper().is_some_and(|length| length <= TINY_BYTES as u64)
     {
         return response;
     }
     response.map(|inner| {
-        let mut unsent =
-            if reservation.is_empty() { Unsent::new(memory) } else { Unsent::timed(memory) };
+        let unsent = Unsent::new(memory, buffers);
+        let mut unsent = if reservation.is_empty() { unsent } else { unsent.timed() };
         unsent.hold(retained);
-        let sending =
-            Sending { inner, rest: Bytes::new(), retained, reservation, unsent, is_watched: false };
+        let sending = Sending {
+            inner,
+            rest: Bytes::new(),
+            retained,
+            _reservation: reservation,
+            unsent,
+            is_watched: false,
+        };
         let body = Counted(Arc::new(Mutex::new(Some(sending))));
         body.watch();
         Body::new(body)
@@ -52,7 +67,7 @@ struct Sending {
     rest: Bytes,
     /// The bytes that `inner` keeps until it ends.
     retained: usize,
-    reservation: Reservation,
+    _reservation: Reservation,
     unsent: Unsent,
     is_watched: bool,
 }
@@ -81,10 +96,9 @@ impl Sending {
                 Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
                 None => return Poll::Ready(None),
             };
-            let longest = if self.reservation.is_empty() { SHORT_BYTES } else { CHUNK_BYTES };
-            if data.len() <= longest {
+            if data.len() <= CHUNK_BYTES {
                 self.unsent.advance(data.len());
-                return Poll::Ready(Some(Ok(Frame::data(data))));
+                return Poll::Ready(Some(Ok(self.queued(data))));
             }
             // tonic splits each frame off a buffer, which keeps its size for the rest of the stream.
             if !data.is_unique() {
@@ -101,7 +115,28 @@ impl Sending {
             self.rest = Bytes::new();
             self.unsent.hold(self.retained);
         }
-        Poll::Ready(Some(Ok(Frame::data(chunk))))
+        Poll::Ready(Some(Ok(self.queued(chunk))))
+    }
+
+    /// A frame that counts until the connection drops it, which may be long after the body has ended.
+    fn queued(&self, data: Bytes) -> Frame<Bytes> {
+        if data.len() <= TINY_BYTES {
+            return Frame::data(data);
+        }
+        let share = self.unsent.buffer_share();
+        share.resize(data.len());
+        Frame::data(Bytes::from_owner(Queued { data, _share: share }))
+    }
+}
+
+struct Queued {
+    data: Bytes,
+    _share: BufferShare,
+}
+
+impl AsRef<[u8]> for Queued {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
     }
 }
 
@@ -139,6 +174,7 @@ async fn abandon_if_stalled(body: Weak<Shared>, mut deadline: Instant) {
         let Some(sending) = body.as_mut() else { return };
         match sending.unsent.deadline() {
             Some(later) if later > deadline => deadline = later,
+            Some(_) if sending.unsent.is_tolerated() => deadline += RECHECK,
             Some(_) => return *body = None,
             None => return sending.is_watched = false,
         }
@@ -158,6 +194,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+    use crate::data::unsent::SHORT_BYTES;
 
     const LONG: usize = 3 << 20;
 
@@ -165,7 +202,11 @@ mod tests {
     async fn frame_holds_memory_until_it_is_read() {
         let memory = RequestMemory::new(1 << 30);
         let frames = stream::iter([Ok::<_, Infallible>(vec![7; LONG])]).chain(stream::pending());
-        let response = count_if_long(Response::new(Body::from_stream(frames)), &memory);
+        let response = count_if_long(
+            Response::new(Body::from_stream(frames)),
+            &memory,
+            &BufferShare::new(usize::MAX),
+        );
         let mut chunks = response.into_body().into_data_stream();
         let mut read = chunks.next().await.unwrap().unwrap().to_vec();
         while read.len() < LONG {
@@ -186,7 +227,8 @@ mod tests {
         for length in [SHORT_BYTES, LONG] {
             let mut response = Response::new(Body::from(vec![7; length]));
             response.extensions_mut().insert(reserve_all().await.unwrap());
-            let response = count_if_long(response, &RequestMemory::NONE);
+            let response =
+                count_if_long(response, &RequestMemory::NONE, &BufferShare::new(usize::MAX));
             let mut chunks = response.into_body().into_data_stream();
             assert_eq!(chunks.next().await.unwrap().unwrap().len(), CHUNK_BYTES);
             assert!(reserve_all().await.is_err());
@@ -200,7 +242,9 @@ mod tests {
             let memory = RequestMemory::new(1 << 30);
             let mut response = Response::new(Body::from(vec![7; LONG]));
             response.extensions_mut().insert(Retained(retained));
-            let mut chunks = count_if_long(response, &memory).into_body().into_data_stream();
+            let mut chunks = count_if_long(response, &memory, &BufferShare::new(usize::MAX))
+                .into_body()
+                .into_data_stream();
             for _ in 0..2 {
                 chunks.next().await.unwrap().unwrap();
                 assert_eq!(memory.used(), LONG.max(retained));
@@ -209,5 +253,23 @@ mod tests {
             assert_eq!(memory.used(), 0);
             assert!(chunks.next().await.unwrap().is_err());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_response_counts_until_written_and_yields_to_full_buffers() {
+        let buffers = BufferShare::new(2 << 20);
+        let response = Response::new(Body::from(vec![7; 1 << 20]));
+        let mut chunks =
+            count_if_long(response, &RequestMemory::NONE, &buffers).into_body().into_data_stream();
+        let first = chunks.next().await.unwrap().unwrap();
+        sleep(Duration::from_secs(99)).await;
+        buffers.resize(1 << 20);
+        assert!(buffers.is_full());
+        sleep(2 * RECHECK).await;
+        assert!(chunks.next().await.unwrap().is_err());
+        buffers.resize(2 << 20);
+        assert!(buffers.is_full());
+        drop(first);
+        assert!(!buffers.is_full());
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cursor::Origin;
 use super::index::Target;
 use super::slots::{Slots, divide, overlap};
-use crate::data::unsent::check_room;
+use crate::data::unsent::{SHORT_BYTES, check_buffers, check_room};
 use crate::data::{Call, Data, Scan, ScanPage};
 
 /// How long a failing read is retried. Then the watch ends, since another node may do better.
@@ -31,6 +31,8 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// No clock that the cluster trusts is this far ahead.
 const FUTURE_MS: u64 = 60_000;
+/// How long a watch waits for room in the client buffers. It is below the idle timeout of the HTTP port.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_READERS: usize = 32;
 const HEADS_AT_ONCE: usize = 64;
 const SCAN_ITEMS: usize = 1000;
@@ -97,6 +99,18 @@ impl Source {
 
     pub fn is_stopping(&self) -> bool {
         self.readers.permits.is_closed()
+    }
+
+    /// Waits while other clients have left too much unread. The changes stay in the history meanwhile.
+    pub async fn await_room(&self) -> Outcome<()> {
+        let start = Instant::now();
+        loop {
+            match check_buffers(self.data.buffers(), SHORT_BYTES) {
+                Err(_) if self.is_stopping() => return Err(STOPPING),
+                Err(_) if start.elapsed() < ROOM_TIMEOUT => sleep(RETRY_INTERVAL).await,
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Cluster time, in milliseconds since 1970.

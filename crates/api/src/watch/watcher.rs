@@ -175,6 +175,7 @@ impl Watcher {
                     (Instant::now() + self.progress_interval()).min(self.sent_at + KEEPALIVE);
                 let _ = timeout_at(until, self.subscription.changed()).await;
             }
+            self.source.await_room().await?;
             self.has_sent_last = self.source.is_stopping();
             let is_history = matches!(self.phase, Phase::CatchUp(_));
             let mut events = match self.phase {

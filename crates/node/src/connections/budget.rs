@@ -24,6 +24,12 @@ const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the node is still over budget after this long, the client is disconnected.
 pub(super) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Each connection may always finish one reply, so very many can overdraw the budget. Once they hold twice
+/// the limit, and at least this much beyond it, ...
+const MIN_OVERDRAFT: usize = 32 << 20;
+/// ... reading is paced, and a client with more than [`UNIT`] is disconnected when it has stalled for this long.
+const OVERDRAFT_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// Threads tell each other their bytes in this unit, so that a small reply changes no shared counter.
 const UNIT: usize = 64 << 10;
 
@@ -60,6 +66,16 @@ impl Budget {
 
     pub(super) fn is_full(&self) -> bool {
         self.published.total() + self.used.get() % UNIT > self.limit
+    }
+
+    /// Whether the buffers are so far beyond the limit that the node is in danger.
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.published.total() > self.limit.saturating_add(self.limit.max(MIN_OVERDRAFT))
+    }
+
+    /// Whether the node cannot afford to wait for a throttled client any longer.
+    pub(super) fn must_reclaim(&self, share: &mut Share, now: Mono) -> bool {
+        self.is_overdrawn() && share.bytes > UNIT && share.stall(now) >= OVERDRAFT_TIMEOUT
     }
 
     /// Records how many bytes a connection buffers now.

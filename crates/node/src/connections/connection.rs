@@ -135,7 +135,9 @@ impl Connection {
         if !state.blocked {
             state.share.progressed();
         }
-        let read = !state.ended && (state.share.overflowed || (!throttled && state.takes_input()));
+        // What follows a blocking command only waits, so it may as well wait in the socket.
+        let is_held = throttled || (budget.is_full() && state.session.is_blocked());
+        let read = !state.ended && (state.share.overflowed || (!is_held && state.takes_input()));
         state.paused = !read;
         Some(Wait { read, write: state.blocked, throttled })
     }

@@ -5,6 +5,8 @@ use bytes::BytesMut;
 /// How much is read at once: little while a client sends little, since every connection holds
 /// a buffer of this size.
 pub(super) const READ_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=256 << 10;
+/// A connection that reads more at once gives its buffer back when its client pauses.
+pub(super) const IDLE_BYTES: usize = 16 << 10;
 /// A buffer that has grown beyond this is given back once it is empty.
 pub(super) const KEPT_BYTES: usize = 64 << 10;
 
@@ -28,6 +30,13 @@ impl Input {
         let arrived = if is_sealed { &mut self.sealed } else { &mut self.clear };
         arrived.reserve(chunk);
         arrived
+    }
+
+    /// Gives back the memory beyond what the buffers hold.
+    pub(super) fn shrink(&mut self) {
+        for buffer in [&mut self.clear, &mut self.sealed] {
+            *buffer = BytesMut::from(&buffer[..]);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use kvorum_core::{Outcome, Reply};
 
 use super::backoff::Backoff;
 use super::read_window::{ReadWindow, Values};
+use super::shared_window::Places;
 
 /// The command that a request belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +21,7 @@ pub(crate) struct Owner {
 #[derive(Default)]
 pub(super) struct Context {
     pub(super) window: ReadWindow,
+    pub(super) places: Places,
     pub(super) backoff: Backoff,
     /// A fence has refused a request of the lanes.
     pub(super) is_fenced: bool,

@@ -21,6 +21,7 @@ use kvorum_node::{CallId, Port};
 use super::backoff::timeout;
 use super::context::{Context, Owner};
 use super::read_window::{Reservation, Values, values_of};
+use super::shared_window::Place;
 
 /// The started requests of a connection.
 #[derive(Default)]
@@ -64,6 +65,7 @@ struct InFlight {
     task: Task,
     retry: Request,
     reservation: Reservation,
+    _place: Place,
 }
 
 impl Task {
@@ -101,7 +103,7 @@ impl Unbatched {
         Some(&self.in_flight.get(self.position(call)?)?.1.as_ref()?.retry)
     }
 
-    /// Whether a task can overtake no earlier one and fits the read window.
+    /// Whether a task can overtake no earlier one and fits the windows.
     pub(super) fn may_start(&self, task: &Task, context: &Context) -> bool {
         if !self.retries.is_empty() {
             return false;
@@ -119,6 +121,7 @@ impl Unbatched {
         let lock = task.lock.and_then(|hash| self.locks.get(&hash));
         lock.is_none_or(|lock| lock.access == Access::KeyRead && task.access == Access::KeyRead)
             && reservation(task, context).is_some()
+            && context.places.has_room(self.unanswered)
     }
 
     /// Starts a task that [may start](Unbatched::may_start).
@@ -156,7 +159,7 @@ impl Unbatched {
         context: &mut Context,
     ) {
         let in_flight = self.position(call).and_then(|at| self.in_flight.get_mut(at)?.1.take());
-        let Some(InFlight { task, retry, reservation }) = in_flight else { return };
+        let Some(InFlight { task, retry, reservation, .. }) = in_flight else { return };
         while self.in_flight.pop_front_if(|(_, call)| call.is_none()).is_some() {}
         context.window.release(reservation);
         if context.backoff.retries(&retry.op, &outcome) {
@@ -193,8 +196,8 @@ impl Unbatched {
         context.window.reserve(reservation);
         request.deadline = port.node().now().mono + timeout(&request.op);
         let retry = request.clone();
-        self.in_flight
-            .push_back((port.submit(request), Some(InFlight { task, retry, reservation })));
+        let call = InFlight { task, retry, reservation, _place: context.places.take() };
+        self.in_flight.push_back((port.submit(request), Some(call)));
     }
 }
 

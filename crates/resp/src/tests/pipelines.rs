@@ -12,7 +12,7 @@ use proptest::test_runner::RngSeed;
 use super::{Connection, World, connect};
 use crate::multi_key::WINDOW;
 use crate::protocol;
-use crate::scheduler::{MAX_OPEN_CALLS, MAX_VALUES};
+use crate::scheduler::{MAX_OPEN_CALLS, MAX_VALUES, PLACES};
 
 const OVERLOADED: Error =
     Error::Overloaded { what: kvorum_core::Queue::Other("the queue"), executed: Executed::No };
@@ -209,5 +209,26 @@ fn copy_waits_for_the_pipeline_only_with_a_database() {
         let lines = format!("INCR bar\r\nCOPY foo {{foo}}2 {option}\r\n");
         connection.receive(lines.as_bytes(), &world);
         assert_eq!(connection.calls.len(), calls);
+    }
+}
+
+#[test]
+fn busy_connections_share_the_window_of_eventual_requests() {
+    let world = World::new();
+    let mut protocol = protocol(6379, Authenticator::open());
+    let sets: Vec<String> = (0..1000).map(|n| format!("SET k{n} v\r\n")).collect();
+    let sets = sets.concat();
+    let open = |_| {
+        let mut connection = Connection::open(&mut protocol);
+        connection.say("SELECT 1", &world);
+        connection.receive(sets.as_bytes(), &world);
+        connection
+    };
+    let mut connections: Vec<Connection> = (0..50).map(open).collect();
+    let in_flight: Vec<usize> = connections.iter().map(|one| one.calls.len()).collect();
+    assert_eq!((in_flight[0], in_flight[49]), (1000, 1));
+    assert!(in_flight.iter().sum::<usize>() <= PLACES + 50, "{in_flight:?}");
+    for connection in connections.iter_mut().rev() {
+        assert_eq!(connection.settle(&world), b"+OK\r\n".repeat(1000));
     }
 }

@@ -15,6 +15,7 @@ mod advice;
 mod backup;
 mod bad_input;
 mod bench;
+mod client_memory;
 mod client_routing;
 mod client_scripts;
 mod clocks;

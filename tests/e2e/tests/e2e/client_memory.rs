@@ -1,0 +1,260 @@
+//! A thousand clients hold as much as they can, and a node in a container of 512 MiB lives.
+
+use std::convert::Infallible;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::thread;
+use std::time::Duration;
+
+use hyper::Request;
+use hyper::body::{Body, Bytes, Frame};
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use kvorum_e2e::resp::Answer;
+use kvorum_e2e::{MemoryGroup, Node, Plan, until};
+use kvorum_proto::kvorum::v1;
+use prost::Message;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+const CLIENTS: usize = 1000;
+const CONTAINER_BYTES: u64 = 512 << 20;
+const VALUE_BYTES: usize = 900_000;
+
+/// Runs clients against a node with the defaults of the container, and keeps what they return open.
+fn survives<T>(clients: impl FnOnce(&Node) -> T) {
+    let Some(group) = MemoryGroup::new() else {
+        eprintln!("skipped: this process may not make a memory cgroup");
+        return;
+    };
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    group.cap(CONTAINER_BYTES);
+    let mut cluster = Plan::nodes(1).on_disk().prepare();
+    let node = cluster.node_mut(1);
+    node.start_with(&group.lead().each_ref().map(String::as_str));
+    node.start();
+    node.await_whole();
+    let mut bystander = node.resp();
+    assert!(bystander.call(&[b"SET", b"page", &vec![b'x'; VALUE_BYTES]]).unwrap().is_ok());
+    let held = clients(node);
+    thread::sleep(Duration::from_secs(3));
+    node.assert_running();
+    until("a small write succeeds", || bystander.say(&["SET", "small", "v"]).is_ok().then_some(()));
+    eprintln!("peak: {} MiB", node.process().peak_memory() >> 20);
+    drop(held);
+    until("the memory is free again", || {
+        bystander.call(&[b"SET", b"page", &vec![b'y'; VALUE_BYTES]]).unwrap().is_ok().then_some(())
+    });
+}
+
+fn command(words: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
+    for word in words {
+        bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+    }
+    bytes
+}
+
+/// A command with `count` keys of `len` bytes, which no other client has.
+fn with_keys(name: &str, client: usize, count: usize, len: usize, last: &[&[u8]]) -> Vec<u8> {
+    let padding = "k".repeat(len - 10);
+    let keys: Vec<String> = (0..count).map(|n| format!("{client:04}:{n:05}{padding}")).collect();
+    let words = [name.as_bytes()].into_iter().chain(keys.iter().map(String::as_bytes));
+    command(&words.chain(last.iter().copied()).collect::<Vec<_>>())
+}
+
+/// Clients that send what the node takes of their bytes, and read nothing.
+fn senders(port: u16, bytes: impl Fn(usize) -> Vec<u8>) -> Vec<TcpStream> {
+    let send = |client| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_write_timeout(Some(Duration::from_millis(50))).unwrap();
+        // It may be slowed down or refused.
+        let _ = stream.write_all(&bytes(client));
+        stream
+    };
+    (0..CLIENTS).map(send).collect()
+}
+
+/// A request body of one frame, which may never end.
+struct Upload {
+    data: Option<Bytes>,
+    ends: bool,
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        match self.data.take() {
+            None if !self.ends => Poll::Pending,
+            data => Poll::Ready(data.map(|data| Ok(Frame::data(data)))),
+        }
+    }
+}
+
+/// gRPC clients with four calls each, which read nothing. Without `ends`, the last byte of each message
+/// is never sent.
+fn callers<M: Message>(
+    node: &Node,
+    method: &str,
+    message: impl Fn(usize) -> M,
+    ends: bool,
+) -> Runtime {
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let port = node.ports().grpc;
+    let uri = format!("http://127.0.0.1:{port}/kvorum.v1.Kv/{method}");
+    runtime.block_on(async {
+        let mut calls = JoinSet::new();
+        for client in 0..CLIENTS {
+            let message = message(client).encode_to_vec();
+            let len = u32::try_from(message.len()).unwrap().to_be_bytes();
+            let data = Bytes::from(
+                [&[0][..], &len, &message[..message.len() - usize::from(!ends)]].concat(),
+            );
+            let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            let mut builder = http2::Builder::new(TokioExecutor::new());
+            builder.initial_stream_window_size(1024);
+            let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
+            tokio::spawn(connection);
+            for _ in 0..4 {
+                let request = Request::post(&uri).header("content-type", "application/grpc");
+                calls.spawn(sender.send_request(
+                    request.body(Upload { data: Some(data.clone()), ends }).unwrap(),
+                ));
+            }
+        }
+        let mut responses = Vec::new();
+        while let Ok(Some(response)) = timeout(Duration::from_secs(3), calls.join_next()).await {
+            responses.push(response.unwrap().unwrap());
+        }
+        assert!(responses.iter().all(|response| response.status() == 200));
+        tokio::spawn(async move {
+            let _open = (calls, responses);
+            std::future::pending::<()>().await;
+        });
+    });
+    runtime
+}
+
+#[test]
+#[ignore = "slow"]
+fn uploads() {
+    let mut set = command(&[b"SET", b"page", &vec![b'x'; VALUE_BYTES]]);
+    set.truncate(VALUE_BYTES);
+    survives(|node| senders(node.ports().resp, |_| set.clone()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn open_transactions() {
+    let sets = command(&[b"SET", b"page", &vec![b'x'; 100_000]]).repeat(15);
+    survives(|node| senders(node.ports().resp, |_| [&b"MULTI\r\n"[..], &sets].concat()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn blocked_commands() {
+    survives(|node| {
+        senders(node.ports().resp, |client| with_keys("BLPOP", client, 450, 4000, &[b"0"]))
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn pipelines_behind_blocked_commands() {
+    let pipeline = [&b"BLPOP queue 0\r\n"[..], &b"GET small\r\n".repeat(90_000)].concat();
+    survives(|node| senders(node.ports().resp, |_| pipeline.clone()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn watched_keys() {
+    survives(|node| {
+        senders(node.ports().resp, |client| with_keys("WATCH", client, 250, 4000, &[]))
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn tracked_keys() {
+    let tracking = b"HELLO 3\r\nCLIENT TRACKING ON\r\n";
+    survives(|node| {
+        senders(node.ports().resp, |client| {
+            [&tracking[..], &with_keys("MGET", client, 1000, 1000, &[])].concat()
+        })
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_replies() {
+    survives(|node| senders(node.ports().resp, |_| b"GET page\r\n".repeat(20)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_messages() {
+    survives(|node| {
+        let mut subscribers =
+            senders(node.ports().resp, |client| format!("SUBSCRIBE c{client}\r\n").into_bytes());
+        for subscriber in &mut subscribers {
+            subscriber.read_exact(&mut [0; 20]).unwrap();
+        }
+        let mut publisher = node.resp();
+        let message = vec![b'm'; 500_000];
+        for client in (0..12).flat_map(|_| 0..CLIENTS) {
+            let answer = publisher.call(&[b"PUBLISH", format!("c{client}").as_bytes(), &message]);
+            assert!(matches!(answer, Ok(Answer::Integer(_))), "{answer:?}");
+        }
+        subscribers
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_rest_responses() {
+    let get = b"GET /v1/keyspaces/default/keys/page HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    survives(|node| senders(node.ports().http, |_| get.repeat(10)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn grpc_uploads() {
+    let put = |_| v1::PutRequest {
+        key: "page".into(),
+        value: vec![b'x'; VALUE_BYTES / 4].into(),
+        ..Default::default()
+    };
+    survives(|node| callers(node, "Put", put, false));
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_grpc_responses() {
+    survives(|node| {
+        callers(node, "Get", |_| v1::GetRequest { key: "page".into(), ..Default::default() }, true)
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_watches() {
+    survives(|node| {
+        let watch = |_| v1::WatchRequest { key: "event".into(), ..Default::default() };
+        let watchers = callers(node, "Watch", watch, true);
+        let mut writer = node.resp();
+        for _ in 0..10 {
+            assert!(writer.call(&[b"SET", b"event", &vec![b'e'; 200_000]]).unwrap().is_ok());
+        }
+        watchers
+    });
+}
