@@ -87,9 +87,10 @@ pub(crate) fn planned_moves(
 
 /// The commands that spread unsharded keyspaces over the nodes that they cannot use.
 pub(crate) fn split_advice(metadata: &Metadata) -> Vec<String> {
+    const NAMED: usize = 3;
     let nodes = metadata.nodes_in(&[NodeState::Joining, NodeState::Active]).count();
     let layout = &metadata.layout;
-    let advice = layout.keyspaces().iter().filter_map(|keyspace| {
+    let mut advice = layout.keyspaces().iter().filter_map(|keyspace| {
         let replication = usize::from(layout.placement(keyspace.placement)?.replication);
         let sharded =
             layout.is_sharded(keyspace.id) || metadata.splits.contains_key(&keyspace.placement);
@@ -102,5 +103,10 @@ pub(crate) fn split_advice(metadata: &Metadata) -> Vec<String> {
             )
         })
     });
-    advice.collect()
+    let mut lines: Vec<String> = advice.by_ref().take(NAMED).collect();
+    let others = advice.count();
+    if others > 0 {
+        lines.push(format!("further keyspaces that are unsharded: {others}"));
+    }
+    lines
 }
