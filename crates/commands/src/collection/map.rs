@@ -316,11 +316,17 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
         }
         self.pager.write(FIRST_BUCKET + bucket, page);
         let bucket_bytes = self.pager.sizes().bucket_for(self.root.bytes / self.root.len.max(1));
-        while self.root.bytes > self.root.buckets * bucket_bytes {
-            self.split()?;
-        }
-        while self.root.buckets > 1 && self.root.bytes < self.root.buckets * bucket_bytes / 4 {
-            self.merge()?;
+        // The target follows the mean entry, so a large table may be far from it. Each change then takes
+        // only as many steps as unpacking may need.
+        for _ in 0..=2 * PACKED_BYTES / bucket_bytes {
+            let capacity = self.root.buckets * bucket_bytes;
+            if self.root.bytes > capacity {
+                self.split()?;
+            } else if self.root.buckets > 1 && self.root.bytes < capacity / 4 {
+                self.merge()?;
+            } else {
+                break;
+            }
         }
         Ok(())
     }

@@ -340,4 +340,19 @@ mod tests {
             assert_eq!(client.run("hstrlen h f7"), len.to_string());
         }
     }
+
+    #[test]
+    fn one_write_resizes_few_buckets() {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        // Entries of exactly 100 bytes, whose mean a short one takes below that.
+        for batch in 0..40 {
+            let pairs: Vec<String> =
+                (0..1000).map(|n| format!("{batch:02}{n:03} {n:092}")).collect();
+            client.run(&format!("hset h {}", pairs.join(" ")));
+        }
+        let before = client.store.records().count();
+        client.run("hset h a b");
+        let added = client.store.records().count() - before;
+        assert!((2..=50).contains(&added), "{added}");
+    }
 }
