@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::backend::Pending;
 use crate::data::unsent::Unsent;
@@ -128,9 +128,10 @@ impl Json {
         unsent.hold(answer.weight());
         for chunk in answer {
             for piece in chunk.as_bytes().chunks(JsonChunks::SMALL_BYTES) {
-                match unsent.deadline().filter(|_| !unsent.is_tolerated()) {
-                    Some(deadline) => timeout_at(deadline, stream.write_all(piece)).await??,
-                    None => stream.write_all(piece).await?,
+                tokio::select! {
+                    biased;
+                    written = stream.write_all(piece) => written?,
+                    () = unsent.stalled() => return Err(std::io::ErrorKind::TimedOut.into()),
                 }
                 unsent.advance(piece.len());
             }

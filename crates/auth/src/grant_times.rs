@@ -25,7 +25,8 @@ impl GrantTimes {
         if old == new || *old == Entries::default() {
             return;
         }
-        let (old, new) = (grants(old), grants(new));
+        let old = grants(old);
+        let new = grants(new);
         self.0.retain(|grant, _| new.contains(grant));
         self.0.extend(new.difference(&old).map(|grant| (*grant, now_ms())));
     }

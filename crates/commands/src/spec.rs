@@ -97,6 +97,8 @@ impl Spec {
         if self.name == "zadd" && zadd_reveals_score(&args) {
             keys.iter_mut().for_each(|(_, verbs)| *verbs |= Verbs::READ);
         }
+        // The payload of RESTORE holds many values, which are checked as it is decoded.
+        let max_value = if self.name == "restore" { usize::MAX } else { max_value };
         keys.iter()
             .try_for_each(|(key, _)| limits::check_key_len(key))
             .and_then(|()| {

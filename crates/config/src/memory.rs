@@ -102,8 +102,8 @@ mod tests {
     #[test]
     fn index_in_memory_follows_container_and_machine() {
         let in_mib = |memory_limit, gib: u64, engine: &str| {
-            let (flags, physical_memory) =
-                (vec![("engine".into(), engine.into())], Some(gib << 30));
+            let flags = vec![("engine".into(), engine.into())];
+            let physical_memory = Some(gib << 30);
             let given = Inputs { flags, memory_limit, physical_memory, ..Inputs::default() };
             Config::load(&given).unwrap().index_limit / MIB
         };

@@ -153,6 +153,7 @@ impl Connections {
             }
             let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
             let arrived = input.room(connection.is_sealed(), chunk);
+            let rechecks = wait.write || connection.state.borrow().session.holds_unfinished();
             let time_limit = connection.state.borrow().session.timeout();
             let transfer_deadline = connection.state.borrow_mut().transfer_deadline();
             offloaded_task =
@@ -200,7 +201,7 @@ impl Connections {
                     chunk = *READ_BYTES.start();
                     input.shrink();
                 }
-                () = recheck(wait.throttled), if wait.write => self.resume_writing(connection),
+                () = recheck(wait.throttled), if rechecks => self.resume_writing(connection),
                 () = expire(transfer_deadline), if transfer_deadline.is_some() => {
                     let mut state = connection.state.borrow_mut();
                     // The shard loop may have written to it meanwhile.

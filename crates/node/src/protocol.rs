@@ -170,6 +170,11 @@ pub trait Session {
         0
     }
 
+    /// Whether [`Session::idle_timeout`] may begin without any event, because others need its memory.
+    fn holds_unfinished(&self) -> bool {
+        false
+    }
+
     /// How long the connection may now be idle, or nearly so, before it is closed.
     fn idle_timeout(&self) -> Option<Duration> {
         None

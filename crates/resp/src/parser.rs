@@ -81,6 +81,11 @@ pub(crate) enum ProtocolError {
     NotBulk(u8),
 }
 
+/// Whether a command is RESTORE, whose payload is as long as a whole collection.
+pub(crate) fn is_restore(name: &Arg) -> bool {
+    name.is("RESTORE")
+}
+
 /// A byte as redis-server shows it in an error: line ends would end the reply.
 fn printable(byte: u8) -> char {
     match byte {
@@ -161,9 +166,9 @@ impl Parser {
         self.memory.bytes() > 0
     }
 
-    /// Whether it holds memory that a stalled client must not keep.
-    pub(crate) fn holds_scarce_memory(&self) -> bool {
-        self.is_large() || self.unfinished.is_contended()
+    /// What it holds of a command that is not large.
+    pub(crate) const fn unfinished(&self) -> &Reservation {
+        &self.unfinished
     }
 
     /// Takes large commands from now on, if there is a budget.
@@ -335,7 +340,8 @@ impl Parser {
     /// Checks whether the next argument, of this many bytes, is kept.
     fn admit(&mut self, len: usize, max_value: usize) -> Result<(), Rejection> {
         let memory = self.memory.memory();
-        if len > max_value && (!self.allows_long_values || len > memory.max_value()) {
+        let is_allowed = || len <= memory.max_value() || self.args.first().is_some_and(is_restore);
+        if len > max_value && !(self.allows_long_values && is_allowed()) {
             return Err(Rejection::Argument(self.args.len(), len));
         }
         let RequestLimits { arguments, argument_bytes, .. } = *memory.limits();

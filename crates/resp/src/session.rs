@@ -38,6 +38,7 @@ use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
 use crate::tracking::{self, Footprint};
 use crate::transactions;
+use crate::transactions::Transaction;
 use crate::words::Excerpts;
 
 /// Bytes of requests that may wait for answers.
@@ -374,6 +375,13 @@ impl Session {
         self.backlog.len() + self.queue.weight() + packed
     }
 
+    /// Its shares of the budget for unfinished requests that only its client can free.
+    fn unfinished(&self) -> impl Iterator<Item = &Reservation> {
+        let transaction = self.client.transaction.as_ref().map(Transaction::unfinished);
+        let watched = self.client.watched.iter().map(|key| &key.memory);
+        [self.parser.unfinished()].into_iter().chain(transaction).chain(watched)
+    }
+
     fn advance_once(&mut self, port: &mut Port<'_>) {
         self.budget
             .update(port.node().client_buffers_are_full(), !self.principal.is_unauthenticated());
@@ -437,7 +445,8 @@ impl Session {
         if weight > max_value.min(strong_limit) || parsed.rejected.is_some() {
             let is_data = found.command.as_ref().is_ok_and(|command| command.takes_values());
             if is_data && self.client.is_strong(port.node()) {
-                max_value = strong_limit;
+                let is_restore = parsed.args.first().is_some_and(parser::is_restore);
+                max_value = if is_restore { usize::MAX } else { strong_limit };
             }
             // What fits into an inline command is left to its handler.
             let longest = max_value.max(parser::MAX_INLINE);
@@ -721,11 +730,14 @@ impl kvorum_node::Session for Session {
         self.memory.bytes()
     }
 
+    fn holds_unfinished(&self) -> bool {
+        self.unfinished().any(|share| share.bytes() > 0)
+    }
+
     fn idle_timeout(&self) -> Option<Duration> {
-        let transaction = self.client.transaction.as_ref();
-        let is_sending = self.parser.holds_scarce_memory()
-            || transaction.is_some_and(|open| open.holds_scarce_memory())
-            || self.client.watched.iter().any(|key| key.memory.is_contended());
+        let is_sending = self.parser.is_large()
+            || self.client.transaction.as_ref().is_some_and(Transaction::is_large)
+            || self.unfinished().any(Reservation::is_contended);
         let holds_memory = is_sending || self.memory.bytes() > 0;
         let awaits_client =
             is_sending && self.queue.is_empty() || holds_memory && self.out.len() > 0;

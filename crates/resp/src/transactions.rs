@@ -176,9 +176,13 @@ fn is_keyless(step: &TxnStep) -> bool {
 }
 
 impl Transaction {
-    /// Whether it holds memory that a stalled client must not keep.
-    pub(crate) fn holds_scarce_memory(&self) -> bool {
-        self.memory.bytes() > 0 || self.unfinished.is_contended()
+    pub(crate) const fn is_large(&self) -> bool {
+        self.memory.bytes() > 0
+    }
+
+    /// What it holds while it is not large.
+    pub(crate) const fn unfinished(&self) -> &Reservation {
+        &self.unfinished
     }
 
     /// How many commands it holds.

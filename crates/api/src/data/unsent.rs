@@ -1,9 +1,11 @@
 //! The memory that a response holds until its client has read it: a share of `request_memory` if it is
 //! long, and otherwise one of `client_buffer_limit`.
 
+use std::time::Duration;
+
 use kvorum_core::{Error, Executed, Outcome, Queue, RequestMemory, Reservation};
 use kvorum_node::BufferShare;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::transfer::Transfer;
 
@@ -17,13 +19,16 @@ pub const SHORT_BYTES: usize = 2 << 20;
 /// not shut out small transactions.
 pub const WRITE_OVERDRAFT_PERCENT: usize = 25;
 
+/// How often a stalled response looks whether its memory is needed.
+pub const RECHECK: Duration = Duration::from_secs(1);
+
 const BUFFERS_FULL: Error = Error::Overloaded {
     what: Queue::Other("the node's memory for unread replies (client_buffer_limit)"),
     executed: Executed::No,
 };
 
 /// Checks that a read may add so many bytes to the client buffers. Redis connections are slowed down at
-/// the limit, so they alone cause no refusal.
+/// the limit, so refusals begin only beyond it.
 ///
 /// # Errors
 /// [`Error::Overloaded`] if the buffers are well over their limit.
@@ -105,6 +110,15 @@ impl Unsent {
     /// Whether it may miss its deadline, because nobody needs what it holds.
     pub fn is_tolerated(&self) -> bool {
         !self.is_always_timed && self.memory.bytes() == 0 && !self.buffers.is_full()
+    }
+
+    /// Resolves when the response must be abandoned, unless the client reads more before.
+    pub async fn stalled(&self) {
+        let Some(deadline) = self.deadline() else { return std::future::pending().await };
+        sleep_until(deadline).await;
+        while self.is_tolerated() {
+            sleep(RECHECK).await;
+        }
     }
 
     /// Records that the client has taken so many bytes.

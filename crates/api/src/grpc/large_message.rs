@@ -80,7 +80,8 @@ impl<B> Counted<B> {
     fn poll_stalled(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // A stream of many messages may idle, unless others need its memory.
         let is_contended = self.unfinished.as_ref().is_some_and(Reservation::is_contended);
-        if !is_contended && (self.received == 0 || !self.may_be_large) {
+        let is_upload = self.received >= if self.may_be_large { 1 } else { SHORT_OVERDRAFT.0 };
+        if !is_contended && !is_upload {
             return Poll::Pending;
         }
         let (transfer, timer) = self.transfer.get_or_insert_with(|| {

@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
@@ -15,10 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::body::CHUNK_BYTES;
 use crate::data::Reservation;
-use crate::data::unsent::{TINY_BYTES, Unsent};
-
-/// How often a stalled response looks whether its memory is needed.
-const RECHECK: Duration = Duration::from_secs(1);
+use crate::data::unsent::{RECHECK, TINY_BYTES, Unsent};
 
 /// A response extension: the bytes that its body keeps beside its frames.
 #[derive(Clone, Copy, Debug)]

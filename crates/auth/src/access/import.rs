@@ -227,7 +227,8 @@ fn retain_permissions(
     };
     retain(row.get_mut("roles"), "", "");
     for grant in row.get_mut("grants").and_then(Value::as_array_mut).into_iter().flatten() {
-        let (keyspaces, prefix) = (text(grant.get("keyspaces")), text(grant.get("prefix")));
+        let keyspaces = text(grant.get("keyspaces"));
+        let prefix = text(grant.get("prefix"));
         retain(grant.get_mut("verbs"), &keyspaces, &prefix);
     }
 }

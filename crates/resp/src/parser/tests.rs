@@ -236,7 +236,7 @@ fn unfinished_commands_share_a_budget_that_large_requests_do_not_touch() {
     };
     let mut parsers = Vec::from_iter((0..40).map(|_| upload()));
     assert_eq!(memory.unfinished().used(), 32 << 20);
-    assert!(parsers[0].holds_scarce_memory());
+    assert!(parsers[0].unfinished().is_contended());
     let finish = |parser: &mut Parser| parser.next(&mut "\r\n".into(), 1 << 20).unwrap().unwrap();
     let rejected = Vec::from_iter(parsers.iter_mut().map(|parser| finish(parser).rejected));
     assert_eq!(rejected, [vec![None; 32], vec![Some(Rejection::Exhausted); 8]].concat());

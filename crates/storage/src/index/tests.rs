@@ -258,7 +258,8 @@ fn copy_is_exact_and_in_bounded_pieces_while_the_slot_changes() {
                 break;
             }
             for _ in 0..10 {
-                let (key, len) = (world.below(6500), world.below(800));
+                let key = world.below(6500);
+                let len = world.below(800);
                 match world.below(1000) {
                     0 => {
                         world.index.clear((SPACE, SLOT));

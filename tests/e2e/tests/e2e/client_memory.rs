@@ -42,6 +42,7 @@ fn survives<T>(clients: impl FnOnce(&Node) -> T) {
     let mut bystander = node.resp();
     assert!(bystander.call(&[b"SET", b"page", &vec![b'x'; VALUE_BYTES]]).unwrap().is_ok());
     let held = clients(node);
+    // Sleep, because nothing tells when the node has read all that it is willing to.
     thread::sleep(Duration::from_secs(3));
     node.assert_running();
     until("a small write succeeds", || bystander.say(&["SET", "small", "v"]).is_ok().then_some(()));

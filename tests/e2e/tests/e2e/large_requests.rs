@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Layout, MemoryGroup, Node, Plan, on_both_layouts};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 
 const ELEMENT: [u8; 2000] = [b'j'; 2000];
 /// So many are more than 16 MiB.
@@ -230,4 +232,22 @@ fn node_survives_largest_requests_in_one_gibibyte() {
     assert!(refused.iter().all(|it| it.is_not_executed()), "{refused:?}");
     let pushed = connect(node).call(&pushes[0]).unwrap();
     assert_eq!(pushed, Answer::Integer((at_limit * (served.len() + 1)) as i64));
+}
+
+#[test]
+#[ignore = "slow"]
+fn restore_takes_a_payload_longer_than_any_value() {
+    let cluster = Plan::nodes(1).with("max_strong_value", "2MiB").start();
+    let mut client = connect(cluster.node(1));
+    let mut elements = vec![vec![0; 1 << 20]; 3];
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    for element in &mut elements {
+        rng.fill_bytes(element);
+        client.call(&[b"RPUSH", b"key", element]).unwrap();
+    }
+    let payload = client.call(&[b"DUMP", b"key"]).unwrap().value().unwrap().to_vec();
+    assert!(payload.len() > 3 << 20);
+    assert!(client.call(&[b"RESTORE", b"copy", b"0", &payload]).unwrap().is_ok());
+    assert!(client.say(&["LINDEX", "copy", "2"]).value() == Some(&elements[2]));
+    assert!(client.call(&[b"SET", b"string", &payload]).unwrap().error().is_some());
 }

@@ -221,7 +221,8 @@ async fn stale_node_admits_only_the_new_users_of_its_file() {
 
 #[tokio::test(start_paused = true)]
 async fn second_password_in_the_file_of_an_older_cluster_holds_up_no_removal() {
-    let (world, register) = (World::new(), Register::default());
+    let world = World::new();
+    let register = Register::default();
     register.0.lock().unwrap().snapshot.keeps_format = true;
     register.0.lock().unwrap().join_cluster();
     world.authenticator.attach(register.clone());

@@ -555,3 +555,19 @@ fn sweep_looks_at_one_range_of_a_large_slot() {
     }
     assert_eq!(keys_after(&mut world, 70), [1; 3]);
 }
+
+#[test]
+fn sweep_purges_many_expired_fields_promptly() {
+    let mut world = world(4);
+    for batch in 0..20 {
+        let fields: Vec<String> = (0..500).map(|n| format!("f{batch}:{n} v")).collect();
+        run(&mut world, &format!("HSETEX h EX 20 FIELDS 500 {}", fields.join(" ")));
+    }
+    let pages = |world: &World| {
+        let records = world.nodes[&node(1)].store.records();
+        records.filter(|record| record.keyspace.holds_pages()).count()
+    };
+    assert!(pages(&world) > 500);
+    world.run(SECOND * 23);
+    assert_eq!(pages(&world), 0);
+}
