@@ -33,8 +33,6 @@ const FRONT: usize = 32;
 pub(crate) const ENTRY: usize = 40;
 /// A block ends with the slot that makes it longer than this.
 pub(crate) const BLOCK_TARGET: usize = 256 << 10;
-/// The most bytes of a block in one buffer, until it is finished.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// The header of a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,21 +140,18 @@ fn header_sum(header: &[u8]) -> u32 {
 /// A block that is being written.
 #[derive(Debug)]
 pub(crate) struct BlockWriter {
-    /// The payload before `bytes`. Growing one buffer would copy it.
-    pieces: Vec<Vec<u8>>,
-    piece_bytes: usize,
     bytes: Vec<u8>,
     slots: u32,
 }
 
 impl BlockWriter {
     pub(crate) fn new() -> BlockWriter {
-        BlockWriter { pieces: Vec::new(), piece_bytes: 0, bytes: vec![0; FRONT], slots: 0 }
+        BlockWriter { bytes: vec![0; FRONT], slots: 0 }
     }
 
     /// Bytes so far.
     pub(crate) fn len(&self) -> usize {
-        self.piece_bytes + self.bytes.len()
+        self.bytes.len()
     }
 
     /// The length of what [`BlockWriter::finish`] returns.
@@ -166,12 +161,16 @@ impl BlockWriter {
 
     /// Adds all keys of a slot.
     pub(crate) fn add(&mut self, id: SlotId, keys: &SlotIndex) {
-        self.begin_slot(id, keys.len());
+        let key_bytes = keys.unordered().map(|(key, _)| key.as_slice().len()).sum();
+        self.begin_slot(id, keys.len(), key_bytes);
         keys.range(b"", None).for_each(|(key, entry)| self.add_key(key.as_slice(), entry));
     }
 
-    /// Announces a slot, whose keys must follow in order.
-    pub(crate) fn begin_slot(&mut self, (keyspace, slot): SlotId, keys: usize) {
+    /// Announces a slot, whose keys must follow in order and have at most `key_bytes` together.
+    pub(crate) fn begin_slot(&mut self, (keyspace, slot): SlotId, keys: usize, key_bytes: usize) {
+        // A large collection may be most of the index, and growing would copy the block. What is
+        // reserved and never written takes no memory.
+        self.bytes.reserve(keys * ENTRY + key_bytes + 2 * log::BLOCK);
         self.slots += 1;
         self.bytes.put_u32_le(keyspace.0);
         self.bytes.put_u16_le(slot.get());
@@ -180,21 +179,11 @@ impl BlockWriter {
     }
 
     pub(crate) fn add_key(&mut self, key: &[u8], entry: &Entry) {
-        if self.bytes.len() + ENTRY + key.len() > PIECE_BYTES {
-            self.piece_bytes += self.bytes.len();
-            self.pieces.push(std::mem::replace(&mut self.bytes, Vec::with_capacity(PIECE_BYTES)));
-        }
         put_entry(&mut self.bytes, key, entry);
     }
 
     /// The finished block: the state of the slots from `first` on at `lsn`.
     pub(crate) fn finish(mut self, first: SlotId, lsn: Lsn, incarnation: &Incarnation) -> Vec<u8> {
-        if !self.pieces.is_empty() {
-            let mut whole = Vec::with_capacity(self.finished_len(incarnation));
-            // Each piece is freed as soon as it is copied.
-            self.pieces.into_iter().chain([self.bytes]).for_each(|piece| whole.extend(piece));
-            self.bytes = whole;
-        }
         let mut front = Vec::with_capacity(FRONT);
         front.put_u32_le(BLOCK);
         front.put_u32_le(0);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_core::limits::MAX_KEY;
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 
 use super::Store;
@@ -215,6 +216,7 @@ impl Store {
     /// Takes the small slots from `first` on that fit into a block, or begins to copy a large one.
     fn begin_block(&mut self, run: &mut Run, first: SlotId) -> Block {
         let mut writer = BlockWriter::new();
+        let key_bytes = usize::try_from(self.index.key_bytes()).unwrap_or(usize::MAX);
         let mut large = None;
         let mut is_empty = true;
         let slots = self.index.memory().into_iter().flat_map(|index| index.slots(first));
@@ -226,7 +228,11 @@ impl Store {
                 }
                 is_empty = false;
                 if is_large {
-                    writer.begin_slot((keyspace, slot), keys.len());
+                    writer.begin_slot(
+                        (keyspace, slot),
+                        keys.len(),
+                        key_bytes.min(keys.len() * MAX_KEY),
+                    );
                     large = Some((keyspace, slot));
                 } else {
                     writer.add((keyspace, slot), keys);
