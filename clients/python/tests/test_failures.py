@@ -68,6 +68,8 @@ def test_a_write_that_a_frozen_node_took_is_done_once_by_the_others(
     client = connect(cluster.addresses, timeout=8)
     for _ in cluster.addresses:
         client.put("once", "0")
+    # A node that has just restarted learns the leaders with its next status.
+    until("node 1 knows the leader", lambda: cluster.leader_of("once", "default", at=1) is not None)
     leader = cluster.leader_of("once", "default", at=1)
     assert leader
     cluster.freeze(leader)
