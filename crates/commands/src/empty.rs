@@ -44,6 +44,7 @@ pub fn evaluate_empty(
     // The empty log has no timestamp to seed random numbers.
     environment.runtime.seed(environment.now.0);
     environment.runtime.slice = SLICE;
+    environment.runtime.is_last_resort = !may_write;
     let mut overlay = Overlay::default();
     let mut store = View::empty();
     let deletions = Deletions::new(Hlc(0), 1, 0);

@@ -1,12 +1,13 @@
 //! What interpreted commands need from their node: the Lua state, limits and a share of its time.
 
-use kvorum_core::CrossSlotLog;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_core::{KeyStats, KeyspaceId, Mono, RequestMemory, limits};
-use kvorum_script::Interpreter;
+use kvorum_core::{
+    CrossSlotLog, FunctionLibrary, KeyStats, KeyspaceId, Mono, RequestMemory, limits,
+};
+use kvorum_script::{Interpreter, Libraries, sha1};
 
 use crate::cache::Cache;
 use crate::collection::PageSizes;
@@ -49,8 +50,12 @@ pub struct Runtime {
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that runs scripts while a task has the other.
     spare_interpreter: Option<Interpreter>,
-    /// The [`Runtime::FUNCTIONS_SETTING`] under which they have loaded their libraries.
+    /// The libraries with variables have interpreters of their own.
+    pub(crate) libraries: Libraries,
+    /// The [`Runtime::FUNCTIONS_SETTING`] with which they are up to date.
     functions_version: Option<String>,
+    /// No leader can take over what it evaluates.
+    pub(crate) is_last_resort: bool,
     /// How long an evaluation may run that cannot be suspended.
     pub(crate) slice: Duration,
     /// Each task holds a reference.
@@ -110,7 +115,9 @@ impl Default for Runtime {
             stream_block_entries: None,
             interpreter: None,
             spare_interpreter: None,
+            libraries: Libraries::default(),
             functions_version: None,
+            is_last_resort: false,
             reads: BTreeMap::new(),
             check_interval: Runtime::CHECK_INTERVAL,
             time_share: TimeShare::default(),
@@ -127,10 +134,12 @@ impl Runtime {
     pub fn configure(&mut self, settings: &BTreeMap<String, String>) {
         self.stream_block_entries =
             settings.get(Self::STREAM_BLOCK_SETTING).and_then(|text| text.parse().ok());
-        // A library that is loaded again starts with new variables, also if its source is the same.
         let version = settings.get(Self::FUNCTIONS_SETTING).cloned();
         if std::mem::replace(&mut self.functions_version, version) != self.functions_version {
-            (self.interpreter, self.spare_interpreter) = (None, None);
+            let loaded = FunctionLibrary::all(settings).unwrap_or_default();
+            let shas: BTreeSet<_> =
+                loaded.iter().map(|one| sha1(&one.source).into_bytes()).collect();
+            self.libraries.retain(|sha| shas.contains(sha));
         }
     }
 
@@ -154,7 +163,7 @@ impl Runtime {
     /// A runtime for a task, which goes on with the current request.
     pub(crate) fn lend(&mut self) -> Runtime {
         let Runtime { stopwatch, check_interval, max_value, seed, draws, .. } = *self;
-        // The task may be a call that has begun in this turn, so it needs the same library variables.
+        // The task may be a script that has begun in this turn, and is compiled there.
         let interpreter = std::mem::replace(&mut self.interpreter, self.spare_interpreter.take());
         Runtime {
             stopwatch,
@@ -167,7 +176,7 @@ impl Runtime {
             cross_slot: self.cross_slot.clone(),
             caches: self.caches.clone(),
             reads: self.reads.clone(),
-            functions_version: self.functions_version.clone(),
+            libraries: self.libraries.clone(),
             page_sizes: self.page_sizes,
             stream_block_entries: self.stream_block_entries,
             is_under_pressure: self.is_under_pressure,
@@ -181,7 +190,7 @@ impl Runtime {
         self.stats += lent.stats;
         self.moves.contended_ms = self.moves.contended_ms.max(lent.moves.contended_ms);
         self.moves.flushing = self.moves.flushing.max(lent.moves.flushing);
-        if lent.interpreter.is_some() && lent.functions_version == self.functions_version {
+        if lent.interpreter.is_some() {
             self.spare_interpreter = std::mem::replace(&mut self.interpreter, lent.interpreter);
         }
     }

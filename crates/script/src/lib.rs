@@ -10,6 +10,7 @@ mod failure;
 mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod libraries;
 mod library;
 mod meter;
 mod native;
@@ -19,17 +20,19 @@ mod sandbox;
 mod shebang;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::{Frame, RequestMemory};
-use mlua::{Lua, LuaOptions, StdLib};
+use mlua::{Function, Lua, LuaOptions, StdLib};
 use sha1::{Digest, Sha1};
 
-use crate::compiler::Compiler;
+use crate::compiler::{Compiled, Compiler};
 pub use crate::functions::load_library;
+pub use crate::libraries::{Libraries, SharedInterpreter};
 use crate::meter::Meter;
 use crate::sandbox::Sandbox;
 
@@ -39,6 +42,8 @@ pub struct Interpreter {
     sandbox: Option<Box<Sandbox>>,
     seed: i32,
     memory: RequestMemory,
+    /// It belongs to one of the [`Libraries`].
+    has_variables: bool,
 }
 
 /// One invocation.
@@ -96,6 +101,8 @@ pub enum Aborted {
     Exhausted,
     /// Its result exceeded [its limit](kvorum_core::RequestLimits::reply).
     Reply,
+    /// The variables of its library have outgrown [`MAX_VARIABLES`], and start anew.
+    Variables,
 }
 
 /// The flags of a shebang line.
@@ -107,6 +114,10 @@ pub struct Flags {
 
 /// Bytes of a script's source.
 pub const MAX_SOURCE: usize = 1 << 20;
+/// Bytes of a library's Lua state between two calls.
+pub const MAX_VARIABLES: usize = 16 << 20;
+/// Bytes of compiled scripts, and whatever else outlives a run, above which another state is discarded.
+const MAX_RESIDENT: usize = 4 << 20;
 
 impl Interpreter {
     /// Runs a script. A compile or run-time error is a [`Frame::Error`]. Without `overdue`, a fixed
@@ -140,10 +151,16 @@ impl Interpreter {
         };
         let reply = sandbox.run(script, host, overdue, suspend, self.seed, &self.memory);
         // Restarts are routine, and must not cost the compiled scripts.
-        if !matches!(reply, Err(Aborted::Memory | Aborted::Exhausted))
-            && matches!(sandbox.clean_up(), Ok(true))
-        {
+        let is_usable = match reply {
+            Err(Aborted::Memory) => false,
+            Err(Aborted::Exhausted) => self.has_variables,
+            _ => true,
+        };
+        let limit = if self.has_variables { MAX_VARIABLES } else { MAX_RESIDENT };
+        if is_usable && matches!(sandbox.clean_up(limit), Ok(true)) {
             self.sandbox = Some(sandbox);
+        } else if self.has_variables {
+            return reply.and(Err(Aborted::Variables));
         }
         reply
     }
@@ -184,14 +201,23 @@ pub fn flags(source: &[u8]) -> Result<Flags, String> {
 /// # Errors
 /// A whole reply such as `ERR …`.
 pub fn check(source: &[u8]) -> Result<(), String> {
-    let compile = || {
+    compile_alone(source, Compiler::script, drop)
+}
+
+/// Compiles a source in a state of its own, and passes the function to `inspect`.
+fn compile_alone<T>(
+    source: &[u8],
+    compile: fn(&Compiler, &Lua, &Meter, &[u8]) -> mlua::Result<Compiled>,
+    inspect: impl FnOnce(Function) -> T,
+) -> Result<T, String> {
+    let attempt = || {
         let lua = Lua::new_with(StdLib::NONE, LuaOptions::new())?;
         lua.gc_stop();
         let meter = Arc::new(Meter::default());
         meter.start(&lua, None, &RequestMemory::NONE)?;
-        Compiler::new(&lua)?.script(&lua, &meter, source).map(|compiled| compiled.map(drop))
+        compile(&Compiler::new(&lua)?, &lua, &meter, source).map(|compiled| compiled.map(inspect))
     };
-    compile().unwrap_or_else(|_| {
+    attempt().unwrap_or_else(|_| {
         Err("ERR Error compiling script (new function): the script is too complex".to_owned())
     })
 }

@@ -16,9 +16,6 @@ use crate::redis::Redis;
 use crate::reply::{self, Fields};
 use crate::{Aborted, EntryPoint, Host, Overdue, Script, Suspend};
 
-/// Bytes of compiled scripts, and whatever else outlives a run, above which the state is discarded.
-const MAX_RESIDENT: usize = 4 << 20;
-
 /// A state in which scripts run one after another.
 pub struct Sandbox {
     meter: Arc<Meter>,
@@ -108,22 +105,17 @@ impl Sandbox {
         }
     }
 
-    /// Frees what the last run has left, and tells whether the state is small enough to keep.
-    pub fn clean_up(&self) -> Result<bool> {
+    /// Frees what the last run has left, and tells whether the state is within a limit in bytes.
+    pub fn clean_up(&self, limit: usize) -> Result<bool> {
         self.meter.relax(&self.lua)?;
         self.globals.raw_set("KEYS", false)?;
         self.globals.raw_set("ARGV", false)?;
         let heap = self.lua.used_memory();
-        if heap <= 2 * MAX_RESIDENT && !self.meter.is_collection_due(heap) {
+        if heap <= 2 * limit && !self.meter.is_collection_due(heap) {
             return Ok(true);
         }
         self.meter.collect(&self.lua);
-        if self.lua.used_memory() > MAX_RESIDENT {
-            // Scripts can be compiled again, but the variables of libraries would be lost.
-            self.cache.clear()?;
-            self.meter.collect(&self.lua);
-        }
-        Ok(self.lua.used_memory() <= MAX_RESIDENT)
+        Ok(self.lua.used_memory() <= limit)
     }
 
     fn compiled(&self, call: &Call<'_>, script: Script<'_>) -> Result<Compiled> {

@@ -1,13 +1,16 @@
 //! EVAL, FCALL and `redis.call`. A script that hits a limit is discarded whole; one that raises an error
 //! keeps its earlier writes, as in Redis.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
+use kvorum_core::moves::INTENT_PREFIX;
 use kvorum_core::{
-    Access, Action, Denial, DeniedObject, Frame, Refusal, RequestMemory, Txn, Verbs,
+    Access, Action, Denial, DeniedObject, Error, Frame, Refusal, RequestMemory, Txn, Verbs,
 };
-use kvorum_script::{Aborted, EntryPoint, Flags, Host, Script};
+use kvorum_script::{
+    Aborted, EntryPoint, Flags, Host, Interpreter, MAX_VARIABLES, Script, SharedInterpreter,
+};
 
 use crate::args::{Args, is};
 use crate::db::Db;
@@ -15,6 +18,7 @@ use crate::error::{CommandError, ErrorReply, Fault, Result, fail};
 use crate::key_spec::KeySpec;
 use crate::meter::{exceeded, over_limit};
 use crate::plan::{Invocation, Plan};
+use crate::runtime::Environment;
 use crate::spec::{Kind, Run, Spec, row};
 
 const WRITE: Kind =
@@ -90,22 +94,67 @@ fn run(
     }
     // The interpreter may not read the clock during a short script, and MULTI can hold many.
     db.work(usize::MAX)?;
-    let mut interpreter = db.evaluation.environment.runtime.interpreter.take().unwrap_or_default();
+    let script = Script { sha, source, keys, args, entry };
+    let writes = db.command.writes && !flags.no_writes;
+    let runtime = &mut db.evaluation.environment.runtime;
+    if entry != EntryPoint::Script
+        && let Some(own) = runtime.libraries.interpreter(sha, source)
+    {
+        let mut interpreter = await_turn(db, &own)?;
+        return interpret(db, &mut interpreter, script, writes);
+    }
+    let mut interpreter = runtime.interpreter.take().unwrap_or_default();
+    let result = interpret(db, &mut interpreter, script, writes);
+    db.evaluation.environment.runtime.interpreter = Some(interpreter);
+    result
+}
+
+/// Locks the interpreter of a library with variables. Lua cannot roll those back, so the call runs only
+/// where nothing makes it start again: as a task in the order of the writes, and not beside a move.
+fn await_turn<'i>(
+    db: &mut Db<'_, '_>,
+    own: &'i SharedInterpreter,
+) -> Result<MutexGuard<'i, Interpreter>, CommandError> {
+    let Environment { runtime, suspender, .. } = &db.evaluation.environment;
+    let suspender = *suspender;
+    let is_ordered_task = suspender.is_some() && db.evaluation.wall_ms == 0;
+    if !is_ordered_task && runtime.stopwatch.is_some() && !runtime.is_last_resort {
+        return Err(CommandError::Slow);
+    }
+    db.evaluation.check_no_move(db.keyspace, INTENT_PREFIX)?;
+    loop {
+        match own.try_lock() {
+            Ok(interpreter) => return Ok(interpreter),
+            // A call in another partition has it. The time limits of both bound the wait.
+            Err(_) if suspender.is_some_and(|suspender| (suspender.suspend)()) => {}
+            Err(_) => return Err(CommandError::Slow),
+        }
+    }
+}
+
+fn interpret(
+    db: &mut Db<'_, '_>,
+    interpreter: &mut Interpreter,
+    script: Script<'_>,
+    writes: bool,
+) -> Result<Frame> {
     interpreter.set_seed(db.random(u64::MAX));
     interpreter.set_memory(&db.evaluation.environment.runtime.memory);
     let overdue = db.meter().overdue();
     let has_clock = overdue.is_some();
     let suspend = db.evaluation.environment.suspender.map(|suspender| suspender.suspend);
-    let mut host = Caller { writes: db.command.writes && !flags.no_writes, db, abort: None };
-    let script = Script { sha, source, keys, args, entry };
+    let mut host = Caller { writes, db, abort: None };
     let result = interpreter.run_suspendable(script, &mut host, overdue, suspend);
-    host.db.evaluation.environment.runtime.interpreter = Some(interpreter);
     let memory = &host.db.evaluation.environment.runtime.memory;
     result.map_err(|aborted| {
         Fault::Abort(host.abort.unwrap_or_else(|| match aborted {
             Aborted::Memory => over_limit("allocates", memory.limits().script),
             Aborted::Exhausted => RequestMemory::EXHAUSTED.into(),
             Aborted::Reply => over_limit("returns", memory.limits().reply),
+            Aborted::Variables => Error::invalid(format!(
+                "the library's variables take more than {MAX_VARIABLES} bytes, and start anew; keep the data in keys"
+            ))
+            .into(),
             Aborted::Time if has_clock => CommandError::Slow,
             Aborted::Time | Aborted::ByHost => exceeded("runs too many instructions"),
         }))

@@ -100,8 +100,7 @@ fn single_node_replies_like_redis() {
             Answer::Integer(id) => id,
             other => panic!("{other:?}"),
         });
-        // A call that a busy machine makes slow starts again, and counts twice.
-        assert!(ids[0] < 3 && ids[0] < ids[1] && ids[1] < ids[2], "{ids:?}");
+        assert_eq!(ids, [1, 2, 3]);
         assert!(say(client, "FUNCTION DELETE ids").is_ok());
     }
 
@@ -265,4 +264,46 @@ fn messages_of_scripts_arrive_in_commit_order() {
             }
         }
     }
+}
+
+#[test]
+fn each_call_changes_the_variables_of_its_library_once() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let library = "#!lua name=ids\nlocal n, kept = 0, {}
+        local function id(keys, args) n = n + 1 for _ = 1, args[1] do end return n end
+        redis.register_function('id', id)
+        redis.register_function{ function_name = 'id_ro', callback = id, flags = { 'no-writes' } }
+        redis.register_function('keep', function() kept[#kept + 1] = #kept .. string.rep('x', 2^20) return #kept end)";
+    assert_eq!(client.say(&["FUNCTION", "LOAD", library]), bulk("ids"));
+
+    // Slow and quick calls, of both kinds and in two databases, side by side.
+    let calls =
+        ["FCALL id 0 300000", "FCALL_RO id_ro 0 300000", "FCALL id 0 0", "FCALL_RO id_ro 0 0"];
+    let mut ids: Vec<_> = thread::scope(|scope| {
+        let run = |number: usize| {
+            let mut client = cluster.node(1).resp();
+            scope.spawn(move || {
+                assert!(say(&mut client, &format!("SELECT {}", number % 2)).is_ok());
+                (0..8).for_each(|at| send(&mut client, calls[(number + at) % 4]));
+                [(); 8].map(|()| match client.receive().unwrap() {
+                    Answer::Integer(id) => id,
+                    other => panic!("{other:?}"),
+                })
+            })
+        };
+        [0, 1, 2, 3].map(run).into_iter().flat_map(|one| one.join().unwrap()).collect()
+    });
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter(1..=32));
+
+    let other = "#!lua name=other\nredis.register_function('other', function() end)";
+    assert_eq!(client.say(&["FUNCTION", "LOAD", other]), bulk("other"));
+    assert!(say(client, "FUNCTION DELETE other").is_ok());
+    assert_eq!(say(client, "FCALL id 0 0"), Answer::Integer(33));
+
+    // They are never dropped unnoticed.
+    let mut replies = (1..64).map(|kept| (Answer::Integer(kept), say(client, "FCALL keep 0")));
+    let (_, refusal) = replies.find(|(expected, reply)| expected != reply).unwrap();
+    assert!(format!("{refusal:?}").contains("start anew"), "{refusal:?}");
 }

@@ -48,7 +48,7 @@ pub(crate) enum Unanswered {
     Late(PendingRead),
     /// It waits for the repair of a value.
     Blocked(Blocked),
-    /// A write has changed what it had read.
+    /// A write has changed what it had read, or it must not run twice.
     Conflict(PendingRead),
 }
 
@@ -208,10 +208,12 @@ impl RunningRead {
                 let PendingRead { ticket, request, .. } = read;
                 unanswered.push(Unanswered::Blocked(Blocked { ticket, request, id: None, key }));
             }
-            None | Some(Err(CommandError::LogTimeBehind)) if !consensus.leads() => {
+            None | Some(Err(CommandError::LogTimeBehind | CommandError::Slow))
+                if !consensus.leads() =>
+            {
                 ctx.out.reply(read.ticket, Err(Error::NotLeader { leader: consensus.leader() }));
             }
-            None => unanswered.push(Unanswered::Conflict(read)),
+            None | Some(Err(CommandError::Slow)) => unanswered.push(Unanswered::Conflict(read)),
             Some(Err(CommandError::LogTimeBehind)) => unanswered.push(Unanswered::Late(read)),
             Some(Err(error)) => ctx.out.reply(read.ticket, Err(error.into())),
         }
