@@ -23,6 +23,9 @@ pub struct Deletions {
     /// Values up to this version may have been removed without a trace.
     horizon: Version,
     newest_put: Version,
+    /// The same two for the records besides keys, of which only flushes are noted.
+    flushed_pages: Hlc,
+    newest_page: Hlc,
 }
 
 impl Deletions {
@@ -31,14 +34,29 @@ impl Deletions {
     pub fn new(applied: Hlc, capacity: usize, seed: u64) -> Deletions {
         let horizon = Version { hlc: applied, writer: Writer(u32::MAX) };
         let (young, old) = Default::default();
-        Deletions { young, old, capacity, seed, horizon, newest_put: horizon }
+        Deletions {
+            young,
+            old,
+            capacity,
+            seed,
+            horizon,
+            newest_put: horizon,
+            flushed_pages: applied,
+            newest_page: applied,
+        }
     }
 
     /// Records the effects of a committed entry.
     pub fn record(&mut self, effects: &WriteBatch) {
-        let is_key = |op: &BatchOp<'_>| !op.keyspace.is_local() && !op.keyspace.holds_pages();
-        for BatchOp { keyspace, kind, .. } in effects.ops().filter(is_key) {
+        for BatchOp { keyspace, kind, .. } in effects.ops().filter(|op| !op.keyspace.is_local()) {
             match kind {
+                BatchOpKind::Put { header, .. } if keyspace.holds_pages() => {
+                    self.newest_page = self.newest_page.max(header.version.hlc);
+                }
+                BatchOpKind::Clear { .. } if keyspace.holds_pages() => {
+                    self.flushed_pages = self.newest_page;
+                }
+                _ if keyspace.holds_pages() => {}
                 BatchOpKind::Put { header, .. } => {
                     self.newest_put = self.newest_put.max(header.version);
                 }
@@ -55,6 +73,11 @@ impl Deletions {
         let hash = self.hash(keyspace, key);
         let known = self.young.get(&hash).into_iter().chain(self.old.get(&hash));
         known.copied().fold(self.horizon, Version::max)
+    }
+
+    /// Upper bound on the timestamps of the pages, and receipts of moves, that flushes have removed.
+    pub(crate) const fn flushed_pages(&self) -> Hlc {
+        self.flushed_pages
     }
 
     fn insert(&mut self, keyspace: KeyspaceId, key: &[u8], version: Version) {

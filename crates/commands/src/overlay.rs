@@ -281,7 +281,7 @@ impl Overlay {
         for undo in self.undo.iter().skip(savepoint.undo).filter(|undo| seen.insert(&undo.key)) {
             let (keyspace, slot, key) = &undo.key;
             let old = match &undo.replaced {
-                _ if self.flushes.iter().any(|flush| flush.keyspace == *keyspace) => None,
+                _ if self.has_flush(*keyspace) => None,
                 Some(write) => write.value.as_ref().map(|value| value.bytes.len()),
                 None => {
                     store.header(*keyspace, *slot, key).map(|old| old.header.value_len as usize)
@@ -385,7 +385,7 @@ impl Overlay {
         keyspace: KeyspaceId,
         slots: &RangeInclusive<Slot>,
     ) -> u64 {
-        let flushed = self.flushes.iter().any(|flush| flush.keyspace == keyspace);
+        let flushed = self.has_flush(keyspace);
         let stored = if flushed { 0 } else { store.live(keyspace, *slots.start(), *slots.end()) };
         self.writes.between(&(keyspace, Slot::default(), Bytes::new()), |_| true).into_iter().fold(
             stored,
@@ -530,6 +530,11 @@ impl Overlay {
         self.emit(BatchOp { keyspace, slot: *slots.start(), kind });
         self.sequence += 1;
         self.flushes.push(Flush { keyspace, stamp, sequence: self.sequence });
+    }
+
+    /// Whether a flush of this keyspace is not applied yet.
+    pub(crate) fn has_flush(&self, keyspace: KeyspaceId) -> bool {
+        self.flushes.iter().any(|flush| flush.keyspace == keyspace)
     }
 
     /// The number of flushes so far.

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use kvorum_core::moves::INTENT_PREFIX;
 use kvorum_core::{
     Answer, Cursor, Error, Header, Hlc, Item, KeyspaceId, LookupError, Op, Outcome, Refusal, Reply,
     ScanLimit, Slot, Store, Stored, Txn, ValueType, Want, limits,
@@ -71,6 +72,12 @@ impl Reader<'_> {
                 self.scan(keyspace, from, prefix, *limit, *want)
             }
             Op::Count { .. } => {
+                // A key that has arrived in its destination would be counted twice.
+                let moves =
+                    self.evaluation(&mut Overlay::default()).check_no_move(keyspace, INTENT_PREFIX);
+                if let Err(error) = moves {
+                    return failure(error);
+                }
                 let first = *self.slots.start();
                 let last = *self.slots.end();
                 Ok(Ok(Reply::Count(self.store.live(keyspace, first, last))))

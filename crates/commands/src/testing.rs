@@ -32,6 +32,7 @@ pub(crate) struct Client {
     pub(crate) restarts: usize,
     /// The changes of keys so far, if there is a history.
     pub(crate) events: Option<Vec<KeyEvent>>,
+    deletions: Option<Deletions>,
     stamp: Hlc,
     ordinal: u32,
 }
@@ -98,6 +99,7 @@ impl Client {
             };
             self.store.commit(&[Change::Put(record)]).unwrap();
         }
+        self.deletions.get_or_insert_with(no_deletions).record(&batch);
         self.store.commit(&[Change::apply(batch)]).unwrap();
         self.store.sync();
         self.overlay.release(self.stamp);
@@ -135,7 +137,7 @@ impl Client {
             let reply = Evaluation {
                 store: &mut self.store,
                 overlay: &mut self.overlay,
-                deletions: &Deletions::new(Hlc(0), 1, 0),
+                deletions: self.deletions.get_or_insert_with(no_deletions),
                 slots: &(Slot::default()..=Slot::new(SLOTS - 1 - u16::from(self.sharded)).unwrap()),
                 version: command_version(self.stamp, self.ordinal),
                 max_bytes: limits::MAX_STRONG_WRITE,
@@ -157,6 +159,10 @@ impl Client {
             }
         }
     }
+}
+
+fn no_deletions() -> Deletions {
+    Deletions::new(Hlc(0), 1024, 0)
 }
 
 /// A reply as in RESP2, compactly: `[a 1 nil [b]]`. An error begins with a minus.

@@ -28,11 +28,14 @@ pub enum MoveFailure {
     Request(Error),
     /// A step has replied with this error, and the key stays where it is.
     Refused(Frame),
-    /// It was aborted by a leader that had taken it over, and the key stays where it is.
+    /// It was aborted by a leader that had taken it over, or by many flushes, and the key stays where it is.
     Aborted,
     /// The source's leader will finish it, or has done so.
     Unknown,
 }
+
+/// How often a key is read again because its destination was flushed, before the move is aborted.
+const MAX_REREADS: u8 = 8;
 
 /// What follows a step: the next one, or whether the key has moved.
 type Next = ControlFlow<Result<bool, MoveFailure>, (Side, Txn)>;
@@ -45,6 +48,9 @@ pub struct Move {
     intent: Bytes,
     /// The cluster time of the last step.
     time_ms: i64,
+    /// The last flush that the destination has told of, and the number of those.
+    flush: i64,
+    rereads: u8,
     /// The step in flight.
     step: Step,
     /// The result if the move is aborted, which depends on why this driver has asked for that.
@@ -98,7 +104,8 @@ impl Move {
     }
 
     const fn new(key: Bytes, intent: Bytes, time_ms: i64) -> Move {
-        Move { key, intent, time_ms, step: Step::Lock, if_aborted: Err(MoveFailure::Aborted) }
+        let if_aborted = Err(MoveFailure::Aborted);
+        Move { key, intent, time_ms, flush: 0, rereads: 0, step: Step::Lock, if_aborted }
     }
 
     /// Takes the outcome of the last step.
@@ -112,7 +119,14 @@ impl Move {
             }
             (Step::Lock, Err(failure)) => return ControlFlow::Break(Err(failure.clone())),
             (Step::Read, Ok([Frame::Bulk(payload), Frame::Integer(expire_ms)])) => {
-                (Step::Store, vec![payload.clone(), expire_ms.to_string().into()])
+                let [expiry, flush] =
+                    [*expire_ms, self.flush].map(|number| number.to_string().into());
+                (Step::Store, vec![payload.clone(), expiry, flush])
+            }
+            (Step::Store, Ok([Frame::Null, Frame::Integer(flush)])) => {
+                self.flush = *flush;
+                self.rereads += 1;
+                (if self.rereads > MAX_REREADS { Step::Abort } else { Step::Read }, Vec::new())
             }
             // The destination may take long to answer, so the client is told at once.
             (Step::Store, Err(MoveFailure::Request(error)))

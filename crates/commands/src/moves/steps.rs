@@ -25,7 +25,8 @@ pub(crate) const LOCK: Spec = row(("kv.move-lock", 4), WRITES, SOURCE, lock, "Lo
 /// Replies with the payload and its expiry, unless the intent or the key is gone.
 pub(crate) const READ: Spec =
     row(("kv.move-read", 4), ("generic", &["readonly"]), first::READ, read, "Reads a locked key.");
-/// `… [payload expiry]`; without those it aborts the move. Replies with the verdict.
+/// `… [payload expiry flush]`; without those it aborts the move. Replies with the verdict, or with nil and
+/// a flush after which the key must be read again.
 pub(crate) const DECIDE: Spec =
     row(("kv.move-decide", -4), WRITES, DESTINATION, decide, "Logs a receipt.");
 /// `… verdict`; replies with whether the intent was still there.
@@ -80,12 +81,27 @@ fn decide(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         Verdict::Aborted
     } else if db.now_ms() > read_ms.saturating_add(PAYLOAD_VALID_MS) {
         return fail("the key took too long to reach its destination");
+    } else if let Some(flush) = unseen_flush(db, read_ms, args.integer(6)?)? {
+        return Ok(reply(db, [Frame::Null, Frame::Integer(flush)]));
     } else {
         admit(db, RECEIPT_PREFIX)?;
         store(db, args)?
     };
     put_open(db, open, MoveRecord { intent: intent(args)?, verdict: Some(verdict) });
     Ok(reply(db, [number(verdict)]))
+}
+
+/// A flush that may have deleted the closed receipt of this move, unless the driver has read the key after
+/// it was told of that flush. The intent was then still there, so no receipt had been closed.
+fn unseen_flush(db: &Db<'_, '_>, read_ms: u64, seen: i64) -> Result<Option<i64>> {
+    let evaluation = &db.evaluation;
+    if evaluation.overlay.has_flush(db.keyspace.pages()) {
+        return Err(CommandError::from(LOCKED).into());
+    }
+    let flushed = evaluation.deletions.flushed_pages();
+    let is_recent = flushed.wall_ms().saturating_add(PAYLOAD_VALID_MS)
+        >= evaluation.environment.offset.to_log_time(read_ms);
+    Ok((is_recent && flushed.0 > seen.cast_unsigned()).then_some(flushed.0.cast_signed()))
 }
 
 fn store(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Verdict> {

@@ -3,10 +3,11 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, Reply, Slot, Txn};
+use kvorum_core::{Hlc, KeyspaceId, Op, PartitionId, Reply, Slot, Txn};
 
 use super::*;
 use crate::testing::Client;
+use crate::{Deletions, Environment, Reader};
 
 const KEY: Bytes = Bytes::from_static(b"k");
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -149,4 +150,50 @@ fn key_that_expires_on_its_way_has_not_moved() {
     let (mut driver, next) = pair.stall(1);
     pair.set_time(NOW_MS + 10);
     assert_eq!(pair.drive(&mut driver, next, 9), Ok(Ok(false)));
+}
+
+#[test]
+fn late_driver_stores_nothing_again_after_a_flush_has_deleted_the_receipt() {
+    for is_applied in [true, false] {
+        let mut pair = Pair::new();
+        let (mut driver, next) = pair.stall(2);
+        pair.recover(0);
+        pair.0[1].gathers = !is_applied;
+        pair.0[1].check(&[("FLUSHDB", "OK")]);
+        assert_eq!(pair.drive(&mut driver, next, 9), Ok(Err(MoveFailure::Unknown)));
+        assert_eq!(pair.lists(), ["[]", "[]"]);
+    }
+}
+
+#[test]
+fn key_moves_right_after_a_flush_of_its_destination() {
+    let mut pair = Pair::new();
+    pair.0[1].check(&[("SET k v", "OK")]);
+    let (mut driver, next) = pair.stall(1);
+    assert_eq!(pair.drive(&mut driver, next, 9), Ok(Ok(false)));
+    let (mut driver, next) = pair.stall(2);
+    pair.0[1].check(&[("FLUSHDB", "OK")]);
+    assert_eq!(pair.drive(&mut driver, next, 9), Ok(Ok(true)));
+    assert_eq!(pair.lists(), ["[]", "[a b]"]);
+}
+
+#[test]
+fn source_is_not_counted_while_its_key_may_have_arrived() {
+    let count = |source: &mut Client| {
+        let op = Op::Count { partition: PartitionId { placement: 0, number: 0 } };
+        let mut reader = Reader {
+            store: &mut source.store,
+            slots: &Slot::ALL,
+            deletions: &Deletions::new(Hlc(0), 1, 0),
+            clock: Hlc::from_wall_ms(source.now_ms),
+            wall_ms: source.now_ms,
+            environment: Environment::new(&mut source.runtime),
+        };
+        reader.answer(KeyspaceId::DEFAULT, &op).unwrap()
+    };
+    let mut pair = Pair::new();
+    pair.stall(3);
+    assert_eq!(count(&mut pair.0[0]), Err(LOCKED));
+    pair.recover(0);
+    assert_eq!(count(&mut pair.0[0]), Ok(Reply::Count(0)));
 }

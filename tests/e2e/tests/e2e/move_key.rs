@@ -105,3 +105,34 @@ fn key_leaves_a_full_keyspace_and_enters_none() {
     assert!(refused.error().is_some_and(|text| text.starts_with("OOM")), "{refused:?}");
     assert_eq!([exists(other, "leaves"), exists(full, "leaves")], [1, 0]);
 }
+
+#[test]
+fn dbsize_counts_no_moving_key_twice_and_wait_is_not_held_up() {
+    const KEYS: i64 = 120;
+    let cluster = Cluster::start();
+    let mut writer = connect(&cluster, 1, 0);
+    (0..KEYS).for_each(|key| assert!(writer.say(&["SET", &key.to_string(), "v"]).is_ok()));
+    let size = |client: &mut Resp| match client.say(&["DBSIZE"]) {
+        Answer::Integer(size) => size,
+        other => panic!("{other:?}"),
+    };
+    let mut counters =
+        [1, 2, 3].map(|node| [0, 1].map(|database| connect(&cluster, node, database)));
+    thread::scope(|scope| {
+        let movers = [0, 1, 2, 3].map(|first| {
+            let mut client = connect(&cluster, 1, 0);
+            scope.spawn(move || {
+                for key in (first..KEYS).step_by(4) {
+                    assert_eq!(client.say(&["MOVE", &key.to_string(), "1"]), Answer::Integer(1));
+                }
+            })
+        });
+        assert_eq!(writer.say(&["WAIT", "2", "0"]), Answer::Integer(2));
+        while !movers.iter().all(thread::ScopedJoinHandle::is_finished) {
+            for [source, destination] in &mut counters {
+                let arrived = size(destination);
+                assert!(arrived + size(source) <= KEYS);
+            }
+        }
+    });
+}
