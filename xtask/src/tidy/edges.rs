@@ -94,12 +94,14 @@ const ALLOWED: &[Row] = &[
     ),
     ("kvorum-client", &["kvorum-core", "kvorum-proto", "kvorum-tls"]),
     ("kvorum-backup", &["kvorum-core", "kvorum-client"]),
+    ("kvorum-bench", &["kvorum-core", "kvorum-client"]),
     ("kvorum-rdb", &[]),
     ("kvorum-migrate", &["kvorum-core", "kvorum-client", "kvorum-rdb"]),
     (
         "kvorum",
         &[
             "kvorum-backup",
+            "kvorum-bench",
             "kvorum-migrate",
             "kvorum-core",
             "kvorum-server",

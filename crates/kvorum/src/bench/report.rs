@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use kvorum_bench::{Failures, Kind, Percentiles, Recorder};
 use serde_json::{Map, Value, json};
 
 use super::Options;
-use super::recorder::{Failures, Percentiles, Recorder};
-use super::workload::Kind;
 
 /// The results of a run.
 #[derive(Debug)]
@@ -33,10 +32,10 @@ impl Report<'_> {
                 "{} over {}: {} clients x {} in flight, {} keys, values of {} bytes, {:.1} s",
                 options.workload_name(),
                 options.protocol_name(),
-                options.clients,
-                options.pipeline,
-                options.keys,
-                options.value_size,
+                options.load.clients,
+                options.load.pipeline,
+                options.load.keys,
+                options.load.value_size,
                 took.as_secs_f64()
             ),
             String::new(),
@@ -101,12 +100,12 @@ impl Report<'_> {
             "workload": options.workload_name(),
             "protocol": options.protocol_name(),
             "addresses": addresses,
-            "clients": options.clients,
-            "pipeline": options.pipeline,
-            "watchers": options.watchers,
-            "keys": options.keys,
-            "value_size": options.value_size,
-            "seed": options.seed,
+            "clients": options.load.clients,
+            "pipeline": options.load.pipeline,
+            "watchers": options.load.watchers,
+            "keys": options.load.keys,
+            "value_size": options.load.value_size,
+            "seed": options.load.seed,
             "closed_loop": true,
             "took_ms": u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
             "operations": recorder.successes(),

@@ -1,10 +1,10 @@
 //! Dispatch of the load generator's requests to the chosen protocol.
 
-use super::etcd::EtcdConnection;
-use super::grpc::GrpcConnection;
-use super::request::{Command, ConnectOptions, Outcome, Protocol, Watched};
-use super::resp::RespConnection;
-use super::watchers::Values;
+use crate::etcd::EtcdConnection;
+use crate::grpc::GrpcConnection;
+use crate::request::{Command, ConnectOptions, Outcome, Protocol, Watched};
+use crate::resp::RespConnection;
+use crate::watchers::Values;
 
 /// The connection of one client.
 #[derive(Debug)]

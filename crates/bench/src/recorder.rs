@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use super::request::code_of;
-use super::workload::Kind;
+use crate::request::code_of;
+use crate::workload::Kind;
 
 /// Latencies are kept in microseconds up to this one, to three digits (Tene, "HdrHistogram").
 const LONGEST_US: u64 = 60_000_000;

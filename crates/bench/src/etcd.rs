@@ -12,9 +12,9 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::request::{Command, ConnectOptions, Outcome, Watched};
-use super::watchers::Values;
-use crate::exit::Unreachable;
+use crate::Error::Unreachable;
+use crate::request::{Command, ConnectOptions, Outcome, Watched};
+use crate::watchers::Values;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {

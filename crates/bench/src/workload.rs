@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::keys::{Distribution, KeyChooser};
-use super::random::Random;
+use crate::keys::{Distribution, KeyChooser};
+use crate::random::Random;
 
 /// The longest scan of workload e, as in YCSB.
 const LONGEST_SCAN: u64 = 100;

@@ -5,10 +5,8 @@ use kvorum_client::{
     Client, Error, EventKind, Found, Operation, OperationResult, Options, PutOptions, Watch,
 };
 
-use crate::exit::Failure;
-
-use super::request::{Command, ConnectOptions, Outcome, Watched};
-use super::watchers::Values;
+use crate::request::{Command, ConnectOptions, Outcome, Watched};
+use crate::watchers::Values;
 
 /// A client with one connection of its own.
 #[derive(Debug)]
@@ -21,7 +19,7 @@ impl GrpcConnection {
     ///
     /// # Errors
     /// If nobody answers.
-    pub async fn connect(connect: &ConnectOptions) -> Result<GrpcConnection, Failure> {
+    pub async fn connect(connect: &ConnectOptions) -> Result<GrpcConnection, crate::Error> {
         let mut options = Options::new([connect.address.clone()]);
         options.keyspace.clone_from(&connect.keyspace);
         let level = connect.consistency.map(kvorum_client::Consistency::with_locality);
@@ -75,9 +73,9 @@ impl GrpcConnection {
             Watched::Key(key) => Watch::key(key),
             Watched::Prefix(prefix) => Watch::prefix(prefix),
         };
-        let watcher = self.client.watch(watch).await.map_err(Failure::from)?;
+        let watcher = self.client.watch(watch).await.map_err(crate::Error::Request)?;
         let values = futures::stream::try_unfold(watcher, |mut watcher| async move {
-            let events = watcher.next().await.map_err(Failure::from)?.events;
+            let events = watcher.next().await.map_err(crate::Error::Request)?.events;
             let values = events.into_iter().filter_map(|event| match event.kind {
                 EventKind::Put { value, .. } => value,
                 _ => None,

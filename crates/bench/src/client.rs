@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::recorder::Recorder;
-use super::request::{Command, ConnectOptions, Outcome};
-use super::transport::Transport;
-use super::workload::{Generator, Kind, Operation};
+use crate::recorder::Recorder;
+use crate::request::{Command, ConnectOptions, Outcome};
+use crate::transport::Transport;
+use crate::workload::{Generator, Kind, Operation};
 
 /// The pause before a lost connection is made again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);

@@ -8,11 +8,11 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::task::JoinSet;
 
-use super::client::RunState;
-use super::recorder::Recorder;
-use super::request::{ConnectOptions, Watched};
-use super::transport::Transport;
-use super::workload::{self, Kind};
+use crate::client::RunState;
+use crate::recorder::Recorder;
+use crate::request::{ConnectOptions, Watched};
+use crate::transport::Transport;
+use crate::workload::{self, Kind};
 
 /// After the last write, events are awaited until none has arrived for this long.
 const QUIET: Duration = Duration::from_secs(1);

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use kvorum_client::Credentials;
 
-use crate::exit::{Unreachable, WrongUsage};
+use crate::Error::{Unreachable, Usage};
 
-use super::request::{Command, ConnectOptions, Outcome};
+use crate::request::{Command, ConnectOptions, Outcome};
 
 /// A connection with its buffers.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl RespConnection {
             }
             Credentials::Token(_) => {
                 let text = "the Redis protocol takes a user and a password: use --user";
-                bail!(WrongUsage(text.to_owned()));
+                bail!(Usage(text.to_owned()));
             }
         }
         if let Some(database) = connect.database {
@@ -235,7 +235,7 @@ mod tests {
 
     fn options(address: String) -> ConnectOptions {
         ConnectOptions {
-            protocol: super::super::request::Protocol::Resp,
+            protocol: crate::request::Protocol::Resp,
             address,
             tls: None,
             keyspace: "default".to_owned(),
