@@ -74,5 +74,5 @@ step "manifests" check_manifests
 step "charts" check_charts
 step "Terraform" check_terraform
 step "CloudFormation" check_cloudformation
-step "egress, creation order, Compose, third-party charts" pytest --quiet -rs -p no:cacheprovider deploy/tests
+step "egress, proxies, creation order, Compose, third-party charts" pytest --quiet -rs -p no:cacheprovider deploy/tests
 step "unsafe settings" checkov --config-file deploy/checkov.yaml --directory "$scratch/k8s" --directory infra

@@ -33,6 +33,7 @@ use kvorum_proto::kv::replicator_server::ReplicatorServer;
 use kvorum_proto::kvorum::v1::backup_server::BackupServer;
 use kvorum_proto::kvorum::v1::kv_server::KvServer;
 use tokio_stream::StreamExt;
+use tonic::body::Body;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 use tonic::transport::Server;
@@ -187,10 +188,13 @@ impl Grpc {
         self.health.report(&data).await;
         let visit = move |connection| TimedConnection::new(connection, self.login_required);
         let incoming = incoming.map(move |accepted| accepted.map(visit));
-        let service = ServiceExt::<http::Request<tonic::body::Body>>::map_response(
-            self.router,
-            |response: axum::response::Response| response.map(tonic::body::Body::new),
-        );
+        // Load balancers pass this port through unread, so its clients write the header themselves.
+        let service = ServiceExt::map_request(self.router, |mut request: http::Request<Body>| {
+            request.headers_mut().remove("x-forwarded-for");
+            request
+        });
+        let service =
+            service.map_response(|response: axum::response::Response| response.map(Body::new));
         let serving = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
             .http2_max_header_list_size(MAX_HEADER_BYTES)

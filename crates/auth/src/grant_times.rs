@@ -80,9 +80,11 @@ impl ReadHistory {
                     held_ms.max(granted_ms(role))
                 })
             });
-            // The roles of a provider's token have no other time than that of their grants.
-            let claimed =
-                || policy.roles().filter(grants_it).map(|(role, _)| granted_ms(role)).max();
+            // Nobody knows since when the holder of a token has had the roles that it claims.
+            let claimed = || {
+                let granted = policy.roles().filter(grants_it).map(|(role, _)| granted_ms(role));
+                granted.chain(identity.claimed_since_ms()).max()
+            };
             let since_ms = held.min().or_else(claimed).map_or(now_ms, |ms| ms.min(now_ms));
             grants.push((since_ms, Permissions::new(vec![grant])));
         }

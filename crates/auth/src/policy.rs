@@ -12,7 +12,7 @@ use toml::Spanned;
 
 use crate::grant_times::GrantTimes;
 use crate::password::Hash;
-use crate::tokens::LEEWAY_S;
+use crate::tokens::{LEEWAY_S, now_s};
 use crate::user_revocation::{self, FLOOR, PROVISIONAL_S};
 use crate::{Claims, RateLimit};
 
@@ -303,7 +303,9 @@ impl Policy {
             known => Some(known?),
         };
         let Some(roles) = &claims.roles else { return known.ok_or(Denied::Unknown) };
-        let identity = Identity::new(claims.sub.as_str(), self.permissions_of(roles));
+        // A token without a time of issue proves nothing about the past.
+        let issued_s = if claims.nbf == 0 { now_s() } else { claims.nbf.min(now_s()) };
+        let identity = Identity::claimed(&claims.sub, self.permissions_of(roles), issued_s * 1000);
         let rate_limit = known.and_then(|login| login.rate_limit);
         Ok(Login { identity, rate_limit, generation: self.generation })
     }

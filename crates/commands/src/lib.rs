@@ -64,7 +64,7 @@ pub use reader::{ReadError, Reader, ends_batch};
 pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding, transaction};
 pub use redis::{SetOptions, TimeUnit, field_expiry_op, time_to_live, transfer};
 pub use runtime::{Environment, Runtime};
-pub use spec::{Run, Spec};
+pub use spec::{Run, Spec, carries_payload};
 pub use strings::paged_len;
 pub use task::{Finished, Task, TaskPermit};
 pub use time_offset::TimeOffset;

@@ -97,8 +97,7 @@ impl Spec {
         if self.name == "zadd" && zadd_reveals_score(&args) {
             keys.iter_mut().for_each(|(_, verbs)| *verbs |= Verbs::READ);
         }
-        // The payload of RESTORE holds many values, which are checked as it is decoded.
-        let max_value = if self.name == "restore" { usize::MAX } else { max_value };
+        let max_value = if carries_payload(self.name.as_bytes()) { usize::MAX } else { max_value };
         keys.iter()
             .try_for_each(|(key, _)| limits::check_key_len(key))
             .and_then(|()| {
@@ -109,13 +108,20 @@ impl Spec {
     }
 }
 
-/// `INCR` returns the score, and `CH` with `GT` or `LT` tells how it compares with any number.
+/// Whether a command's arguments may be longer than any value. The payload of `RESTORE` holds a whole
+/// collection, whose values are checked as it is decoded.
+#[must_use]
+pub fn carries_payload(command: &[u8]) -> bool {
+    command.eq_ignore_ascii_case(b"restore")
+}
+
+/// `INCR` returns the score, and `CH` tells how it compares with any number.
 fn zadd_reveals_score(args: &[Bytes]) -> bool {
     let is_option =
         |arg: &&Bytes| ["NX", "XX", "GT", "LT", "CH", "INCR"].iter().any(|one| is(arg, one));
     let options = args.iter().skip(2).take_while(is_option);
     let has = |option| options.clone().any(|arg| is(arg, option));
-    has("INCR") || has("CH") && (has("GT") || has("LT"))
+    has("INCR") || has("CH")
 }
 
 /// A row of the table for an interpreted command.

@@ -350,8 +350,8 @@ pub(crate) static SETTINGS: [Setting; 17] = [
     Setting {
         name: "trusted_proxies",
         compat: &[],
-        help: "Addresses or CIDR networks of reverse proxies. Their `X-Forwarded-For` header gives the \
-               client address for login throttling, `requests_per_address` and the audit log.",
+        help: "Addresses or CIDR networks of reverse proxies. On the HTTP port, their `X-Forwarded-For` \
+               header gives the client address for login throttling, `requests_per_address` and the audit log.",
         default: "",
         switch: false,
         apply: |config, text| text.parse().map(|proxies| config.users.trusted_proxies = proxies),

@@ -15,6 +15,7 @@ pub struct Identity(Option<Arc<User>>);
 struct User {
     name: Box<str>,
     permissions: Permissions,
+    claimed_since_ms: Option<u64>,
 }
 
 impl Identity {
@@ -31,7 +32,20 @@ impl Identity {
     /// The user `name` with these permissions.
     #[must_use]
     pub fn new(name: impl Into<Box<str>>, permissions: Permissions) -> Identity {
-        Identity(Some(Arc::new(User { name: name.into(), permissions })))
+        Identity(Some(Arc::new(User { name: name.into(), permissions, claimed_since_ms: None })))
+    }
+
+    /// The user `name` with permissions that a token has claimed since a time.
+    #[must_use]
+    pub fn claimed(name: &str, permissions: Permissions, since_ms: u64) -> Identity {
+        let claimed_since_ms = Some(since_ms);
+        Identity(Some(Arc::new(User { name: name.into(), permissions, claimed_since_ms })))
+    }
+
+    /// The time that [`Identity::claimed`] was given.
+    #[must_use]
+    pub fn claimed_since_ms(&self) -> Option<u64> {
+        self.0.as_deref()?.claimed_since_ms
     }
 
     /// The user's name, if one is known.

@@ -46,6 +46,11 @@ impl Arg {
         }
     }
 
+    /// Whether it is the name of a command that [carries a payload](kvorum_commands::carries_payload).
+    pub(crate) fn names_payload_command(&self) -> bool {
+        kvorum_commands::carries_payload(self.as_slice())
+    }
+
     /// How many bytes it has.
     pub(crate) fn len(&self) -> usize {
         self.as_slice().len()

@@ -81,11 +81,6 @@ pub(crate) enum ProtocolError {
     NotBulk(u8),
 }
 
-/// Whether a command is RESTORE, whose payload is as long as a whole collection.
-pub(crate) fn is_restore(name: &Arg) -> bool {
-    name.is("RESTORE")
-}
-
 /// A byte as redis-server shows it in an error: line ends would end the reply.
 fn printable(byte: u8) -> char {
     match byte {
@@ -340,7 +335,9 @@ impl Parser {
     /// Checks whether the next argument, of this many bytes, is kept.
     fn admit(&mut self, len: usize, max_value: usize) -> Result<(), Rejection> {
         let memory = self.memory.memory();
-        let is_allowed = || len <= memory.max_value() || self.args.first().is_some_and(is_restore);
+        let is_allowed = || {
+            len <= memory.max_value() || self.args.first().is_some_and(Arg::names_payload_command)
+        };
         if len > max_value && !(self.allows_long_values && is_allowed()) {
             return Err(Rejection::Argument(self.args.len(), len));
         }

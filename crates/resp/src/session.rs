@@ -445,8 +445,8 @@ impl Session {
         if weight > max_value.min(strong_limit) || parsed.rejected.is_some() {
             let is_data = found.command.as_ref().is_ok_and(|command| command.takes_values());
             if is_data && self.client.is_strong(port.node()) {
-                let is_restore = parsed.args.first().is_some_and(parser::is_restore);
-                max_value = if is_restore { usize::MAX } else { strong_limit };
+                let has_payload = parsed.args.first().is_some_and(Arg::names_payload_command);
+                max_value = if has_payload { usize::MAX } else { strong_limit };
             }
             // What fits into an inline command is left to its handler.
             let longest = max_value.max(parser::MAX_INLINE);

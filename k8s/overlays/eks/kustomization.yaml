@@ -35,6 +35,15 @@ patches:
   - target: { kind: ConfigMap, name: kv }
     patch: |
       - { op: add, path: /data/KVORUM_TRUSTED_PROXIES, value: 10.0.0.0/16 }
+  # So has every other pod, which could then name any client address. These use the gateways for REST.
+  - target: { kind: NetworkPolicy, name: kv-clients }
+    patch: |
+      - { op: replace, path: /spec/ingress/0/ports, value: [{ port: redis }, { port: grpc }] }
+  - target: { kind: Deployment, name: kv-gateway }
+    patch: |
+      - op: add
+        path: /spec/template/spec/containers/0/env/-
+        value: { name: KVORUM_TRUSTED_PROXIES, value: "" }
   # Under these names Traefik and the load balancer lead to the nodes.
   - target: { group: cert-manager.io, kind: Certificate, name: kv-node-.* }
     patch: |

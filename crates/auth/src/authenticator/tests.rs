@@ -363,3 +363,20 @@ async fn forged_token_is_recorded_if_a_suspension_begins_during_its_wait() {
     assert_eq!(authenticator.denials().latest(10).len(), 1);
     assert_eq!(login.unwrap_err().code(), "NOAUTH");
 }
+
+#[test]
+fn roles_of_a_token_reveal_no_history_from_before_its_issue() {
+    let policy = World::new().authenticator.policy();
+    let now = now_s();
+    let reads = |sub: &str, nbf: u64, at_s: u64| {
+        let fresh = Claims::fresh(sub, "kvorum", "shop", Duration::from_secs(60)).unwrap();
+        let claims = Claims { nbf, roles: Some(vec!["admin".to_owned()]), ..fresh };
+        let identity = policy.log_in_with(&claims).unwrap().identity;
+        let history = crate::ReadHistory::of(&identity, &policy, u64::MAX);
+        history.allowed("default", b"k", kvorum_core::Verbs::READ, at_s * 1000)
+    };
+    assert!(reads("newcomer", now - 100, now - 99) && !reads("newcomer", now - 100, now - 101));
+    assert!(reads("newcomer", 0, now + 600) && !reads("newcomer", 0, now - 1));
+    // A user that the cluster knows has had the role since its grant.
+    assert!(reads("admin", now, now - 101));
+}

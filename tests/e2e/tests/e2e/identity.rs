@@ -3,6 +3,9 @@
 use std::fs;
 
 use kvorum_e2e::{Cluster, Plan, http, run_with, until};
+use kvorum_proto::kvorum::v1::GetRequest;
+use kvorum_proto::kvorum::v1::kv_client::KvClient;
+use tonic::Request;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 /// The password is "password"; its hash is cheap.
@@ -98,4 +101,22 @@ fn failed_logins_behind_opaque_proxy_throttle_per_user() {
 #[test]
 fn untrusted_forwarded_addresses_do_not_bypass_throttle() {
     exhaust_logins(&start(Plan::nodes(1)), WRONG, |forged| format!("192.0.2.{forged}"));
+}
+
+#[tokio::test]
+async fn grpc_clients_behind_a_load_balancer_cannot_name_their_address() {
+    let cluster = start(Plan::nodes(1).with("trusted_proxies", "127.0.0.1"));
+    let url = format!("http://127.0.0.1:{}", cluster.node(1).ports().grpc);
+    let mut client = KvClient::connect(url).await.unwrap();
+    for forged in 0..200 {
+        let mut request = Request::new(GetRequest { key: "k".into(), ..GetRequest::default() });
+        request.metadata_mut().insert("authorization", WRONG.parse().unwrap());
+        request
+            .metadata_mut()
+            .insert("x-forwarded-for", format!("192.0.2.{forged}").parse().unwrap());
+        if client.get(request).await.unwrap_err().message().contains("too many logins") {
+            return;
+        }
+    }
+    panic!("200 wrong passwords were checked");
 }

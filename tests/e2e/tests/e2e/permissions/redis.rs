@@ -104,7 +104,7 @@ const TABLE: &[Rows] = &[
     ([NoLogin, Lacks("write"), Allowed, Lacks("read")], &["COPY @s @new", "SORT @l STORE @new"]),
     (WRITE, &["MSETNX @new 1"]),
     // They need `read` too, which is checked only after `write`.
-    (WRITE, &["ZADD @z INCR 0 a", "ZADD @z xx incr 0 a", "ZADD @z GT CH 0 a"]),
+    (WRITE, &["ZADD @z INCR 0 a", "ZADD @z xx incr 0 a", "ZADD @z GT CH 0 a", "ZADD @z CH 0 a"]),
     (DELETE, &["DEL @s @l", "UNLINK @s"]),
     ([NoLogin, Lacks("delete"), Allowed, Lacks("read and delete")], &[
         "GETDEL @s", "DELIFEQ @s 5", "DELEX @s", "MOVE @s 0 => the same",
@@ -283,7 +283,9 @@ fn no_command_reveals_a_value_without_read() {
             assert!(!reveals(WRITER, request), "{request}");
         }
     }
-    assert!(matches!(redis.send(WRITER, "ZADD @z GT CH 0 a"), Got::Denied(_)));
+    for request in ["ZADD @z GT CH 0 a", "ZADD @z XX CH 4711 a"] {
+        assert!(matches!(redis.send(WRITER, request), Got::Denied(_)), "{request}");
+    }
     assert!(matches!(redis.send(WRITER, "ZADD @z GT inf ch"), Got::Done));
     assert!(reveals(super::ROOT, "SET @s 4711;GET @s"));
 }
