@@ -1,5 +1,6 @@
 //! Binds ports, with errors that name the setting, and serves the HTTP port.
 
+mod backlog;
 mod body;
 mod http_port;
 mod idle;
@@ -13,6 +14,7 @@ use kvorum_config::Config;
 use kvorum_node::{Refusal, Remedy};
 use tokio::net::{TcpListener, UdpSocket};
 
+pub use backlog::Backlog;
 pub use http_port::serve_http;
 pub use long_response::{Retained, count_if_long};
 

@@ -102,13 +102,13 @@ where
 
 impl Services {
     async fn answer(&self, mut request: Request) -> Response {
-        login_timeout::mark(&mut request);
+        let backlog = login_timeout::mark(&mut request);
         let measurement = self.methods.begin(request.uri().path());
         let mut response =
             admission::admit(&self.authenticator, request, |request| self.route(request)).await;
         refusal::name(response.headers_mut());
         measurement.end(&response);
-        count_if_long(response, &self.data.request_memory(), self.data.buffers())
+        count_if_long(response, &self.data.request_memory(), self.data.buffers(), backlog)
     }
 
     async fn route(&self, request: Request) -> Response {

@@ -1,4 +1,4 @@
-//! The login timeout of gRPC connections.
+//! The timeouts of gRPC connections: that of the login, and that of their [`Backlog`].
 //!
 //! An idle HTTP/2 connection could otherwise stay open forever. Health checks need no login and do
 //! not cancel the timeout: a client that sends nothing else is disconnected, and reconnects.
@@ -16,11 +16,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-/// A connection that fails unless a client logs in before the timeout.
+use crate::listen::Backlog;
+
+/// A connection that fails unless its client logs in, and reads, in time.
 #[derive(Debug)]
 pub struct TimedConnection {
     connection: Connection,
     logged_in: LoggedIn,
+    backlog: Backlog,
     /// Runs until somebody has logged in.
     timeout: Option<Pin<Box<Sleep>>>,
 }
@@ -36,6 +39,8 @@ pub struct ConnectionInfo {
     pub remote: Remote,
     /// Cancels the login timeout.
     pub logged_in: LoggedIn,
+    /// Its unread frames.
+    pub backlog: Backlog,
 }
 
 impl LoggedIn {
@@ -52,12 +57,20 @@ impl TimedConnection {
         let is_unauthenticated =
             login_required && connection.connect_info().proof == Proof::Nothing;
         let timeout = is_unauthenticated.then(|| Box::pin(tokio::time::sleep(LOGIN_TIMEOUT)));
-        TimedConnection { connection, logged_in: LoggedIn::default(), timeout }
+        TimedConnection {
+            connection,
+            logged_in: LoggedIn::default(),
+            backlog: Backlog::default(),
+            timeout,
+        }
     }
 
     /// Fails when the time is over. Reads and writes both ask: a client that reads nothing could else
     /// keep the connection busy with one of them.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if self.backlog.poll_stalled(context) {
+            return Err(io::Error::new(ErrorKind::TimedOut, "the client has read too slowly"));
+        }
         let Some(timeout) = &mut self.timeout else { return Ok(()) };
         if self.logged_in.0.load(Ordering::Relaxed) {
             self.timeout = None;
@@ -68,22 +81,24 @@ impl TimedConnection {
     }
 }
 
-/// Notes with a request who sends it, as HTTP does.
-pub fn mark(request: &mut Request) {
-    if let Some(ConnectionInfo { remote, logged_in }) =
-        request.extensions_mut().remove::<ConnectionInfo>()
-    {
-        remote.mark(request.extensions_mut());
-        request.extensions_mut().insert(remote);
-        request.extensions_mut().insert(logged_in);
-    }
+/// Notes with a request who sends it, as HTTP does. Returns the backlog of its connection.
+pub fn mark(request: &mut Request) -> Option<Backlog> {
+    let ConnectionInfo { remote, logged_in, backlog } = request.extensions_mut().remove()?;
+    remote.mark(request.extensions_mut());
+    request.extensions_mut().insert(remote);
+    request.extensions_mut().insert(logged_in);
+    Some(backlog)
 }
 
 impl Connected for TimedConnection {
     type ConnectInfo = ConnectionInfo;
 
     fn connect_info(&self) -> ConnectionInfo {
-        ConnectionInfo { remote: self.connection.connect_info(), logged_in: self.logged_in.clone() }
+        ConnectionInfo {
+            remote: self.connection.connect_info(),
+            logged_in: self.logged_in.clone(),
+            backlog: self.backlog.clone(),
+        }
     }
 }
 

@@ -14,12 +14,14 @@ use crate::listen::count_if_long;
 pub async fn run(State(app): State<App>, request: Request, next: Next) -> Response {
     let measurement = app.meters().begin(&request);
     let is_event_source = event_source::is_sent_by_one(&request);
+    let backlog = request.extensions().get().cloned();
     let response = match origin::refusal(&request) {
         Some(refusal) => refusal,
         None => admission::admit(&app, request, |request| admitted(request, next)).await,
     };
     measurement.end();
-    let response = count_if_long(response, &app.data().request_memory(), app.data().buffers());
+    let response =
+        count_if_long(response, &app.data().request_memory(), app.data().buffers(), backlog);
     if is_event_source { event_source::with_retry(response).await } else { response }
 }
 

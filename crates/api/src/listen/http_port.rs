@@ -122,6 +122,9 @@ impl Port {
             info.logged_in.set();
             let _running = activity.rest_request();
             info.remote.mark(request.extensions_mut());
+            if request.version() == http::Version::HTTP_2 {
+                request.extensions_mut().insert(info.backlog);
+            }
             let (request, drain) = drain_on_drop(request.map(Body::new), self.stopping);
             let mut response = self.rest.oneshot(request).await?;
             drain.start(&mut response);

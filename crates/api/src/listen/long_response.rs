@@ -12,6 +12,7 @@ use kvorum_core::RequestMemory;
 use kvorum_node::BufferShare;
 use tokio::time::{Instant, sleep_until};
 
+use super::Backlog;
 use super::body::CHUNK_BYTES;
 use crate::data::Reservation;
 use crate::data::unsent::{RECHECK, TINY_BYTES, Unsent};
@@ -26,6 +27,7 @@ pub fn count_if_long(
     mut response: Response,
     memory: &RequestMemory,
     buffers: &BufferShare,
+    backlog: Option<Backlog>,
 ) -> Response {
     let retained = response.extensions().get().map_or(0, |Retained(bytes)| *bytes);
     let reservation = response.extensions_mut().remove::<Reservation>().unwrap_or_default();
@@ -44,6 +46,7 @@ pub fn count_if_long(
             retained,
             _reservation: reservation,
             unsent,
+            backlog,
             is_watched: false,
         };
         let body = Counted(Arc::new(Mutex::new(Some(sending))));
@@ -65,6 +68,8 @@ struct Sending {
     retained: usize,
     _reservation: Reservation,
     unsent: Unsent,
+    /// That of its connection, if that is HTTP/2.
+    backlog: Option<Backlog>,
     is_watched: bool,
 }
 
@@ -121,13 +126,23 @@ impl Sending {
         }
         let share = self.unsent.buffer_share();
         share.resize(data.len());
-        Frame::data(Bytes::from_owner(Queued { data, _share: share }))
+        let backlog = self.backlog.clone().inspect(|backlog| backlog.push(&share));
+        Frame::data(Bytes::from_owner(Queued { data, _share: share, backlog }))
     }
 }
 
 struct Queued {
     data: Bytes,
     _share: BufferShare,
+    backlog: Option<Backlog>,
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        if let Some(backlog) = &self.backlog {
+            backlog.pop(self.data.len());
+        }
+    }
 }
 
 impl AsRef<[u8]> for Queued {
@@ -202,6 +217,7 @@ mod tests {
             Response::new(Body::from_stream(frames)),
             &memory,
             &BufferShare::new(usize::MAX),
+            None,
         );
         let mut chunks = response.into_body().into_data_stream();
         let mut read = chunks.next().await.unwrap().unwrap().to_vec();
@@ -224,7 +240,7 @@ mod tests {
             let mut response = Response::new(Body::from(vec![7; length]));
             response.extensions_mut().insert(reserve_all().await.unwrap());
             let response =
-                count_if_long(response, &RequestMemory::NONE, &BufferShare::new(usize::MAX));
+                count_if_long(response, &RequestMemory::NONE, &BufferShare::new(usize::MAX), None);
             let mut chunks = response.into_body().into_data_stream();
             assert_eq!(chunks.next().await.unwrap().unwrap().len(), CHUNK_BYTES);
             assert!(reserve_all().await.is_err());
@@ -238,7 +254,7 @@ mod tests {
             let memory = RequestMemory::new(1 << 30);
             let mut response = Response::new(Body::from(vec![7; LONG]));
             response.extensions_mut().insert(Retained(retained));
-            let mut chunks = count_if_long(response, &memory, &BufferShare::new(usize::MAX))
+            let mut chunks = count_if_long(response, &memory, &BufferShare::new(usize::MAX), None)
                 .into_body()
                 .into_data_stream();
             for _ in 0..2 {
@@ -255,8 +271,9 @@ mod tests {
     async fn short_response_counts_until_written_and_yields_to_full_buffers() {
         let buffers = BufferShare::new(2 << 20);
         let response = Response::new(Body::from(vec![7; 1 << 20]));
-        let mut chunks =
-            count_if_long(response, &RequestMemory::NONE, &buffers).into_body().into_data_stream();
+        let mut chunks = count_if_long(response, &RequestMemory::NONE, &buffers, None)
+            .into_body()
+            .into_data_stream();
         let first = chunks.next().await.unwrap().unwrap();
         sleep(Duration::from_secs(99)).await;
         buffers.resize(1 << 20);

@@ -34,7 +34,7 @@ fn survives<T>(clients: impl FnOnce(&Node) -> T) {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     group.cap(CONTAINER_BYTES);
-    let mut cluster = Plan::nodes(1).on_disk().prepare();
+    let mut cluster = Plan::nodes(1).full_segments().on_disk().prepare();
     let node = cluster.node_mut(1);
     node.start_with(&group.lead().each_ref().map(String::as_str));
     node.start();
@@ -258,4 +258,16 @@ fn unread_watches() {
         }
         watchers
     });
+}
+
+#[test]
+#[ignore = "slow"]
+fn unread_small_grpc_responses_make_room_for_other_clients() {
+    let cluster = Plan::nodes(1).with("client_buffer_limit", "16MiB").start();
+    let reader = cluster.node(1).rpc();
+    reader.put("page", vec![b'x'; 10_000]).unwrap();
+    let get = |_| v1::GetRequest { key: "page".into(), ..Default::default() };
+    let _stalled = callers(cluster.node(1), "Get", get, true);
+    assert_eq!(reader.get("page").unwrap_err().code(), "OVERLOAD");
+    until("the stalled connections are closed", || reader.get("page").ok());
 }
