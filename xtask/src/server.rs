@@ -34,7 +34,7 @@ pub(crate) struct Server {
 /// A cluster of our own build, or of the binary that `KVORUM_BIN` names, with its data in `directory`.
 pub(crate) fn plan(root: &Path, directory: &Path) -> Result<Plan> {
     fs::create_dir_all(directory)?;
-    Ok(Plan::nodes(NODES).below(directory).binary(&binary(root)?))
+    Ok(Plan::nodes(NODES).full_segments().below(directory).binary(&binary(root)?))
 }
 
 impl Server {

@@ -24,10 +24,19 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A cluster of so many nodes with the default settings.
+    /// A cluster of so many nodes with the default settings, but with smaller log segments: each node
+    /// fills three of them with zeros when it starts.
     #[must_use]
-    pub const fn nodes(nodes: u32) -> Plan {
-        Plan { nodes, settings: Vec::new(), data_dirs: Vec::new(), parent: None, binary: None }
+    pub fn nodes(nodes: u32) -> Plan {
+        let settings = vec![("segment_size".to_owned(), "16MiB".to_owned())];
+        Plan { nodes, settings, data_dirs: Vec::new(), parent: None, binary: None }
+    }
+
+    /// Leaves `segment_size` to the node, for a test of the limits that follow from it.
+    #[must_use]
+    pub fn full_segments(mut self) -> Plan {
+        self.settings.retain(|(name, _)| name != "segment_size");
+        self
     }
 
     /// Changes a setting of all nodes.
@@ -125,7 +134,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes with the default settings, serving.
+    /// Three nodes as [`Plan::nodes`] has them, serving.
     #[must_use]
     pub fn start() -> Cluster {
         Plan::nodes(3).start()

@@ -12,7 +12,7 @@ use kvorum_e2e::{Layout, Plan};
 fn pipelined_large_values_cause_no_errors_or_elections() {
     let value = vec![b'v'; 1 << 20];
     for layout in Layout::BOTH {
-        let cluster = Plan::nodes(3).layout(layout).start();
+        let cluster = Plan::nodes(3).full_segments().layout(layout).start();
         cluster.await_spread();
         let before = cluster.elections();
         thread::scope(|scope| {

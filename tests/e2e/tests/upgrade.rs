@@ -23,7 +23,7 @@ const OLD_BUILD: &str = "+b999370";
 
 #[test]
 fn the_log_engine_is_upgraded_under_load() {
-    upgrade(Plan::nodes(3));
+    upgrade(Plan::nodes(3).full_segments());
 }
 
 #[test]
@@ -31,18 +31,18 @@ fn an_encrypted_sharded_cluster_is_upgraded_under_load() {
     let (code, key) = run_with(&["key", "new"], &[], "");
     assert_eq!(code, 0, "{key}");
     let key = key.lines().next().unwrap();
-    upgrade(Plan::nodes(3).with("master_key", key).with("default_partitions", "4"));
+    upgrade(Plan::nodes(3).full_segments().with("master_key", key).with("default_partitions", "4"));
 }
 
 #[test]
 fn an_index_on_disk_is_upgraded_under_load() {
-    upgrade(Plan::nodes(3).with("engine", "redb"));
+    upgrade(Plan::nodes(3).full_segments().with("engine", "redb"));
 }
 
 /// Its operator has never run `kvorum cluster upgrade`, so the new nodes migrate while old ones run.
 #[test]
 fn a_cluster_below_the_old_level_is_upgraded_under_load() {
-    let cluster = Plan::nodes(3).prepare();
+    let cluster = Plan::nodes(3).full_segments().prepare();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/a4e0787/data/log.tar.gz");
     let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(cluster.scratch()).status();
     assert!(tar.unwrap().success());
@@ -62,7 +62,7 @@ fn a_cluster_below_the_old_level_is_upgraded_under_load() {
 #[test]
 fn a_secured_cluster_is_upgraded_without_a_failed_login() {
     const SECRET: &str = "0123456789abcdef0123456789abcdef";
-    let plan = Plan::nodes(3).binary(&old_binary()).with("auth", "required");
+    let plan = Plan::nodes(3).full_segments().binary(&old_binary()).with("auth", "required");
     let mut cluster = plan.with("cluster_secret", SECRET).with("jwt_secret", SECRET).prepare();
     let file = cluster.scratch().join("users.toml").display().to_string();
     let add = |name: &str| {

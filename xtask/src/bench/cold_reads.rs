@@ -43,8 +43,12 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     fs::write(&source, SLOW_DISK)?;
     succeed(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source))?;
     let binary = server::binary(root)?;
-    let mut nodes =
-        Plan::nodes(1).below(scratch).binary(&binary).with("value_cache", "1MiB").prepare();
+    let mut nodes = Plan::nodes(1)
+        .full_segments()
+        .below(scratch)
+        .binary(&binary)
+        .with("value_cache", "1MiB")
+        .prepare();
     nodes.node_mut(1).start_with(&["env", &format!("LD_PRELOAD={}", library.display())]);
     nodes.start_all();
     let generator = || {

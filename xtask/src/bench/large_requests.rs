@@ -52,7 +52,8 @@ pub(super) fn growth(root: &Path, scratch: &Path, options: &Options) -> Result<S
     let mut text =
         "| request | 10 MB, s | 100 MB, s | 10 MB, MiB | 100 MB, MiB |\n|---|--:|--:|--:|--:|\n"
             .to_owned();
-    let single = || Ok(Plan::nodes(1).below(scratch).binary(&server::binary(root)?));
+    let single =
+        || Ok(Plan::nodes(1).full_segments().below(scratch).binary(&server::binary(root)?));
     for (name, [time, longer, memory, larger]) in medians(options, || measure_growth(&single))? {
         writeln!(text, "| {name} | {time:.2} | {longer:.2} | {memory:.0} | {larger:.0} |")?;
     }

@@ -41,7 +41,7 @@ fn advised_command_fixes_invalid_settings() {
         ("compat_keyspace", "eventual"),
         ("bind", "0.0.0.0"),
     ] {
-        let mut cluster = Plan::nodes(1).with(setting, value).prepare();
+        let mut cluster = Plan::nodes(1).full_segments().with(setting, value).prepare();
         assert_mended(cluster.node_mut(1), &format!("{setting} = {value}"));
     }
 }
@@ -60,7 +60,7 @@ fn ambiguous_settings_get_no_advised_command() {
         ("cluster_secret_file", "nowhere"),
         ("config", "nowhere.toml"),
     ] {
-        let mut cluster = Plan::nodes(1).prepare();
+        let mut cluster = Plan::nodes(1).full_segments().prepare();
         cluster.node_mut(1).set_flag(setting, value);
         let refusal = cluster.node(1).refuse();
         assert_eq!((refusal.code, refusal.command.as_str()), (Some(78), ""), "{setting}");
@@ -69,7 +69,7 @@ fn ambiguous_settings_get_no_advised_command() {
 
 #[test]
 fn a_file_of_settings_is_corrected_as_advised() {
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).full_segments().prepare();
     let file = cluster.scratch().join("kvorum.toml");
     cluster.node_mut(1).set("config", file.to_str().unwrap());
     std::fs::write(&file, "max_value = \"2MiB\"\nsegment_sise = \"16MiB\"\n").unwrap();
@@ -79,7 +79,7 @@ fn a_file_of_settings_is_corrected_as_advised() {
 
 #[test]
 fn advised_command_fixes_port_conflict() {
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).full_segments().prepare();
     let port = cluster.node(1).ports().resp;
     let _holder = TcpListener::bind(("127.0.0.1", port)).unwrap();
     assert_mended(cluster.node_mut(1), "a busy port");

@@ -17,7 +17,7 @@ struct Target {
 
 impl Target {
     fn start() -> Target {
-        Target { cluster: Plan::nodes(1).with("max_strong_value", "1MiB").start() }
+        Target { cluster: Plan::nodes(1).full_segments().with("max_strong_value", "1MiB").start() }
     }
 
     fn resp(&self) -> Resp {
@@ -275,7 +275,7 @@ fn large_declared_lengths_do_not_grow_memory() {
 
 #[test]
 fn one_address_may_use_quarter_of_open_files() {
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).full_segments().prepare();
     cluster.node_mut(1).limit_files(400);
     cluster.start_all();
     let mut clients: Vec<_> = (0..100).map(|_| cluster.node(1).resp()).collect();

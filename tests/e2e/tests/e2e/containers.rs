@@ -23,7 +23,7 @@ fn health(cluster: &Cluster, id: u32, certs: Option<&Path>) -> (i32, String) {
 
 #[test]
 fn health_check_reports_readiness_with_reason() {
-    let mut cluster = Plan::nodes(2).prepare();
+    let mut cluster = Plan::nodes(2).full_segments().prepare();
     let (code, text) = health(&cluster, 1, None);
     assert_eq!((code, text.contains("is not ready")), (1, true), "{text}");
     // Alone it answers, but has nobody to found the cluster with.
@@ -37,7 +37,7 @@ fn health_check_reports_readiness_with_reason() {
 #[test]
 #[ignore = "slow"]
 fn what_secrets_makes_is_all_that_nodes_need() {
-    let mut cluster = Plan::nodes(2).prepare();
+    let mut cluster = Plan::nodes(2).full_segments().prepare();
     let dir = cluster.scratch().join("secrets");
     let authority = cluster.scratch().join("authority");
     let make = || {
@@ -91,7 +91,8 @@ fn default_settings_refuse_new_keys_before_oom() {
             return;
         };
         group.cap(256 << 20);
-        let mut cluster = Plan::nodes(1).on_disk().with("default_mode", "eventual").prepare();
+        let mut cluster =
+            Plan::nodes(1).full_segments().on_disk().with("default_mode", "eventual").prepare();
         let node = cluster.node_mut(1);
         node.start_with(&group.lead().each_ref().map(String::as_str));
         node.start();

@@ -36,7 +36,7 @@ fn follower(cluster: &Cluster) -> Resp {
 #[test]
 #[ignore = "slow"]
 fn commands_take_many_arguments() {
-    let cluster = Cluster::start();
+    let cluster = Plan::nodes(3).full_segments().start();
     let mut client = follower(&cluster);
     let names: Vec<String> = (0..100_000).map(|number| format!("k{number}")).collect();
     let names = || names.iter().map(String::as_bytes);
@@ -52,7 +52,7 @@ fn commands_take_many_arguments() {
 #[test]
 #[ignore = "slow"]
 fn unread_reply_holds_no_write() {
-    let cluster = Cluster::start();
+    let cluster = Plan::nodes(3).full_segments().start();
     let mut writer = follower(&cluster);
     let push = repeated(&[b"RPUSH", b"key"], &ELEMENT, ELEMENTS);
     assert_eq!(writer.call(&push).unwrap(), Answer::Integer(10_000));
@@ -66,7 +66,7 @@ fn unread_reply_holds_no_write() {
 
 #[test]
 fn long_mset_and_del_are_atomic() {
-    let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(3).full_segments().layout(Layout::Unsharded).start();
     let mut writer = follower(&cluster);
     let mut reader = follower(&cluster);
     let names: Vec<String> = (0..5_000).map(|number| format!("k{number}")).collect();
@@ -91,7 +91,7 @@ fn long_mset_and_del_are_atomic() {
 #[test]
 #[ignore = "slow"]
 fn transaction_and_keys_return_large_replies() {
-    let cluster = Plan::nodes(3).layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(3).full_segments().layout(Layout::Unsharded).start();
     let mut client = follower(&cluster);
     // Together the keys are more than 32 MiB, and the values more than 16.
     let keys: Vec<String> = (0..ELEMENTS).map(|number| format!("{number:03500}")).collect();
@@ -117,7 +117,7 @@ fn transaction_and_keys_return_large_replies() {
 #[test]
 #[ignore = "slow"]
 fn slow_script_runs_in_unwritten_database() {
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).full_segments().start();
     let mut client = connect(cluster.node(1));
     client.select(7).unwrap();
     // It must outlast the 300 ms for which a script runs without a keyspace.
@@ -136,7 +136,7 @@ fn backlog_is_written_and_read_in_one_command() {
 }
 
 fn write_and_read_backlog(layout: Layout) {
-    let mut cluster = Plan::nodes(3).layout(layout).start();
+    let mut cluster = Plan::nodes(3).full_segments().layout(layout).start();
     let mut client = follower(&cluster);
     let pushed = client.call(&repeated(&[b"RPUSH", b"key"], &ELEMENT, ELEMENTS)).unwrap();
     assert_eq!(pushed, Answer::Integer(ELEMENTS as i64));
@@ -168,7 +168,7 @@ fn write_and_read_backlog(layout: Layout) {
 #[test]
 #[ignore = "slow"]
 fn refusal_names_limit_and_stores_nothing() {
-    let cluster = Plan::nodes(1).with("request_memory", "128MiB").start();
+    let cluster = Plan::nodes(1).full_segments().with("request_memory", "128MiB").start();
     let mut client = connect(cluster.node(1));
     let fill = "for i = 1, 9000 do redis.call('rpush', KEYS[1], ARGV[1]) end";
     let echo = "local all = {} for i = 1, 18000 do all[i] = ARGV[1] end return all";
@@ -190,7 +190,7 @@ fn refusal_names_limit_and_stores_nothing() {
 #[test]
 #[ignore = "slow"]
 fn concurrent_large_requests_are_served_or_refused() {
-    let cluster = Plan::nodes(1).with("request_memory", "128MiB").start();
+    let cluster = Plan::nodes(1).full_segments().with("request_memory", "128MiB").start();
     let push = repeated(&[b"RPUSH", b"key"], &ELEMENT, 4_000);
     let clients: Vec<Resp> = (0..20).map(|_| connect(cluster.node(1))).collect();
     let answers: Vec<Answer> = thread::scope(|scope| {
@@ -212,7 +212,7 @@ fn node_survives_largest_requests_in_one_gibibyte() {
         return eprintln!("skipped: this process may not make a memory cgroup");
     };
     group.cap(1 << 30);
-    let mut cluster = Plan::nodes(1).on_disk().prepare();
+    let mut cluster = Plan::nodes(1).full_segments().on_disk().prepare();
     let node = cluster.node_mut(1);
     node.start_with(&group.lead().each_ref().map(String::as_str));
     node.start();
@@ -237,7 +237,7 @@ fn node_survives_largest_requests_in_one_gibibyte() {
 #[test]
 #[ignore = "slow"]
 fn restore_takes_a_payload_longer_than_any_value() {
-    let cluster = Plan::nodes(1).with("max_strong_value", "2MiB").start();
+    let cluster = Plan::nodes(1).full_segments().with("max_strong_value", "2MiB").start();
     let mut client = connect(cluster.node(1));
     let mut elements = vec![vec![0; 1 << 20]; 3];
     let mut rng = ChaCha8Rng::seed_from_u64(1);

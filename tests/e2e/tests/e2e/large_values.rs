@@ -32,7 +32,8 @@ fn long_values_pass_every_protocol_and_a_failover() {
 }
 
 fn long_values(layout: Layout) {
-    let mut cluster = Plan::nodes(3).layout(layout).with("max_strong_value", "20MiB").start();
+    let mut cluster =
+        Plan::nodes(3).full_segments().layout(layout).with("max_strong_value", "20MiB").start();
     let long = value(20 << 20);
     let [leader, follower, _] = cluster.roles("key");
     let node = cluster.node(follower);
@@ -68,7 +69,7 @@ fn long_values(layout: Layout) {
 #[test]
 #[ignore = "slow"]
 fn value_of_the_default_limit_is_stored_over_grpc_and_rest() {
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).full_segments().start();
     let node = cluster.node(1);
     let longest = vec![7; 64 << 20];
     let options = Options { timeout: Duration::from_secs(30), ..Options::new([node.endpoint()]) };
@@ -83,7 +84,7 @@ fn value_of_the_default_limit_is_stored_over_grpc_and_rest() {
 #[test]
 #[ignore = "slow"]
 fn long_values_are_exported_and_imported() {
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).full_segments().start();
     let mut client = connect(cluster.node(1));
     let long = value(40 << 20);
     assert!(
@@ -107,7 +108,7 @@ fn long_values_are_exported_and_imported() {
 
 #[test]
 fn export_of_long_bitmap_is_no_longer_than_base64() {
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).full_segments().start();
     let mut client = connect(cluster.node(1));
     assert_eq!(client.say(&["SETBIT", "bitmap", "11999999", "1"]), Answer::Integer(0));
     let file = cluster.scratch().join("export.jsonl");
@@ -121,8 +122,11 @@ fn export_of_long_bitmap_is_no_longer_than_base64() {
 #[test]
 #[ignore = "slow"]
 fn stream_is_exported_and_listed_if_only_one_entry_fits_a_reply() {
-    let cluster =
-        Plan::nodes(1).with("request_memory", "80MiB").with("max_strong_value", "10MiB").start();
+    let cluster = Plan::nodes(1)
+        .full_segments()
+        .with("request_memory", "80MiB")
+        .with("max_strong_value", "10MiB")
+        .start();
     let mut client = connect(cluster.node(1));
     let long = vec![b'v'; 10 << 20];
     for id in [b"1-1", b"2-1"] {
@@ -143,7 +147,7 @@ fn stream_is_exported_and_listed_if_only_one_entry_fits_a_reply() {
 #[test]
 fn rest_returns_the_beginning_of_long_values_and_elements() {
     // The whole string would not fit into this memory.
-    let cluster = Plan::nodes(1).with("request_memory", "16MiB").start();
+    let cluster = Plan::nodes(1).full_segments().with("request_memory", "16MiB").start();
     let mut client = connect(cluster.node(1));
     for command in ["SET text aää", "SETRANGE text 59999999 x", "HSET hash field aää"] {
         assert_eq!(client.say(&Vec::from_iter(command.split(' '))).error(), None);
@@ -172,7 +176,7 @@ fn rest_returns_the_beginning_of_long_values_and_elements() {
 
 #[test]
 fn eventual_keyspace_and_messages_keep_their_limit() {
-    let cluster = Plan::nodes(1).start();
+    let cluster = Plan::nodes(1).full_segments().start();
     cluster.cli(1, &["keyspace", "create", "carts", "--mode=eventual", "--rf=1", "--database=5"]);
     let mut client = connect(cluster.node(1));
     let long = value(2 << 20);
@@ -194,7 +198,7 @@ fn eventual_keyspace_and_messages_keep_their_limit() {
 #[test]
 #[ignore = "slow"]
 fn watcher_gets_every_value_of_a_paged_string_and_resumes_anywhere() {
-    let cluster = Cluster::start();
+    let cluster = Plan::nodes(3).full_segments().start();
     let mut client = connect(cluster.node(1));
     let mut live = Watching::at(cluster.node(2), Watch::key("key"));
     let start = live.cursor();
@@ -294,7 +298,11 @@ fn values_across_split(
 #[test]
 #[ignore = "slow"]
 fn watcher_gets_past_values_after_split_and_move() {
-    let cluster = Plan::nodes(2).with("replication_factor", "1").layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(2)
+        .full_segments()
+        .with("replication_factor", "1")
+        .layout(Layout::Unsharded)
+        .start();
     let replaced = vec![b'r'; 300_000];
     let whole = value(300_000);
     let changed = |prefix: &[u8]| [prefix, &whole[prefix.len()..]].concat();
@@ -314,7 +322,7 @@ fn watcher_gets_past_values_after_split_and_move() {
 #[test]
 #[ignore = "slow"]
 fn watcher_gets_changed_string_that_was_replaced_after_two_splits() {
-    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(1).full_segments().layout(Layout::Unsharded).start();
     let whole = value(300_000);
     let before: [&[&[u8]]; 2] = [&[b"SET", b"d", &whole], &[b"APPEND", b"d", b"x"]];
     let values = values_across_split(&cluster, &[2, 4], &before, &[&[b"SET", b"d", b"short"]]);
@@ -324,7 +332,7 @@ fn watcher_gets_changed_string_that_was_replaced_after_two_splits() {
 #[test]
 #[ignore = "slow"]
 fn unread_events_count_against_request_memory() {
-    let cluster = Plan::nodes(1).with("request_memory", "64MiB").start();
+    let cluster = Plan::nodes(1).full_segments().with("request_memory", "64MiB").start();
     let port = cluster.node(1).ports().http;
     let watch = |_| {
         let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -345,7 +353,7 @@ fn unread_events_count_against_request_memory() {
 
 #[test]
 fn value_above_half_of_request_memory_is_read_and_watched() {
-    let cluster = Plan::nodes(1).with("request_memory", "16MiB").start();
+    let cluster = Plan::nodes(1).full_segments().with("request_memory", "16MiB").start();
     let mut client = connect(cluster.node(1));
     let start = Watching::at(cluster.node(1), Watch::key("key")).cursor();
     assert_eq!(client.say(&["SETRANGE", "key", "9999999", "x"]), Answer::Integer(10_000_000));
@@ -369,7 +377,7 @@ fn value_above_half_of_request_memory_is_read_and_watched() {
 #[ignore = "slow"]
 fn watcher_catches_up_with_thousands_of_partial_changes() {
     const CHANGES: usize = 4500;
-    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(1).full_segments().layout(Layout::Unsharded).start();
     let mut client = connect(cluster.node(1));
     let whole = value(20_000);
     client.call(&[b"SET", b"key", &whole]).unwrap();
@@ -390,7 +398,7 @@ fn watcher_catches_up_with_thousands_of_partial_changes() {
 
 #[test]
 fn flush_before_the_end_of_a_response_is_not_repeated() {
-    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(1).full_segments().layout(Layout::Unsharded).start();
     let mut client = connect(cluster.node(1));
     let mut watching = Watching::at(cluster.node(1), Watch::key("key"));
     watching.cursor();

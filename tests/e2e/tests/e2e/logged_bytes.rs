@@ -51,7 +51,7 @@ fn run(client: &mut Resp, numbers: Range<u32>, depth: usize, line: impl Fn(u32) 
 
 #[test]
 fn pipelined_set_logs_its_value_once() {
-    let (cluster, mut client) = start(Plan::nodes(1));
+    let (cluster, mut client) = start(Plan::nodes(1).full_segments());
     let value = "v".repeat(100);
     let set = |number| format!("SET key:{number:012} {value}");
     let bytes = cost(&cluster, 8000, || run(&mut client, 0..8000, 800, set));
@@ -63,7 +63,7 @@ fn pipelined_set_logs_its_value_once() {
 #[test]
 #[ignore = "slow"]
 fn change_of_string_logs_at_most_a_page() {
-    let (cluster, mut client) = start(Plan::nodes(1));
+    let (cluster, mut client) = start(Plan::nodes(1).full_segments());
     let value = vec![b'v'; 1_000_000];
     let set =
         cost(&cluster, 1, || assert!(client.call(&[b"SET", b"key", &value]).unwrap().is_ok()));
@@ -83,7 +83,7 @@ fn change_of_string_logs_at_most_a_page() {
 #[test]
 #[ignore = "slow"]
 fn change_of_sorted_set_logs_under_a_kilobyte() {
-    let (cluster, mut client) = start(Plan::nodes(1));
+    let (cluster, mut client) = start(Plan::nodes(1).full_segments());
     let member = |n: u32| format!("{} member:{n}", n.wrapping_mul(2_654_435_761) >> 8);
     let members = |n| (n * 1000..(n + 1) * 1000).map(member).collect::<Vec<_>>().join(" ");
     run(&mut client, 0..100, 1, |n| format!("ZADD zset {}", members(n)));
@@ -97,7 +97,7 @@ fn change_of_sorted_set_logs_under_a_kilobyte() {
 #[test]
 #[ignore = "slow"]
 fn change_of_packed_hash_logs_under_a_kilobyte_after_it_spills() {
-    let (cluster, mut client) = start(Plan::nodes(1));
+    let (cluster, mut client) = start(Plan::nodes(1).full_segments());
     // One command, because a pipeline spills the hash only if it happens to span several entries.
     let fields = (0..100).map(|n| format!("field:{n:020} 100")).collect::<Vec<_>>().join(" ");
     run(&mut client, 0..1, 1, |_| format!("HSET hash {fields}"));
@@ -111,7 +111,7 @@ fn change_of_packed_hash_logs_under_a_kilobyte_after_it_spills() {
 #[test]
 #[ignore = "slow"]
 fn trim_logs_little_and_sweep_frees_the_rest() {
-    let (cluster, mut client) = start(Plan::nodes(1).with("watch_history", "0"));
+    let (cluster, mut client) = start(Plan::nodes(1).full_segments().with("watch_history", "0"));
     let elements = vec!["j".repeat(200); 1000].join(" ");
     run(&mut client, 0..130, 1, |_| format!("LPUSH list {elements}"));
     let script = "for i = 1, 130000 do redis.call('XADD', KEYS[1], '*', 'data', ARGV[1]) end";
@@ -135,7 +135,7 @@ fn trim_logs_little_and_sweep_frees_the_rest() {
 #[ignore = "slow"]
 fn waiting_and_waking_log_a_few_bytes_each() {
     const CLIENTS: u32 = 200;
-    let (cluster, mut client) = start(Plan::nodes(1));
+    let (cluster, mut client) = start(Plan::nodes(1).full_segments());
     assert_eq!(client.say(&["XADD", "stream", "1-1", "f", "v"]).error(), None);
     let mut waiters: Vec<Resp> = (0..CLIENTS).map(|_| cluster.node(1).resp()).collect();
     let send = |waiters: &mut [Resp], line: &dyn Fn(usize) -> String| {

@@ -23,7 +23,7 @@ use crate::watch::Watching;
 
 /// Unpacks a fixture into a cluster that is not running; also returns its manifest.
 fn unpack(name: &str) -> (Cluster, Value) {
-    let mut cluster = Plan::nodes(3).prepare();
+    let mut cluster = Plan::nodes(3).full_segments().prepare();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/{name}.tar.gz"));
     let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(cluster.scratch()).status();
     assert!(tar.unwrap().success());
@@ -197,7 +197,7 @@ fn the_sqlite_engine_of_b999370c_opens() {
 #[test]
 fn a_backup_of_b999370c_restores() {
     let (source, manifest) = unpack("b999370c/data/log");
-    let cluster = Plan::nodes(3).start();
+    let cluster = Plan::nodes(3).full_segments().start();
     let location = source.scratch().join("backups");
     cluster.cli(1, &["backup", "restore", location.to_str().unwrap(), "--replace", "--yes"]);
     assert_redis_replies(cluster.node(1), &manifest);

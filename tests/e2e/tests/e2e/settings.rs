@@ -36,7 +36,7 @@ fn make_files(dir: &Path) -> impl Fn(&str) -> String + use<> {
 #[test]
 #[ignore = "slow"]
 fn config_check_reports_same_errors_as_server() {
-    let mut cluster = Plan::nodes(1).prepare();
+    let mut cluster = Plan::nodes(1).full_segments().prepare();
     let path = make_files(cluster.scratch());
     let flags = FILES.map(|(setting, file)| {
         cluster.node_mut(1).set_flag(setting, &path(file));
@@ -80,7 +80,7 @@ fn files_accept_bom_crlf_and_utf16() {
     let encodings: [fn(String) -> Vec<u8>; 2] =
         [String::into_bytes, |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect()];
     for encode in encodings {
-        let mut cluster = Plan::nodes(1).prepare();
+        let mut cluster = Plan::nodes(1).full_segments().prepare();
         let path = make_files(cluster.scratch());
         fs::write(path("password"), "pässword\n").unwrap();
         for file in FILES.map(|(_, file)| file).into_iter().chain(["token", "password", "ca.key"]) {
@@ -114,7 +114,7 @@ fn empty_token_file_reported_as_cause() {
 #[test]
 #[ignore = "slow"]
 fn colocated_nodes_start_without_resp_and_peer_ports() {
-    let mut cluster = Plan::nodes(3).prepare();
+    let mut cluster = Plan::nodes(3).full_segments().prepare();
     // A loopback address of this test's own, so that nobody else has the default ports.
     let [high, low] = cluster.node(1).ports().grpc.to_be_bytes();
     let host = format!("127.{high}.{low}.1");
