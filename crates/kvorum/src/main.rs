@@ -48,11 +48,8 @@ mod top;
 mod users;
 mod watch;
 
+use kvorum_allocator as _;
 use std::process::ExitCode;
-
-/// Many small allocations from several threads are what a node's memory is made of.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Clap itself answers --help, --version and impossible command lines (exit code 2).

@@ -7,7 +7,7 @@ use super::{Report, Rule, Tree};
 const GENERATED_TYPES: [&str; 10] = [
     "crates/proto",
     "crates/client",
-    "crates/kvorum/src/bench/etcd.rs",
+    "crates/bench/src/etcd.rs",
     "crates/api/src/data/report.rs",
     "crates/api/src/grpc",
     "crates/api/src/grpc.rs",

@@ -96,10 +96,12 @@ const ALLOWED: &[Row] = &[
     ("kvorum-backup", &["kvorum-core", "kvorum-client"]),
     ("kvorum-bench", &["kvorum-core", "kvorum-client"]),
     ("kvorum-rdb", &[]),
+    ("kvorum-allocator", &[]),
     ("kvorum-migrate", &["kvorum-core", "kvorum-client", "kvorum-rdb"]),
     (
         "kvorum",
         &[
+            "kvorum-allocator",
             "kvorum-backup",
             "kvorum-bench",
             "kvorum-migrate",
