@@ -94,7 +94,7 @@ impl Spec {
     /// A key or another argument exceeds its limit.
     pub fn command(&self, args: Vec<Bytes>, max_value: usize) -> Result<Command, ErrorReply> {
         let mut keys: Vec<_> = self.keys.iter().flat_map(|spec| spec.keys(&args)).collect();
-        if self.name == "zadd" && zadd_reveals_score(&args) {
+        if reveals_scores(self.name, &args) {
             keys.iter_mut().for_each(|(_, verbs)| *verbs |= Verbs::READ);
         }
         let max_value = if carries_payload(self.name.as_bytes()) { usize::MAX } else { max_value };
@@ -115,13 +115,16 @@ pub fn carries_payload(command: &[u8]) -> bool {
     command.eq_ignore_ascii_case(b"restore")
 }
 
-/// `INCR` returns the score, and `CH` tells how it compares with any number.
-fn zadd_reveals_score(args: &[Bytes]) -> bool {
+/// Whether the reply of a write tells the scores of a sorted set, although Redis does not flag it as a read.
+/// `INCR` returns one, and `CH` and the removal of a range tell how they compare with any number.
+fn reveals_scores(name: &str, args: &[Bytes]) -> bool {
     let is_option =
         |arg: &&Bytes| ["NX", "XX", "GT", "LT", "CH", "INCR"].iter().any(|one| is(arg, one));
-    let options = args.iter().skip(2).take_while(is_option);
-    let has = |option| options.clone().any(|arg| is(arg, option));
-    has("INCR") || has("CH")
+    let mut options = args.iter().skip(2).take_while(is_option);
+    match name {
+        "zadd" | "geoadd" => options.any(|arg| is(arg, "INCR") || is(arg, "CH")),
+        _ => name.starts_with("zremrange"),
+    }
 }
 
 /// A row of the table for an interpreted command.

@@ -77,8 +77,8 @@ const TABLE: &[Rows] = &[
         "LPUSH @l 0", "RPUSH @l 3", "LPUSHX @l 0", "RPUSHX @l 3", "LSET @l 0 9", "LINSERT @l BEFORE 2 9",
         "LREM @l 0 1", "LTRIM @l 1 0", "SADD @set c", "SREM @set a",
         "SUNIONSTORE @new @set", "SINTERSTORE @new @set", "SDIFFSTORE @new @set",
-        "ZADD @z GT 3 incr", "ZADD @z 3 c", "ZREM @z a", "ZREMRANGEBYRANK @z 0 0", "ZREMRANGEBYSCORE @z 0 1",
-        "ZREMRANGEBYLEX @z - +", "ZRANGESTORE @new @z 0 -1", "ZUNIONSTORE @new 1 @z",
+        "ZADD @z GT 3 incr", "ZADD @z 3 c", "ZREM @z a",
+        "ZRANGESTORE @new @z 0 -1", "ZUNIONSTORE @new 1 @z",
         "ZINTERSTORE @new 1 @z", "ZDIFFSTORE @new 1 @z", "BITOP NOT @new @s",
         "XADD @x * f v", "XDEL @x 1-1", "XTRIM @x MAXLEN 0", "XSETID @x 9-9", "XACK @x g 1-1",
         "XGROUP CREATE @x h 0", "XGROUP SETID @x g 0", "XGROUP DESTROY @x g",
@@ -104,7 +104,10 @@ const TABLE: &[Rows] = &[
     ([NoLogin, Lacks("write"), Allowed, Lacks("read")], &["COPY @s @new", "SORT @l STORE @new"]),
     (WRITE, &["MSETNX @new 1"]),
     // They need `read` too, which is checked only after `write`.
-    (WRITE, &["ZADD @z INCR 0 a", "ZADD @z xx incr 0 a", "ZADD @z GT CH 0 a", "ZADD @z CH 0 a"]),
+    (WRITE, &[
+        "ZADD @z INCR 0 a", "ZADD @z xx incr 0 a", "ZADD @z GT CH 0 a", "ZADD @z CH 0 a", "GEOADD @z CH 1 1 a",
+        "ZREMRANGEBYRANK @z 0 0", "ZREMRANGEBYSCORE @z 0 1", "ZREMRANGEBYLEX @z - +",
+    ]),
     (DELETE, &["DEL @s @l", "UNLINK @s"]),
     ([NoLogin, Lacks("delete"), Allowed, Lacks("read and delete")], &[
         "GETDEL @s", "DELIFEQ @s 5", "DELEX @s", "MOVE @s 0 => the same",
@@ -283,7 +286,14 @@ fn no_command_reveals_a_value_without_read() {
             assert!(!reveals(WRITER, request), "{request}");
         }
     }
-    for request in ["ZADD @z GT CH 0 a", "ZADD @z XX CH 4711 a"] {
+    for request in [
+        "ZADD @z GT CH 0 a",
+        "ZADD @z XX CH 4711 a",
+        "GEOADD @z XX CH 1 1 a",
+        "ZREMRANGEBYRANK @z 0 0",
+        "ZREMRANGEBYSCORE @z 4711 4711",
+        "ZREMRANGEBYLEX @z [a [b",
+    ] {
         assert!(matches!(redis.send(WRITER, request), Got::Denied(_)), "{request}");
     }
     assert!(matches!(redis.send(WRITER, "ZADD @z GT inf ch"), Got::Done));
