@@ -334,7 +334,8 @@ impl Data {
         // An eventual keyspace looks for expired keys for as long as it may.
         let is_strong = self.require_strong(DEFAULT_KEYSPACE, "").is_ok();
         let timeout = if is_strong { limits::DEFAULT_DEADLINE } else { Duration::from_millis(20) };
-        let mut request = self.internal_request(keyspace, Op::Count { partition }, timeout);
+        let op = if is_strong { layout.probe(partition) } else { Op::Count { partition } };
+        let mut request = self.internal_request(keyspace, op, timeout);
         request.consistency = (!is_strong).then_some(Consistency::One);
         tokio::time::timeout(STUCK, self.backend.run(request)).await.is_ok()
     }

@@ -1,6 +1,6 @@
 //! What interpreted commands need from their node: the Lua state, limits and a share of its time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +54,8 @@ pub struct Runtime {
     pub(crate) libraries: Libraries,
     /// The [`Runtime::FUNCTIONS_SETTING`] with which they are up to date.
     functions_version: Option<String>,
+    /// Their sources by SHA-1 at that time, each with its [`FunctionLibrary::RELOADED`].
+    loads: BTreeMap<Vec<u8>, Option<String>>,
     /// No leader can take over what it evaluates.
     pub(crate) is_last_resort: bool,
     /// How long an evaluation may run that cannot be suspended.
@@ -117,6 +119,7 @@ impl Default for Runtime {
             spare_interpreter: None,
             libraries: Libraries::default(),
             functions_version: None,
+            loads: BTreeMap::new(),
             is_last_resort: false,
             reads: BTreeMap::new(),
             check_interval: Runtime::CHECK_INTERVAL,
@@ -136,10 +139,14 @@ impl Runtime {
             settings.get(Self::STREAM_BLOCK_SETTING).and_then(|text| text.parse().ok());
         let version = settings.get(Self::FUNCTIONS_SETTING).cloned();
         if std::mem::replace(&mut self.functions_version, version) != self.functions_version {
-            let loaded = FunctionLibrary::all(settings).unwrap_or_default();
-            let shas: BTreeSet<_> =
-                loaded.iter().map(|one| sha1(&one.source).into_bytes()).collect();
-            self.libraries.retain(|sha| shas.contains(sha));
+            let load = |library: FunctionLibrary| {
+                let reloaded = settings.get(&[FunctionLibrary::RELOADED, &library.name].concat());
+                (sha1(&library.source).into_bytes(), reloaded.cloned())
+            };
+            let loads = FunctionLibrary::all(settings).into_iter().flatten().map(load).collect();
+            let before = std::mem::replace(&mut self.loads, loads);
+            self.libraries
+                .retain(|sha| self.loads.get(sha) == Some(before.get(sha).unwrap_or(&None)));
         }
     }
 

@@ -34,6 +34,9 @@ impl CrossSlotLog {
     pub const ALL_KEYS: &str = "KEYS, SCAN, RANDOMKEY, DBSIZE and FLUSHDB in scripts or MULTI";
     /// Stands for a SORT whose patterns may match keys of other slots.
     pub const SORT: &str = "SORT with BY or GET patterns";
+    /// A leader does not know who has sent the three above. This row has the clients that may have: those
+    /// that have sent a script, a SORT or a transaction.
+    pub const SENDERS: &str = "senders";
     /// Stands for the writes of one pipeline.
     pub const PIPELINE: &str = "pipelined writes";
     /// Stands for the transactions of gRPC and REST.

@@ -49,6 +49,8 @@ impl FunctionInfo {
 impl FunctionLibrary {
     /// The prefix of the names of the settings.
     pub const SETTING: &str = "function.";
+    /// The prefix of the fences that tell when a library with variables was last loaded over itself.
+    pub const RELOADED: &str = "functions-changed.";
     /// The most bytes that all libraries take in the metadata, which every change rewrites.
     pub const MAX_BYTES: usize = 512 << 10;
 

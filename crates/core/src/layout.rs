@@ -7,9 +7,11 @@ mod regions;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 pub use self::assignment::{Assignment, MoveStage, ReplicaProgress};
 pub use self::regions::{RegionPolicy, Regions};
-use crate::{Keyspace, KeyspaceId, NodeId, SLOTS, Slot};
+use crate::{Cursor, Keyspace, KeyspaceId, NodeId, Op, SLOTS, ScanLimit, Slot, Want};
 
 /// Identifies a partition: a contiguous range of slots of one placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -258,6 +260,16 @@ impl Layout {
     #[must_use]
     pub fn replicas(&self, partition: PartitionId) -> &[NodeId] {
         self.assignment(partition).map_or(&[], |assignment| &assignment.current)
+    }
+
+    /// A read of a partition that finds no key, and so waits for no `MOVE`.
+    #[must_use]
+    pub fn probe(&self, partition: PartitionId) -> Op {
+        let prefix = Bytes::from_static(&[0xff; 16]);
+        let slot = self.slots(partition).map_or(Slot::default(), |slots| *slots.end());
+        let from = Cursor { slot, key: prefix.clone() };
+        let limit = ScanLimit { items: 1, bytes: 1 };
+        Op::Scan { partition, from, prefix, limit, want: Want::Header }
     }
 
     /// The slots of a partition; nothing if there is no such partition.

@@ -41,8 +41,18 @@ impl Txn {
     /// The keys it names, in the order it names them.
     #[must_use]
     pub fn keys(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
+        self.keys_of(|_| true)
+    }
+
+    /// The same without those that it only inspects, as `EXISTS`, `TYPE`, `TTL` and `OBJECT` do.
+    #[must_use]
+    pub fn used_keys(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
+        self.keys_of(|step| !step.only_inspects())
+    }
+
+    fn keys_of(&self, counts: fn(&&Step) -> bool) -> Box<dyn Iterator<Item = &Bytes> + '_> {
         let compared = self.compare.iter().map(|compare| &compare.key);
-        let steps = self.steps().flat_map(|step| {
+        let steps = self.steps().filter(counts).flat_map(|step| {
             let (from, inner, declared) = match &step.action {
                 Action::Copy { from } => (Some(from), None, &[][..]),
                 Action::Txn(inner) => (None, Some(inner.keys()), &[][..]),
@@ -326,7 +336,26 @@ pub enum RecallSource {
     Creation,
 }
 
+impl Step {
+    fn only_inspects(&self) -> bool {
+        match &self.action {
+            Action::Read => !self.previous,
+            Action::ReadRange { start, end } => (*start, *end) == Action::INSPECTED,
+            Action::Txn(inner) => inner.used_keys().next().is_none(),
+            Action::Command(command) => {
+                command.args.first().is_some_and(|name| name == "object" || name == "memory")
+            }
+            _ => false,
+        }
+    }
+}
+
 impl Action {
+    /// The empty range of a [`Action::ReadRange`] that needs only the header, and is no use of its key.
+    pub const INSPECTED: (i64, i64) = (2, 1);
+    /// Reads no byte, but counts as a use of its key.
+    pub const TOUCH: Action = Action::ReadRange { start: 1, end: 0 };
+
     /// Whether it changes a part of a string.
     #[must_use]
     pub const fn is_partial(&self) -> bool {

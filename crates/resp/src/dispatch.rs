@@ -1,6 +1,6 @@
 //! Command lookup and dispatch.
 
-use kvorum_core::{Error, RequestMemory, limits};
+use kvorum_core::{CrossSlotLog, Error, RequestMemory, limits};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -162,19 +162,26 @@ fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
 /// Executes a command that is not to be queued.
 pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
     let handled = run(call);
-    if let Some([one, other]) = call.calls.spanning.take()
-        && let Some(log) = call.calls.node().cross_slot()
+    if let Some([one, other]) = call.calls.spanning.take() {
+        note_for_split(call, call.command.name, [&one, &other]);
+    }
+    if call.client.sender_in != Some(call.client.keyspace)
+        && (call.command.is_script() || matches!(call.command.name, "exec" | "sort" | "sort_ro"))
     {
-        log.note(call.client.keyspace, call.command.name, [&one, &other], || {
-            let entry = &call.client.entry;
-            Some(
-                format!("{} {}", entry.address.ip(), entry.profile().name.text())
-                    .trim_end()
-                    .to_owned(),
-            )
-        });
+        call.client.sender_in = Some(call.client.keyspace);
+        note_for_split(call, CrossSlotLog::SENDERS, [b"", b""]);
     }
     handled
+}
+
+fn note_for_split(call: &Call<'_, '_>, command: &'static str, keys: [&[u8]; 2]) {
+    let Some(log) = call.calls.node().cross_slot() else { return };
+    log.note(call.client.keyspace, command, keys, || {
+        let entry = &call.client.entry;
+        Some(
+            format!("{} {}", entry.address.ip(), entry.profile().name.text()).trim_end().to_owned(),
+        )
+    });
 }
 
 fn run(call: &mut Call<'_, '_>) -> Handled {

@@ -285,16 +285,23 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         .map(|one| format!("Library '{}' already exists", one.name));
     let awaited_fence = Arc::clone(&call.server.functions.awaited_fence);
     let task = async move {
-        let load =
-            || sources.into_iter().map(kvorum_script::load_library).collect::<Result<Vec<_>, _>>();
+        let load = || {
+            let libraries: Vec<_> =
+                sources.into_iter().map(kvorum_script::load_library).collect::<Result<_, _>>()?;
+            let with_variables =
+                libraries.iter().filter(|one| kvorum_script::has_variables(&one.source));
+            let names = with_variables.map(|one| one.name.clone()).collect();
+            Ok((libraries, names))
+        };
         let loaded =
             tokio::task::spawn_blocking(load).await.map_err(|_| ErrorReply::incomplete())?;
-        let libraries = loaded.map_err(|text| ErrorReply::err(taken.unwrap_or(text)))?;
+        let (libraries, with_variables) =
+            loaded.map_err(|text| ErrorReply::err(taken.unwrap_or(text)))?;
         let reply = libraries
             .first()
             .filter(|_| returns_name)
             .map_or(Frame::OK, |library| Frame::Bulk(library.name.clone().into()));
-        let change = FunctionChange::Load { libraries, replace, flush };
+        let change = FunctionChange::Load { libraries, replace, flush, with_variables };
         let plan = node.administer(kvorum_control::Command::Functions(change), false);
         commit(plan, Some(node), replace || flush, &awaited_fence).await.map_err(|error| {
             match returns_name {
@@ -331,7 +338,8 @@ async fn commit(
         error => error.into(),
     })?;
     if let Some(node) = node {
-        // Applications load the same code again whenever they start, which raises no new fence.
+        // Applications load the same code again whenever they start, which raises no new fence
+        // unless it has variables.
         let version = Fence::Functions.version(&plan.metadata);
         if may_replace && version != awaited_fence.load(Ordering::Relaxed) {
             await_fences(&*node, &[Fence::Functions]).await?;

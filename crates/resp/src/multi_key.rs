@@ -47,6 +47,12 @@ pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
     start(call, Kind::Exists, 1)
 }
 
+/// `TOUCH key [key …]`: only leaders note uses.
+pub(crate) fn touch(call: &mut Call<'_, '_>) -> Handled {
+    let kind = if call.is_strong() { Kind::Touch } else { Kind::Exists };
+    start(call, kind, 1)
+}
+
 /// Whether the command has several keys, and one transaction may span them.
 fn can_be_atomic(call: &Call<'_, '_>, step: usize) -> bool {
     let mut slots = call.args_from(1).iter().step_by(step).map(|key| Slot::of(key.as_slice()));
@@ -96,6 +102,7 @@ enum Kind {
     Set,
     Delete,
     Exists,
+    Touch,
 }
 
 impl Kind {
@@ -146,6 +153,7 @@ impl MultiKey {
             Some(match self.kind {
                 Kind::Get => TxnStep::read(key),
                 Kind::Exists => TxnStep::new(key, Action::Read),
+                Kind::Touch => TxnStep::new(key, Action::TOUCH),
                 Kind::Delete => TxnStep::new(key, Action::Delete),
                 Kind::Set => {
                     let value = args.get(1)?.clone();
@@ -184,6 +192,7 @@ impl MultiKey {
         Some(match self.kind {
             Kind::Get => Op::Get { key, want: Want::Value },
             Kind::Exists => Op::Get { key, want: Want::Header },
+            Kind::Touch => Op::Txn(Txn::always(TxnStep::new(key, Action::TOUCH))),
             Kind::Delete => Op::Delete { key },
             Kind::Set => {
                 let value = self.args.next()?;
@@ -216,6 +225,9 @@ impl MultiKey {
                 }
             }
             (Kind::Exists, Reply::Found(_)) => self.live += 1,
+            (Kind::Touch, Reply::Txn(answer)) => {
+                self.live += u64::from(answer.steps.iter().any(|done| done.existed));
+            }
             (Kind::Get | Kind::Exists, Reply::Missing(_)) => {}
             (Kind::Set | Kind::Delete, Reply::Written { acked, was_live, .. }) => {
                 self.live += u64::from(was_live);
@@ -247,7 +259,7 @@ impl MultiKey {
                 let mut reply = ErrorReply::from(error);
                 if keys > 1 && !self.atomic {
                     let verb = match self.kind {
-                        Kind::Get | Kind::Exists => "read",
+                        Kind::Get | Kind::Exists | Kind::Touch => "read",
                         Kind::Set => "written",
                         Kind::Delete => "deleted",
                     };
@@ -296,7 +308,7 @@ impl Job for MultiKey {
         }
         match self.kind {
             Kind::Set => finish.out.simple("OK"),
-            Kind::Delete | Kind::Exists => finish.out.count(self.live),
+            Kind::Delete | Kind::Exists | Kind::Touch => finish.out.count(self.live),
             Kind::Get if finish.is_large => {
                 let values =
                     self.values.into_iter().map(|value| value.map_or(Frame::Null, Frame::Bulk));

@@ -25,6 +25,10 @@ pub(crate) fn render_get(reply: &Reply, finish: &mut Finish<'_>) -> Result<(), E
 
 /// `STRLEN key`
 pub(crate) fn strlen(call: &mut Call<'_, '_>) -> Handled {
+    // A read of the header would not count as a use of the key.
+    if call.is_strong() {
+        return plan::run(call);
+    }
     header(call, |reply, finish| {
         finish.out.count(string(reply)?.map_or(0, |item| item.header.value_len.into()));
         Ok(())

@@ -7,12 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
-use kvorum_core::{
-    Consistency, Cursor, Frame, Identity, KeyspaceId, Layout, Mode, NodeId, Op, PartitionId,
-    Request, ScanLimit, Slot, Want,
-};
+use kvorum_core::{Consistency, Frame, Identity, KeyspaceId, Mode, NodeId, PartitionId, Request};
 use kvorum_node::NodeView;
 use tokio::time::{Instant, sleep_until};
 
@@ -92,7 +88,7 @@ async fn ask_replicas(
             Request {
                 identity: Identity::ANONYMOUS,
                 keyspace,
-                op: empty_scan(&layout, partition),
+                op: layout.probe(partition),
                 consistency: Some(Consistency::Follower),
                 min_version: None,
                 key: None,
@@ -111,18 +107,4 @@ async fn ask_replicas(
         counts.iter().map(count).min().unwrap_or(0).saturating_sub(1)
     };
     (fewest(|one| one.0), fewest(|one| one.1))
-}
-
-/// A read that finds no key, and so waits for no `MOVE`.
-fn empty_scan(layout: &Layout, partition: PartitionId) -> Op {
-    let prefix = Bytes::from_static(&[0xff; 16]);
-    let slot = layout.slots(partition).map_or(Slot::default(), |slots| *slots.end());
-    let from = Cursor { slot, key: prefix.clone() };
-    Op::Scan {
-        partition,
-        from,
-        prefix,
-        limit: ScanLimit { items: 1, bytes: 1 },
-        want: Want::Header,
-    }
 }

@@ -32,7 +32,7 @@ use sha1::{Digest, Sha1};
 
 use crate::compiler::{Compiled, Compiler};
 pub use crate::functions::load_library;
-pub use crate::libraries::{Libraries, SharedInterpreter};
+pub use crate::libraries::{Libraries, SharedInterpreter, has_variables};
 use crate::meter::Meter;
 use crate::sandbox::Sandbox;
 

@@ -16,6 +16,13 @@ type Known = BTreeMap<Box<[u8]>, Option<SharedInterpreter>>;
 #[derive(Clone, Debug, Default)]
 pub struct Libraries(Arc<Mutex<Known>>);
 
+/// Whether the calls of the library with this source can change its variables.
+#[must_use]
+pub fn has_variables(source: &[u8]) -> bool {
+    let chunk = compile_alone(source, Compiler::library, |body| body.dump(true));
+    !chunk.is_ok_and(|chunk| variables::are_constant(&chunk))
+}
+
 impl Libraries {
     /// The interpreter that must run all calls of a library, if these can change its variables.
     #[must_use]
@@ -24,14 +31,12 @@ impl Libraries {
         if let Some(interpreter) = known.get(sha) {
             return interpreter.clone();
         }
-        let chunk = compile_alone(source, Compiler::library, |body| body.dump(true));
-        let is_constant = chunk.is_ok_and(|chunk| variables::are_constant(&chunk));
         let interpreter = Interpreter { has_variables: true, ..Interpreter::default() };
-        let interpreter = (!is_constant).then(|| Arc::new(Mutex::new(interpreter)));
+        let interpreter = has_variables(source).then(|| Arc::new(Mutex::new(interpreter)));
         known.entry(sha.into()).or_insert(interpreter).clone()
     }
 
-    /// Forgets the libraries that were replaced or deleted, given the SHA-1 of all others.
+    /// Forgets the libraries that were replaced or deleted. The others are told by their SHA-1.
     pub fn retain(&self, is_loaded: impl Fn(&[u8]) -> bool) {
         self.known().retain(|sha, _| is_loaded(sha));
     }

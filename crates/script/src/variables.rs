@@ -4,6 +4,8 @@
 //! assigns one, and each holds a constant, a function, or a table of those that is only indexed.
 //! Whatever is harder to follow counts as a change.
 
+use std::collections::BTreeSet;
+
 use bytes::Buf;
 use mlua::ffi::{LUA_TBOOLEAN, LUA_TNIL, LUA_TNUMBER, LUA_TSTRING};
 
@@ -122,19 +124,23 @@ impl Prototype {
     /// Checks what a function does with its upvalues. One is `None` if it belongs to a single call.
     fn check_function(&self, upvalues: &[Option<Held>]) -> Option<()> {
         let upvalue = |index: usize| upvalues.get(index).copied().flatten();
+        // The registers that hold a library's table for a moment, and those that closures can see.
+        let mut indexed = BTreeSet::new();
+        let mut captured = BTreeSet::new();
         let mut code = self.code.as_slice();
         while let Some(&Instruction { op, a, b, c }) = code.split_off_first() {
             match op {
                 SETUPVAL if upvalue(b).is_some() => return None,
-                GETUPVAL if upvalue(b) == Some(Held::Nested) => return None,
-                GETUPVAL if upvalue(b) == Some(Held::Table) && !only_indexes(code, a) => {
-                    return None;
+                GETUPVAL if upvalue(b) == Some(Held::Table) && only_indexes(code, a) => {
+                    indexed.insert(a);
                 }
+                GETUPVAL if upvalue(b) >= Some(Held::Table) => return None,
                 // The next word is no instruction.
                 SETLIST if c == 0 => return None,
                 CLOSURE => {
                     let child = self.child(b, c)?;
                     let captures = code.split_off(..child.upvalues)?.iter();
+                    captured.extend(captures.clone().filter(|one| one.op == MOVE).map(|one| one.b));
                     let inherited =
                         captures.map(|one| upvalue(one.b).filter(|_| one.op == GETUPVAL));
                     child.check_function(&inherited.collect::<Vec<_>>())?;
@@ -142,7 +148,7 @@ impl Prototype {
                 _ => {}
             }
         }
-        Some(())
+        indexed.is_disjoint(&captured).then_some(())
     }
 
     fn child(&self, high: usize, low: usize) -> Option<&Prototype> {
@@ -183,7 +189,8 @@ impl Prototype {
 /// Whether this code replaces the table in a register by one of its values, before anything else sees it.
 fn only_indexes(code: &[Instruction], table: usize) -> bool {
     let makes_key = |one: &&Instruction| {
-        one.a > table && (one.op == GETUPVAL || one.op == GETTABLE && one.b != table)
+        one.a > table
+            && (one.op == GETUPVAL || one.op == GETTABLE && one.b != table && one.c != table)
     };
     let first_use = code.iter().take(4).find(|one| !makes_key(one));
     first_use.is_some_and(|one| one.op == GETTABLE && one.a == table && one.b == table)
@@ -200,7 +207,6 @@ fn skip_string(input: &mut &[u8]) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
-    use crate::Libraries;
 
     fn has_variables(body: &str, function: &str) -> bool {
         let source = format!(
@@ -208,7 +214,7 @@ mod tests {
                 callback = function(keys, args) {function} end }}"
         );
         crate::load_library(source.clone().into()).unwrap();
-        Libraries::default().interpreter(b"sha", source.as_bytes()).is_some()
+        crate::has_variables(source.as_bytes())
     }
 
     #[test]
@@ -242,6 +248,11 @@ mod tests {
             ("local t = {}", "local alias = t local n = alias.n alias.n = 1"),
             ("local t = {}", "local alias = t alias = alias.n and alias alias.n = 1"),
             ("local M = { n = 0 } function M:add() self.n = self.n + 1 end", "M:add()"),
+            ("local t = {}", "local v = t local seen = args[v] v = v.n"),
+            (
+                "local t = {}",
+                "local v local function g() v.n = 1 end v = t local seen = args[1] v = v.n",
+            ),
             ("local t = { inner = {} }", "t.inner.n = 1"),
             ("local t = { {} }", "t[1].n = 1"),
             ("local t local function f() t.n = 1 end t = {}", "f()"),

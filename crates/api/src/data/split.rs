@@ -17,6 +17,10 @@ const MAX_CLIENTS: usize = 8;
 /// A sharded keyspace runs these slot by slot, and refuses all other commands that span slots.
 const PER_SLOT: [&str; 6] = ["del", "exists", "mget", "mset", "touch", "unlink"];
 
+/// The rows whose clients are only known to be among the [`CrossSlotLog::SENDERS`].
+const NOTED_BY_LEADERS: [&str; 3] =
+    [CrossSlotLog::UNDECLARED, CrossSlotLog::ALL_KEYS, CrossSlotLog::SORT];
+
 /// The requests of one kind that spanned slots.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct CrossSlotUsage {
@@ -63,6 +67,12 @@ impl Data {
                 sum.count += usage.count;
                 sum.keys = usage.keys;
                 sum.clients.extend(usage.clients);
+            }
+        }
+        let senders = all.remove(CrossSlotLog::SENDERS).unwrap_or_default().clients;
+        for command in NOTED_BY_LEADERS {
+            if let Some(usage) = all.get_mut(command) {
+                usage.clients.clone_from(&senders);
             }
         }
         let total: u64 = all.values().map(|usage| usage.count).sum();
@@ -112,7 +122,8 @@ fn describe(command: &str, usage: &CrossSlotUsage, may_see: impl Fn(&[u8]) -> bo
         .map(|client| escape::text(client.as_bytes()))
         .collect();
     if !clients.is_empty() {
-        text += &format!(", from {}", clients.join(", "));
+        let from = if NOTED_BY_LEADERS.contains(&command) { "probably from" } else { "from" };
+        text += &format!(", {from} {}", clients.join(", "));
     }
     text
 }

@@ -97,6 +97,7 @@ mod tests {
         let buffers = BufferShare::new(1 << 20);
         let backlog = Backlog::default();
         let has_stalled_after = async |seconds| {
+            // Sleep, because that advances the paused clock.
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             backlog.poll_stalled(&Context::from_waker(Waker::noop()))
         };

@@ -4,7 +4,7 @@
 use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
-use kvorum_core::moves::INTENT_PREFIX;
+use kvorum_core::moves::OPEN_PREFIX;
 use kvorum_core::{
     Access, Action, Denial, DeniedObject, Error, Frame, Refusal, RequestMemory, Txn, Verbs,
 };
@@ -110,7 +110,7 @@ fn run(
 }
 
 /// Locks the interpreter of a library with variables. Lua cannot roll those back, so the call runs only
-/// where nothing makes it start again: as a task in the order of the writes, and not beside a move.
+/// where it need not start again: as a task in the order of the writes, and not beside a move.
 fn await_turn<'i>(
     db: &mut Db<'_, '_>,
     own: &'i SharedInterpreter,
@@ -121,7 +121,7 @@ fn await_turn<'i>(
     if !is_ordered_task && runtime.stopwatch.is_some() && !runtime.is_last_resort {
         return Err(CommandError::Slow);
     }
-    db.evaluation.check_no_move(db.keyspace, INTENT_PREFIX)?;
+    db.evaluation.check_no_move(db.keyspace, OPEN_PREFIX)?;
     loop {
         match own.try_lock() {
             Ok(interpreter) => return Ok(interpreter),
@@ -254,7 +254,7 @@ impl Caller<'_, '_, '_> {
         let db = &mut *self.db;
         // The leader has noted the use of the declared keys.
         for key in
-            keys(&txn).filter(|key| db.command.keys.iter().take(8).all(|(own, _)| own != *key))
+            txn.used_keys().filter(|key| db.command.keys.iter().take(8).all(|(own, _)| own != *key))
         {
             let time_ms = db.evaluation.time_ms().max(db.evaluation.wall_ms);
             db.evaluation.environment.runtime.uses(db.keyspace).touch(key, time_ms);

@@ -228,7 +228,13 @@ pub(super) const SPECS: &[Spec] = &[
         keys::exists,
         "Counts how many of the keys exist.",
     ),
-    planned(("touch", -2), READ_KEY, INSPECT_ALL, keys::exists, "The same as EXISTS."),
+    planned(
+        ("touch", -2),
+        READ_KEY,
+        INSPECT_ALL,
+        keys::touch,
+        "Counts the keys that exist, and notes their use.",
+    ),
     planned(("type", 2), READ_KEY, first::INSPECT, keys::type_of, "Returns the type of a key."),
     planned(
         ("copy", -3),

@@ -18,6 +18,8 @@ pub enum FunctionChange {
         replace: bool,
         /// Whether all others are deleted.
         flush: bool,
+        /// The names of those with variables, which start anew also if the source is the same.
+        with_variables: Vec<String>,
     },
     /// Deletes the library with this name.
     Delete(String),
@@ -26,6 +28,15 @@ pub enum FunctionChange {
 }
 
 pub(super) fn change(draft: &mut Draft, change: &FunctionChange) -> Outcome<()> {
+    if let FunctionChange::Load { with_variables, .. } = change {
+        for name in with_variables {
+            if draft.metadata.settings.contains_key(&[FunctionLibrary::SETTING, name].concat()) {
+                let version = draft.version().to_string();
+                draft.metadata.settings.insert([FunctionLibrary::RELOADED, name].concat(), version);
+                Fence::Functions.raise(draft);
+            }
+        }
+    }
     let settings = &mut draft.metadata.settings;
     if matches!(change, FunctionChange::Flush | FunctionChange::Load { flush: true, .. }) {
         settings.retain(|name, _| !name.starts_with(FunctionLibrary::SETTING));
@@ -46,6 +57,14 @@ pub(super) fn fence_replaced(draft: &mut Draft, before: &Metadata) {
         before.settings.iter().filter(|(name, _)| name.starts_with(FunctionLibrary::SETTING));
     if old.any(|(name, library)| draft.metadata.settings.get(name) != Some(library)) {
         Fence::Functions.raise(draft);
+        let settings = &mut draft.metadata.settings;
+        for name in
+            before.settings.keys().filter_map(|name| name.strip_prefix(FunctionLibrary::RELOADED))
+        {
+            if !settings.contains_key(&[FunctionLibrary::SETTING, name].concat()) {
+                settings.remove(&[FunctionLibrary::RELOADED, name].concat());
+            }
+        }
     }
 }
 

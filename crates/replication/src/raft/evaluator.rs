@@ -14,8 +14,8 @@ use kvorum_commands::{
 };
 use kvorum_core::{
     Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    Intent, KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits, Slot,
-    Store, mutated,
+    Intent, KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Queue, Reply, RequestId,
+    RequestLimits, Slot, Store, mutated,
 };
 
 use crate::raft::Mutation;
@@ -27,7 +27,7 @@ use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
 };
 use crate::raft::error::Corrupted;
-use crate::raft::eviction::Victim;
+use crate::raft::eviction::{SizeLimit, Victim};
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
 use crate::raft::spanning::{Cause, Parts, feed_marker, reserve_stamps};
@@ -608,6 +608,17 @@ impl Evaluator {
         runtime.is_under_pressure = entry.in_flight.is_under_pressure;
         runtime.moves.ignores_order = mutated!(entry.options, Mutation::IgnoreOrderOfMove);
         check_size(op, entry.options)?;
+        // A function that runs as a task may change its library's variables. So it waits for eviction
+        // beforehand, instead of being rolled back and repeated.
+        let runs_once =
+            op.is_write() && op.calls_function() && !matches!(entry.task, TaskStage::Inline);
+        if runs_once
+            && matches!(entry.task, TaskStage::Permitted(_))
+            && entry.in_flight.size_limit.is_some_and(SizeLimit::awaits_eviction)
+        {
+            entry.task = TaskStage::Inline;
+            return Err(Error::Overloaded { what: Queue::Eviction, executed: Executed::No }.into());
+        }
         // Only a task has an entry to itself.
         let may_span = runtime.stopwatch.is_some()
             && matches!(op, Op::Txn(_) | Op::Put { .. })
@@ -668,6 +679,7 @@ impl Evaluator {
                 && let Some(what) = limit.refusal(bytes, reply.weight(), || {
                     self.overlay.growth_since(savepoint, ctx.store)
                 })
+                && !(runs_once && what == Queue::Eviction)
             {
                 self.overlay.roll_back(savepoint);
                 return Err(Error::Overloaded { what, executed: Executed::No }.into());

@@ -50,6 +50,11 @@ pub(crate) struct SizeLimit {
 }
 
 impl SizeLimit {
+    /// Whether writes must wait until eviction has caught up.
+    pub(crate) fn awaits_eviction(self) -> bool {
+        self.refusal == Some(Queue::Eviction)
+    }
+
     /// Why a write of so many bytes is refused, if it is.
     pub(crate) fn refusal(
         self,
@@ -275,20 +280,15 @@ impl Evictor {
     }
 }
 
-/// Notes the keys of a request as used. OBJECT and MEMORY do not count.
+/// Notes the keys of a request as used. As in Redis, reading only a header does not count.
 pub(crate) fn touch(cache: &mut Cache, op: &Op, time_ms: u64) {
     for op in op.parts() {
         match op {
             // The version of a key tells when it was written.
             Op::Put { .. } if !cache.evicts_by_use() => {}
-            Op::Get { key, .. } | Op::Put { key, .. } => cache.touch(key, time_ms),
-            Op::Txn(txn)
-                if txn
-                    .command()
-                    .and_then(|command| command.args.first())
-                    .is_none_or(|name| name != "object" && name != "memory") =>
-            {
-                txn.keys().take(MAX_SAMPLE as usize).for_each(|key| cache.touch(key, time_ms));
+            Op::Get { key, want: Want::Value } | Op::Put { key, .. } => cache.touch(key, time_ms),
+            Op::Txn(txn) => {
+                txn.used_keys().take(MAX_SAMPLE as usize).for_each(|key| cache.touch(key, time_ms));
             }
             _ => {}
         }

@@ -152,7 +152,12 @@ fn miss_function_change(
     let source = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
     let library =
         FunctionLibrary { name: "lib".to_owned(), source: source.into(), functions: Vec::new() };
-    let load = FunctionChange::Load { libraries: vec![library], replace: false, flush: false };
+    let load = FunctionChange::Load {
+        libraries: vec![library],
+        replace: false,
+        flush: false,
+        with_variables: Vec::new(),
+    };
     let id = format!("{:040}f", 0);
     let args = vec!["fcall".into(), id.into(), "1".into(), PROBE.key()];
     let spec = kvorum_commands::find(&args).context("there is no FCALL")?;

@@ -41,7 +41,7 @@ fn four_nodes_stay_unsharded_and_the_split_plan_names_what_breaks() {
         r#"BRPOP will be refused: 1 so far, such as on "high" and "low", from 127.0.0.1 worker"#,
         "MSET will lose its atomicity: 1 so far",
         "scripts with undeclared keys will be refused",
-        r#""a" and "hidden""#,
+        r#""a" and "hidden", probably from 127.0.0.1 worker"#,
         "pipelined writes will lose their order",
         "SORT with BY or GET patterns will be refused",
         "in scripts or MULTI will be refused",
@@ -90,25 +90,38 @@ fn client_pause_holds_the_writes_of_all_nodes() {
 fn single_node_replies_like_redis() {
     let cluster = Plan::nodes(1).start();
     let client = &mut cluster.node(1).resp();
-    say(client, "MSET read v unused v");
+    say(client, "MSET read v unused v touched v measured v");
+    say(client, "RPUSH list v");
     assert_eq!(say(client, "WAIT 1 100"), Answer::Integer(0));
 
     let library = "#!lua name=ids\nlocal n = 0\nredis.register_function('id', function() n = n + 1 return n end)";
-    for _ in 0..2 {
+    for round in 0..4 {
         assert_eq!(client.say(&["FUNCTION", "LOAD", "REPLACE", library]), bulk("ids"));
         let ids = [(); 3].map(|()| match say(client, "FCALL id 0") {
             Answer::Integer(id) => id,
             other => panic!("{other:?}"),
         });
         assert_eq!(ids, [1, 2, 3]);
-        assert!(say(client, "FUNCTION DELETE ids").is_ok());
+        assert!(round != 2 || say(client, "FUNCTION DELETE ids").is_ok());
     }
 
     until("the unused key is idle", || {
+        let inspections = ["EXISTS unused", "EXISTS unused other", "TYPE unused", "TTL unused"];
+        for line in inspections.into_iter().chain(["MULTI"]).chain(inspections).chain(["EXEC"]) {
+            assert_eq!(say(client, line).error(), None);
+        }
         matches!(say(client, "OBJECT IDLETIME unused"), Answer::Integer(3..)).then_some(())
     });
     say(client, "GET read");
-    assert!(matches!(say(client, "OBJECT IDLETIME read"), Answer::Integer(0 | 1)));
+    assert_eq!(say(client, "STRLEN measured"), Answer::Integer(1));
+    assert_eq!(say(client, "TOUCH list"), Answer::Integer(1));
+    assert_eq!(say(client, "TOUCH touched absent"), Answer::Integer(1));
+    for key in ["read", "measured", "list", "touched"] {
+        assert!(
+            matches!(client.say(&["OBJECT", "IDLETIME", key]), Answer::Integer(0 | 1)),
+            "{key}"
+        );
+    }
     client.say(&["EVAL", "return redis.call('GET', 'unused')", "0"]);
     assert!(matches!(say(client, "OBJECT IDLETIME unused"), Answer::Integer(0 | 1)));
 }
@@ -306,4 +319,41 @@ fn each_call_changes_the_variables_of_its_library_once() {
     let mut replies = (1..64).map(|kept| (Answer::Integer(kept), say(client, "FCALL keep 0")));
     let (_, refusal) = replies.find(|(expected, reply)| expected != reply).unwrap();
     assert!(format!("{refusal:?}").contains("start anew"), "{refusal:?}");
+}
+
+#[test]
+fn call_with_variables_is_repeated_neither_for_eviction_nor_for_a_move() {
+    let cluster = Plan::nodes(1).start();
+    let library = "#!lua name=ids\nlocal n = 0
+        redis.register_function('fill', function() n = n + 1 redis.call('SET', n, string.rep('x', 4e5)) return n end)
+        redis.register_function('flush', function() n = n + 1 redis.call('FLUSHDB') return n end)";
+    // The ids that four connections get for so many calls each.
+    let ids = |call: &str, calls: usize| {
+        let run = || {
+            let client = &mut cluster.node(1).resp();
+            Vec::from_iter((0..calls).map(|_| match say(client, call) {
+                Answer::Integer(id) => id,
+                other => panic!("{other:?}"),
+            }))
+        };
+        let mut ids = thread::scope(|scope| {
+            [(); 4].map(|()| scope.spawn(run)).map(|one| one.join().unwrap()).concat()
+        });
+        ids.sort_unstable();
+        ids
+    };
+    let client = &mut cluster.node(1).resp();
+    assert_eq!(client.say(&["FUNCTION", "LOAD", library]), bulk("ids"));
+    assert!(say(client, "SELECT 1").is_ok());
+    thread::scope(|scope| {
+        let flushes = scope.spawn(|| ids("FCALL flush 0", 25));
+        while !flushes.is_finished() {
+            say(client, "SET job v");
+            say(client, "MOVE job 0");
+        }
+        assert_eq!(flushes.join().unwrap(), Vec::from_iter(1..=100));
+    });
+    say(client, "SELECT 0");
+    assert!(say(client, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru").is_ok());
+    assert_eq!(ids("FCALL fill 0", 25), Vec::from_iter(101..=200));
 }

@@ -294,7 +294,7 @@ fn key_watch_works_with_other_partitions_down() {
 
 #[test]
 fn a_slow_watcher_delays_nobody_and_catches_up() {
-    let cluster = Plan::nodes(1).layout(Layout::Unsharded).start();
+    let cluster = Plan::nodes(1).full_segments().layout(Layout::Unsharded).start();
     let node = cluster.node(1);
     let [mut slow, mut fast] = [(); 2].map(|()| Watching::at(node, Watch::prefix("")));
     let writer = Rpc::of(options([node]));

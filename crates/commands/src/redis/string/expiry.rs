@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kvorum_core::{Action, Expiry, ExpiryIs, Frame, Header, Step, Txn};
 
 use super::parse::{TimeUnit, args, key};
-use super::steps::{NO_BYTES, Planned, check, first, output, range_step, step};
+use super::steps::{Planned, check, first, output, range_step, step};
 use crate::args::is;
 use crate::error::ErrorReply;
 use crate::plan::{Invocation, Plan};
@@ -64,7 +64,7 @@ pub(super) fn ttl(call: &Invocation, unit: TimeUnit) -> Planned {
         Ok(Frame::Integer(time_to_live(header.as_ref(), unit, now_ms)))
     };
     Ok(Plan {
-        txn: Txn::always(range_step(call, key(call, 1)?, NO_BYTES)),
+        txn: Txn::always(range_step(call, key(call, 1)?, Action::INSPECTED)),
         render: Box::new(render),
     })
 }

@@ -23,7 +23,12 @@ pub(super) fn del(call: &Invocation) -> Planned {
     count_existing(call, &Action::Delete)
 }
 
-/// `EXISTS key [key …]` and `TOUCH`
+/// `TOUCH key [key …]`
+pub(super) fn touch(call: &Invocation) -> Planned {
+    count_existing(call, &Action::TOUCH)
+}
+
+/// `EXISTS key [key …]`
 pub(super) fn exists(call: &Invocation) -> Planned {
     count_existing(call, &Action::Read)
 }
