@@ -668,7 +668,8 @@ impl kvorum_node::Session for Session {
         let unencoded = if Session::is_reserved(unencoded) { 0 } else { unencoded };
         let streamed =
             if Session::is_reserved(self.unwritten) { 0 } else { self.out.streamed_len() };
-        let replies = 2 * unencoded + streamed + self.client.subscriptions.backlog();
+        let notices = self.client.tracking.as_ref().map_or(0, |tracking| tracking.notice_bytes);
+        let replies = 2 * (unencoded + notices) + streamed + self.client.subscriptions.backlog();
         self.input_bytes() + replies + self.client.entry.pushes.backlog().unwrap_or(0)
     }
 

@@ -32,6 +32,8 @@ use crate::tunables::Tunable;
 
 /// How many of its own writes a connection recognizes in the feed.
 const OWN_WRITES: usize = 1024;
+/// A read with more bytes of keys that meets a full table invalidates all keys, instead of each of its own.
+const MAX_EVICTING_BYTES: usize = 64 << 10;
 /// The most keys that it gives up at a time.
 const MAX_SHRINK: usize = 1024;
 
@@ -52,7 +54,9 @@ pub(crate) struct Tracking {
     barrier: u64,
     /// What its own commands invalidate, each once the commands before a number have replied.
     own_notices: VecDeque<(u64, Notice)>,
-    /// The same for the notices that were last taken from the tracker.
+    /// Their weight, which counts against `client_buffer_limit`.
+    pub(crate) notice_bytes: usize,
+    /// The notices that were last taken from the tracker, and the commands that they wait for.
     arrived: (u64, Vec<Notice>),
     /// The keys of its pending writes, by the number after the command's.
     writing: VecDeque<(u64, KeyspaceId, Vec<Bytes>)>,
@@ -236,6 +240,7 @@ impl Tracking {
             queued: Footprint::default(),
             barrier: 0,
             own_notices: VecDeque::new(),
+            notice_bytes: 0,
             arrived: (0, Vec::new()),
             writing: VecDeque::new(),
             own_writes: BTreeSet::new(),
@@ -305,8 +310,11 @@ impl Tracking {
         self.shrink(&mut table, max_keys);
         let mut due = Vec::new();
         while let Some((_, notice)) = self.own_notices.pop_front_if(|(end, _)| *end <= replied) {
+            self.notice_bytes -= notice.weight();
             if let Notice::Uncovered(keyspace, changes) = &notice {
                 table.repeat(self.client, *keyspace, Arc::clone(changes), node.now().mono);
+            } else if matches!(notice, Notice::Untracked) {
+                table.repeat_all(self.client, node.now().mono);
             }
             due.push((notice, true));
         }
@@ -347,7 +355,7 @@ impl Tracking {
                     }
                 }
                 Notice::All if !is_own && std::mem::take(&mut self.has_flushed) => {}
-                Notice::All => {
+                Notice::Untracked | Notice::All => {
                     self.forget_all(replied);
                     messages.push(None);
                 }
@@ -379,6 +387,11 @@ impl Tracking {
         }
         if self.options.broadcast {
             return;
+        }
+        if table.is_full(max_keys)
+            && keys.iter().map(Bytes::len).sum::<usize>() > MAX_EVICTING_BYTES
+        {
+            return self.notify_after(end, Notice::Untracked);
         }
         for key in keys {
             if let Some(last_read) = self.keys.get_mut(&(keyspace, key.clone())) {
@@ -414,10 +427,15 @@ impl Tracking {
     ) {
         if !keys.is_empty() {
             let changes = keys.into_iter().map(|key| Change { key, version: None });
-            // It must not wait behind the notice of a command that blocks.
-            let at = self.own_notices.partition_point(|(other, _)| *other <= end);
-            self.own_notices.insert(at, (end, notice(keyspace, changes.collect())));
+            self.notify_after(end, notice(keyspace, changes.collect()));
         }
+    }
+
+    fn notify_after(&mut self, end: u64, notice: Notice) {
+        // It must not wait behind the notice of a command that blocks.
+        let at = self.own_notices.partition_point(|(other, _)| *other <= end);
+        self.notice_bytes += notice.weight();
+        self.own_notices.insert(at, (end, notice));
     }
 
     /// Whether the client may have cached a key.

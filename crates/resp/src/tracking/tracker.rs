@@ -40,8 +40,22 @@ pub(super) enum Notice {
     Uncovered(KeyspaceId, Arc<[Change]>),
     /// The same again, for a client that has stored the reply after it handled the first.
     Repeated(KeyspaceId, Arc<[Change]>),
+    /// Keys of a read that are too many to name. It is sent, and repeated, as [`Notice::All`].
+    Untracked,
     /// Anything may have changed.
     All,
+}
+
+impl Notice {
+    /// The memory that its keys take.
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            Notice::Keys(_, changes)
+            | Notice::Uncovered(_, changes)
+            | Notice::Repeated(_, changes) => weight(changes),
+            Notice::Untracked | Notice::All => 0,
+        }
+    }
 }
 
 /// Whether the changes of a keyspace are followed.
@@ -222,15 +236,20 @@ impl Table {
         changes: Arc<[Change]>,
         now: Mono,
     ) {
-        let due = now + REPEAT_DELAY;
         let bytes = weight(&changes);
         if self.repeat_bytes + bytes > MAX_REPEAT_BYTES {
-            self.overflowed.entry(client).or_insert((due, due)).1 = due;
+            self.repeat_all(client, now);
         } else {
             let notice = Notice::Repeated(keyspace, changes);
             self.repeat_bytes += bytes;
-            self.repeats.push_back(Repeat { due, client, notice, bytes });
+            self.repeats.push_back(Repeat { due: now + REPEAT_DELAY, client, notice, bytes });
         }
+    }
+
+    /// The same for an invalidation of all keys.
+    pub(super) fn repeat_all(&mut self, client: u64, now: Mono) {
+        let due = now + REPEAT_DELAY;
+        self.overflowed.entry(client).or_insert((due, due)).1 = due;
     }
 
     /// Tells of changed keys. They stay tracked until their sessions forget them.

@@ -271,3 +271,22 @@ fn unread_small_grpc_responses_make_room_for_other_clients() {
     assert_eq!(reader.get("page").unwrap_err().code(), "OVERLOAD");
     until("the stalled connections are closed", || reader.get("page").ok());
 }
+
+#[test]
+fn long_read_beyond_the_tracking_table_gets_one_invalidation() {
+    let cluster = Plan::nodes(1).start();
+    let mut reader = cluster.node(1).resp();
+    let mut listener = cluster.node(1).resp();
+    let Answer::Integer(id) = listener.say(&["CLIENT", "ID"]) else { panic!("no id") };
+    listener.say(&["SUBSCRIBE", "__redis__:invalidate"]);
+    assert!(reader.say(&["CONFIG", "SET", "tracking-table-max-keys", "1"]).is_ok());
+    assert!(reader.say(&["CLIENT", "TRACKING", "ON", "REDIRECT", &id.to_string()]).is_ok());
+    reader.say(&["GET", "first"]);
+    let keys = Vec::from_iter((0..100).map(|number| format!("{number:01000}")));
+    reader.say(&Vec::from_iter(["MGET"].into_iter().chain(keys.iter().map(String::as_str))));
+    // The second is for a client that has stored the reply after it handled the first.
+    for _ in 0..2 {
+        let Answer::Array(message) = listener.receive().unwrap() else { panic!("no message") };
+        assert_eq!(message.last(), Some(&Answer::Null));
+    }
+}
