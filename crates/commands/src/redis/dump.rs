@@ -249,3 +249,30 @@ fn write_hash(db: &mut Db<'_, '_>, key: &Bytes, elements: Vec<Element>) -> Resul
     }
     hash.save(db)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    use kvorum_core::Frame;
+
+    use crate::testing::Client;
+
+    thread_local!(static CLOCK_READS: Cell<usize> = const { Cell::new(0) });
+
+    #[test]
+    fn dump_can_be_suspended_at_each_field() {
+        let mut client = Client::default();
+        for field in 0..1000 {
+            client.run(&format!("HSET h {field} v"));
+        }
+        client.runtime.check_interval = 1;
+        client.runtime.stopwatch = Some(|| {
+            CLOCK_READS.set(CLOCK_READS.get() + 1);
+            Duration::ZERO
+        });
+        assert!(matches!(client.call(["DUMP", "h"]), Frame::Bulk(_)));
+        assert!(CLOCK_READS.get() >= 1000, "{}", CLOCK_READS.get());
+    }
+}

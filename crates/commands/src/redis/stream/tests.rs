@@ -215,6 +215,17 @@ fn one_pending_entry_of_many_takes_few_reads() {
 }
 
 #[test]
+fn summary_of_many_consumers_reads_pages_instead_of_each_of_them() {
+    let mut client = filled(3000);
+    for consumer in 0..3000 {
+        client.run(&format!("XREADGROUP GROUP g c{consumer} COUNT 1 STREAMS s >"));
+    }
+    client.store.reads = 0;
+    assert!(client.run("XPENDING s g").starts_with("[3000 1-0 3000-0 [[c0 1] "));
+    assert!(client.store.reads < 1000, "{} reads", client.store.reads);
+}
+
+#[test]
 fn commands_that_change_nothing_write_nothing() {
     let mut client = filled(1);
     client.run("XREADGROUP GROUP g c STREAMS s >");
