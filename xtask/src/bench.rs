@@ -30,6 +30,7 @@ mod scale;
 mod section;
 mod security;
 mod slow_syncs;
+mod stalls;
 mod store;
 mod table;
 mod watch;

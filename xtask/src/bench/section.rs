@@ -11,7 +11,7 @@ use super::prerequisites::{CGROUP, ROOT};
 use super::{
     Options, backup, ceiling, chart, cold_reads, collections, comparisons, convergence, counts,
     digests, engines, eviction, failover, import, large_requests, moves, peers, regions, scale,
-    security, slow_syncs, store, watch,
+    security, slow_syncs, stalls, store, watch,
 };
 use crate::server;
 
@@ -41,6 +41,7 @@ pub(super) const PAGE: &[Section] = &[
     section("cold-reads", "Cold reads", cold_reads::measure, &["cc"]),
     section("eviction", "Eviction", eviction::measure, &[REDIS, "python3"]),
     section("large-requests", "Large requests", large_requests::measure, &[]),
+    section("stalls", "Huge slots and collections", stalls::measure, &[]),
     section("watch", "Watch", watch::measure, &["etcd"]),
     section("failover", "Failover", failover::measure, &[]),
     section("moves", "Moves", moves::measure, &[]),
