@@ -12,6 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kvorum_storage::DiskFile;
 use redb::{BackendError, StorageBackend};
 
+/// The length of redb's file is a multiple of this.
+const PAGE_BYTES: u64 = 4096;
+
 /// The storage backend given to redb.
 #[derive(Clone)]
 pub(crate) struct RedbFile {
@@ -80,7 +83,11 @@ impl fmt::Debug for RedbFile {
 impl StorageBackend for RedbFile {
     fn len(&self) -> Result<u64, BackendError> {
         let failed = self.failed().as_ref().map(|failed| failed.len);
-        failed.map_or_else(|| self.file.size(), Ok).map_err(BackendError::Io)
+        // A crash can leave an encrypted file a little longer than it was made.
+        failed
+            .map_or_else(|| self.file.size(), Ok)
+            .map(|len| len - len % PAGE_BYTES)
+            .map_err(BackendError::Io)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {

@@ -17,7 +17,8 @@ use kvorum_core::{
     Writer,
 };
 use kvorum_storage::{
-    Batch, Disk, Engine, OpenEngine, Options, RealDisk, Seed, SimDisk, Store, Survival,
+    Batch, Disk, Engine, EngineKind, MasterKey, OpenEngine, Options, RealDisk, Seed, SimDisk,
+    Store, Survival,
 };
 
 use crate::{Fjall, Redb, Sqlite};
@@ -294,4 +295,14 @@ fn corrupt_file_errors_without_panic() {
     let error = opener.open(&disk, false).map(|_| ()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
     assert!(opener.open(&disk, true).is_ok());
+}
+
+#[test]
+fn only_an_engine_that_can_be_encrypted_takes_a_master_key() {
+    for engine in all(Path::new("unused")) {
+        let master_keys = vec![MasterKey::new(&[7; 32])];
+        let refusal = Options { master_keys, ..options(&engine) }.validate().err();
+        assert_eq!(refusal.is_none(), engine.kind() == EngineKind::Redb);
+        assert!(refusal.is_none_or(|error| error.to_string().contains("does not encrypt")));
+    }
 }

@@ -7,12 +7,16 @@
 //!
 //! A 4096-byte disk block holds 4080 bytes of log and an authentication tag. The rest of the store
 //! uses logical offsets and only needs the payload size ([`Incarnation::block`]).
+//!
+//! The files of an on-disk index are overwritten in place, and so have a layer of their own: [`IndexDisk`].
 
 mod blocks;
 mod cipher;
 mod incarnation;
+mod index_disk;
 mod keyring;
 mod master;
+mod sectors;
 
 use std::fmt;
 
@@ -21,6 +25,7 @@ use zeroize::Zeroizing;
 
 pub(crate) use blocks::{BlockFile, Blocks};
 pub(crate) use incarnation::Incarnation;
+pub(crate) use index_disk::{IndexDisk, ResealCursor};
 pub(crate) use keyring::{KEYRING, Keyring, KeyringError, UNFINISHED_KEYRING};
 pub use master::MasterKey;
 

@@ -18,7 +18,7 @@ const CHECKPOINT: &str = "checkpoint-";
 pub(crate) const UNFINISHED: &str = "checkpoint.tmp";
 
 /// What begins like this belongs to the engine, if there is one ...
-const ENGINE: &str = "engine.";
+pub(crate) const ENGINE: &str = "engine.";
 /// ... but for this file, which says that the engine's table is corrupted.
 pub(crate) const UNTRUSTED: &str = "engine.untrusted";
 

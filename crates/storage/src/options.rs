@@ -127,7 +127,7 @@ impl Options {
         if let Some(engine) = self.engine_kind_beside_keys() {
             return refuse(format!(
                 "the engine {engine} does not encrypt the keys that it holds, so there can be no \
-                 master key beside it; choose the engine log, or encrypt the file system"
+                 master key beside it; choose the engine log or redb, or encrypt the file system"
             ));
         }
         let least = u64::from(self.segment_bytes) * 8;
@@ -144,10 +144,11 @@ impl Options {
         self.engine.as_ref().map_or(EngineKind::Log, |engine| engine.kind())
     }
 
-    /// An engine that is to hold what should be encrypted.
+    /// An engine that is to hold what should be encrypted, but does not write through the store's disk.
     fn engine_kind_beside_keys(&self) -> Option<EngineKind> {
         let kind = self.engine_kind();
-        (kind != EngineKind::Log && !self.master_keys.is_empty()).then_some(kind)
+        (matches!(kind, EngineKind::Fjall | EngineKind::Sqlite) && !self.master_keys.is_empty())
+            .then_some(kind)
     }
 
     /// How many bytes of records a frame may hold.

@@ -92,7 +92,7 @@ impl Cipher {
 }
 
 /// The nonce of a block: its place in the file, whose key no other file has.
-fn nonce(place: usize) -> Nonce {
+pub(super) fn nonce(place: usize) -> Nonce {
     let mut nonce = [0; 12];
     let (place_bytes, _) = nonce.split_at_mut(8);
     place_bytes.copy_from_slice(&(place as u64).to_le_bytes());

@@ -108,6 +108,18 @@ impl Keyring {
         self.former.contains_key(&KeyId::NONE)
     }
 
+    /// The secrets of its keys, that of the active one first.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &[u8; 32]> {
+        std::iter::once(&self.active)
+            .chain(self.former.values())
+            .filter_map(|key| key.secret.as_deref())
+    }
+
+    /// Whether files may be there that are encrypted with another key than new ones.
+    pub(crate) fn is_rotating(&self) -> bool {
+        self.secrets().count() > 1
+    }
+
     /// How many bytes of the log a block of a new file holds.
     pub(crate) const fn block(&self) -> usize {
         if self.encrypts() { PAYLOAD } else { BLOCK }

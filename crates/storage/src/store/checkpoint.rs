@@ -107,9 +107,9 @@ impl Checkpoints {
         self.newest.map(|newest| newest.number)
     }
 
-    /// The data keys of the newest one and of the one being written.
+    /// The data keys of the newest one and of the one being written. A table changes its key in place.
     pub(super) fn keys(&self) -> impl Iterator<Item = KeyId> {
-        let newest = self.newest.map(|newest| newest.key);
+        let newest = self.newest.filter(|newest| newest.number > 0).map(|newest| newest.key);
         newest.into_iter().chain(self.run.as_ref().map(|run| run.header.key))
     }
 

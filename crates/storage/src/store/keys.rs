@@ -13,7 +13,9 @@ use super::maintain::RETRY;
 use super::work::Task;
 use super::{Seed, Store};
 use crate::disk::Disk;
-use crate::encryption::{KEYRING, KeyId, Keyring, KeyringError, MasterKey, UNFINISHED_KEYRING};
+use crate::encryption::{
+    IndexDisk, KEYRING, KeyId, Keyring, KeyringError, MasterKey, ResealCursor, UNFINISHED_KEYRING,
+};
 use crate::error::OpenError;
 use crate::log::BLOCK;
 use crate::log::segment::Segment;
@@ -60,6 +62,10 @@ pub(super) struct Keys {
     left_behind: bool,
     /// After a failure: not before this time.
     not_before: Mono,
+    /// The files of an on-disk index.
+    index: Option<IndexDisk>,
+    /// Where they may still have sectors of a former key.
+    reseal: Option<ResealCursor>,
 }
 
 impl Keys {
@@ -79,6 +85,8 @@ impl Keys {
             writes: 0,
             left_behind: false,
             not_before: Mono(0),
+            index: None,
+            reseal: None,
         };
         match read(disk).map_err(OpenError::io(format!("read {KEYRING}")))? {
             Some(file) => {
@@ -105,7 +113,45 @@ impl Keys {
 
     /// Nothing is stored yet: no file needs a former key.
     pub(super) fn forget_former(&mut self) {
+        self.unwritten |= self.ring.has_former();
         self.ring = Arc::new(self.ring.reduced(|_| false));
+    }
+
+    /// The disk for a store with an on-disk index, whose files are encrypted if the store is. An engine
+    /// writes as soon as it is opened, so the keyring is made durable first.
+    ///
+    /// # Errors
+    /// [`OpenError::Io`].
+    pub(super) fn index_disk(
+        &mut self,
+        disk: Arc<dyn Disk>,
+        seed: &Seed,
+    ) -> Result<Arc<dyn Disk>, OpenError> {
+        if !self.ring.encrypts() {
+            return Ok(disk);
+        }
+        disk.sync_dir().map_err(OpenError::io("sync the data directory"))?;
+        self.save(&*disk, seed)?;
+        let index = IndexDisk::open(disk, &self.ring);
+        let index =
+            index.map_err(OpenError::io("encrypt the index, which needs room for a copy"))?;
+        self.index = Some(index.clone());
+        self.reseal = self.ring.is_rotating().then(ResealCursor::default);
+        Ok(Arc::new(index))
+    }
+
+    /// The next step of rewriting the index with the active key.
+    pub(super) fn reseal_task(&self, now: Mono) -> Option<Task> {
+        let from = self.reseal.clone().filter(|_| now >= self.not_before)?;
+        Some(Task::Reseal(self.index.clone()?, from))
+    }
+
+    /// Takes what came of that step.
+    pub(super) fn resealed(&mut self, next: &io::Result<Option<ResealCursor>>, now: Mono) {
+        match next {
+            Ok(next) => self.reseal.clone_from(next),
+            Err(_) => self.not_before = now + RETRY,
+        }
     }
 
     /// Writes the keyring, if it has to be, before anything is encrypted with a new key of it.
@@ -145,7 +191,14 @@ impl Keys {
             self.not_before = now + RETRY;
             return;
         };
-        self.rotate &= ring.active() == self.ring.active();
+        let has_rotated = ring.active() != self.ring.active();
+        self.rotate &= !has_rotated;
+        if let Some(index) = &self.index {
+            index.set_keys(&ring);
+            if has_rotated {
+                self.reseal = Some(ResealCursor::default());
+            }
+        }
         (self.ring, self.wrapped_by, self.unwritten) = (Arc::new(ring), Some(master), false);
     }
 
@@ -265,7 +318,8 @@ impl Store {
 
     /// Whether a file may need this key.
     fn needs(&self, key: KeyId) -> bool {
-        self.segments.values().any(|segment| segment.header.key == key)
+        self.keys.reseal.is_some()
+            || self.segments.values().any(|segment| segment.header.key == key)
             || self.maintenance.checkpoints.keys().any(|other| other == key)
     }
 }

@@ -51,7 +51,6 @@ impl Loaded {
         keys: &mut Keys,
         inventory: &mut Inventory,
     ) -> Result<Loaded, OpenError> {
-        check_engine(options.engine_kind(), inventory)?;
         let mut anew = inventory.untrusted;
         loop {
             let (base, used) = match &options.engine {
@@ -111,7 +110,7 @@ impl Loaded {
 
 /// The engine cannot change: another one would lack the index entries that the log can no longer
 /// replay.
-fn check_engine(wanted: EngineKind, inventory: &Inventory) -> Result<(), OpenError> {
+pub(super) fn check_engine(wanted: EngineKind, inventory: &Inventory) -> Result<(), OpenError> {
     match inventory.engine.filter(|found| *found != wanted) {
         Some(found) => Err(OpenError::OtherEngine { found, wanted }),
         None => Ok(()),

@@ -169,6 +169,7 @@ impl Store {
             .or_else(|| self.keyring_task(now))
             .or_else(|| self.checkpoint_task(now))
             .or_else(|| self.compaction_task())
+            .or_else(|| self.keys.reseal_task(now))
             .or_else(|| self.scrub_task(now))
     }
 
@@ -253,6 +254,10 @@ impl Store {
             Outcome::Keyring(written) => {
                 self.keys.written(written.is_ok(), now);
                 written.is_err()
+            }
+            Outcome::Resealed(next) => {
+                self.keys.resealed(&next, now);
+                next.is_err()
             }
             Outcome::ReadLive(segment, records) => {
                 // After an error compaction finds records left, and reads the frames.

@@ -9,7 +9,7 @@ use kvorum_core::{Lsn, mutated};
 
 use super::cold::ColdReads;
 use super::keys::Keys;
-use super::load::Loaded;
+use super::load::{Loaded, check_engine};
 use super::maintain::Maintenance;
 use super::space::Space;
 use super::sync::{Initialized, SegmentInit};
@@ -49,6 +49,8 @@ impl Store {
         // The keyring comes first, since the files may be encrypted.
         let mut keys = Keys::load(&*disk, &options, &seed)?;
         let mut inventory = Inventory::read(&*disk, &options, keys.ring())?;
+        check_engine(options.engine_kind(), &inventory)?;
+        let disk = if options.engine.is_some() { keys.index_disk(disk, &seed)? } else { disk };
         // Load a checkpoint and replay the log after it.
         let found = Loaded::find(&disk, &options, &seed, &mut keys, &mut inventory)?;
         let Loaded { header, incarnation, used, checkpoints, blank, recovered } = found;
@@ -292,7 +294,11 @@ impl Start {
         let unused = unused.map(|number| checkpoint_name(*number));
         let useless: Vec<String> = scraps.iter().cloned().chain(broken).chain(unused).collect();
         for name in &useless {
-            self.disk.remove(name).map_err(OpenError::io(format!("remove {name}")))?;
+            match self.disk.remove(name) {
+                // This start has already replaced it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.map_err(OpenError::io(format!("remove {name}")))?,
+            }
         }
         if useless.is_empty() { Ok(()) } else { self.sync_names() }
     }

@@ -11,6 +11,7 @@ mod commits;
 mod compaction;
 mod corruption;
 mod crashes;
+mod encrypted_table;
 mod encryption;
 mod mutations;
 mod parallel;

@@ -8,7 +8,7 @@ use kvorum_core::Lsn;
 use crate::checkpoint;
 use crate::checkpoint::BlockWriter;
 use crate::disk::{DirectoryLock, Disk};
-use crate::encryption::{BlockFile, Blocks, Incarnation, Keyring};
+use crate::encryption::{BlockFile, Blocks, Incarnation, IndexDisk, Keyring, ResealCursor};
 use crate::index::SlotId;
 use crate::index::{Frozen, Journal, Prefetch, Search, SlotIndex, Tally};
 use crate::inventory::{UNFINISHED, checkpoint_name};
@@ -70,6 +70,8 @@ pub(super) enum Task {
     ReadLive(LiveRead),
     /// Replace the keyring.
     Keyring { bytes: Vec<u8> },
+    /// Rewrite a part of an on-disk index with the active key.
+    Reseal(IndexDisk, ResealCursor),
 }
 
 /// A part of a checkpoint.
@@ -120,6 +122,7 @@ pub(super) enum Outcome {
     Read(Purpose, u32, io::Result<Chunk>),
     ReadLive(u32, io::Result<Records>),
     Keyring(io::Result<()>),
+    Resealed(io::Result<Option<ResealCursor>>),
 }
 
 impl Outcome {
@@ -139,6 +142,7 @@ impl Outcome {
             | Outcome::Read(Purpose::Compaction, ..) => "compaction",
             Outcome::Read(Purpose::Scrub, ..) => "scrubbing",
             Outcome::Keyring(_) => "writing the keyring",
+            Outcome::Resealed(_) => "rotating the key of the index",
         }
     }
 
@@ -153,6 +157,7 @@ impl Outcome {
             | Outcome::Searched(Err(error))
             | Outcome::Read(_, _, Err(error))
             | Outcome::ReadLive(_, Err(error))
+            | Outcome::Resealed(Err(error))
             | Outcome::Keyring(Err(error)) => Some(error.kind()),
             _ => None,
         }
@@ -231,6 +236,7 @@ impl Task {
             Task::Read(purpose, extent) => Outcome::Read(purpose, extent.segment, extent.read()),
             Task::ReadLive(read) => Outcome::ReadLive(read.extent.segment, read.run()),
             Task::Keyring { bytes } => Outcome::Keyring(keys::write(disk, &bytes)),
+            Task::Reseal(index, from) => Outcome::Resealed(index.reseal(&from)),
         }
     }
 }

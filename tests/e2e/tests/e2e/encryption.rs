@@ -39,7 +39,9 @@ fn rotate(cluster: &Cluster) {
 #[test]
 fn files_contain_no_plaintext_keys_or_values() {
     let mut cluster =
-        Plan::nodes(3).with("segment_size", "1MiB").with("max_value", "100KiB").start();
+        Plan::nodes(3).with("segment_size", "1MiB").with("max_value", "100KiB").prepare();
+    cluster.node_mut(3).set("engine", "redb");
+    cluster.start_all();
     let _ = Ledger::write(cluster.node(1).ports().resp, 200, 1000);
     assert!(is_readable(&cluster, "static:key"), "nothing is encrypted yet");
     cluster.stop_all();

@@ -260,6 +260,14 @@ fn decode(mut reader: Reader<&[u8]>, mut visit: impl FnMut(Operation<'_>)) -> Op
 
 /// The operations of the chunk at `offset`; `None` if it does not verify.
 fn read_chunk(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Option<Vec<u8>>> {
+    match read_checked(file, offset, end) {
+        // An encrypted file notices damage by itself.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+        chunk => chunk,
+    }
+}
+
+fn read_checked(file: &dyn DiskFile, offset: u64, end: u64) -> io::Result<Option<Vec<u8>>> {
     let Some(left) = end.checked_sub(offset + FRONT as u64) else { return Ok(None) };
     let mut len = [0; 4];
     file.read_at(&mut len, offset + 4)?;

@@ -12,7 +12,7 @@ use super::write_once::{WriteOnce, Written};
 use crate::{Disk as _, KeyStatus, MasterKey, OpenError, Options, SimDisk, Store, Survival};
 
 /// Whether any file of the disk holds these bytes.
-fn holds(disk: &SimDisk, bytes: &[u8]) -> Option<String> {
+pub(super) fn holds(disk: &SimDisk, bytes: &[u8]) -> Option<String> {
     disk.list()
         .unwrap()
         .into_iter()

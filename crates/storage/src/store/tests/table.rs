@@ -15,9 +15,7 @@ use super::rig::{
 use super::world::Tolerated;
 use crate::engine::pages::{Pages, Watch};
 use crate::store::work::Task;
-use crate::{
-    Disk as _, MasterKey, Mutation, OpenEngine, OpenError, Options, SimDisk, Store, Survival,
-};
+use crate::{Disk as _, Mutation, OpenEngine, OpenError, Options, SimDisk, Store, Survival};
 
 /// A turn, and a piece of background work.
 fn turn(store: &mut Store, now: &mut u64) {
@@ -393,13 +391,6 @@ fn store_refuses_to_open_with_other_engine() {
         assert_eq!((found, wanted), (initialized.engine_kind(), other.engine_kind()));
         assert!(Store::open(disk, initialized, seed(3)).is_ok());
     }
-}
-
-#[test]
-fn an_engine_holds_nothing_that_should_be_encrypted() {
-    let options = Options { master_keys: vec![MasterKey::new(&[7; 32])], ..materialised() };
-    let Err(OpenError::Options(text)) = options.validate() else { panic!("it is accepted") };
-    assert!(text.contains("the engine redb does not encrypt"), "{text}");
 }
 
 #[test]

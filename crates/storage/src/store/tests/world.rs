@@ -384,6 +384,7 @@ impl World {
                 Task::CheckpointEnd(_) => "checkpoint end",
                 Task::Keyring { .. } => "keyring",
                 Task::Transaction(_) => "transaction",
+                Task::Reseal(..) => "reseal",
                 Task::CheckpointRead { .. }
                 | Task::JournalRead
                 | Task::Prefetch(_)
