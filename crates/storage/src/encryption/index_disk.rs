@@ -40,19 +40,33 @@ impl IndexDisk {
     pub(crate) fn open(disk: Arc<dyn Disk>, ring: &Keyring) -> io::Result<IndexDisk> {
         let index = IndexDisk { disk, keys: Arc::new(SectorKeys::new(ring)) };
         for name in index.disk.list()?.into_iter().filter(|name| is_of_index(name)) {
-            let is_unfinished = name.trim_end_matches(SUFFIX).ends_with(UNFINISHED);
-            if name.ends_with(SUFFIX) && !is_unfinished {
-                continue;
-            }
-            // Until the original is gone, each start copies it again.
-            if ring.is_converting() && !is_unfinished {
+            if name.trim_end_matches(SUFFIX).ends_with(UNFINISHED) {
+                index.disk.remove(&name)?;
+            } else if ring.is_converting() && !name.ends_with(SUFFIX) {
+                // Until the original is gone, each start copies it again.
                 index.encrypt(&name).inspect_err(|_| drop(index.remove(&name)))?;
+                index.disk.remove(&name)?;
             }
-            index.disk.remove(&name)?;
         }
         // An original that a power cut brought back would replace a newer file.
         index.disk.sync_dir()?;
         Ok(index)
+    }
+
+    /// The free bytes that [`IndexDisk::open`] needs to convert the plaintext files, one after the other.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub(crate) fn room_to_convert(disk: &dyn Disk) -> io::Result<u64> {
+        let mut largest = 0;
+        let mut growth = 0;
+        for name in disk.list()?.iter().filter(|name| is_of_index(name) && !name.ends_with(SUFFIX))
+        {
+            let len = disk.open(name)?.size()?;
+            largest = len.max(largest);
+            growth += SectorFile::raw_len(len) - len;
+        }
+        Ok(largest + growth)
     }
 
     /// Uses the keys of a keyring that has become durable.
@@ -87,8 +101,12 @@ impl IndexDisk {
                     .map_or(COPY_BYTES, |rest| rest.min(COPY_BYTES))
             ];
             plain.read_at(&mut bytes, offset)?;
-            encrypted.write_at(&bytes, offset)?;
+            // A hole stays one.
+            if bytes.iter().any(|byte| *byte != 0) {
+                encrypted.write_at(&bytes, offset)?;
+            }
         }
+        encrypted.set_len(len)?;
         encrypted.sync()?;
         self.disk.sync_dir()
     }
@@ -118,6 +136,7 @@ impl Disk for IndexDisk {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = self.disk.list()?;
+        names.retain(|name| !is_of_index(name) || name.ends_with(SUFFIX));
         names.iter_mut().for_each(|name| name.truncate(name.trim_end_matches(SUFFIX).len()));
         names.sort();
         Ok(names)

@@ -75,15 +75,18 @@ impl SectorFile {
         let keys = self.keys.current();
         let count = self.count()?;
         let mut sectors = self.read_raw(first, count.saturating_sub(first).min(most))?;
-        let mut is_hole = true;
-        for (number, sector) in (first..).zip(&mut sectors) {
-            if *sector != [0; SECTOR] && self.open(&keys, number, sector) {
-                self.seal(&keys, number, sector)?;
-                is_hole = false;
+        // Holes are not written, which would take space.
+        let mut start = first;
+        for run in sectors.split_mut(|sector| *sector == [0; SECTOR]) {
+            for (number, sector) in (start..).zip(&mut *run) {
+                if self.open(&keys, number, sector) {
+                    self.seal(&keys, number, sector)?;
+                }
             }
-        }
-        if !is_hole {
-            self.write_raw(first, &sectors)?;
+            if !run.is_empty() {
+                self.write_raw(start, run)?;
+            }
+            start += run.len() + 1;
         }
         drop(writing);
         self.raw.sync()?;

@@ -130,6 +130,10 @@ impl Keys {
         if !self.ring.encrypts() {
             return Ok(disk);
         }
+        // Without a keyring the store still opens as it is.
+        if self.wrapped_by.is_none() {
+            check_room(&*disk).map_err(OpenError::io("encrypt the index"))?;
+        }
         disk.sync_dir().map_err(OpenError::io("sync the data directory"))?;
         self.save(&*disk, seed)?;
         let index = IndexDisk::open(disk, &self.ring);
@@ -322,6 +326,17 @@ impl Store {
             || self.segments.values().any(|segment| segment.header.key == key)
             || self.maintenance.checkpoints.keys().any(|other| other == key)
     }
+}
+
+fn check_room(disk: &dyn Disk) -> io::Result<()> {
+    let needed = IndexDisk::room_to_convert(disk)?;
+    let free = disk.free_bytes()?;
+    if needed > free {
+        let text =
+            format!("its copy needs {needed} bytes, and {free} are free; nothing was changed");
+        return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+    }
+    Ok(())
 }
 
 /// The bytes of the keyring; nothing if there is none.

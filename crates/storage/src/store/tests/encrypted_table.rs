@@ -117,3 +117,18 @@ fn rotation_and_conversion_complete_despite_crashes() {
 fn power_may_go_at_every_call() {
     every_call(&with_pages(), 1, 250).unwrap();
 }
+
+#[test]
+fn conversion_without_room_changes_nothing() {
+    let disk = SimDisk::new();
+    let plain = Options { master_keys: Vec::new(), ..with_redb() };
+    fill(&mut open(&disk, &plain, 1).0, &disk);
+    let used: usize =
+        disk.list().unwrap().iter().map(|name| disk.contents(name).unwrap().len()).sum();
+    disk.set_capacity(Some(used as u64 + (64 << 10)));
+    let refusal =
+        Store::open(Arc::new(disk.clone()), with_redb(), super::rig::seed(2)).err().unwrap();
+    assert!(format!("{refusal:?}").contains("nothing was changed"), "{refusal:?}");
+    disk.set_capacity(None);
+    assert_whole(&disk, &plain, 3);
+}
