@@ -355,6 +355,12 @@ impl<'a> Db<'_, 'a> {
         self.meter().check_effects(weight)
     }
 
+    /// Notes what a split would refuse, with the id of the script that has done it.
+    pub(crate) fn note_for_split(&self, row: &'static str, keys: [&[u8]; 2]) {
+        let script = || self.budget.scripts.last().map(|(id, _)| id.escape_ascii().to_string());
+        self.evaluation.environment.runtime.cross_slot.note(self.keyspace, row, keys, script);
+    }
+
     /// The full key, if the command may touch its slot.
     pub(crate) fn locate(&self, key: &Bytes) -> Result<FullKey> {
         let slot = Slot::of(key);
@@ -366,9 +372,8 @@ impl<'a> Db<'_, 'a> {
         }
         match self.budget.script_home.take() {
             Some((first, home)) if home != slot => {
-                let log = &self.evaluation.environment.runtime.cross_slot;
                 let first = if first == Command::NO_KEY { key } else { &first };
-                log.note(self.keyspace, CrossSlotLog::UNDECLARED, [first, key], || None);
+                self.note_for_split(CrossSlotLog::UNDECLARED, [first, key]);
             }
             home => self.budget.script_home.set(home),
         }

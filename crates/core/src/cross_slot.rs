@@ -1,5 +1,6 @@
 //! A tally of the requests to unsharded keyspaces that span slots, for the plan of a split.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,13 +9,16 @@ use bytes::Bytes;
 use crate::{KeyspaceId, Slot};
 
 /// Keyspaces times commands; later ones are not noted.
-const MAX_TALLIES: usize = 1024;
+const MAX_TALLIES: usize = 4096;
 const MAX_CLIENTS: usize = 4;
 const MAX_KEY_BYTES: usize = 128;
 
 /// The tallies of one process, by keyspace and command. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct CrossSlotLog(Arc<Mutex<BTreeMap<(KeyspaceId, &'static str), CrossSlotTally>>>);
+pub struct CrossSlotLog(Arc<Mutex<BTreeMap<(KeyspaceId, Row), CrossSlotTally>>>);
+
+/// A command, or one of the constants of [`CrossSlotLog`].
+type Row = Cow<'static, str>;
 
 /// The requests of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,9 +38,9 @@ impl CrossSlotLog {
     pub const ALL_KEYS: &str = "KEYS, SCAN, RANDOMKEY, DBSIZE and FLUSHDB in scripts or MULTI";
     /// Stands for a SORT whose patterns may match keys of other slots.
     pub const SORT: &str = "SORT with BY or GET patterns";
-    /// A leader does not know who has sent the three above. This row has the clients that may have: those
-    /// that have sent a script, a SORT or a transaction.
-    pub const SENDERS: &str = "senders";
+    /// Only a leader sees those three, and it knows the id of a script but not its client. So each node also
+    /// notes who has sent a script, or such a command directly, in a row of this prefix and the id or that row.
+    pub const SENDERS: &str = "senders of ";
     /// Stands for the writes of one pipeline.
     pub const PIPELINE: &str = "pipelined writes";
     /// Stands for the transactions of gRPC and REST.
@@ -56,15 +60,18 @@ impl CrossSlotLog {
     pub fn note(
         &self,
         keyspace: KeyspaceId,
-        command: &'static str,
+        command: impl Into<Row>,
         keys: [&[u8]; 2],
         client: impl FnOnce() -> Option<String>,
     ) {
         let mut tallies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if tallies.len() >= MAX_TALLIES && !tallies.contains_key(&(keyspace, command)) {
+        let row = (keyspace, command.into());
+        // Some programs send a new script each time.
+        let most = if row.1.starts_with(Self::SENDERS) { MAX_TALLIES / 2 } else { MAX_TALLIES };
+        if tallies.len() >= most && !tallies.contains_key(&row) {
             return;
         }
-        let tally = tallies.entry((keyspace, command)).or_insert_with(|| {
+        let tally = tallies.entry(row).or_insert_with(|| {
             let keys =
                 keys.map(|key| Bytes::copy_from_slice(key.get(..MAX_KEY_BYTES).unwrap_or(key)));
             CrossSlotTally { keys, ..CrossSlotTally::default() }
@@ -79,9 +86,9 @@ impl CrossSlotLog {
 
     /// The tallies of a keyspace, by command.
     #[must_use]
-    pub fn of(&self, keyspace: KeyspaceId) -> Vec<(&'static str, CrossSlotTally)> {
+    pub fn of(&self, keyspace: KeyspaceId) -> Vec<(String, CrossSlotTally)> {
         let tallies = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let own = tallies.iter().filter(|((id, _), _)| *id == keyspace);
-        own.map(|((_, command), tally)| (*command, tally.clone())).collect()
+        own.map(|((_, command), tally)| (command.to_string(), tally.clone())).collect()
     }
 }

@@ -36,8 +36,8 @@ pub(crate) struct Client {
     orphaned: bool,
     /// The keyspace of its commands, or the placeholder of an unassigned database.
     pub(crate) keyspace: KeyspaceId,
-    /// The keyspace for whose split it was last noted as a sender of scripts or transactions.
-    pub(crate) sender_in: Option<KeyspaceId>,
+    /// What it is [noted](crate::cross_slot::note_sender) to have sent.
+    pub(crate) noted: Vec<(KeyspaceId, Box<[u8]>)>,
     /// The version of the layout that the connection follows.
     pub(crate) layout_version: u64,
     /// The consistency of its reads, if it chose one.
@@ -83,7 +83,7 @@ impl Client {
             by_any_replica: false,
             replies: Replies::On,
             transaction: None,
-            sender_in: None,
+            noted: Vec::new(),
             watched: Vec::new(),
             last_acked: 0,
             acked_elsewhere: std::collections::BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! Command lookup and dispatch.
 
-use kvorum_core::{CrossSlotLog, Error, RequestMemory, limits};
+use kvorum_core::{Error, RequestMemory, limits};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -9,8 +9,8 @@ use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::Rejection;
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{
-    introspection, monitor, permission, plan, pubsub, redirect, strong_only, transactions,
-    unassigned,
+    cross_slot, introspection, monitor, permission, plan, pubsub, redirect, strong_only,
+    transactions, unassigned,
 };
 
 /// Bytes of an unknown command that its error repeats.
@@ -163,25 +163,9 @@ fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
 pub(crate) fn execute(call: &mut Call<'_, '_>) -> Handled {
     let handled = run(call);
     if let Some([one, other]) = call.calls.spanning.take() {
-        note_for_split(call, call.command.name, [&one, &other]);
-    }
-    if call.client.sender_in != Some(call.client.keyspace)
-        && (call.command.is_script() || matches!(call.command.name, "exec" | "sort" | "sort_ro"))
-    {
-        call.client.sender_in = Some(call.client.keyspace);
-        note_for_split(call, CrossSlotLog::SENDERS, [b"", b""]);
+        cross_slot::note(call, call.command.name, [&one, &other]);
     }
     handled
-}
-
-fn note_for_split(call: &Call<'_, '_>, command: &'static str, keys: [&[u8]; 2]) {
-    let Some(log) = call.calls.node().cross_slot() else { return };
-    log.note(call.client.keyspace, command, keys, || {
-        let entry = &call.client.entry;
-        Some(
-            format!("{} {}", entry.address.ip(), entry.profile().name.text()).trim_end().to_owned(),
-        )
-    });
 }
 
 fn run(call: &mut Call<'_, '_>) -> Handled {

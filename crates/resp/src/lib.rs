@@ -40,6 +40,7 @@ mod cluster_settings;
 mod confirmation;
 mod connection;
 mod control_plane;
+mod cross_slot;
 mod cursors;
 mod database;
 mod dbsize;

@@ -40,6 +40,10 @@ pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
 
 /// Takes the arguments of a command and plans it.
 pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
+    build(call).inspect(|plan| crate::cross_slot::note_sender(call, &plan.txn))
+}
+
+fn build(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
     let spec = call.command.spec.ok_or_else(ErrorReply::incomplete)?;
     let name = spec.name.split_once('|').map_or(spec.name, |(parent, _)| parent);
     let rest = call.args.iter_mut().skip(1).map(Arg::take);

@@ -17,10 +17,6 @@ const MAX_CLIENTS: usize = 8;
 /// A sharded keyspace runs these slot by slot, and refuses all other commands that span slots.
 const PER_SLOT: [&str; 6] = ["del", "exists", "mget", "mset", "touch", "unlink"];
 
-/// The rows whose clients are only known to be among the [`CrossSlotLog::SENDERS`].
-const NOTED_BY_LEADERS: [&str; 3] =
-    [CrossSlotLog::UNDECLARED, CrossSlotLog::ALL_KEYS, CrossSlotLog::SORT];
-
 /// The requests of one kind that spanned slots.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct CrossSlotUsage {
@@ -37,7 +33,7 @@ impl Data {
         let usage = tallies.into_iter().map(|(command, tally)| {
             let clients = tally.clients.into_iter().collect();
             (
-                command.to_owned(),
+                command,
                 CrossSlotUsage { count: tally.count, keys: tally.keys.map(Into::into), clients },
             )
         });
@@ -69,12 +65,7 @@ impl Data {
                 sum.clients.extend(usage.clients);
             }
         }
-        let senders = all.remove(CrossSlotLog::SENDERS).unwrap_or_default().clients;
-        for command in NOTED_BY_LEADERS {
-            if let Some(usage) = all.get_mut(command) {
-                usage.clients.clone_from(&senders);
-            }
-        }
+        name_senders(&mut all);
         let total: u64 = all.values().map(|usage| usage.count).sum();
         let mut notes =
             vec![format!("cross-slot requests served since the nodes started: {total}")];
@@ -94,6 +85,23 @@ impl Data {
             self.fetch_report(peer, ReportKind::CrossSlot(keyspace)),
         );
         serde_json::from_str(&report.await.ok()?.ok()?).ok()
+    }
+}
+
+/// Replaces the ids of scripts, which leaders have noted, by the clients that have sent those.
+fn name_senders(all: &mut BTreeMap<String, CrossSlotUsage>) {
+    let senders: BTreeMap<_, _> =
+        all.extract_if(.., |row, _| row.starts_with(CrossSlotLog::SENDERS)).collect();
+    let senders_of = |sent: &str| {
+        senders.get(&[CrossSlotLog::SENDERS, sent].concat()).map(|usage| usage.clients.clone())
+    };
+    for row in [CrossSlotLog::UNDECLARED, CrossSlotLog::ALL_KEYS, CrossSlotLog::SORT] {
+        let Some(usage) = all.get_mut(row) else { continue };
+        let of_scripts = usage
+            .clients
+            .iter()
+            .flat_map(|id| senders_of(id).unwrap_or_else(|| [format!("script {id}")].into()));
+        usage.clients = of_scripts.chain(senders_of(row).into_iter().flatten()).collect();
     }
 }
 
@@ -122,8 +130,7 @@ fn describe(command: &str, usage: &CrossSlotUsage, may_see: impl Fn(&[u8]) -> bo
         .map(|client| escape::text(client.as_bytes()))
         .collect();
     if !clients.is_empty() {
-        let from = if NOTED_BY_LEADERS.contains(&command) { "probably from" } else { "from" };
-        text += &format!(", {from} {}", clients.join(", "));
+        text += &format!(", from {}", clients.join(", "));
     }
     text
 }

@@ -34,8 +34,7 @@ fn check(db: &mut Db<'_, '_>, verbs: Verbs) -> Result<()> {
     if db.slot.is_some() {
         return fail("in a sharded keyspace this command is not allowed in scripts or MULTI");
     }
-    let log = &db.evaluation.environment.runtime.cross_slot;
-    log.note(db.keyspace, CrossSlotLog::ALL_KEYS, [b"*", b"*"], || None);
+    db.note_for_split(CrossSlotLog::ALL_KEYS, [b"*", b"*"]);
     if verbs == Verbs::NONE {
         return Ok(());
     }

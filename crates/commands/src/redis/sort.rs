@@ -64,12 +64,7 @@ fn sort<const MAY_STORE: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Fr
     let options = Options::parse(args.rest(2), MAY_STORE, db.slot)?;
     let key = args.at(1);
     if Options::parse(args.rest(2), MAY_STORE, Some(Slot::of(key))).is_err() {
-        db.evaluation.environment.runtime.cross_slot.note(
-            db.keyspace,
-            CrossSlotLog::SORT,
-            [key, key],
-            || None,
-        );
+        db.note_for_split(CrossSlotLog::SORT, [key, key]);
     }
     let mut values = Vec::new();
     for element in select(db, args.at(1), &options)? {

@@ -24,6 +24,17 @@ fn bulk(text: &str) -> Answer {
 fn four_nodes_stay_unsharded_and_the_split_plan_names_what_breaks() {
     let cluster = Plan::nodes(4).start();
     let client = &mut cluster.node(2).resp();
+    for number in 0..6 {
+        let innocent = &mut cluster.node(2).resp();
+        say(innocent, &format!("CLIENT SETNAME innocent{number}"));
+        for line in ["EVAL return(1) 0", "SORT ids", "MULTI", "GET a", "EXEC"] {
+            assert_eq!(say(innocent, line).error(), None);
+        }
+    }
+    let lister = &mut cluster.node(3).resp();
+    for line in ["CLIENT SETNAME lister", "MULTI", "DBSIZE", "EXEC"] {
+        assert_eq!(say(lister, line).error(), None);
+    }
     say(client, "CLIENT SETNAME worker");
     say(client, "RPUSH high job");
     assert!(matches!(say(client, "BRPOP high low 1"), Answer::Array(_)));
@@ -41,13 +52,14 @@ fn four_nodes_stay_unsharded_and_the_split_plan_names_what_breaks() {
         r#"BRPOP will be refused: 1 so far, such as on "high" and "low", from 127.0.0.1 worker"#,
         "MSET will lose its atomicity: 1 so far",
         "scripts with undeclared keys will be refused",
-        r#""a" and "hidden", probably from 127.0.0.1 worker"#,
+        r#""a" and "hidden", from 127.0.0.1 worker"#,
         "pipelined writes will lose their order",
-        "SORT with BY or GET patterns will be refused",
-        "in scripts or MULTI will be refused",
+        r#"SORT with BY or GET patterns will be refused: 1 so far, such as on "ids", from 127.0.0.1 worker"#,
+        r#"in scripts or MULTI will be refused: 2 so far, such as on "*", from 127.0.0.1 lister, 127.0.0.1 worker"#,
     ] {
         assert!(plan.contains(line), "{line}: {plan}");
     }
+    assert!(!plan.contains("innocent"), "{plan}");
     until("status names the idle node", || cluster.cli(1, &["status"]).find("uses 3 of 4 nodes"));
 }
 
