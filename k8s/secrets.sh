@@ -69,7 +69,9 @@ make_bootstrap_permission() {
     if [[ ! -e "$dir/cluster.secret" ]]; then
         TZ=UTC printf '%(%FT%TZ)T' $(($(date +%s) + 3600)) >"$dir/bootstrap"
     fi
-    [[ ! -e "$dir/bootstrap" ]] || secret kv-bootstrap Opaque KVORUM_BOOTSTRAP=bootstrap
+    [[ -e "$dir/bootstrap" ]] || return 0
+    printf -- '---\napiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: kv-bootstrap\n  namespace: %s\n' "$namespace"
+    printf 'data:\n  KVORUM_BOOTSTRAP: "%s"\n' "$(<"$dir/bootstrap")"
 }
 
 make_certificates() {

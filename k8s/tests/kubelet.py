@@ -64,11 +64,7 @@ class Pod:
         }
         variables = {"HOSTNAME": self.name}
         for source in self.container["envFrom"]:
-            if "secretRef" in source:
-                held = self.manifests.secret(source["secretRef"]["name"])
-                variables |= {name: value.decode() for name, value in held.items()}
-            else:
-                variables |= self.manifests.find("ConfigMap", source["configMapRef"]["name"])["data"]
+            variables |= self.manifests.find("ConfigMap", source["configMapRef"]["name"])["data"]
         for entry in self.container["env"]:
             if "valueFrom" in entry:
                 text = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]

@@ -221,7 +221,7 @@ def main():
     # Of what secrets.sh makes, this is left.
     own = documents_of("env", f"KVORUM={program}", "k8s/secrets.sh", "--cert-manager", cluster.secrets)
     others = [document for document in cluster.manifests.documents if document["kind"] != "Secret"]
-    cluster.manifests = Manifests(others + own + issued)
+    cluster.manifests = Manifests(others + [document for document in own if document["kind"] == "Secret"] + issued)
     for pod in cluster.pods:
         pod.manifests = cluster.manifests
     admin = cluster.manifests.secret("kv-admin")

@@ -53,7 +53,7 @@ spec:
             - configMapRef:
                 name: kv
             # The time until which empty nodes may create a new cluster, from k8s/secrets.sh.
-            - secretRef:
+            - configMapRef:
                 name: kv-bootstrap
                 optional: true
           env:
