@@ -52,16 +52,17 @@ fn phases(nodes: &mut Cluster, shape: Shape, items: u32) -> Result<[f64; 5]> {
         thread::sleep(QUIET);
         Ok(())
     };
-    let began = Instant::now();
     let writes = longest_turn(&[node], || fill(client, shape, items))?;
-    let filled_in = began.elapsed();
     let scrub = longest_turn(&[node], rest)?;
     let deletion = longest_turn(&[node], || {
         call(client, if shape == Shape::Keys { &["FLUSHDB"] } else { &["DEL", "hash"] })?;
         rest()
     })?;
     fill(client, shape, items)?;
-    expire_all(client, shape, items, SystemTime::now() + 3 * filled_in)?;
+    // Nothing may expire before the last expiry is set, so a sample tells how long that takes.
+    let began = Instant::now();
+    expire_all(client, shape, items / 20, SystemTime::now() + Duration::from_hours(24))?;
+    expire_all(client, shape, items, SystemTime::now() + 40 * began.elapsed())?;
     let expiry = longest_turn(&[node], || {
         while call(client, &["DBSIZE"])? != Answer::Integer(0) {
             thread::sleep(Duration::from_secs(1));
