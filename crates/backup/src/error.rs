@@ -41,6 +41,11 @@ pub enum Error {
         "the cluster was recovered from a lost majority during the backup; run the backup again"
     )]
     Recovered,
+    /// The partitions cannot be ended at one moment.
+    #[error(
+        "the clocks of the nodes disagree, so the backup cannot capture one moment; see `kvorum status`"
+    )]
+    Clocks,
     /// A keyspace has another name.
     #[error("a keyspace was swapped or replaced")]
     Swapped,
@@ -61,7 +66,10 @@ impl Error {
     /// Whether the same call may succeed later.
     pub(crate) const fn is_transient(&self) -> bool {
         use kvorum_client::Error::{Unavailable, Unknown};
-        matches!(self, Error::Storage(_) | Error::Cluster(Unavailable { .. } | Unknown { .. }))
+        matches!(
+            self,
+            Error::Storage(_) | Error::Clocks | Error::Cluster(Unavailable { .. } | Unknown { .. })
+        )
     }
 
     /// Whether the archive has a gap, which only a new backup gets past.

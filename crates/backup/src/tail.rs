@@ -17,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use kvorum_client::Client;
 use kvorum_client::backup::{ChangesRequest, ChangesResponse};
 use kvorum_core::codec::DecodeError;
-use kvorum_core::{Slot, WriteBatch};
+use kvorum_core::{Cut, CutProgress, Hlc, Portion, SeenOffset, Slot, WriteBatch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::block::{self, Block};
@@ -31,6 +31,9 @@ use crate::{Error, Summary};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Log time has a resolution of one millisecond.
 const CLOCK_TICK: Duration = Duration::from_millis(2);
+/// Nodes agree on a step of their clocks well within this many cuts and the pauses between them.
+const MAX_CUTS: usize = 40;
+const CUT_PAUSE: Duration = Duration::from_millis(250);
 /// How often a segment without changes advances the time.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
@@ -147,26 +150,41 @@ impl<'a> Tail<'a> {
     }
 
     /// Reads every change that was acknowledged before the call, and ends all partitions at one moment.
-    ///
-    /// The first pass reads each partition at another time. So it may have a write, and lack an earlier one
-    /// in another partition. The second gets those: it reads up to the time of the latest change of the first.
     pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
         self.is_cut = false;
-        while self.read_present().await? {}
-        if self.feed.ranges.len() > 1 {
-            // What is written from now on must have a later time.
-            sleep(CLOCK_TICK).await;
-            self.read_until(Some(self.feed.latest_ms)).await?;
+        let mut attempts = 1;
+        while self.cut().await? == CutProgress::Void {
+            if attempts == MAX_CUTS {
+                return Err(Error::Clocks);
+            }
+            attempts += 1;
+            sleep(CUT_PAUSE).await;
         }
         self.archive_catalog();
         self.is_cut = true;
         Ok(())
     }
 
+    async fn cut(&mut self) -> Result<CutProgress, Error> {
+        let (cut, began) = (&mut Cut::default(), Instant::now());
+        while self.read_present(cut, began).await? {}
+        if self.feed.ranges.len() <= 1 {
+            return Ok(CutProgress::Consistent);
+        }
+        // Most clocks have then passed the moment at the first read.
+        sleep(CLOCK_TICK).await;
+        loop {
+            match cut.end_pass() {
+                CutProgress::Unfinished => self.read_pass(cut, began).await?,
+                progress => return Ok(progress),
+            }
+        }
+    }
+
     /// The first pass. Returns whether it must be repeated, because keyspaces were created or dropped.
-    async fn read_present(&mut self) -> Result<bool, Error> {
+    async fn read_present(&mut self, cut: &mut Cut, began: Instant) -> Result<bool, Error> {
         let before_ms = self.header.complete_ms;
-        let read = self.read_until(None).await;
+        let read = self.read_pass(cut, began).await;
         let misses_keyspace =
             matches!(&read, Err(Error::Cluster(error)) if error.code() == "NOKEYSPACE");
         let is_changed = |old: &&mut Archived| {
@@ -234,8 +252,8 @@ impl<'a> Tail<'a> {
                 && self.names.values().any(|known| known == name)
     }
 
-    /// Reads each partition until it has no more changes, or none up to a time.
-    async fn read_until(&mut self, until_ms: Option<u64>) -> Result<(), Error> {
+    /// Reads each partition as far as the current pass of a cut goes.
+    async fn read_pass(&mut self, cut: &mut Cut, began: Instant) -> Result<(), Error> {
         let service = self.client.backup();
         let limit = Rc::clone(&self.reads);
         let call = async |request| service.read_changes(request).await;
@@ -278,8 +296,8 @@ impl<'a> Tail<'a> {
                 return Err(Error::Swapped);
             }
             self.seen_checksum = response.catalog_checksum;
-            if let Some(until_ms) = until_ms {
-                range.truncate(&mut response, until_ms);
+            if let Some(range) = self.feed.ranges.get_mut(index) {
+                range.truncate(&mut response, cut, began.elapsed());
             }
             if response.complete_at_ms == 0 {
                 due.push(index);
@@ -398,30 +416,43 @@ struct Range {
     took: Duration,
     /// Its last change is a part of a write that goes on.
     is_mid_write: bool,
+    offset: SeenOffset,
 }
 
 impl Range {
     /// All slots of a keyspace, after a position or from the present on.
-    const fn whole(keyspace: u32, after: Option<u64>) -> Range {
-        Range { keyspace, slots: Slot::ALL, after, took: Duration::ZERO, is_mid_write: false }
+    fn whole(keyspace: u32, after: Option<u64>) -> Range {
+        let offset = SeenOffset::default();
+        Range {
+            keyspace,
+            slots: Slot::ALL,
+            after,
+            took: Duration::ZERO,
+            is_mid_write: false,
+            offset,
+        }
     }
 
-    /// Drops the changes after a time from a response, so that the next read gets them again.
-    fn truncate(&self, response: &mut ChangesResponse, until_ms: u64) {
-        let Some(after) = self.after else { return };
-        let kept = response.changes.iter().take_while(|change| change.time_ms <= until_ms).count();
+    /// Drops the changes after a cut from a response, so that the next read gets them again.
+    fn truncate(&mut self, response: &mut ChangesResponse, cut: &mut Cut, elapsed: Duration) {
+        let times = response.changes.iter().map(|change| (Hlc(change.stamp), change.time_ms));
+        let Portion { changes: kept, complete_ms } =
+            cut.portion(&mut self.offset, times, response.complete_at_ms, elapsed);
+        response.complete_at_ms = complete_ms;
+        let Some(after) = self.after.filter(|_| kept < response.changes.len()) else { return };
         // The parts of a large write stay together.
         let splits_write = match kept.checked_sub(1).and_then(|last| response.changes.get(last)) {
             Some(last) => WriteBatch::decode(last.records.clone())
                 .is_ok_and(|batch| block::newest(&batch) > last.stamp),
             None => self.is_mid_write,
         };
-        if kept < response.changes.len() && !splits_write {
+        if splits_write {
+            cut.void();
+            response.complete_at_ms = 0;
+        } else {
             response.changes.truncate(kept);
             response.through = response.changes.last().map_or(after, |last| last.stamp);
-            response.complete_at_ms = until_ms;
         }
-        response.complete_at_ms = response.complete_at_ms.min(until_ms);
     }
 }
 

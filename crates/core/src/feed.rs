@@ -4,12 +4,14 @@
 //! means the same on every replica and after every split.
 
 mod cursor;
+mod cut;
 mod event;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use self::cursor::FeedCursor;
+pub use self::cut::{Cut, CutProgress, Portion, SeenOffset};
 pub use self::event::{EventKind, KeyEvent};
 use crate::{BatchOpKind, Hlc, Slot, WriteBatch};
 

@@ -63,7 +63,10 @@ pub use command::{Access, CHANNELS, Command, CommandReply, Publication, Wait, Wa
 pub use consistency::{Consistency, UnknownConsistency};
 pub use cross_slot::{CrossSlotLog, CrossSlotTally};
 pub use error::{Error, Executed, Outcome};
-pub use feed::{EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent};
+pub use feed::{
+    Cut, CutProgress, EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent, Portion,
+    SeenOffset,
+};
 pub use frame::{Frame, Token, Tokens, format_double};
 pub use function::{FunctionInfo, FunctionLibrary};
 pub use identity::Identity;

@@ -18,6 +18,8 @@ pub enum Mutation {
     Resp(kvorum_resp::Mutation),
     /// The permission to bootstrap outlasts its use, and the disk.
     KeepBootstrapMarker,
+    /// A backup may end with a cut during which a clock was set.
+    KeepVoidCuts,
 }
 
 const OVERTAKE: Mutation = Mutation::Resp(kvorum_resp::Mutation::OvertakeLongCommands);
@@ -34,6 +36,7 @@ impl Mutation {
             OVERTAKE,
             KEEP_CACHES,
             Mutation::KeepBootstrapMarker,
+            Mutation::KeepVoidCuts,
         ])
     }
 
@@ -102,7 +105,7 @@ impl Mutation {
             Mutation::Resp(mutation) => format!("{mutation:?}"),
             Mutation::Shard(mutation) => format!("{mutation:?}"),
             Mutation::Raft(mutation) => format!("{mutation:?}"),
-            Mutation::KeepBootstrapMarker => format!("{self:?}"),
+            Mutation::KeepBootstrapMarker | Mutation::KeepVoidCuts => format!("{self:?}"),
         }
     }
 
@@ -128,6 +131,7 @@ impl Settings {
             Some(Mutation::Shard(mutation)) => self.shard.mutation = Some(mutation),
             Some(Mutation::Resp(mutation)) => self.resp_mutation = Some(mutation),
             Some(Mutation::KeepBootstrapMarker) => self.keeps_marker = true,
+            Some(Mutation::KeepVoidCuts) => self.keeps_void_cuts = true,
             None => {}
         }
     }

@@ -188,6 +188,8 @@ pub enum Scenario {
     MovesUnderFaults,
     /// Keys move between two keyspaces whose leaders' clocks differ.
     MovesWithSkew,
+    /// Keys move between two keyspaces while the clocks are set, and a backup reads both.
+    MovesWithClockSteps,
     /// The node that has created the cluster starts on an empty disk, out of the others' reach.
     WipedFounder,
 }
@@ -272,6 +274,7 @@ pub const PROOFS: &[(Scenario, Mutation, &[Property])] = &[
         Mutation::Raft(Raft::IgnoreOrderOfMove),
         &[Property::CutsAreConsistent],
     ),
+    (Scenario::MovesWithClockSteps, Mutation::KeepVoidCuts, &[Property::CutsAreConsistent]),
     (Scenario::WipedFounder, Mutation::KeepBootstrapMarker, &[Property::BootstrapsOnce]),
 ];
 
@@ -367,7 +370,9 @@ impl Scenario {
             }
             Scenario::FeedCompacted => feed::shorten_history(settings),
             // With another count, many slots have different leaders in the two keyspaces.
-            Scenario::MovesWithSkew => settings.script_partitions = Some(4),
+            Scenario::MovesWithSkew | Scenario::MovesWithClockSteps => {
+                settings.script_partitions = Some(4);
+            }
             _ => {}
         }
     }
@@ -448,6 +453,7 @@ impl Scenario {
             Scenario::CutOffCache => feed::cut_off_cache,
             Scenario::MovesUnderFaults => moves::under_faults,
             Scenario::MovesWithSkew => moves::with_skew,
+            Scenario::MovesWithClockSteps => moves::with_clock_steps,
             Scenario::WipedFounder => scaling::wiped_founder,
         };
         if world.settings.scripted {

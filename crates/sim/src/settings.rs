@@ -52,6 +52,8 @@ pub struct Settings {
     pub resp_mutation: Option<kvorum_resp::Mutation>,
     /// A deliberate fault: the permission to bootstrap is never withdrawn.
     pub keeps_marker: bool,
+    /// A deliberate fault: a backup ignores that a clock was set during its cut.
+    pub keeps_void_cuts: bool,
     /// Which kinds of faults may happen.
     pub faults: Faults,
     /// Which changes the operator makes.
@@ -242,6 +244,7 @@ impl Settings {
             resp_client: false,
             resp_mutation: None,
             keeps_marker: false,
+            keeps_void_cuts: false,
             page_cache_blocks: None,
             index_on_disk: false,
             faults,

@@ -3,6 +3,8 @@
 //! Each key moves once, and has one read in flight at a time. So a read must never find it in its source
 //! after one has shown that it has left, nor miss it in its destination.
 
+mod cuts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -18,6 +20,7 @@ use kvorum_core::{
 };
 use kvorum_replication::Ticket;
 
+use self::cuts::Cutter;
 use crate::script::{NAMES, STRONG, require};
 use crate::settings::{Faults, Settings};
 use crate::strong::KEYSPACE;
@@ -37,20 +40,42 @@ pub(super) const fn inject(settings: &mut Settings, drawn: Faults) {
 /// Both keyspaces are also split meanwhile.
 pub(super) fn under_faults(world: &mut World) -> anyhow::Result<()> {
     let mut keys = create(world)?;
+    let mut cutter = Cutter::new([STRONG, KEYSPACE], world.now);
     world.after(0, Event::Fault);
     let (early, late) = keys.split_at_mut(KEYS / 2);
-    run(world, early)?;
+    run(world, early, |world| cutter.advance(world))?;
     for name in ["strong", NAMES[1]] {
         let via = world.any_server();
         world.command(via, Command::SplitKeyspace(name.to_owned(), 16));
     }
-    run(world, late)?;
+    run(world, late, |world| cutter.advance(world))?;
     world.heal();
     world.pass_ms(30_000)?;
     check_end(world, &mut keys)?;
-    // Log time is no common scale once a clock has been set back.
-    let Faults { clocks, minority_clock, .. } = world.settings.faults;
-    if clocks || minority_clock { Ok(()) } else { check_cuts(world, &keys) }
+    check_backups(world, &keys, &cutter)?;
+    // A time names no single moment once the clocks have been set back.
+    if world.settings.faults.clocks { Ok(()) } else { check_times(world, &keys) }
+}
+
+/// No fault but that all clocks are set back or forward, about once a second.
+pub(super) fn with_clock_steps(world: &mut World) -> anyhow::Result<()> {
+    world.network.steady((50, 100));
+    let mut keys = create(world)?;
+    let mut cutter = Cutter::new([STRONG, KEYSPACE], world.now);
+    run(world, &mut keys, |world| {
+        if world.rng.permille(3) {
+            world.watch_clocks();
+            let offset_ms = -world.rng.between(0, 20_000).cast_signed();
+            world.hosts.iter_mut().for_each(|host| host.offset_ms = offset_ms);
+        }
+        cutter.advance(world);
+    })?;
+    world.watch_clocks();
+    world.hosts.iter_mut().for_each(|host| host.offset_ms = 0);
+    world.pass_ms(30_000)?;
+    check_end(world, &mut keys)?;
+    anyhow::ensure!(cutter.cuts.len() >= 10, "only {} cuts were made", cutter.cuts.len());
+    check_backups(world, &keys, &cutter)
 }
 
 /// Makes the clocks differ by more than a step takes, yet so little that cluster time does not correct it.
@@ -65,10 +90,12 @@ pub(super) fn skew_clocks(world: &mut World) {
 pub(super) fn with_skew(world: &mut World) -> anyhow::Result<()> {
     world.network.steady((50, 100));
     let mut keys = create(world)?;
-    run(world, &mut keys)?;
+    let mut cutter = Cutter::new([STRONG, KEYSPACE], world.now);
+    run(world, &mut keys, |world| cutter.advance(world))?;
     world.pass_ms(5_000)?;
     check_end(world, &mut keys)?;
-    check_cuts(world, &keys)
+    check_backups(world, &keys, &cutter)?;
+    check_times(world, &keys)
 }
 
 /// A key, its driver and its reader.
@@ -113,7 +140,11 @@ fn create(world: &mut World) -> anyhow::Result<Vec<Key>> {
     Ok(keys)
 }
 
-fn run(world: &mut World, keys: &mut [Key]) -> anyhow::Result<()> {
+fn run(
+    world: &mut World,
+    keys: &mut [Key],
+    mut beside: impl FnMut(&mut World),
+) -> anyhow::Result<()> {
     let mut begun = 0;
     let mut next = world.now;
     while begun < keys.len() || keys.iter().any(|key| key.driver.is_some() || key.read.is_some()) {
@@ -127,6 +158,7 @@ fn run(world: &mut World, keys: &mut [Key]) -> anyhow::Result<()> {
             key.drive(world);
             key.watch(world)?;
         }
+        beside(world);
         world.pass_ms(3)?;
     }
     Ok(())
@@ -217,8 +249,35 @@ fn check_end(world: &mut World, keys: &mut [Key]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A restore of the committed entries up to any time has each key in one keyspace.
-fn check_cuts(world: &World, keys: &[Key]) -> anyhow::Result<()> {
+/// A restore of the committed entries up to any of the reader's cuts has each key in one keyspace.
+fn check_backups(world: &World, keys: &[Key], cutter: &Cutter) -> anyhow::Result<()> {
+    let journal = world.journal.borrow();
+    for cut in &cutter.cuts {
+        let mut moves = UnfinishedMoves::default();
+        let mut restored = BTreeSet::new();
+        for &(keyspace, ref slots, through) in cut {
+            for entry in journal.entries(keyspace, slots, (Hlc(0), through)) {
+                // The entry of a partition that has split since holds the slots of all its children.
+                let own = entry.batch.ops().filter(|op| slots.contains(&op.slot)).collect();
+                apply(&mut restored, keyspace, &moves.extract(keyspace, own)?);
+            }
+        }
+        moves.deletions().for_each(|(keyspace, batch)| apply(&mut restored, keyspace, &batch));
+        for Key { name, .. } in keys {
+            let copies = copies(&restored, name);
+            require!(CutsAreConsistent, copies == 1, "{copies} copies of {name:?} in {cut:?}");
+        }
+    }
+    Ok(())
+}
+
+fn copies(restored: &BTreeSet<(KeyspaceId, Bytes)>, name: &Bytes) -> usize {
+    let holds = |keyspace: &KeyspaceId| restored.contains(&(*keyspace, name.clone()));
+    [STRONG, KEYSPACE].into_iter().filter(holds).count()
+}
+
+/// So has one up to any time.
+fn check_times(world: &World, keys: &[Key]) -> anyhow::Result<()> {
     let mut by_time = BTreeMap::<u64, Vec<(KeyspaceId, WriteBatch)>>::new();
     let journal = world.journal.borrow();
     for keyspace in [STRONG, KEYSPACE] {
@@ -237,8 +296,7 @@ fn check_cuts(world: &World, keys: &[Key]) -> anyhow::Result<()> {
         let mut cut = restored.clone();
         moves.deletions().for_each(|(keyspace, batch)| apply(&mut cut, keyspace, &batch));
         for Key { name, .. } in keys.iter().filter(|key| created.contains(&key.name)) {
-            let holds = |keyspace: &KeyspaceId| cut.contains(&(*keyspace, name.clone()));
-            let copies = [STRONG, KEYSPACE].into_iter().filter(holds).count();
+            let copies = copies(&cut, name);
             require!(CutsAreConsistent, copies == 1, "{copies} copies of {name:?} at {time_ms}");
         }
     }
