@@ -1,7 +1,7 @@
 //! The limits on the time, reads, effects and replies of one operation.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use kvorum_core::{Error, RequestLimits, Reservation};
@@ -51,6 +51,8 @@ impl Slice {
 pub struct Suspender<'a> {
     pub(crate) slice: &'a Slice,
     pub(crate) suspend: Suspend<'a>,
+    /// Set once it has done something that its overlay does not hold.
+    pub(crate) has_side_effects: &'a AtomicBool,
 }
 
 impl Suspender<'_> {

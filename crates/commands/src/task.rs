@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,6 +52,7 @@ pub struct Task {
     /// The lookups of the last slice.
     lookups: usize,
     spent: Duration,
+    has_side_effects: Arc<AtomicBool>,
     _count: Arc<()>,
 }
 
@@ -133,9 +135,15 @@ impl Task {
         let slots = evaluation.slots.clone();
         let slice = Slice::new(permit.stopwatch);
         let own_slice = slice.clone();
+        let has_side_effects = Arc::new(AtomicBool::new(false));
+        let own_effects = Arc::clone(&has_side_effects);
         let body = move |yielder: &Yielder<Answer, Question>, _| {
             let host = Host { yielder, is_cancelled: Cell::new(false) };
-            let suspender = Suspender { slice: &own_slice, suspend: &|| host.suspend() };
+            let suspender = Suspender {
+                slice: &own_slice,
+                suspend: &|| host.suspend(),
+                has_side_effects: &own_effects,
+            };
             let savepoint = overlay.savepoint();
             let result = Evaluation {
                 store: &mut View(&|lookup| host.look_up(lookup, suspender)),
@@ -166,6 +174,7 @@ impl Task {
             read_ahead,
             lookups: 0,
             spent: Duration::ZERO,
+            has_side_effects,
             _count: permit.count,
         }
     }
@@ -205,6 +214,12 @@ impl Task {
         self.spent += spent;
         runtime.time_share.charge(spent);
         finished
+    }
+
+    /// Whether it may start again. It may not once it could have changed the variables of a library.
+    #[must_use]
+    pub fn is_repeatable(&self) -> bool {
+        !self.has_side_effects.load(Ordering::Relaxed)
     }
 
     /// The sum of its slices.

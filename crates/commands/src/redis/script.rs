@@ -1,6 +1,7 @@
 //! EVAL, FCALL and `redis.call`. A script that hits a limit is discarded whole; one that raises an error
 //! keeps its earlier writes, as in Redis.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
@@ -101,6 +102,9 @@ fn run(
         && let Some(own) = runtime.libraries.interpreter(sha, source)
     {
         let mut interpreter = await_turn(db, &own)?;
+        if let Some(suspender) = db.evaluation.environment.suspender {
+            suspender.has_side_effects.store(true, Ordering::Relaxed);
+        }
         return interpret(db, &mut interpreter, script, writes);
     }
     let mut interpreter = runtime.interpreter.take().unwrap_or_default();

@@ -249,14 +249,14 @@ impl Proposals {
         self.propose_parts(consensus, options, ctx);
         self.supervise_spanning(consensus, ctx);
         if consensus.log().state().is_sealed() {
-            for ticket in self.take_queued() {
+            for ticket in self.take_queued(ctx.out) {
                 ctx.out.reply(ticket, Err(Error::StaleLayout));
             }
             return Ok(());
         }
         let drops = mutated!(options, Mutation::KeepDroppedEffects) && consensus.leads();
         if !consensus.takes_proposals() && !drops {
-            for ticket in self.take_queued() {
+            for ticket in self.take_queued(ctx.out) {
                 ctx.out.reply(ticket, Err(Error::NotLeader { leader: consensus.leader() }));
             }
             return Ok(());
@@ -589,7 +589,7 @@ impl Proposals {
         self.victims.clear();
         self.abandon_spanning(out);
         self.spanning = None;
-        let suspended = self.drop_suspended().map(|write| write.ticket);
+        let suspended = self.interrupt_suspended(out).map(|write| write.ticket);
         for ticket in self.waiters.take_all().chain(suspended) {
             out.reply(ticket, Err(Error::NotLeader { leader }));
         }
@@ -646,14 +646,14 @@ impl Proposals {
             || self.waiters.has_work()
     }
 
-    fn take_queued(&mut self) -> impl Iterator<Item = Ticket> {
+    fn take_queued(&mut self, out: &mut Outbox) -> Vec<Ticket> {
         (self.renews, self.queued_bytes) = (false, 0);
         self.expired.clear();
         self.victims.clear();
-        let writes = self.drop_suspended().into_iter().chain(self.queued.drain(..));
+        let writes = self.interrupt_suspended(out).into_iter().chain(self.queued.drain(..));
         let writes = writes.map(|write| write.ticket).chain(self.waiters.take_all());
         let kills = std::mem::take(&mut self.kills).replies.into_iter().map(|reply| reply.ticket);
-        writes.chain(kills).chain(self.late.drain(..).map(|read| read.ticket))
+        writes.chain(kills).chain(self.late.drain(..).map(|read| read.ticket)).collect()
     }
 }
 

@@ -4,9 +4,10 @@
 //! expiry or the time, so the state that it reads stands still. Reads go on against the applied state,
 //! and are ordered before it.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
-use kvorum_commands::{Deletions, Finished, TaskPermit, TimeOffset};
+use kvorum_commands::{CommandError, Deletions, Finished, TaskPermit, TimeOffset};
 use kvorum_core::{Change, Error, Executed, Mono, Queue, Request, RequestId};
 
 use super::{Proposals, Proposed};
@@ -18,7 +19,13 @@ use crate::raft::options::Options;
 use crate::raft::read::PendingRead;
 use crate::raft::suspended::{BRIEF_HOLD, HELD_TOO_LONG, PERMIT_POLL, Suspended, is_held_too_long};
 use crate::raft::waiters::QueuedWrite;
-use crate::{Context, Ticket};
+use crate::{Context, Outbox, Ticket};
+
+/// The error of a write that would have to start again, but [may not](kvorum_commands::Task::is_repeatable).
+const INTERRUPTED: Error = Error::ScriptAborted(Cow::Borrowed(
+    "the function was interrupted by a change of its partition or a damaged value; it was not executed, \
+     but its library keeps what it had done to the variables",
+));
 
 /// A write with its task and its open entry.
 #[derive(Debug)]
@@ -160,8 +167,12 @@ impl Proposals {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Option<Proposed> {
-        let Finished { overlay, savepoint, result } = self.run_slice(options, ctx)?;
-        let SuspendedWrite { write, position, offset, .. } = *self.suspended.take()?;
+        let Finished { overlay, savepoint, mut result } = self.run_slice(options, ctx)?;
+        let SuspendedWrite { write, position, offset, mut evaluation } = *self.suspended.take()?;
+        if matches!(result, Err(CommandError::Corrupt(_))) && !evaluation.task().is_repeatable() {
+            // The store has noted the value, so it is repaired all the same.
+            result = Err(INTERRUPTED.into());
+        }
         evaluator.restore(overlay);
         let waiters = &mut std::mem::take(&mut self.waiters);
         let entry = &mut self.entry_context(consensus, deletions, offset, waiters, options, ctx);
@@ -202,16 +213,26 @@ impl Proposals {
         &mut self,
         consensus: &Consensus,
         options: &Options,
-        ctx: &Context<'_>,
+        ctx: &mut Context<'_>,
     ) {
         let Some(suspended) = &self.suspended else { return };
         let next = Position { term: consensus.term(), index: consensus.last_and_committed().0 + 1 };
         if (suspended.position != next || options.children.is_some())
-            && let Some(write) = self.drop_suspended()
+            && let Some(write) = self.interrupt_suspended(ctx.out)
         {
             self.requeue_slow(write);
             self.resumes_at = Some(ctx.now.mono);
         }
+    }
+
+    /// Takes the suspended write so that it starts again, here or on another leader. Fails one that may not.
+    pub(super) fn interrupt_suspended(&mut self, out: &mut Outbox) -> Option<QueuedWrite> {
+        let is_repeatable = self.suspended.as_mut()?.evaluation.task().is_repeatable();
+        let write = self.drop_suspended()?;
+        if !is_repeatable {
+            out.reply(write.ticket, Err(INTERRUPTED));
+        }
+        is_repeatable.then_some(write)
     }
 
     /// Takes the suspended write, which has had no effect. The evaluator goes with its open entry.

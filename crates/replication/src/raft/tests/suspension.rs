@@ -302,6 +302,29 @@ fn suspended_write_survives_resend_move_split_and_failover() {
 }
 
 #[test]
+fn call_with_variables_fails_where_another_would_start_again() {
+    let library = Bytes::from(format!(
+        "#!lua name=ids\nlocal n = 0 redis.register_function('id', function() n = n + 1 {} return n end)",
+        spin(1500)
+    ));
+    let Op::Txn(mut txn) = command(&format!("FCALL {}id 1 a", "0".repeat(40))) else {
+        unreachable!()
+    };
+    let Action::Command(call) = &mut txn.then[0].action else { unreachable!() };
+    Arc::make_mut(call).script = Some(library);
+    let events: [fn(&mut Cluster); 2] =
+        [|cluster| cluster.move_to(PARTITION, &[1, 2, 4]), |cluster| cluster.split()];
+    for event in events {
+        let mut cluster = timed(&[1, 2, 3], None);
+        let call = send(&mut cluster, Op::Txn(txn.clone()));
+        cluster.run(500);
+        event(&mut cluster);
+        let outcome = cluster.answer(call);
+        assert!(matches!(outcome, Err(Error::ScriptAborted(_))), "{outcome:?}");
+    }
+}
+
+#[test]
 fn woken_command_is_suspended_in_its_next_round() {
     let mut cluster = timed(&[1, 2, 3], None);
     let round = round(&cluster, "BLMPOP 0 1 a LEFT COUNT 100");
