@@ -1,10 +1,10 @@
 //! The store: the log, the index and their interface to the node's driver.
 
-mod capacity;
 mod checkpoint;
 mod cold;
 mod commit;
 mod compaction;
+mod contents;
 mod keys;
 mod live_read;
 mod load;
@@ -37,7 +37,7 @@ use crate::options::Options;
 use cold::ColdReads;
 use keys::Keys;
 use maintain::Maintenance;
-use space::Space;
+use space::{Capacity, Space, Tier};
 use turn::Tail;
 
 pub use cold::{ReadDone, ReadJob};
@@ -154,6 +154,17 @@ pub struct Stats {
 }
 
 impl Store {
+    const fn capacity(&self) -> Capacity<'_> {
+        self.space.capacity(self.contents())
+    }
+
+    /// An estimate of the live bytes that fit before the disk is full: the segments beside the spares
+    /// and checkpoints, less an eighth for padding and dead records.
+    #[must_use]
+    pub fn capacity_bytes(&self) -> u64 {
+        self.capacity().max_live_bytes()
+    }
+
     /// The corruption marker that stands, if any; see [`Store::rebuilt`].
     #[must_use]
     pub const fn corruption(&self) -> Option<Corruption> {
@@ -170,10 +181,9 @@ impl Store {
             disk_limit_bytes: self.options.max_disk_bytes,
             free_bytes: self.disk.free_bytes().unwrap_or(0),
             // A dormant store tries no allocation, but refuses values if it could not make its reserve.
-            disk_full: self.space.full
-                || !self.capacity().has_room_beside(capacity::Tier::Value, 0),
+            disk_full: self.space.is_full() || !self.capacity().has_room_beside(Tier::Value, 0),
             segments: self.segments.len() as u64,
-            spares: self.space.spares.len() as u64,
+            spares: self.space.spares() as u64,
             live_bytes,
             dead_bytes: used.saturating_sub(live_bytes),
             keys: self.index.keys(),

@@ -7,19 +7,19 @@
 use std::collections::BTreeMap;
 
 use kvorum_core::limits::MAX_KEY;
-use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
+use kvorum_core::{Hlc, KeyspaceId, Lsn, Mono, Slot, mutated};
 
-use super::Store;
-use super::capacity::Tier;
+use super::Seed;
 use super::maintain::RETRY;
+use super::turn::Tail;
 use super::work::{Block, CheckpointEnd, CheckpointPart, Task};
 use crate::checkpoint::{
     BLOCK_TARGET, Base, BlockWriter, ENTRY, FileHeader, Footer, SegmentEnd, len_with_parity,
 };
-use crate::encryption::{Incarnation, KeyId};
-use crate::index::SlotId;
+use crate::encryption::{Incarnation, KeyId, Keyring};
+use crate::index::{Index, SlotId};
 use crate::log::segment::Segment;
-use crate::options::Mutation;
+use crate::options::{Mutation, Options};
 
 /// What the seed is used for besides: the epochs of checkpoints.
 const EPOCH: u64 = 1 << 48;
@@ -40,9 +40,9 @@ pub(super) struct Checkpoints {
     wanted: bool,
     /// This start found the table ahead of its journal, which needs the log in between to restore it.
     /// No segment is freed until a transaction has renewed the journal, or has failed.
-    pub(super) unjournaled: bool,
+    unjournaled: bool,
     /// Bytes of log since the newest one was begun.
-    pub(super) logged: u64,
+    logged: u64,
     /// The number of the next one.
     next: u64,
     /// After a failure: not before this time.
@@ -165,54 +165,68 @@ impl Checkpoints {
         self.wanted = true;
         self.postpone(now);
     }
+
+    /// Counts bytes that were added to the log.
+    pub(super) const fn add_logged(&mut self, bytes: u64) {
+        self.logged += bytes;
+    }
+
+    /// Whether no segment may be freed, because the table is ahead of its journal.
+    pub(super) const fn awaits_journal(&self) -> bool {
+        self.unjournaled
+    }
+
+    pub(super) const fn end_wait_for_journal(&mut self) {
+        self.unjournaled = false;
+    }
+
+    /// Asks for one if that costs little beside the log that it covers.
+    pub(super) fn want_if_cheap(&mut self, index: &Index) {
+        let size = index.keys() * ENTRY as u64 + index.key_bytes();
+        if self.logged > (size * LOG_PER_EARLY_CHECKPOINT).max(MIN_LOG_BYTES) {
+            self.want();
+        }
+    }
+
+    /// The next step of the one in flight, or the first of a new one that is due. If it `yields`, a new one
+    /// begins only when it is wanted.
+    pub(super) fn next_task(
+        &mut self,
+        mut source: Source<'_>,
+        yields: bool,
+        now: Mono,
+    ) -> Option<Task> {
+        // It is written as a whole: not before as much has changed as that is.
+        let last = self.newest.map_or(0, |newest| newest.bytes);
+        let least = if yields { u64::MAX } else { source.options.checkpoint_min_bytes.max(last) };
+        if self.run.is_none() && self.begin(least, now) {
+            self.run = Some(source.new_run(self.next));
+            self.next += 1;
+        }
+        let previous = self.newest();
+        let run = self.run.as_mut()?;
+        match run.unfinished.take().or_else(|| run.next.map(|first| source.begin_block(run, first)))
+        {
+            Some(block) => Some(source.continue_block(run, block, previous)),
+            None => source.end(run, previous),
+        }
+    }
 }
 
-impl Store {
-    /// For an idle log: asks for a checkpoint if that costs little beside the log that it covers. A
-    /// hole that parity cannot repair then costs the values in it, instead of all replicas.
-    pub fn checkpoint_if_cheap(&mut self) {
-        let size = self.index.keys() * ENTRY as u64 + self.index.key_bytes();
-        if self.maintenance.checkpoints.logged
-            > (size * LOG_PER_EARLY_CHECKPOINT).max(MIN_LOG_BYTES)
-        {
-            self.maintenance.checkpoints.want();
-        }
-    }
+/// What a checkpoint is made of.
+pub(super) struct Source<'a> {
+    pub(super) index: &'a mut Index,
+    pub(super) options: &'a Options,
+    pub(super) segments: &'a BTreeMap<u32, Segment>,
+    pub(super) tail: &'a Tail,
+    pub(super) keyring: &'a Keyring,
+    pub(super) seed: Seed,
+    pub(super) store_id: u128,
+    pub(super) start: u32,
+    pub(super) highest: Hlc,
+}
 
-    /// The next step of the checkpoint in flight, or the first of a new one that is due.
-    pub(super) fn checkpoint_task(&mut self, now: Mono) -> Option<Task> {
-        if self.index.table().is_some() {
-            return self.transaction_task(now);
-        }
-        let can_copy = self.capacity().has_room(Tier::Copy);
-        let checkpoints = &mut self.maintenance.checkpoints;
-        // It is written as a whole: not before as much has changed as that is.
-        let last = checkpoints.newest.map_or(0, |newest| newest.bytes);
-        // A routine checkpoint frees nothing, and the next step of compaction would wait for it while
-        // writes are refused. Compaction asks for one when it has run out of covered segments.
-        let yields = self.space.full && self.maintenance.compaction.is_some() && can_copy;
-        let least = if yields { u64::MAX } else { self.options.checkpoint_min_bytes.max(last) };
-        let mut run = match checkpoints.run.take() {
-            Some(run) => run,
-            None if checkpoints.begin(least, now) => {
-                checkpoints.next += 1;
-                let number = checkpoints.next - 1;
-                self.new_checkpoint(number)
-            }
-            None => return None,
-        };
-        let block = run
-            .unfinished
-            .take()
-            .or_else(|| run.next.map(|first| self.begin_block(&mut run, first)));
-        let task = match block {
-            Some(block) => Some(self.continue_block(&mut run, block)),
-            None => self.checkpoint_end(&mut run),
-        };
-        self.maintenance.checkpoints.run = Some(run);
-        task
-    }
-
+impl Source<'_> {
     /// Takes the small slots from `first` on that fit into a block, or begins to copy a large one.
     fn begin_block(&mut self, run: &mut Run, first: SlotId) -> Block {
         let mut writer = BlockWriter::new();
@@ -252,7 +266,7 @@ impl Store {
     }
 
     /// Copies a piece of the block's large slot, if it has one, and has it written once it is complete.
-    fn continue_block(&mut self, run: &mut Run, mut block: Block) -> Task {
+    fn continue_block(&mut self, run: &mut Run, mut block: Block, previous: Option<u64>) -> Task {
         let is_complete = self.index.memory_mut().is_none_or(|index| {
             index.copy_piece(PIECE_KEYS, |key, entry| block.writer.add_key(key, entry))
         });
@@ -264,24 +278,24 @@ impl Store {
         let offset = run.offset + header.as_ref().map_or(0, Vec::len) as u64;
         run.offset = offset + block.writer.finished_len(&run.incarnation) as u64;
         let removes = mutated!(self.options, Mutation::DropCheckpointFirst) && header.is_some();
-        let remove_first = self.maintenance.checkpoints.newest().filter(|_| removes);
+        let remove_first = previous.filter(|_| removes);
         let incarnation = run.incarnation.clone();
         Task::CheckpointPart(CheckpointPart { header, block, offset, incarnation, remove_first })
     }
 
     /// The end of the checkpoint, as soon as the log is durable up to it: a checkpoint never
     /// knows what the log may still lose.
-    fn checkpoint_end(&self, run: &mut Run) -> Option<Task> {
+    fn end(&self, run: &mut Run, previous: Option<u64>) -> Option<Task> {
         if run.max > self.tail.durable && !mutated!(self.options, Mutation::CheckpointAheadOfLog) {
             return None;
         }
         let footer =
-            Footer { blocks: run.blocks, highest: self.highest, segments: ends(&self.segments) };
+            Footer { blocks: run.blocks, highest: self.highest, segments: ends(self.segments) };
         let bytes = footer.encode(&run.incarnation);
         let offset = run.offset;
         run.offset = len_with_parity(offset + bytes.len() as u64);
         let removed_already = mutated!(self.options, Mutation::DropCheckpointFirst);
-        let old = self.maintenance.checkpoints.newest().filter(|_| !removed_already);
+        let old = previous.filter(|_| !removed_already);
         let keep_cache = mutated!(self.options, Mutation::ReadBackCache);
         Some(Task::CheckpointEnd(CheckpointEnd {
             bytes,
@@ -294,15 +308,15 @@ impl Store {
     }
 
     /// A new checkpoint, with nothing written yet.
-    fn new_checkpoint(&self, number: u64) -> Run {
+    fn new_run(&self, number: u64) -> Run {
         let header = FileHeader {
             number,
             store_id: self.store_id,
             start: self.start,
             epoch: self.seed.derive(EPOCH + number),
-            key: self.keys.ring().active(),
+            key: self.keyring.active(),
         };
-        let incarnation = header.new_incarnation(self.keys.ring());
+        let incarnation = header.new_incarnation(self.keyring);
         let next = Some((KeyspaceId(0), Slot::default()));
         Run {
             header,

@@ -252,20 +252,12 @@ impl Store {
         })
     }
 
-    /// Whether nothing more is to be written into this segment, because it is to be rewritten or
-    /// its key is to go. On a full disk the space counts more.
-    pub(super) fn is_retired(&self, segment: &Segment) -> bool {
-        let outdated = segment.header.version < self.options.segment_version();
-        (segment.rewrite || outdated || segment.header.key != self.keys.ring.active())
-            && !self.space.full
-    }
-
     /// Does what must come before a former key can go: the segment that is being written is left,
     /// and a checkpoint covers what compaction has to copy.
     pub(super) fn retire_keys(&mut self) {
         let last = self.segments.get(&self.tail.segment);
         let idle = self.tail.open.is_none() && self.tail.in_flight.is_none();
-        if idle && last.is_some_and(|last| self.is_retired(last)) {
+        if idle && last.is_some_and(|last| self.contents().is_retired(last, &self.space)) {
             let frame = self.begin_frame(0);
             self.tail.open = Some(frame);
             self.wait_for_all();
@@ -276,20 +268,11 @@ impl Store {
         let checkpoints = &self.maintenance.checkpoints;
         let active = self.keys.ring.active();
         let covered = checkpoints.covered();
-        let mut closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);
-        let uncovered = closed.any(|it| it.header.key != active && it.last > covered);
+        let uncovered =
+            self.contents().closed().any(|it| it.header.key != active && it.last > covered);
         if uncovered || checkpoints.keys().any(|key| key != active) {
             self.maintenance.checkpoints.want();
         }
-    }
-
-    /// The segment with the least to copy among those whose key or format is to go.
-    pub(super) fn retired_segment(&self) -> Option<u32> {
-        let covered = self.maintenance.checkpoints.covered();
-        let closed = self.segments.range(..self.tail.segment).map(|(_, segment)| segment);
-        let ready = closed
-            .filter(|it| !it.rewrite && self.is_retired(it) && it.last <= covered && it.live > 0);
-        ready.map(|it| (it.live_bytes, it.header.number)).min().map(|(_, number)| number)
     }
 
     /// The writing of a new keyring, if a key is wanted or not needed any more.

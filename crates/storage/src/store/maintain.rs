@@ -8,13 +8,15 @@ use std::time::Duration;
 use kvorum_core::{KeyspaceId, Lsn, Mono, Slot, mutated};
 
 use super::Store;
-use super::checkpoint::Checkpoints;
-use super::compaction::Compaction;
+use super::checkpoint::{Checkpoints, Source};
+use super::compaction::Compactor;
 use super::live_read::Records;
 use super::scrub::Scrub;
+use super::space::Tier;
 use super::work::{Outcome, Purpose, Task, Work, WorkDone};
-use crate::index::Frozen;
+use crate::index::{Frozen, Table};
 use crate::log::record::RecordRef;
+use crate::log::segment::{self, SegmentHeader};
 use crate::options::Mutation;
 
 /// After a failure, how long to wait before another attempt; and the pause between two spares.
@@ -30,12 +32,8 @@ pub(super) struct Maintenance {
     /// When to look again for a segment to free, a spare to make, a victim to compact.
     look_at: Mono,
     now: Mono,
-    /// No spare is made before this time unless it is needed soon.
-    spare_not_before: Mono,
     pub(super) checkpoints: Checkpoints,
-    pub(super) compaction: Option<Compaction>,
-    /// How many bytes of copies the log's growth has bought since the last ones.
-    pub(super) owed: usize,
+    compactor: Compactor,
     pub(super) scrub: Scrub,
     /// What a transaction has written, to be freed by the background.
     pub(super) spent: Option<Arc<Frozen>>,
@@ -59,7 +57,7 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn new(checkpoints: Checkpoints, opened_at: Lsn, replayed: u64) -> Maintenance {
         let mut checkpoints = checkpoints;
-        checkpoints.logged = replayed;
+        checkpoints.add_logged(replayed);
         Maintenance { checkpoints, opened_at, ..Maintenance::default() }
     }
 
@@ -70,8 +68,8 @@ impl Maintenance {
 
     /// Notes how much was added to the log.
     pub(super) fn logged(&mut self, bytes: u64) {
-        self.checkpoints.logged += bytes;
-        self.owed += usize::try_from(bytes).unwrap_or(0) * 2;
+        self.checkpoints.add_logged(bytes);
+        self.compactor.add_logged(bytes);
     }
 
     pub(super) fn found_corrupt(&mut self, keyspace: KeyspaceId, slot: Slot) {
@@ -97,16 +95,14 @@ impl Store {
         self.note_crowd(now);
         self.append_rebuilt();
         self.retire_keys();
-        self.copy();
-        self.count_returning();
+        self.compaction_step();
         if self.maintenance.busy {
             return None;
         }
-        let was_compacting = self.maintenance.compaction.is_some();
+        let was_compacting = self.maintenance.compactor.is_active();
         let task = self.next_task(now).or_else(|| self.hurry_compaction(was_compacting, now))?;
         self.maintenance.busy = true;
-        self.space.in_work = u64::from(matches!(task, Task::Spare { .. } | Task::Free { .. }));
-        self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
+        self.space.set_work(Some(&task), self.maintenance.checkpoints.bytes());
         let keyring = self.keys.ring().clone();
         let compaction = self.urgent_compaction_beside(&task);
         Some(Work { disk: self.disk.clone(), task, compaction, keyring, lock: self.lock.clone() })
@@ -116,13 +112,12 @@ impl Store {
     /// found, and choosing the next segment. A store that refuses writes may get a turn only per tick.
     fn hurry_compaction(&mut self, was_compacting: bool, now: Mono) -> Option<Task> {
         // A segment that has just been emptied is followed by the next one.
-        let is_compacting = was_compacting || self.maintenance.compaction.is_some();
-        if !self.space.full || !is_compacting {
+        let is_compacting = was_compacting || self.maintenance.compactor.is_active();
+        if !self.space.is_full() || !is_compacting {
             return None;
         }
         (0..2).find_map(|_| {
-            self.copy();
-            self.count_returning();
+            self.compaction_step();
             self.next_task(now)
         })
     }
@@ -151,12 +146,15 @@ impl Store {
         }
         let look = now >= self.maintenance.look_at;
         if look {
-            self.survey_space(now);
+            let (contents, space, _) = self.parts();
+            space.survey(contents, now);
         }
         // While the disk is full, what compaction has won is used in the very next turn.
-        if look || self.space.full {
-            let task = self.free_task().or_else(|| self.surplus_task());
-            let task = task.or_else(|| if look { self.spare_task(now) } else { None });
+        if look || self.space.is_full() {
+            let task = self.free_task();
+            let (contents, space, _) = self.parts();
+            let task = task.or_else(|| space.surplus_task(contents));
+            let task = task.or_else(|| if look { space.spare_task(contents, now) } else { None });
             if task.is_some() {
                 return task;
             }
@@ -165,7 +163,8 @@ impl Store {
         if look {
             self.maintenance.look_at = now + LOOK;
         }
-        self.room_for_checkpoint()
+        self.space
+            .room_for_checkpoint()
             .or_else(|| self.keyring_task(now))
             .or_else(|| self.checkpoint_task(now))
             .or_else(|| self.compaction_task())
@@ -173,34 +172,99 @@ impl Store {
             .or_else(|| self.scrub_task(now))
     }
 
-    fn spare_task(&mut self, now: Mono) -> Option<Task> {
-        if self.space.spares.len() >= self.capacity().wanted_spares() {
-            self.space.full = false;
+    fn compaction_step(&mut self) {
+        let mut compactor = std::mem::take(&mut self.maintenance.compactor);
+        compactor.copy(self);
+        let (contents, space, maintenance) = self.parts();
+        space.count_returning(contents, maintenance.checkpoints.covered(), compactor.copied());
+        maintenance.compactor = compactor;
+    }
+
+    fn choose_victim(&mut self) {
+        self.note_corrections();
+        let (contents, space, maintenance) = self.parts();
+        maintenance.compactor.choose(contents, space, &mut maintenance.checkpoints);
+    }
+
+    fn compaction_task(&mut self) -> Option<Task> {
+        let Maintenance { compactor, checkpoints, .. } = &mut self.maintenance;
+        compactor.next_task(&mut self.segments, &self.index, &self.options, checkpoints)
+    }
+
+    fn checkpoint_task(&mut self, now: Mono) -> Option<Task> {
+        if self.index.table().is_some() {
+            return self.transaction_task(now);
+        }
+        // A routine checkpoint frees nothing, and the next step of compaction would wait for it while
+        // writes are refused. Compaction asks for one when it has run out of covered segments.
+        let yields = self.space.is_full()
+            && self.maintenance.compactor.is_active()
+            && self.capacity().has_room(Tier::Copy);
+        let source = Source {
+            index: &mut self.index,
+            options: &self.options,
+            segments: &self.segments,
+            tail: &self.tail,
+            keyring: self.keys.ring(),
+            seed: self.seed,
+            store_id: self.store_id,
+            start: self.start,
+            highest: self.highest,
+        };
+        self.maintenance.checkpoints.next_task(source, yields, now)
+    }
+
+    /// For an idle log: asks for a checkpoint if that costs little beside the log that it covers. A
+    /// hole that parity cannot repair then costs the values in it, instead of all replicas.
+    pub fn checkpoint_if_cheap(&mut self) {
+        self.maintenance.checkpoints.want_if_cheap(&self.index);
+    }
+
+    /// Counts new single-bit corrections and has what they were in rewritten.
+    fn note_corrections(&mut self) {
+        for segment in self.segments.values_mut() {
+            if !segment.corrected && segment.incarnation.corrected.get() {
+                (segment.corrected, segment.rewrite) = (true, true);
+                self.maintenance.corrected += 1;
+            }
+        }
+        let rows = self.index.table().map_or(0, Table::take_corrected);
+        if rows > 0 {
+            self.maintenance.corrected += rows;
+            self.maintenance.checkpoints.want();
+        }
+    }
+
+    /// A segment that nothing needs any more, to be made a spare: it is empty, durably.
+    fn free_task(&mut self) -> Option<Task> {
+        if self.maintenance.checkpoints.awaits_journal() {
             return None;
         }
-        // A spare is a burst of writing. As long as the next one is not needed soon, there is a
-        // pause between two.
-        let soon = self.space.full || self.tail.offset > self.space.segment_bytes() / 2;
-        if !soon && now < self.maintenance.spare_not_before {
-            return None;
-        }
-        let bytes = self.capacity().segment_bytes();
-        if !self.capacity().may_allocate(bytes) {
-            self.space.full = true;
-            return None;
-        }
-        self.maintenance.spare_not_before = now + RETRY;
-        let name = self.space.spare_name();
-        Some(Task::Spare { name, bytes })
+        let copies_first = !mutated!(self.options, Mutation::FreeBeforeCopies);
+        let durable = self.tail.durable;
+        // The log ends in a segment until the first frame of the next one is durable.
+        let end = self.tail.durable_end.segment;
+        let free = self
+            .contents()
+            .emptied(self.maintenance.checkpoints.covered())
+            .find(|it| it.header.number < end && (it.left_at <= durable || !copies_first));
+        let SegmentHeader { number, bytes, key, .. } = free?.header;
+        let damaged = self.segments.remove(&number)?.incarnation.corrected.get();
+        let keep = bytes == self.space.segment_bytes()
+            && !damaged
+            && self.keys.may_recycle(key, &self.options)
+            && self.space.spares() < self.capacity().max_spares();
+        let spare = keep.then(|| self.space.spare_name());
+        Some(Task::Free { name: segment::name(number), spare })
     }
 
     /// Takes what came of a piece of background work.
     pub fn work_done(&mut self, done: WorkDone) {
         self.maintenance.busy = false;
-        self.space.in_work = 0;
         for outcome in done.0 {
             self.task_done(outcome);
         }
+        self.space.set_work(None, self.maintenance.checkpoints.bytes());
     }
 
     fn task_done(&mut self, outcome: Outcome) {
@@ -209,27 +273,27 @@ impl Store {
         let error = outcome.error();
         let failed = match outcome {
             Outcome::Spare(Ok(name)) => {
-                self.space.spares.push(name);
+                self.space.add_spares([name]);
                 false
             }
             Outcome::Spare(Err(error)) => {
-                self.space.full |= error.kind() == io::ErrorKind::StorageFull;
+                self.space.spare_failed(&error);
                 self.maintenance.look_at = now + RETRY;
                 true
             }
             Outcome::Free(freed) => {
                 let failed = freed.is_err();
                 self.keys.freed(failed);
-                self.space.spares.extend(freed.ok().flatten());
+                self.space.add_spares(freed.ok().flatten());
                 failed
             }
             Outcome::CheckpointPart(written) => {
-                self.space.checkpoint_needs_room |= found_no_room(&written);
+                self.space.checkpoint_ended(found_no_room(&written));
                 self.maintenance.checkpoints.part_done(written.is_ok(), now);
                 written.is_err()
             }
             Outcome::CheckpointEnd(valid) => {
-                self.space.checkpoint_needs_room |= found_no_room(&valid);
+                self.space.checkpoint_ended(found_no_room(&valid));
                 self.maintenance.checkpoints.end_done(valid.is_ok(), now);
                 self.maintenance.look_at = now;
                 valid.is_err()
@@ -243,7 +307,9 @@ impl Store {
                 self.reclaimed(&tally, lsn);
                 false
             }
-            Outcome::Searched(searched) => self.compaction_searched(searched),
+            Outcome::Searched(searched) => {
+                self.maintenance.compactor.take_search(searched, &self.index)
+            }
             Outcome::CheckpointRead(verified) => {
                 let failed = !verified.unwrap_or(false);
                 if failed && !mutated!(self.options, Mutation::KeepBadCheckpoint) {
@@ -262,16 +328,19 @@ impl Store {
             Outcome::ReadLive(segment, records) => {
                 // After an error compaction finds records left, and reads the frames.
                 let nothing = || Records::ending_at(u32::MAX);
-                self.compaction_read(segment, records.unwrap_or_else(|_| nothing()));
+                self.maintenance
+                    .compactor
+                    .take_chunk(segment, records.unwrap_or_else(|_| nothing()));
                 false
             }
             Outcome::Read(purpose, segment, chunk) => {
                 let failed = chunk.is_err();
                 match (purpose, chunk) {
-                    (Purpose::Compaction, Ok(chunk)) => self.compaction_read(segment, chunk.into()),
+                    (Purpose::Compaction, Ok(chunk)) => {
+                        self.maintenance.compactor.take_chunk(segment, chunk.into());
+                    }
                     (Purpose::Scrub, Ok(chunk)) => self.scrubbed(segment, &chunk, now),
-                    // Begun again later, from the beginning.
-                    (Purpose::Compaction, Err(_)) => self.maintenance.compaction = None,
+                    (Purpose::Compaction, Err(_)) => self.maintenance.compactor.abandon(),
                     (Purpose::Scrub, Err(_)) => self.maintenance.scrub.postpone(now),
                 }
                 failed
@@ -283,7 +352,6 @@ impl Store {
             self.maintenance.last_failure =
                 Some((job, error.unwrap_or(io::ErrorKind::InvalidData)));
         }
-        self.space.checkpoint_bytes = self.maintenance.checkpoints.bytes();
     }
 
     /// The caller has copied from other nodes what corruption may have taken: the corruption marker

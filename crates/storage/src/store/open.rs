@@ -72,7 +72,7 @@ impl Store {
         // A store of an older release lacks the file, and must open on a full disk too.
         let reserved = durable_file.reserve().or_else(|error| {
             let is_full = error.kind() == io::ErrorKind::StorageFull;
-            let spare = space.spares.pop_if(|_| is_full).ok_or(error)?;
+            let spare = is_full.then(|| space.take_spare()).flatten().ok_or(error)?;
             start.disk.remove(&spare)?;
             start.disk.sync_dir()?;
             durable_file.reserve()
@@ -105,7 +105,7 @@ impl Store {
         };
         let replayed = store.replay_bytes();
         store.maintenance = Maintenance::new(checkpoints, recovery.recovered, replayed);
-        store.space.checkpoint_bytes = store.maintenance.checkpoints.bytes();
+        store.space.set_work(None, store.maintenance.checkpoints.bytes());
         store.maintenance.corrected = recovered.corrected;
         // Corrupt values do not fail the start. Their slots are reported for repair.
         let mut corrupt = recovered.corrupt;
@@ -165,7 +165,7 @@ impl Start {
         // file that is a spare now would be a segment again, with what was written into it since.
         self.sync_names()?;
         self.keys.save(&*self.disk, &self.seed)?;
-        space.spares = self.spares()?;
+        space.add_spares(self.spares()?);
         self.recycle(&recovered.uninitialized, &mut space)?;
         let initialized = self.init(&mut space)?;
         let opening = Preamble { log_id, start: self.header.start, prev: recovered.prev, marker };
@@ -241,7 +241,7 @@ impl Start {
     }
 
     fn init(&self, space: &mut Space) -> Result<Initialized, OpenError> {
-        let spare = space.spares.pop();
+        let spare = space.take_spare();
         let init = SegmentInit {
             disk: Arc::clone(&self.disk),
             header: self.header,
@@ -273,7 +273,7 @@ impl Start {
                 let spare = space.spare_name();
                 let renamed = self.disk.rename(&name, &spare);
                 renamed.map_err(OpenError::io(format!("rename {name}")))?;
-                space.spares.push(spare);
+                space.add_spares([spare]);
             } else {
                 self.disk.remove(&name).map_err(OpenError::io(format!("remove {name}")))?;
             }

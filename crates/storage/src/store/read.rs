@@ -181,7 +181,7 @@ impl kvorum_core::Store for Store {
     }
 
     fn put(&mut self, record: Record) -> Result<Lsn, Refused> {
-        self.admit(&record)?;
+        self.capacity().admit(&record, || self.shrinks(&record))?;
         self.write(&RecordRef::of(&record))?;
         Ok(self.tail.last())
     }
@@ -231,6 +231,14 @@ impl kvorum_core::Store for Store {
 }
 
 impl Store {
+    /// Whether a record replaces a longer value. Like a delete, it then leaves more dead bytes
+    /// than it writes.
+    fn shrinks(&self, record: &Record) -> bool {
+        let length = record.value.as_ref().map_or(0, |value| value.len());
+        let old = kvorum_core::Store::header(self, record.keyspace, record.slot, &record.key);
+        old.is_some_and(|old| length < old.header.value_len as usize)
+    }
+
     /// The cluster is known, and with it what the hashes that replicas compare are keyed with.
     /// Hashes everything in the index; from now on every change maintains the sums. Before this
     /// is called nothing is hashed. Nothing happens if the seed is the one there was.

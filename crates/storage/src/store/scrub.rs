@@ -6,7 +6,7 @@ use std::time::Duration;
 use kvorum_core::Mono;
 
 use super::Store;
-use super::compaction::extent;
+use super::compaction::{extent, keys_in};
 use super::maintain::RETRY;
 use super::work::{Chunk, Purpose, Task};
 use crate::index::Check;
@@ -156,7 +156,7 @@ impl Store {
         }
         let from = chunk.holes.first().map_or(0, |hole| hole.0);
         let to = chunk.holes.last().map_or(0, |hole| hole.1);
-        for (keyspace, slot, key) in self.keys_in(number, from, to) {
+        for (keyspace, slot, key) in keys_in(&self.index, number, from, to) {
             let entry = self.index.get(keyspace, slot, &key);
             if entry.is_some_and(|entry| self.values().read(&entry, &key).is_none()) {
                 self.mark_corrupt(keyspace, slot, &key);

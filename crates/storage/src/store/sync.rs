@@ -143,7 +143,8 @@ impl Store {
             .then(|| self.segments.get(&self.tail.segment)?.file.clone())
             .flatten();
         let target = if opens {
-            Target::SegmentInit(self.init(number)?)
+            let (contents, space, _) = self.parts();
+            Target::SegmentInit(space.plan_segment(contents, number)?)
         } else {
             Target::Segment(self.segments.get(&number)?.file.clone()?)
         };
@@ -182,7 +183,7 @@ impl Store {
         let frame = match self.empty_frame() {
             Some(frame) => frame,
             // The segment is full to the last block; the next one is needed soon anyway.
-            None if self.space.full => return None,
+            None if self.space.is_full() => return None,
             None => self.begin_frame(0),
         };
         self.tail.open = Some(frame);

@@ -89,7 +89,7 @@ impl Store {
     pub(super) fn transaction_done(&mut self, written: io::Result<u64>) -> bool {
         let now = self.maintenance.now();
         let Index::Table(table) = &mut self.index else { return false };
-        self.maintenance.checkpoints.unjournaled = false;
+        self.maintenance.checkpoints.end_wait_for_journal();
         match written {
             Ok(bytes) => {
                 let changes = table.thaw();
@@ -104,7 +104,7 @@ impl Store {
             }
             Err(error) => {
                 // Not every library says that there was no room, and a spare costs little.
-                self.space.checkpoint_needs_room |= error.kind() != io::ErrorKind::InvalidData;
+                self.space.checkpoint_ended(error.kind() != io::ErrorKind::InvalidData);
                 self.maintenance.checkpoints.postpone(now);
                 if error.kind() == io::ErrorKind::InvalidData {
                     table.fail(error);

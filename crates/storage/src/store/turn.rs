@@ -197,8 +197,8 @@ impl Store {
             .map_or(0, |current| current.data_end().saturating_sub(self.tail.offset as usize));
         let least = (self.space.segment_bytes() / LEAST_FRACTION) as usize;
         let len = current.map_or(0, |current| current.incarnation.frame_len(frame::HEADER + need));
-        let fits =
-            left >= len.max(least) && !current.is_some_and(|current| self.is_retired(current));
+        let fits = left >= len.max(least)
+            && !current.is_some_and(|current| self.contents().is_retired(current, &self.space));
         let (at, seed, room) = match current {
             Some(current) if fits => {
                 let at = Address { segment: self.tail.segment, offset: self.tail.offset };

@@ -383,7 +383,7 @@ fn deletes_reclaim_space_on_externally_filled_disk() {
             slow.put(n, Some(VALUE));
             slow.turn();
         }
-        while slow.store.space.spares.len() < slow.store.capacity().wanted_spares() {
+        while slow.store.space.spares() < slow.store.capacity().wanted_spares() {
             slow.turn();
             assert!(slow.turns < 50_000, "{:?}", slow.store.stats());
         }
