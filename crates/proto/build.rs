@@ -3,9 +3,32 @@
 use std::path::{Path, PathBuf};
 
 /// The messages of `kvorum.v1` that are also responses of the REST API.
-const JSON_MESSAGES: [&str; 6] = ["ClusterStatus", "Member", "Move", "Plan", "Loss", "StopCheck"];
-const DERIVE_JSON: &str =
-    r#"#[cfg_attr(feature = "json", derive(serde::Serialize, schemars::JsonSchema))]"#;
+const JSON_MESSAGES: &str = "ClusterStatus Member Move Plan Loss StopCheck ListNodesResponse Node Pulse Waiting \
+    ListKeyspacesResponse Keyspace LayoutResponse Partition RouteResponse";
+const DERIVE_JSON: &str = "derive(serde::Serialize, schemars::JsonSchema)";
+const NULL_IF_ZERO: &str =
+    r#"serde(serialize_with = "crate::json::null_if_zero"), schemars(with = "Option<u32>")"#;
+const SKIP_NONE: &str = r#"serde(skip_serializing_if = "Option::is_none")"#;
+/// The fields that have another form in JSON.
+const JSON_FIELDS: [(&str, &str); 11] = [
+    (
+        "Node.leads",
+        r#"serde(serialize_with = "crate::json::by_keyspace"), schemars(with = "std::collections::BTreeMap<String, u32>")"#,
+    ),
+    ("Node.start_command", "serde(skip)"),
+    (
+        "Node.waiting",
+        r#"serde(flatten, serialize_with = "crate::json::or_default"), schemars(with = "Waiting")"#,
+    ),
+    ("Waiting.node_id", "serde(skip)"),
+    ("Waiting.keys", r#"serde(rename = "hint_keys")"#),
+    ("Waiting.bytes", r#"serde(rename = "hint_bytes")"#),
+    ("Keyspace.max_size", r#"serde(default, skip_serializing_if = "crate::json::is_default")"#),
+    ("Keyspace.eviction", SKIP_NONE),
+    ("Keyspace.keys", SKIP_NONE),
+    ("Partition.leader", NULL_IF_ZERO),
+    ("RouteResponse.leader", NULL_IF_ZERO),
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new("proto");
@@ -17,8 +40,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     compiler.include_imports(true).include_source_info(true).open_files(&files)?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let mut builder = tonic_prost_build::configure();
-    for message in JSON_MESSAGES {
-        builder = builder.message_attribute(format!(".kvorum.v1.{message}"), DERIVE_JSON);
+    let with_json = |attributes| format!(r#"#[cfg_attr(feature = "json", {attributes})]"#);
+    for message in JSON_MESSAGES.split(' ') {
+        builder =
+            builder.message_attribute(format!(".kvorum.v1.{message}"), with_json(DERIVE_JSON));
+    }
+    for (field, attributes) in JSON_FIELDS {
+        builder = builder.field_attribute(format!(".kvorum.v1.{field}"), with_json(attributes));
     }
     builder
         .bytes(".")

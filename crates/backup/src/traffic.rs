@@ -68,7 +68,7 @@ async fn request_rate(client: &Client) -> Option<u64> {
     let (nodes, gateways) = timeout(INTERVAL, both).await.ok()?.ok()?;
     let reports =
         nodes.iter().chain(&gateways).filter(|node| node.up).filter_map(|node| node.pulse);
-    Some(reports.map(|report| report.reads + report.writes).sum())
+    Some(reports.map(|report| report.reads_per_second + report.writes_per_second).sum())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kvorum_core::{ValueType, Version};
 
 use kvorum_proto::kvorum::v1;
+pub use kvorum_proto::kvorum::v1::{Pulse, Waiting};
 
 use crate::Error;
 
@@ -103,47 +104,6 @@ pub struct NodeInfo {
     pub start_command: String,
 }
 
-/// A node's health report.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pulse {
-    /// Whether it takes requests.
-    pub serving: bool,
-    /// Reads per second.
-    pub reads: u64,
-    /// Writes per second.
-    pub writes: u64,
-    /// How many of them per second failed through no fault of the client.
-    pub failures: u64,
-    /// Half of the requests of the last seconds took at most so long.
-    pub median: Duration,
-    /// All but one of a hundred took at most so long.
-    pub p99: Duration,
-    /// Live keys on the node: every replica counts.
-    pub keys: u64,
-    /// Memory of the process, in bytes.
-    pub memory_bytes: u64,
-    /// What the process uses of one core, in percent.
-    pub cpu_percent: u64,
-    /// Disk space used, in bytes.
-    pub disk_bytes: u64,
-    /// Disk space used, in percent.
-    pub disk_percent: u32,
-    /// Whether its disk is full.
-    pub disk_full: bool,
-    /// Whether its disk is too slow for a leader.
-    pub disk_slow: bool,
-    /// How far the clocks of a majority are ahead of its own, in milliseconds; zero if it does not
-    /// know.
-    pub clock_ahead_ms: i32,
-    /// Whether its index has taken all memory that it may: new keys are refused.
-    pub index_full: bool,
-    /// The limit set for its disk space in bytes, if that leaves less room than the disk has; zero
-    /// otherwise.
-    pub disk_limit_bytes: u64,
-    /// The limit of its index, in bytes.
-    pub index_limit_bytes: u64,
-}
-
 /// A node's own status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
@@ -177,19 +137,6 @@ pub struct NodeStatus {
     pub waiting: Vec<Waiting>,
     /// Until when its certificate is valid; nothing without TLS.
     pub certificate_until: Option<SystemTime>,
-}
-
-/// Hints pending on one node for a peer that missed writes to eventual keyspaces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waiting {
-    /// The other node.
-    pub node: u32,
-    /// Keys that are remembered for it, and will be sent to it.
-    pub keys: u64,
-    /// Bytes of memory that these take.
-    pub bytes: u64,
-    /// Slots in which it may have missed more than that.
-    pub dirty_slots: u32,
 }
 
 /// The version in an answer. An answer without one is not an answer of kvorum.
@@ -256,30 +203,8 @@ pub(crate) fn node_info(node: v1::Node) -> NodeInfo {
         up: node.up,
         state: node.state,
         last_seen_s: node.last_seen_s,
-        pulse: node.pulse.map(pulse),
+        pulse: node.pulse,
         start_command: node.start_command,
-    }
-}
-
-const fn pulse(told: v1::Pulse) -> Pulse {
-    Pulse {
-        serving: told.serving,
-        reads: told.reads_per_second,
-        writes: told.writes_per_second,
-        failures: told.failures_per_second,
-        median: Duration::from_micros(told.median_us),
-        p99: Duration::from_micros(told.p99_us),
-        keys: told.keys,
-        memory_bytes: told.memory_bytes,
-        cpu_percent: told.cpu_percent,
-        disk_bytes: told.disk_bytes,
-        disk_percent: told.disk_percent,
-        disk_full: told.disk_full,
-        disk_slow: told.disk_slow,
-        clock_ahead_ms: told.clock_ahead_ms,
-        index_full: told.index_full,
-        disk_limit_bytes: told.disk_limit_bytes,
-        index_limit_bytes: told.index_limit_bytes,
     }
 }
 
@@ -298,15 +223,10 @@ pub(crate) fn node_status(status: v1::StatusResponse) -> NodeStatus {
         index_limit_bytes: status.index_limit_bytes,
         build: status.build,
         leads: status.leads.into_iter().map(|led| (led.keyspace, led.partitions)).collect(),
-        waiting: status.waiting.into_iter().map(waiting).collect(),
+        waiting: status.waiting,
         certificate_until: (status.certificate_until_s > 0)
             .then(|| UNIX_EPOCH + Duration::from_secs(status.certificate_until_s)),
     }
-}
-
-const fn waiting(told: v1::Waiting) -> Waiting {
-    let v1::Waiting { node_id: node, keys, bytes, dirty_slots } = told;
-    Waiting { node, keys, bytes, dirty_slots }
 }
 
 pub(crate) const fn expiry(ms: u64) -> Option<u64> {

@@ -192,7 +192,7 @@ fn waiting(rows: &[Row]) -> Vec<String> {
     let told = rows.iter().filter_map(|row| Some((row.node.id, row.status.as_ref()?)));
     let each =
         told.flat_map(|(id, status)| status.waiting.iter().map(move |waiting| (id, waiting)));
-    let sentence = |(id, Waiting { node, keys, bytes, dirty_slots }): (u32, &Waiting)| {
+    let sentence = |(id, Waiting { node_id: node, keys, bytes, dirty_slots }): (u32, &Waiting)| {
         let dirty = match dirty_slots {
             0 => String::new(),
             slots => format!(", and {slots} slots are to be compared with it"),
@@ -286,7 +286,7 @@ fn document(rows: &[Row], problems: &[Problem]) -> serde_json::Value {
 }
 
 fn hints(waiting: &Waiting) -> serde_json::Value {
-    let Waiting { node, keys, bytes, dirty_slots } = waiting;
+    let Waiting { node_id: node, keys, bytes, dirty_slots } = waiting;
     json!({"node": node, "keys": keys, "bytes": bytes, "dirty_slots": dirty_slots})
 }
 
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn pending_hints_are_shown_but_not_problems() {
-        let waiting = vec![Waiting { node: 2, keys: 7, bytes: 2048, dirty_slots: 3 }];
+        let waiting = vec![Waiting { node_id: 2, keys: 7, bytes: 2048, dirty_slots: 3 }];
         let rows = [row(1, Some(NodeStatus { waiting, ..serving() }))];
         assert_eq!(problems(&rows), []);
         let sentence =

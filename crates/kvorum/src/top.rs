@@ -97,11 +97,11 @@ fn text(rows: &[Row], width: usize) -> String {
 fn document(rows: &[Row]) -> serde_json::Value {
     let pulse = |pulse: &Pulse| {
         json!({
-            "reads_per_second": pulse.reads,
-            "writes_per_second": pulse.writes,
-            "failures_per_second": pulse.failures,
-            "median_us": u64::try_from(pulse.median.as_micros()).unwrap_or(u64::MAX),
-            "p99_us": u64::try_from(pulse.p99.as_micros()).unwrap_or(u64::MAX),
+            "reads_per_second": pulse.reads_per_second,
+            "writes_per_second": pulse.writes_per_second,
+            "failures_per_second": pulse.failures_per_second,
+            "median_us": pulse.median_us,
+            "p99_us": pulse.p99_us,
             "cpu_percent": pulse.cpu_percent,
             "memory_bytes": pulse.memory_bytes,
             "disk_bytes": pulse.disk_bytes,
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn down_node_has_row_without_statistics() {
-        let pulse = Pulse { reads: 120, p99: Duration::from_micros(2345), ..Pulse::default() };
+        let pulse = Pulse { reads_per_second: 120, p99_us: 2345, ..Pulse::default() };
         let node = NodeInfo {
             id: 1,
             name: "node-1".to_owned(),

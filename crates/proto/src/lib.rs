@@ -8,13 +8,15 @@
 //! - [`GrpcOnly`] and [`is_grpc`]: tell gRPC calls from other HTTP requests.
 //! - [`wrong_port_hint`]: explains a call to a port that does not serve gRPC.
 //!
-//! **Invariant:** prost types stay in this crate, in the gRPC front end, in the peer streams of
+//! **Invariant:** prost types stay in this crate, in the gRPC and REST front ends, in the peer streams of
 //! `node` and in the client.
 
 mod codec;
 pub mod convert;
 mod descriptors;
 mod grpc_only;
+#[cfg(feature = "json")]
+mod json;
 mod wrong_port;
 
 pub use descriptors::{DESCRIPTORS, methods};

@@ -8,6 +8,7 @@ use crate::data::KeyspaceSettings;
 pub fn keyspace(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> v1::Keyspace {
     let policy = layout.placement(keyspace.placement).map(|own| own.regions.clone());
     let policy = policy.unwrap_or_default();
+    let replicas = layout.partitions(keyspace.id).map(|one| layout.replicas(one).len()).max();
     v1::Keyspace {
         regions: policy.replicas.into_iter().map(|(name, count)| (name, count.into())).collect(),
         leader_region: policy.leader,
@@ -23,6 +24,8 @@ pub fn keyspace(layout: &Layout, keyspace: &Keyspace, cache: CachePolicy) -> v1:
             .placement(keyspace.placement)
             .map_or(0, |own| own.replication.into()),
         database: keyspace.database.map(u32::from),
+        replicas: replicas.and_then(|count| u32::try_from(count).ok()),
+        keys: None,
     }
 }
 

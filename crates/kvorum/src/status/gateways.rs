@@ -29,7 +29,7 @@ pub fn text(gateways: &[NodeInfo]) -> String {
     let line = |gateway: &NodeInfo| {
         let NodeInfo { name, resp, grpc, http, .. } = gateway;
         let load = gateway.pulse.unwrap_or_default();
-        let requests = load.reads + load.writes;
+        let requests = load.reads_per_second + load.writes_per_second;
         format!("\n  {name:<22}{resp:<22}{grpc:<22}{http:<22}{requests:>10}")
     };
     let lines: String = gateways.iter().map(line).collect();
@@ -55,8 +55,8 @@ pub fn document(gateways: &[NodeInfo]) -> Value {
             "grpc": gateway.grpc,
             "http": gateway.http,
             "serving": load.serving,
-            "reads_per_second": load.reads,
-            "writes_per_second": load.writes,
+            "reads_per_second": load.reads_per_second,
+            "writes_per_second": load.writes_per_second,
         })
     };
     gateways.iter().map(gateway).collect()

@@ -1,7 +1,5 @@
 //! The table of `kvorum top`, compact enough for 80 columns.
 
-use std::time::Duration;
-
 use kvorum_client::Pulse;
 use kvorum_server::escape;
 
@@ -56,11 +54,11 @@ fn shorten(name: String, width: usize) -> String {
 
 fn cells(pulse: &Pulse) -> [String; 9] {
     [
-        count(pulse.reads),
-        count(pulse.writes),
-        count(pulse.failures),
-        latency(pulse.median),
-        latency(pulse.p99),
+        count(pulse.reads_per_second),
+        count(pulse.writes_per_second),
+        count(pulse.failures_per_second),
+        latency(pulse.median_us),
+        latency(pulse.p99_us),
         count(pulse.cpu_percent),
         scaled(pulse.memory_bytes as f64, 1024.0, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]),
         count(pulse.disk_percent),
@@ -76,8 +74,8 @@ fn count(number: impl Into<u64>) -> String {
 }
 
 /// Zero means that nothing was measured.
-fn latency(took: Duration) -> String {
-    match took.as_micros() {
+fn latency(micros: u64) -> String {
+    match micros {
         0 => "-".to_owned(),
         micros => scaled(micros as f64, 1000.0, &["us", "ms", "s"]),
     }
@@ -100,11 +98,11 @@ mod tests {
     #[test]
     fn long_names_and_large_numbers_fit_80_columns() {
         let pulse = Pulse {
-            reads: 999_999,
-            writes: 99_999,
-            failures: 123_456,
-            median: Duration::from_micros(999),
-            p99: Duration::from_secs(30),
+            reads_per_second: 999_999,
+            writes_per_second: 99_999,
+            failures_per_second: 123_456,
+            median_us: 999,
+            p99_us: 30_000_000,
             cpu_percent: 12_800,
             memory_bytes: 1023 << 20,
             disk_percent: 100,
@@ -126,7 +124,7 @@ mod tests {
 
     #[test]
     fn latencies_take_five_characters_at_most() {
-        let shown = [0, 85, 2345, 12_345, 2_500_000].map(|us| latency(Duration::from_micros(us)));
+        let shown = [0, 85, 2345, 12_345, 2_500_000].map(latency);
         assert_eq!(shown, ["-", "85us", "2.3ms", "12ms", "2.5s"]);
     }
 }

@@ -7,17 +7,18 @@ use kvorum_core::{Error, Reply};
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
 use super::body;
-use super::cluster::keyspace;
 use super::problem::Problem;
 use super::uri::{Path, Query};
 use kvorum_api::data::ReplicaState;
+use kvorum_api::grpc::keyspace::keyspace;
+use kvorum_proto::kvorum::v1;
 
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
     let json = "application/json";
     let replicas =
         Doc::new("The state of a key on each of its replicas.").answers::<body::Replicas>(json);
-    let one = Doc::new("A keyspace, and how many keys it has.").answers::<body::Keyspace>(json);
+    let one = Doc::new("A keyspace, and how many keys it has.").answers::<v1::Keyspace>(json);
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys/{key}/replicas", User, list, &replicas).route(
         Verb::Get,
         "/v1/keyspaces/{ks}",
@@ -66,13 +67,13 @@ async fn describe(
     Caller(identity): Caller,
     path: Path,
     query: Query,
-) -> Result<Json<body::Keyspace>, Problem> {
+) -> Result<Json<v1::Keyspace>, Problem> {
     query.only(&[])?;
     let name = path.keyspace()?;
     let (layout, id) = app.data().keyspace(&name)?;
     let found = layout.keyspace(id).ok_or_else(|| Error::NoKeyspace(name.clone()))?;
     let keys = Some(app.data().count(&identity, &name).await?);
-    Ok(Json(body::Keyspace { keys, ..keyspace(&layout, found, app.data().cache_policy(id)) }))
+    Ok(Json(v1::Keyspace { keys, ..keyspace(&layout, found, app.data().cache_policy(id)) }))
 }
 
 #[cfg(test)]

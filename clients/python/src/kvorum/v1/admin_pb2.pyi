@@ -150,7 +150,7 @@ class Node(_message.Message):
     def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., host: _Optional[str] = ..., resp_port: _Optional[int] = ..., grpc_port: _Optional[int] = ..., http_port: _Optional[int] = ..., peer_port: _Optional[int] = ..., up: bool = ..., heartbeat: _Optional[int] = ..., last_seen_s: _Optional[int] = ..., leads: _Optional[_Iterable[_Union[Led, _Mapping]]] = ..., gossip_port: _Optional[int] = ..., state: _Optional[str] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., pulse: _Optional[_Union[Pulse, _Mapping]] = ..., start_command: _Optional[str] = ..., region: _Optional[str] = ..., build: _Optional[str] = ...) -> None: ...
 
 class Pulse(_message.Message):
-    __slots__ = ("serving", "reads_per_second", "writes_per_second", "failures_per_second", "median_us", "p99_us", "keys", "memory_bytes", "cpu_percent", "disk_bytes", "disk_percent", "disk_full", "disk_slow", "clock_ahead_ms", "index_full", "disk_limit_bytes", "index_limit_bytes")
+    __slots__ = ("serving", "reads_per_second", "writes_per_second", "failures_per_second", "median_us", "p99_us", "keys", "memory_bytes", "cpu_percent", "disk_bytes", "disk_percent", "disk_full", "disk_slow", "clock_ahead_ms", "index_full", "disk_limit_bytes", "index_limit_bytes", "operations_per_second", "queue_delay_us", "layout_version", "rebuilding", "rebuilding_partitions", "started_s")
     SERVING_FIELD_NUMBER: _ClassVar[int]
     READS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     WRITES_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
@@ -168,6 +168,12 @@ class Pulse(_message.Message):
     INDEX_FULL_FIELD_NUMBER: _ClassVar[int]
     DISK_LIMIT_BYTES_FIELD_NUMBER: _ClassVar[int]
     INDEX_LIMIT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_DELAY_US_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_VERSION_FIELD_NUMBER: _ClassVar[int]
+    REBUILDING_FIELD_NUMBER: _ClassVar[int]
+    REBUILDING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    STARTED_S_FIELD_NUMBER: _ClassVar[int]
     serving: bool
     reads_per_second: int
     writes_per_second: int
@@ -185,7 +191,13 @@ class Pulse(_message.Message):
     index_full: bool
     disk_limit_bytes: int
     index_limit_bytes: int
-    def __init__(self, serving: bool = ..., reads_per_second: _Optional[int] = ..., writes_per_second: _Optional[int] = ..., failures_per_second: _Optional[int] = ..., median_us: _Optional[int] = ..., p99_us: _Optional[int] = ..., keys: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., cpu_percent: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., disk_percent: _Optional[int] = ..., disk_full: bool = ..., disk_slow: bool = ..., clock_ahead_ms: _Optional[int] = ..., index_full: bool = ..., disk_limit_bytes: _Optional[int] = ..., index_limit_bytes: _Optional[int] = ...) -> None: ...
+    operations_per_second: int
+    queue_delay_us: int
+    layout_version: int
+    rebuilding: bool
+    rebuilding_partitions: int
+    started_s: int
+    def __init__(self, serving: bool = ..., reads_per_second: _Optional[int] = ..., writes_per_second: _Optional[int] = ..., failures_per_second: _Optional[int] = ..., median_us: _Optional[int] = ..., p99_us: _Optional[int] = ..., keys: _Optional[int] = ..., memory_bytes: _Optional[int] = ..., cpu_percent: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., disk_percent: _Optional[int] = ..., disk_full: bool = ..., disk_slow: bool = ..., clock_ahead_ms: _Optional[int] = ..., index_full: bool = ..., disk_limit_bytes: _Optional[int] = ..., index_limit_bytes: _Optional[int] = ..., operations_per_second: _Optional[int] = ..., queue_delay_us: _Optional[int] = ..., layout_version: _Optional[int] = ..., rebuilding: bool = ..., rebuilding_partitions: _Optional[int] = ..., started_s: _Optional[int] = ...) -> None: ...
 
 class ListKeyspacesRequest(_message.Message):
     __slots__ = ()
@@ -198,7 +210,7 @@ class ListKeyspacesResponse(_message.Message):
     def __init__(self, keyspaces: _Optional[_Iterable[_Union[Keyspace, _Mapping]]] = ...) -> None: ...
 
 class Keyspace(_message.Message):
-    __slots__ = ("id", "name", "mode", "read_consistency", "write_consistency", "partitions", "replication_factor", "database", "regions", "leader_region", "max_size", "eviction")
+    __slots__ = ("id", "name", "mode", "read_consistency", "write_consistency", "partitions", "replication_factor", "database", "regions", "leader_region", "max_size", "eviction", "replicas", "keys")
     class RegionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -218,6 +230,8 @@ class Keyspace(_message.Message):
     LEADER_REGION_FIELD_NUMBER: _ClassVar[int]
     MAX_SIZE_FIELD_NUMBER: _ClassVar[int]
     EVICTION_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     mode: str
@@ -230,7 +244,9 @@ class Keyspace(_message.Message):
     leader_region: str
     max_size: int
     eviction: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., mode: _Optional[str] = ..., read_consistency: _Optional[str] = ..., write_consistency: _Optional[str] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., database: _Optional[int] = ..., regions: _Optional[_Mapping[str, int]] = ..., leader_region: _Optional[str] = ..., max_size: _Optional[int] = ..., eviction: _Optional[str] = ...) -> None: ...
+    replicas: int
+    keys: int
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., mode: _Optional[str] = ..., read_consistency: _Optional[str] = ..., write_consistency: _Optional[str] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., database: _Optional[int] = ..., regions: _Optional[_Mapping[str, int]] = ..., leader_region: _Optional[str] = ..., max_size: _Optional[int] = ..., eviction: _Optional[str] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ...) -> None: ...
 
 class LayoutRequest(_message.Message):
     __slots__ = ("keyspace",)
