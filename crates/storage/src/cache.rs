@@ -13,6 +13,9 @@ use crate::log::Address;
 /// The entries of a set: one cache line.
 const WAYS: usize = 4;
 
+/// The index grows by so many sets with each value, so that hardly one is lost before it is full.
+const SETS_PER_VALUE: usize = 2;
+
 /// The index takes at most this part of the cache.
 const INDEX_SHARE: usize = 8;
 
@@ -34,11 +37,9 @@ pub(crate) struct ValueCache {
     capacity: usize,
     /// The position of the next value. Positions count bytes and never wrap.
     head: u64,
-    /// A power of two of sets, which grows up to `max_sets`.
+    /// Grows up to `max_sets` by linear hashing, one set at a time.
     sets: Vec<Set>,
     max_sets: usize,
-    /// Values inserted since the index last grew.
-    inserted: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,7 +62,7 @@ impl ValueCache {
         let capacity = if max_sets == 0 { 0 } else { bytes - max_sets * size_of::<Set>() };
         let ring = Vec::new();
         let sets = Vec::new();
-        ValueCache { ring, capacity, head: capacity as u64, sets, max_sets, inserted: 0 }
+        ValueCache { ring, capacity, head: capacity as u64, sets, max_sets }
     }
 
     /// The memory in use.
@@ -89,18 +90,18 @@ impl ValueCache {
         }
         let offset = self.offset(self.head);
         let end = offset + value.len();
-        if self.ring.capacity() < end {
-            // Doubling must not overshoot the limit.
-            self.ring.reserve_exact((2 * end).min(self.capacity) - self.ring.len());
+        if self.sets.is_empty() {
+            // Pages take memory only once they are written, and a reallocation would stall the turn.
+            self.ring.reserve_exact(self.capacity);
+            self.sets.reserve_exact(self.max_sets);
         }
         if self.ring.len() < end {
             self.ring.resize(end, 0);
         }
         let Some(place) = self.ring.get_mut(offset..end) else { return };
         place.copy_from_slice(value);
-        self.inserted += 1;
-        if self.inserted > self.sets.len() / 2 && self.sets.len() < self.max_sets {
-            self.grow();
+        for _ in 0..SETS_PER_VALUE.min(self.max_sets - self.sets.len()) {
+            self.split();
         }
         self.link(Way { address: pack(address), position: self.head });
         self.head += value.len() as u64;
@@ -133,18 +134,19 @@ impl ValueCache {
         }
     }
 
-    #[cold]
-    fn grow(&mut self) {
-        let sets = vec![Set::default(); (2 * self.sets.len()).max(1)];
-        for Set(ways) in std::mem::replace(&mut self.sets, sets) {
-            ways.into_iter().filter(|way| way.address != 0).for_each(|way| self.link(way));
-        }
-        self.inserted = 0;
+    /// Adds a set, and moves there what belongs to it.
+    fn split(&mut self) {
+        let source = self.sets.len() - self.sets.len().checked_ilog2().map_or(0, |bit| 1 << bit);
+        self.sets.push(Set::default());
+        let Set(ways) = self.sets.get_mut(source).map(std::mem::take).unwrap_or_default();
+        ways.into_iter().filter(|way| way.address != 0).for_each(|way| self.link(way));
     }
 
     #[inline]
     fn set_of(&self, address: u64) -> usize {
-        xxh3_64(&address.to_le_bytes()) as usize & self.sets.len().wrapping_sub(1)
+        let mask = self.sets.len().next_power_of_two() - 1;
+        let set = xxh3_64(&address.to_le_bytes()) as usize & mask;
+        if set < self.sets.len() { set } else { set & (mask / 2) }
     }
 
     #[inline]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Node, Plan};
+use kvorum_e2e::{Cluster, Node, Plan, until};
 
 use super::Options;
 use super::cluster::{await_settled, thread_cpu};
@@ -20,7 +20,6 @@ const BATCH: usize = 1000;
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
 /// How long a node is watched while it works by itself. Scrub reads the whole log in this time.
 const QUIET: Duration = Duration::from_secs(15);
-const EXPIRE_KEYS: &str = "for _, key in ipairs(KEYS) do redis.call('PEXPIREAT', key, ARGV[1]) end";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
@@ -32,7 +31,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let items = options.scaled(ITEMS);
     let mut text = format!(
         "A node holds {items} short keys with one hash tag, or as many fields in one hash. A client sends `PING` every 2 ms, and each figure is the most CPU time, in ms, \
-         that the shard thread spent while one of them waited. That can be several turns. *Rebuild* copies the data to a second node and watches both. One round.\n\n\
+         that the shard thread spent while one of them waited. That can be several turns. *Rebuild* copies the data to a second node, and both are watched during it and the deletion. One round.\n\n\
          | data | writes and checkpoints | scrub | deletion | mass expiry | rebuild |\n|---|--:|--:|--:|--:|--:|\n"
     );
     for (name, shape) in [("keys", Shape::Keys), ("fields", Shape::Fields)] {
@@ -52,48 +51,48 @@ fn phases(nodes: &mut Cluster, shape: Shape, items: u32) -> Result<[f64; 5]> {
         thread::sleep(QUIET);
         Ok(())
     };
-    let writes = longest_turn(&[node], || fill(client, shape, items))?;
-    let scrub = longest_turn(&[node], rest)?;
-    let deletion = longest_turn(&[node], || {
-        call(client, if shape == Shape::Keys { &["FLUSHDB"] } else { &["DEL", "hash"] })?;
-        rest()
-    })?;
-    fill(client, shape, items)?;
-    // Nothing may expire before the last expiry is set, so a sample tells how long that takes.
+    // Nothing should expire before the last write, so a sample tells how long those take.
     let began = Instant::now();
-    expire_all(client, shape, items / 20, SystemTime::now() + Duration::from_hours(24))?;
-    expire_all(client, shape, items, SystemTime::now() + 40 * began.elapsed())?;
+    fill(client, shape, items / 50, Some(SystemTime::now() + Duration::from_hours(24)))?;
+    fill(client, shape, items, Some(SystemTime::now() + 65 * began.elapsed()))?;
     let expiry = longest_turn(&[node], || {
         while call(client, &["DBSIZE"])? != Answer::Integer(0) {
             thread::sleep(Duration::from_secs(1));
         }
         rest()
     })?;
-    fill(client, shape, items)?;
-    nodes.join();
-    let rebuild = longest_turn(&[nodes.node(1), nodes.node(2)], || {
+    let writes = longest_turn(&[node], || fill(client, shape, items, None))?;
+    let scrub = longest_turn(&[node], rest)?;
+    nodes.joiner(1).start();
+    let both = [nodes.node(1), nodes.node(2)];
+    let rebuild = longest_turn(&both, || {
+        while !nodes.node(2).is_whole() {
+            thread::sleep(Duration::from_secs(1));
+        }
         await_settled(nodes);
         Ok(())
+    })?;
+    let deletion = longest_turn(&both, || {
+        call(client, if shape == Shape::Keys { &["FLUSHDB"] } else { &["DEL", "hash"] })?;
+        rest()
     })?;
     Ok([writes, scrub, deletion, expiry, rebuild])
 }
 
-fn fill(client: &mut Resp, shape: Shape, items: u32) -> Result<()> {
-    for_each_batch(items, |names| {
-        let command: &[&str] = if shape == Shape::Keys { &["MSET"] } else { &["HSET", "hash"] };
-        let pairs = names.iter().flat_map(|name| [*name, "v"]);
-        call(client, &Vec::from_iter(command.iter().copied().chain(pairs)))
-    })
-}
-
-/// Gives everything the same expiry time.
-fn expire_all(client: &mut Resp, shape: Shape, items: u32, at: SystemTime) -> Result<()> {
-    let at = &at.duration_since(SystemTime::UNIX_EPOCH)?.as_millis().to_string();
+/// Writes the items, all with the same expiry time if one is given.
+fn fill(client: &mut Resp, shape: Shape, items: u32, expiry: Option<SystemTime>) -> Result<()> {
+    let expiry = expiry.map(|at| at.duration_since(SystemTime::UNIX_EPOCH)).transpose()?;
+    let expiry = expiry.map(|at| at.as_millis().to_string());
     for_each_batch(items, |names| {
         let count = &names.len().to_string();
-        let words = match shape {
-            Shape::Keys => [&["EVAL", EXPIRE_KEYS, count], names, &[at]].concat(),
-            Shape::Fields => [&["HPEXPIREAT", "hash", at, "FIELDS", count], names].concat(),
+        let pairs = &Vec::from_iter(names.iter().flat_map(|name| [*name, "v"]))[..];
+        let words = match (shape, &expiry) {
+            (Shape::Keys, None) => [&["MSET"], pairs].concat(),
+            (Shape::Keys, Some(at)) => [&["MSETEX", count], pairs, &["PXAT", at]].concat(),
+            (Shape::Fields, None) => [&["HSET", "hash"], pairs].concat(),
+            (Shape::Fields, Some(at)) => {
+                [&["HSETEX", "hash", "PXAT", at, "FIELDS", count], pairs].concat()
+            }
         };
         call(client, &words)
     })
@@ -111,7 +110,7 @@ fn for_each_batch(items: u32, mut send: impl FnMut(&[&str]) -> Result<Answer>) -
 fn longest_turn(nodes: &[&Node], work: impl FnOnce() -> Result<()>) -> Result<f64> {
     let is_over = &AtomicBool::new(false);
     let probe = |node: &Node| {
-        let mut client = node.resp();
+        let mut client = until("the node listens", || Resp::connect(node.ports().resp).ok());
         let mut longest = Duration::ZERO;
         while !is_over.load(Ordering::Relaxed) {
             let before = thread_cpu(node, "kvorum-shard")?;

@@ -29,6 +29,8 @@ use crate::raft::orphans::{Audit, Progress};
 
 /// The records and key bytes that one step examines.
 const STEP: ScanLimit = ScanLimit { items: 2048, bytes: 128 << 10 };
+/// The keys that one turn deletes. A deletion costs several times as much as a look.
+const DELETED_PER_TURN: usize = 512;
 /// The unlinked pages that one step lists. It reads them.
 const UNLINKED_STEP: usize = 512;
 /// The pause after a step in which at least one record in [`DENSE`] had expired.
@@ -56,6 +58,8 @@ pub(crate) struct Sweep {
     schedule: Schedule,
     due: VecDeque<Scan>,
     steps: BackgroundScan,
+    /// The keys of the last step that are left for later turns.
+    found: Vec<FullKey>,
     /// One at a time; other audit markers are met again by later scans.
     audit: Option<Audit>,
     /// The unlink markers that scans have found.
@@ -91,6 +95,7 @@ impl Sweep {
     /// When the next step is due, if slots are waiting.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         (!self.due.is_empty()
+            || !self.found.is_empty()
             || !self.unlinked.is_empty()
             || self.audit.is_some()
             || self.has_expired_fields)
@@ -147,6 +152,10 @@ impl Sweep {
         if !ready || term.is_none() {
             return None;
         }
+        if !self.found.is_empty() {
+            self.next = now + SHORT_PAUSE;
+            return Some(self.take_found());
+        }
         let time_ms = consensus.log().clock_ms(ctx);
         if let Some(marker) = self.advance_audit(time_ms, ctx.store) {
             return Some(vec![marker]);
@@ -197,7 +206,19 @@ impl Sweep {
                 self.next = now + PRESSURE_PAUSE;
             }
         }
-        Some(expired)
+        if self.has_unlinked {
+            return Some(expired);
+        }
+        self.found = expired;
+        if self.found.len() > DELETED_PER_TURN {
+            self.next = now + SHORT_PAUSE;
+        }
+        Some(self.take_found())
+    }
+
+    /// The last keys, which are deleted first.
+    fn take_found(&mut self) -> Vec<FullKey> {
+        self.found.split_off(self.found.len().saturating_sub(DELETED_PER_TURN))
     }
 
     /// Lists up to about `most` keys under the first unlink markers, the first to delete last.

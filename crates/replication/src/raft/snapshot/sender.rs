@@ -469,8 +469,10 @@ impl Stream {
             limit = Background::yielding_step(limit);
         }
         let store = &mut *ctx.store;
-        // Dedup and history records are many and small: only their bytes limit a chunk.
-        let by_bytes = ScanLimit { items: limit.bytes.div_ceil(Change::OVERHEAD), ..limit };
+        // Dedup and history records are many and small, so a chunk takes as many as fit into its bytes.
+        let per_item =
+            options.limits.piece.bytes.div_ceil(options.limits.piece.items * Change::OVERHEAD);
+        let by_bytes = ScanLimit { items: limit.items * per_item, ..limit };
         if let Some((_, page)) =
             self.dedup.iter_mut().find_map(|scan| scan.next_page(by_bytes, store))
         {

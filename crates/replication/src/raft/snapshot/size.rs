@@ -7,6 +7,8 @@ use kvorum_core::ScanLimit;
 
 /// The largest chunk, in base chunks. A node's two snapshots then take half of a link's send window.
 const MAX_FACTOR: usize = 8;
+/// Each record costs CPU time in one turn, which only a distant receiver is worth beyond this factor.
+const MAX_NEAR_ITEMS_FACTOR: usize = 2;
 /// Chunks grow only if the round trip takes this long, or a base chunk [`MIN_BASE_TIME`].
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
 const MIN_BASE_TIME: Duration = Duration::from_millis(25);
@@ -19,10 +21,12 @@ pub(super) struct ChunkSize {
     factor: usize,
     /// The time that the last chunk of the base size took, including the receiver's sync.
     base_time: Duration,
+    is_distant: bool,
 }
 
 impl ChunkSize {
-    pub(super) const BASE: ChunkSize = ChunkSize { factor: 1, base_time: Duration::ZERO };
+    pub(super) const BASE: ChunkSize =
+        ChunkSize { factor: 1, base_time: Duration::ZERO, is_distant: false };
 
     /// Adjusts to a chunk that was stored `took` after it was built.
     pub(super) fn adjust(&mut self, took: Duration, round_trip: Duration) {
@@ -30,7 +34,8 @@ impl ChunkSize {
             self.base_time = took;
         }
         let target = round_trip.saturating_mul(3).max(2 * self.base_time).min(MAX_TARGET);
-        let is_quick = round_trip < MIN_ROUND_TRIP && self.base_time < MIN_BASE_TIME;
+        self.is_distant = round_trip >= MIN_ROUND_TRIP;
+        let is_quick = !self.is_distant && self.base_time < MIN_BASE_TIME;
         if is_quick || took > 2 * target {
             self.factor = self.factor.div_ceil(2);
         } else if took < target {
@@ -38,8 +43,10 @@ impl ChunkSize {
         }
     }
 
-    pub(super) const fn limit(self, base: ScanLimit) -> ScanLimit {
-        ScanLimit { items: base.items * self.factor, bytes: base.bytes * self.factor }
+    pub(super) fn limit(self, base: ScanLimit) -> ScanLimit {
+        let items =
+            if self.is_distant { self.factor } else { self.factor.min(MAX_NEAR_ITEMS_FACTOR) };
+        ScanLimit { items: base.items * items, bytes: base.bytes * self.factor }
     }
 }
 
