@@ -1,6 +1,6 @@
 //! What a node remembers about the use of keys, to choose which to evict and to tell their idle time.
 //!
-//! Accesses are neither logged nor replicated. A key without a record ranks by its last write.
+//! Accesses are not logged, but replicas tell each other of those that decide an eviction. A key without a record ranks by its last write.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,6 +21,9 @@ const INITIAL_FREQUENCY: u8 = 5;
 const LOG_FACTOR: u64 = 10;
 const DECAY_MS: u64 = 60_000;
 
+/// The other replicas are told of one use of a key in each such period.
+const SHARING_PERIOD_MS: u64 = 100;
+
 /// A keyspace that has a size limit or an eviction policy. Clones share the table of accesses.
 #[derive(Clone, Debug, Default)]
 pub struct Cache {
@@ -28,6 +31,8 @@ pub struct Cache {
     pub policy: CachePolicy,
     /// Their number is zero or a power of two.
     buckets: Arc<Mutex<Vec<[Access; WAYS]>>>,
+    /// The keys that the table is meant for.
+    keys: u64,
     touches: u64,
     /// The records that were replaced since the table has last grown by itself.
     displaced: usize,
@@ -63,6 +68,7 @@ impl Cache {
 
     /// Grows the table towards a size that suits so many keys.
     pub fn reserve(&mut self, keys: u64) {
+        self.keys = keys;
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.evicts_by_use() {
             *buckets = Vec::new();
@@ -74,19 +80,34 @@ impl Cache {
         }
     }
 
-    /// Notes an access.
-    pub fn touch(&mut self, key: &[u8], now_ms: u64) {
+    /// The number of keys in the last call of [`Cache::reserve`].
+    #[must_use]
+    pub const fn reserved_keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Notes an access. Returns the hash of the key if the other replicas should learn of it.
+    pub fn touch(&mut self, key: &[u8], now_ms: u64) -> Option<u64> {
+        let hash = xxh3_64(key);
+        let before_ms = self.touch_hash(hash, now_ms);
+        (before_ms / SHARING_PERIOD_MS != now_ms / SHARING_PERIOD_MS && self.evicts_by_use())
+            .then_some(hash)
+    }
+
+    /// Notes an access by the hash of its key. Returns the time of the one before, or zero.
+    pub fn touch_hash(&mut self, hash: u64, now_ms: u64) -> u64 {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let grows = !self.evicts_by_use() && buckets.len() < *IDLE_BUCKETS.end();
         if grows && buckets.is_empty() {
             buckets.resize(*IDLE_BUCKETS.start(), Default::default());
         }
-        let (index, fingerprint) = locate(key, buckets.len());
+        let (index, fingerprint) = locate(hash, buckets.len());
         let bucket = buckets.get_mut(index).into_iter().flatten();
         let Some(access) = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms))
         else {
-            return;
+            return 0;
         };
+        let before_ms = if access.fingerprint == fingerprint { access.at_ms } else { 0 };
         let mut frequency = INITIAL_FREQUENCY;
         let displaces = access.fingerprint != fingerprint && access.at_ms != 0;
         if access.fingerprint == fingerprint && self.evicts_by_use() {
@@ -102,12 +123,13 @@ impl Cache {
             self.displaced = 0;
             buckets.extend_from_within(..);
         }
+        before_ms
     }
 
     /// A time after which a key has not been used. It is later than its last use if that is forgotten.
     pub(crate) fn unused_since_ms(&self, key: &[u8], header: &Header) -> u64 {
         let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let (index, fingerprint) = locate(key, buckets.len());
+        let (index, fingerprint) = locate(xxh3_64(key), buckets.len());
         // A record is replaced only if it is the oldest of its bucket.
         let bucket = buckets.get(index).into_iter().flatten();
         let access = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms));
@@ -120,7 +142,7 @@ impl Cache {
     /// The frequency counter of a key, and the time of its last access. Times are log times.
     pub(crate) fn usage(&self, key: &[u8], header: &Header, now_ms: u64) -> (u8, u64) {
         let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let (index, fingerprint) = locate(key, buckets.len());
+        let (index, fingerprint) = locate(xxh3_64(key), buckets.len());
         let written = Access {
             fingerprint,
             at_ms: header.version.hlc.wall_ms(),
@@ -148,7 +170,6 @@ impl Cache {
     }
 }
 
-fn locate(key: &[u8], buckets: usize) -> (usize, u32) {
-    let hash = xxh3_64(key);
+const fn locate(hash: u64, buckets: usize) -> (usize, u32) {
     (hash as usize & buckets.wrapping_sub(1), (hash >> 32) as u32)
 }

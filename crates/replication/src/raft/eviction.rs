@@ -3,17 +3,21 @@
 //! The leader samples the keys behind a rotating cursor, and proposes to delete those that rank lowest.
 //! Followers only apply the deletes. A partition's limit is its slots' share of the keyspace's.
 
+mod threshold;
 mod usage;
+mod uses;
 
 use std::time::Duration;
 
 use kvorum_commands::{Cache, FullKey, Growth};
 use kvorum_core::{
-    BatchOpKind, Cursor, Intent, Mono, Op, Queue, SLOTS, ScanLimit, Store, Version, Want,
-    WriteBatch,
+    BatchOpKind, Cursor, Intent, Mono, Queue, Record, SLOTS, ScanLimit, Store, Stored, Version,
+    Want, WriteBatch,
 };
 
+use self::threshold::Threshold;
 use self::usage::Usage;
+pub(crate) use self::uses::{MAX_SHARED_USES, Uses};
 use crate::Context;
 use crate::background_scan::BackgroundScan;
 use crate::raft::admission::draining_intent;
@@ -30,6 +34,8 @@ const MAX_VICTIM_SHARE: usize = 4;
 const HEADROOM_SHARE: u64 = 128;
 /// Writes wait while the partition exceeds its limit by this share.
 const OVERSHOOT_SHARE: u64 = 4;
+/// Up to this share of excess, a new leader looks at all keys once before it evicts any.
+const CALIBRATION_SHARE: u64 = 8;
 const PAUSE: Duration = Duration::from_millis(1);
 /// The pause after a search without a result. Also that between evictions for followers, which report
 /// room only once they have compacted.
@@ -86,6 +92,9 @@ pub(crate) struct Evictor {
     term: u64,
     usage: Usage,
     cursor: Cursor,
+    threshold: Threshold,
+    /// The last sample had no victim.
+    is_searching: bool,
     /// The keys that were examined since one could be evicted.
     fruitless: u64,
     steps: BackgroundScan,
@@ -116,6 +125,8 @@ impl Evictor {
                 term: consensus.term(),
                 usage: Usage::new(*keyspace, options.slots.clone()),
                 cursor: Cursor::start_of(*options.slots.start()),
+                threshold: Threshold::default(),
+                is_searching: false,
                 fruitless: 0,
                 steps: BackgroundScan::default(),
                 barrier: None,
@@ -209,8 +220,14 @@ impl Evictor {
         }
         let mut victims = Vec::new();
         if self.usage.is_known() {
-            victims =
-                self.choose(excess + self.usage.bytes / HEADROOM_SHARE, cache, time_ms, ctx.store);
+            let may_wait = 0 < excess && excess <= limit / CALIBRATION_SHARE;
+            victims = self.choose(
+                excess + self.usage.bytes / HEADROOM_SHARE,
+                may_wait,
+                cache,
+                time_ms,
+                ctx.store,
+            );
         } else {
             self.usage.scan(ctx.store);
         }
@@ -223,14 +240,16 @@ impl Evictor {
     fn choose(
         &mut self,
         wanted_bytes: u64,
+        may_wait: bool,
         cache: &Cache,
         time_ms: u64,
         store: &mut dyn Store,
     ) -> Vec<Victim> {
         let Usage { keyspace, keys, bytes, .. } = self.usage;
         let wanted_keys = wanted_bytes / (bytes / keys).max(1);
-        let size =
-            (wanted_keys * SAMPLES_PER_VICTIM).clamp(MIN_SAMPLE, MAX_SAMPLE).min(keys) as usize;
+        let is_searching = self.is_searching || !self.threshold.is_calibrated(keys);
+        let size = if is_searching { MAX_SAMPLE } else { wanted_keys * SAMPLES_PER_VICTIM };
+        let size = size.clamp(MIN_SAMPLE, MAX_SAMPLE).min(keys) as usize;
         // The deletes must fit into the store's reserve.
         let key_bytes = (store.max_commit_bytes() / 8).min(256 << 10);
         if store.room_for(Intent::Delete, 2, 2 * key_bytes).is_err() {
@@ -254,12 +273,24 @@ impl Evictor {
                 sample.extend(page.items);
             }
         }
-        let ranked = sample.iter().filter_map(|(record, stored)| {
-            Some((cache.rank(&record.key, &stored.header, time_ms)?, record, &stored.header))
-        });
+        if store.has_missed() {
+            return Vec::new();
+        }
+        let rank =
+            |(record, stored): &(Record, Stored)| cache.rank(&record.key, &stored.header, time_ms);
+        let ranks = Vec::from_iter(sample.iter().map(rank));
+        self.threshold.observe(ranks.iter().copied(), keys);
+        let ranked = ranks
+            .iter()
+            .zip(&sample)
+            .filter_map(|(rank, (record, stored))| Some(((*rank)?, record, &stored.header)));
         let mut ranked: Vec<_> = ranked.collect();
+        let has_candidates = !ranked.is_empty();
         ranked.sort_unstable_by_key(|(rank, ..)| *rank);
         ranked.truncate(ranked.len().div_ceil(MAX_VICTIM_SHARE));
+        let waits = may_wait && !self.threshold.is_calibrated(keys);
+        let highest = self.threshold.highest();
+        ranked.retain(|(rank, ..)| !waits && highest.is_none_or(|highest| *rank <= highest));
 
         let mut victims = Vec::new();
         let mut freed = 0;
@@ -275,22 +306,8 @@ impl Evictor {
             return Vec::new();
         }
         self.cursor = cursor;
-        self.fruitless = if victims.is_empty() { self.fruitless + sample.len() as u64 } else { 0 };
+        self.is_searching = victims.is_empty();
+        self.fruitless = if has_candidates { 0 } else { self.fruitless + sample.len() as u64 };
         victims
-    }
-}
-
-/// Notes the keys of a request as used. As in Redis, reading only a header does not count.
-pub(crate) fn touch(cache: &mut Cache, op: &Op, time_ms: u64) {
-    for op in op.parts() {
-        match op {
-            // The version of a key tells when it was written.
-            Op::Put { .. } if !cache.evicts_by_use() => {}
-            Op::Get { key, want: Want::Value } | Op::Put { key, .. } => cache.touch(key, time_ms),
-            Op::Txn(txn) => {
-                txn.used_keys().take(MAX_SAMPLE as usize).for_each(|key| cache.touch(key, time_ms));
-            }
-            _ => {}
-        }
     }
 }

@@ -14,6 +14,7 @@
 //! 22    log suffix           last term | last index | an append, with its kind
 //! 24    log repair           see `repair`
 //! 32    space report         short u8 | intent u8 | disk u8
+//! 33    uses of keys         keys | count | hashes u64
 //! ```
 //!
 //! Numbers are varints. An entry is `kind u8 | term | index | data bytes`. Node ids come from the
@@ -39,6 +40,7 @@ use raft::eraftpb::{Message, MessageType};
 pub(crate) use self::chunk::{Chunk, ChunkAck, ChunkStatus, Content, SnapshotMeta, full_key};
 pub(crate) use self::digest::{RangeDigest, RangeHasher};
 pub(crate) use self::repair::RepairMessage;
+use crate::raft::eviction::{MAX_SHARED_USES, Uses};
 use crate::raft::id::ReplicaId;
 use crate::raft::log::{Position, check_entry, get_entry, put_entry, put_entry_header};
 use crate::wire::WireError;
@@ -71,6 +73,7 @@ const SEALED: u8 = 21;
 const SUFFIX: u8 = 22;
 const REPAIR: u8 = 24;
 const SPACE: u8 = 32;
+const USES: u8 = 33;
 
 /// Context of a `MsgTimeoutNow` whose sender has released its lease for this term.
 const RELEASED: &[u8] = b"released";
@@ -91,6 +94,7 @@ pub(crate) enum RaftMessage {
     Repair(RepairMessage),
     /// A follower is short of space, or no longer.
     Space(Option<Shortage>),
+    Uses(Uses),
     ReadIndexRequest(u64),
     ReadIndexResponse(ReadIndexResponse),
 }
@@ -186,6 +190,12 @@ impl RaftMessage {
                     put_flag(out, reason == Refused::DiskFull);
                 });
             }
+            RaftMessage::Uses(Uses { keys, hashes }) => {
+                out.put_u8(USES);
+                put_varint(&mut out, *keys);
+                put_size(&mut out, hashes.len());
+                hashes.iter().for_each(|hash| out.put_u64_le(*hash));
+            }
             RaftMessage::Join(join) => {
                 out.put_u8(JOIN);
                 out.put_u32_le(join.generation);
@@ -279,6 +289,16 @@ impl RaftMessage {
             }
             REPAIR => RaftMessage::Repair(RepairMessage::decode(&mut input)?),
             SPACE => RaftMessage::Space(get_optional(&mut input, get_shortage)?),
+            USES => {
+                let keys = get_varint(&mut input)?;
+                let count = get_size(&mut input)?;
+                if count > MAX_SHARED_USES || keys > MAX_NUMBER {
+                    return Err(WireError("too many uses of keys"));
+                }
+                let hashes =
+                    (0..count).map(|_| input.try_get_u64_le()).collect::<Result<_, _>>()?;
+                RaftMessage::Uses(Uses { keys, hashes })
+            }
             JOIN => {
                 let generation = input.try_get_u32_le()?;
                 RaftMessage::Join(Join {

@@ -37,6 +37,7 @@ mod full_disks;
 mod gateways;
 mod gossip;
 mod health;
+mod hot_keys;
 mod idempotency;
 mod identity;
 mod init;

@@ -17,7 +17,7 @@ use crate::raft::apply::Applier;
 use crate::raft::consensus::{Consensus, Ready};
 use crate::raft::dedup::{dedup_removal, has_expired};
 use crate::raft::error::Corrupted;
-use crate::raft::eviction::Evictor;
+use crate::raft::eviction::{Evictor, Uses};
 use crate::raft::expiry::Sweep;
 use crate::raft::feed::FeedReads;
 use crate::raft::flow::AppendQueues;
@@ -69,6 +69,8 @@ pub(crate) struct Running {
     evictor: Option<Evictor>,
     /// The last term in which it has noted the use of a key.
     uses_term: u64,
+    /// Those that the other replicas have not been told yet.
+    uses: Uses,
     space: SpaceReporter,
     follower_space: FollowerSpace,
     random: Random,
@@ -147,6 +149,7 @@ impl Running {
             sweep: Sweep::default(),
             evictor: None,
             uses_term: 0,
+            uses: Uses::default(),
             space: SpaceReporter::default(),
             follower_space: FollowerSpace::default(),
             random,
@@ -339,6 +342,10 @@ impl Running {
             }
             Ok(RaftMessage::Repair(message)) => {
                 self.repair_message(ctx, from, message);
+                Ok(())
+            }
+            Ok(RaftMessage::Uses(uses)) => {
+                uses.adopt(self.consensus.log().clock_ms(ctx), options, ctx);
                 Ok(())
             }
             Ok(RaftMessage::Space(shortage)) => {
@@ -648,6 +655,7 @@ impl Running {
         self.membership.join(&self.consensus, self.writer.written(), ticks, options, ctx);
         self.mover.tick(&mut self.consensus, options, ctx);
         self.expire_ancestor();
+        self.uses.share(options, ctx);
         if self.proposals.is_evaluating() {
             let foreign =
                 report_stalled_moves(self.consensus.log().clock_ms(ctx), ticks, options, ctx);

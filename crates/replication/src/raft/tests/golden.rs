@@ -165,6 +165,7 @@ fn describe(message: &RaftMessage) -> Option<String> {
         RaftMessage::Sealed(_) => "sealed".to_owned(),
         RaftMessage::Join(_) => "join".to_owned(),
         RaftMessage::Space(_) => "space report".to_owned(),
+        RaftMessage::Uses(_) => "uses of keys".to_owned(),
         RaftMessage::ReadIndexRequest(_) => "read index request".to_owned(),
         RaftMessage::ReadIndexResponse(response) => match response.read_index {
             Some(read) => format!("read index {}", read.index),

@@ -4,11 +4,11 @@
 use kvorum_core::{Consistency, Error, Mono, Op, Request, RequestId, mutated};
 
 use super::Running;
+use crate::raft::Mutation;
 use crate::raft::options::Options;
 use crate::raft::read::{PendingRead, serve_reads};
 use crate::raft::split::own_prefix;
 use crate::raft::suspended::{BRIEF_HOLD, HELD_TOO_LONG, REFUSAL_MARGIN, Unanswered};
-use crate::raft::{Mutation, eviction};
 use crate::{Context, Event, Ticket};
 
 impl Running {
@@ -41,13 +41,15 @@ impl Running {
             ctx.out.reply(ticket, Err(Error::NotLeader { leader }));
             return;
         }
-        if self.consensus.leads() {
-            let time_ms = self.consensus.log().clock_ms(ctx);
-            let uses = ctx.pace.runtime.uses(request.keyspace);
-            if std::mem::replace(&mut self.uses_term, self.consensus.term()) != self.uses_term {
-                uses.begin_term(time_ms);
-            }
-            eviction::touch(uses, &request.op, time_ms);
+        let time_ms = self.consensus.log().clock_ms(ctx);
+        let cache = ctx.pace.runtime.uses(request.keyspace);
+        if self.consensus.leads()
+            && std::mem::replace(&mut self.uses_term, self.consensus.term()) != self.uses_term
+        {
+            cache.begin_term(time_ms);
+        }
+        if self.consensus.leads() || cache.evicts_by_use() {
+            self.uses.record(cache, &request.op, time_ms);
         }
         if matches!(request.op, Op::Kill { .. }) {
             let reads = self.suspended_reads.kill(ctx.out);
