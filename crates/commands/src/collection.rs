@@ -180,6 +180,11 @@ impl Collection {
         self.pages.mark_auxiliary();
     }
 
+    /// Allows the consumers of format 5 there.
+    pub(crate) const fn enable_active_times(&mut self) {
+        self.pages.mark_active_times();
+    }
+
     pub(crate) const fn has_auxiliary(&self) -> bool {
         self.pages.has_auxiliary()
     }

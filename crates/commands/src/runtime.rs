@@ -34,6 +34,8 @@ pub struct Runtime {
     pub page_sizes: PageSizes,
     /// A replica of the partition that is being evaluated is short of space.
     pub is_under_pressure: bool,
+    /// The cluster may use the formats of this release.
+    pub has_new_formats: bool,
     /// What the moves of keys in that partition depend on.
     pub moves: MoveRules,
     /// Where scripts are noted that a split would refuse.
@@ -110,6 +112,7 @@ impl Default for Runtime {
             memory: RequestMemory::NONE,
             page_sizes: PageSizes::DEFAULT,
             is_under_pressure: false,
+            has_new_formats: true,
             moves: MoveRules::default(),
             cross_slot: CrossSlotLog::default(),
             stats: KeyStats::default(),
@@ -187,6 +190,7 @@ impl Runtime {
             page_sizes: self.page_sizes,
             stream_block_entries: self.stream_block_entries,
             is_under_pressure: self.is_under_pressure,
+            has_new_formats: self.has_new_formats,
             moves: self.moves,
             ..Runtime::default()
         }

@@ -44,9 +44,9 @@ pub const RAFT_STATE: Format = Format { name: "Raft state record", oldest: 1, cu
 pub const RAFT_SESSIONS: Format = Format { name: "Raft session record", oldest: 1, current: 4 };
 /// Cached replies by idempotency key. Replicated.
 pub const RAFT_CLIENTS: Format = Format { name: "Raft client record", oldest: 1, current: 2 };
-/// The metadata of a collection or paged string, which also stands for its pages. Versions 2 to 4 are
+/// The metadata of a collection or paged string, which also stands for its pages. Versions 2 to 5 are
 /// written only where they are needed. Replicated.
-pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 4 };
+pub const COLLECTION: Format = Format { name: "collection", oldest: 1, current: 5 };
 /// The GC horizon and write fence of an eventual partition. Version 2 is written only for a stale
 /// replica.
 pub const GC_HORIZON: Format = Format { name: "GC horizon record", oldest: 1, current: 2 };

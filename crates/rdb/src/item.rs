@@ -109,6 +109,8 @@ pub enum Element {
         name: Bytes,
         /// Unix time of its last command.
         seen_at_ms: u64,
+        /// That of the last one that gave it an entry. Formats before Redis 7.2 know only the former.
+        active_at_ms: Option<u64>,
     },
     /// An entry that the last group has not acknowledged. The stream may no longer have it.
     Pending {

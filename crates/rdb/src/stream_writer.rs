@@ -132,12 +132,13 @@ fn write_group(group: &[Element], version: u16, out: &mut Output) -> Option<()> 
     let consumers = owned.chunk_by(|_, next| !matches!(next, Element::Consumer { .. }));
     out.count(consumers.clone().count());
     for consumer in consumers {
-        let [Element::Consumer { name, seen_at_ms }, pending @ ..] = consumer else { return None };
+        let [Element::Consumer { name, seen_at_ms, active_at_ms }, pending @ ..] = consumer else {
+            return None;
+        };
         out.string(name);
         out.raw(&seen_at_ms.to_le_bytes());
         if version >= REDIS_8_6 {
-            // These formats also have the time of its last delivery.
-            out.raw(&seen_at_ms.to_le_bytes());
+            out.raw(&active_at_ms.unwrap_or(u64::MAX).to_le_bytes());
         }
         write_pending_ids(pending, out);
     }

@@ -37,6 +37,8 @@ pub(super) const PAGING_FORMAT: u8 = 2;
 const STALE_FORMAT: u8 = 3;
 /// The format of a hash with field expiries, and of a stream that uses the additions of Redis 8.
 pub(super) const AUXILIARY_FORMAT: u8 = 4;
+/// The format of a stream with a consumer that was seen after it was last active.
+const ACTIVE_TIMES_FORMAT: u8 = 5;
 
 /// Some pages may have deltas.
 const DELTAS: u8 = 1;
@@ -48,6 +50,8 @@ const EXTENDED: u8 = 4;
 const STALE: u8 = 8;
 /// The second tree may have entries that older formats lack.
 const AUXILIARY: u8 = 16;
+/// Consumers may have an active time of their own.
+const ACTIVE_TIMES: u8 = 32;
 
 /// The timestamp of the entry that created a collection, and a counter. Never reused in a slot.
 #[derive(Clone, Copy)]
@@ -150,6 +154,7 @@ impl Pages {
     pub(super) fn encode(&self, out: &mut BytesMut) {
         out.put_u8(match self.flags {
             0 => PLAIN_FORMAT,
+            flags if flags & ACTIVE_TIMES != 0 => ACTIVE_TIMES_FORMAT,
             flags if flags & AUXILIARY != 0 => AUXILIARY_FORMAT,
             flags if flags & STALE == 0 => PAGING_FORMAT,
             _ => STALE_FORMAT,
@@ -205,6 +210,10 @@ impl Pages {
 
     pub(super) const fn mark_auxiliary(&mut self) {
         self.flags |= AUXILIARY;
+    }
+
+    pub(super) const fn mark_active_times(&mut self) {
+        self.flags |= ACTIVE_TIMES;
     }
 
     pub(super) const fn has_auxiliary(&self) -> bool {

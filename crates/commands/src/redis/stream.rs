@@ -33,6 +33,7 @@
 //! **Invariant:** an id is in a group's PEL exactly if it is in the PEL of its consumer.
 
 mod claim;
+mod consumers;
 mod groups;
 mod id;
 mod nack;

@@ -98,11 +98,10 @@ impl Group {
         self.consumers_left -= 1;
         let name = input.name()?;
         let seen_at_ms = input.expiry()?.unwrap_or(0);
-        // When it was last active.
-        input.skip(if self.version >= 3 { 8 } else { 0 })?;
+        let active_at_ms = if self.version >= 3 { input.expiry()? } else { Some(seen_at_ms) };
         self.ids_left = input.number()?;
         self.consumer = Some(name.clone());
-        Ok(Element::Consumer { name, seen_at_ms })
+        Ok(Element::Consumer { name, seen_at_ms, active_at_ms })
     }
 
     fn read_pending(&mut self, input: &mut Input<impl Read>) -> Result<Option<Element>, Error> {

@@ -606,6 +606,7 @@ impl Evaluator {
         }
         let runtime = &mut ctx.pace.runtime;
         runtime.is_under_pressure = entry.in_flight.is_under_pressure;
+        runtime.has_new_formats = ctx.peers.has_new_formats();
         runtime.moves.ignores_order = mutated!(entry.options, Mutation::IgnoreOrderOfMove);
         check_size(op, entry.options)?;
         // A function that runs as a task may change its library's variables. So it waits for eviction

@@ -40,6 +40,7 @@ pub(super) fn xclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
             None => {}
         }
     }
+    stream.see_consumer(&group, claim.consumer)?;
     stream.save()?;
     Ok(Frame::Array(claim.claimed))
 }
@@ -77,6 +78,7 @@ pub(super) fn xautoclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
             claim.examine(&mut stream, &group, pending)?;
         }
     };
+    stream.see_consumer(&group, claim.consumer)?;
     stream.save()?;
     Ok(Frame::Array(vec![cursor.into(), Frame::Array(claim.claimed), array(claim.deleted)]))
 }
@@ -84,7 +86,7 @@ pub(super) fn xautoclaim(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 /// The transfer of pending entries to a consumer.
 struct Claim<'w> {
     consumer: &'w Bytes,
-    /// The consumer's number. It is only created and seen once it gets an entry.
+    /// The consumer's number, once it has got an entry.
     owner: Option<u64>,
     now_ms: u64,
     min_idle_ms: u64,
@@ -177,7 +179,7 @@ impl<'w> Claim<'w> {
     ) -> Result<()> {
         let owner = match self.owner {
             Some(owner) => owner,
-            None => stream.groups().touch_consumer(group, self.consumer, self.now_ms)?,
+            None => stream.activate_consumer(group, self.consumer)?,
         };
         self.owner = Some(owner);
         let deliveries =

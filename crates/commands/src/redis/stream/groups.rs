@@ -43,7 +43,10 @@ pub(super) struct Group {
 pub(super) struct Consumer {
     pub(super) name: Bytes,
     pub(super) number: u64,
+    /// Its last attempt to read or claim.
     pub(super) seen_ms: u64,
+    /// The last one that has given it a pending entry.
+    pub(super) active_ms: Option<u64>,
 }
 
 /// An entry that was delivered but not acknowledged.
@@ -149,23 +152,21 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
         Ok(names)
     }
 
-    /// Records that a consumer was seen, which creates it if need be. Returns its number.
-    pub(super) fn touch_consumer(
-        &mut self,
-        group: &Group,
-        name: &Bytes,
-        now_ms: u64,
-    ) -> Result<u64> {
-        let number = match self.consumer(group, name)? {
-            Some(consumer) => consumer.number,
-            None => {
-                *self.last_number += 1;
-                self.put(varints(&[group.number, NAMES, *self.last_number]), name.clone())?;
-                *self.last_number
-            }
+    /// Gives a new consumer its number. It exists once it is [stored](Self::put_consumer).
+    pub(super) fn number_consumer(&mut self, group: &Group, name: &Bytes) -> Result<u64> {
+        *self.last_number += 1;
+        self.put(varints(&[group.number, NAMES, *self.last_number]), name.clone())?;
+        Ok(*self.last_number)
+    }
+
+    /// The active time is left out if it is the time at which the consumer was seen.
+    pub(super) fn put_consumer(&mut self, group: &Group, consumer: &Consumer) -> Result<()> {
+        let Consumer { ref name, number, seen_ms, active_ms } = *consumer;
+        let value = match active_ms {
+            Some(active_ms) if active_ms == seen_ms => varints(&[number, seen_ms]),
+            active_ms => varints(&[number, seen_ms, active_ms.unwrap_or(0)]),
         };
-        self.put(key(&group.prefix(CONSUMERS), name), varints(&[number, now_ms]))?;
-        Ok(number)
+        self.put(key(&group.prefix(CONSUMERS), name), value)
     }
 
     /// Deletes a consumer with its pending entries, and returns their number.
@@ -412,8 +413,11 @@ impl Group {
 }
 
 impl Consumer {
-    fn decode(name: Bytes, mut value: Bytes) -> Result<Consumer, DecodeError> {
-        Ok(Consumer { name, number: get_varint(&mut value)?, seen_ms: get_varint(&mut value)? })
+    pub(super) fn decode(name: Bytes, mut value: Bytes) -> Result<Consumer, DecodeError> {
+        let number = get_varint(&mut value)?;
+        let seen_ms = get_varint(&mut value)?;
+        let active_ms = if value.is_empty() { seen_ms } else { get_varint(&mut value)? };
+        Ok(Consumer { name, number, seen_ms, active_ms: (active_ms > 0).then_some(active_ms) })
     }
 }
 

@@ -90,7 +90,7 @@ pub(super) fn claim_idle(
     }
     let mut claimed = Vec::new();
     for (old, entry) in idle {
-        let owner = stream.groups().touch_consumer(group, consumer, now_ms)?;
+        let owner = stream.activate_consumer(group, consumer)?;
         let deliveries = old.deliveries.saturating_add(1);
         stream
             .groups()

@@ -35,12 +35,11 @@ pub(in crate::redis) fn export(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Vec<E
             entries_read: group.entries_read,
         });
         for consumer in groups.consumers(&group)?.iter().map(Some).chain([None]) {
-            elements.extend(
-                consumer.map(|one| Element::Consumer {
-                    name: one.name.clone(),
-                    seen_at_ms: one.seen_ms,
-                }),
-            );
+            elements.extend(consumer.map(|one| Element::Consumer {
+                name: one.name.clone(),
+                seen_at_ms: one.seen_ms,
+                active_at_ms: one.active_ms,
+            }));
             let pel = group.pel_of(consumer.map_or(UNOWNED, |one| one.number));
             for pending in groups.select(&pel, Id::ALL, u64::MAX, |_| true)? {
                 elements.push(Element::Pending {
@@ -94,10 +93,10 @@ pub(in crate::redis) fn import(
                 stream.groups().create(name.clone(), last_delivered, entries_read)?;
                 group = stream.groups().group(&name)?;
             }
-            (Element::Consumer { name, seen_at_ms }, Some(group))
+            (Element::Consumer { name, seen_at_ms, active_at_ms }, Some(group))
                 if stream.groups().consumer(group, &name)?.is_none() =>
             {
-                owner = stream.groups().touch_consumer(group, &name, seen_at_ms)?;
+                owner = stream.create_consumer(group, &name, seen_at_ms, active_at_ms)?;
             }
             (Element::Pending { id, consumer, delivered_at_ms, deliveries }, Some(group)) => {
                 if consumer.is_none() {

@@ -10,7 +10,7 @@ use super::reply::{array, no_key_or_group};
 use super::store::Stream;
 use crate::args::{Args, integer, is, parse_integer};
 use crate::db::Db;
-use crate::error::{ErrorReply, Result, fail, syntax};
+use crate::error::{Result, fail, syntax};
 
 /// The COUNT of a command that has blocked, unless one is given.
 const WOKEN_COUNT: u64 = 1000;
@@ -63,7 +63,9 @@ pub(super) fn xreadgroup(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         if !db.has_turn(key) {
             continue;
         }
-        let (mut stream, mut group) = open_group(db, key, name)?;
+        let is_woken = db.is_woken();
+        let (mut stream, mut group) = Stream::open_group(db, key, name)?
+            .ok_or_else(|| no_key_or_group(key, name, " in XREADGROUP with GROUP option"))?;
         let after = match &**word {
             b"$" => {
                 return fail(
@@ -80,6 +82,10 @@ pub(super) fn xreadgroup(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
             Id::MAX => deliver_new(&mut stream, &mut group, consumer, &request)?,
             _ => Some(deliver_again(&mut stream, &group, consumer, after, request.count)?),
         };
+        // A consumer that stays blocked would otherwise write in every round.
+        if !is_woken || entries.is_some() {
+            stream.see_consumer(&group, consumer)?;
+        }
         stream.save()?;
         streams.extend(entries.map(|entries| (Frame::Bulk(key.clone()), entries)));
         if db.is_woken() && !streams.is_empty() {
@@ -87,23 +93,6 @@ pub(super) fn xreadgroup(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         }
     }
     Ok(request.reply(db, streams, || args.0.to_vec()))
-}
-
-fn open_group<'d, 'e, 'a>(
-    db: &'d mut Db<'e, 'a>,
-    key: &Bytes,
-    name: &Bytes,
-) -> Result<(Stream<'d, 'e, 'a>, Group)> {
-    if !db.is_woken() {
-        return Stream::open_group(db, key, name)?
-            .ok_or_else(|| no_key_or_group(key, name, " in XREADGROUP with GROUP option"));
-    }
-    let collection = db.open_awaited(key, ValueType::STREAM)?;
-    let no_key = ErrorReply::new("UNBLOCKED", "the stream key no longer exists");
-    let mut stream = Stream::new(db, collection.ok_or(no_key)?)?;
-    let text = "the consumer group this client was blocked on no longer exists";
-    let group = stream.groups().group(name)?.ok_or_else(|| ErrorReply::new("NOGROUP", text))?;
-    Ok((stream, group))
 }
 
 /// Delivers the entries that the group has not read yet, if there are any.
@@ -124,15 +113,14 @@ fn deliver_new(
     }
     let ids: Vec<_> = entries.iter().map(|entry| entry.id).collect();
     for &id in &ids {
-        group.entries_read = stream.summary.advance(group.entries_read, id);
+        group.entries_read = stream.summary.advance(group.entries_read, group.last_delivered, id);
         group.last_delivered = id;
     }
     let now_ms = stream.now_ms();
-    let mut groups = stream.groups();
-    groups.update(group)?;
-    let owner = groups.touch_consumer(group, consumer, now_ms)?;
+    stream.groups().update(group)?;
     if !request.no_ack {
-        groups.deliver(group, owner, &ids, now_ms)?;
+        let owner = stream.activate_consumer(group, consumer)?;
+        stream.groups().deliver(group, owner, &ids, now_ms)?;
     }
     let row = |entry| {
         if request.min_idle_ms.is_some() { with_history(entry, 0, 0) } else { Frame::from(entry) }
@@ -150,7 +138,7 @@ fn deliver_again(
     count: u64,
 ) -> Result<Frame> {
     let now_ms = stream.now_ms();
-    let pel = group.pel_of(stream.groups().touch_consumer(group, consumer, now_ms)?);
+    let pel = group.pel_of(stream.see_consumer(group, consumer)?);
     let history = stream.groups().select(&pel, after.successors(), count, |_| true)?;
     let mut entries = Vec::new();
     for pending in history {
@@ -192,7 +180,7 @@ impl<'w> Request<'w> {
         let streams = loop {
             words = match words {
                 [word, timeout, rest @ ..] if is(word, "BLOCK") => {
-                    check_timeout(db, args.at(0), timeout)?;
+                    check_timeout(timeout)?;
                     request.blocks = true;
                     rest
                 }
@@ -225,10 +213,10 @@ impl<'w> Request<'w> {
         };
         (request.keys, request.ids) = streams.split_at(streams.len() / 2);
         if request.keys.len() != request.ids.len() {
-            return fail(
-                "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be \
-                 specified.",
-            );
+            let (command, id) = if grouped { ("xreadgroup", '>') } else { ("xread", '$') };
+            return fail(format!(
+                "Unbalanced '{command}' list of streams: for each stream key an ID or '{id}' must be specified."
+            ));
         }
         if request.count == 0 {
             request.count = if db.is_woken() { WOKEN_COUNT } else { u64::MAX };
@@ -256,11 +244,7 @@ impl<'w> Request<'w> {
     }
 }
 
-fn check_timeout(db: &Db<'_, '_>, command: &[u8], timeout: &[u8]) -> Result<()> {
-    if db.in_script() {
-        let command = String::from_utf8_lossy(command);
-        return fail(format!("{command} command is not allowed with BLOCK option from scripts"));
-    }
+fn check_timeout(timeout: &[u8]) -> Result<()> {
     match parse_integer(timeout) {
         None => fail("timeout is not an integer or out of range"),
         Some(..0) => fail("timeout is negative"),

@@ -99,6 +99,15 @@ impl<'d, 'e, 'a> Stream<'d, 'e, 'a> {
         self.collection.enable_auxiliary();
     }
 
+    /// Allows the consumers of format 5, unless the cluster may not use that yet.
+    pub(super) const fn enable_active_times(&mut self) -> bool {
+        let is_allowed = self.db.evaluation.environment.runtime.has_new_formats;
+        if is_allowed {
+            self.collection.enable_active_times();
+        }
+        is_allowed
+    }
+
     /// See [`Db::announce`].
     pub(super) const fn announce(&mut self, event: NotifyEvent) {
         self.db.announce(event);

@@ -54,10 +54,18 @@ impl Summary {
         out.freeze()
     }
 
-    /// A group's `entries-read` once it has also read the entry `id`.
-    pub(super) fn advance(&self, entries_read: Option<u64>, id: Id) -> Option<u64> {
+    /// A group's `entries-read` once it has also read the entry `id`, which follows `last_delivered`.
+    pub(super) fn advance(
+        &self,
+        entries_read: Option<u64>,
+        last_delivered: Id,
+        id: Id,
+    ) -> Option<u64> {
         match entries_read {
-            Some(read) if !self.has_gap_from(id) => Some(read.saturating_add(1)),
+            // Otherwise it may have skipped entries that were trimmed or deleted.
+            Some(read) if last_delivered >= self.first_id && !self.has_gap_from(last_delivered) => {
+                Some(read.saturating_add(1))
+            }
             _ if self.entries_added == 0 => entries_read,
             _ => self.added_until(id),
         }
@@ -65,26 +73,36 @@ impl Summary {
 
     /// The number of entries that a group has yet to read, unless deletions obscure it.
     pub(super) fn lag(&self, entries_read: Option<u64>, last_delivered: Id) -> Option<i64> {
-        let read = entries_read
+        let read = match entries_read
             .filter(|_| self.entries_added > 0 && !self.has_gap_from(last_delivered))
-            .or_else(|| self.added_until(last_delivered))?;
+        {
+            Some(_) if self.len == 0 || last_delivered < self.first_id => {
+                self.entries_added.wrapping_sub(self.len)
+            }
+            Some(read) => read,
+            None => self.added_until(last_delivered)?,
+        };
         Some(self.entries_added.wrapping_sub(read) as i64)
     }
 
-    /// Whether an entry from `id` on was deleted from among the present ones.
+    /// Whether an entry from `id` on was deleted, and others are left.
     fn has_gap_from(&self, id: Id) -> bool {
-        self.len > 0
-            && self.max_deleted_id != Id::MIN
-            && self.max_deleted_id >= id.max(self.first_id)
+        self.len > 0 && self.max_deleted_id != Id::MIN && self.max_deleted_id >= id
     }
 
     /// The number of entries ever added up to `id`, in the cases in which Redis knows it.
     pub(super) fn added_until(&self, id: Id) -> Option<u64> {
-        if self.entries_added == 0 || id == self.last_id || (self.len == 0 && id < self.last_id) {
+        if self.entries_added == 0 || (self.len == 0 && id <= self.last_id) {
+            return Some(self.entries_added);
+        }
+        if id != Id::MIN && id < self.max_deleted_id {
+            return None;
+        }
+        if id == self.last_id {
             return Some(self.entries_added);
         }
         let removed = self.entries_added.saturating_sub(self.len);
-        (id < self.last_id && id <= self.first_id && !self.has_gap_from(Id::MIN))
+        (id < self.last_id && id <= self.first_id && !self.has_gap_from(self.first_id))
             .then(|| removed + u64::from(id == self.first_id))
     }
 }

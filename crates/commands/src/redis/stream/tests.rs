@@ -114,7 +114,10 @@ fn entries_stay_pending_until_they_are_acknowledged() {
         ("XREADGROUP GROUP g bob STREAMS s 0", "[[s [[1-0 nil] [2-0 [f v]]]]]"),
         ("XPENDING s g - + 9 bob", "[[1-0 bob 50 1] [2-0 bob 0 2]]"),
         ("XPENDING s g IDLE 50 (1 + 9", "[[3-0 al 50 1]]"),
-        ("XINFO CONSUMERS s g", "[[name al pending 1 idle 50] [name bob pending 2 idle 0]]"),
+        (
+            "XINFO CONSUMERS s g",
+            "[[name al pending 1 idle 50 inactive 50] [name bob pending 2 idle 0 inactive 50]]",
+        ),
         ("XACK s g 1 1 4", "1"),
         ("XGROUP SETID s g 0", "OK"),
         ("XREADGROUP GROUP g al COUNT 1 STREAMS s >", "[[s [[2-0 [f v]]]]]"),
@@ -172,7 +175,7 @@ fn the_full_description_lists_groups_and_consumers() {
          max-deleted-entry-id 0-0 entries-added 2 recorded-first-entry-id 1-0 \
          entries [[1-0 [f v]]] groups [[name g last-delivered-id 2-0 entries-read 2 lag 0 \
          pel-count 2 pending [[1-0 c 1700000000000 1]] \
-         consumers [[name c seen-time 1700000000000 pel-count 2 \
+         consumers [[name c seen-time 1700000000000 active-time 1700000000000 pel-count 2 \
          pending [[1-0 1700000000000 1]]]]]]]"
     );
 }
@@ -241,6 +244,57 @@ fn commands_that_change_nothing_write_nothing() {
     ] {
         assert!(!client.run(command).starts_with('-'), "{command}");
         assert_eq!(client.overlay.weight(), empty, "{command}");
+    }
+}
+
+#[test]
+fn poll_without_entries_shows_that_a_consumer_lives() {
+    for (has_new_formats, format, inactive) in [(true, 5, [9000, -1]), (false, 1, [0, 0])] {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        client.runtime.has_new_formats = has_new_formats;
+        client.run("XADD s 1 f v");
+        client.run("XGROUP CREATE s g 0");
+        client.run("XREADGROUP GROUP g busy STREAMS s >");
+        client.now_ms += 9000;
+        client.run("XREADGROUP GROUP g busy BLOCK 100 STREAMS s >");
+        client.run("XAUTOCLAIM s g new 99999 -");
+        let [busy, new] = inactive;
+        let expected = format!(
+            "[[name busy pending 1 idle 0 inactive {busy}] [name new pending 0 idle 0 inactive {new}]]"
+        );
+        assert_eq!(client.run("XINFO CONSUMERS s g"), expected);
+        let stream = client.store.records().find(|record| record.key == "s").unwrap();
+        assert_eq!(stream.value.as_ref().unwrap()[0], format);
+    }
+}
+
+#[test]
+fn consumers_of_all_formats_are_read() {
+    for (stored, active_ms) in
+        [(&b"\x02\x09"[..], Some(9)), (b"\x02\x09\x07", Some(7)), (b"\x02\x09\0", None)]
+    {
+        let consumer = super::groups::Consumer::decode("c".into(), stored.into()).unwrap();
+        assert_eq!((consumer.number, consumer.seen_ms, consumer.active_ms), (2, 9, active_ms));
+    }
+}
+
+#[test]
+fn group_that_has_read_everything_has_no_lag() {
+    for removal in ["XTRIM s MAXLEN 1", "XDEL s 2"] {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        client.run("XGROUP CREATE s g 0 MKSTREAM");
+        for command in [
+            "XADD s 1 f v",
+            "XREADGROUP GROUP g c STREAMS s >",
+            "XADD s 2 f v",
+            "XADD s 3 f v",
+            removal,
+            "XREADGROUP GROUP g c STREAMS s >",
+        ] {
+            client.run(command);
+        }
+        let groups = client.run("XINFO GROUPS s");
+        assert!(groups.ends_with("entries-read 3 lag 0]]"), "{removal}: {groups}");
     }
 }
 

@@ -113,6 +113,9 @@ pub(super) fn xsetid(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         }
     }
     let Some(mut stream) = Stream::open(db, args.at(1))? else { return fail("no such key") };
+    if id < stream.summary.max_deleted_id {
+        return fail("The ID specified in XSETID is smaller than current max_deleted_entry_id");
+    }
     if !stream.positions(id.successors())?.is_empty() {
         return fail("The ID specified in XSETID is smaller than the target stream top item");
     }

@@ -61,7 +61,7 @@ pub(super) fn create_consumer(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Fra
     if stream.groups().consumer(&group, args.at(4))?.is_some() {
         return Ok(Frame::Integer(0));
     }
-    stream.groups().touch_consumer(&group, args.at(4), now_ms)?;
+    stream.create_consumer(&group, args.at(4), now_ms, None)?;
     stream.save()?;
     Ok(Frame::Integer(1))
 }

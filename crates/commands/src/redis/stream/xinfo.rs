@@ -14,6 +14,7 @@ use crate::error::{Result, fail};
 
 /// The entries and pending entries that FULL lists, unless COUNT is given.
 const DEFAULT_COUNT: u64 = 10;
+const NEVER: Frame = Frame::Integer(-1);
 
 type Field = (&'static str, Frame);
 
@@ -83,6 +84,10 @@ pub(super) fn consumers(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
             ("name", Frame::Bulk(consumer.name)),
             ("pending", Frame::count(groups.pending_count(&group.pel_of(consumer.number))?)),
             ("idle", Frame::count(now_ms.saturating_sub(consumer.seen_ms))),
+            (
+                "inactive",
+                consumer.active_ms.map_or(NEVER, |ms| Frame::count(now_ms.saturating_sub(ms))),
+            ),
         ]));
     }
     Ok(Frame::Array(rows))
@@ -106,6 +111,7 @@ fn details(
         consumers.push(map([
             ("name", Frame::Bulk(consumer.name)),
             ("seen-time", Frame::count(consumer.seen_ms)),
+            ("active-time", consumer.active_ms.map_or(NEVER, Frame::count)),
             ("pel-count", Frame::count(groups.pending_count(&pel)?)),
             ("pending", array(pending.iter().map(|pending| row(pending, None)))),
         ]));
