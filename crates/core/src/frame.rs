@@ -78,10 +78,10 @@ impl Frame {
         Frame::Array(items.into_iter().map(Frame::Bulk).collect())
     }
 
-    /// A double as Redis 7.0 prints it.
+    /// A double as Redis prints it.
     #[must_use]
     pub fn double(number: f64) -> Frame {
-        Frame::Double(format_double(number, 17).into())
+        Frame::Double(shortest_double(number).into())
     }
 
     /// Upper bound on its encoded size.
@@ -191,6 +191,28 @@ impl Frame {
     }
 }
 
+/// A number in the fewest digits that identify it, laid out as by Redis.
+#[must_use]
+pub fn shortest_double(number: f64) -> String {
+    if !number.is_finite() || number == 0.0 {
+        return number.to_string().to_lowercase();
+    }
+    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
+        return (number as i64).to_string();
+    }
+    let scientific = format!("{number:e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
+    let exponent: isize = exponent.parse().unwrap_or_default();
+    let decimals =
+        mantissa.split_once('.').map_or(0, |(_, digits)| digits.len().cast_signed()) - exponent;
+    // Up to seven zeros may end an integer, and six decimals any number that is not close to one.
+    if (-7..7).contains(&decimals) || exponent.abs() < 4 {
+        number.to_string()
+    } else {
+        format!("{mantissa}e{exponent:+}")
+    }
+}
+
 /// A number as C's `%.{precision}g` prints it.
 #[must_use]
 pub fn format_double(number: f64, precision: usize) -> String {
@@ -236,6 +258,27 @@ mod tests {
             assert_eq!(format_double(number, 17), text);
         }
         assert_eq!(format_double(1.1, 14), "1.1");
+    }
+
+    #[test]
+    fn doubles_are_printed_as_by_redis() {
+        for text in [
+            "0",
+            "-0",
+            "-12",
+            "1.1",
+            "0.000001",
+            "1e-7",
+            "1.2345678e-5",
+            "0.0012345678",
+            "100000000000000000",
+            "1e+21",
+            "1.23456789012e+4",
+            "-inf",
+            "nan",
+        ] {
+            assert_eq!(shortest_double(text.parse().unwrap()), text);
+        }
     }
 
     #[test]

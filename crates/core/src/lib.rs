@@ -67,7 +67,7 @@ pub use feed::{
     Cut, CutProgress, EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent, Portion,
     SeenOffset,
 };
-pub use frame::{Frame, Token, Tokens, format_double};
+pub use frame::{Frame, Token, Tokens, format_double, shortest_double};
 pub use function::{FunctionInfo, FunctionLibrary};
 pub use identity::Identity;
 pub use key_stats::KeyStats;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
-use kvorum_core::{Frame, format_double};
+use kvorum_core::{Frame, shortest_double};
 use mlua::{Error, Result, Scope, Table, Value};
 
 use crate::meter::Meter;
@@ -108,7 +108,7 @@ fn arguments(call: &Call<'_>) -> Result<std::result::Result<Vec<Bytes>, &'static
                 call.meter.reserve_part(call.lua, text.len(), size)?;
                 Bytes::copy_from_slice(&text)
             }
-            (_, Some(number)) => format_double(number, 17).into(),
+            (_, Some(number)) => shortest_double(number).into(),
             _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
         });
     }

@@ -18,8 +18,8 @@ const POP: Kind = ("list", &["write", "fast"]);
 const GROW: Kind = ("list", &["write", "denyoom"]);
 const SHRINK: Kind = ("list", &["write"]);
 const READ: Kind = ("list", &["readonly"]);
-const BLOCKING_POP: Kind = ("list", &["write", "noscript", "blocking"]);
-const BLOCKING_MOVE: Kind = ("list", &["write", "denyoom", "noscript", "blocking"]);
+const BLOCKING_POP: Kind = ("list", &["write", "blocking"]);
+const BLOCKING_MOVE: Kind = ("list", &["write", "denyoom", "blocking"]);
 const MOVED: &[KeySpec] = &[KeySpec::at(1, KeySpec::POP), KeySpec::at(2, KeySpec::INSERT)];
 const AWAITED: &[KeySpec] = &[KeySpec::range(1, -2, 1, KeySpec::POP)];
 
@@ -190,6 +190,11 @@ fn lpos(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         match option {
             [word, value] if is(word, "RANK") => {
                 rank = integer(value)?;
+                if rank == i64::MIN {
+                    return fail(
+                        "value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+                    );
+                }
                 if rank == 0 {
                     return fail(
                         "RANK can't be zero: use 1 to start from the first match, 2 from the second \

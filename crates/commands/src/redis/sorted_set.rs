@@ -26,7 +26,7 @@ const FAST_WRITE: Kind = (GROUP, &["write", "fast"]);
 const ADD: Kind = (GROUP, &["write", "denyoom", "fast"]);
 const STORE: Kind = (GROUP, &["write", "denyoom"]);
 const BLOCK: Kind = (GROUP, &["write", "blocking"]);
-const FAST_BLOCK: Kind = (GROUP, &["write", "noscript", "blocking", "fast"]);
+const FAST_BLOCK: Kind = (GROUP, &["write", "blocking", "fast"]);
 
 const DESTINATION: KeySpec = KeySpec::at(1, KeySpec::OVERWRITE);
 const COPY_KEYS: &[KeySpec] = &[DESTINATION, KeySpec::at(2, KeySpec::READ)];

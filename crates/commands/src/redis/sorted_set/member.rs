@@ -1,7 +1,7 @@
 //! Commands on individual members of a sorted set.
 
 use bytes::Bytes;
-use kvorum_core::{Frame, NotifyEvent, ValueType, format_double};
+use kvorum_core::{Frame, NotifyEvent, ValueType, shortest_double};
 
 use super::layout::{Member, SortedSet};
 use crate::args::{Args, is, parse_double, sample_count};
@@ -165,7 +165,7 @@ pub(super) fn zrandmember(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> 
 /// A small sorted set is returned whole and in order, as by Redis.
 pub(super) fn zscan(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     fn text(score: f64) -> Bytes {
-        format_double(score, 17).into()
+        shortest_double(score).into()
     }
     scan::cursor(args.at(2))?;
     let Some(mut set) = SortedSet::open(db, args.at(1))?.filter(SortedSet::is_small) else {

@@ -50,14 +50,10 @@ pub(super) fn bit(bytes: &[u8], offset: u64) -> bool {
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
 pub(super) fn bitcount(call: &Invocation) -> Planned {
-    let span = match args(call).rest(2) {
-        [_] => Err(ErrorReply::syntax()),
-        words => Span::parse(words),
-    };
-    read_range(call, key(call, 1)?, span.as_ref().map_or(NO_BYTES, Span::bytes), |window| {
-        // redis-server looks at the options only if there is a value.
+    let span = Span::parse(args(call).rest(2))?;
+    read_range(call, key(call, 1)?, span.bytes(), move |window| {
         let Some(window) = window else { return Ok(Frame::Integer(0)) };
-        let bits = span?.bits(window.len, range);
+        let bits = span.bits(window.len, range);
         Ok(Frame::count(bits.map_or(0, |bits| count(&window.bytes, within(&window, &bits)))))
     })
 }
@@ -69,12 +65,12 @@ pub(super) fn bitpos(call: &Invocation) -> Planned {
         1 => true,
         _ => return Err(ErrorReply::err("The bit argument must be 1 or 0.")),
     };
-    let span = Span::parse(args(call).rest(3));
+    let span = Span::parse(args(call).rest(3))?;
     let has_end = call.args.len() > 4;
-    read_range(call, key(call, 1)?, span.as_ref().map_or(NO_BYTES, Span::bytes), move |window| {
+    read_range(call, key(call, 1)?, span.bytes(), move |window| {
         let Some(window) = window else { return Ok(Frame::Integer(-i64::from(on))) };
         // Without an end, the value counts as padded with zeros.
-        let found = span?.bits(window.len, clamped).and_then(|bits| {
+        let found = span.bits(window.len, clamped).and_then(|bits| {
             let found = find(&window.bytes, within(&window, &bits), on);
             found.map(|at| at + 8 * window.offset).or((!on && !has_end).then_some(bits.end))
         });
@@ -96,12 +92,13 @@ impl Span {
             return Err(ErrorReply::syntax());
         }
         let start = words.first().map_or(Ok(0), |word| integer(word))?;
-        let end = words.get(1).map_or(Ok(-1), |word| integer(word))?;
+
         let unit = match words.get(2) {
             Some(word) if is(word, "BIT") => 1,
             Some(word) if !is(word, "BYTE") => return Err(ErrorReply::syntax()),
             _ => 8,
         };
+        let end = words.get(1).map_or(Ok(-1), |word| integer(word))?;
         Ok(Span { start, end, unit })
     }
 
