@@ -55,6 +55,9 @@ const MESSAGE_OVERHEAD: usize = 64 << 10;
 pub const MIN_MESSAGE: usize = 4 << 20;
 /// How many calls a connection may have at once.
 pub const MAX_STREAMS: u32 = 256;
+/// How many calls a client may cancel before the node has seen them. While a node pauses, all may expire
+/// several times over.
+pub const MAX_RESET_STREAMS: usize = 4 * MAX_STREAMS as usize;
 /// After how long a silent connection is asked whether it is still there.
 pub const KEEPALIVE: Duration = Duration::from_secs(30);
 /// How many bytes of headers a call may have.
@@ -197,6 +200,7 @@ impl Grpc {
             service.map_response(|response: axum::response::Response| response.map(Body::new));
         let serving = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
+            .http2_max_pending_accept_reset_streams(Some(MAX_RESET_STREAMS))
             .http2_max_header_list_size(MAX_HEADER_BYTES)
             .http2_keepalive_interval(Some(KEEPALIVE))
             .serve_with_incoming_shutdown(GrpcOnly(service), incoming, stop);

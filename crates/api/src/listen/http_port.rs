@@ -24,7 +24,9 @@ use super::body::{CHUNK_BYTES, observed};
 use super::idle::Activity;
 use super::linger::drain_on_drop;
 use crate::backend::Pending;
-use crate::grpc::{ConnectionInfo, KEEPALIVE, MAX_STREAMS, Services, TimedConnection, is_grpc};
+use crate::grpc::{
+    ConnectionInfo, KEEPALIVE, MAX_RESET_STREAMS, MAX_STREAMS, Services, TimedConnection, is_grpc,
+};
 use crate::http::{Http, Rest};
 
 /// How long a client may take to send the headers of its next request, or stop reading a response.
@@ -146,6 +148,7 @@ fn builder(http2: bool) -> Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE)
         .max_concurrent_streams(MAX_STREAMS)
+        .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
         .max_send_buf_size(CHUNK_BYTES)
         .max_header_list_size(MAX_HEADER_BYTES.into());
     if http2 { builder.http2_only() } else { builder.http1_only() }

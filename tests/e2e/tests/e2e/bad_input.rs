@@ -1,7 +1,7 @@
 //! What unauthenticated and broken clients send: a precise error, nothing stored, and a process that
 //! stays up and small.
 
-use std::io::Write;
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use kvorum_e2e::resp::{Answer, Resp};
@@ -157,6 +157,37 @@ fn grpc_and_peer_ports_drop_garbage() {
         }
     }
     target.assert_unharmed();
+}
+
+#[test]
+fn burst_of_cancelled_calls_leaves_the_connection_open() {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GO_AWAY: u8 = 7;
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload]
+            .concat()
+    };
+    // POST, http and / from HPACK's static table, with the flags that end the headers and the stream.
+    let call = |stream| frame(HEADERS, 5, stream, &[0x83, 0x86, 0x84]);
+    let cancelled = (0..200)
+        .flat_map(|number| [call(2 * number + 1), frame(RESET, 0, 2 * number + 1, &[0, 0, 0, 8])]);
+    let frames = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])];
+    let bytes = Vec::from_iter(frames.into_iter().chain(cancelled).chain([call(401)])).concat();
+    let target = Target::start();
+    for port in [target.cluster.node(1).ports().grpc, target.http_port()] {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.write_all(&bytes).unwrap();
+        let mut head = [0; 9];
+        while head[3] != HEADERS || head[5..] != 401_u32.to_be_bytes() {
+            stream.read_exact(&mut head).unwrap();
+            assert_ne!(head[3], GO_AWAY);
+            stream
+                .read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))])
+                .unwrap();
+        }
+    }
 }
 
 #[test]
