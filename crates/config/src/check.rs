@@ -48,6 +48,7 @@ impl Config {
             ("peer_port", self.peer_port),
         ];
         ports.extend(self.resp_cluster_port.map(|port| ("resp_cluster_port", port)));
+        ports.extend(self.resp_sentinel_port.map(|port| ("resp_sentinel_port", port)));
         ports.extend(self.users.json_port.map(|port| ("legacy_json_port", port)));
         for (at, (name, port)) in ports.iter().enumerate() {
             if let Some((other, _)) = ports.iter().take(at).find(|(_, taken)| taken == port) {

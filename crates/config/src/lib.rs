@@ -96,6 +96,7 @@ pub struct Config {
     insecure: bool,
     resp_port: u16,
     resp_cluster_port: Option<u16>,
+    resp_sentinel_port: Option<u16>,
     grpc_port: u16,
     http_port: u16,
     peer_port: u16,
@@ -183,6 +184,7 @@ impl Config {
             insecure: false,
             resp_port: 6379,
             resp_cluster_port: None,
+            resp_sentinel_port: None,
             grpc_port: transport::DEFAULT_GRPC_PORT,
             http_port: 8001,
             peer_port: 51051,
@@ -307,6 +309,12 @@ impl Config {
         self.resp_cluster_port.map(|port| SocketAddr::new(self.bind, port))
     }
 
+    /// The address of the Sentinel listener, if it is enabled.
+    #[must_use]
+    pub fn resp_sentinel_address(&self) -> Option<SocketAddr> {
+        self.resp_sentinel_port.map(|port| SocketAddr::new(self.bind, port))
+    }
+
     /// The address of the gRPC listener.
     #[must_use]
     pub const fn grpc_address(&self) -> SocketAddr {
@@ -389,6 +397,7 @@ impl Config {
             .chain([self.gossip_address().port()])
             .chain(self.users.json_port)
             .chain(self.resp_cluster_port)
+            .chain(self.resp_sentinel_port)
             .chain(listed)
             .collect()
     }
@@ -437,6 +446,7 @@ impl Config {
                 host: self.advertise_host(),
                 resp_port: self.resp_port,
                 resp_cluster_port: self.resp_cluster_port.unwrap_or(0),
+                resp_sentinel_port: self.resp_sentinel_port.unwrap_or(0),
                 grpc_port: self.grpc_port,
                 http_port: self.http_port,
                 peer_port: self.peer_port,

@@ -6,7 +6,7 @@ use crate::parse::{self, ENGINES, MODES, WAL_SYNCS};
 use crate::setting::Setting;
 use crate::{Config, optional};
 
-pub(crate) static SETTINGS: [Setting; 52] = [
+pub(crate) static SETTINGS: [Setting; 53] = [
     Setting {
         name: "node_num",
         compat: &["NODE_NUM"],
@@ -120,6 +120,15 @@ pub(crate) static SETTINGS: [Setting; 52] = [
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.resp_cluster_port = Some(port)),
         show: |config| optional(config.resp_cluster_port.as_ref()),
+    },
+    Setting {
+        name: "resp_sentinel_port",
+        compat: &[],
+        help: "The port for Redis Sentinel clients, which serves no data. Off unless set.",
+        default: "",
+        switch: false,
+        apply: |config, text| parse::port(text).map(|port| config.resp_sentinel_port = Some(port)),
+        show: |config| optional(config.resp_sentinel_port.as_ref()),
     },
     Setting {
         name: "grpc_port",

@@ -19,7 +19,7 @@ use crate::output;
 use crate::secrets::{YEAR, node_name};
 
 /// The settings for which a new node gets values of its own, or needs none.
-const OWN_SETTINGS: [&str; 23] = [
+const OWN_SETTINGS: [&str; 24] = [
     "node_num",
     "name",
     "data_dir",
@@ -27,6 +27,7 @@ const OWN_SETTINGS: [&str; 23] = [
     "advertise_host",
     "resp_port",
     "resp_cluster_port",
+    "resp_sentinel_port",
     "grpc_port",
     "http_port",
     "peer_port",

@@ -78,7 +78,7 @@ pub use incoming::{Connection, ConnectionBudget, Incoming, Permit};
 pub use keys::{KeyChange, MasterKeySource};
 pub use kvorum_shard::{
     Broker, BrokerStats, DELIVERY_TIMEOUT, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX,
-    MAX_SUBSCRIPTIONS, Origin, Subscriber, Topic, TopicKind,
+    MAX_SUBSCRIPTIONS, Origin, Scope, Subscriber, Topic, TopicKind,
 };
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};

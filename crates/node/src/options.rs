@@ -211,6 +211,8 @@ pub struct Advertised {
     pub resp_port: u16,
     /// The Redis Cluster port; zero if it is off.
     pub resp_cluster_port: u16,
+    /// The Sentinel port; zero if it is off.
+    pub resp_sentinel_port: u16,
     /// The gRPC port.
     pub grpc_port: u16,
     /// The HTTP port.

@@ -110,7 +110,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 15] {
     [
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
-        ("cluster-enabled", if call.server.cluster { "yes" } else { "no" }.to_owned()),
+        ("cluster-enabled", if call.server.is_cluster() { "yes" } else { "no" }.to_owned()),
         ("databases", databases.to_string()),
         ("maxclients", call.calls.node().max_connections().unwrap_or_default().to_string()),
         ("maxmemory", cache.max_bytes.to_string()),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use kvorum_core::{Layout, Mono, Outcome, Reply};
 use kvorum_node::{Background, Broker, CallId, Port};
 
+use crate::isolation::IsolationWatch;
 use crate::sentinel::Announcer;
 use crate::server::Server;
 use crate::tracking::Follower;
@@ -18,6 +19,7 @@ pub(crate) struct Duties {
     follower: Follower,
     announcer: Announcer,
     next_announcement: Mono,
+    isolation: IsolationWatch,
     layout: Option<Arc<Layout>>,
 }
 
@@ -29,6 +31,7 @@ impl Duties {
             follower,
             announcer: Announcer::default(),
             next_announcement: Mono(0),
+            isolation: IsolationWatch::default(),
             layout: None,
         }
     }
@@ -63,8 +66,14 @@ impl Background for Duties {
         }
         let now = node.now().mono;
         self.server.tracker.send_repeats(now);
-        if let Some(broker) =
-            broker.filter(|_| !self.server.cluster && self.next_announcement <= now)
+        self.isolation.run(&self.server, &node.status(), now);
+        if self.server.is_cluster() {
+            self.server.functions.note_libraries(node);
+        }
+        if let Some(broker) = self
+            .server
+            .broker(broker)
+            .filter(|_| !self.server.is_cluster() && self.next_announcement <= now)
         {
             self.next_announcement = now + INTERVAL / 2;
             self.announcer.run(&self.server, node, broker);

@@ -118,7 +118,7 @@ impl Call<'_, '_> {
 
     /// Fails unless this is the cluster port.
     pub(crate) fn require_cluster(&self) -> Result<(), ErrorReply> {
-        if self.server.cluster {
+        if self.server.is_cluster() {
             Ok(())
         } else {
             Err(ErrorReply::err("This instance has cluster support disabled"))
@@ -138,7 +138,11 @@ impl Call<'_, '_> {
             self.calls.check_unassigned()?;
             return Ok(SlotSet::default());
         }
-        Ok(if own && self.server.cluster { self.topology()?.own_slots() } else { SlotSet::all() })
+        Ok(if own && self.server.is_cluster() {
+            self.topology()?.own_slots()
+        } else {
+            SlotSet::all()
+        })
     }
 
     /// Replies with a short text.

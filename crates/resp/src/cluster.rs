@@ -1,6 +1,7 @@
 //! CLUSTER and ASKING, in the formats of redis-server.
 
 use std::iter::once;
+use std::sync::Arc;
 
 use kvorum_core::{SLOTS, Slot};
 
@@ -23,8 +24,9 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
     let known = topology.members().count();
     let size = topology.masters().count();
     let epoch = topology.epoch();
+    let state = if is_down(call) { "fail" } else { "ok" };
     call.reply.text(&format!(
-        "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
+        "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\n\
          cluster_size:{size}\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n"
     ));
@@ -76,7 +78,7 @@ pub(crate) fn get_keys(call: &mut Call<'_, '_>) -> Handled {
 
 /// `CLUSTER SLOTS`
 pub(crate) fn slots(call: &mut Call<'_, '_>) -> Handled {
-    let topology = call.topology()?;
+    let topology = trusted_topology(call)?;
     let out = &mut *call.reply;
     let mut ranges: Vec<_> = topology
         .masters()
@@ -103,7 +105,7 @@ pub(crate) fn slots(call: &mut Call<'_, '_>) -> Handled {
 /// `CLUSTER SHARDS`
 pub(crate) fn shards(call: &mut Call<'_, '_>) -> Handled {
     let tls = call.calls.node().status().certificate_until_s.is_some();
-    let topology = call.topology()?;
+    let topology = trusted_topology(call)?;
     let out = &mut *call.reply;
     out.array(topology.masters().count());
     for master in topology.masters() {
@@ -125,7 +127,7 @@ pub(crate) fn shards(call: &mut Call<'_, '_>) -> Handled {
 
 /// `CLUSTER NODES`
 pub(crate) fn nodes(call: &mut Call<'_, '_>) -> Handled {
-    let topology = call.topology()?;
+    let topology = trusted_topology(call)?;
     let lines: String = topology.members().map(|member| line(member, &topology) + "\n").collect();
     call.reply.text(&lines);
     Ok(Step::Replied)
@@ -145,6 +147,22 @@ pub(crate) fn replicas(call: &mut Call<'_, '_>) -> Handled {
         call.reply.bulk(line(replica, &topology).as_bytes());
     }
     Ok(Step::Replied)
+}
+
+fn is_down(call: &Call<'_, '_>) -> bool {
+    call.server.isolation.lasts() && call.client.is_strong(call.calls.node())
+}
+
+/// A node that is cut off would name itself for every slot. After an error, clients ask another.
+fn trusted_topology(call: &Call<'_, '_>) -> Result<Arc<Topology>, ErrorReply> {
+    let topology = call.topology()?;
+    if is_down(call) {
+        return Err(ErrorReply::new(
+            "CLUSTERDOWN",
+            "this node does not reach a majority; nothing was executed",
+        ));
+    }
+    Ok(topology)
 }
 
 fn slot_argument(call: &Call<'_, '_>) -> Result<Option<Slot>, ErrorReply> {

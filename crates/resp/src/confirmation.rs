@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::{Wake, Waker};
 
 use kvorum_core::{Error, Outcome, Reply, limits};
-use kvorum_node::{Broker, NodeView};
+use kvorum_node::Broker;
 use tokio::sync::{Notify, oneshot};
 
 use crate::call::{Call, Step};
@@ -12,9 +12,12 @@ use crate::encoder::Encoder;
 use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
 
-/// The node's broker.
-pub(crate) fn broker(node: &dyn NodeView) -> Result<Broker, ErrorReply> {
-    node.broker().cloned().ok_or_else(|| Error::NotServing("it has no broker".into()).into())
+/// The broker of a command's port.
+pub(crate) fn broker(call: &Call<'_, '_>) -> Result<Broker, ErrorReply> {
+    call.server
+        .broker(call.calls.node().broker())
+        .cloned()
+        .ok_or_else(|| Error::NotServing("it has no broker".into()).into())
 }
 
 /// Runs `reply` once the peers have confirmed. Later commands wait for it.

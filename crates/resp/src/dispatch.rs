@@ -7,9 +7,10 @@ use crate::call::{Call, Handled, Step};
 use crate::client::Client;
 use crate::error::{ErrorReply, layout_unknown};
 use crate::parser::Rejection;
+use crate::server::Mode;
 use crate::table::{COMMANDS, Command, Run, index_of};
 use crate::{
-    cross_slot, introspection, monitor, permission, plan, pubsub, redirect, strong_only,
+    cross_slot, introspection, monitor, permission, plan, pubsub, redirect, sentinel, strong_only,
     transactions, unassigned,
 };
 
@@ -107,6 +108,9 @@ pub(crate) fn rejected(
 
 /// Executes a command.
 pub(crate) fn handle(call: &mut Call<'_, '_>) -> Handled {
+    if call.server.mode == Mode::Sentinel && !sentinel::offers(call.command) {
+        return Err(unknown(call.arg(0), call.args));
+    }
     if !call.command.takes(call.args.len()) {
         let error = ErrorReply::arity(call.command.name);
         return Err(call.client.reject(call.command, error));
@@ -156,7 +160,7 @@ fn admit(call: &mut Call<'_, '_>) -> Result<(), ErrorReply> {
     if needs_mode && call.command.name != "exec" && call.calls.node().layout().is_none() {
         return Err(layout_unknown());
     }
-    if call.server.cluster { redirect::check(call) } else { Ok(()) }
+    if call.server.is_cluster() { redirect::check(call) } else { Ok(()) }
 }
 
 /// Executes a command that is not to be queued.

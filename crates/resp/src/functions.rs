@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::{Fence, FunctionChange};
-use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
+use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Mono, Txn, glob};
 use kvorum_node::{NodeView, PendingPlan, await_fences, propagate};
 
 use crate::arg::Arg;
@@ -21,6 +22,8 @@ use crate::server::Server;
 use crate::table::Command;
 
 const SHA_DIGITS: usize = 40;
+/// Cluster clients send a deletion to every master, within this time.
+const BROADCAST_TIME: Duration = Duration::from_secs(10);
 
 /// Caches the decoded libraries.
 #[derive(Default)]
@@ -28,6 +31,8 @@ pub(crate) struct Functions {
     registry: Mutex<Arc<Registry>>,
     /// The version of the fence that a command on this port has last waited for.
     awaited_fence: Arc<AtomicU64>,
+    /// On the cluster port: when each library was last seen, unless it was deleted through this port.
+    undeleted: Mutex<BTreeMap<String, Mono>>,
 }
 
 /// The libraries of one version of the metadata.
@@ -57,6 +62,15 @@ impl Functions {
             *cached = Arc::new(Registry::new(cluster.metadata.version(), libraries));
         }
         Ok(Arc::clone(&cached))
+    }
+
+    /// Remembers the libraries for a while, so that [`delete`] knows one that another master has deleted.
+    pub(crate) fn note_libraries(&self, node: &dyn NodeView) {
+        let Ok(registry) = self.get(node) else { return };
+        let now = node.now().mono;
+        let mut undeleted = lock(&self.undeleted);
+        undeleted.retain(|_, seen| now.since(*seen) < BROADCAST_TIME);
+        undeleted.extend(registry.libraries.iter().map(|library| (library.name.clone(), now)));
     }
 }
 
@@ -193,7 +207,20 @@ pub(crate) fn restore(call: &mut Call<'_, '_>) -> Handled {
 
 /// `FUNCTION DELETE library`
 pub(crate) fn delete(call: &mut Call<'_, '_>) -> Handled {
-    change(call, FunctionChange::Delete(String::from_utf8_lossy(call.arg(2)).into_owned()))
+    let name = String::from_utf8_lossy(call.arg(2)).into_owned();
+    let may_repeat = lock(&call.server.functions.undeleted).contains_key(&name);
+    let deleted = change(call, FunctionChange::Delete(name.clone()));
+    let task = async move {
+        match deleted.await {
+            Err(error) if may_repeat && error == ErrorReply::err(FunctionChange::NOT_FOUND) => {
+                Ok(Frame::OK)
+            }
+            outcome => outcome,
+        }
+    };
+    Ok(offload(call, task, move |finish| {
+        lock(&finish.server.functions.undeleted).remove(&name);
+    }))
 }
 
 /// `FUNCTION FLUSH [ASYNC | SYNC]`
@@ -207,7 +234,8 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
     if committed(call)?.libraries.is_empty() {
         call.simple("OK")
     } else {
-        change(call, FunctionChange::Flush)
+        let task = change(call, FunctionChange::Flush);
+        Ok(offload(call, task, |_| {}))
     }
 }
 
@@ -284,6 +312,7 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         .find(|one| Some(one.name.as_bytes()) == name)
         .map(|one| format!("Library '{}' already exists", one.name));
     let awaited_fence = Arc::clone(&call.server.functions.awaited_fence);
+    let is_broadcast = call.server.is_cluster();
     let task = async move {
         let load = || {
             let libraries: Vec<_> =
@@ -301,30 +330,52 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
             .first()
             .filter(|_| returns_name)
             .map_or(Frame::OK, |library| Frame::Bulk(library.name.clone().into()));
-        let change = FunctionChange::Load { libraries, replace, flush, with_variables };
+        let change =
+            FunctionChange::Load { libraries: libraries.clone(), replace, flush, with_variables };
         let plan = node.administer(kvorum_control::Command::Functions(change), false);
-        commit(plan, Some(node), replace || flush, &awaited_fence).await.map_err(|error| {
-            match returns_name {
-                true => error,
-                // FUNCTION RESTORE names a library without quotes.
-                false => ErrorReply { text: error.text.replace('\'', "").into(), ..error },
+        match commit(plan, Some(Arc::clone(&node)), replace || flush, &awaited_fence).await {
+            Ok(()) => {}
+            // Cluster clients send it to every master, and fail if one refuses.
+            Err(_)
+                if is_broadcast && !replace && !flush && are_loaded(&*node, &libraries).await =>
+            {
+                propagate(&*node).await;
             }
-        })?;
+            Err(error) if returns_name => return Err(error),
+            // FUNCTION RESTORE names a library without quotes.
+            Err(error) => {
+                return Err(ErrorReply { text: error.text.replace('\'', "").into(), ..error });
+            }
+        }
         Ok(reply)
     };
     Ok(offload(call, task, |_| {}))
 }
 
-fn change(call: &mut Call<'_, '_>, change: FunctionChange) -> Handled {
+fn change(
+    call: &mut Call<'_, '_>,
+    change: FunctionChange,
+) -> impl Future<Output = Result<Frame, ErrorReply>> + use<> {
     call.calls.principal.note_administration(call.command.name);
     let plan = call.calls.node().administer(kvorum_control::Command::Functions(change), false);
     let node = call.calls.node().detach();
     let awaited_fence = Arc::clone(&call.server.functions.awaited_fence);
-    Ok(offload(
-        call,
-        async move { commit(plan, node, true, &awaited_fence).await.map(|()| Frame::OK) },
-        |_| {},
-    ))
+    async move { commit(plan, node, true, &awaited_fence).await.map(|()| Frame::OK) }
+}
+
+/// Whether the committed metadata has exactly these libraries.
+async fn are_loaded(node: &(dyn NodeView + Send + Sync), libraries: &[FunctionLibrary]) -> bool {
+    let nothing = FunctionChange::Load {
+        libraries: Vec::new(),
+        replace: false,
+        flush: false,
+        with_variables: Vec::new(),
+    };
+    let plan = node.administer(kvorum_control::Command::Functions(nothing), true).await;
+    plan.is_ok_and(|plan| {
+        let mut settings = libraries.iter().map(FunctionLibrary::to_setting);
+        settings.all(|(name, value)| plan.metadata.settings.get(&name) == Some(&value))
+    })
 }
 
 async fn commit(

@@ -5,13 +5,15 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
 use kvorum_core::{CachePolicy, NodeId};
-use kvorum_node::{Broker, KeyCount, Serving, Status, TopicKind};
+use kvorum_node::{Broker, KeyCount, NodeView, Serving, Status, TopicKind};
 
 use crate::admin::cache_policy;
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::connection::REDIS_VERSION;
 use crate::role::Role;
+use crate::sentinel;
+use crate::server::Mode;
 
 /// A section's title and writer.
 struct Section {
@@ -38,8 +40,20 @@ const SECTIONS: [Section; 13] = [
     Section { name: "kvorum", title: "Kvorum", default: true, write: kvorum },
 ];
 
+const SENTINEL_SECTIONS: [Section; 3] = [
+    Section { name: "server", title: "Server", default: true, write: server },
+    Section { name: "clients", title: "Clients", default: true, write: clients },
+    Section {
+        name: "sentinel",
+        title: "Sentinel",
+        default: true,
+        write: |facts, out| sentinel::describe_masters(facts.node, out),
+    },
+];
+
 /// The inputs of the section writers.
 struct Facts<'a> {
+    node: &'a dyn NodeView,
     status: &'a Status,
     server: &'a super::server::Server,
     broker: Option<&'a Broker>,
@@ -57,8 +71,16 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
     let max_clients = call.calls.node().max_connections().unwrap_or_default();
     let role = Role::of(call.server, call.client.keyspace, call.calls.node());
     let cache = cache_policy(call);
-    let facts =
-        Facts { status: &status, server: call.server, broker, max_clients, wall_ms, role, cache };
+    let facts = Facts {
+        node: call.calls.node(),
+        status: &status,
+        server: call.server,
+        broker,
+        max_clients,
+        wall_ms,
+        role,
+        cache,
+    };
     let wanted = call.args_from(1);
     let asked = |section: &Section| {
         let named = |word: &Arg| {
@@ -70,7 +92,9 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
         if wanted.is_empty() { section.default } else { wanted.iter().any(named) }
     };
     let mut text = String::new();
-    for section in SECTIONS.iter().filter(|section| asked(section)) {
+    let sections: &[Section] =
+        if call.server.mode == Mode::Sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
+    for section in sections.iter().filter(|section| asked(section)) {
         if !text.is_empty() {
             text.push_str("\r\n");
         }
@@ -86,7 +110,7 @@ fn server(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let uptime_s = (facts.wall_ms / 1000).saturating_sub(facts.status.started_s);
     write!(out, "redis_version:{REDIS_VERSION}\r\n")?;
     write!(out, "kvorum_version:{}\r\n", env!("CARGO_PKG_VERSION"))?;
-    write!(out, "redis_mode:{}\r\n", facts.server.mode())?;
+    write!(out, "redis_mode:{}\r\n", facts.server.mode_name())?;
     write!(out, "os:{} {}\r\n", std::env::consts::OS, std::env::consts::ARCH)?;
     write!(out, "arch_bits:{}\r\n", usize::BITS)?;
     write!(out, "process_id:{}\r\n", std::process::id())?;
@@ -228,7 +252,7 @@ fn error_stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
 }
 
 fn cluster(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
-    write!(out, "cluster_enabled:{}\r\n", u8::from(facts.server.cluster))
+    write!(out, "cluster_enabled:{}\r\n", u8::from(facts.server.is_cluster()))
 }
 
 /// The keys on this node, by database; DBSIZE counts those of the whole cluster.

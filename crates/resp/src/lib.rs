@@ -55,6 +55,7 @@ mod flush_log;
 mod functions;
 #[cfg(test)]
 mod fuzzing;
+mod isolation;
 mod latency;
 mod memory;
 mod meters;
@@ -126,14 +127,14 @@ pub const NAME: &str = "resp";
 /// A recorder of metrics must be installed before: the handles of the counters are made once.
 #[must_use]
 pub fn protocol(port: u16, authenticator: Authenticator) -> impl Protocol {
-    Resp::new(Arc::new(server::Server::new(port, false, authenticator)))
+    Resp::new(Arc::new(server::Server::new(port, server::Mode::Standalone, authenticator)))
 }
 
 /// The Redis protocol with a rule left out, if one is given.
 #[cfg(feature = "mutations")]
 #[must_use]
 pub fn mutated_protocol(authenticator: Authenticator, mutation: Option<Mutation>) -> impl Protocol {
-    let mut server = server::Server::new(0, false, authenticator);
+    let mut server = server::Server::new(0, server::Mode::Standalone, authenticator);
     server.mutation = mutation;
     Resp::new(Arc::new(server))
 }
@@ -156,7 +157,11 @@ impl Resp {
 
 impl Protocol for Resp {
     fn name(&self) -> &'static str {
-        if self.server.cluster { "resp_cluster" } else { NAME }
+        match self.server.mode {
+            server::Mode::Standalone => NAME,
+            server::Mode::Cluster => "resp_cluster",
+            server::Mode::Sentinel => "resp_sentinel",
+        }
     }
 
     fn refusal(&self) -> &'static [u8] {

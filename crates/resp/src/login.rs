@@ -284,7 +284,7 @@ impl Answer {
                 profile.name = name;
             }
         });
-        greet(out, client.entry.id, server.mode(), &Role::of(server, client.keyspace, node));
+        greet(out, client.entry.id, server.mode_name(), &Role::of(server, client.keyspace, node));
     }
 }
 

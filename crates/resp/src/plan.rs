@@ -143,7 +143,7 @@ impl Call<'_, '_> {
 
     /// Whether transactions in the selected keyspace are limited to one slot.
     pub(crate) fn is_sharded(&self) -> bool {
-        self.server.cluster
+        self.server.is_cluster()
             || self
                 .calls
                 .node()

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use kvorum_core::{CHANNELS, Error, Executed, Mono, Publication, Verbs, glob};
-use kvorum_node::{DELIVERY_TIMEOUT, MAX_CHANNEL, MAX_SUBSCRIPTIONS, NodeView, Topic, TopicKind};
+use kvorum_node::{
+    DELIVERY_TIMEOUT, MAX_CHANNEL, MAX_SUBSCRIPTIONS, NodeView, Scope, Topic, TopicKind,
+};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -12,6 +14,7 @@ use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
 use crate::notifications;
 use crate::queue::Finish;
+use crate::server::Mode;
 use crate::subscriptions::{begin_push, may_read};
 use crate::table::Command;
 
@@ -104,7 +107,7 @@ pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
     }
     topics.iter().try_for_each(|topic| notifications::check_topic(topic, call.calls.node()))?;
     charge(call)?;
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     let Client { subscriptions, entry, .. } = &mut *call.client;
     let counts =
         subscriptions.add(&topics, &broker, entry, call.calls.now().wall_ms).ok_or_else(|| {
@@ -114,7 +117,8 @@ pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
             error
         })?;
     let command = call.command.name;
-    let notifies = topics.iter().any(|topic| topic.databases().is_some());
+    let notifies = call.server.mode != Mode::Sentinel
+        && topics.iter().any(|topic| topic.databases().is_some());
     Ok(when_subscribed(call, &broker, notifies, move |finish| {
         for (topic, count) in topics.iter().zip(counts) {
             write_confirmation(finish.out, command, Some(&topic.name), count);
@@ -127,7 +131,7 @@ pub(crate) fn subscribe(call: &mut Call<'_, '_>) -> Handled {
 pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
     let command = call.command.name;
     let kind = kind(call.command);
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     let mut topics = topics(call, 1);
     let subscriptions = &mut call.client.subscriptions;
     if topics.is_empty() {
@@ -140,7 +144,9 @@ pub(crate) fn unsubscribe(call: &mut Call<'_, '_>) -> Handled {
     }
     let counts: Vec<usize> = topics.iter().map(|topic| subscriptions.remove(topic)).collect();
     Ok(when_confirmed(call, &broker, move |finish| {
-        finish.client.subscriptions.finish_removal(finish.out, finish.principal);
+        finish.client.subscriptions.finish_removal(finish.out, finish.principal, &|origin| {
+            finish.server.announces(origin, finish.node)
+        });
         for (topic, count) in topics.iter().zip(counts) {
             write_confirmation(finish.out, command, Some(&topic.name), count);
         }
@@ -153,7 +159,7 @@ pub(crate) fn publish(call: &mut Call<'_, '_>) -> Handled {
     check_name(call.arg(1))?;
     kvorum_core::limits::check_value(call.arg(2).len(), call.calls.node().max_value())?;
     charge(call)?;
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     let publication = Publication {
         channel: call.args.get_mut(1).map(Arg::take).unwrap_or_default(),
         message: call.value(2)?,
@@ -202,12 +208,12 @@ pub(crate) fn channels(call: &mut Call<'_, '_>) -> Handled {
 
 /// `PUBSUB NUMSUB [channel …]` and `PUBSUB SHARDNUMSUB [channel …]`
 pub(crate) fn numsub(call: &mut Call<'_, '_>) -> Handled {
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     let topics = topics(call, 2);
     call.reply.array(2 * topics.len());
     for topic in &topics {
         call.reply.bulk(&topic.name);
-        call.reply.count(broker.subscribers(topic));
+        call.reply.count(broker.subscribers(topic, scope(call)));
     }
     Ok(Step::Replied)
 }
@@ -217,6 +223,11 @@ pub(crate) fn numpat(call: &mut Call<'_, '_>) -> Handled {
     let patterns = readable_names(call)?.len();
     call.reply.count(patterns as u64);
     Ok(Step::Replied)
+}
+
+/// Cluster clients add up the replies of all nodes.
+const fn scope(call: &Call<'_, '_>) -> Scope {
+    if call.server.is_cluster() { Scope::Process } else { Scope::Cluster }
 }
 
 /// The kind of topic that a command is about.
@@ -239,7 +250,7 @@ fn topics(call: &mut Call<'_, '_>, first: usize) -> Vec<Topic> {
 fn readable_names(call: &Call<'_, '_>) -> Result<Vec<Bytes>, ErrorReply> {
     let kind = kind(call.command);
     let topics =
-        broker(call.calls.node())?.names(kind).into_iter().map(|name| Topic { kind, name });
+        broker(call)?.names(kind, scope(call)).into_iter().map(|name| Topic { kind, name });
     Ok(topics.filter(|topic| may_read(call.calls.principal, topic)).map(|one| one.name).collect())
 }
 

@@ -11,14 +11,15 @@ use kvorum_core::{Frame, KeyspaceId};
 use kvorum_node::NodeView;
 
 use crate::call::{Call, Handled};
-use crate::server::Server;
+use crate::sentinel;
+use crate::server::{Mode, Server};
 use crate::topology::{Member, Topology};
 
 pub(crate) struct Role(Option<Arc<Topology>>);
 
 impl Role {
     pub(crate) fn of(server: &Server, keyspace: KeyspaceId, node: &dyn NodeView) -> Role {
-        Role(server.cluster.then(|| server.topology(keyspace, node)).flatten())
+        Role(server.is_cluster().then(|| server.topology(keyspace, node)).flatten())
     }
 
     /// The node that this one is listed as a replica of.
@@ -32,7 +33,7 @@ impl Role {
         self.0
             .iter()
             .flat_map(|topology| topology.replicas(topology.me()))
-            .filter(|replica| replica.live)
+            .filter(|replica| replica.live && replica.has_data)
     }
 
     fn offset(&self) -> u64 {
@@ -59,6 +60,11 @@ impl Role {
 
 /// `ROLE`
 pub(crate) fn role(call: &mut Call<'_, '_>) -> Handled {
+    if call.server.mode == Mode::Sentinel {
+        let names = sentinel::names(call.calls.node());
+        let names = Frame::bulks(names.split_whitespace().map(|name| name.to_owned().into()));
+        return call.frame(&Frame::Array(vec![Frame::text("sentinel"), names]));
+    }
     let role = Role::of(call.server, call.client.keyspace, call.calls.node());
     let offset = Frame::count(role.offset());
     let fields = if let Some(Member { host, port, .. }) = role.master() {

@@ -18,7 +18,7 @@ use crate::Resp;
 use crate::arg::Arg;
 use crate::dispatch::lookup;
 use crate::error::{CODES, ErrorReply};
-use crate::server::Server;
+use crate::server::{Mode, Server};
 use crate::session::Session;
 use crate::table::Command;
 
@@ -49,7 +49,10 @@ impl CommandRunner {
     /// The runner of a Redis port; see [`crate::protocol`].
     #[must_use]
     pub fn new(port: u16, authenticator: Authenticator) -> CommandRunner {
-        CommandRunner { server: Arc::new(Server::new(port, false, authenticator)), cluster: None }
+        CommandRunner {
+            server: Arc::new(Server::new(port, Mode::Standalone, authenticator)),
+            cluster: None,
+        }
     }
 
     /// The protocol of that port.
@@ -61,9 +64,15 @@ impl CommandRunner {
     /// Adds the port for cluster-aware clients, which publishes a Redis Cluster topology and redirects.
     #[must_use]
     pub fn cluster_protocol(&mut self, port: u16) -> impl Protocol + use<> {
-        let server = Arc::new(Server::new(port, true, self.server.authenticator.clone()));
+        let server = Arc::new(Server::new(port, Mode::Cluster, self.server.authenticator.clone()));
         self.cluster = Some(Arc::clone(&server));
         Resp::new(server)
+    }
+
+    /// The protocol of the port for Sentinel clients, which serves no data.
+    #[must_use]
+    pub fn sentinel_protocol(&self, port: u16) -> impl Protocol + use<> {
+        Resp::new(Arc::new(Server::new(port, Mode::Sentinel, self.server.authenticator.clone())))
     }
 
     /// The `limit` newest slow commands of both ports, newest first, as `user` may see them.

@@ -6,7 +6,7 @@ use crate::error::ErrorReply;
 
 /// `SCRIPT LOAD source`
 pub(crate) fn load(call: &mut Call<'_, '_>) -> Handled {
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     let source = call.value(2)?;
     let now = call.calls.now();
     call.calls.principal.charge(|| source.len(), now)?;
@@ -33,7 +33,7 @@ pub(crate) fn check(source: &[u8]) -> Result<(), ErrorReply> {
 
 /// `SCRIPT EXISTS sha [sha …]`
 pub(crate) fn exists(call: &mut Call<'_, '_>) -> Handled {
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     let shas = call.args.get(2..).unwrap_or_default();
     call.reply.array(shas.len());
     for sha in shas {
@@ -51,7 +51,7 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
         [word] if word.is("ASYNC") || word.is("SYNC") => {}
         _ => return Err(ErrorReply::err("SCRIPT FLUSH only support SYNC|ASYNC option")),
     }
-    let broker = broker(call.calls.node())?;
+    let broker = broker(call)?;
     broker.flush_scripts(call.calls.now());
     Ok(when_confirmed(call, &broker, |finish| finish.out.simple("OK")))
 }

@@ -5,17 +5,20 @@
 //! stands for database 0.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_control::ClusterState;
 use kvorum_core::{Frame, Mode, Publication};
-use kvorum_node::{Broker, NodeStatus, NodeView, Status, Topic, TopicKind};
+use kvorum_node::{Broker, NodeStatus, NodeView, Scope, Status, Topic, TopicKind};
 
 use crate::call::{Call, Handled};
 use crate::clients::lock;
 use crate::error::{ErrorReply, layout_unknown};
-use crate::server::Server;
+use crate::isolation::is_reached;
+use crate::server::{self, Server};
+use crate::table::Command;
 use crate::topology::{is_live, redis_id};
 
 /// The cluster setting with the service names that are listed, separated by spaces.
@@ -52,21 +55,31 @@ impl View {
         self.status.nodes.iter().filter(|node| node.advertised.resp_port != 0)
     }
 
-    /// The leader, or else a live replica. `None` if this node is cut off from the majority, so that
-    /// the client asks the next one.
+    /// The leader, or else a live replica. `None` if this node is cut off from the majority.
     fn master(&self, service: &str) -> Option<&NodeStatus> {
         let layout = &self.cluster.metadata.layout;
         let keyspace = layout.keyspace_named(service).or_else(|| layout.database(0))?;
         let partition = layout.partitions(keyspace.id).next()?;
         let replicas = layout.replicas(partition);
-        let reached =
-            self.status.nodes.iter().filter(|node| node.up && replicas.contains(&node.id)).count();
+        let reached = self
+            .status
+            .nodes
+            .iter()
+            .filter(|node| is_reached(node, &self.status) && replicas.contains(&node.id))
+            .count();
         if keyspace.mode == Mode::Strong && reached <= replicas.len() / 2 {
             return None;
         }
         let leader = self.cluster.view.leader(partition);
         let live = self.nodes().filter(|node| is_live(node, &self.cluster));
         live.min_by_key(|node| (Some(node.id) != leader, !replicas.contains(&node.id)))
+    }
+
+    /// A node on the other side of the cut, for the clients that ask only one Sentinel. It changes each
+    /// second, since this node cannot tell which of them are alive.
+    fn unreached(&self, now_ms: u64) -> Option<&NodeStatus> {
+        let others = Vec::from_iter(self.nodes().filter(|node| !is_reached(node, &self.status)));
+        others.get(((now_ms / 1000) as usize).checked_rem(others.len())?).copied()
     }
 
     fn describe_master(&self, server: &Server, service: &str) -> Option<Frame> {
@@ -80,8 +93,36 @@ impl View {
             ("num-other-sentinels", nodes.saturating_sub(1).to_string()),
             ("quorum", (nodes / 2 + 1).to_string()),
         ];
-        Some(describe(master, service, "master", more))
+        Some(describe(master, master.advertised.resp_port, service, "master", more))
     }
+}
+
+/// Whether the Sentinel port has a command.
+pub(crate) fn offers(command: &Command) -> bool {
+    match command.name {
+        "info" | "role" | "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" => true,
+        "select" | "wait" | "waitaof" | "kv.consistency" | "client|tracking" | "client|pause"
+        | "client|unpause" => false,
+        name => matches!(command.group, "sentinel" | "connection") || name.starts_with("command"),
+    }
+}
+
+/// The section of `INFO` on the Sentinel port.
+pub(crate) fn describe_masters(node: &dyn NodeView, out: &mut String) -> std::fmt::Result {
+    let names = names(node);
+    let view = View::of(node).ok();
+    let masters =
+        names.split_whitespace().filter_map(|name| Some((name, view.as_ref()?.master(name)?)));
+    let masters = Vec::from_iter(masters);
+    write!(out, "sentinel_masters:{}\r\nsentinel_tilt:0\r\n", masters.len())?;
+    let sentinels = view.iter().flat_map(View::nodes).count();
+    masters.into_iter().enumerate().try_for_each(|(at, (name, master))| {
+        let address = address(master).join(":");
+        write!(
+            out,
+            "master{at}:name={name},status=ok,address={address},slaves=0,sentinels={sentinels}\r\n"
+        )
+    })
 }
 
 /// Records what a client was told. That master may die before the announcer has seen it.
@@ -98,7 +139,10 @@ fn remember(server: &Server, service: &str, master: Option<&[String; 2]>) {
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME service`
 pub(crate) fn master_address(call: &mut Call<'_, '_>) -> Handled {
     let service = service(call);
-    let master = View::for_client(call).ok().and_then(|view| view.master(&service).map(address));
+    let now_ms = call.calls.now().wall_ms;
+    let view = View::for_client(call).ok();
+    let master =
+        view.and_then(|view| view.master(&service).or_else(|| view.unreached(now_ms)).map(address));
     remember(call.server, &service, master.as_ref());
     // After any other refusal, Predis does not ask the next node.
     let master = master.ok_or_else(|| ErrorReply { code: "IDONTKNOW", ..no_quorum() })?;
@@ -130,15 +174,16 @@ pub(crate) fn replicas(call: &mut Call<'_, '_>) -> Handled {
 /// `SENTINEL SENTINELS service`
 pub(crate) fn sentinels(call: &mut Call<'_, '_>) -> Handled {
     let view = View::for_client(call)?;
-    let others = view.nodes().filter(|node| node.id != view.status.id).map(|node| {
-        describe(
-            node,
-            &redis_id(node.id),
-            if node.up { "sentinel" } else { "s_down,sentinel,disconnected" },
-            [],
-        )
+    let others = view.nodes().filter(|node| node.id != view.status.id).filter_map(|node| {
+        let port = match call.server.mode {
+            server::Mode::Sentinel => node.advertised.resp_sentinel_port,
+            _ => node.advertised.resp_port,
+        };
+        let flags = if node.up { "sentinel" } else { "s_down,sentinel,disconnected" };
+        (port != 0).then(|| describe(node, port, &redis_id(node.id), flags, []))
     });
-    call.frame(&Frame::Array(others.collect()))
+    let others = Frame::Array(others.collect());
+    call.frame(&others)
 }
 
 /// `SENTINEL CKQUORUM service`
@@ -166,8 +211,10 @@ impl Announcer {
     pub(crate) fn run(&mut self, server: &Server, node: &dyn NodeView, broker: &Broker) {
         let Ok(view) = View::of(node) else { return };
         let channel = Topic { kind: TopicKind::Channel, name: SWITCH_CHANNEL.into() };
-        let is_wanted =
-            || server.is_sentinel.load(Ordering::Relaxed) || broker.subscribers(&channel) > 0;
+        let is_wanted = || {
+            server.is_sentinel.load(Ordering::Relaxed)
+                || broker.subscribers(&channel, Scope::Process) > 0
+        };
         let names = names(node);
         let asked: Vec<String> = lock(&server.sentinel_services).keys().cloned().collect();
         let names: BTreeSet<_> =
@@ -206,15 +253,16 @@ fn address(node: &NodeStatus) -> [String; 2] {
 /// Some clients find the first five fields by their positions.
 fn describe(
     node: &NodeStatus,
+    port: u16,
     name: &str,
     flags: &str,
     more: impl IntoIterator<Item = (&'static str, String)>,
 ) -> Frame {
-    let [host, port] = address(node);
+    let [host, _] = address(node);
     let fields = [
         ("name", name.to_owned()),
         ("ip", host),
-        ("port", port),
+        ("port", port.to_string()),
         ("runid", redis_id(node.id)),
         ("flags", flags.to_owned()),
     ];

@@ -5,13 +5,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kvorum_auth::Authenticator;
-use kvorum_core::KeyspaceId;
-use kvorum_node::NodeView;
+use kvorum_core::{KeyspaceId, Slot};
+use kvorum_node::{Broker, NodeView, Origin};
 use tokio::sync::Semaphore;
 
 use crate::clients::Clients;
 use crate::cursors::Cursors;
 use crate::functions::Functions;
+use crate::isolation::Isolation;
 use crate::latency::LatencyMonitor;
 use crate::meters::Meters;
 use crate::monitor::Monitors;
@@ -23,12 +24,22 @@ use crate::topology::{Topologies, Topology};
 use crate::tracking::Tracker;
 use crate::tunables::Tunables;
 
+/// What a port presents itself as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Standalone,
+    Cluster,
+    Sentinel,
+}
+
 /// The common state of all connections of a port.
 pub(crate) struct Server {
     /// The port the node listens on.
     pub(crate) port: u16,
-    /// Whether the port speaks the Redis Cluster protocol.
-    pub(crate) cluster: bool,
+    pub(crate) mode: Mode,
+    /// The Sentinel port has channels of its own.
+    own_broker: Option<Broker>,
+    pub(crate) isolation: Isolation,
     /// The open connections.
     pub(crate) clients: Clients,
     /// Counters.
@@ -60,10 +71,12 @@ pub(crate) struct Server {
 
 impl Server {
     /// The state of a node that listens on `port`.
-    pub(crate) fn new(port: u16, cluster: bool, authenticator: Authenticator) -> Server {
+    pub(crate) fn new(port: u16, mode: Mode, authenticator: Authenticator) -> Server {
         Server {
             port,
-            cluster,
+            mode,
+            own_broker: (mode == Mode::Sentinel).then(Broker::default),
+            isolation: Isolation::default(),
             topologies: Mutex::default(),
             tunables: Tunables::default(),
             clients: Clients::default(),
@@ -80,13 +93,35 @@ impl Server {
             tracker: Arc::default(),
             functions: Functions::default(),
             sentinel_services: Mutex::default(),
-            is_sentinel: AtomicBool::new(false),
+            is_sentinel: AtomicBool::new(mode == Mode::Sentinel),
         }
     }
 
     /// redis-server's name of the mode.
-    pub(crate) const fn mode(&self) -> &'static str {
-        if self.cluster { "cluster" } else { "standalone" }
+    pub(crate) const fn mode_name(&self) -> &'static str {
+        match self.mode {
+            Mode::Standalone => "standalone",
+            Mode::Cluster => "cluster",
+            Mode::Sentinel => "sentinel",
+        }
+    }
+
+    pub(crate) const fn is_cluster(&self) -> bool {
+        matches!(self.mode, Mode::Cluster)
+    }
+
+    /// The broker that has the subscriptions of this port, given that of the node.
+    pub(crate) fn broker<'a>(&'a self, shared: Option<&'a Broker>) -> Option<&'a Broker> {
+        self.own_broker.as_ref().or(shared)
+    }
+
+    /// Whether it announces a keyspace notification. Cluster clients subscribe on every master, so each
+    /// speaks for its own slots.
+    pub(crate) fn announces(&self, origin: &Origin, node: &dyn NodeView) -> bool {
+        let topology = || self.topology(node.layout()?.keyspace_named(&origin.keyspace)?.id, node);
+        !self.is_cluster()
+            || topology()
+                .is_none_or(|topology| topology.own_slots().contains(Slot::of(&origin.key)))
     }
 
     /// The topology of a keyspace; `None` before the node knows its cluster.

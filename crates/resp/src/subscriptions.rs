@@ -109,8 +109,13 @@ impl Subscriptions {
     }
 
     /// Follows [`Subscriptions::remove`]: writes the messages that must precede the confirmation.
-    pub(crate) fn finish_removal(&mut self, out: &mut Encoder, principal: &mut Principal) {
-        self.eviction = self.deliver(out, MAX_MAILBOX, principal, false).err();
+    pub(crate) fn finish_removal(
+        &mut self,
+        out: &mut Encoder,
+        principal: &mut Principal,
+        announces: &dyn Fn(&Origin) -> bool,
+    ) {
+        self.eviction = self.deliver(out, MAX_MAILBOX, principal, false, announces).err();
         self.subscriber.take_if(|_| !self.counts.any());
     }
 
@@ -152,6 +157,7 @@ impl Subscriptions {
         limit: usize,
         principal: &mut Principal,
         node_is_full: bool,
+        announces: &dyn Fn(&Origin) -> bool,
     ) -> Result<(), Eviction> {
         if let Some(eviction) = self.eviction.take() {
             return Err(eviction);
@@ -172,7 +178,11 @@ impl Subscriptions {
         {
             let is_readable =
                 |of: &Origin| principal.identity().may(&of.keyspace, &of.key, Verbs::READ);
-            if delivery.origin.as_deref().is_none_or(is_readable) {
+            if delivery
+                .origin
+                .as_deref()
+                .is_none_or(|origin| is_readable(origin) && announces(origin))
+            {
                 write_message(&delivery, out);
             }
         }

@@ -36,6 +36,8 @@ pub(crate) struct Member {
     pub(crate) live: bool,
     pub(crate) slots: SlotSet,
     pub(crate) replica_of: Option<NodeId>,
+    /// It holds a replica of the keyspace, and so acknowledges writes.
+    pub(crate) has_data: bool,
 }
 
 impl Topology {
@@ -72,6 +74,7 @@ impl Topology {
         let first = topology.masters().next().map(|master| master.id);
         for member in topology.members.values_mut().filter(|member| !member.is_master()) {
             member.replica_of = followed.get(&member.id).copied().or(first);
+            member.has_data = followed.contains_key(&member.id);
         }
         topology
     }
@@ -157,6 +160,7 @@ impl Member {
             region: node.advertised.region.clone(),
             slots: SlotSet::default(),
             replica_of: None,
+            has_data: false,
         })
     }
 

@@ -316,13 +316,16 @@ impl Bound {
         if let Some(address) = config.resp_cluster_address() {
             drop(listen::bind(address, "resp_cluster_port").await?);
         }
+        if let Some(address) = config.resp_sentinel_address() {
+            drop(listen::bind(address, "resp_sentinel_port").await?);
+        }
         drop(listen::bind(config.peer_address(), "peer_port").await?);
         drop(listen::bind_udp(config.gossip_address(), "gossip_port").await?);
         Ok(Bound { grpc, http, json })
     }
 }
 
-/// The Redis port and, if it is set, the Redis Cluster port.
+/// The Redis port and, if they are set, the ports for cluster and Sentinel clients.
 fn redis_listeners(
     config: &Config,
     redis: &mut CommandRunner,
@@ -331,6 +334,9 @@ fn redis_listeners(
     if let Some(address) = config.resp_cluster_address() {
         let cluster = redis.cluster_protocol(address.port());
         listeners.push((address, Box::new(cluster)));
+    }
+    if let Some(address) = config.resp_sentinel_address() {
+        listeners.push((address, Box::new(redis.sentinel_protocol(address.port()))));
     }
     listeners
 }

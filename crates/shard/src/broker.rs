@@ -140,6 +140,15 @@ struct Confirmation {
     waker: Waker,
 }
 
+/// Whose subscribers count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Those of this node or gateway.
+    Process,
+    /// All.
+    Cluster,
+}
+
 /// Statistics of one process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerStats {
@@ -204,19 +213,27 @@ impl Broker {
         remote.sum::<u64>() + state.subscribers.receivers(channel, sharded)
     }
 
-    /// The number of subscribers of exactly this topic in the cluster.
+    /// The number of subscribers of exactly this topic.
     #[must_use]
-    pub fn subscribers(&self, topic: &Topic) -> u64 {
+    pub fn subscribers(&self, topic: &Topic, scope: Scope) -> u64 {
         let state = self.lock();
-        let remote = state.mesh.tables().filter_map(|table| table.get(topic));
+        let remote = state
+            .mesh
+            .tables()
+            .filter(|_| scope == Scope::Cluster)
+            .filter_map(|table| table.get(topic));
         remote.sum::<u64>() + state.subscribers.count(topic)
     }
 
-    /// The names of one kind that have a subscriber in the cluster.
+    /// The names of one kind that have a subscriber.
     #[must_use]
-    pub fn names(&self, kind: TopicKind) -> BTreeSet<Bytes> {
+    pub fn names(&self, kind: TopicKind, scope: Scope) -> BTreeSet<Bytes> {
         let state = self.lock();
-        let remote = state.mesh.tables().flat_map(|table| table.of(kind).keys());
+        let remote = state
+            .mesh
+            .tables()
+            .filter(|_| scope == Scope::Cluster)
+            .flat_map(|table| table.of(kind).keys());
         remote.chain(state.subscribers.table().of(kind).keys()).cloned().collect()
     }
 

@@ -40,7 +40,7 @@ mod tests;
 pub use api::{Class, Comparison, ControlOptions, GroupStats, In, Options, Out, Stats};
 pub use broker::{
     Broker, BrokerStats, DELIVERY_TIMEOUT, Databases, Delivery, MAX_CHANNEL, MAX_MAILBOX,
-    MAX_SUBSCRIPTIONS, Origin, Preparation, Subscriber, Topic, TopicKind,
+    MAX_SUBSCRIPTIONS, Origin, Preparation, Scope, Subscriber, Topic, TopicKind,
 };
 pub use frame::messages;
 pub use kvorum_replication::PageSizes;

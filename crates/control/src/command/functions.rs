@@ -27,6 +27,11 @@ pub enum FunctionChange {
     Flush,
 }
 
+impl FunctionChange {
+    /// The refusal of a deletion.
+    pub const NOT_FOUND: &str = "Library not found";
+}
+
 pub(super) fn change(draft: &mut Draft, change: &FunctionChange) -> Outcome<()> {
     if let FunctionChange::Load { with_variables, .. } = change {
         for name in with_variables {
@@ -45,7 +50,7 @@ pub(super) fn change(draft: &mut Draft, change: &FunctionChange) -> Outcome<()> 
         FunctionChange::Load { libraries, replace, .. } => load(settings, libraries, *replace),
         FunctionChange::Delete(name) => {
             let removed = settings.remove(&format!("{}{name}", FunctionLibrary::SETTING));
-            removed.map(drop).ok_or_else(|| Error::invalid("Library not found"))
+            removed.map(drop).ok_or_else(|| Error::invalid(FunctionChange::NOT_FOUND))
         }
         FunctionChange::Flush => Ok(()),
     }

@@ -20,7 +20,7 @@ use crate::resources::cluster::{Backup, Gateways, IpFamily, KvorumCluster, Spec}
 const GRPC_PORT: u16 = 50051;
 const CLIENT_PORTS: [(&str, u16); 3] = [("redis", 6379), ("grpc", GRPC_PORT), ("http", 8001)];
 /// The settings that open further ports for clients.
-const PORT_SETTINGS: [&str; 2] = ["resp_cluster_port", "legacy_json_port"];
+const PORT_SETTINGS: [&str; 3] = ["resp_cluster_port", "resp_sentinel_port", "legacy_json_port"];
 /// Asks Istio and Linkerd for a native sidecar. A classic one would start only after the init
 /// container that creates a backup, and would keep the Job from ever completing.
 const NATIVE_SIDECAR: [&str; 3] = [

@@ -38,6 +38,7 @@ impl Session {
             limit,
             &mut self.principal,
             node_is_full,
+            &|origin| self.server.announces(origin, node),
         );
         let Err(eviction) = delivered.and_then(|()| self.deliver_pushes(node_is_full)) else {
             return;

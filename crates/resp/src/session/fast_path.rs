@@ -139,7 +139,7 @@ impl Session {
     /// Whether GET and SET need none of the checks and choices of dispatch, except permissions.
     fn has_default_settings(&self) -> bool {
         let client = &self.client;
-        !self.server.cluster
+        self.server.mode == crate::server::Mode::Standalone
             && client.replies == Replies::On
             && client.transaction.is_none()
             && client.read.or(client.write).is_none()

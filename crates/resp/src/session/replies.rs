@@ -149,9 +149,10 @@ impl Session {
             Work::Job(job, _) => job.reply(&mut finish),
         };
         let has_failed = finish.has_failed || written.is_err();
-        let must_close = finish.must_close;
+        let must_close = finish.must_close
+            || written.as_ref().is_err_and(|error| server.isolation.closes_after(error));
         if let Err(mut error) = written {
-            if server.cluster {
+            if server.is_cluster() {
                 error = redirect::for_cluster_clients(
                     error,
                     entry.trace.and_then(|trace| trace.slot),

@@ -90,8 +90,8 @@ fn last_unsubscribe_does_not_hide_dropped_messages() {
     let principal = &mut Principal::new(Authenticator::open(), entry, None);
     let out = &mut Encoder::default();
     slow.remove(&topics[0]);
-    slow.finish_removal(out, principal);
-    assert!(slow.needs_delivery() && slow.deliver(out, 0, principal, false).is_err());
+    slow.finish_removal(out, principal, &|_| true);
+    assert!(slow.needs_delivery() && slow.deliver(out, 0, principal, false, &|_| true).is_err());
 }
 
 #[test]

@@ -149,8 +149,8 @@ fn counts_are_global_and_delivery_targeted() {
     world.settle();
     for broker in ALL.map(|node| world.broker(node)) {
         assert_eq!((broker.receivers(b"ab", false), broker.receivers(b"ab", true)), (3, 1));
-        assert_eq!(broker.subscribers(&topic(TopicKind::Channel, "ab")), 2);
-        assert_eq!(broker.names(TopicKind::Pattern), ["a*".into()].into());
+        assert_eq!(broker.subscribers(&topic(TopicKind::Channel, "ab"), crate::Scope::Cluster), 2);
+        assert_eq!(broker.names(TopicKind::Pattern, crate::Scope::Cluster), ["a*".into()].into());
     }
     assert_eq!(world.publish(1, "ab", "m"), 3);
     assert_eq!(world.senders(), [(id(1), id(2)), (id(1), id(5))].into());

@@ -1,5 +1,6 @@
 //! Redis databases, and real cluster clients while the layout changes.
 
+mod broadcasts;
 mod failover;
 
 use std::fs::{self, File};

@@ -20,6 +20,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
             host: "127.0.0.1".to_owned(),
             resp_port: 6378 + u16::try_from(id.get()).unwrap(),
             resp_cluster_port: 0,
+            resp_sentinel_port: 0,
             grpc_port: 50050 + u16::try_from(id.get()).unwrap(),
             http_port: 8000 + u16::try_from(id.get()).unwrap(),
             peer_port: 51050 + u16::try_from(id.get()).unwrap(),

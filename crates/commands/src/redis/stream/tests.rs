@@ -250,7 +250,7 @@ fn commands_that_change_nothing_write_nothing() {
 #[test]
 fn poll_without_entries_shows_that_a_consumer_lives() {
     for (has_new_formats, format, inactive) in [(true, 5, [9000, -1]), (false, 1, [0, 0])] {
-        let mut client = Client::paging(PageSizes::DEFAULT);
+        let mut client = Client::paging(crate::PageSizes::DEFAULT);
         client.runtime.has_new_formats = has_new_formats;
         client.run("XADD s 1 f v");
         client.run("XGROUP CREATE s g 0");
@@ -281,7 +281,7 @@ fn consumers_of_all_formats_are_read() {
 #[test]
 fn group_that_has_read_everything_has_no_lag() {
     for removal in ["XTRIM s MAXLEN 1", "XDEL s 2"] {
-        let mut client = Client::paging(PageSizes::DEFAULT);
+        let mut client = Client::paging(crate::PageSizes::DEFAULT);
         client.run("XGROUP CREATE s g 0 MKSTREAM");
         for command in [
             "XADD s 1 f v",

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kvorum_core::{Action, Frame, Step};
 
 use super::parse::{args, clamped, key, range};
-use super::steps::{NO_BYTES, Planned, Window, output, read_range, step};
+use super::steps::{Planned, Window, output, read_range, step};
 use crate::args::{integer, is, parse_integer};
 use crate::error::ErrorReply;
 use crate::plan::Invocation;

@@ -49,13 +49,14 @@ impl Addresses {
         }
     }
 
-    /// Notes what a node tells by gossip, which omits its start command, region and build.
+    /// Notes what a node tells by gossip, which omits its start command, region, build and Sentinel port.
     pub(super) fn note_published(&mut self, id: NodeId, said: &Announcement) {
         let mut said = said.clone();
         if let Some((_, known)) = self.known.get(&id) {
             said.advertised.start_command.clone_from(&known.start_command);
             said.advertised.region.clone_from(&known.region);
             said.advertised.build.clone_from(&known.build);
+            said.advertised.resp_sentinel_port = known.resp_sentinel_port;
         }
         self.note(id, &said);
     }
@@ -64,8 +65,9 @@ impl Addresses {
     pub(super) fn keep(&mut self, store: &mut Store) {
         while let Some(id) = self.unwritten.first().copied() {
             let Some((name, advertised)) = self.known.get(&id).cloned() else { return };
-            // The build is not part of the stored format; the next handshake tells it again.
-            let advertised = Advertised { build: String::new(), ..advertised };
+            // These are not part of the stored format; the next handshake tells them again.
+            let advertised =
+                Advertised { build: String::new(), resp_sentinel_port: 0, ..advertised };
             let said = Announcement { name, advertised, ..Announcement::default() };
             // If this turn's frame is full a later turn tries again.
             if local::put(store, &key(id), encode_announcement(said)).is_err() {

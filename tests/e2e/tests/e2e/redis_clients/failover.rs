@@ -3,7 +3,7 @@
 use std::thread;
 
 use kvorum_e2e::resp::{Answer, Resp};
-use kvorum_e2e::{Cluster, Layout, Node, PATIENCE, Plan, until};
+use kvorum_e2e::{Cluster, Layout, Network, Node, PATIENCE, Plan, until};
 
 use super::{cluster_port, open_cluster_port};
 
@@ -34,6 +34,56 @@ fn switch_master_names_the_successor_of_a_killed_leader() {
         awaited.retain(|service| *service != name || new != successor);
         awaited.is_empty().then_some(())
     });
+}
+
+#[test]
+fn clients_leave_a_node_that_is_cut_off() {
+    let Some(network) = Network::of(3) else {
+        return eprintln!("skipped: needs root, ip (iproute2) and nft (nftables)");
+    };
+    let cluster = network.start(Plan::nodes(3).layout(Layout::Unsharded));
+    let [leader, others @ ..] = cluster.roles("key");
+    let [mut writer, mut subscriber, mut stale] = [(); 3].map(|()| cluster.node(leader).resp());
+    assert!(writer.say(&["SET", "key", "v"]).is_ok());
+    assert_eq!(subscriber.say(&["SUBSCRIBE", "news"]).error(), None);
+    assert!(stale.say(&["KV.CONSISTENCY", "READ", "STALE:60000"]).is_ok());
+    network.isolate(leader);
+    until("the writer is disconnected", || writer.call(&[b"SET", b"key", b"v"]).err());
+    subscriber.set_answer_limit(PATIENCE).unwrap();
+    assert!(subscriber.is_closed());
+    assert_eq!(text(&stale.say(&["GET", "key"])), "v");
+    let named = stale.say(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+    let ports = others.map(|id| cluster.node(id).ports().resp.to_string());
+    assert!(ports.iter().any(|port| port == text(&items(&named)[1])), "{named:?}");
+}
+
+#[test]
+fn sentinel_port_is_a_sentinel_and_carries_only_its_own_events() {
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).prepare();
+    for node in cluster.nodes_mut() {
+        node.set("resp_sentinel_port", &cluster_port(node));
+    }
+    cluster.start_all();
+    let [leader, follower, other] = cluster.roles("key");
+    let [sentinel, subscriber] = &mut [(); 2].map(|()| connect(cluster.node(follower)));
+    assert!(text(&sentinel.say(&["INFO"])).contains("redis_mode:sentinel"));
+    assert_eq!(text(&items(&sentinel.say(&["ROLE"]))[0]), "sentinel");
+    assert!(sentinel.say(&["SET", "key", "v"]).error().unwrap().contains("unknown command"));
+    let mut expected = [leader, other].map(|id| cluster_port(cluster.node(id)));
+    expected.sort();
+    until("it lists the Sentinel ports of the others", || {
+        let listed = sentinel.say(&["SENTINEL", "SENTINELS", "mymaster"]);
+        items(&listed).iter().map(|one| text(field(one, "port"))).eq(&expected).then_some(())
+    });
+    assert_eq!(subscriber.say(&["PSUBSCRIBE", "*"]).error(), None);
+    assert_eq!(cluster.node(follower).resp().say(&["PUBLISH", "orders", "x"]), Answer::Integer(0));
+    let port = cluster.node(leader).ports().resp.to_string();
+    until("it names the leader", || {
+        let address = sentinel.say(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
+        (address.error().is_none() && text(&items(&address)[1]) == port).then_some(())
+    });
+    cluster.node_mut(leader).kill();
+    assert_eq!(text(&items(&subscriber.receive().unwrap())[2]), "+switch-master");
 }
 
 #[test]
@@ -111,21 +161,21 @@ fn listed_roles(resp: &mut Resp, port: &str) -> Option<[String; 2]> {
     Some([text(field(member, "role")), role].map(str::to_owned))
 }
 
-fn connect(node: &Node) -> Resp {
+pub(super) fn connect(node: &Node) -> Resp {
     let resp = Resp::connect(cluster_port(node).parse().unwrap()).unwrap();
     resp.set_answer_limit(PATIENCE).unwrap();
     resp
 }
 
-fn field<'a>(map: &'a Answer, name: &str) -> &'a Answer {
+pub(super) fn field<'a>(map: &'a Answer, name: &str) -> &'a Answer {
     &items(map).chunks(2).find(|pair| text(&pair[0]) == name).expect(name)[1]
 }
 
-fn items(answer: &Answer) -> &[Answer] {
+pub(super) fn items(answer: &Answer) -> &[Answer] {
     let Answer::Array(items) = answer else { panic!("expected an array, got {answer:?}") };
     items
 }
 
-fn text(answer: &Answer) -> &str {
+pub(super) fn text(answer: &Answer) -> &str {
     str::from_utf8(answer.value().unwrap()).unwrap()
 }
