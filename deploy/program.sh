@@ -22,10 +22,10 @@ fi
 
 program="${KVORUM_BIN:-}"
 if [[ -z "$program" ]]; then
+    flags=(-C "link-arg=$PWD/deploy/resolver.c")
     # Packed relocations save over a megabyte, but glibc applies them only from 2.36 on.
-    flags=()
     if printf '%s\n' 'glibc 2.36' "$(getconf GNU_LIBC_VERSION)" | sort --version-sort --check=quiet; then
-        flags=(-C 'link-arg=-Wl,-z,pack-relative-relocs')
+        flags+=(-C 'link-arg=-Wl,-z,pack-relative-relocs')
     fi
     RUSTFLAGS='-C target-feature=+crt-static' \
         cargo rustc --profile dist --locked --package kvorum --bin kvorum --target "$target" -- "${flags[@]}"

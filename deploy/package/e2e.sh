@@ -29,9 +29,10 @@ if command -v lintian >/dev/null; then
     lintian --allow-root --fail-on error,warning dist/*.deb
 fi
 
+# It is newer than the one that releases are built on, and has a name service module.
 step "a Debian is made"
 system="$scratch/system"
-debootstrap --variant=minbase --include=systemd,systemd-sysv bookworm "$system" >"$scratch/log" ||
+debootstrap --variant=minbase --include=systemd,systemd-sysv,libnss-myhostname trixie "$system" >"$scratch/log" ||
     { tail "$scratch/log" >&2 && exit 1; }
 cp dist/kvorum_*_"$(dpkg --print-architecture)".deb "$system/kvorum.deb"
 cp deploy/package/inside.sh "$system/"

@@ -25,6 +25,11 @@ echo "installing starts nothing"
 dpkg --install /kvorum.deb >/dev/null
 if systemctl --quiet is-active kvorum; then fail "it runs"; fi
 
+echo "an unknown host is an error, whichever name service modules the system has"
+status=0
+kvorum status --endpoint db1.test:50051 >/dev/null 2>&1 || status=$?
+((status == 3)) || fail "a lookup ended with status $status"
+
 echo "the service takes requests, as a user of its own"
 systemctl enable --now kvorum 2>/dev/null
 until_true serves
