@@ -8,7 +8,7 @@ import yaml
 from moto.cloudformation.utils import yaml_tag_constructor
 
 INFRA = Path(__file__).parents[2] / "infra"
-ADDONS = {"vpc-cni", "eks-pod-identity-agent", "aws-ebs-csi-driver", "metrics-server"}
+ADDONS = {"vpc-cni", "kube-proxy", "coredns", "eks-pod-identity-agent", "aws-ebs-csi-driver", "metrics-server"}
 
 
 class Loader(yaml.SafeLoader):
@@ -73,3 +73,12 @@ def test_node_groups_wait_for_their_route_to_the_internet():
 def test_load_balancers_wait_for_the_internet_gateway():
     assert of_type("aws_internet_gateway") <= before("aws_lb.this")
     assert of_type("AWS::EC2::VPCGatewayAttachment") <= before("Balancer")
+
+
+def test_workers_and_addons_follow_the_version_of_the_cluster():
+    for group in of_type("aws_eks_node_group"):
+        assert re.search(r"^  version += aws_eks_cluster.this.version$", MODULE[group], re.MULTILINE)
+    for addon in of_type("aws_eks_addon"):
+        assert re.search(r"addon_version += data.aws_eks_addon_version", MODULE[addon])
+    for group in of_type("AWS::EKS::Nodegroup"):
+        assert STACK[group]["Properties"]["Version"] == STACK["Cluster"]["Properties"]["Version"]

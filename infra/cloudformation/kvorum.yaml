@@ -351,6 +351,7 @@ Resources:
     DependsOn: [PrivateARoutes, PrivateRoute, PublicARoutes, PublicRoute]
     Properties:
       ClusterName: !Ref Cluster
+      Version: !Ref KubernetesVersion
       NodeRole: !GetAtt NodeRole.Arn
       Subnets: [!Ref PrivateA]
       AmiType: AL2023_x86_64_STANDARD
@@ -362,6 +363,7 @@ Resources:
     DependsOn: [PrivateBRoutes, PrivateRoute, PublicARoutes, PublicRoute]
     Properties:
       ClusterName: !Ref Cluster
+      Version: !Ref KubernetesVersion
       NodeRole: !GetAtt NodeRole.Arn
       Subnets: [!Ref PrivateB]
       AmiType: AL2023_x86_64_STANDARD
@@ -373,6 +375,7 @@ Resources:
     DependsOn: [PrivateCRoutes, PrivateRoute, PublicARoutes, PublicRoute]
     Properties:
       ClusterName: !Ref Cluster
+      Version: !Ref KubernetesVersion
       NodeRole: !GetAtt NodeRole.Arn
       Subnets: [!Ref PrivateC]
       AmiType: AL2023_x86_64_STANDARD
@@ -391,6 +394,20 @@ Resources:
       ResolveConflicts: OVERWRITE
       # Without it the network policies of the manifests would be ignored.
       ConfigurationValues: '{"enableNetworkPolicy":"true"}'
+  Proxy:
+    Type: AWS::EKS::Addon
+    DependsOn: [MachinesA, MachinesB, MachinesC]
+    Properties:
+      AddonName: kube-proxy
+      ClusterName: !Ref Cluster
+      ResolveConflicts: OVERWRITE
+  Dns:
+    Type: AWS::EKS::Addon
+    DependsOn: [MachinesA, MachinesB, MachinesC]
+    Properties:
+      AddonName: coredns
+      ClusterName: !Ref Cluster
+      ResolveConflicts: OVERWRITE
   Identity:
     Type: AWS::EKS::Addon
     DependsOn: [MachinesA, MachinesB, MachinesC]

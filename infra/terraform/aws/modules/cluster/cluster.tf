@@ -64,6 +64,7 @@ resource "aws_eks_node_group" "this" {
   for_each        = aws_subnet.private
   cluster_name    = aws_eks_cluster.this.name
   node_group_name = "${local.name}-${each.key}"
+  version         = aws_eks_cluster.this.version
   node_role_arn   = aws_iam_role.this["node"].arn
   subnet_ids      = [each.value.id]
   ami_type        = "AL2023_x86_64_STANDARD"
@@ -112,10 +113,18 @@ locals {
   }
 }
 
+# EKS never updates an add-on by itself. This is its default version for the cluster's Kubernetes.
+data "aws_eks_addon_version" "this" {
+  for_each           = local.addons
+  addon_name         = each.key
+  kubernetes_version = aws_eks_cluster.this.version
+}
+
 resource "aws_eks_addon" "this" {
   for_each             = local.addons
   cluster_name         = aws_eks_cluster.this.name
   addon_name           = each.key
+  addon_version        = data.aws_eks_addon_version.this[each.key].version
   configuration_values = try(each.value.configuration, null)
   # A new cluster has some of them already, unmanaged.
   resolve_conflicts_on_create = "OVERWRITE"
