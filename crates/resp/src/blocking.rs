@@ -219,6 +219,7 @@ impl Blocking {
         let now = calls.now().mono;
         let timed_out = self.remaining(now).is_zero();
         let polled = std::mem::take(&mut self.polls);
+        calls.principal.renew();
         let mut pause = match outcome {
             _ if polled => Duration::ZERO,
             Ok(Reply::Txn(mut answer)) => {
@@ -228,6 +229,10 @@ impl Blocking {
                     return Err(ErrorReply::incomplete());
                 };
                 let Some(args) = reply.blocked else {
+                    // Its user may have been removed meanwhile. Only a read can be withheld without a loss.
+                    if self.written.is_none() && calls.principal.is_unauthenticated() {
+                        return Err(no_login(calls.principal));
+                    }
                     return Ok(Progress::Done(Some(reply.frame)));
                 };
                 // No arguments stand for the same as before.
@@ -257,7 +262,6 @@ impl Blocking {
                 RETRY_PAUSE
             }
         };
-        calls.principal.renew();
         let swapped = calls.blocked.swapped_to.take();
         if let Some(swapped) = swapped {
             (self.aim.keyspace, self.aim.layout_version) = swapped;

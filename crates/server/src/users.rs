@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,10 +32,20 @@ const RETRY: Duration = Duration::from_millis(50);
 /// How often the users are confirmed within `users_max_staleness`.
 const CONFIRMATIONS: u32 = 10;
 
-/// Closes a node without `auth` to anonymous clients before it serves a cluster that requires logins.
+/// Closes a node without `auth` to anonymous clients before it serves a cluster that requires logins,
+/// and puts changed users in force before it serves under their version.
 pub fn observer(authenticator: Authenticator) -> MetadataObserver {
+    let last = Mutex::new(Bytes::new());
     MetadataObserver(Arc::new(move |own, metadata| {
-        authenticator.adopt_requirement(&snapshot(own, metadata), LOADING);
+        let snapshot = snapshot(own, metadata);
+        authenticator.adopt_requirement(&snapshot, LOADING);
+        // A removal is acknowledged once every node has reported its version, which cannot wait for
+        // another thread. `follow` stops the node if the users are unreadable.
+        let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        if authenticator.is_attached() && *last != snapshot.value {
+            last.clone_from(&snapshot.value);
+            let _ = authenticator.adopt(snapshot);
+        }
     }))
 }
 

@@ -42,6 +42,12 @@ impl Authenticator {
         self.0.store.get_or_init(|| Box::new(store));
     }
 
+    /// Whether it has a store, and so follows the cluster's users.
+    #[must_use]
+    pub fn is_attached(&self) -> bool {
+        self.0.store.get().is_some()
+    }
+
     /// Commits the edits of the users file forever.
     pub async fn publish_edits(&self) -> Infallible {
         loop {
