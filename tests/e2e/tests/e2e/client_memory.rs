@@ -290,3 +290,25 @@ fn long_read_beyond_the_tracking_table_gets_one_invalidation() {
         assert_eq!(message.last(), Some(&Answer::Null));
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn function_that_runs_out_of_memory_changes_its_variables_once() {
+    let cluster = Plan::nodes(1).full_segments().with("request_memory", "512MiB").start();
+    let client = &mut cluster.node(1).resp();
+    let library = "#!lua name=ids\nlocal n = 0 redis.register_function('id', function(_, args) n = n + 1 \
+        local t = {} for i = 1, args[1] do t[i] = string.rep('x', 1000000) .. i end return n end)";
+    assert_eq!(client.say(&["FUNCTION", "LOAD", library]).error(), None);
+    let set = command(&[b"SET", b"page", &vec![b'x'; 30_000_000]]);
+    let upload = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(1).ports().resp)).unwrap();
+        stream.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
+        let _ = stream.write_all(&set[..set.len() - 3]);
+        stream
+    };
+    let uploads = Vec::from_iter((0..17).map(upload));
+    let failed = client.say(&["FCALL", "id", "0", "80"]);
+    assert!(failed.error().is_some_and(|error| error.contains("interrupted")), "{failed:?}");
+    drop(uploads);
+    assert_eq!(client.say(&["FCALL", "id", "0", "0"]), Answer::Integer(2));
+}

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use kvorum_commands::{CommandError, Deletions, Finished, TaskPermit, TimeOffset};
-use kvorum_core::{Change, Error, Executed, Mono, Queue, Request, RequestId};
+use kvorum_core::{Change, Error, Executed, Mono, Outcome, Queue, Reply, Request, RequestId};
 
 use super::{Proposals, Proposed};
 use crate::raft::blocking;
@@ -23,8 +23,8 @@ use crate::{Context, Outbox, Ticket};
 
 /// The error of a write that would have to start again, but [may not](kvorum_commands::Task::is_repeatable).
 const INTERRUPTED: Error = Error::ScriptAborted(Cow::Borrowed(
-    "the function was interrupted by a change of its partition or a damaged value; it was not executed, \
-     but its library keeps what it had done to the variables",
+    "the function was interrupted by a change of its partition, a lack of memory or room, or a damaged value; \
+     it was not executed, but its library keeps what it had done to the variables",
 ));
 
 /// A write with its task and its open entry.
@@ -167,12 +167,11 @@ impl Proposals {
         options: &Options,
         ctx: &mut Context<'_>,
     ) -> Option<Proposed> {
-        let Finished { overlay, savepoint, mut result } = self.run_slice(options, ctx)?;
-        let SuspendedWrite { write, position, offset, mut evaluation } = *self.suspended.take()?;
-        if matches!(result, Err(CommandError::Corrupt(_))) && !evaluation.task().is_repeatable() {
-            // The store has noted the value, so it is repaired all the same.
-            result = Err(INTERRUPTED.into());
-        }
+        let Finished { overlay, savepoint, result } = self.run_slice(options, ctx)?;
+        let SuspendedWrite { mut write, position, offset, mut evaluation } =
+            *self.suspended.take()?;
+        let is_repeatable = evaluation.task().is_repeatable();
+        write.may_park &= is_repeatable;
         evaluator.restore(overlay);
         let waiters = &mut std::mem::take(&mut self.waiters);
         let entry = &mut self.entry_context(consensus, deletions, offset, waiters, options, ctx);
@@ -184,7 +183,11 @@ impl Proposals {
         }
         self.waiters = std::mem::take(entry.waiters);
         let mut proposed = Proposed { position, replies: Vec::new(), reads: Vec::new(), bytes: 0 };
-        if let Some(evaluated) = evaluated {
+        if let Some(mut evaluated) = evaluated {
+            if !is_repeatable && would_start_again(&evaluated.1) {
+                // The store has noted a corrupt value, so it is repaired all the same.
+                evaluated.1 = Err(INTERRUPTED.into());
+            }
             self.conclude(evaluated, &mut proposed, evaluator, options, ctx);
         }
         self.close_entry(proposed, evaluator)
@@ -240,5 +243,18 @@ impl Proposals {
         let suspended = self.suspended.take()?;
         self.evaluator = None;
         Some(suspended.write)
+    }
+}
+
+/// Whether a write with this result is tried again, here or by the node that has sent it.
+const fn would_start_again(result: &Result<Outcome<Reply>, CommandError>) -> bool {
+    match result {
+        Ok(Ok(_)) => false,
+        Ok(Err(error)) | Err(CommandError::Refused(error)) => match error {
+            Error::Overloaded { what, .. } => !matches!(what, Queue::Busy | Queue::Keyspace),
+            Error::NotLeader { .. } | Error::StaleLayout => true,
+            _ => false,
+        },
+        Err(_) => true,
     }
 }
