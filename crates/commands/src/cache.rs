@@ -1,6 +1,6 @@
 //! What a node remembers about the use of keys, to choose which to evict and to tell their idle time.
 //!
-//! Accesses are not logged, but replicas tell each other of those that decide an eviction. A key without a record ranks by its last write.
+//! Accesses are not logged, but replicas tell each other of those that decide an eviction. A key without a record ranks by its last write, unless it may have been used since.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -128,18 +128,10 @@ impl Cache {
 
     /// A time after which a key has not been used. It is later than its last use if that is forgotten.
     pub(crate) fn unused_since_ms(&self, key: &[u8], header: &Header) -> u64 {
-        let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
-        let (index, fingerprint) = locate(xxh3_64(key), buckets.len());
-        // A record is replaced only if it is the oldest of its bucket.
-        let bucket = buckets.get(index).into_iter().flatten();
-        let access = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms));
-        access
-            .map_or(0, |one| one.at_ms)
-            .max(header.version.hlc.wall_ms())
-            .max(self.complete_since_ms)
+        self.usage(key, header, 0).1.max(self.complete_since_ms)
     }
 
-    /// The frequency counter of a key, and the time of its last access. Times are log times.
+    /// The frequency counter of a key, and the latest time of its last access. Times are log times.
     pub(crate) fn usage(&self, key: &[u8], header: &Header, now_ms: u64) -> (u8, u64) {
         let buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let (index, fingerprint) = locate(xxh3_64(key), buckets.len());
@@ -148,9 +140,12 @@ impl Cache {
             at_ms: header.version.hlc.wall_ms(),
             frequency: INITIAL_FREQUENCY,
         };
-        let mut bucket = buckets.get(index).into_iter().flatten();
-        let access = bucket.find(|one| one.fingerprint == fingerprint).unwrap_or(&written);
-        (access.frequency_at(now_ms), access.at_ms.max(written.at_ms))
+        // A record is replaced only if it is the oldest of its bucket. So a key without one may have
+        // been used as recently as the oldest that is there.
+        let bucket = buckets.get(index).into_iter().flatten();
+        let access = bucket.min_by_key(|one| (one.fingerprint != fingerprint, one.at_ms));
+        let own = access.filter(|one| one.fingerprint == fingerprint).unwrap_or(&written);
+        (own.frequency_at(now_ms), access.map_or(0, |one| one.at_ms).max(written.at_ms))
     }
 
     /// The place of a key in the order of eviction, lowest first; `None` if it must stay.
