@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_core::{Layout, Mono, Outcome, Reply};
 use kvorum_node::{Background, Broker, CallId, Port};
 
-use crate::isolation::IsolationWatch;
+use crate::isolation::{IsolationWatch, Reach};
 use crate::sentinel::Announcer;
 use crate::server::Server;
 use crate::tracking::Follower;
@@ -60,13 +60,13 @@ impl Duties {
 impl Background for Duties {
     fn run(&mut self, port: &mut Port<'_>, broker: Option<&Broker>, waker: &Waker) -> Duration {
         let node = port.node();
+        let now = node.now().mono;
         if let Some(layout) = node.layout() {
+            self.isolation.run(&self.server, Reach::new(&node.status(), &layout), now);
             self.follow_layout(&layout);
             self.follower.run(&layout, port, waker);
         }
-        let now = node.now().mono;
         self.server.tracker.send_repeats(now);
-        self.isolation.run(&self.server, &node.status(), now);
         if self.server.is_cluster() {
             self.server.functions.note_libraries(node);
         }

@@ -8,6 +8,7 @@ use kvorum_core::{SLOTS, Slot};
 use crate::call::{Call, Handled, Step};
 use crate::encoder::Encoder;
 use crate::error::ErrorReply;
+use crate::isolation::Reach;
 use crate::role::Role;
 use crate::scan;
 use crate::topology::{Member, Topology, redis_id};
@@ -149,8 +150,17 @@ pub(crate) fn replicas(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
+/// A keyspace with few replicas may have its quorums among a minority of the members.
 fn is_down(call: &Call<'_, '_>) -> bool {
-    call.server.isolation.lasts() && call.client.is_strong(call.calls.node())
+    let node = call.calls.node();
+    let has_quorum = || {
+        node.layout().is_some_and(|layout| {
+            let status = node.status();
+            let reach = Reach::new(&status, &layout);
+            layout.partitions(call.client.keyspace).any(|partition| reach.has_quorum(partition))
+        })
+    };
+    call.server.isolation.lasts() && call.client.is_strong(node) && !has_quorum()
 }
 
 /// A node that is cut off would name itself for every slot. After an error, clients ask another.

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kvorum_core::Mono;
+use kvorum_core::{Layout, Mono, PartitionId};
 use kvorum_node::{MemberState, NodeStatus, Status};
 
 use crate::clients::Interrupt;
@@ -41,8 +41,8 @@ pub(crate) struct IsolationWatch {
 }
 
 impl IsolationWatch {
-    pub(crate) fn run(&mut self, server: &Server, status: &Status, now: Mono) {
-        if !is_cut_off(status) {
+    pub(crate) fn run(&mut self, server: &Server, reach: Reach<'_>, now: Mono) {
+        if !reach.is_cut_off() {
             *self = IsolationWatch::default();
             return server.isolation.0.store(false, Ordering::Relaxed);
         }
@@ -50,9 +50,14 @@ impl IsolationWatch {
             return;
         }
         server.isolation.0.store(true, Ordering::Relaxed);
-        // Messages also reach a gateway through any one node.
+        // Messages also reach a gateway through any one node. After an even split, neither side is better.
+        let status = reach.status;
         let is_gateway = status.nodes.iter().all(|node| node.id != status.id);
-        let is_deaf = !is_gateway || status.nodes.iter().all(|node| !node.up);
+        let is_deaf = if is_gateway {
+            status.nodes.iter().all(|node| !node.up)
+        } else {
+            2 * reach.members().count() < status.nodes.len()
+        };
         if is_deaf && server.mode != Mode::Sentinel && self.closes_subscribers_at <= now {
             self.closes_subscribers_at = now + SUBSCRIBER_INTERVAL;
             for entry in server.clients.list() {
@@ -64,15 +69,40 @@ impl IsolationWatch {
     }
 }
 
-/// Whether a node reaches no majority of the members, as far as it can tell.
-pub(crate) fn is_cut_off(status: &Status) -> bool {
-    !status.nodes.is_empty()
-        && status.nodes.iter().filter(|node| is_reached(node, status)).count()
-            <= status.nodes.len() / 2
+/// The members that a node reaches, as far as it can tell.
+#[derive(Clone, Copy)]
+pub(crate) struct Reach<'a> {
+    status: &'a Status,
+    layout: &'a Layout,
+    believes_gossip: bool,
 }
 
-/// Gossip notices a silent cut seconds before the link closes, but may be blocked by itself. It is believed
-/// only while no leader is known.
-pub(crate) fn is_reached(node: &NodeStatus, status: &Status) -> bool {
-    node.up && (node.standing == MemberState::Alive || !status.leaders.is_empty())
+impl<'a> Reach<'a> {
+    /// Gossip notices a silent cut seconds before the link closes, but may be blocked by itself. It is
+    /// believed only while no strong keyspace has a known leader.
+    pub(crate) fn new(status: &'a Status, layout: &'a Layout) -> Reach<'a> {
+        let is_strong =
+            |keyspace: &kvorum_core::Keyspace| keyspace.mode == kvorum_core::Mode::Strong;
+        let believes_gossip = status.leaders.is_empty() && layout.keyspaces().iter().any(is_strong);
+        Reach { status, layout, believes_gossip }
+    }
+
+    pub(crate) fn includes(self, node: &NodeStatus) -> bool {
+        node.up && (node.standing == MemberState::Alive || !self.believes_gossip)
+    }
+
+    fn members(self) -> impl Iterator<Item = &'a NodeStatus> {
+        self.status.nodes.iter().filter(move |node| self.includes(node))
+    }
+
+    /// Whether they are no majority.
+    pub(crate) fn is_cut_off(self) -> bool {
+        !self.status.nodes.is_empty() && self.members().count() <= self.status.nodes.len() / 2
+    }
+
+    /// Whether they have a majority of a partition's replicas.
+    pub(crate) fn has_quorum(self, partition: PartitionId) -> bool {
+        let replicas = self.layout.replicas(partition);
+        self.members().filter(|node| replicas.contains(&node.id)).count() > replicas.len() / 2
+    }
 }

@@ -16,7 +16,7 @@ use kvorum_node::{Broker, NodeStatus, NodeView, Scope, Status, Topic, TopicKind}
 use crate::call::{Call, Handled};
 use crate::clients::lock;
 use crate::error::{ErrorReply, layout_unknown};
-use crate::isolation::is_reached;
+use crate::isolation::Reach;
 use crate::server::{self, Server};
 use crate::table::Command;
 use crate::topology::{is_live, redis_id};
@@ -51,6 +51,10 @@ impl View {
         View::of(call.calls.node())
     }
 
+    fn reach(&self) -> Reach<'_> {
+        Reach::new(&self.status, &self.cluster.metadata.layout)
+    }
+
     fn nodes(&self) -> impl Iterator<Item = &NodeStatus> {
         self.status.nodes.iter().filter(|node| node.advertised.resp_port != 0)
     }
@@ -61,13 +65,7 @@ impl View {
         let keyspace = layout.keyspace_named(service).or_else(|| layout.database(0))?;
         let partition = layout.partitions(keyspace.id).next()?;
         let replicas = layout.replicas(partition);
-        let reached = self
-            .status
-            .nodes
-            .iter()
-            .filter(|node| is_reached(node, &self.status) && replicas.contains(&node.id))
-            .count();
-        if keyspace.mode == Mode::Strong && reached <= replicas.len() / 2 {
+        if keyspace.mode == Mode::Strong && !self.reach().has_quorum(partition) {
             return None;
         }
         let leader = self.cluster.view.leader(partition);
@@ -78,7 +76,8 @@ impl View {
     /// A node on the other side of the cut, for the clients that ask only one Sentinel. It changes each
     /// second, since this node cannot tell which of them are alive.
     fn unreached(&self, now_ms: u64) -> Option<&NodeStatus> {
-        let others = Vec::from_iter(self.nodes().filter(|node| !is_reached(node, &self.status)));
+        let reach = Some(self.reach()).filter(|reach| reach.is_cut_off())?;
+        let others = Vec::from_iter(self.nodes().filter(|node| !reach.includes(node)));
         others.get(((now_ms / 1000) as usize).checked_rem(others.len())?).copied()
     }
 

@@ -1,6 +1,7 @@
 //! What Sentinel and cluster clients are told when the master changes.
 
 use std::thread;
+use std::time::Duration;
 
 use kvorum_e2e::resp::{Answer, Resp};
 use kvorum_e2e::{Cluster, Layout, Network, Node, PATIENCE, Plan, until};
@@ -55,6 +56,33 @@ fn clients_leave_a_node_that_is_cut_off() {
     let named = stale.say(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
     let ports = others.map(|id| cluster.node(id).ports().resp.to_string());
     assert!(ports.iter().any(|port| port == text(&items(&named)[1])), "{named:?}");
+}
+
+#[test]
+fn clients_stay_on_half_of_the_nodes_that_has_the_quorum() {
+    let mut cluster = Plan::nodes(4).layout(Layout::Unsharded).prepare();
+    cluster.nodes_mut().iter_mut().for_each(open_cluster_port);
+    cluster.start_all();
+    let leader = cluster.leader_of("key");
+    let route = kvorum_e2e::http::get(cluster.node(leader).ports().http, "/v1/route?key=key")
+        .unwrap()
+        .json();
+    let mut replicas = route["replicas"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|node| node["id"].as_u64().unwrap() as u32);
+    let follower = replicas.find(|id| *id != leader).unwrap();
+    let mut subscriber = cluster.node(leader).resp();
+    assert_eq!(subscriber.say(&["SUBSCRIBE", "news"]).error(), None);
+    for id in (1..=4).filter(|id| ![leader, follower].contains(id)) {
+        cluster.node_mut(id).kill();
+    }
+    // Sleep, because nothing must happen once the outage has lasted.
+    thread::sleep(Duration::from_secs(4));
+    assert_eq!(connect(cluster.node(leader)).say(&["CLUSTER", "SLOTS"]).error(), None);
+    assert_eq!(cluster.node(leader).resp().say(&["PUBLISH", "news", "x"]), Answer::Integer(1));
+    assert_eq!(text(&items(&subscriber.receive().unwrap())[2]), "x");
 }
 
 #[test]
