@@ -26,7 +26,7 @@ mod restore;
 mod scan;
 mod split;
 pub mod subscription;
-mod topology;
+
 pub mod transfer;
 mod txn;
 pub mod unsent;

@@ -17,6 +17,7 @@ mod measure;
 mod refusal;
 mod rendezvous;
 pub mod status;
+pub mod topology;
 mod unary;
 
 use std::io;

@@ -175,7 +175,7 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
                 disk_slow: pulse.disk_slow,
                 disk_limit_bytes: pulse.disk_limit_bytes,
                 index_limit_bytes: pulse.index_full.then_some(pulse.index_limit_bytes),
-                clock_ahead_ms: Some(pulse.clock_ahead_ms),
+                clock_ahead_ms: pulse.clock_ahead_ms,
             }
         };
     diagnosis::problems(&rows.iter().map(patient).collect::<Vec<_>>())

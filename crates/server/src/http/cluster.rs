@@ -2,9 +2,9 @@
 
 use axum::Json;
 use axum::extract::State;
+use kvorum_api::grpc::topology;
 use kvorum_core::Error;
-use kvorum_proto::kvorum::v1;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
@@ -16,16 +16,16 @@ pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
     let json = "application/json";
     let nodes = Doc::new("The nodes and gateways of the cluster, as this node sees them.")
-        .answers::<v1::ListNodesResponse>(json);
-    let keyspaces =
-        Doc::new("The keyspaces and their defaults.").answers::<v1::ListKeyspacesResponse>(json);
+        .answers::<topology::ListNodesResponse>(json);
+    let keyspaces = Doc::new("The keyspaces and their defaults.")
+        .answers::<topology::ListKeyspacesResponse>(json);
     let layout = Doc::new("Which nodes hold which slots.")
         .query("keyspace", "default when absent.")
-        .answers::<v1::LayoutResponse>(json);
+        .answers::<topology::LayoutResponse>(json);
     let route = Doc::new("Which nodes hold a key.")
         .query("keyspace", "default when absent.")
         .query("key", "The key.")
-        .answers::<v1::RouteResponse>(json);
+        .answers::<topology::RouteResponse>(json);
     api.route(Verb::Get, "/v1/nodes", User, list_nodes, &nodes)
         .route(Verb::Get, "/v1/keyspaces", User, list_keyspaces, &keyspaces)
         .route(Verb::Get, "/v1/layout", User, show_layout, &layout)
@@ -33,35 +33,24 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Get, "/openapi.json", User, document, &Doc::new("This document."))
 }
 
-async fn list_nodes(
-    State(app): State<App>,
-    Caller(identity): Caller,
-) -> Json<v1::ListNodesResponse> {
-    Json(app.data().list_nodes(&identity))
+async fn list_nodes(State(app): State<App>, Caller(identity): Caller) -> Json<Value> {
+    Json(json!(app.data().list_nodes(&identity)))
 }
 
-async fn list_keyspaces(
-    State(app): State<App>,
-) -> Result<Json<v1::ListKeyspacesResponse>, Problem> {
-    Ok(Json(app.data().list_keyspaces()?))
+async fn list_keyspaces(State(app): State<App>) -> Result<Json<Value>, Problem> {
+    Ok(Json(json!(app.data().list_keyspaces()?)))
 }
 
-async fn show_layout(
-    State(app): State<App>,
-    query: Query,
-) -> Result<Json<v1::LayoutResponse>, Problem> {
+async fn show_layout(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
     query.only(&["keyspace"])?;
-    Ok(Json(app.data().list_partitions(&query.text("keyspace")?.unwrap_or_default())?))
+    Ok(Json(json!(app.data().list_partitions(&query.text("keyspace")?.unwrap_or_default())?)))
 }
 
-async fn find_route(
-    State(app): State<App>,
-    query: Query,
-) -> Result<Json<v1::RouteResponse>, Problem> {
+async fn find_route(State(app): State<App>, query: Query) -> Result<Json<Value>, Problem> {
     query.only(&["keyspace", "key"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
     let key = query.bytes("key").ok_or_else(|| Error::invalid("the parameter key is needed"))?;
-    Ok(Json(app.data().locate(&name, &key)?))
+    Ok(Json(json!(app.data().locate(&name, &key)?)))
 }
 
 async fn document(State(app): State<App>) -> Json<Value> {

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Error, Reply};
+use serde_json::{Value, json};
 
 use super::api::{Api, Doc, Verb};
 use super::app::{App, Caller};
@@ -11,14 +12,14 @@ use super::problem::Problem;
 use super::uri::{Path, Query};
 use kvorum_api::data::ReplicaState;
 use kvorum_api::grpc::keyspace::keyspace;
-use kvorum_proto::kvorum::v1;
+use kvorum_api::grpc::topology;
 
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::User;
     let json = "application/json";
     let replicas =
         Doc::new("The state of a key on each of its replicas.").answers::<body::Replicas>(json);
-    let one = Doc::new("A keyspace, and how many keys it has.").answers::<v1::Keyspace>(json);
+    let one = Doc::new("A keyspace, and how many keys it has.").answers::<topology::Keyspace>(json);
     api.route(Verb::Get, "/v1/keyspaces/{ks}/keys/{key}/replicas", User, list, &replicas).route(
         Verb::Get,
         "/v1/keyspaces/{ks}",
@@ -67,13 +68,15 @@ async fn describe(
     Caller(identity): Caller,
     path: Path,
     query: Query,
-) -> Result<Json<v1::Keyspace>, Problem> {
+) -> Result<Json<Value>, Problem> {
     query.only(&[])?;
     let name = path.keyspace()?;
     let (layout, id) = app.data().keyspace(&name)?;
     let found = layout.keyspace(id).ok_or_else(|| Error::NoKeyspace(name.clone()))?;
     let keys = Some(app.data().count(&identity, &name).await?);
-    Ok(Json(v1::Keyspace { keys, ..keyspace(&layout, found, app.data().cache_policy(id)) }))
+    let described =
+        topology::Keyspace { keys, ..keyspace(&layout, found, app.data().cache_policy(id)) };
+    Ok(Json(json!(described)))
 }
 
 #[cfg(test)]

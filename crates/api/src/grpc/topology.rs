@@ -6,8 +6,12 @@ use kvorum_core::{Identity, Layout, NodeId, Outcome, PartitionId};
 use kvorum_node::{HealthReport, Led, NodeStatus, PartitionHealth, PendingHints, Serving, Status};
 use kvorum_proto::kvorum::v1;
 
-use super::{Data, listed};
-use crate::grpc::keyspace::keyspace;
+pub use kvorum_proto::kvorum::v1::{
+    Keyspace, LayoutResponse, ListKeyspacesResponse, ListNodesResponse, RouteResponse,
+};
+
+use super::keyspace::keyspace;
+use crate::data::{Data, listed};
 
 impl Data {
     /// This node's own status.
@@ -143,7 +147,7 @@ fn pulse(pulse: &HealthReport) -> v1::Pulse {
         disk_percent: pulse.disk_percent.into(),
         disk_full: pulse.disk_full,
         disk_slow: pulse.disk_slow,
-        clock_ahead_ms: pulse.clock_ahead_ms.unwrap_or_default(),
+        clock_ahead_ms: pulse.clock_ahead_ms,
         index_full: pulse.index_full,
         disk_limit_bytes: load.disk_limit_bytes,
         index_limit_bytes: load.index_limit_bytes,
