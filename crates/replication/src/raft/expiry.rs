@@ -152,8 +152,12 @@ impl Sweep {
         if !ready || term.is_none() {
             return None;
         }
+        let (last, committed) = consensus.last_and_committed();
+        let followers_keep_up = last - committed < MAX_UNCOMMITTED;
         if !self.found.is_empty() {
-            self.next = now + SHORT_PAUSE;
+            if followers_keep_up {
+                self.next = now + SHORT_PAUSE;
+            }
             return Some(self.take_found());
         }
         let time_ms = consensus.log().clock_ms(ctx);
@@ -179,7 +183,6 @@ impl Sweep {
             self.next = now + COLD_PAUSE;
             return None;
         }
-        let (last, committed) = consensus.last_and_committed();
         if std::mem::take(&mut self.has_unlinked) {
             self.barrier = last;
         }
@@ -197,7 +200,7 @@ impl Sweep {
         if expired.iter().any(|(keyspace, _, key)| keyspace.holds_pages() && is_timer(key)) {
             self.purged = (now, time_ms);
         }
-        if has_more && last - committed < MAX_UNCOMMITTED {
+        if has_more && followers_keep_up {
             if has_missed {
                 self.next = now + COLD_PAUSE;
             } else if expired.len() * DENSE >= examined {
@@ -210,7 +213,7 @@ impl Sweep {
             return Some(expired);
         }
         self.found = expired;
-        if self.found.len() > DELETED_PER_TURN {
+        if self.found.len() > DELETED_PER_TURN && followers_keep_up {
             self.next = now + SHORT_PAUSE;
         }
         Some(self.take_found())

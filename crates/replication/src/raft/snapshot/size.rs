@@ -7,8 +7,10 @@ use kvorum_core::ScanLimit;
 
 /// The largest chunk, in base chunks. A node's two snapshots then take half of a link's send window.
 const MAX_FACTOR: usize = 8;
-/// Each record costs CPU time in one turn, which only a distant receiver is worth beyond this factor.
-const MAX_NEAR_ITEMS_FACTOR: usize = 2;
+/// A chunk is built and stored in one turn, which only so distant a receiver is worth. For a nearer one it
+/// grows by at most this factor, and only in bytes.
+const DISTANT: Duration = Duration::from_millis(40);
+const MAX_NEAR_FACTOR: usize = 4;
 /// Chunks grow only if the round trip takes this long, or a base chunk [`MIN_BASE_TIME`].
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
 const MIN_BASE_TIME: Duration = Duration::from_millis(25);
@@ -34,18 +36,18 @@ impl ChunkSize {
             self.base_time = took;
         }
         let target = round_trip.saturating_mul(3).max(2 * self.base_time).min(MAX_TARGET);
-        self.is_distant = round_trip >= MIN_ROUND_TRIP;
-        let is_quick = !self.is_distant && self.base_time < MIN_BASE_TIME;
+        self.is_distant = round_trip >= DISTANT;
+        let most = if self.is_distant { MAX_FACTOR } else { MAX_NEAR_FACTOR };
+        let is_quick = round_trip < MIN_ROUND_TRIP && self.base_time < MIN_BASE_TIME;
         if is_quick || took > 2 * target {
             self.factor = self.factor.div_ceil(2);
         } else if took < target {
-            self.factor = MAX_FACTOR.min(2 * self.factor);
+            self.factor = most.min(2 * self.factor);
         }
     }
 
-    pub(super) fn limit(self, base: ScanLimit) -> ScanLimit {
-        let items =
-            if self.is_distant { self.factor } else { self.factor.min(MAX_NEAR_ITEMS_FACTOR) };
+    pub(super) const fn limit(self, base: ScanLimit) -> ScanLimit {
+        let items = if self.is_distant { self.factor } else { 1 };
         ScanLimit { items: base.items * items, bytes: base.bytes * self.factor }
     }
 }
@@ -68,7 +70,7 @@ mod tests {
         assert_eq!(factor(150, &[160, 300]), 4);
         assert_eq!(factor(150, &[160; 10]), MAX_FACTOR);
         assert_eq!(factor(1, &[2; 10]), 1, "a local network");
-        assert_eq!(factor(1, &[40; 10]), MAX_FACTOR, "slow syncs");
+        assert_eq!(factor(1, &[40; 10]), MAX_NEAR_FACTOR, "slow syncs");
         assert_eq!(factor(1, &[40, 80, 80, 80]), 2, "a disk with little bandwidth");
         assert_eq!(factor(150, &[600; 10]), 1, "a slow link");
         assert_eq!(factor(150, &[160, 160, 160, 1100, 1100]), 2, "a link that became slow");

@@ -114,13 +114,24 @@ fn a_distant_replica_gets_larger_chunks() {
 }
 
 #[test]
-fn a_replica_with_slow_syncs_gets_larger_chunks() {
-    let mut world = behind(13, 300);
-    (world.fastest_sync, world.slowest_sync) = (30_000, 40_000);
-    world.restart(node(3));
-    world.run(Duration::from_secs(5));
-    assert!(all_hold(&mut world, 300));
-    assert_eq!(world.largest_chunk, 8 * world.limits.piece.items);
+fn a_replica_with_slow_syncs_gets_larger_chunks_up_to_the_record_limit() {
+    let largest_chunk = |sync_us| {
+        let mut world = forgetful(13);
+        world.limits.piece.bytes = 1 << 10;
+        world.crash_all();
+        world.crash(node(3));
+        for n in 0..100 {
+            world.insist(put(&format!("k{n}"), &"v".repeat(300))).unwrap();
+        }
+        world.run(Duration::from_secs(1));
+        (world.fastest_sync, world.slowest_sync) = (sync_us, sync_us + sync_us / 3);
+        world.restart(node(3));
+        world.run(Duration::from_secs(5));
+        assert_eq!(world.count(node(3)), 100);
+        world.largest_chunk
+    };
+    assert!(largest_chunk(300) <= 4);
+    assert_eq!(largest_chunk(30_000), 10);
 }
 
 #[test]
