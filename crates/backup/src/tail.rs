@@ -166,7 +166,8 @@ impl<'a> Tail<'a> {
     }
 
     async fn cut(&mut self) -> Result<CutProgress, Error> {
-        let (cut, began) = (&mut Cut::default(), Instant::now());
+        let cut = &mut Cut::default();
+        let began = Instant::now();
         while self.read_present(cut, began).await? {}
         if self.feed.ranges.len() <= 1 {
             return Ok(CutProgress::Consistent);
@@ -300,6 +301,10 @@ impl<'a> Tail<'a> {
                 range.truncate(&mut response, cut, began.elapsed());
             }
             if response.complete_at_ms == 0 {
+                if response.changes.is_empty() {
+                    // Its leader's clock has yet to pass the moment.
+                    sleep(CLOCK_TICK).await;
+                }
                 due.push(index);
             } else {
                 complete.insert(index, response.complete_at_ms);
