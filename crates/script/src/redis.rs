@@ -108,7 +108,8 @@ fn arguments(call: &Call<'_>) -> Result<std::result::Result<Vec<Bytes>, &'static
                 call.meter.reserve_part(call.lua, text.len(), size)?;
                 Bytes::copy_from_slice(&text)
             }
-            (_, Some(number)) => shortest_double(number).into(),
+            // The addition drops the sign of a zero.
+            (_, Some(number)) => shortest_double(number + 0.0).into(),
             _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers")),
         });
     }

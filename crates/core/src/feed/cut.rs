@@ -100,7 +100,7 @@ impl Cut {
 mod tests {
     use super::*;
 
-    const MOMENT_MS: u64 = 100_000;
+    const MOMENT_MS: u64 = 1_800_000_000_000;
 
     fn read(cut: &mut Cut, times: &[u64], offset_ms: u64, complete_at_ms: u64) -> Portion {
         let changes =

@@ -252,6 +252,7 @@ fn poll_without_entries_shows_that_a_consumer_lives() {
     for (has_new_formats, format, inactive) in [(true, 5, [9000, -1]), (false, 1, [0, 0])] {
         let mut client = Client::paging(crate::PageSizes::DEFAULT);
         client.runtime.has_new_formats = has_new_formats;
+        client.now_ms = 1_800_000_000_000;
         client.run("XADD s 1 f v");
         client.run("XGROUP CREATE s g 0");
         client.run("XREADGROUP GROUP g busy STREAMS s >");
