@@ -57,7 +57,7 @@ bench *ARGS:
 redis-suite *ARGS:
     cargo xtask redis-suite {{ARGS}}
 
-# Compare the replies of redis-server 7.0 and a cluster to random commands.
+# Compare the replies of Valkey, Redis and a cluster to random commands.
 redis-differential SEEDS="100" FIRST="1":
     KVORUM_E2E_SEEDS={{SEEDS}} KVORUM_E2E_SEED={{FIRST}} cargo test --release --package kvorum-e2e -- --include-ignored --nocapture differential::
 

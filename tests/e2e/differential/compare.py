@@ -17,6 +17,16 @@ UNORDERED = {b"SMEMBERS", b"SINTER", b"SUNION", b"SDIFF", b"HKEYS", b"HVALS", b"
 TOLERANCE = {b"TTL": 10, b"EXPIRETIME": 10, b"PTTL": 10_000, b"PEXPIRETIME": 10_000}
 TOLERANCE |= {b"H" + name: tolerance for name, tolerance in TOLERANCE.items()}
 MASKED_FIELDS = {b"idle", b"seen-time", b"radix-tree-keys", b"radix-tree-nodes"}
+# These are -1 for a consumer that has never got an entry.
+ACTIVE_TIMES = {b"inactive", b"active-time"}
+# What Redis and Valkey word differently in their errors, and the part of it that both have.
+WORDINGS = [
+    (rb"(?<=script: )\w+, |Redis | Please use EVAL\.", b""),
+    (rb"(?s)unknown subcommand '.*'\. Try \w+ HELP\.(?= script:)", b"Unknown command called from script"),
+    (rb"Lua redis lib command", b"Command"),
+    (rb"(?s)member .* does not exist", b"could not decode requested zset member"),
+    (rb"BYRADIUS, BYBOX and BYPOLYGON", b"BYRADIUS and BYBOX"),
+]
 SCANS = {b"SCAN": 1, b"SSCAN": 2, b"HSCAN": 2, b"ZSCAN": 2}
 # For each command that chooses at random, the command that lists its candidates.
 CANDIDATES = {
@@ -50,8 +60,8 @@ class Difference(Exception):
 class Pair:
     """A connection to each server."""
 
-    def __init__(self, redis_port: int, kvorum_port: int, protocol: int, is_newer: bool) -> None:
-        self.is_newer = is_newer
+    def __init__(self, redis_port: int, kvorum_port: int, protocol: int, reference: str) -> None:
+        self.reference = reference
         self.sent: list[bytes] = []
         self.redis = Connection(redis_port, protocol)
         self.kvorum = Connection(kvorum_port, protocol)
@@ -70,8 +80,7 @@ class Pair:
         for command, expected, got in zip(step, theirs, self.kvorum.pipeline(step)):
             if len(step) == 1 and expected != got:
                 expected = quirks.correct(self.redis, command, expected, got)
-            if self.is_newer and command[0] == b"EVAL":
-                expected, got = in_valkey_wording(expected), in_valkey_wording(got)
+            expected, got = in_common_wording(expected), in_common_wording(got)
             if command == [b"EXEC"] and len(expected.items) == len(got.items) > 0:
                 for inner, reference, ours in zip(queued, expected.items, got.items, strict=True):
                     check(inner, quirks.restore_get(inner, reference, self.protocol), ours)
@@ -92,10 +101,10 @@ class Pair:
         # Redis caches the cardinality in the header.
         if key.startswith(b"hll:"):
             return [fill(b"GETRANGE _ 16 -1", key), [b"PFCOUNT", key]]
-        # Later versions have more fields in XINFO.
-        if self.is_newer and kind == b"stream":
+        # Redis has other fields in XINFO.
+        if self.reference != "valkey-9" and kind == b"stream":
             return [fill(b"XRANGE _ - +", key), fill(b"XPENDING _ g0 - + 1000", key)]
-        if self.is_newer and kind == b"hash":
+        if self.reference != "redis-7" and kind == b"hash":
             fields = self.redis.call([b"HKEYS", key]).leaves()
             expiries = [b"HPEXPIRETIME", key, b"FIELDS", b"%d" % len(fields), *fields]
             return [fill(CONTENTS[kind], key), expiries]
@@ -182,7 +191,8 @@ def normalise_info(reply: Reply, is_ordered: bool) -> Reply:
     """Masks the times and the sizes of Redis's radix tree."""
     items = [normalise_info(item, is_ordered) for item in reply.items]
     for at in range(1, len(items), 2):
-        if items[at - 1].data in MASKED_FIELDS:
+        is_time = items[at - 1].data in ACTIVE_TIMES and items[at].data != b"-1"
+        if items[at - 1].data in MASKED_FIELDS or is_time:
             items[at] = shape(items[at])
         elif items[at - 1].data == b"pending":
             entries = tuple(mask(entry, len(entry.items) - 2) for entry in items[at].items)
@@ -192,14 +202,19 @@ def normalise_info(reply: Reply, is_ordered: bool) -> Reply:
     return reply._replace(items=tuple(items))
 
 
-def in_valkey_wording(reply: Reply) -> Reply:
-    """Valkey names neither Redis nor the script in the errors of scripts."""
-    return reply._replace(data=re.sub(rb"(?<=script: )[0-9a-f]{40}, |Redis ", b"", reply.data))
+def in_common_wording(reply: Reply) -> Reply:
+    data = reply.data
+    for pattern, replacement in WORDINGS if reply.kind == "-" else []:
+        data = re.sub(pattern, replacement, data)
+    return Reply(reply.kind, data, tuple(map(in_common_wording, reply.items)))
 
 
 def unsigned(reply: Reply) -> Reply:
     """Drops the sign of a zero, which Redis keeps in large sorted sets only."""
     data = b"0" if reply.data == b"-0" else reply.data
+    # Its algorithm does not always find the shortest form of a double, or the closest of those.
+    if re.fullmatch(rb"-?(?=[0-9.]{17,})[0-9]+\.[0-9]+(e[-+][0-9]+)?", data):
+        data = repr(float(data)).encode()
     return Reply(reply.kind, data, tuple(map(unsigned, reply.items)))
 
 

@@ -1,4 +1,4 @@
-"""Sends the same random commands to redis-server and to kvorum, and fails on a difference.
+"""Sends the same random commands to Valkey or Redis and to kvorum, and fails on a difference.
 
 It flushes both servers. tests/e2e/tests/e2e/differential.rs starts them.
 """
@@ -76,20 +76,20 @@ def data_commands(port: int) -> set[bytes]:
 
 def episodes(seed: str) -> Iterator[tuple[str, list[Step]]]:
     """The steps of each family, with the name of its reference server."""
-    for reference, families in templates.BY_REFERENCE.items():
+    for reference, families in templates.MIXES:
         for number, family in enumerate(families):
             yield reference, Episode(f"{seed}/{number}", family, families).steps()
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in templates.BY_REFERENCE:
+    for name in templates.REFERENCE_SERVERS:
         parser.add_argument(f"--{name}", dest=name, type=int, help="its port, if it is installed")
     parser.add_argument("--kvorum", type=int, required=True, help="port of a kvorum node")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
     options = parser.parse_args()
-    ports = {name: port for name in templates.BY_REFERENCE if (port := vars(options)[name])}
+    ports = {name: port for name in templates.REFERENCE_SERVERS if (port := vars(options)[name])}
     sent: list[bytes] = []
     required: set[bytes] = set()
     skipped: set[bytes] = set()
@@ -97,7 +97,7 @@ def main() -> int:
     for seed in range(options.seed, options.seed + options.seeds):
         for protocol in (2, 3):
             pairs = {
-                name: Pair(port, options.kvorum, protocol, name != "redis-7")
+                name: Pair(port, options.kvorum, protocol, name)
                 for name, port in ports.items()
             }
             for reference, steps in episodes(f"{seed}/{protocol}"):

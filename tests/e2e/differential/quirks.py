@@ -15,7 +15,7 @@ SCRATCH = b"quirks:scratch"
 
 
 def rephrase(command: Command) -> Command:
-    """A form of an invalid command that Redis refuses properly."""
+    """A form of a command that the reference treats properly."""
     match command:
         case [b"EVAL", script, b"0", *inner]:
             return [b"EVAL", script, b"0", *rephrase(inner)]
@@ -26,11 +26,27 @@ def rephrase(command: Command) -> Command:
         # Redis 8 sends two replies: the old value, and then the error.
         case [b"SET", _, _, b"IFDEQ" | b"IFDNE", digest, b"GET"] if len(digest) != 16:
             return command[:-1]
-        # Unlike later versions, Redis 7.0 ignores the unit of an empty negative range.
-        case [b"BITCOUNT", key, start, end, unit] if unit not in (b"BIT", b"BYTE"):
-            if all(re.fullmatch(rb"-[1-9][0-9]{0,17}", index) for index in (start, end)):
-                return [b"BITCOUNT", key, b"0", b"-1", unit]
+        # Unlike Redis, Valkey does not read hexadecimal scores.
+        case [b"ZADD" | b"ZINCRBY" as name, key, b"0x10", member]:
+            return [name, key, b"16", member]
+        # Unlike Redis, Valkey refuses a bound of scores that begins with a space.
+        case _ if b" 1" in command[score_bounds(command)]:
+            bounds = score_bounds(command)
+            trimmed = [bound.replace(b" 1", b"1") for bound in command[bounds]]
+            return rephrase([*command[: bounds.start], *trimmed, *command[bounds.stop :]])
+        # A negative offset selects nothing, but Valkey counts it from the end of a large sorted set.
+        case [name, *_] if name.startswith((b"ZRANGE", b"ZREVRANGE")) and b"LIMIT" in command[:-2]:
+            at = command.index(b"LIMIT") + 1
+            if re.fullmatch(rb"-[1-9]\d{0,17}", command[at]):
+                return [*command[:at], b"1000000", *command[at + 1 :]]
     return command
+
+
+def score_bounds(command: Command) -> slice:
+    """Where a command has the bounds of a range of scores."""
+    if command[0] == b"ZCOUNT" or any(word.endswith(b"BYSCORE") for word in command):
+        return slice(3, 5) if command[0] == b"ZRANGESTORE" else slice(2, 4)
+    return slice(0, 0)
 
 
 def restore_get(command: Command, reply: Reply, protocol: int) -> Reply:
@@ -48,6 +64,8 @@ def correct(redis: Connection, command: Command, expected: Reply, got: Reply) ->
                 degrees = math.degrees(float(radius) * METERS[unit] / EARTH_RADIUS)
                 if abs(float(latitude)) + degrees > 90:
                     return search_exhaustively(redis, command)
+        case [b"XINFO", b"STREAM" | b"GROUPS", key, *_]:
+            return with_counted_lags(redis, key, expected, got)
         case [b"INCRBYFLOAT", key, _] if expected.kind == got.kind == "$":
             exact = Fraction(got.data.decode())
             rounded = Fraction(expected.data.decode())
@@ -55,6 +73,19 @@ def correct(redis: Connection, command: Command, expected: Reply, got: Reply) ->
                 redis.call([b"SET", key, got.data, b"KEEPTTL"])
                 return got
     return expected
+
+
+def with_counted_lags(redis: Connection, key: bytes, expected: Reply, got: Reply) -> Reply:
+    """Has Valkey count a group's unread entries if the lags differ: its own includes removed ones."""
+    if len(expected.items) != len(got.items):
+        return expected
+    items = [with_counted_lags(redis, key, *pair) for pair in zip(expected.items, got.items)]
+    names = [item.data for item in items[::2]]
+    if b"lag" in names and items[at := 2 * names.index(b"lag") + 1] != got.items[at]:
+        last = items[2 * names.index(b"last-delivered-id") + 1].data
+        unread = redis.call([b"XRANGE", key, b"(" + last, b"+"])
+        items[at] = Reply(":", b"%d" % len(unread.items))
+    return expected._replace(items=tuple(items))
 
 
 def search_exhaustively(redis: Connection, command: Command) -> Reply:

@@ -249,7 +249,7 @@ RESTORE <key> 0 <value>
 RENAME (<empty> <key>|<key> <empty>)
 """
 
-FAMILIES = [STRINGS, KEYS, HASHES, LISTS, SETS, SORTED_SETS, STREAM_ENTRIES, SORTING, SCRIPTS]
+FAMILIES = [STRINGS, KEYS, HASHES, LISTS, SETS, SORTED_SETS, STREAM_ENTRIES, SCRIPTS]
 FAMILIES += [GEO, HYPERLOGLOGS, FUNCTIONS, TRANSFERS]
 
 FIELDS = "<fields> (1 <element>|3 <element> <element> <element>)"
@@ -315,12 +315,15 @@ XNACK <stream> <group> (SILENT|FAIL|FATAL) {IDS} [RETRYCOUNT <size>] [FORCE]
 XCFGSET future [IDMP-DURATION (1000|2000)] [IDMP-MAXSIZE (2|100)]
 """
 
-# The families that each reference server is asked about.
-BY_REFERENCE = {
-    "redis-7": FAMILIES,
-    "valkey-9": [FIELD_EXPIRY, VALKEY_ADDITIONS],
-    "redis-8": [REDIS_8_STRINGS, REDIS_8_STREAMS],
-}
+# The families whose commands are mixed, each with its reference server. Valkey cannot restore field expiries
+# in the format of Redis, and only Redis 7 sorts the empty string as a number.
+MIXES = [
+    ("valkey-9", FAMILIES),
+    ("valkey-9", [FIELD_EXPIRY, VALKEY_ADDITIONS]),
+    ("redis-7", [SORTING, SETS]),
+    ("redis-8", [REDIS_8_STRINGS, REDIS_8_STREAMS]),
+]
+REFERENCE_SERVERS = sorted({reference for reference, _ in MIXES})
 
 # Every episode begins with keys of all types.
 SETUP = """

@@ -1,4 +1,4 @@
-//! Random commands get the same replies from kvorum and from redis-server; see `differential/`.
+//! Random commands get the same replies from kvorum as from Valkey or Redis; see `differential/`.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
