@@ -360,8 +360,13 @@ fn value_above_half_of_request_memory_is_read_and_watched() {
     assert_eq!(client.say(&["SETRANGE", "key", "0", "y"]), Answer::Integer(10_000_000));
     let raw = [("accept", "application/octet-stream")];
     let port = cluster.node(1).ports().http;
-    let response = http::request(port, "GET", "/v1/keyspaces/default/keys/key", &raw, b"");
-    assert_eq!(response.unwrap().status, 200);
+    // The watch that gave the cursor holds a copy of the value until the node sees that it has ended.
+    until("the value is read", || {
+        let response = http::request(port, "GET", "/v1/keyspaces/default/keys/key", &raw, b"");
+        let response = response.unwrap();
+        assert!(response.status == 200 || response.text().contains("request_memory"));
+        (response.status == 200).then_some(())
+    });
     let mut watching = Watching::at(cluster.node(1), Watch::key("key").cursor(start));
     let mut first_bytes = Vec::new();
     while first_bytes.len() < 2 {
