@@ -43,7 +43,6 @@ impl Config {
     /// Lowers the defaults to their shares of `limit`. The rest is for queues, logs and connections.
     pub(crate) fn fit_defaults(&mut self, limit: u64) {
         let share = |divisor: u64| (limit / divisor / MIB).max(1) * MIB;
-        // A checkpoint copies a whole slot, and one collection may be the whole index.
         self.index_limit = self.index_limit.min(share(3));
         self.client_buffer_limit = self.client_buffer_limit.min(share(8));
         self.value_cache = self.value_cache.min(share(16));

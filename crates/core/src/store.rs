@@ -292,6 +292,19 @@ pub trait Store {
         Ok(self.value(keyspace, slot, key)?)
     }
 
+    /// As [`Store::cached_value`], for a bulk copy, which must not displace what clients read.
+    ///
+    /// # Errors
+    /// As [`Store::cached_value`].
+    fn copied_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        self.cached_value(keyspace, slot, key)
+    }
+
     /// Until [`Store::read_misses`], [`Store::cached_value`] and [`Store::page`] do not wait for the
     /// disk. A value or a part of the index that is not in memory is a *miss*: the first fails, and the
     /// second leaves the value or the page empty.

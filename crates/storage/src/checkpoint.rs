@@ -19,8 +19,10 @@ use crate::disk::DiskFile;
 use crate::encryption::{KeyId, Keyring};
 use crate::index::{Index, MemoryIndex, SlotId};
 use crate::parallel::Parallel;
+#[cfg(test)]
+pub(crate) use format::BLOCK_TARGET;
 pub(crate) use format::{
-    BLOCK_TARGET, BlockWriter, ENTRY, FileHeader, Footer, put_entry, take_entry,
+    BlockBuilder, BlockWriter, ENTRY, FileHeader, Footer, Piece, put_entry, take_entry,
 };
 use format::{CheckpointReader, Entries, Part};
 pub(crate) use stripes::{append_parity, len_with_parity};

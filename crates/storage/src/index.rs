@@ -9,6 +9,7 @@ mod key;
 mod leaf;
 mod map;
 mod memory;
+mod remains;
 mod slot;
 mod slot_copy;
 mod slots;
@@ -32,6 +33,7 @@ pub(crate) use entry::Entry;
 pub(crate) use key::IndexKey;
 pub(crate) use leaf::{MAX_BUILT, Row};
 pub(crate) use memory::{LoadedSlot, MemoryIndex};
+pub(crate) use remains::Remains;
 pub(crate) use slot::SlotIndex;
 pub(crate) use table::{
     Frozen, Head, Journal, KeyRange, Prefetch, Search, Table, UNFINISHED, UNFINISHED_JOURNAL,

@@ -476,7 +476,7 @@ impl<'a> Replay<'a> {
                 index.clear((record.keyspace, slot));
             }
         }
-        let tally = Tally::of(index.take_cleared());
+        let tally = Tally::of(&index.take_cleared());
         index.reclaimed(&tally);
     }
 

@@ -78,6 +78,14 @@ fn stamps(header: &[u8]) -> (Hlc, Hlc) {
 }
 
 impl Store for Recorder {
+    fn copied_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        self.store.copied_value(keyspace, slot, key)
+    }
     fn is_crowded(&self, garbage_bytes: u64) -> bool {
         self.store.is_crowded(garbage_bytes)
     }

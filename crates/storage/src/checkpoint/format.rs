@@ -8,6 +8,7 @@ use bytes::BufMut;
 use kvorum_core::codec::{Reader, set_u32};
 use kvorum_core::format::{CHECKPOINT, UnknownFormat};
 use kvorum_core::{Header, Hlc, KeyspaceId, Lsn, Slot, ValueType, Version, Writer};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::stream::{Extent, Payload, WINDOW};
 use super::{SegmentEnd, len_with_parity};
@@ -29,6 +30,10 @@ const HEADER: usize = 48;
 const ENCRYPTED_HEADER: usize = 72;
 /// Length of what stands before the payload of a block or the footer.
 const FRONT: usize = 32;
+/// Length of what stands before the entries of a slot.
+const SLOT_HEAD: usize = 12;
+/// Length of the end of a segment in the footer.
+const SEGMENT_END: usize = 16;
 /// Length of an entry without its key.
 pub(crate) const ENTRY: usize = 40;
 /// A block ends with the slot that makes it longer than this.
@@ -137,77 +142,135 @@ fn header_sum(header: &[u8]) -> u32 {
     crc32c::crc32c_append(front, header.get(16..).unwrap_or_default())
 }
 
-/// A block that is being written.
+/// Bytes of a checkpoint, and their offset in its file.
 #[derive(Debug)]
-pub(crate) struct BlockWriter {
-    bytes: Vec<u8>,
-    slots: u32,
+pub(crate) struct Piece {
+    pub(crate) offset: u64,
+    pub(crate) bytes: Vec<u8>,
 }
 
-impl BlockWriter {
-    pub(crate) fn new() -> BlockWriter {
-        BlockWriter { bytes: vec![0; FRONT], slots: 0 }
+/// Collects the slots of a block.
+#[derive(Debug)]
+pub(crate) struct BlockBuilder {
+    bytes: Vec<u8>,
+    slots: u32,
+    /// The length of the payload, with the keys that are only announced.
+    len: usize,
+}
+
+impl BlockBuilder {
+    pub(crate) fn new() -> BlockBuilder {
+        BlockBuilder { bytes: vec![0; FRONT], slots: 0, len: 0 }
     }
 
-    /// Bytes so far.
-    pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.slots == 0
     }
 
-    /// The length of what [`BlockWriter::finish`] returns.
-    pub(crate) fn finished_len(&self, incarnation: &Incarnation) -> usize {
-        incarnation.padded(self.len() + size_of::<u32>())
+    pub(crate) const fn is_full(&self) -> bool {
+        FRONT + self.len > BLOCK_TARGET
     }
 
     /// Adds all keys of a slot.
     pub(crate) fn add(&mut self, id: SlotId, keys: &SlotIndex) {
-        let key_bytes = keys.unordered().map(|(key, _)| key.as_slice().len()).sum();
-        self.begin_slot(id, keys.len(), key_bytes);
-        keys.range(b"", None).for_each(|(key, entry)| self.add_key(key.as_slice(), entry));
+        self.announce(id, keys);
+        self.bytes.reserve(FRONT + self.len - self.bytes.len());
+        keys.range(b"", None)
+            .for_each(|(key, entry)| put_entry(&mut self.bytes, key.as_slice(), entry));
     }
 
-    /// Announces a slot, whose keys must follow in order and have at most `key_bytes` together.
-    pub(crate) fn begin_slot(&mut self, (keyspace, slot): SlotId, keys: usize, key_bytes: usize) {
-        // A large collection may be most of the index, and growing would copy the block. What is
-        // reserved and never written takes no memory.
-        self.bytes.reserve(keys * ENTRY + key_bytes + 2 * log::BLOCK);
+    /// Adds a last slot, whose keys go to [`BlockWriter::add_key`] in order.
+    pub(crate) fn announce(&mut self, (keyspace, slot): SlotId, keys: &SlotIndex) {
         self.slots += 1;
+        self.len += SLOT_HEAD + keys.len() * ENTRY + keys.key_bytes();
         self.bytes.put_u32_le(keyspace.0);
         self.bytes.put_u16_le(slot.get());
         self.bytes.put_u16_le(0);
-        self.bytes.put_u32_le(u32::try_from(keys).unwrap_or(u32::MAX));
+        self.bytes.put_u32_le(u32::try_from(keys.len()).unwrap_or(u32::MAX));
     }
 
-    pub(crate) fn add_key(&mut self, key: &[u8], entry: &Entry) {
-        put_entry(&mut self.bytes, key, entry);
-    }
-
-    /// The finished block: the state of the slots from `first` on at `lsn`.
-    pub(crate) fn finish(mut self, first: SlotId, lsn: Lsn, incarnation: &Incarnation) -> Vec<u8> {
-        let mut front = Vec::with_capacity(FRONT);
+    /// Begins to write the block at `offset`, as the state of the slots from `first` on at `lsn`.
+    pub(crate) fn begin(
+        mut self,
+        first: SlotId,
+        lsn: Lsn,
+        offset: u64,
+        incarnation: &Incarnation,
+    ) -> BlockWriter {
+        let mut front = self.bytes.as_mut_slice();
         front.put_u32_le(BLOCK);
         front.put_u32_le(0);
-        front.put_u32_le(u32::try_from(self.bytes.len() - FRONT).unwrap_or(u32::MAX));
+        front.put_u32_le(u32::try_from(self.len).unwrap_or(u32::MAX));
         front.put_u32_le(self.slots);
         front.put_u64_le(lsn.0);
         front.put_u32_le(first.0.0);
         front.put_u16_le(first.1.get());
         front.put_u16_le(0);
-        finish(&mut self.bytes, &front, incarnation);
-        self.bytes
+        BlockWriter::new(self.bytes, offset, incarnation)
     }
 }
 
-/// Puts the front, with its checksum, before a payload, and fills up the last block if it has to be
-/// whole.
-fn finish(bytes: &mut Vec<u8>, front: &[u8], incarnation: &Incarnation) {
-    if let Some(to) = bytes.get_mut(..FRONT) {
-        to.copy_from_slice(front);
+/// Writes a block or the footer in pieces, so that a large slot is never held in memory. The first disk
+/// block goes last: it has the CRC of all others, and an encrypted one can be written only once.
+pub(crate) struct BlockWriter {
+    head: Option<Piece>,
+    rest: Piece,
+    /// How much of `rest` the checksums need no more.
+    summed: usize,
+    crc: u32,
+    hash: Box<Xxh3>,
+}
+
+impl BlockWriter {
+    /// `bytes` begin with the front, without its CRC.
+    fn new(bytes: Vec<u8>, offset: u64, incarnation: &Incarnation) -> BlockWriter {
+        let hash = Box::new(Xxh3::with_seed(incarnation.seed.into()));
+        BlockWriter {
+            head: None,
+            rest: Piece { offset, bytes },
+            summed: 8,
+            crc: incarnation.seed,
+            hash,
+        }
     }
-    bytes.put_u32_le(checksum::hash(incarnation.seed, bytes.get(8..).unwrap_or_default()));
-    let sum = crc32c::crc32c_append(incarnation.seed, bytes.get(8..).unwrap_or_default());
-    set_u32(bytes, 4, sum);
-    bytes.resize(incarnation.padded(bytes.len()), 0);
+
+    pub(crate) fn add_key(&mut self, key: &[u8], entry: &Entry) {
+        put_entry(&mut self.rest.bytes, key, entry);
+    }
+
+    /// Takes the disk blocks that are full.
+    pub(crate) fn take_piece(&mut self, incarnation: &Incarnation) -> Piece {
+        self.sum();
+        let block = incarnation.block();
+        if self.head.is_none() && self.summed >= block {
+            self.head = Some(self.take(block));
+        }
+        self.take(self.summed / block * block)
+    }
+
+    /// The last pieces. The first of them ends the block, padded if disk blocks have to be whole.
+    pub(crate) fn finish(mut self, incarnation: &Incarnation) -> Vec<Piece> {
+        self.sum();
+        self.rest.bytes.put_u32_le(self.hash.digest() as u32);
+        self.sum();
+        self.rest.bytes.resize(incarnation.padded(self.summed), 0);
+        set_u32(&mut self.head.as_mut().unwrap_or(&mut self.rest).bytes, 4, self.crc);
+        std::iter::once(self.rest).chain(self.head).collect()
+    }
+
+    fn sum(&mut self) {
+        let new = self.rest.bytes.get(self.summed..).unwrap_or_default();
+        self.crc = crc32c::crc32c_append(self.crc, new);
+        self.hash.update(new);
+        self.summed = self.rest.bytes.len();
+    }
+
+    fn take(&mut self, len: usize) -> Piece {
+        let offset = self.rest.offset + len as u64;
+        let rest = Piece { offset, bytes: self.rest.bytes.split_off(len) };
+        self.summed -= len;
+        std::mem::replace(&mut self.rest, rest)
+    }
 }
 
 /// The footer of a checkpoint file.
@@ -220,21 +283,20 @@ pub(crate) struct Footer {
 
 impl Footer {
     pub(crate) fn encode(&self, incarnation: &Incarnation) -> Vec<u8> {
-        let mut bytes = vec![0; FRONT];
+        let mut bytes = Vec::new();
+        bytes.put_u32_le(FOOTER);
+        bytes.put_u32_le(0);
+        bytes.put_u32_le(u32::try_from(self.segments.len() * SEGMENT_END).unwrap_or(u32::MAX));
+        bytes.put_u32_le(self.blocks);
+        bytes.put_u64_le(self.highest.0);
+        bytes.put_u64_le(0);
         for (segment, end) in &self.segments {
             bytes.put_u32_le(*segment);
             bytes.put_u32_le(end.end);
             bytes.put_u64_le(end.last.0);
         }
-        let mut front = Vec::with_capacity(FRONT);
-        front.put_u32_le(FOOTER);
-        front.put_u32_le(0);
-        front.put_u32_le(u32::try_from(bytes.len() - FRONT).unwrap_or(u32::MAX));
-        front.put_u32_le(self.blocks);
-        front.put_u64_le(self.highest.0);
-        front.put_u64_le(0);
-        finish(&mut bytes, &front, incarnation);
-        bytes
+        let pieces = BlockWriter::new(bytes, 0, incarnation).finish(incarnation);
+        pieces.into_iter().flat_map(|piece| piece.bytes).collect()
     }
 
     fn decode(front: &Prefix, payload: &[u8]) -> Option<Footer> {

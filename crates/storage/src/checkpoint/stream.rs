@@ -1,7 +1,6 @@
 //! Reads the payload of a checkpoint's block through a window of bounded size.
 //!
-//! A block holds whole slots, and one slot may be most of the index. The allocator returns memory
-//! late, so a reader's copy of such a block would add to that of the writer before or after it.
+//! A block holds whole slots, and one slot may be most of the index.
 
 use std::io;
 use std::ops::Range;

@@ -87,13 +87,23 @@ fn write(keyring: &Keyring) -> Arc<dyn DiskFile> {
     let header =
         FileHeader { number: NUMBER, store_id: 1, start: 1, epoch: 0, key: keyring.active() };
     let incarnation = header.new_incarnation(keyring);
-    let mut block = BlockWriter::new();
-    block.add(id, index.slot(id.0, id.1).unwrap());
-    let mut parts = block.finish(id, Lsn(9), &incarnation);
-    let footer = Footer { blocks: 1, highest: Hlc(1), segments: BTreeMap::new() };
-    parts.extend(footer.encode(&incarnation));
     let file = MemDisk::default().create("checkpoint", 0).unwrap();
-    incarnation.of(Arc::clone(&file)).unwrap().begin(&header.encode(), &parts).unwrap();
+    let blocks = incarnation.of(Arc::clone(&file)).unwrap();
+    blocks.begin(&header.encode(), &[]).unwrap();
+    let slot = index.slot(id.0, id.1).unwrap();
+    let mut block = BlockBuilder::new();
+    block.announce(id, slot);
+    let mut block = block.begin(id, Lsn(9), header.encode().len() as u64, &incarnation);
+    let mut pieces = Vec::new();
+    for (key, entry) in slot.range(b"", None) {
+        block.add_key(key.as_slice(), entry);
+        pieces.push(block.take_piece(&incarnation));
+    }
+    pieces.extend(block.finish(&incarnation));
+    let offset = pieces.iter().map(|piece| piece.offset + piece.bytes.len() as u64).max().unwrap();
+    let footer = Footer { blocks: 1, highest: Hlc(1), segments: BTreeMap::new() };
+    pieces.push(Piece { offset, bytes: footer.encode(&incarnation) });
+    pieces.iter().for_each(|piece| blocks.write_at(&piece.bytes, piece.offset).unwrap());
     file
 }
 

@@ -87,6 +87,11 @@ impl Leaf {
         self.rows.len() - usize::from(self.vacant)
     }
 
+    /// Where its rows lie in memory.
+    pub(super) fn address(&self) -> usize {
+        self.rows.as_ptr().addr()
+    }
+
     /// Whether a new key needs a rebuild first.
     pub(super) fn is_full(&self) -> bool {
         2 * self.rows.len() >= self.buckets.len()

@@ -83,6 +83,13 @@ impl KeyMap {
         self.shrink(first, last);
     }
 
+    pub(super) fn into_leaves(self) -> Vec<Leaf> {
+        match self {
+            KeyMap::One(leaf) => vec![leaf],
+            KeyMap::Many(many) => many.leaves,
+        }
+    }
+
     /// All entries, in no order.
     pub(super) fn unordered(&self) -> impl Iterator<Item = (&IndexKey, &Entry)> {
         self.leaves().iter().flat_map(Leaf::unordered)

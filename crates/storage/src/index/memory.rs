@@ -17,7 +17,7 @@ use crate::parallel::Parallel;
 
 /// What a key takes in memory beside a long key's own bytes: a row of 64 bytes and two buckets of
 /// two, in leaves that are four fifths full.
-const KEY_BYTES: u64 = 85;
+pub(super) const KEY_BYTES: u64 = 85;
 
 /// All keys of a store.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +46,6 @@ pub(crate) struct MemoryIndex {
 pub(crate) struct LoadedSlot {
     id: SlotId,
     index: SlotIndex,
-    key_bytes: u64,
     heap_bytes: u64,
     longest_value: u32,
 }
@@ -54,15 +53,13 @@ pub(crate) struct LoadedSlot {
 impl LoadedSlot {
     /// A slot of rows in ascending order, in runs of at most [`super::MAX_BUILT`].
     pub(crate) fn new(id: SlotId, runs: Vec<Vec<Row>>) -> LoadedSlot {
-        let mut key_bytes = 0;
         let mut heap_bytes = 0;
         let mut longest_value = 0;
         for (key, entry) in runs.iter().flatten().filter_map(Row::occupied) {
             longest_value = entry.header().read_len_hint().max(longest_value);
-            key_bytes += key.as_slice().len() as u64;
             heap_bytes += IndexKey::heap_bytes(key.as_slice().len()) as u64;
         }
-        LoadedSlot { id, index: SlotIndex::new(runs), key_bytes, heap_bytes, longest_value }
+        LoadedSlot { id, index: SlotIndex::new(runs), heap_bytes, longest_value }
     }
 }
 
@@ -209,12 +206,16 @@ impl MemoryIndex {
     pub(crate) fn copy_piece(&mut self, most: usize, visit: impl FnMut(&[u8], &Entry)) -> bool {
         let Some(mut copy) = self.copy.take() else { return true };
         let is_done = copy.advance(self.slot(copy.id.0, copy.id.1), most, visit);
+        self.copy = Some(copy);
         if is_done {
-            self.cleared.extend(copy.cleared);
-        } else {
-            self.copy = Some(copy);
+            self.end_copy();
         }
         is_done
+    }
+
+    /// Ends the copy, complete or not.
+    pub(crate) fn end_copy(&mut self) {
+        self.cleared.extend(self.copy.take().and_then(|copy| copy.cleared));
     }
 
     /// See [`Index::clear`](super::Index::clear).
@@ -253,7 +254,7 @@ impl MemoryIndex {
     pub(crate) fn add_loaded(&mut self, loaded: LoadedSlot) {
         let (keyspace, slot) = loaded.id;
         self.keys += loaded.index.len() as u64;
-        self.key_bytes += loaded.key_bytes;
+        self.key_bytes += loaded.index.key_bytes() as u64;
         self.heap_bytes += loaded.heap_bytes;
         self.note_value(keyspace, loaded.longest_value);
         if let Some(place) = self.slot_mut(keyspace, slot) {

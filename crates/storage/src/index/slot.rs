@@ -1,5 +1,7 @@
 //! The index of one slot, with incrementally maintained counts and digests.
 
+use std::num::Wrapping;
+
 use kvorum_core::digest::{self, MAX_BITS};
 
 use super::leaf::{Leaf, Row};
@@ -13,7 +15,9 @@ use super::{Entry, IndexKey};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SlotIndex {
     entries: KeyMap,
-    len: usize,
+    len: u32,
+    /// Modulo 4 GiB, which is the most that a checkpoint holds of one slot.
+    key_bytes: Wrapping<u32>,
     tombstones: u32,
     /// How many are tombstones or expire.
     purgeable: u32,
@@ -29,15 +33,17 @@ impl Content for SlotIndex {
 impl SlotIndex {
     /// A slot with these keys, in their order, that is not hashed yet.
     pub(super) fn new(runs: Vec<Vec<Row>>) -> SlotIndex {
-        let len = runs.iter().map(Vec::len).sum();
+        let len = runs.iter().map(|run| run.len() as u32).sum();
         let entries = KeyMap::from_sorted(runs);
+        let mut key_bytes = Wrapping(0);
         let mut tombstones = 0;
         let mut purgeable = 0;
-        for (_, entry) in entries.unordered() {
+        for (key, entry) in entries.unordered() {
+            key_bytes += key.as_slice().len() as u32;
             tombstones += u32::from(entry.tombstone());
             purgeable += u32::from(entry.purgeable());
         }
-        SlotIndex { entries, len, tombstones, purgeable, sums: Sums::default() }
+        SlotIndex { entries, len, key_bytes, tombstones, purgeable, sums: Sums::default() }
     }
 
     #[inline]
@@ -66,7 +72,16 @@ impl SlotIndex {
     }
 
     pub(crate) const fn len(&self) -> usize {
-        self.len
+        self.len as usize
+    }
+
+    /// The lengths of all keys together.
+    pub(crate) const fn key_bytes(&self) -> usize {
+        self.key_bytes.0 as usize
+    }
+
+    pub(super) fn into_leaves(self) -> Vec<Leaf> {
+        self.entries.into_leaves()
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -84,7 +99,7 @@ impl SlotIndex {
 
     /// How many keys are not tombstones.
     pub(super) fn live(&self) -> u64 {
-        self.len as u64 - self.tombstones()
+        u64::from(self.len) - self.tombstones()
     }
 
     pub(super) fn tombstones(&self) -> u64 {
@@ -116,14 +131,14 @@ impl SlotIndex {
         entry: Entry,
         hashing: Option<Hashing>,
     ) -> Option<Entry> {
-        self.count(&entry);
+        self.count(key, &entry);
         let old = self.entries.insert(key, entry);
         if let Some(old) = &old {
-            self.discount(old);
+            self.discount(key, old);
         }
         if let Some(hashing) = hashing {
             self.sums.replace(hashing, key, old.as_ref(), Some(&entry));
-            if self.len > MANY && self.sums.buckets().is_none() {
+            if self.len() > MANY && self.sums.buckets().is_none() {
                 self.hash(hashing);
             }
         }
@@ -133,11 +148,11 @@ impl SlotIndex {
     /// Takes out one key.
     pub(super) fn delete(&mut self, key: &[u8], hashing: Option<Hashing>) -> Option<Entry> {
         let entry = self.entries.remove(key)?;
-        self.discount(&entry);
+        self.discount(key, &entry);
         if let Some(hashing) = hashing {
             self.sums.replace(hashing, key, Some(&entry), None);
         }
-        self.sums.shrink(self.len);
+        self.sums.shrink(self.len());
         Some(entry)
     }
 
@@ -160,6 +175,7 @@ impl SlotIndex {
         }
         self.entries.remove_range(from, to, |key, entry| {
             self.len -= 1;
+            self.key_bytes -= key.as_slice().len() as u32;
             self.tombstones -= u32::from(entry.tombstone());
             self.purgeable -= u32::from(entry.purgeable());
             if let Some(hashing) = hashing {
@@ -167,12 +183,12 @@ impl SlotIndex {
             }
             removed(key, entry);
         });
-        self.sums.shrink(self.len);
+        self.sums.shrink(self.len());
     }
 
     /// How finely the slot is divided: in 2^bits buckets.
     pub(super) fn bits(&self) -> u8 {
-        if self.sums.buckets().is_some() { MAX_BITS } else { digest::bits_for(self.len) }
+        if self.sums.buckets().is_some() { MAX_BITS } else { digest::bits_for(self.len()) }
     }
 
     /// The sums of 2^`bits` buckets, or of as many as the slot has if they are fewer.
@@ -187,19 +203,21 @@ impl SlotIndex {
 
     /// Sums everything again.
     pub(super) fn hash(&mut self, hashing: Hashing) {
-        self.sums = Sums::new(self.len);
+        self.sums = Sums::new(self.len());
         for (key, entry) in self.entries.unordered() {
             self.sums.replace(hashing, key.as_slice(), None, Some(entry));
         }
     }
 
-    fn count(&mut self, entry: &Entry) {
+    fn count(&mut self, key: &[u8], entry: &Entry) {
+        self.key_bytes += key.len() as u32;
         self.len += 1;
         self.tombstones += u32::from(entry.tombstone());
         self.purgeable += u32::from(entry.purgeable());
     }
 
-    fn discount(&mut self, entry: &Entry) {
+    fn discount(&mut self, key: &[u8], entry: &Entry) {
+        self.key_bytes -= key.len() as u32;
         self.len -= 1;
         self.tombstones -= u32::from(entry.tombstone());
         self.purgeable -= u32::from(entry.purgeable());

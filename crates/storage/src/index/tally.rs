@@ -20,8 +20,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts and frees slots.
-    pub(crate) fn of(slots: Vec<SlotIndex>) -> Tally {
+    pub(crate) fn of(slots: &[SlotIndex]) -> Tally {
         let mut tally = Tally::default();
         for slot in slots {
             slot.unordered().for_each(|(key, entry)| tally.add(key.as_slice().len(), entry));

@@ -2,19 +2,18 @@
 //!
 //! Each block is an exact copy of its slots at the LSN of the moment it was made; replay adds what
 //! came later, block by block. So nothing is pinned. A large slot is a block of its own, which is
-//! copied over several turns. The checkpoint becomes valid when the log is durable up to the newest of those LSNs.
+//! copied and written in pieces. The checkpoint becomes valid when the log is durable up to the newest of those LSNs.
 
 use std::collections::BTreeMap;
 
-use kvorum_core::limits::MAX_KEY;
 use kvorum_core::{Hlc, KeyspaceId, Lsn, Mono, Slot, mutated};
 
 use super::Seed;
 use super::maintain::RETRY;
 use super::turn::Tail;
-use super::work::{Block, CheckpointEnd, CheckpointPart, Task};
+use super::work::{CheckpointEnd, CheckpointPart, Task};
 use crate::checkpoint::{
-    BLOCK_TARGET, Base, BlockWriter, ENTRY, FileHeader, Footer, SegmentEnd, len_with_parity,
+    Base, BlockBuilder, BlockWriter, ENTRY, FileHeader, Footer, SegmentEnd, len_with_parity,
 };
 use crate::encryption::{Incarnation, KeyId, Keyring};
 use crate::index::{Index, SlotId};
@@ -32,7 +31,7 @@ const MIN_LOG_BYTES: u64 = 32 << 10;
 const PIECE_KEYS: usize = 8192;
 
 /// The newest checkpoint, and the one being written.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Checkpoints {
     newest: Option<Newest>,
     run: Option<Run>,
@@ -60,14 +59,14 @@ struct Newest {
 }
 
 /// A checkpoint that is being written.
-#[derive(Debug)]
 struct Run {
     header: FileHeader,
     incarnation: Incarnation,
     /// The first unit of the next block; nothing when all are written.
     next: Option<SlotId>,
     /// The block of the large slot that is being copied.
-    unfinished: Option<Block>,
+    unfinished: Option<BlockWriter>,
+    /// The end of what has been handed out for writing.
     offset: u64,
     blocks: u32,
     /// The LSNs of the first and of the last block.
@@ -199,6 +198,10 @@ impl Checkpoints {
         // It is written as a whole: not before as much has changed as that is.
         let last = self.newest.map_or(0, |newest| newest.bytes);
         let least = if yields { u64::MAX } else { source.options.checkpoint_min_bytes.max(last) };
+        // One that has failed may have left a copy behind.
+        if let Some(index) = source.index.memory_mut().filter(|_| self.run.is_none()) {
+            index.end_copy();
+        }
         if self.run.is_none() && self.begin(least, now) {
             self.run = Some(source.new_run(self.next));
             self.next += 1;
@@ -228,28 +231,21 @@ pub(super) struct Source<'a> {
 
 impl Source<'_> {
     /// Takes the small slots from `first` on that fit into a block, or begins to copy a large one.
-    fn begin_block(&mut self, run: &mut Run, first: SlotId) -> Block {
-        let mut writer = BlockWriter::new();
-        let key_bytes = usize::try_from(self.index.key_bytes()).unwrap_or(usize::MAX);
+    fn begin_block(&mut self, run: &mut Run, first: SlotId) -> BlockWriter {
+        let mut block = BlockBuilder::new();
         let mut large = None;
-        let mut is_empty = true;
         let slots = self.index.memory().into_iter().flat_map(|index| index.slots(first));
         run.next =
             slots.filter(|(_, _, keys)| !keys.is_empty()).find_map(|(keyspace, slot, keys)| {
                 let is_large = keys.len() > PIECE_KEYS;
-                if large.is_some() || writer.len() > BLOCK_TARGET || is_large && !is_empty {
+                if large.is_some() || block.is_full() || is_large && !block.is_empty() {
                     return Some((keyspace, slot));
                 }
-                is_empty = false;
                 if is_large {
-                    writer.begin_slot(
-                        (keyspace, slot),
-                        keys.len(),
-                        key_bytes.min(keys.len() * MAX_KEY),
-                    );
+                    block.announce((keyspace, slot), keys);
                     large = Some((keyspace, slot));
                 } else {
-                    writer.add((keyspace, slot), keys);
+                    block.add((keyspace, slot), keys);
                 }
                 None
             });
@@ -257,30 +253,38 @@ impl Source<'_> {
             index.begin_copy(id);
         }
         let lsn = self.tail.last();
+        let mut offset = run.offset;
         if run.blocks == 0 {
             run.min = lsn;
+            offset = run.header.encode().len() as u64;
         }
         run.max = lsn;
         run.blocks += 1;
-        Block { writer, first, lsn }
+        block.begin(first, lsn, offset, &run.incarnation)
     }
 
-    /// Copies a piece of the block's large slot, if it has one, and has it written once it is complete.
-    fn continue_block(&mut self, run: &mut Run, mut block: Block, previous: Option<u64>) -> Task {
+    /// Copies a piece of the block's large slot, if it has one, and has what is complete written.
+    fn continue_block(
+        &mut self,
+        run: &mut Run,
+        mut block: BlockWriter,
+        previous: Option<u64>,
+    ) -> Task {
         let is_complete = self.index.memory_mut().is_none_or(|index| {
-            index.copy_piece(PIECE_KEYS, |key, entry| block.writer.add_key(key, entry))
+            index.copy_piece(PIECE_KEYS, |key, entry| block.add_key(key, entry))
         });
-        if !is_complete {
-            run.unfinished = Some(block);
-            return Task::CheckpointPause;
-        }
+        let pieces = if is_complete {
+            block.finish(&run.incarnation)
+        } else {
+            vec![run.unfinished.insert(block).take_piece(&run.incarnation)]
+        };
         let header = (run.offset == 0).then(|| run.header.encode());
-        let offset = run.offset + header.as_ref().map_or(0, Vec::len) as u64;
-        run.offset = offset + block.writer.finished_len(&run.incarnation) as u64;
+        let ends = pieces.iter().map(|piece| piece.offset + piece.bytes.len() as u64);
+        run.offset = ends.fold(run.offset, u64::max);
         let removes = mutated!(self.options, Mutation::DropCheckpointFirst) && header.is_some();
         let remove_first = previous.filter(|_| removes);
         let incarnation = run.incarnation.clone();
-        Task::CheckpointPart(CheckpointPart { header, block, offset, incarnation, remove_first })
+        Task::CheckpointPart(CheckpointPart { header, pieces, incarnation, remove_first })
     }
 
     /// The end of the checkpoint, as soon as the log is durable up to it: a checkpoint never

@@ -22,8 +22,13 @@ use super::live_read::{BATCH_RECORDS, LiveRead, Records};
 use super::space::{Space, Tier};
 use super::work::{Extent, Purpose, Task};
 use crate::index::{Address, Entry, Index, Search, Table};
+use crate::log::record::Layout;
 use crate::log::segment::{self, Segment};
 use crate::options::{Mutation, Options};
+
+/// A turn copies no further staged records after so many bytes of them. Each is assembled from its
+/// members, which takes several milliseconds per MiB, and a chunk may name thousands.
+const MAX_ASSEMBLED_BYTES: usize = 512 << 10;
 
 /// Empties one segment after another, at the pace at which the log grows.
 #[derive(Default)]
@@ -50,6 +55,8 @@ struct Compaction {
     unread: bool,
     /// Bytes of records copied so far.
     copied: usize,
+    /// Bytes of staged records copied in this turn.
+    assembled: usize,
 }
 
 impl Compaction {
@@ -64,6 +71,7 @@ impl Compaction {
             search: None,
             unread: false,
             copied: 0,
+            assembled: 0,
         }
     }
 
@@ -78,6 +86,9 @@ impl Compaction {
             }
             let progress = store.copy_record(&record, Address { segment: self.victim, offset });
             *at += usize::from(progress != Progress::NoRoom);
+            if let (Progress::Copied(bytes), Layout::Staged) = (progress, record.layout) {
+                self.assembled += bytes;
+            }
             return Some(progress);
         }
         let leftovers = self.leftovers.as_mut()?;
@@ -142,7 +153,11 @@ impl Compactor {
         let urgent = !store.capacity().has_room(Tier::Tombstone);
         let owed = if urgent { most } else { owed };
         let mut budget = (store.options.compaction_turn_bytes as usize + owed).min(most);
-        while budget > 0 && store.capacity().has_room(Tier::Copy) {
+        compaction.assembled = 0;
+        while budget > 0
+            && (urgent || compaction.assembled < MAX_ASSEMBLED_BYTES)
+            && store.capacity().has_room(Tier::Copy)
+        {
             match compaction.copy_next(store) {
                 Some(Progress::Copied(bytes)) => {
                     compaction.copied += bytes;

@@ -14,7 +14,7 @@ use super::live_read::Records;
 use super::scrub::Scrub;
 use super::space::Tier;
 use super::work::{Outcome, Purpose, Task, Work, WorkDone};
-use crate::index::{Frozen, Table};
+use crate::index::{Frozen, Remains, Table};
 use crate::log::record::RecordRef;
 use crate::log::segment::{self, SegmentHeader};
 use crate::options::Mutation;
@@ -37,6 +37,9 @@ pub(super) struct Maintenance {
     pub(super) scrub: Scrub,
     /// What a transaction has written, to be freed by the background.
     pub(super) spent: Option<Arc<Frozen>>,
+    /// The memory of cleared slots, and when its next piece is freed.
+    pub(super) remains: Vec<Remains>,
+    pub(super) remains_due: Mono,
     /// Since when a transaction does not keep up with what changes.
     pub(super) crowded_since: Option<Mono>,
     /// The corruption marker is to be voided.
@@ -130,7 +133,7 @@ impl Store {
         }
         match task {
             Task::Free { .. } => self.choose_victim(),
-            Task::CheckpointPart(_) | Task::CheckpointPause | Task::CheckpointEnd(_) => {}
+            Task::CheckpointPart(_) | Task::CheckpointEnd(_) => {}
             _ => return None,
         }
         self.compaction_task()
@@ -139,9 +142,9 @@ impl Store {
     /// What gives space back comes first, then what keeps starts short, then scrub.
     fn next_task(&mut self, now: Mono) -> Option<Task> {
         if let Some(spent) = self.maintenance.spent.take() {
-            return Some(Task::Forget(spent));
+            return Some(Task::Forget(Box::new(spent)));
         }
-        if let Some(task) = self.reclaim_task() {
+        if let Some(task) = self.reclaim_task().or_else(|| self.remains_task(now)) {
             return Some(task);
         }
         let look = now >= self.maintenance.look_at;
@@ -303,7 +306,8 @@ impl Store {
                 self.transaction_done(written)
             }
             Outcome::Forgotten | Outcome::Prefetched => false,
-            Outcome::Reclaimed(tally, lsn) => {
+            Outcome::Reclaimed(tally, lsn, remains) => {
+                self.maintenance.remains.extend(remains);
                 self.reclaimed(&tally, lsn);
                 false
             }

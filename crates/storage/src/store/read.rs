@@ -51,14 +51,22 @@ impl kvorum_core::Store for Store {
         let value = match self.cache.get(address, len).filter(|_| !entry.corrupt()) {
             Some(value) => value,
             None => {
-                let (values, _, misses) = self.values_with_misses();
-                let read =
-                    values.try_read(&entry, key, misses).map_err(|Cold| LookupError::Cold)?;
-                let value = self.value_or_mark(read, &entry, (keyspace, slot, key))?;
+                let value = self.try_value(&entry, (keyspace, slot, key))?;
                 self.cache_value(keyspace, address, &value);
                 value
             }
         };
+        Ok(Some((self.values().stored(&entry), value)))
+    }
+
+    fn copied_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        let Some(entry) = self.index.get(keyspace, slot, key) else { return Ok(None) };
+        let value = self.try_value(&entry, (keyspace, slot, key))?;
         Ok(Some((self.values().stored(&entry), value)))
     }
 
@@ -292,6 +300,17 @@ impl Store {
         if let Some(segment) = self.segments.get_mut(&entry.address().segment) {
             segment.leave(entry.address().offset, entry.stored_len(key_len), self.tail.last());
         }
+    }
+
+    /// Reads the value of an entry from the log, unless that is a miss.
+    fn try_value(
+        &mut self,
+        entry: &Entry,
+        place: (KeyspaceId, Slot, &[u8]),
+    ) -> Result<Bytes, LookupError> {
+        let (values, _, misses) = self.values_with_misses();
+        let read = values.try_read(entry, place.2, misses).map_err(|Cold| LookupError::Cold)?;
+        Ok(self.value_or_mark(read, entry, place)?)
     }
 
     /// The value that was read, or else marks its entry as corrupt.

@@ -1,16 +1,30 @@
 //! Returns the memory and log space of cleared slots.
 
-use kvorum_core::Lsn;
+use std::time::Duration;
+
+use kvorum_core::{Lsn, Mono};
 
 use super::Store;
 use super::work::Task;
-use crate::index::Tally;
+use crate::index::{Remains, Tally};
+
+/// The pause between two pieces of [`Remains`].
+const PAUSE: Duration = Duration::from_millis(100);
 
 impl Store {
     /// The task that counts and frees cleared slots, if there are any.
     pub(super) fn reclaim_task(&mut self) -> Option<Task> {
         let slots = self.index.take_cleared();
         (!slots.is_empty()).then(|| Task::Reclaim(slots, self.tail.last()))
+    }
+
+    /// The task that frees another piece of their memory. It does not pause while new keys need the room.
+    pub(super) fn remains_task(&mut self, now: Mono) -> Option<Task> {
+        let bytes = self.index.bytes() + self.maintenance.remains.len() as u64 * Remains::BYTES;
+        let is_due = now >= self.maintenance.remains_due || bytes > self.options.index_limit_bytes;
+        let piece = self.maintenance.remains.pop_if(|_| is_due)?;
+        self.maintenance.remains_due = now + PAUSE;
+        Some(Task::Forget(Box::new(piece)))
     }
 
     /// Discounts records that were cleared no later than `lsn`.

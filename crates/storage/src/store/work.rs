@@ -6,11 +6,10 @@ use std::sync::Arc;
 use kvorum_core::Lsn;
 
 use crate::checkpoint;
-use crate::checkpoint::BlockWriter;
+use crate::checkpoint::Piece;
 use crate::disk::{DirectoryLock, Disk};
 use crate::encryption::{BlockFile, Blocks, Incarnation, IndexDisk, Keyring, ResealCursor};
-use crate::index::SlotId;
-use crate::index::{Frozen, Journal, Prefetch, Search, SlotIndex, Tally};
+use crate::index::{Journal, Prefetch, Remains, Search, SlotIndex, Tally};
 use crate::inventory::{UNFINISHED, checkpoint_name};
 use crate::log::frame::{self, Frame};
 use crate::log::record::{Kind, Layout};
@@ -46,15 +45,13 @@ pub(super) enum Task {
     Free { name: String, spare: Option<String> },
     /// Write a part of a checkpoint, the first one into a new file.
     CheckpointPart(CheckpointPart),
-    /// Nothing: the checkpoint has copied a piece of a large slot, and needs another turn.
-    CheckpointPause,
     /// Write the last part of a checkpoint, make it valid, and delete the one before.
     CheckpointEnd(CheckpointEnd),
     /// Write what has changed into the table of the engine.
     Transaction(Transaction),
-    /// Free the memory of what was written.
-    Forget(Arc<Frozen>),
-    /// Count and free slots that were cleared up to an LSN.
+    /// Free memory.
+    Forget(Box<dyn Send>),
+    /// Count the slots that were cleared up to an LSN, and begin to free them.
     Reclaim(Vec<SlotIndex>, Lsn),
     /// Look for the keys whose records lie in a segment.
     Search(Search),
@@ -78,19 +75,9 @@ pub(super) enum Task {
 pub(super) struct CheckpointPart {
     /// The header of the file, with its first part.
     pub(super) header: Option<Vec<u8>>,
-    pub(super) block: Block,
-    pub(super) offset: u64,
+    pub(super) pieces: Vec<Piece>,
     pub(super) incarnation: Incarnation,
     pub(super) remove_first: Option<u64>,
-}
-
-/// A block whose checksums are still to be computed.
-#[derive(Debug)]
-pub(super) struct Block {
-    pub(super) writer: BlockWriter,
-    /// Its first unit.
-    pub(super) first: SlotId,
-    pub(super) lsn: Lsn,
 }
 
 /// The last part of a checkpoint.
@@ -115,7 +102,7 @@ pub(super) enum Outcome {
     Transaction(io::Result<u64>),
     Forgotten,
     Prefetched,
-    Reclaimed(Tally, Lsn),
+    Reclaimed(Tally, Lsn, Vec<Remains>),
     Searched(io::Result<Search>),
     /// Whether it verified.
     CheckpointRead(io::Result<bool>),
@@ -215,14 +202,15 @@ impl Task {
             Task::Spare { name, bytes } => Outcome::Spare(create_spare(disk, name, bytes)),
             Task::Free { name, spare } => Outcome::Free(free(disk, &name, spare)),
             Task::CheckpointPart(part) => Outcome::CheckpointPart(part.write(disk)),
-            Task::CheckpointPause => Outcome::Forgotten,
             Task::CheckpointEnd(end) => Outcome::CheckpointEnd(end.write(disk, keyring)),
             Task::Transaction(transaction) => Outcome::Transaction(transaction.write(disk)),
-            Task::Forget(changes) => {
-                drop(changes);
+            Task::Forget(memory) => {
+                drop(memory);
                 Outcome::Forgotten
             }
-            Task::Reclaim(slots, lsn) => Outcome::Reclaimed(Tally::of(slots), lsn),
+            Task::Reclaim(slots, lsn) => {
+                Outcome::Reclaimed(Tally::of(&slots), lsn, Remains::of(slots))
+            }
             Task::Search(mut search) => Outcome::Searched(search.run().map(|()| search)),
             Task::Prefetch(ranges) => {
                 ranges.iter().for_each(|range| drop(range.run()));
@@ -263,9 +251,6 @@ fn free(disk: &dyn Disk, name: &str, spare: Option<String>) -> io::Result<Option
     Ok(spare)
 }
 
-/// How many disk blocks of a checkpoint are written at once.
-const BLOCKS_PER_WRITE: usize = 1024;
-
 impl CheckpointPart {
     fn write(self, disk: &dyn Disk) -> io::Result<()> {
         if let Some(number) = self.remove_first {
@@ -275,15 +260,11 @@ impl CheckpointPart {
         let begins = self.header.is_some();
         let file = if begins { disk.create(UNFINISHED, 0)? } else { disk.open(UNFINISHED)? };
         let file = self.incarnation.of(file)?;
-        // A write may copy its bytes, and the block of a large collection may be most of the index.
-        let step = BLOCKS_PER_WRITE * self.incarnation.block();
-        let Block { writer, first, lsn } = self.block;
-        let bytes = writer.finish(first, lsn, &self.incarnation);
-        let mut chunks = bytes.chunks(step).zip((self.offset..).step_by(step));
-        let written = chunks.try_for_each(|(chunk, offset)| match &self.header {
-            Some(header) if offset == self.offset => file.begin(header, chunk),
-            _ => file.write_at(chunk, offset),
-        });
+        let written =
+            self.header.map_or(Ok(()), |header| file.begin(&header, &[])).and_then(|()| {
+                let mut pieces = self.pieces.iter().filter(|piece| !piece.bytes.is_empty());
+                pieces.try_for_each(|piece| file.write_at(&piece.bytes, piece.offset))
+            });
         if written.is_err() {
             // The next attempt begins again, and until then the log may need the space.
             let _ = disk.remove(UNFINISHED);

@@ -1,12 +1,17 @@
 //! Staged batches and cleared slots.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_core::{Change, KeyspaceId, Mono, Record, SLOTS, Slot, Store as _, WriteBatch};
 
-use super::rig::{KEYSPACE, all, get, header, open, put, put_op, record, rest, small, sync};
+use super::rig::{
+    KEYSPACE, all, encrypted, get, header, open, put, put_op, record, rest, seed, small, sync,
+};
+use super::write_once::WriteOnce;
 use crate::engine::pages::{Pages, Watch};
+use crate::index::{Address, Entry};
 use crate::store::work::Task;
 use crate::{Disk as _, Mutation, Options, SimDisk, Store};
 
@@ -155,24 +160,29 @@ fn large_slot_is_checkpointed_over_several_turns_while_it_changes() {
                 sync(&mut store);
             }
         }
-        let mut pauses = 0;
+        let mut parts = 0;
         while store.stats().checkpoint.0 == 0 {
             sync(&mut store);
             let work = store.maintain(Mono(1)).unwrap();
-            if matches!(work.task, Task::CheckpointPause) {
-                pauses += 1;
-                if clears && pauses == 2 {
+            if let Task::CheckpointPart(part) = &work.task {
+                let bytes: usize = part.pieces.iter().map(|piece| piece.bytes.len()).sum();
+                assert!(
+                    bytes < 500_000,
+                    "{bytes} bytes of the slot's two million were held at once"
+                );
+                parts += 1;
+                if clears && parts == 2 {
                     store.commit(&[clear_all()]).unwrap();
                 }
-                for number in [pauses, 39_000 + pauses, 50_000 + pauses] {
+                for number in [parts, 39_000 + parts, 50_000 + parts] {
                     put(&mut store, &key(number), 2, Some(b"new")).unwrap();
                 }
-                let gone = key(38_000 + pauses);
+                let gone = key(38_000 + parts);
                 store.commit(&[Change::remove(KEYSPACE, Slot::of(&gone), gone.into())]).unwrap();
             }
             store.work_done(work.run());
         }
-        assert_eq!(pauses, 4);
+        assert_eq!(parts, 5);
         sync(&mut store);
         let values = |store: &mut Store| Vec::from_iter((0..50_010).map(|it| get(store, &key(it))));
         let expected = values(&mut store);
@@ -181,4 +191,62 @@ fn large_slot_is_checkpointed_over_several_turns_while_it_changes() {
         assert!(store.stats().checkpoint.0 >= 40_000);
         assert!(values(&mut store) == expected, "clears: {clears}");
     }
+}
+
+#[test]
+fn encrypted_checkpoint_of_a_large_slot_repeats_no_nonce_after_a_failed_part() {
+    let key = |number: u64| format!("{{tag}}{number:06}").into_bytes();
+    let disk = SimDisk::new();
+    let written = Arc::default();
+    let watched = WriteOnce { disk: disk.clone(), written: Arc::clone(&written) };
+    let (mut store, _) = Store::open(Arc::new(watched), encrypted(), seed(1)).unwrap();
+    for number in 0..20_000 {
+        put(&mut store, &key(number), 1, Some(b"v")).unwrap();
+        if number % 20 == 0 {
+            sync(&mut store);
+        }
+    }
+    let mut parts = 0;
+    for tick in 1..1000 {
+        sync(&mut store);
+        let Some(work) = store.maintain(Mono(tick * 100_000)) else { continue };
+        if matches!(work.task, Task::CheckpointPart(_)) {
+            parts += 1;
+            if parts == 2 {
+                disk.fail_at(disk.calls() + 1, ErrorKind::Other);
+            }
+        }
+        store.work_done(work.run());
+        if store.stats().checkpoint.0 > 0 {
+            break;
+        }
+    }
+    assert_eq!((parts, store.stats().failures), (5, 1));
+    written.lock().unwrap().check().unwrap();
+    drop(store);
+    let (store, _) = open(&disk, &encrypted(), 2);
+    assert!(store.stats().checkpoint.0 >= 20_000 && store.stats().keys == 20_000);
+}
+
+#[test]
+fn memory_of_a_large_cleared_slot_is_freed_in_paced_pieces() {
+    let (mut store, _) = open(&SimDisk::new(), &small(), 1);
+    let header = record(b"", 1, Some(b"v")).header();
+    for number in 0..400_000_u32 {
+        let entry = Entry::new(&header, Address::NOWHERE);
+        store.index.memory_mut().unwrap().insert(
+            KEYSPACE,
+            Slot::default(),
+            &number.to_be_bytes(),
+            entry,
+        );
+    }
+    store.index.clear((KEYSPACE, Slot::default()));
+    let left = [1, 50_000, 101_000, 150_000, 202_000].map(|micros| {
+        while let Some(work) = store.maintain(Mono(micros)) {
+            store.work_done(work.run());
+        }
+        store.maintenance.remains.len()
+    });
+    assert_eq!(left, [2, 2, 1, 1, 0]);
 }

@@ -91,3 +91,20 @@ fn longest_client_value_is_tracked_across_restart() {
         assert_eq!(open(&disk, &small(), 2).0.longest_value(), 300);
     }
 }
+
+#[test]
+fn bulk_copy_misses_without_filling_the_cache() {
+    let disk = SimDisk::new();
+    let (mut store, _) = open(&disk, &cached(small()), 1);
+    put(&mut store, b"key", 1, Some(b"value")).unwrap();
+    sync(&mut store);
+    drop(store);
+    let (mut store, _) = open(&disk, &cached(small()), 2);
+    let copy = |store: &mut crate::Store| store.copied_value(KEYSPACE, Slot::of(b"key"), b"key");
+    disk.limit_page_cache(Some(0));
+    store.defer_misses();
+    assert!(copy(&mut store).is_err() && store.read_misses().is_some());
+    assert_eq!(copy(&mut store).unwrap().unwrap().1, b"value"[..]);
+    disk.fail_reads(Some(ErrorKind::Other));
+    assert!(store.cached_value(KEYSPACE, Slot::of(b"key"), b"key").is_err());
+}

@@ -391,7 +391,7 @@ impl World {
                 | Task::Read(..)
                 | Task::ReadLive(_)
                 | Task::Search(_) => "read",
-                Task::Forget(_) | Task::Reclaim(..) | Task::CheckpointPause => "forget",
+                Task::Forget(_) | Task::Reclaim(..) => "forget",
             };
             let failures = self.store().stats().failures;
             let done = work.run();
@@ -633,7 +633,7 @@ impl World {
             self.work();
         }
         if let Some(Task::Reclaim(slots, lsn)) = self.store().reclaim_task() {
-            self.store().reclaimed(&Tally::of(slots), lsn);
+            self.store().reclaimed(&Tally::of(&slots), lsn);
         }
     }
 

@@ -57,7 +57,7 @@ impl Blocks {
     fn note(&mut self, bytes: &[u8], offset: u64, nonces: &mut Nonces) {
         let encrypted = |header: &[u8]| match &header[..8] {
             b"kvorumlg" => header[64..72] != [0; 8],
-            _ => header[8..12] == 2_u32.to_le_bytes(),
+            _ => header[8..12] == 4_u32.to_le_bytes(),
         };
         if offset == 0 {
             self.written.clear();
