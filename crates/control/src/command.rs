@@ -22,7 +22,7 @@ pub use self::restore::{Restore, RestoredKeyspace, staged};
 use crate::draft::{Draft, refuse};
 use crate::lifecycle;
 use crate::metadata::{Metadata, NodeInfo};
-use crate::placement::{self, Scope};
+use crate::placement::{self, Spread};
 use crate::plan::{Plan, planned_moves, split_advice};
 use crate::policy::Policy;
 use crate::unconfirmed;
@@ -180,9 +180,9 @@ pub fn apply(
     }
     functions::fence_replaced(&mut draft, metadata);
     if *command == Command::Rebalance {
-        placement::plan(&mut draft, view, &BTreeSet::new(), Scope::All);
+        placement::plan(&mut draft, view, &BTreeSet::new(), Spread::Even);
     } else if places && draft.is_changed(metadata) {
-        placement::plan(&mut draft, view, &BTreeSet::new(), Scope::Sharded);
+        placement::plan(&mut draft, view, &BTreeSet::new(), Spread::Rough);
         check_targets(&draft, view, command)?;
     }
     let before = &metadata.layout;

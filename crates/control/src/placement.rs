@@ -19,16 +19,22 @@ use crate::health::Health;
 use crate::leaders;
 use crate::view::ClusterView;
 
-/// The keyspaces whose replicas may move for balance alone.
+/// How evenly the unsharded keyspaces are spread.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
-    Sharded,
-    All,
+pub(crate) enum Spread {
+    /// A difference of up to two replicas is left alone, so a join copies no sole keyspace.
+    Rough,
+    Even,
 }
 
 /// Renews the targets, and gives partitions without replicas their first ones. Moves towards the
 /// `failed` nodes get another target.
-pub(crate) fn plan(draft: &mut Draft, view: &ClusterView, failed: &BTreeSet<NodeId>, scope: Scope) {
+pub(crate) fn plan(
+    draft: &mut Draft,
+    view: &ClusterView,
+    failed: &BTreeSet<NodeId>,
+    spread: Spread,
+) {
     let mut topology = Topology::new(draft, view);
     // Later placements offset the rounding of earlier ones: new ones for free, fine ones cheaply.
     let order = draft.keyspaces().map(|(keyspace, placement)| {
@@ -44,14 +50,17 @@ pub(crate) fn plan(draft: &mut Draft, view: &ClusterView, failed: &BTreeSet<Node
 
     // The unsharded keyspaces are balanced together, like the partitions of one keyspace.
     let ties = Surplus::of(&topology, sharded.iter().flatten());
-    let pool = Balancer::solve(&topology, &unsharded, &ties, scope == Scope::All);
+    // A leader of the previous release would never make the moves that an upgraded node waits for.
+    let spread = (spread == Spread::Even || draft.metadata.has_new_formats()).then_some(spread);
+    let pool = Balancer::solve(&topology, &unsharded, &ties, spread);
     let mut surplus = Surplus::default();
     let mut targets = pool.commit(&mut topology, &mut surplus);
     for demands in &sharded {
-        let mut solution = Balancer::solve(&topology, demands, &Surplus::default(), true);
+        let mut solution =
+            Balancer::solve(&topology, demands, &Surplus::default(), Some(Spread::Even));
         // The totals are no reason to touch a keyspace that is balanced in itself.
         if solution.moves_any() {
-            solution = Balancer::solve(&topology, demands, &surplus, true);
+            solution = Balancer::solve(&topology, demands, &surplus, Some(Spread::Even));
         }
         targets.extend(solution.commit(&mut topology, &mut surplus));
     }
@@ -71,7 +80,7 @@ fn demands(draft: &Draft, view: &ClusterView, failed: &BTreeSet<NodeId>, id: u16
     let active = draft.active_nodes();
     let demands = draft.assignments(id).map(|(partition, assignment)| {
         let health = Health::new(view, partition, assignment);
-        // Only an operator's rebalance moves an unsharded keyspace for balance; keep its result.
+        // An operator's rebalance spreads unsharded keyspaces more evenly than this plan may; keep its result.
         let queued = draft.target(partition, assignment);
         let keep = placement.partitions.len() == 1
             && queued.iter().all(|&node| view.reaches(node) && draft.is_active(node));

@@ -15,7 +15,7 @@ use crate::lifecycle::{self, Downtime};
 use crate::local_lease::LocalLeases;
 use crate::metadata::{Metadata, NodeInfo};
 use crate::moves;
-use crate::placement::{self, Scope};
+use crate::placement::{self, Spread};
 use crate::policy::Policy;
 use crate::seal::SealExpiry;
 use crate::split::{self, Retirement};
@@ -100,11 +100,11 @@ impl Reconciler {
         let due = !running && now.since(self.planned_at) >= REPLAN_INTERVAL;
         let complete = !ended.is_empty() && draft.metadata.targets.is_empty();
         if outdated || due || complete {
-            placement::plan(&mut draft, view, &failed, Scope::Sharded);
+            placement::plan(&mut draft, view, &failed, Spread::Rough);
             self.planned_at = now;
         }
         if split::start_pending(&mut draft, view) {
-            placement::plan(&mut draft, view, &failed, Scope::Sharded);
+            placement::plan(&mut draft, view, &failed, Spread::Rough);
         }
         moves::redirect(&mut draft, view);
         moves::start(&mut draft, view);

@@ -10,7 +10,7 @@ use crate::availability::PartitionHealth;
 use crate::draft::Draft;
 use crate::health::{Health, Obstacle, majority};
 use crate::metadata::{Metadata, NodeState};
-use crate::placement::{self, Scope};
+use crate::placement::{self, Spread};
 use crate::plan::{PlannedMove, planned_moves, split_advice};
 use crate::regions;
 use crate::view::ClusterView;
@@ -80,7 +80,7 @@ impl ClusterState {
         if summary.waiting_for.is_empty() {
             // The reconciler may not have reacted to this view yet.
             let mut draft = Draft::new(&self.metadata);
-            placement::plan(&mut draft, &self.view, &BTreeSet::new(), Scope::Sharded);
+            placement::plan(&mut draft, &self.view, &BTreeSet::new(), Spread::Rough);
             if self.metadata.cluster_id == 0 || !draft.metadata.targets.is_empty() {
                 summary.waiting_for.push("the metadata leader is planning".to_owned());
             }

@@ -10,6 +10,7 @@ use kvorum_core::layout::{Assignment, RegionPolicy};
 use kvorum_core::{NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::Spread;
 use super::topology::{Limit, Site, Topology};
 use crate::draft::same_set;
 
@@ -86,12 +87,12 @@ struct Load {
 }
 
 impl<'a> Balancer<'a> {
-    /// Plans the partitions. Unless `rebalance` is set, it copies only what the repair needs.
+    /// Plans the partitions. Without a `spread`, it copies only what the repair needs.
     pub(super) fn solve(
         topology: &Topology,
         demands: &'a [Demand],
         ties: &Surplus,
-        rebalance: bool,
+        spread: Option<Spread>,
     ) -> Self {
         let sets = demands.iter().map(|demand| ReplicaSet {
             demand,
@@ -130,10 +131,13 @@ impl<'a> Balancer<'a> {
             balancer.repair(at);
         }
         if balancer.moves_any() {
-            balancer.level(0);
+            balancer.level(0, REPLICA);
         }
-        if rebalance {
-            balancer.level(1);
+        match spread {
+            Some(Spread::Even) => balancer.level(1, REPLICA),
+            // The half keeps ties from deciding at a difference of exactly two.
+            Some(Spread::Rough) => balancer.level(1, 2 * REPLICA + REPLICA / 2),
+            None => {}
         }
         balancer
     }
@@ -205,15 +209,15 @@ impl<'a> Balancer<'a> {
         })
     }
 
-    /// Evens out the excess with transfers that each add at most `max_cost` copies.
-    fn level(&mut self, max_cost: i8) {
+    /// Evens out the excess up to a `gap`, with transfers that each add at most `max_cost` copies.
+    fn level(&mut self, max_cost: i8, gap: i64) {
         self.rank_all();
         while let (Some(&(low, ..)), Some(&(high, _, source))) =
             (self.ranking.first(), self.ranking.last())
         {
             // Only nodes below their share receive, or those above it would trade replicas while
             // the node that is due them is down.
-            let ceiling = (high - REPLICA).min(-GRAIN / 2);
+            let ceiling = (high - gap).min(-GRAIN / 2);
             if low >= ceiling || high < GRAIN / 2 {
                 return;
             }

@@ -68,7 +68,7 @@ fn the_totals_of_all_keyspaces_are_even() {
 }
 
 #[test]
-fn unsharded_keyspaces_spread_on_create_and_rebalance_only() {
+fn unsharded_keyspaces_spread_on_create_join_and_rebalance() {
     let mut cluster = Cluster::new(5, 1);
     let spread = |cluster: &Cluster| {
         let keyspaces = cluster.metadata.layout.keyspaces();
@@ -82,10 +82,20 @@ fn unsharded_keyspaces_spread_on_create_and_rebalance_only() {
     assert!(cluster.join().notes[0].contains(advice));
     cluster.settle();
     assert!(cluster.state().summary().advice[0].contains(advice));
-    assert_eq!(cluster.copies, 0);
+    assert_eq!((cluster.copies, spread(&cluster)), (4, 2));
     cluster.run(&Command::Rebalance);
     cluster.settle();
     assert_eq!((cluster.copies, spread(&cluster)), (5, 0));
+}
+
+#[test]
+fn joins_leave_a_sole_unsharded_keyspace_alone() {
+    let mut cluster = Cluster::new(3, 1);
+    for _ in 0..3 {
+        cluster.join();
+        cluster.settle();
+    }
+    assert_eq!([1, 2, 3].map(|node| cluster.count("default", node)), [1; 3]);
 }
 
 #[test]

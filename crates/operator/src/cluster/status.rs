@@ -111,7 +111,8 @@ fn limit(spec: &Spec, state: &State) -> Option<(&'static str, String)> {
     }
     let default = state.keyspaces.iter().find(|keyspace| keyspace.name == "default")?;
     let unsharded = state.keyspaces.iter().all(|keyspace| keyspace.partitions == 1);
-    let message = "no keyspace is sharded, so further nodes take no load; set spec.partitions";
+    let message =
+        "no keyspace is sharded, so none is spread over further nodes; set spec.partitions";
     (unsharded && spec.replicas > default.replication_factor)
         .then(|| ("Unsharded", message.to_owned()))
 }
