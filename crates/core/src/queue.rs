@@ -43,6 +43,14 @@ pub enum Queue {
     Other(&'static str),
 }
 
+impl Queue {
+    /// Whether a request that it refuses is worth sending again after a short pause.
+    #[must_use]
+    pub const fn drains_soon(self) -> bool {
+        !matches!(self, Queue::Busy | Queue::Keyspace)
+    }
+}
+
 impl fmt::Display for Queue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

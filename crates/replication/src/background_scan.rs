@@ -1,8 +1,8 @@
-//! Keeps background scans from waiting for the leaves of an on-disk index.
+//! Keeps background scans from waiting for the disk.
 
 use kvorum_core::{ColdRead, Store};
 
-/// A scan that goes on in steps. One that has missed is repeated once the pool has read its leaves.
+/// A scan that goes on in steps. One that has missed is repeated once the pool has read what it needs.
 #[derive(Debug, Default)]
 pub(crate) struct BackgroundScan {
     reading: Option<ColdRead>,

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_core::{ColdRead, Mono, PartitionId};
+use kvorum_replication::leaderless::CatchUpMessage;
 use kvorum_replication::{Input, Message};
 
 /// What a parked input occupies besides its keys and values.
@@ -42,6 +43,9 @@ impl Parked {
                     | Message::Write { timeout, .. },
                 ..
             } => self.since + *timeout,
+            Input::Message { message: Message::CatchUp { .. }, .. } => {
+                self.since + CatchUpMessage::TIMEOUT
+            }
             _ => self.since,
         }
     }
@@ -54,6 +58,9 @@ impl Parked {
             }
             Input::Message { message: Message::Write { record, .. }, .. } => {
                 OVERHEAD + record.weight()
+            }
+            Input::Message { message: Message::CatchUp { body, .. }, .. } => {
+                OVERHEAD + body.weight()
             }
             _ => 0,
         }

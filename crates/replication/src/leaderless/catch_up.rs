@@ -37,8 +37,6 @@ use crate::leaderless::Mutation;
 use crate::pace::Grant;
 use crate::{Context, Message, OpId};
 
-/// How long a source may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(5);
 /// The first pause after a failed step. It doubles ...
 const MIN_PAUSE: Duration = Duration::from_millis(4);
 /// ... up to this, at which the source counts as unavailable.
@@ -147,7 +145,7 @@ impl CatchUp {
         } else if let Some(body) = source.pass.request(ctx, source.node) {
             let to = source.node;
             let op = ids.next(ctx.clock.writer());
-            self.wake = now + TIMEOUT;
+            self.wake = now + CatchUpMessage::TIMEOUT;
             self.asked = Some(Request { to, op, until: self.wake });
             ctx.out.send_after(
                 Some(stored),

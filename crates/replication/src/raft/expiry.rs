@@ -29,7 +29,8 @@ use crate::raft::orphans::{Audit, Progress};
 
 /// The records and key bytes that one step examines.
 const STEP: ScanLimit = ScanLimit { items: 2048, bytes: 128 << 10 };
-/// The keys that one turn deletes. A deletion costs several times as much as a look.
+/// The keys that one turn deletes, beside one for each that has got an expiry since the last. A deletion
+/// costs several times as much as a look.
 const DELETED_PER_TURN: usize = 512;
 /// The unlinked pages that one step lists. It reads them.
 const UNLINKED_STEP: usize = 512;
@@ -60,6 +61,8 @@ pub(crate) struct Sweep {
     steps: BackgroundScan,
     /// The keys of the last step that are left for later turns.
     found: Vec<FullKey>,
+    /// The expiries that were set since keys were last deleted.
+    owed: usize,
     /// One at a time; other audit markers are met again by later scans.
     audit: Option<Audit>,
     /// The unlink markers that scans have found.
@@ -115,6 +118,7 @@ impl Sweep {
                 && header.expire_ms != 0
             {
                 self.schedule.add((op.keyspace, op.slot), key, header.expire_ms);
+                self.owed += 1;
                 let (at, time_ms) = self.purged;
                 if header.expire_ms <= time_ms && op.keyspace.holds_pages() && is_timer(key) {
                     self.has_expired_fields = true;
@@ -221,7 +225,8 @@ impl Sweep {
 
     /// The last keys, which are deleted first.
     fn take_found(&mut self) -> Vec<FullKey> {
-        self.found.split_off(self.found.len().saturating_sub(DELETED_PER_TURN))
+        let most = DELETED_PER_TURN + std::mem::take(&mut self.owed);
+        self.found.split_off(self.found.len().saturating_sub(most))
     }
 
     /// Lists up to about `most` keys under the first unlink markers, the first to delete last.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_core::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
-use kvorum_core::{Action, Error, Executed, Op, Outcome, Queue, Reply, Step, Wait};
+use kvorum_core::{Action, Error, Executed, Op, Outcome, Reply, Step, Wait};
 
 /// The pause grows by this much with each round of retries in which nothing got through.
 const STEP: Duration = Duration::from_millis(10);
@@ -38,7 +38,7 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Takes the outcome of an operation and returns whether it is retried after a pause.
     pub(super) fn retries(&mut self, op: &Op, outcome: &Outcome<Reply>) -> bool {
-        if !matches!(outcome, Err(Error::Overloaded { what, executed: Executed::No }) if !matches!(what, Queue::Busy | Queue::Keyspace))
+        if !matches!(outcome, Err(Error::Overloaded { what, executed: Executed::No }) if what.drains_soon())
         {
             (self.pause, self.waited) = (Duration::ZERO, Duration::ZERO);
             return false;

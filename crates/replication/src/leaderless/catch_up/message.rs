@@ -1,6 +1,7 @@
 //! Messages of a catch-up.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Cursor, KeyspaceId, Slot};
@@ -63,6 +64,8 @@ pub struct Difference {
 }
 
 impl CatchUpMessage {
+    /// How long a requester waits for a response.
+    pub const TIMEOUT: Duration = Duration::from_secs(5);
     /// Its approximate encoded size.
     #[must_use]
     pub fn weight(&self) -> usize {

@@ -12,9 +12,9 @@ use super::listing::{Listed, STEP, list};
 use super::message::{CatchUpMessage, Difference, SlotSpan};
 use crate::leaderless::Options;
 use crate::leaderless::horizon::Horizon;
-use crate::{Context, Event, Message, OpId, PageItem, ScannedPage};
+use crate::{Context, Event, Input, Message, OpId, PageItem, ScannedPage};
 
-/// Responds to a request.
+/// Responds to a request, or parks it if it needs values that are only on disk.
 pub(in super::super) fn serve(
     options: &Options,
     horizon: &Horizon,
@@ -37,7 +37,15 @@ pub(in super::super) fn serve(
             fence: horizon.fence(),
             ..ScannedPage::default()
         };
-        let Some(hashes) = differences(options, ctx, from, request, &mut page) else {
+        if ctx.may_park {
+            ctx.store.defer_misses();
+        }
+        let hashes = differences(options, ctx, from, &request, &mut page);
+        if let Some(read) = ctx.store.read_misses() {
+            let message = Message::CatchUp { op, epoch, body: request };
+            return ctx.out.park(read, Input::Message { from, message });
+        }
+        let Some(hashes) = hashes else {
             return ctx.out.count(Event::Malformed);
         };
         CatchUpMessage::Difference(Box::new(Difference {
@@ -54,12 +62,12 @@ fn differences(
     options: &Options,
     ctx: &mut Context<'_>,
     from: NodeId,
-    request: CatchUpMessage,
+    request: &CatchUpMessage,
     page: &mut ScannedPage,
 ) -> Option<Vec<u64>> {
-    match request {
-        CatchUpMessage::Compare { keyspace, slots, sum } => {
-            let (first, last) = slots.into_inner();
+    match *request {
+        CatchUpMessage::Compare { keyspace, ref slots, sum } => {
+            let (first, last) = (*slots.start(), *slots.end());
             if first > last || !options.holds(keyspace, first) || !options.holds(keyspace, last) {
                 return None;
             }
@@ -69,9 +77,9 @@ fn differences(
             let slots = (first.get()..=last.get()).filter_map(Slot::new);
             Some(slots.map(|slot| ctx.store.sum(keyspace, slot, slot)).collect())
         }
-        CatchUpMessage::Fetch { span, known } => {
+        CatchUpMessage::Fetch { ref span, ref known } => {
             let held = span.slots.iter().all(|slot| options.holds(span.keyspace, *slot));
-            held.then(|| fetch(ctx, from, &span, known.into_iter().collect(), page))
+            held.then(|| fetch(ctx, from, span, known.iter().copied().collect(), page))
         }
         _ => None,
     }
@@ -101,11 +109,14 @@ fn fetch(
         let Cursor { slot, key } = place;
         let value = match header.tombstone {
             true => Some(Bytes::new()),
-            false => {
-                ctx.store.value(span.keyspace, slot, &key).ok().flatten().map(|(_, value)| value)
-            }
+            false => ctx
+                .store
+                .copied_value(span.keyspace, slot, &key)
+                .ok()
+                .flatten()
+                .map(|(_, value)| value),
         };
-        if value.is_none() {
+        if value.is_none() && !ctx.store.has_missed() {
             ctx.out.count(Event::Corrupt);
         }
         page.items.push(PageItem { slot, key, header, value });

@@ -123,6 +123,23 @@ fn values_transfer_once_despite_target_crash() {
 }
 
 #[test]
+fn source_parks_a_fetch_of_cold_values() {
+    let world = &mut cluster(None);
+    ask(world, &[1, 2, 3], put("a", "1"), Quorum).unwrap();
+    world.parked = Some(Vec::new());
+    for node in ALL {
+        world.node(id(node)).store.evict();
+    }
+    adopt(world, &ALL, CatchUp);
+    assert!(!holds(world, 4, "a"));
+    let (node, input) = world.parked.take().unwrap().pop().unwrap();
+    assert_eq!(world.node(node).store.finish_reads().len(), 1);
+    world.input(node, input);
+    run(world, 100);
+    assert!(holds(world, 4, "a") && is_done(world, 4, CatchUp));
+}
+
+#[test]
 fn a_write_waits_for_whichever_side_is_behind() {
     for ahead in [&[1][..], &[2, 3, 4]] {
         let world = &mut cluster(None);

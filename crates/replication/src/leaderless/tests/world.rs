@@ -62,6 +62,8 @@ pub(super) struct World {
     pub(super) flights: Vec<Flight>,
     /// Answers to clients nobody has looked at yet.
     pub(super) replies: Vec<(Ticket, Outcome<Reply>)>,
+    /// The inputs that wait for the disk, if any may.
+    pub(super) parked: Option<Vec<(NodeId, Input)>>,
     /// What happened, for people.
     pub(super) trace: Vec<String>,
     /// Pairs of nodes (smaller first) that are not connected.
@@ -124,6 +126,7 @@ impl World {
             nodes: Vec::new(),
             flights: Vec::new(),
             replies: Vec::new(),
+            parked: None,
             trace: Vec::new(),
             cut: BTreeSet::new(),
             congested: BTreeSet::new(),
@@ -241,6 +244,7 @@ impl World {
         let congested = self.congested.clone();
         let peers = View { me: node, up: &up, congested: &congested };
         let mono = self.now;
+        let may_park = self.parked.is_some();
         let at = self.node(node);
         let wall_ms = (BEGINNING + mono.0 / 1000).saturating_add_signed(at.skew_ms);
         let now = Now { mono, wall_ms };
@@ -253,7 +257,7 @@ impl World {
             clock_suspect: false,
             clock_synchronized: true,
             leader_preference: LeaderPreference::Willing,
-            may_park: false,
+            may_park,
             clock,
             store,
             peers: &peers,
@@ -291,7 +295,7 @@ impl World {
                 self.trace.push(format!("n{node}: rebuilt"));
             }
             Effect::Progress(_) => panic!("nothing is suspended here"),
-            Effect::Park { input, .. } => panic!("nothing may be parked here: {input:?}"),
+            Effect::Park { input, .. } => self.parked.as_mut().unwrap().push((node, *input)),
             Effect::Notify { number, .. } => return Some(Input::Durable(number)),
             Effect::Count(Event::LateAck) => self.trace.push(format!("n{node}: too late")),
             Effect::GaveUp(reason) => self.trace.push(format!("n{node}: gave up: {reason}")),

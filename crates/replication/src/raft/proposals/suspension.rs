@@ -251,7 +251,7 @@ const fn would_start_again(result: &Result<Outcome<Reply>, CommandError>) -> boo
     match result {
         Ok(Ok(_)) => false,
         Ok(Err(error)) | Err(CommandError::Refused(error)) => match error {
-            Error::Overloaded { what, .. } => !matches!(what, Queue::Busy | Queue::Keyspace),
+            Error::Overloaded { what, .. } => what.drains_soon(),
             Error::NotLeader { .. } | Error::StaleLayout => true,
             _ => false,
         },

@@ -12,6 +12,7 @@ use kvorum_core::{
 
 use super::range::KeyRange;
 use super::size::ChunkSize;
+use crate::background_scan::BackgroundScan;
 use crate::pace::{Background, Grant, Permit};
 use crate::raft::Mutation;
 use crate::raft::consensus::Consensus;
@@ -37,6 +38,11 @@ const BULK_DISCOUNT: usize = 4;
 
 /// The longest pause of a move that yields to clients, which gives it a minimum rate.
 const MAX_PAUSE: Duration = Duration::from_millis(40);
+
+/// How often a chunk whose values are being read from the disk is tried again, and for how long.
+/// Afterwards it reads them in the turn.
+const COLD_PAUSE: Duration = Duration::from_millis(1);
+const MAX_COLD_WAIT: Duration = Duration::from_secs(1);
 
 /// Sends snapshots to the followers that need one, one follower at a time.
 #[derive(Debug, Default)]
@@ -187,7 +193,8 @@ impl SnapshotSender {
             else {
                 return;
             };
-            stream.current = Some(stream.next(position, consensus.log().state(), options, ctx));
+            stream.current = stream.next(position, consensus.log().state(), options, ctx);
+            self.deadline = stream.current.is_none().then_some(ctx.now.mono + COLD_PAUSE);
         }
         if let Some(chunk) = &stream.current {
             let chunk = if stream.digest_only { chunk.digest() } else { chunk.clone() };
@@ -216,7 +223,7 @@ impl SnapshotSender {
             ChunkStatus::Stored | ChunkStatus::StoredWithOverlap => {
                 let took = ctx.now.mono.since(stream.built);
                 let round_trip = ctx.pace.round_trip(from);
-                stream.size.adjust(took, round_trip);
+                stream.size.adjust(took, round_trip, ctx.sync_time);
                 // The rest of the time has been work, or waiting behind other work, on either node.
                 let work = took.saturating_sub(round_trip + ctx.sync_time);
                 stream.pause_until =
@@ -322,6 +329,8 @@ impl SnapshotSender {
             digest_only: true,
             dedup: scans.filter(|_| !mutated!(options, Mutation::LoseSessionsInCopy)).collect(),
             cursor: Some(KeyRange::beginning(options)),
+            scan: BackgroundScan::default(),
+            cold_since: None,
             backlog: VecDeque::new(),
             backlog_bytes: 0,
             invalid: false,
@@ -365,6 +374,9 @@ struct Stream {
     dedup: Vec<DedupScan>,
     /// The next key to send; `None` at the end.
     cursor: Option<FullKey>,
+    scan: BackgroundScan,
+    /// When the next chunk first missed a value.
+    cold_since: Option<Mono>,
     /// Applied effects that no chunk has carried yet.
     backlog: VecDeque<WriteBatch>,
     backlog_bytes: usize,
@@ -411,23 +423,25 @@ impl Stream {
         }
     }
 
-    /// Makes the next chunk. Its range is empty unless it carries the whole backlog.
+    /// Makes the next chunk, unless its values are still on disk. Its range is empty unless it carries
+    /// the whole backlog.
     fn next(
         &mut self,
         position: Position,
         state: &State,
         options: &Options,
         ctx: &mut Context<'_>,
-    ) -> Chunk {
+    ) -> Option<Chunk> {
         self.built = ctx.now.mono;
         let most = EFFECTS_FACTOR * options.limits.piece.bytes;
         // While the effects pile up, the cursor stands still and chunks only work off the backlog.
         let mut records = Vec::new();
         if self.backlog_bytes <= most {
-            records = self.next_records(options, ctx);
+            records = self.next_records(options, ctx)?;
         } else {
             self.digest_only = false;
         }
+        self.cold_since = None;
         // A chunk that could not wait leaves no debt, which would starve other repairs.
         if self.is_throttled(options) {
             let bytes: usize = records.iter().map(Record::weight).sum();
@@ -454,16 +468,16 @@ impl Stream {
             conf: state.conf.clone(),
             lineage: state.lineage.clone(),
         };
-        Chunk {
+        Some(Chunk {
             meta,
             number: self.number,
             to: self.cursor.clone(),
             effects,
             content: Content::Records(records),
-        }
+        })
     }
 
-    fn next_records(&mut self, options: &Options, ctx: &mut Context<'_>) -> Vec<Record> {
+    fn next_records(&mut self, options: &Options, ctx: &mut Context<'_>) -> Option<Vec<Record>> {
         let mut limit = self.size.limit(options.limits.piece);
         if self.yields(options, ctx) {
             limit = Background::yielding_step(limit);
@@ -478,9 +492,14 @@ impl Stream {
         {
             // Dedup records are not compared.
             self.digest_only = false;
-            return page.into_iter().map(or_placeholder).collect();
+            return Some(page.into_iter().map(or_placeholder).collect());
         }
-        let Some((keyspace, slot, key)) = self.cursor.take() else { return Vec::new() };
+        let Some((keyspace, slot, key)) = self.cursor.clone() else { return Some(Vec::new()) };
+        let may_wait =
+            self.cold_since.is_none_or(|since| ctx.now.mono.since(since) < MAX_COLD_WAIT);
+        if may_wait && !self.scan.begin_step(store) {
+            return None;
+        }
         let page = store.page(
             keyspace,
             &Cursor { slot, key },
@@ -489,6 +508,10 @@ impl Stream {
             if keyspace.holds_history() { by_bytes } else { limit },
             Want::Value,
         );
+        if self.scan.end_step(store) {
+            self.cold_since.get_or_insert(ctx.now.mono);
+            return None;
+        }
         self.cursor = page.next.map(|next| (keyspace, next.slot, next.key)).or_else(|| {
             // A receiver that is sent no history starts a new one.
             let first = *options.slots.start();
@@ -502,7 +525,7 @@ impl Stream {
                 .min()?;
             Some((*next, *options.slots.start(), Bytes::new()))
         });
-        page.items.into_iter().map(or_placeholder).collect()
+        Some(page.items.into_iter().map(or_placeholder).collect())
     }
 }
 

@@ -7,10 +7,11 @@ use kvorum_core::ScanLimit;
 
 /// The largest chunk, in base chunks. A node's two snapshots then take half of a link's send window.
 const MAX_FACTOR: usize = 8;
-/// A chunk is built and stored in one turn, which only so distant a receiver is worth. For a nearer one it
-/// grows by at most this factor, and only in bytes.
+/// A chunk is built and stored in one turn. A long one is worth it only if the round trip and a sync take
+/// this long. Otherwise a chunk grows by at most this factor, and to this many records.
 const DISTANT: Duration = Duration::from_millis(40);
 const MAX_NEAR_FACTOR: usize = 4;
+const MAX_NEAR_RECORDS: usize = 2048;
 /// Chunks grow only if the round trip takes this long, or a base chunk [`MIN_BASE_TIME`].
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(10);
 const MIN_BASE_TIME: Duration = Duration::from_millis(25);
@@ -31,12 +32,12 @@ impl ChunkSize {
         ChunkSize { factor: 1, base_time: Duration::ZERO, is_distant: false };
 
     /// Adjusts to a chunk that was stored `took` after it was built.
-    pub(super) fn adjust(&mut self, took: Duration, round_trip: Duration) {
+    pub(super) fn adjust(&mut self, took: Duration, round_trip: Duration, sync: Duration) {
         if self.factor == 1 {
             self.base_time = took;
         }
         let target = round_trip.saturating_mul(3).max(2 * self.base_time).min(MAX_TARGET);
-        self.is_distant = round_trip >= DISTANT;
+        self.is_distant = round_trip + sync >= DISTANT;
         let most = if self.is_distant { MAX_FACTOR } else { MAX_NEAR_FACTOR };
         let is_quick = round_trip < MIN_ROUND_TRIP && self.base_time < MIN_BASE_TIME;
         if is_quick || took > 2 * target {
@@ -46,9 +47,9 @@ impl ChunkSize {
         }
     }
 
-    pub(super) const fn limit(self, base: ScanLimit) -> ScanLimit {
-        let items = if self.is_distant { self.factor } else { 1 };
-        ScanLimit { items: base.items * items, bytes: base.bytes * self.factor }
+    pub(super) fn limit(self, base: ScanLimit) -> ScanLimit {
+        let most = if self.is_distant { usize::MAX } else { MAX_NEAR_RECORDS.max(base.items) };
+        ScanLimit { items: most.min(base.items * self.factor), bytes: base.bytes * self.factor }
     }
 }
 
@@ -60,7 +61,11 @@ mod tests {
     fn factor(round_trip: u64, chunks: &[u64]) -> usize {
         let mut size = ChunkSize::BASE;
         for took in chunks {
-            size.adjust(Duration::from_millis(*took), Duration::from_millis(round_trip));
+            size.adjust(
+                Duration::from_millis(*took),
+                Duration::from_millis(round_trip),
+                Duration::ZERO,
+            );
         }
         size.limit(ScanLimit { items: 1, bytes: 1 }).bytes
     }
@@ -74,5 +79,24 @@ mod tests {
         assert_eq!(factor(1, &[40, 80, 80, 80]), 2, "a disk with little bandwidth");
         assert_eq!(factor(150, &[600; 10]), 1, "a slow link");
         assert_eq!(factor(150, &[160, 160, 160, 1100, 1100]), 2, "a link that became slow");
+    }
+
+    #[test]
+    fn records_grow_beyond_a_short_turn_only_on_a_slow_link_or_disk() {
+        let records = |base, round_trip, sync| {
+            let mut size = ChunkSize::BASE;
+            for _ in 0..10 {
+                size.adjust(
+                    Duration::from_millis(60),
+                    Duration::from_millis(round_trip),
+                    Duration::from_millis(sync),
+                );
+            }
+            size.limit(ScanLimit { items: base, bytes: 1 }).items
+        };
+        assert_eq!(records(1024, 1, 1), MAX_NEAR_RECORDS);
+        assert_eq!(records(1, 1, 1), MAX_NEAR_FACTOR);
+        assert_eq!(records(1024, 50, 1), 1024 * MAX_FACTOR);
+        assert_eq!(records(1024, 1, 50), 1024 * MAX_FACTOR);
     }
 }

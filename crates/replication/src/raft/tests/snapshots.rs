@@ -114,24 +114,33 @@ fn a_distant_replica_gets_larger_chunks() {
 }
 
 #[test]
-fn a_replica_with_slow_syncs_gets_larger_chunks_up_to_the_record_limit() {
+fn a_replica_with_slow_syncs_gets_larger_chunks() {
     let largest_chunk = |sync_us| {
-        let mut world = forgetful(13);
-        world.limits.piece.bytes = 1 << 10;
-        world.crash_all();
-        world.crash(node(3));
-        for n in 0..100 {
-            world.insist(put(&format!("k{n}"), &"v".repeat(300))).unwrap();
-        }
-        world.run(Duration::from_secs(1));
+        let mut world = behind(13, 300);
         (world.fastest_sync, world.slowest_sync) = (sync_us, sync_us + sync_us / 3);
         world.restart(node(3));
         world.run(Duration::from_secs(5));
-        assert_eq!(world.count(node(3)), 100);
+        assert!(all_hold(&mut world, 300));
         world.largest_chunk
     };
-    assert!(largest_chunk(300) <= 4);
-    assert_eq!(largest_chunk(30_000), 10);
+    assert_eq!(largest_chunk(300), 10);
+    assert_eq!(largest_chunk(30_000), 40);
+}
+
+#[test]
+fn sender_has_cold_values_read_in_the_background() {
+    let mut world = behind(13, 30);
+    let leader = world.leader(node(2)).unwrap();
+    world.nodes.get_mut(&leader).unwrap().store.evict();
+    world.restart(node(3));
+    let mut reads = 0;
+    while world.count(node(3)) < 30 {
+        world.run(Duration::from_millis(50));
+        assert!(world.records <= 10 * reads, "a chunk has waited for the disk");
+        reads += world.nodes.get_mut(&leader).unwrap().store.finish_reads().len();
+    }
+    assert!(reads >= 3, "{reads} reads for three chunks");
+    assert!(all_hold(&mut world, 30));
 }
 
 #[test]

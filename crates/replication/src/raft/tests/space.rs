@@ -521,6 +521,28 @@ fn sweep_idles_until_expiry_then_removes_promptly() {
 }
 
 #[test]
+fn mass_expiry_deletes_a_bounded_number_of_keys_per_turn() {
+    let mut world = world(4);
+    (world.fastest_sync, world.slowest_sync) = (10, 20);
+    for batch in 0..10 {
+        let puts =
+            (0..1000).map(|n| put(&format!("{{t}}{batch}{n}"), 1, Expiry::After(SECOND * 2)));
+        world.insist(Op::Batch(puts.collect())).unwrap();
+    }
+    let until = world.now + SECOND * 5;
+    let mut entries = world.last(node(1)).1;
+    let first = entries;
+    while world.step(until) {
+        let last = world.last(node(1)).1;
+        assert!(last <= entries + 1, "a turn has proposed several entries");
+        entries = last;
+    }
+    assert_eq!(world.count(node(1)), 1);
+    // The first entry may take a whole step, for the expiries that were set before it.
+    assert!(entries - first > (10_000 - 2048) / 512, "{} entries", entries - first);
+}
+
+#[test]
 fn sweep_waits_for_cold_leaves() {
     let mut world = world(4);
     world.insist(put("brief", 1, Expiry::After(SECOND * 2))).unwrap();
