@@ -148,8 +148,7 @@ impl Guard {
             let socket = Socket::Tls(Box::new(TlsStream::Client(stream)));
             return Ok((socket, Proof::Certificate(holder)));
         }
-        let mut stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        let mut stream = kvorum_tls::connect_tcp(address).await?;
         let Guard::Secret(secrets) = self else {
             return Ok((Socket::Plain(stream), Proof::Nothing));
         };

@@ -148,8 +148,7 @@ pub(crate) async fn dial(
 ) -> io::Result<TlsStream<TcpStream>> {
     let wrong = |error| io::Error::new(io::ErrorKind::InvalidInput, error);
     let name = ServerName::try_from(host.to_owned()).map_err(wrong)?;
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+    let stream = crate::connect_tcp(address).await?;
     TlsConnector::from(Arc::clone(config)).connect(name, stream).await.map_err(explain_plaintext)
 }
 

@@ -17,6 +17,7 @@ mod client;
 mod files;
 mod node;
 mod subject;
+mod tcp;
 
 use std::sync::Arc;
 
@@ -29,6 +30,7 @@ pub use files::{Files, TlsError, read as read_pem};
 pub use node::{ListenerKind, NodeTls};
 pub use rustls::ServerConnection;
 pub use subject::{Role, Subject};
+pub use tcp::connect_tcp;
 pub use tokio_rustls::{TlsAcceptor, TlsStream};
 
 /// The one provider of cryptography.

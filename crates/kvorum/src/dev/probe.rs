@@ -8,7 +8,6 @@ use hyper::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use kvorum_client::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time;
 
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -77,7 +76,7 @@ async fn get(http: &Http, path: &str) -> Result<Vec<u8>, String> {
     let response = time::timeout(TIMEOUT, async {
         match tls {
             Some(tls) => send(tls.connect(address, TIMEOUT).await?, address, path).await,
-            None => send(TcpStream::connect(address).await?, address, path).await,
+            None => send(kvorum_tls::connect_tcp(address).await?, address, path).await,
         }
     });
     match response.await {
