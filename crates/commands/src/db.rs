@@ -31,6 +31,8 @@ pub struct Db<'e, 'a> {
     /// In a sharded keyspace, the only slot that it may touch.
     pub(crate) slot: Option<Slot>,
     pub(crate) published: Vec<Publication>,
+    /// Present if the calls of a script are wanted.
+    pub(crate) trace: Option<Vec<Frame>>,
     blocked: Option<Vec<Bytes>>,
     denied: Option<DeniedCall>,
     in_script: bool,
@@ -62,6 +64,7 @@ pub(crate) fn interpret<'a>(
         command,
         slot,
         published: Vec::new(),
+        trace: None,
         blocked: None,
         denied: None,
         in_script: false,
@@ -100,6 +103,7 @@ impl<'a> Db<'_, 'a> {
             command,
             slot,
             published: Vec::new(),
+            trace: None,
             blocked: None,
             denied: None,
             in_script: true,

@@ -192,6 +192,7 @@ impl<'a> Evaluation<'a> {
         Budget {
             written: 0,
             returned: 0,
+            traced: 0,
             large_reply: false,
             meter: None,
             scripts: Vec::new(),
@@ -532,6 +533,8 @@ pub(crate) struct Budget<'a> {
     written: usize,
     /// The value bytes that they have returned.
     pub(crate) returned: usize,
+    /// The bytes of the calls of scripts that were traced.
+    pub(crate) traced: usize,
     /// See [`Txn::large_reply`].
     large_reply: bool,
     /// Starts with a long transaction, or with the first command or copy of a collection.

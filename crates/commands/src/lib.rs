@@ -62,8 +62,10 @@ pub use plan::{Invocation, Plan, Render};
 pub use prefetch::{Prefetcher, collect_misses, defer_misses};
 pub use reader::{ReadError, Reader, ends_batch};
 pub use redis::{BlockingTimeout, blocking_timeout, find, specs, string_encoding, transaction};
-pub use redis::{SetOptions, TimeUnit, field_expiry_op, time_to_live, transfer};
-pub use runtime::{Environment, Runtime};
+pub use redis::{
+    INQUIRIES, SetOptions, TimeUnit, field_expiry_op, time_to_live, trace_calls, transfer,
+};
+pub use runtime::{Environment, Inquiry, Runtime};
 pub use spec::{Run, Spec, carries_payload};
 pub use strings::paged_len;
 pub use task::{Finished, Task, TaskPermit};

@@ -27,6 +27,8 @@ use kvorum_core::{Txn, limits};
 pub use self::blocking::{BlockingTimeout, blocking_timeout};
 pub use self::hash::field_expiry_op;
 pub use self::object::string_encoding;
+pub use self::script::inquiries::INQUIRIES;
+pub use self::script::trace::trace_calls;
 pub use self::string::{SetOptions, TimeUnit, time_to_live};
 use crate::args::is;
 use crate::error::ErrorReply;
@@ -64,6 +66,8 @@ const INTERNAL: &[Spec] = &[
     moves::DECIDE,
     moves::UNLOCK,
     moves::CLOSE,
+    script::trace::TRACED_SCRIPT,
+    script::trace::TRACED_FUNCTION,
 ];
 
 /// The commands by [`name_key`].

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kvorum_core::{
-    CrossSlotLog, FunctionLibrary, KeyStats, KeyspaceId, Mono, RequestMemory, limits,
+    CrossSlotLog, Frame, FunctionLibrary, KeyStats, KeyspaceId, Mono, RequestMemory, limits,
 };
 use kvorum_script::{Interpreter, Libraries, sha1};
 
@@ -69,6 +70,21 @@ pub struct Runtime {
     draws: (u64, u64),
 }
 
+/// What a command asks of the node that evaluates it, beside data. Subscriptions are those of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Inquiry {
+    /// How many would get a message on a channel, or on a shard channel if the flag is set.
+    Receivers(Bytes, bool),
+    /// How many have subscribed to exactly that channel.
+    Subscribers(Bytes, bool),
+    /// The channels, or the shard channels, that have a subscriber.
+    Channels(bool),
+    /// The patterns that have one.
+    Patterns,
+    /// The text of `INFO` in a keyspace, with these arguments.
+    Info(KeyspaceId, Vec<Bytes>),
+}
+
 /// The circumstances of one evaluation.
 pub struct Environment<'a> {
     /// The node's state.
@@ -77,8 +93,8 @@ pub struct Environment<'a> {
     pub now: Mono,
     /// Converts between log time and cluster time.
     pub offset: TimeOffset,
-    /// The number of subscribers of a channel, or of a shard channel.
-    pub receivers: &'a dyn Fn(&[u8], bool) -> u64,
+    /// Asks the node, which may have no answer.
+    pub inquire: &'a dyn Fn(Inquiry) -> Option<Frame>,
     /// The command has been waiting, so a key of another type does not end its wait.
     pub woken: bool,
     /// The key whose write causes this retry of a blocked command.
@@ -95,7 +111,7 @@ impl<'a> Environment<'a> {
             runtime,
             now,
             offset,
-            receivers: &|_, _| 0,
+            inquire: &|_| None,
             woken: false,
             signalled: None,
             suspender: None,

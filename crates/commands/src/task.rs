@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
-use kvorum_core::{Error, KeyspaceId, Op, Reply, Store};
+use kvorum_core::{Error, Frame, KeyspaceId, Op, Reply, Store};
 
 use crate::collection::is_delta;
 use crate::error::CommandError;
@@ -21,7 +20,7 @@ use crate::meter::{Slice, Suspender};
 use crate::overlay::{Overlay, Savepoint};
 use crate::prefetch::ReadAhead;
 use crate::read_set::ReadSet;
-use crate::runtime::{Environment, Runtime};
+use crate::runtime::{Environment, Inquiry, Runtime};
 use crate::time_share::SLICE;
 use crate::view::{Found, Lookup, View};
 
@@ -69,14 +68,14 @@ pub struct Finished {
 /// Why a task yields.
 enum Question {
     Lookup(Lookup),
-    Receivers(Bytes, bool),
+    Inquiry(Inquiry),
     Suspend,
 }
 
 /// What a task is resumed with.
 enum Answer {
     Found(Found),
-    Receivers(u64),
+    Reply(Option<Frame>),
     Continue,
     /// End as soon as possible; the result is discarded.
     Cancel,
@@ -157,7 +156,7 @@ impl Task {
                 environment: Environment {
                     offset,
                     woken,
-                    receivers: &|channel, sharded| host.receivers(channel, sharded),
+                    inquire: &|inquiry| host.inquire(inquiry),
                     suspender: Some(suspender),
                     ..Environment::new(&mut runtime)
                 },
@@ -185,7 +184,7 @@ impl Task {
         &mut self,
         store: &mut dyn Store,
         runtime: &mut Runtime,
-        receivers: &dyn Fn(&[u8], bool) -> u64,
+        inquire: &dyn Fn(Inquiry) -> Option<Frame>,
     ) -> Option<Finished> {
         let started = self.slice.begin(SLICE);
         if std::mem::take(&mut self.lookups) < FEW_LOOKUPS {
@@ -200,8 +199,8 @@ impl Task {
                     self.reads.record(lookup, &found);
                     Answer::Found(found)
                 }
-                CoroutineResult::Yield(Question::Receivers(channel, sharded)) => {
-                    Answer::Receivers(receivers(&channel, sharded))
+                CoroutineResult::Yield(Question::Inquiry(inquiry)) => {
+                    Answer::Reply(inquire(inquiry))
                 }
                 CoroutineResult::Yield(Question::Suspend) => break None,
                 CoroutineResult::Return((finished, lent)) => {
@@ -293,10 +292,10 @@ impl Host<'_> {
         }
     }
 
-    fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
-        match self.ask(Question::Receivers(Bytes::copy_from_slice(channel), sharded)) {
-            Answer::Receivers(count) => count,
-            _ => 0,
+    fn inquire(&self, inquiry: Inquiry) -> Option<Frame> {
+        match self.ask(Question::Inquiry(inquiry)) {
+            Answer::Reply(frame) => frame,
+            _ => None,
         }
     }
 

@@ -124,7 +124,7 @@ pub(crate) static SETTINGS: [Setting; 53] = [
     Setting {
         name: "resp_sentinel_port",
         compat: &[],
-        help: "The port for Redis Sentinel clients, which serves no data. Off unless set.",
+        help: "The port for Redis Sentinel clients, which serves no data. With it, followers call themselves replicas. Off unless set.",
         default: "",
         switch: false,
         apply: |config, text| parse::port(text).map(|port| config.resp_sentinel_port = Some(port)),

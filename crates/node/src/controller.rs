@@ -355,7 +355,7 @@ impl Controller {
         ticket: Ticket,
         outcome: Outcome<Plan>,
     ) {
-        self.publish_readiness(driver);
+        self.publish_readiness(driver, self.clock.mono());
         if let Some(answer) = self.commands.remove(ticket) {
             let _ = answer.send(outcome);
         }
@@ -612,9 +612,14 @@ impl Controller {
     }
 
     /// Publishes a change of readiness. Called once the shard has ended its turn.
-    pub(crate) fn publish_readiness(&mut self, driver: &mut Driver) {
-        if driver.shard().is_some() && self.readiness.take_changed() {
-            self.publish_status(driver);
+    pub(crate) fn publish_readiness(&mut self, driver: &mut Driver, now: Mono) {
+        // A status may end the wait for a majority, after which that for the scripts can end too.
+        for _ in 0..2 {
+            if driver.shard().is_some_and(|shard| self.readiness.take_changed(shard, now)) {
+                self.publish_status(driver);
+            } else {
+                return;
+            }
         }
     }
 

@@ -91,6 +91,12 @@ impl Node {
         Node { shared }
     }
 
+    /// A way back to this node that does not keep it alive.
+    pub fn downgrade(&self) -> impl Fn() -> Option<Node> + Send + Sync + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move || shared.upgrade().map(Node::new)
+    }
+
     /// An empty share of the memory that `client_buffer_limit` bounds.
     #[must_use]
     pub fn buffer_share(&self) -> BufferShare {

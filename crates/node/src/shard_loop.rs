@@ -147,7 +147,7 @@ impl ShardLoop {
         self.publish_time(now);
         self.execute_outputs()?;
         self.reads.fill(|| self.driver.next_read());
-        self.controller.publish_readiness(&mut self.driver);
+        self.controller.publish_readiness(&mut self.driver, now.mono);
         // Let the peers' writer tasks run first, so that followers write while this node syncs.
         if std::mem::take(&mut self.has_queued_frames) {
             yield_now().await;

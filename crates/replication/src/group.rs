@@ -221,9 +221,9 @@ pub trait Peers {
         false
     }
 
-    /// How many subscriptions in the cluster match a channel, or a shard channel.
-    fn receivers(&self, _channel: &[u8], _sharded: bool) -> u64 {
-        0
+    /// Answers what a command asks of this node.
+    fn inquire(&self, _inquiry: kvorum_commands::Inquiry) -> Option<kvorum_core::Frame> {
+        None
     }
 }
 

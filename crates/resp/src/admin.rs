@@ -3,7 +3,8 @@
 use kvorum_commands::Runtime;
 use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::limits::BUSY_REPLY_THRESHOLD;
-use kvorum_core::{CachePolicy, Error, Frame, NotifyFlags, Verbs, glob};
+use kvorum_core::{CachePolicy, Error, Frame, KeyspaceId, NotifyFlags, Verbs, glob};
+use kvorum_node::NodeView;
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -53,9 +54,12 @@ pub(crate) fn module_list(call: &mut Call<'_, '_>) -> Handled {
 
 /// The policy of the selected database.
 pub(crate) fn cache_policy(call: &Call<'_, '_>) -> CachePolicy {
-    let cluster = call.calls.node().cluster();
-    cluster
-        .map(|cluster| CachePolicy::of(&cluster.metadata.settings, call.client.keyspace))
+    cache_policy_of(call.client.keyspace, call.calls.node())
+}
+
+pub(crate) fn cache_policy_of(keyspace: KeyspaceId, node: &dyn NodeView) -> CachePolicy {
+    node.cluster()
+        .map(|cluster| CachePolicy::of(&cluster.metadata.settings, keyspace))
         .unwrap_or_default()
 }
 

@@ -79,7 +79,9 @@ pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<Suspicion> {
         has_script |= command.writes && command.is_script();
         match &**args.first()? {
             FLUSHDB => Some("FLUSHDB"),
-            b"evalsha" | b"fcall" if names_flush() && may_flush(call) => Some(SCRIPT),
+            _ if command.writes && command.is_script() && names_flush() && may_flush(call) => {
+                Some(SCRIPT)
+            }
             _ => None,
         }
     });

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-use kvorum_core::{CachePolicy, NodeId};
+use kvorum_core::{CachePolicy, KeyspaceId, NodeId};
 use kvorum_node::{Broker, KeyCount, NodeView, Serving, Status, TopicKind};
 
-use crate::admin::cache_policy;
+use crate::admin::cache_policy_of;
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::connection::REDIS_VERSION;
 use crate::role::Role;
 use crate::sentinel;
-use crate::server::Mode;
+use crate::server::{Mode, Server};
 
 /// A section's title and writer.
 struct Section {
@@ -55,7 +55,7 @@ const SENTINEL_SECTIONS: [Section; 3] = [
 struct Facts<'a> {
     node: &'a dyn NodeView,
     status: &'a Status,
-    server: &'a super::server::Server,
+    server: &'a Server,
     broker: Option<&'a Broker>,
     max_clients: usize,
     wall_ms: u64,
@@ -65,35 +65,39 @@ struct Facts<'a> {
 
 /// `INFO [section [section …]]`
 pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
-    let wall_ms = call.calls.now().wall_ms;
-    let status = call.calls.node().status();
-    let broker = call.calls.node().broker();
-    let max_clients = call.calls.node().max_connections().unwrap_or_default();
-    let role = Role::of(call.server, call.client.keyspace, call.calls.node());
-    let cache = cache_policy(call);
+    let wanted = Vec::from_iter(call.args_from(1).iter().map(Arg::as_slice));
+    let text = describe(call.server, call.calls.node(), call.client.keyspace, &wanted);
+    call.reply.text(&text);
+    Ok(Step::Replied)
+}
+
+/// The text of these sections, or of the default ones.
+pub(crate) fn describe(
+    server: &Server,
+    node: &dyn NodeView,
+    keyspace: KeyspaceId,
+    wanted: &[&[u8]],
+) -> String {
     let facts = Facts {
-        node: call.calls.node(),
-        status: &status,
-        server: call.server,
-        broker,
-        max_clients,
-        wall_ms,
-        role,
-        cache,
+        node,
+        status: &node.status(),
+        server,
+        broker: node.broker(),
+        max_clients: node.max_connections().unwrap_or_default(),
+        wall_ms: node.now().wall_ms,
+        role: Role::of(server, keyspace, node),
+        cache: cache_policy_of(keyspace, node),
     };
-    let wanted = call.args_from(1);
     let asked = |section: &Section| {
-        let named = |word: &Arg| {
-            word.is(section.name)
-                || word.is("all")
-                || word.is("everything")
-                || (word.is("default") && section.default)
+        let named = |word: &&[u8]| {
+            let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+            is(section.name) || is("all") || is("everything") || is("default") && section.default
         };
         if wanted.is_empty() { section.default } else { wanted.iter().any(named) }
     };
     let mut text = String::new();
     let sections: &[Section] =
-        if call.server.mode == Mode::Sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
+        if server.mode == Mode::Sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
     for section in sections.iter().filter(|section| asked(section)) {
         if !text.is_empty() {
             text.push_str("\r\n");
@@ -102,8 +106,7 @@ pub(crate) fn info(call: &mut Call<'_, '_>) -> Handled {
         let _ = write!(text, "# {}\r\n", section.title);
         let _ = (section.write)(&facts, &mut text);
     }
-    call.reply.text(&text);
-    Ok(Step::Replied)
+    text
 }
 
 fn server(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {

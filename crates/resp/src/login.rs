@@ -301,7 +301,7 @@ fn greet(reply: &mut Encoder, id: u64, mode: &str, role: &Role) {
     reply.bulk(b"mode");
     reply.bulk(mode.as_bytes());
     reply.bulk(b"role");
-    reply.bulk(if role.master().is_some() { b"replica" } else { b"master" });
+    reply.bulk(if role.is_replica() { b"replica" } else { b"master" });
     reply.bulk(b"modules");
     reply.array(0);
 }

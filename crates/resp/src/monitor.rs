@@ -1,4 +1,4 @@
-//! MONITOR: the commands that arrive on this port.
+//! MONITOR: the commands that arrive on this port, and the calls of the scripts among them.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -6,12 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use kvorum_commands::{Plan, trace_calls};
 use kvorum_core::Identity;
 
+use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::clients::{Entry, lock};
 use crate::confirmation::in_turn;
 use crate::database::name_of;
+use crate::dispatch::lookup;
 use crate::pushes::Push;
 use crate::words::Words;
 
@@ -39,12 +42,20 @@ pub(crate) struct Observed {
     pub(crate) words: Words,
     at_ms: u64,
     database: i64,
-    address: SocketAddr,
+    /// `None` for a call of a script.
+    address: Option<SocketAddr>,
 }
 
 impl Monitors {
     pub(crate) fn any(&self) -> bool {
         self.0.any.load(Ordering::Relaxed)
+    }
+
+    fn show(&self, observed: Observed) {
+        let observed = Arc::new(observed);
+        lock(&self.0.entries)
+            .iter()
+            .for_each(|entry| entry.push(Push::Monitor(Arc::clone(&observed))));
     }
 
     fn edit(&self, change: impl FnOnce(&mut Vec<Arc<Entry>>)) {
@@ -94,21 +105,42 @@ pub(crate) fn observe(call: &Call<'_, '_>) {
         words.push(format!("... ({} more arguments)", call.args.len() - words.len()).into());
     }
     let keyspace = name_of(call.client.keyspace, call.calls.node().layout().as_deref());
-    let observed = Arc::new(Observed {
+    let observed = Observed {
         words: Words::new(call.command, keyspace.unwrap_or_default(), words),
         at_ms: call.calls.now().wall_ms,
         database: call.client.entry.profile().database.max(0),
-        address: call.client.entry.address,
-    });
-    for entry in lock(&call.server.monitors.0.entries).iter() {
-        entry.push(Push::Monitor(Arc::clone(&observed)));
+        address: Some(call.client.entry.address),
+    };
+    call.server.monitors.show(observed);
+}
+
+/// Has the calls of a script shown to the monitors when it replies.
+pub(crate) fn observe_calls(call: &Call<'_, '_>, plan: Plan) -> Plan {
+    let node = call.calls.node();
+    if !call.server.monitors.any()
+        || !call.command.is_script()
+        || node.cluster().is_some_and(|cluster| !cluster.metadata.has_new_formats())
+    {
+        return plan;
     }
+    let monitors = call.server.monitors.clone();
+    let keyspace = name_of(call.client.keyspace, node.layout().as_deref()).unwrap_or_default();
+    let at_ms = call.calls.now().wall_ms;
+    let database = call.client.entry.profile().database.max(0);
+    trace_calls(plan, move |words| {
+        let names = Vec::from_iter(words.iter().take(2).map(|word| Arg::copy(word)));
+        if let Ok(command) = lookup(&names).command {
+            let words = Words::new(command, keyspace.clone(), words);
+            monitors.show(Observed { words, at_ms, database, address: None });
+        }
+    })
 }
 
 impl Observed {
     /// Its line for a user, in printable ASCII.
     pub(crate) fn line(&self, user: &Identity) -> String {
         let Observed { at_ms, database, address, .. } = self;
+        let address = address.map_or_else(|| "lua".to_owned(), |address| address.to_string());
         let mut line = format!("{}.{:03}000 [{database} {address}]", at_ms / 1000, at_ms % 1000);
         for word in self.words.visible_to(user) {
             line.push_str(" \"");

@@ -40,7 +40,9 @@ pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
 
 /// Takes the arguments of a command and plans it.
 pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
-    build(call).inspect(|plan| crate::cross_slot::note_sender(call, &plan.txn))
+    let plan = build(call)?;
+    crate::cross_slot::note_sender(call, &plan.txn);
+    Ok(crate::monitor::observe_calls(call, plan))
 }
 
 fn build(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {

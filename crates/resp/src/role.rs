@@ -1,7 +1,7 @@
 //! The role of this node in ROLE, HELLO and INFO.
 //!
-//! Every node takes writes, and so is a master. Only the cluster port follows its topology. There the
-//! offset of all nodes is the metadata version: reads are linearizable on each, and clients avoid a replica at
+//! Every node takes writes, and so is a master, unless the cluster port's topology or [`sentinel`] lists it
+//! as a replica. The offset of all nodes is then the metadata version: reads are linearizable on each, and clients avoid a replica at
 //! offset zero.
 
 use std::fmt::Write;
@@ -15,35 +15,49 @@ use crate::sentinel;
 use crate::server::{Mode, Server};
 use crate::topology::{Member, Topology};
 
-pub(crate) struct Role(Option<Arc<Topology>>);
+pub(crate) struct Role {
+    topology: Option<Arc<Topology>>,
+    /// The host and port of its master.
+    followed: Option<(String, u16)>,
+    offset: u64,
+}
 
 impl Role {
     pub(crate) fn of(server: &Server, keyspace: KeyspaceId, node: &dyn NodeView) -> Role {
-        Role(server.is_cluster().then(|| server.topology(keyspace, node)).flatten())
+        if !server.is_cluster() {
+            let followed = sentinel::followed(node).filter(|_| server.mode == Mode::Standalone);
+            let cluster = followed.as_ref().and_then(|_| node.cluster());
+            let offset = cluster.map_or(0, |cluster| cluster.metadata.version());
+            return Role { topology: None, followed, offset };
+        }
+        let topology = server.topology(keyspace, node);
+        let offset = topology.as_ref().map_or(0, |topology| topology.epoch());
+        let role = Role { topology, followed: None, offset };
+        Role { followed: role.master().map(|master| (master.host.clone(), master.port)), ..role }
     }
 
-    /// The node that this one is listed as a replica of.
+    pub(crate) const fn is_replica(&self) -> bool {
+        self.followed.is_some()
+    }
+
+    /// The node that the cluster port lists this one as a replica of.
     pub(crate) fn master(&self) -> Option<&Member> {
-        let topology = self.0.as_ref()?;
+        let topology = self.topology.as_ref()?;
         let master = topology.members().find(|member| member.id == topology.me())?.replica_of?;
         topology.members().find(|member| member.id == master)
     }
 
     fn replicas(&self) -> impl Iterator<Item = &Member> {
-        self.0
+        self.topology
             .iter()
             .flat_map(|topology| topology.replicas(topology.me()))
             .filter(|replica| replica.live && replica.has_data)
     }
 
-    fn offset(&self) -> u64 {
-        self.0.as_ref().map_or(0, |topology| topology.epoch())
-    }
-
     /// Writes its fields of `INFO replication`.
     pub(crate) fn describe(&self, out: &mut String) -> std::fmt::Result {
-        let offset = self.offset();
-        if let Some(Member { host, port, .. }) = self.master() {
+        let offset = self.offset;
+        if let Some((host, port)) = &self.followed {
             write!(out, "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\n")?;
             write!(out, "master_link_status:up\r\nmaster_sync_in_progress:0\r\n")?;
             write!(out, "slave_repl_offset:{offset}\r\n")?;
@@ -66,8 +80,8 @@ pub(crate) fn role(call: &mut Call<'_, '_>) -> Handled {
         return call.frame(&Frame::Array(vec![Frame::text("sentinel"), names]));
     }
     let role = Role::of(call.server, call.client.keyspace, call.calls.node());
-    let offset = Frame::count(role.offset());
-    let fields = if let Some(Member { host, port, .. }) = role.master() {
+    let offset = Frame::count(role.offset);
+    let fields = if let Some((host, port)) = &role.followed {
         vec![
             Frame::text("slave"),
             Frame::Bulk(host.clone().into()),
@@ -78,7 +92,7 @@ pub(crate) fn role(call: &mut Call<'_, '_>) -> Handled {
     } else {
         let row = |one: &Member| {
             Frame::bulks(
-                [one.host.clone(), one.port.to_string(), role.offset().to_string()].map(Into::into),
+                [one.host.clone(), one.port.to_string(), role.offset.to_string()].map(Into::into),
             )
         };
         vec![Frame::text("master"), offset, Frame::Array(role.replicas().map(row).collect())]

@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_auth::{Authenticator, Author};
 use kvorum_commands::blocking_timeout;
 use kvorum_core::{Error, Executed, Identity, Outcome, Reply, Request};
-use kvorum_node::{CommandFailure, NodeView, Port, Protocol, Session as _, SlowCommand};
+use kvorum_node::{CommandFailure, Node, NodeView, Port, Protocol, Session as _, SlowCommand};
 
 use crate::Resp;
 use crate::arg::Arg;
@@ -73,6 +73,17 @@ impl CommandRunner {
     #[must_use]
     pub fn sentinel_protocol(&self, port: u16) -> impl Protocol + use<> {
         Resp::new(Arc::new(Server::new(port, Mode::Sentinel, self.server.authenticator.clone())))
+    }
+
+    /// Lets the scripts that a node runs call `INFO`, which describes the Redis port.
+    pub fn describe_to_scripts(&self, node: &Node) {
+        let server = Arc::downgrade(&self.server);
+        let weak = node.downgrade();
+        let Some(broker) = node.broker() else { return };
+        broker.describe_with(move |keyspace, sections| {
+            let sections = Vec::from_iter(sections.iter().map(|section| &**section));
+            Some(crate::info::describe(&*server.upgrade()?, &weak()?, keyspace, &sections))
+        });
     }
 
     /// The `limit` newest slow commands of both ports, newest first, as `user` may see them.

@@ -1,8 +1,10 @@
 //! SENTINEL: every node names a master, so that a client configured for Sentinel finds a healthy node.
 //!
-//! Any node serves any request, so the nodes need not agree, and a wrong answer costs only a hop. There
-//! are no replicas, since clients expect those to refuse writes. A service name that is not a keyspace's
-//! stands for database 0.
+//! Any node serves any request, so the nodes need not agree at once. A service
+//! name that is not a keyspace's stands for database 0.
+//!
+//! Clients check that a listed replica calls itself one, and others refuse to write to a node that does. So
+//! only nodes with a Sentinel port, whose operator wants Sentinel clients, are replicas here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -10,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kvorum_control::ClusterState;
-use kvorum_core::{Frame, Mode, Publication};
+use kvorum_core::{Frame, Keyspace, Mode, Publication};
 use kvorum_node::{Broker, NodeStatus, NodeView, Scope, Status, Topic, TopicKind};
 
 use crate::call::{Call, Handled};
@@ -61,8 +63,36 @@ impl View {
 
     /// The leader, or else a live replica. `None` if this node is cut off from the majority.
     fn master(&self, service: &str) -> Option<&NodeStatus> {
+        self.master_of(self.keyspace(service)?)
+    }
+
+    fn keyspace(&self, service: &str) -> Option<&Keyspace> {
         let layout = &self.cluster.metadata.layout;
-        let keyspace = layout.keyspace_named(service).or_else(|| layout.database(0))?;
+        // A node has one role, so where there are replicas all services have the same master.
+        let has_replicas = self.nodes().any(|node| node.advertised.resp_sentinel_port != 0);
+        let first = layout.database(0);
+        first.filter(|_| has_replicas).or_else(|| layout.keyspace_named(service)).or(first)
+    }
+
+    /// The other nodes that hold the master's data and present themselves as its replicas.
+    fn replicas(&self, keyspace: &Keyspace, master: &NodeStatus) -> Vec<&NodeStatus> {
+        let layout = &self.cluster.metadata.layout;
+        let holders = layout.partitions(keyspace.id).next().map(|first| layout.replicas(first));
+        let is_replica = |node: &&NodeStatus| {
+            node.id != master.id
+                && keyspace.database == Some(0)
+                && node.advertised.resp_sentinel_port != 0
+                && holders.is_some_and(|holders| holders.contains(&node.id))
+        };
+        self.nodes().filter(is_replica).collect()
+    }
+
+    fn replica_count(&self, service: &str, master: &NodeStatus) -> usize {
+        self.keyspace(service).map_or(0, |keyspace| self.replicas(keyspace, master).len())
+    }
+
+    fn master_of(&self, keyspace: &Keyspace) -> Option<&NodeStatus> {
+        let layout = &self.cluster.metadata.layout;
         let partition = layout.partitions(keyspace.id).next()?;
         let replicas = layout.replicas(partition);
         if keyspace.mode == Mode::Strong && !self.reach().has_quorum(partition) {
@@ -81,6 +111,22 @@ impl View {
         others.get(((now_ms / 1000) as usize).checked_rem(others.len())?).copied()
     }
 
+    fn describe_replica(&self, replica: &NodeStatus, master: &NodeStatus) -> Frame {
+        let is_usable = is_live(replica, &self.cluster) && self.reach().includes(replica);
+        let flags = if is_usable { "slave" } else { "s_down,slave,disconnected" };
+        let [host, port] = address(master);
+        let more = [
+            ("role-reported", "slave".to_owned()),
+            ("master-link-down-time", "0".to_owned()),
+            ("master-link-status", if is_usable { "ok" } else { "err" }.to_owned()),
+            ("master-host", host),
+            ("master-port", port),
+            ("slave-priority", "100".to_owned()),
+            ("slave-repl-offset", self.cluster.metadata.version().to_string()),
+        ];
+        describe(replica, replica.advertised.resp_port, &address(replica).join(":"), flags, more)
+    }
+
     fn describe_master(&self, server: &Server, service: &str) -> Option<Frame> {
         let master = self.master(service)?;
         remember(server, service, Some(&address(master)));
@@ -88,7 +134,7 @@ impl View {
         let more = [
             ("role-reported", "master".to_owned()),
             ("config-epoch", self.cluster.metadata.version().to_string()),
-            ("num-slaves", "0".to_owned()),
+            ("num-slaves", self.replica_count(service, master).to_string()),
             ("num-other-sentinels", nodes.saturating_sub(1).to_string()),
             ("quorum", (nodes / 2 + 1).to_string()),
         ];
@@ -117,9 +163,10 @@ pub(crate) fn describe_masters(node: &dyn NodeView, out: &mut String) -> std::fm
     let sentinels = view.iter().flat_map(View::nodes).count();
     masters.into_iter().enumerate().try_for_each(|(at, (name, master))| {
         let address = address(master).join(":");
+let replicas = view.as_ref().map_or(0, |view| view.replica_count(name, master));
         write!(
             out,
-            "master{at}:name={name},status=ok,address={address},slaves=0,sentinels={sentinels}\r\n"
+            "master{at}:name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}\r\n"
         )
     })
 }
@@ -167,7 +214,25 @@ pub(crate) fn masters(call: &mut Call<'_, '_>) -> Handled {
 
 /// `SENTINEL REPLICAS service`
 pub(crate) fn replicas(call: &mut Call<'_, '_>) -> Handled {
-    call.frame(&Frame::Array(Vec::new()))
+    let view = View::for_client(call).ok();
+    let service = service(call);
+    let rows = view.as_ref().and_then(|view| {
+        let keyspace = view.keyspace(&service)?;
+        let master = view.master_of(keyspace)?;
+        let replicas = view.replicas(keyspace, master).into_iter();
+        Some(replicas.map(|replica| view.describe_replica(replica, master)).collect())
+    });
+    call.frame(&Frame::Array(rows.unwrap_or_default()))
+}
+
+/// The host and port of the master that this node is listed as a replica of.
+pub(crate) fn followed(node: &dyn NodeView) -> Option<(String, u16)> {
+    let view = View::of(node).ok()?;
+    let keyspace = view.cluster.metadata.layout.database(0)?;
+    let master = view.master_of(keyspace)?;
+    let is_replica = view.replicas(keyspace, master).iter().any(|one| one.id == view.status.id);
+    let [host, _] = address(master);
+    is_replica.then_some((host, master.advertised.resp_port))
 }
 
 /// `SENTINEL SENTINELS service`

@@ -31,10 +31,8 @@ pub(crate) fn answer(
     runtime.max_value = node.max_value();
     runtime.memory = node.request_memory();
     let broker = node.broker();
-    let receivers =
-        |channel: &[u8], sharded| broker.map_or(0, |broker| broker.receivers(channel, sharded));
-    let mut environment =
-        Environment { now: now.mono, receivers: &receivers, ..Environment::new(&mut runtime) };
+    let inquire = &|inquiry| broker?.inquire(inquiry);
+    let mut environment = Environment { now: now.mono, inquire, ..Environment::new(&mut runtime) };
     let answer = evaluate_empty(txn, may_write, now.wall_ms, &mut environment)?;
     for done in answer.iter().flat_map(|answer| &answer.steps) {
         if let (Output::Command(reply), Some(broker)) = (&done.output, broker) {

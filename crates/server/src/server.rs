@@ -177,6 +177,7 @@ impl Server {
         let mut redis = CommandRunner::new(config.resp_address().port(), authenticator.clone());
         let node = Node::start(options, redis_listeners(config, &mut redis)).await?;
         audit_joins(&node, authenticator.clone());
+        redis.describe_to_scripts(&node);
         let signals = Signals::receive()?;
         let data = Data::new(Arc::new(node.clone()), config.compat_keyspace())
             .limited_by(&authenticator)

@@ -11,6 +11,7 @@
 mod backlog;
 mod committed;
 mod epochs;
+mod inquiries;
 mod interest;
 mod mesh;
 mod message;
@@ -22,7 +23,7 @@ mod topics;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -62,6 +63,7 @@ struct Shared {
     state: Mutex<State>,
     /// See [`Broker::needs_turn`], which is asked after every command and so must not lock.
     needs_turn: AtomicBool,
+    describer: OnceLock<inquiries::Describer>,
 }
 
 struct Locked<'a> {
@@ -100,6 +102,8 @@ struct State {
     confirmations: VecDeque<Confirmation>,
     /// The version of the last confirmation that has ended.
     confirmed: u64,
+    /// A peer that has acknowledged this version has sent the scripts that were asked for.
+    scripts_version: u64,
     published: u64,
 }
 
@@ -306,6 +310,13 @@ impl Broker {
         self.lock().scripts.get(&Sha::try_from(sha).ok()?)
     }
 
+    /// Whether it has every script that its connected peers had when they connected.
+    #[must_use]
+    pub fn has_scripts(&self) -> bool {
+        let state = self.lock();
+        state.mesh.is_started() && state.mesh.has_confirmed(state.scripts_version)
+    }
+
     /// Caches a script everywhere. One that is `loaded` (SCRIPT LOAD) is evicted after all others.
     pub fn cache_script(&self, sha: &[u8], source: &[u8], loaded: bool, now: Now) {
         let state = &mut *self.lock();
@@ -400,6 +411,7 @@ impl Broker {
             StreamItem::Offer { flushed_ms } => {
                 state.scripts.flush_up_to(flushed_ms);
                 state.mesh.answer(path, StreamItem::Cached(state.scripts.inventory()));
+                state.scripts_version = state.mesh.next_version();
             }
             StreamItem::Cached(theirs) => {
                 for script in state.scripts.missing_from(&theirs) {

@@ -1,6 +1,9 @@
 //! EVAL, FCALL and `redis.call`. A script that hits a limit is discarded whole; one that raises an error
 //! keeps its earlier writes, as in Redis.
 
+pub(crate) mod inquiries;
+pub(crate) mod trace;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
@@ -40,7 +43,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 /// Commands of the front end, which a script is told exist.
 const NOT_IN_SCRIPTS: &str = "acl asking auth client cluster command config debug discard exec \
-    flushall function hello info multi psubscribe pubsub punsubscribe quit readonly readwrite reset \
+    flushall function hello multi psubscribe pubsub punsubscribe quit readonly readwrite reset \
     script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch wait watch \
     lastsave latency monitor move role sentinel swapdb waitaof";
 
@@ -183,8 +186,22 @@ struct Caller<'d, 'e, 'a> {
 
 impl Host for Caller<'_, '_, '_> {
     fn call(&mut self, args: Vec<Bytes>) -> Option<Frame> {
-        let planned = self.plan(args).map_err(|rejection| self.reject(rejection));
-        match planned.map_err(Fault::from).and_then(|plan| self.execute(plan)) {
+        let result = match inquiries::find(Args(&args)) {
+            Some(name) if self.is_denied(name) => Err(self.reject(Rejection::Command(name)).into()),
+            Some(name) => {
+                trace::record(self.db, &args);
+                inquiries::answer(self.db, name, Args(&args))
+            }
+            None => {
+                let words = self.db.trace.is_some().then(|| args.clone());
+                let planned = self.plan(args).map_err(|rejection| self.reject(rejection));
+                if let (Ok(_), Some(words)) = (&planned, words) {
+                    trace::record(self.db, &words);
+                }
+                planned.map_err(Fault::from).and_then(|plan| self.execute(plan))
+            }
+        };
+        match result {
             Ok(frame) => Some(frame),
             Err(Fault::Reply(error)) => Some(error.into()),
             Err(Fault::Abort(error)) => {
@@ -195,6 +212,9 @@ impl Host for Caller<'_, '_, '_> {
     }
 
     fn may_call(&mut self, args: Vec<Bytes>) -> Option<bool> {
+        if let Some(name) = inquiries::find(Args(&args)) {
+            return Some(!self.is_denied(name));
+        }
         super::find(&args)?;
         Some(!matches!(self.plan(args), Err(Rejection::Command(_) | Rejection::Access(_))))
     }
@@ -218,7 +238,7 @@ impl Caller<'_, '_, '_> {
         if spec.has("noscript") {
             return Err(not_allowed());
         }
-        if self.db.command.access.as_ref().is_some_and(|access| access.denies(spec.name)) {
+        if self.is_denied(spec.name) {
             return Err(Rejection::Command(spec.name));
         }
         if !self.writes && spec.writes() {
@@ -237,6 +257,10 @@ impl Caller<'_, '_, '_> {
             }
         }
         Ok(plan)
+    }
+
+    fn is_denied(&self, name: &str) -> bool {
+        self.db.command.access.as_ref().is_some_and(|access| access.denies(name))
     }
 
     /// The error that the script gets. Denials are also reported with its reply.

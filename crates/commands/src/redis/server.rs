@@ -5,6 +5,7 @@ use kvorum_core::{Frame, Publication};
 use crate::args::Args;
 use crate::db::Db;
 use crate::error::{ErrorReply, Result};
+use crate::runtime::Inquiry;
 use crate::spec::{Kind, Spec, row};
 
 const CONNECTION: Kind = ("connection", &["loading", "stale", "fast"]);
@@ -45,9 +46,10 @@ fn publish<const SHARDED: bool>(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<F
     db.authorize(|permissions, _| Publication::check_channel(permissions, &channel))?;
     // The count matches every pattern in the cluster, so the time is checked each time.
     db.work(usize::MAX)?;
-    let receivers = (db.evaluation.environment.receivers)(&channel, SHARDED);
+    let receivers =
+        (db.evaluation.environment.inquire)(Inquiry::Receivers(channel.clone(), SHARDED));
     let publication = Publication { channel, message, sharded: SHARDED };
     db.meter().reply(publication.weight())?;
     db.published.push(publication);
-    Ok(Frame::count(receivers))
+    Ok(receivers.unwrap_or(Frame::Integer(0)))
 }

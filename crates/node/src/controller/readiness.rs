@@ -36,6 +36,9 @@ pub(super) struct Readiness {
     bootstrapped: Option<Mono>,
     /// A majority of the nodes was connected once, or the wait for it timed out.
     connected: bool,
+    /// It has fetched the scripts that its peers have cached, or the wait for that timed out.
+    has_scripts: bool,
+    awaits_scripts_since: Option<Mono>,
     /// The wait timed out for a node that has joined but never been connected.
     unreached: bool,
 }
@@ -81,7 +84,12 @@ impl Readiness {
     }
 
     /// Whether the status must be published, now that the shard has ended a turn.
-    pub(super) const fn take_changed(&mut self) -> bool {
+    pub(super) fn take_changed(&mut self, shard: &Shard, now: Mono) -> bool {
+        if self.connected && !self.has_scripts {
+            let timed_out = now.since(*self.awaits_scripts_since.get_or_insert(now)) > ALONE;
+            self.has_scripts = timed_out || shard.broker().has_scripts();
+            self.changed |= self.has_scripts;
+        }
         let changed = self.changed || !self.opened;
         (self.opened, self.changed) = (true, false);
         changed
@@ -112,6 +120,8 @@ impl Readiness {
             Serving::No("connecting to the other nodes".to_owned())
         } else if !self.opened {
             Serving::No("opening its replicas".to_owned())
+        } else if !self.has_scripts {
+            Serving::No("fetching the loaded scripts".to_owned())
         } else if self.gateway && stats.peer_bytes.is_empty() {
             Serving::No("no node of the cluster is connected".to_owned())
         } else if rebuilding > 0 {

@@ -650,7 +650,7 @@ impl Evaluator {
                 runtime: &mut ctx.pace.runtime,
                 now: ctx.now.mono,
                 offset: entry.offset,
-                receivers: &|channel, sharded| peers.receivers(channel, sharded),
+                inquire: &|inquiry| peers.inquire(inquiry),
                 woken: entry.attempt != Attempt::First,
                 signalled: entry.attempt.signalled(),
                 suspender: None,

@@ -389,7 +389,9 @@ pub(crate) fn serve_reads(
         read.arrived_ms = read.arrived_ms.min(now_ms);
         let wall_ms = read.arrived_ms;
         runtime.begin_request(options.seed ^ read.ticket.0);
-        let environment = Environment { now, offset, ..Environment::new(runtime) };
+        let peers = ctx.peers;
+        let inquire = &|inquiry| peers.inquire(inquiry);
+        let environment = Environment { now, offset, inquire, ..Environment::new(runtime) };
         if read.may_park {
             defer_misses(read.request.keyspace, &read.request.op, ctx.store);
         }

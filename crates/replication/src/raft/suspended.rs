@@ -90,8 +90,8 @@ impl Suspended {
     /// Runs one slice.
     pub(crate) fn resume(&mut self, ctx: &mut Context<'_>) -> Option<Finished> {
         let peers = ctx.peers;
-        let receivers = |channel: &[u8], sharded| peers.receivers(channel, sharded);
-        let finished = self.task.resume(ctx.store, &mut ctx.pace.runtime, &receivers);
+        let inquire = |inquiry| peers.inquire(inquiry);
+        let finished = self.task.resume(ctx.store, &mut ctx.pace.runtime, &inquire);
         if finished.is_none() {
             ctx.out.count(Event::Suspended);
         }

@@ -35,7 +35,11 @@ impl CommandFilter {
         }
         let is_denied = |command: &&Command| !all.iter().all(|rules| rules.allow(command));
         let denied: Vec<&Command> = every_command().filter(is_denied).collect();
-        let in_scripts = denied.iter().filter_map(|command| Some(command.spec?.name));
+        let in_scripts = denied.iter().filter_map(|command| {
+            let inquiry =
+                kvorum_commands::INQUIRIES.contains(&command.name).then_some(command.name);
+            command.spec.map(|spec| spec.name).or(inquiry)
+        });
         all.retain(|rules| !rules.channels.contains(""));
         CommandFilter {
             has_rules: true,

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use kvorum_core::NodeId;
+use kvorum_commands::Inquiry;
 use kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD;
+use kvorum_core::{Frame, NodeId};
 use kvorum_replication::{LeaderPreference, Peers};
 
 use super::Shard;
@@ -97,7 +98,7 @@ impl Peers for PeerView<'_> {
         self.control.is_some_and(Control::notifies)
     }
 
-    fn receivers(&self, channel: &[u8], sharded: bool) -> u64 {
-        self.broker.receivers(channel, sharded)
+    fn inquire(&self, inquiry: Inquiry) -> Option<Frame> {
+        self.broker.inquire(inquiry)
     }
 }

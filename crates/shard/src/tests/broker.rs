@@ -393,6 +393,19 @@ fn scripts_and_flushes_propagate_after_reconnect() {
 }
 
 #[test]
+fn restarted_node_knows_when_it_has_the_scripts_of_its_peers() {
+    let mut world = cluster();
+    world.cache(1, 1, b"return 1", true);
+    world.restart_blank(id(2));
+    world.end_turn(id(2));
+    while !world.broker(2).has_scripts() {
+        let streams: Vec<_> = world.streams.keys().copied().collect();
+        assert!(streams.into_iter().any(|stream| world.deliver(stream)), "it waits for ever");
+    }
+    assert!(world.broker(2).script(&sha(1)).is_some());
+}
+
+#[test]
 fn unused_scripts_of_eval_are_evicted_first() {
     let mut world = World::new(1, |_| {});
     let large = vec![b' '; 1 << 20];

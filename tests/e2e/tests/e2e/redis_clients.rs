@@ -2,6 +2,7 @@
 
 mod broadcasts;
 mod failover;
+mod scripts;
 
 use std::fs::{self, File};
 use std::path::PathBuf;

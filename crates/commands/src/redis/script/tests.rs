@@ -43,6 +43,8 @@ fn calls_obey_key_and_channel_permissions() {
         "'sort', 'own:l', 'by', 'nosort', 'get', 's*'",
         "'flushdb'",
         "'dbsize'",
+        "'info'",
+        "'pubsub', 'numsub', 'c'",
         "'publish', 'own:c', 'm'",
     ] {
         let reply = client.eval(&format!("return redis.call({call})"));

@@ -115,6 +115,42 @@ fn sentinel_port_is_a_sentinel_and_carries_only_its_own_events() {
 }
 
 #[test]
+fn with_sentinel_ports_the_followers_are_listed_as_replicas_and_say_so() {
+    let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).prepare();
+    for node in cluster.nodes_mut() {
+        node.set("resp_sentinel_port", &cluster_port(node));
+    }
+    cluster.start_all();
+    let [leader, follower, other] = cluster.roles("key");
+    let port = |id| cluster.node(id).ports().resp.to_string();
+    let role = |id| text(&items(&cluster.node(id).resp().say(&["ROLE"]))[0]).to_owned();
+    let sentinel = &mut connect(cluster.node(other));
+    until("the followers are replicas", || {
+        let listed = sentinel.say(&["SENTINEL", "REPLICAS", "mymaster"]);
+        let usable = items(&listed).iter().filter(|one| text(field(one, "flags")) == "slave");
+        let are_listed = usable.map(|one| text(field(one, "port"))).eq([
+            follower.min(other),
+            follower.max(other),
+        ]
+        .map(port));
+        (are_listed && [leader, follower, other].map(role) == ["master", "slave", "slave"])
+            .then_some(())
+    });
+    let replica = &mut cluster.node(follower).resp();
+    assert!(
+        text(&replica.say(&["INFO", "replication"]))
+            .contains(&format!("master_port:{}", port(leader)))
+    );
+    assert!(replica.say(&["SET", "key", "v"]).is_ok());
+    // The role does not follow the leader of the selected database.
+    for (id, expected) in [(leader, "master"), (follower, "slave"), (other, "slave")] {
+        let client = &mut cluster.node(id).resp();
+        assert!(client.say(&["SELECT", "5"]).is_ok() && client.say(&["SET", "key", "v"]).is_ok());
+        assert_eq!(text(&items(&client.say(&["ROLE"]))[0]), expected);
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn cluster_port_agrees_on_roles_and_redirects_during_a_clean_stop() {
     let mut cluster = Plan::nodes(3).layout(Layout::Unsharded).prepare();
