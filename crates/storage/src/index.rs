@@ -35,6 +35,7 @@ pub(crate) use leaf::{MAX_BUILT, Row};
 pub(crate) use memory::{LoadedSlot, MemoryIndex};
 pub(crate) use remains::Remains;
 pub(crate) use slot::SlotIndex;
+pub(crate) use slot_copy::PIECE_KEY_BYTES;
 pub(crate) use table::{
     Frozen, Head, Journal, KeyRange, Prefetch, Search, Table, UNFINISHED, UNFINISHED_JOURNAL,
     Verified,

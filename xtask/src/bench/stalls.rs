@@ -1,6 +1,7 @@
 //! Measures the longest turn while a node maintains one huge slot or collection.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -39,7 +40,10 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
         let plan =
             plan.with("io_threads", "0").with("scrub_rate", "256MiB").with("index_limit", "4GiB");
         let figures = phases(&mut plan.start(), shape, items)?.map(|ms| format!("{ms:.0}"));
-        writeln!(text, "| {name} | {} |", figures.join(" | "))?;
+        let row = format!("| {name} | {} |", figures.join(" | "));
+        // A row takes up to half an hour.
+        writeln!(std::io::stdout(), "{row}")?;
+        writeln!(text, "{row}")?;
     }
     Ok(text)
 }

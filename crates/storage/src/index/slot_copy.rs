@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{Entry, SlotId, SlotIndex};
 
+/// A piece also ends at so many bytes of keys.
+pub(crate) const PIECE_KEY_BYTES: usize = 512 << 10;
+
 #[derive(Clone, Debug)]
 pub(super) struct SlotCopy {
     pub(super) id: SlotId,
@@ -42,8 +45,10 @@ impl SlotCopy {
         let slot = self.cleared.as_ref().or(present);
         let rest = slot.into_iter().flat_map(|slot| slot.range(&self.next, None));
         let mut piece: Vec<_> = rest.take(most + 1).map(|(key, it)| (key.as_slice(), it)).collect();
-        let ends =
-            [piece.get(most).map(|(key, _)| *key), self.before.keys().nth(most).map(|key| &**key)];
+        let ends = [
+            first_beyond(piece.iter().map(|(key, _)| *key), most),
+            first_beyond(self.before.keys().map(Vec::as_slice), most),
+        ];
         let end = ends.into_iter().flatten().min().map(<[u8]>::to_vec);
         let later = end.as_ref().map(|end| self.before.split_off(end)).unwrap_or_default();
         let changed = std::mem::replace(&mut self.before, later);
@@ -58,4 +63,14 @@ impl SlotCopy {
         self.next = end.unwrap_or_default();
         is_done
     }
+}
+
+/// The first of these keys that does not fit into a piece.
+fn first_beyond<'k>(keys: impl Iterator<Item = &'k [u8]>, most: usize) -> Option<&'k [u8]> {
+    let mut bytes = 0;
+    let found = keys.enumerate().find(|(at, key)| {
+        bytes += key.len();
+        *at == most || bytes > PIECE_KEY_BYTES
+    });
+    found.map(|(_, key)| key)
 }

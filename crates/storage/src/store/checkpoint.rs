@@ -16,7 +16,7 @@ use crate::checkpoint::{
     Base, BlockBuilder, BlockWriter, ENTRY, FileHeader, Footer, SegmentEnd, len_with_parity,
 };
 use crate::encryption::{Incarnation, KeyId, Keyring};
-use crate::index::{Index, SlotId};
+use crate::index::{Index, PIECE_KEY_BYTES, SlotId};
 use crate::log::segment::Segment;
 use crate::options::{Mutation, Options};
 
@@ -27,7 +27,7 @@ const EPOCH: u64 = 1 << 48;
 const LOG_PER_EARLY_CHECKPOINT: u64 = 4;
 /// But not after less than this.
 const MIN_LOG_BYTES: u64 = 32 << 10;
-/// A slot with more keys is copied in pieces of this many.
+/// A slot with more keys, or with long ones, is copied in pieces of at most this many.
 const PIECE_KEYS: usize = 8192;
 
 /// The newest checkpoint, and the one being written.
@@ -237,7 +237,7 @@ impl Source<'_> {
         let slots = self.index.memory().into_iter().flat_map(|index| index.slots(first));
         run.next =
             slots.filter(|(_, _, keys)| !keys.is_empty()).find_map(|(keyspace, slot, keys)| {
-                let is_large = keys.len() > PIECE_KEYS;
+                let is_large = keys.len() > PIECE_KEYS || keys.key_bytes() > PIECE_KEY_BYTES;
                 if large.is_some() || block.is_full() || is_large && !block.is_empty() {
                     return Some((keyspace, slot));
                 }

@@ -83,8 +83,8 @@ fn what_secrets_makes_is_all_that_nodes_need() {
 #[test]
 #[ignore = "slow"]
 fn default_settings_refuse_new_keys_before_oom() {
-    // With the hash tag all keys are in one slot, like the members of a collection. A checkpoint
-    // copies a slot as a whole.
+    // With the hash tag all keys are in one slot, like the members of a collection, and so in one
+    // block of a checkpoint.
     for prefix in ["", "{tag}"] {
         let Some(group) = MemoryGroup::new() else {
             eprintln!("skipped: this process may not make a memory cgroup");

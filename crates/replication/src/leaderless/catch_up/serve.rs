@@ -67,7 +67,7 @@ fn differences(
 ) -> Option<Vec<u64>> {
     match *request {
         CatchUpMessage::Compare { keyspace, ref slots, sum } => {
-            let (first, last) = (*slots.start(), *slots.end());
+            let (first, last) = slots.clone().into_inner();
             if first > last || !options.holds(keyspace, first) || !options.holds(keyspace, last) {
                 return None;
             }

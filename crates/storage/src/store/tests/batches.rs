@@ -194,6 +194,25 @@ fn large_slot_is_checkpointed_over_several_turns_while_it_changes() {
 }
 
 #[test]
+fn slot_of_few_long_keys_is_checkpointed_in_pieces_too() {
+    let (mut store, _) = open(&SimDisk::new(), &small(), 1);
+    for number in 0..500 {
+        put(&mut store, format!("{{tag}}{number:04000}").as_bytes(), 1, Some(b"v")).unwrap();
+        sync(&mut store);
+    }
+    let mut parts = Vec::new();
+    while store.stats().checkpoint.0 == 0 {
+        let work = store.maintain(Mono(1)).unwrap();
+        if let Task::CheckpointPart(part) = &work.task {
+            parts.push(part.pieces.iter().map(|piece| piece.bytes.len()).sum::<usize>());
+        }
+        store.work_done(work.run());
+        sync(&mut store);
+    }
+    assert!(parts.len() == 4 && parts.iter().all(|bytes| *bytes < 600_000), "{parts:?}");
+}
+
+#[test]
 fn encrypted_checkpoint_of_a_large_slot_repeats_no_nonce_after_a_failed_part() {
     let key = |number: u64| format!("{{tag}}{number:06}").into_bytes();
     let disk = SimDisk::new();

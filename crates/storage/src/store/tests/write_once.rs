@@ -61,7 +61,7 @@ impl Blocks {
         };
         if offset == 0 {
             self.written.clear();
-            self.header = Some(bytes[..72].to_vec()).filter(|header| encrypted(header));
+            self.header = encrypted(bytes).then(|| bytes[..72].to_vec());
             self.exempt = self.header.is_none() && bytes.starts_with(b"kvorumcp");
         }
         if self.exempt {
