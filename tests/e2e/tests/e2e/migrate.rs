@@ -96,7 +96,15 @@ fn contents(resp: &mut Resp, key: &str) -> Vec<Vec<Answer>> {
         "hash" => sorted(read("HGETALL KEY"), 2),
         "set" => sorted(read("SMEMBERS KEY"), 1),
         "list" => vec![items(read("LRANGE KEY 0 -1"))],
-        "zset" => vec![items(read("ZRANGE KEY 0 -1 WITHSCORES"))],
+        "zset" => {
+            // Redis 7.0 writes the same number with more digits.
+            let mut pairs = items(read("ZRANGE KEY 0 -1 WITHSCORES"));
+            for score in pairs.iter_mut().skip(1).step_by(2) {
+                let number: f64 = str::from_utf8(score.value().unwrap()).unwrap().parse().unwrap();
+                *score = Answer::Integer(number.to_bits().cast_signed());
+            }
+            vec![pairs]
+        }
         _ => {
             // The length and the counters, without the sizes of the radix tree.
             let mut info = items(read("XINFO STREAM KEY"));

@@ -109,8 +109,9 @@ pub fn a_node_is_cut_off(network: &Network, cluster: &Cluster) -> Ledger {
     until("node 1 says that it lost the majority", || {
         cluster.node(1).log().contains("[GOSSIP] lost majority").then_some(())
     });
-    let mut client = cluster.node(1).resp();
     for number in 0..3 {
+        // The node closes a connection that it cannot serve.
+        let mut client = cluster.node(1).resp();
         let key = format!("lonely{number}");
         let answer = client.call(&[b"SET", key.as_bytes(), b"x"]).unwrap();
         let said = answer.error().unwrap_or_else(|| panic!("acknowledged: {answer:?}"));
