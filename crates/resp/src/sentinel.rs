@@ -163,7 +163,7 @@ pub(crate) fn describe_masters(node: &dyn NodeView, out: &mut String) -> std::fm
     let sentinels = view.iter().flat_map(View::nodes).count();
     masters.into_iter().enumerate().try_for_each(|(at, (name, master))| {
         let address = address(master).join(":");
-let replicas = view.as_ref().map_or(0, |view| view.replica_count(name, master));
+        let replicas = view.as_ref().map_or(0, |view| view.replica_count(name, master));
         write!(
             out,
             "master{at}:name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}\r\n"
