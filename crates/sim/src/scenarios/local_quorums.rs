@@ -60,15 +60,21 @@ pub(super) fn rebuild(world: &mut World) -> anyhow::Result<()> {
 
 /// A move waits for one of the holders, although it has read a cover of all replicas.
 pub(super) fn drain(world: &mut World) -> anyhow::Result<()> {
-    let (leading, [leaving, holder, third]) = prepare(world)?;
+    let (leading, _) = prepare(world)?;
     // The holders stay connected to the metadata leader's region, which gets no replica.
     let region = (leading + 1) % 3;
     let other = (leading + 2) % 3;
     regions::keep_only(world, [region, other])?;
     world.add_host_in(region);
     world.settle()?;
-    let target = world.hosts.len() - 1;
     let partition = partition(world)?;
+    // The join has spread the unsharded keyspaces, so any of the four may be without a replica.
+    let replicas = world.layout.replicas(partition).iter().map(|node| world.host_of(*node));
+    let replicas: Vec<usize> = replicas.collect();
+    let mut hosts = world.hosts_in(region);
+    hosts.sort_by_key(|host| !replicas.contains(host));
+    let [leaving, holder, third, target] =
+        hosts.try_into().ok().context("a region has four nodes")?;
     write_on(world, [leaving, holder])?;
     let id = world.host(leaving).context("there is no such host")?.id;
     world.command(leaving, Command::Drain(id));
