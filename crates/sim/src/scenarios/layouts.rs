@@ -14,9 +14,6 @@ use crate::settings::Settings;
 use crate::values::Probe;
 use crate::world::World;
 
-/// The hosts between which a replica moves.
-const LEAVING: usize = 2;
-const TARGET: usize = 3;
 const PROBE: Probe = Probe::new(0, 20, 0);
 
 /// One eventual partition that nothing repairs in the background.
@@ -29,27 +26,29 @@ pub(super) fn configure(settings: &mut Settings, nodes: u32, replicas: usize) {
 
 /// A replica that has missed the start of its move writes to one other, after the catch-up.
 pub(super) fn stale_writer(world: &mut World) -> anyhow::Result<()> {
-    world.delay_metadata(LEAVING, true);
-    drain_until(world, MoveStage::Swap)?;
+    let [first, second, leaving, target] = roles(world)?;
+    world.delay_metadata(leaving, true);
+    drain_until(world, leaving, MoveStage::Swap)?;
     // The move stays in this stage.
-    world.delay_metadata(TARGET, true);
+    world.delay_metadata(target, true);
     world.pass_ms(200)?;
-    let written = call_without(world, LEAVING, [1, TARGET], PROBE.put())?;
-    world.delay_metadata(TARGET, false);
+    let written = call_without(world, leaving, [second, target], PROBE.put())?;
+    world.delay_metadata(target, false);
     await_stage(world, MoveStage::Cleanup)?;
     world.pass_ms(200)?;
-    let read = call_without(world, 1, [0, LEAVING], PROBE.get())?;
+    let read = call_without(world, second, [first, leaving], PROBE.get())?;
     require!(ReadsSeeAcknowledgedWrites, written.is_err() || PROBE.is_in(&read), "{read:?}");
-    converge(world)
+    converge(world, leaving)
 }
 
 /// A replica that has missed the end of its move scans with one other.
 pub(super) fn stale_reader(world: &mut World) -> anyhow::Result<()> {
-    drain_until(world, MoveStage::Swap)?;
-    world.delay_metadata(LEAVING, true);
+    let [first, second, leaving, target] = roles(world)?;
+    drain_until(world, leaving, MoveStage::Swap)?;
+    world.delay_metadata(leaving, true);
     await_stage(world, MoveStage::Cleanup)?;
     world.pass_ms(200)?;
-    call_without(world, 1, [0, LEAVING], PROBE.put())??;
+    call_without(world, second, [first, leaving], PROBE.put())??;
     let scan = Op::Scan {
         partition: partition(world)?,
         from: Cursor::start_of(Slot::of(&PROBE.key())),
@@ -57,10 +56,10 @@ pub(super) fn stale_reader(world: &mut World) -> anyhow::Result<()> {
         limit: ScanLimit { items: 8, bytes: 1 << 10 },
         want: Want::Value,
     };
-    let page = call_without(world, LEAVING, [1, TARGET], scan)?;
+    let page = call_without(world, leaving, [second, target], scan)?;
     let missed = matches!(&page, Ok(Reply::Page(items, _)) if items.is_empty());
     require!(ReadsSeeAcknowledgedWrites, !missed, "{page:?}");
-    converge(world)
+    converge(world, leaving)
 }
 
 /// Each pair of five replicas misses a write, and then one replica becomes the only one.
@@ -96,6 +95,13 @@ pub(super) fn divergent_sources(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The hosts of the three replicas, the last of which will leave, and the one that it moves to.
+fn roles(world: &World) -> anyhow::Result<[usize; 4]> {
+    let mut hosts = world.replica_hosts(partition(world)?);
+    hosts.push(world.outsider(&hosts)?);
+    hosts.try_into().ok().context("there are not three replicas")
+}
+
 /// Cuts a coordinator off from two hosts, which decides its quorum.
 fn call_without(
     world: &mut World,
@@ -109,9 +115,9 @@ fn call_without(
 }
 
 /// Ends the move, and stands in for anti-entropy.
-fn converge(world: &mut World) -> anyhow::Result<()> {
+fn converge(world: &mut World, leaving: usize) -> anyhow::Result<()> {
     world.heal_network();
-    world.delay_metadata(LEAVING, false);
+    world.delay_metadata(leaving, false);
     world.pass_ms(3_000)?;
     // A comparison skips younger records, and there is no second one.
     world.pass(world.settings.shard.leaderless.settle)?;
@@ -120,9 +126,9 @@ fn converge(world: &mut World) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn drain_until(world: &mut World, stage: MoveStage) -> anyhow::Result<()> {
-    let id: NodeId = world.host(LEAVING).context("there is no such host")?.id;
-    world.command(0, Command::Drain(id));
+fn drain_until(world: &mut World, leaving: usize, stage: MoveStage) -> anyhow::Result<()> {
+    let id: NodeId = world.host(leaving).context("there is no such host")?.id;
+    world.command(world.outsider(&[leaving])?, Command::Drain(id));
     await_stage(world, stage)
 }
 

@@ -38,14 +38,17 @@ fn fifty_nodes_are_clean() {
 #[test]
 #[ignore = "slow"]
 fn scenarios_miss_their_rules() {
+    let mut unnoticed = Vec::new();
     for (scenario, rule, expected) in PROOFS.iter().copied() {
         for seed in SEEDS {
             let outcome = scenario.run(seed, Some(rule), Trace::default()).unwrap();
             let violated = |property| outcome.violations.iter().any(|v| v.property == property);
-            let missed: Vec<_> = expected.iter().filter(|property| !violated(**property)).collect();
-            assert!(missed.is_empty(), "{rule:?}, seed {seed}: {:?}", outcome.violations);
+            if !expected.iter().copied().all(violated) {
+                unnoticed.push(format!("{rule:?}, seed {seed}: {:?}", outcome.violations));
+            }
         }
     }
+    assert!(unnoticed.is_empty(), "{unnoticed:#?}");
 }
 
 #[test]
