@@ -3,13 +3,14 @@
 //! A Redis cursor is an integer and cannot hold a key. It is `slot << 39 | id`: a slot (14 bits) and
 //! a hash of the last key examined in it, or 0 for the start of the slot. Every node computes the
 //! same hash, so any node can resume a scan by searching the slot for that key. A bounded cache
-//! saves the search on the node that issued the cursor. Cursors stay below 2^53 because some clients
-//! keep them in a floating-point number.
+//! saves the search on the node that issued the cursor. It evicts used cursors first, so that a fast
+//! scan does not push out the cursors of slow ones. Cursors stay below 2^53 because some clients keep
+//! them in a floating-point number.
 //!
 //! A scan on the cluster port keeps the slots that the node had at its start, so a change of masters
 //! makes it miss nothing. They are cached with the cursor; without them it continues over all slots.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use kvorum_core::{Cursor, KeyspaceId, Slot};
 use sha2::{Digest, Sha256};
@@ -26,10 +27,30 @@ const MAX_BYTES: usize = 4 << 20;
 /// The cursors that a node has issued recently.
 #[derive(Default)]
 pub(crate) struct Cursors {
-    points: BTreeMap<(KeyspaceId, u64), (Cursor, SlotSet)>,
-    /// Oldest first.
-    order: VecDeque<(KeyspaceId, u64)>,
+    points: BTreeMap<(KeyspaceId, u64), Point>,
+    /// In the order of eviction.
+    order: BTreeMap<Rank, (KeyspaceId, u64)>,
+    issued: u64,
     bytes: usize,
+}
+
+struct Point {
+    place: Cursor,
+    slots: SlotSet,
+    rank: Rank,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// A used cursor is only needed again for a retry.
+    is_unused: bool,
+    issued: u64,
+}
+
+impl Point {
+    fn weight(&self) -> usize {
+        self.place.key.len() + size_of_val(self.slots.ranges())
+    }
 }
 
 /// Where a scan resumes.
@@ -68,34 +89,38 @@ impl Cursors {
         };
         let place = after.map_or(Cursor::start_of(slot), |key| Cursor::after(slot, key));
         let number = start | id;
-        let point = (place, slots.clone());
-        self.bytes += weight(&point);
-        match self.points.insert((keyspace, number), point) {
-            Some(replaced) => self.bytes -= weight(&replaced),
-            None => self.order.push_back((keyspace, number)),
+        self.issued += 1;
+        let rank = Rank { is_unused: true, issued: self.issued };
+        let point = Point { place, slots: slots.clone(), rank };
+        self.bytes += point.weight();
+        self.order.insert(rank, (keyspace, number));
+        if let Some(replaced) = self.points.insert((keyspace, number), point) {
+            self.bytes -= replaced.weight();
+            self.order.remove(&replaced.rank);
         }
         while self.order.len() > MAX_POINTS || self.bytes > MAX_BYTES {
-            let Some(oldest) = self.order.pop_front() else { break };
-            if let Some(point) = self.points.remove(&oldest) {
-                self.bytes -= weight(&point);
+            let Some((_, first)) = self.order.pop_first() else { break };
+            if let Some(point) = self.points.remove(&first) {
+                self.bytes -= point.weight();
             }
         }
         number
     }
 
     /// Decodes a cursor; `None` if no node could have issued it.
-    pub(crate) fn resume(&self, keyspace: KeyspaceId, number: u64) -> Option<Resume> {
+    pub(crate) fn resume(&mut self, keyspace: KeyspaceId, number: u64) -> Option<Resume> {
         let slot = Slot::new(u16::try_from(number >> ID_BITS).ok()?)?;
-        Some(match (self.points.get(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {
-            (Some((place, slots)), _) => Resume::At(place.clone(), slots.clone()),
+        Some(match (self.points.get_mut(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {
+            (Some(point), _) => {
+                self.order.remove(&point.rank);
+                point.rank.is_unused = false;
+                self.order.insert(point.rank, (keyspace, number));
+                Resume::At(point.place.clone(), point.slots.clone())
+            }
             (None, 0) => Resume::At(Cursor::start_of(slot), SlotSet::all()),
             (None, id) => Resume::Search(slot, id),
         })
     }
-}
-
-fn weight((place, slots): &(Cursor, SlotSet)) -> usize {
-    place.key.len() + size_of_val(slots.ranges())
 }
 
 #[cfg(test)]
@@ -135,6 +160,17 @@ mod tests {
         assert_eq!(Cursors::default().resume(KEYSPACE, number), search);
         assert_eq!(cursors.resume(KEYSPACE, 16384 << ID_BITS), None);
         assert_eq!(cursors.resume(KEYSPACE, u64::MAX), None);
+    }
+
+    #[test]
+    fn a_fast_scan_keeps_the_cursor_of_a_slow_one() {
+        let mut cursors = Cursors::default();
+        let slow = cursors.issue(KEYSPACE, slot(1), Some(b"slow"), &SlotSet::all());
+        for n in 0..2 * MAX_POINTS {
+            let fast = cursors.issue(KEYSPACE, slot(2), Some(&n.to_be_bytes()), &SlotSet::all());
+            assert!(matches!(cursors.resume(KEYSPACE, fast), Some(Resume::At(..))));
+        }
+        assert!(matches!(cursors.resume(KEYSPACE, slow), Some(Resume::At(..))));
     }
 
     #[test]
