@@ -1,5 +1,7 @@
 //! CONFIG, TIME and other small commands about the server.
 
+use std::collections::BTreeSet;
+
 use kvorum_commands::Runtime;
 use kvorum_control::{Command, KeyspaceSpec};
 use kvorum_core::limits::BUSY_REPLY_THRESHOLD;
@@ -144,6 +146,7 @@ pub(crate) fn config_get(call: &mut Call<'_, '_>) -> Handled {
         call.args_from(2).iter().any(matches)
     };
     found.retain(|(name, _)| wanted(name));
+    found.sort_unstable();
     call.reply.map(found.len());
     for (name, value) in found {
         call.reply.bulk(name.as_bytes());
@@ -163,6 +166,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     let mut flags = None;
     let mut shared = Vec::new();
     let mut cache = KeyspaceSpec::default();
+    let mut named = BTreeSet::new();
     for pair in call.args_from(2).chunks(2) {
         let [name, value] = pair else { return Err(ErrorReply::syntax()) };
         let text = name.text();
@@ -171,7 +175,11 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
                 "CONFIG SET failed (possibly related to argument '{text}') - {why}"
             ))
         };
-        if let Some(tunable) = Tunables::find(&text) {
+        let tunable = Tunables::find(&text);
+        if !named.insert(tunable.map_or_else(|| text.to_ascii_lowercase(), str::to_owned)) {
+            return Err(failed("duplicate parameter"));
+        }
+        if let Some(tunable) = tunable {
             let value = parse_value(&value.text());
             let value =
                 value.ok_or_else(|| failed("argument couldn't be parsed into an integer"))?;
@@ -215,7 +223,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     }
     // Leaders enforce these two, so they are cluster state.
     for name in [BUSY_REPLY_THRESHOLD, Runtime::STREAM_BLOCK_SETTING] {
-        let Some((_, value)) = changes.iter().rfind(|(changed, _)| *changed == name) else {
+        let Some((_, value)) = changes.iter().find(|(changed, _)| *changed == name) else {
             continue;
         };
         let value = value.max(&0).to_string();

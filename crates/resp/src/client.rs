@@ -7,7 +7,7 @@ use kvorum_core::{Consistency, Error, KeyspaceId, Layout, Mode, Slot};
 use kvorum_node::NodeView;
 
 use crate::arg::Arg;
-use crate::clients::{Activity, Entry};
+use crate::clients::{Activity, Entry, Totals};
 use crate::database::{Selection, unassigned_number};
 use crate::error::ErrorReply;
 use crate::monitor::Monitor;
@@ -66,6 +66,7 @@ pub(crate) struct Client {
     pub(crate) monitor: Option<Monitor>,
     /// The name of its last command.
     pub(crate) last_command: Option<&'static str>,
+    pub(crate) totals: Totals,
     /// How it appears in `CLIENT LIST`.
     pub(crate) entry: Arc<Entry>,
 }
@@ -92,6 +93,7 @@ impl Client {
             tracking: None,
             monitor: None,
             last_command: None,
+            totals: Totals::default(),
             entry,
         }
     }
@@ -104,7 +106,7 @@ impl Client {
             profile.database = 0;
             profile.protocol = 2;
         });
-        *self = Client::new(Arc::clone(&self.entry));
+        *self = Client { totals: self.totals, ..Client::new(Arc::clone(&self.entry)) };
     }
 
     /// Updates its line in `CLIENT LIST`; `more` adds what only the session knows.
@@ -116,6 +118,8 @@ impl Client {
         activity.read_only = self.by_any_replica;
         activity.redirect = self.tracking.as_ref().map(|tracking| tracking.options.redirect);
         activity.monitors = self.monitor.is_some();
+        activity.watched = self.watched.len();
+        activity.totals = self.totals;
         more(&mut activity);
     }
 

@@ -29,6 +29,8 @@ pub(crate) struct Profile {
     pub(crate) database: i64,
     /// The version of the protocol it speaks.
     pub(crate) protocol: i64,
+    /// The letters of `CLIENT CAPA`.
+    pub(crate) capabilities: &'static str,
 }
 
 /// What a connection is doing.
@@ -43,6 +45,10 @@ pub(crate) struct Activity {
     pub(crate) blocked: bool,
     /// That wait is queued for the shard. Only then is it listed, so that no later push overtakes it.
     pub(crate) wait_queued: bool,
+    /// CLIENT PAUSE holds its next command.
+    pub(crate) paused: bool,
+    /// The number of keys that it watches.
+    pub(crate) watched: usize,
     /// It has sent READONLY.
     pub(crate) read_only: bool,
     /// Bytes of commands that are not answered yet.
@@ -52,6 +58,36 @@ pub(crate) struct Activity {
     /// If it tracks keys, the connection that gets the invalidations, or zero for itself.
     pub(crate) redirect: Option<u64>,
     pub(crate) monitors: bool,
+    pub(crate) totals: Totals,
+}
+
+/// The traffic of a connection since it was opened.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) input_bytes: u64,
+    pub(crate) output_bytes: u64,
+    pub(crate) commands: u64,
+}
+
+impl Activity {
+    /// Whether it is listed as blocked.
+    pub(crate) const fn is_waiting(&self) -> bool {
+        self.blocked && self.wait_queued || self.paused
+    }
+
+    /// The letters of its flags in `CLIENT LIST`.
+    pub(crate) fn flags(&self) -> String {
+        let flags = [
+            ('O', self.monitors),
+            ('P', self.subscriptions.any()),
+            ('x', self.multi.is_some()),
+            ('b', self.is_waiting()),
+            ('t', self.redirect.is_some()),
+            ('r', self.read_only),
+        ];
+        let flags: String = flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
+        if flags.is_empty() { "N".to_owned() } else { flags }
+    }
 }
 
 /// What another connection asks of this one.
@@ -130,10 +166,12 @@ impl Entry {
 
     /// The seconds since its first bytes arrived.
     pub(crate) fn age(&self, wall_ms: u64) -> u64 {
-        match self.opened_ms.load(Ordering::Relaxed) {
-            0 => 0,
-            opened_ms => wall_ms.saturating_sub(opened_ms) / 1000,
-        }
+        seconds_since(&self.opened_ms, wall_ms)
+    }
+
+    /// The seconds since its last bytes arrived.
+    pub(crate) fn idle(&self, wall_ms: u64) -> u64 {
+        seconds_since(&self.active_ms, wall_ms)
     }
 
     /// Changes what the connection tells about itself.
@@ -164,34 +202,22 @@ impl Entry {
     pub(crate) fn describe(&self, wall_ms: u64, text: &mut String) {
         let profile = self.profile();
         let activity = *self.activity();
-        let Activity { subscriptions, input_bytes, output_bytes, .. } = activity;
-        let since = |then: &AtomicU64| {
-            let then = then.load(Ordering::Relaxed);
-            if then == 0 { 0 } else { wall_ms.saturating_sub(then) / 1000 }
-        };
-        let flags = [
-            ('O', activity.monitors),
-            ('P', subscriptions.any()),
-            ('x', activity.multi.is_some()),
-            ('b', activity.blocked && activity.wait_queued),
-            ('t', activity.redirect.is_some()),
-            ('r', activity.read_only),
-        ];
-        let flags: String = flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).collect();
+        let Activity { subscriptions, input_bytes, output_bytes, watched, totals, .. } = activity;
         // Writing to a string cannot fail.
         let _ = writeln!(
             text,
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={} psub={} \
-             ssub={} multi={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 \
-             obl=0 oll=0 omem={output_bytes} tot-mem={} events={} cmd={} user={} redir={} resp={} \
-             lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} capa={} db={} sub={} \
+             psub={} ssub={} multi={} watch={watched} qbuf={input_bytes} qbuf-free=0 argv-mem=0 \
+             multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem={output_bytes} tot-mem={} events={} cmd={} \
+             user={} redir={} resp={} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}",
             self.id,
             self.address,
             self.local_address(),
             profile.name.text(),
-            since(&self.opened_ms),
-            since(&self.active_ms),
-            if flags.is_empty() { "N" } else { &flags },
+            self.age(wall_ms),
+            self.idle(wall_ms),
+            activity.flags(),
+            profile.capabilities,
             profile.database,
             subscriptions.channels,
             subscriptions.patterns,
@@ -205,7 +231,18 @@ impl Entry {
             profile.protocol,
             profile.library.text(),
             profile.library_version.text(),
+            totals.input_bytes,
+            totals.output_bytes,
+            totals.commands,
         );
+    }
+}
+
+/// Zero for a time that is not set.
+fn seconds_since(then_ms: &AtomicU64, wall_ms: u64) -> u64 {
+    match then_ms.load(Ordering::Relaxed) {
+        0 => 0,
+        then_ms => wall_ms.saturating_sub(then_ms) / 1000,
     }
 }
 
@@ -228,6 +265,7 @@ impl Clients {
             user: Arg::copy(b"default"),
             database: 0,
             protocol: 2,
+            capabilities: "",
         };
         let entry = Arc::new(Entry {
             id,

@@ -188,6 +188,14 @@ pub(crate) fn client_setinfo(call: &mut Call<'_, '_>) -> Handled {
     call.simple("OK")
 }
 
+/// `CLIENT CAPA capability [capability …]`: they are only listed, because no node has to redirect.
+pub(crate) fn client_capa(call: &mut Call<'_, '_>) -> Handled {
+    if call.args_from(2).iter().any(|capability| capability.is("REDIRECT")) {
+        call.client.entry.edit(|profile| profile.capabilities = "r");
+    }
+    call.simple("OK")
+}
+
 /// `CLIENT REPLY ON|OFF|SKIP`
 pub(crate) fn client_reply(call: &mut Call<'_, '_>) -> Handled {
     match call.args.get(2) {

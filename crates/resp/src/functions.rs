@@ -116,6 +116,10 @@ impl Registry {
         true
     }
 
+    pub(crate) fn is_read_only(&self, function: &[u8]) -> bool {
+        self.callee(function).is_some_and(|callee| callee.is_read_only)
+    }
+
     fn callee(&self, name: &[u8]) -> Option<&Callee> {
         self.callees.get(&name.to_ascii_lowercase())
     }

@@ -131,11 +131,7 @@ fn run_id(node: NodeId, started_s: u64) -> String {
 
 fn clients(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let clients = facts.server.clients.list();
-    let blocked = clients
-        .iter()
-        .map(|entry| *entry.activity())
-        .filter(|it| it.blocked && it.wait_queued)
-        .count();
+    let blocked = clients.iter().filter(|entry| entry.activity().is_waiting()).count();
     write!(out, "connected_clients:{}\r\n", clients.len())?;
     write!(out, "maxclients:{}\r\n", facts.max_clients)?;
     write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\n")?;
@@ -192,6 +188,8 @@ fn stats(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
         ("total_net_output_bytes", meters.output_bytes.get()),
         ("expired_keys", of_node(|stats| stats.expired_keys)),
         ("expired_subkeys", of_node(|stats| stats.expired_fields)),
+        // Valkey's name for the same.
+        ("expired_fields", of_node(|stats| stats.expired_fields)),
         ("evicted_keys", of_node(|stats| stats.evicted_keys)),
         ("keyspace_hits", meters.hits.get() + of_node(|stats| stats.script_hits)),
         ("keyspace_misses", meters.misses.get() + of_node(|stats| stats.script_misses)),

@@ -33,6 +33,7 @@ mod backlog;
 mod blocking;
 mod call;
 mod client;
+mod client_filter;
 mod client_list;
 mod clients;
 mod cluster;

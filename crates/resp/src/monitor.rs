@@ -1,6 +1,5 @@
 //! MONITOR: the commands that arrive on this port, and the calls of the scripts among them.
 
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -145,11 +144,12 @@ impl Observed {
         for word in self.words.visible_to(user) {
             line.push_str(" \"");
             for byte in word {
-                // Redis does not escape an apostrophe.
-                if *byte == b'\'' {
-                    line.push('\'');
-                } else {
-                    let _ = write!(line, "{}", byte.escape_ascii());
+                match byte {
+                    // Redis escapes these three differently from Rust.
+                    b'\'' => line.push('\''),
+                    0x07 => line.push_str("\\a"),
+                    0x08 => line.push_str("\\b"),
+                    _ => line.extend(byte.escape_ascii().map(char::from)),
                 }
             }
             line.push('"');

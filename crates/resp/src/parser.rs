@@ -72,6 +72,10 @@ pub(crate) enum ProtocolError {
     /// The length of an argument is no number or too large.
     #[error("invalid bulk length")]
     BulkLength,
+    /// A length or an argument does not end with CRLF. A client that has miscounted an argument's bytes
+    /// would otherwise store a truncated value.
+    #[error("invalid CRLF in request")]
+    LineEnd,
     /// The beginning of a TLS handshake (RFC 8446, section 5.1), whose client would wait in vain for
     /// an answer to a line that never ends.
     #[error("this port does not speak TLS")]
@@ -250,8 +254,8 @@ impl Parser {
         match std::mem::replace(&mut self.state, State::Header) {
             State::Start => self.start(input),
             State::Header => self.header(input, max_value),
-            State::Body(len) => Ok(self.body(input, len)),
-            State::Pieces(pieces, len) => Ok(self.pieces(input, pieces, len, max_value)),
+            State::Body(len) => self.body(input, len),
+            State::Pieces(pieces, len) => self.pieces(input, pieces, len, max_value),
             State::Skip(left) => Ok(self.skip(input, left)),
         }
     }
@@ -381,7 +385,7 @@ impl Parser {
         }
     }
 
-    fn body(&mut self, input: &mut BytesMut, len: usize) -> Progress {
+    fn body(&mut self, input: &mut BytesMut, len: usize) -> Result<Progress, ProtocolError> {
         if input.len() >= len + 2 {
             let arg = if len >= LARGE {
                 Arg::Long(input.split_to(len).freeze())
@@ -390,15 +394,15 @@ impl Parser {
                 input.advance(len);
                 arg
             };
-            input.advance(2);
-            return self.keep(arg);
+            take_line_end(input)?;
+            return Ok(self.keep(arg));
         }
         if len >= LARGE {
             self.state = State::Pieces(BytesMut::new(), len);
-            return Progress::Consumed;
+            return Ok(Progress::Consumed);
         }
         self.state = State::Body(len);
-        Progress::Incomplete
+        Ok(Progress::Incomplete)
     }
 
     /// Gathers a large argument in a buffer that grows with what arrives.
@@ -408,13 +412,13 @@ impl Parser {
         mut pieces: BytesMut,
         len: usize,
         max_value: usize,
-    ) -> Progress {
+    ) -> Result<Progress, ProtocolError> {
         let missing = len - pieces.len();
         let piece = input.len().min(missing);
         self.held += piece;
         if let Err(rejection) = self.reserve(max_value) {
             self.reject(rejection);
-            return self.skip(input, missing + 2);
+            return Ok(self.skip(input, missing + 2));
         }
         if self.is_large() {
             // This saves the copies of growing. Pages that are not yet written take no memory.
@@ -423,12 +427,12 @@ impl Parser {
         pieces.extend_from_slice(input.get(..piece).unwrap_or_default());
         input.advance(piece);
         if pieces.len() == len && input.len() >= 2 {
-            input.advance(2);
+            take_line_end(input)?;
             self.held -= len;
-            return self.keep(Arg::Long(pieces.freeze()));
+            return Ok(self.keep(Arg::Long(pieces.freeze())));
         }
         self.state = State::Pieces(pieces, len);
-        Progress::Incomplete
+        Ok(Progress::Incomplete)
     }
 
     fn skip(&mut self, input: &mut BytesMut, left: usize) -> Progress {
@@ -485,7 +489,11 @@ pub(crate) fn short_length(input: &mut &[u8], marker: u8) -> Option<usize> {
 /// Takes a complete bulk string with a [`short_length`] of at most `limit`.
 pub(crate) fn short_bulk<'a>(input: &mut &'a [u8], limit: usize) -> Option<&'a [u8]> {
     let len = short_length(input, b'$').filter(|len| *len <= limit)?;
-    input.split_off(..len + 2)?.get(..len)
+    input.split_off(..len + 2)?.strip_suffix(b"\r\n")
+}
+
+fn take_line_end(input: &mut BytesMut) -> Result<(), ProtocolError> {
+    input.starts_with(b"\r\n").then(|| input.advance(2)).ok_or(ProtocolError::LineEnd)
 }
 
 /// Reads the number of a line like `*3` or `$5` and how many bytes the line takes; `None` if the
@@ -500,9 +508,11 @@ fn length(input: &[u8], error: ProtocolError) -> Result<Option<(i64, usize)>, Pr
         None => Ok(None),
         Some(b'\r') => {
             let number = text.get(..digits).and_then(parse_integer).ok_or(error)?;
-            // The byte behind the carriage return is not looked at, but it must be there.
-            let consumed = digits + 3;
-            Ok((input.len() >= consumed).then_some((number, consumed)))
+            match text.get(digits + 1) {
+                Some(b'\n') => Ok(Some((number, digits + 3))),
+                Some(_) => Err(ProtocolError::LineEnd),
+                None => Ok(None),
+            }
         }
         Some(_) => Err(error),
     }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use kvorum_control::{Command as Change, Fence, Pause};
 use kvorum_core::Frame;
-use kvorum_node::propagate;
+use kvorum_node::{NodeView, propagate};
 
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::client::Client;
 use crate::cluster_settings::{administer, offload};
 use crate::error::ErrorReply;
+use crate::server::Server;
 use crate::table::Command;
 use crate::transactions::Transaction;
 
@@ -21,21 +22,47 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// How long a command must wait before it asks again.
 pub(crate) fn delay(
-    pause: Pause,
     command: &Command,
+    args: &[Arg],
     client: &Client,
-    wall_ms: u64,
+    server: &Server,
+    node: &dyn NodeView,
 ) -> Option<Duration> {
+    let (pause, wall_ms) = (node.pause(), node.now().wall_ms);
     // Otherwise nothing could end a pause that is too long.
     if pause.writes_ms <= wall_ms || matches!(command.name, "client|unpause" | "auth" | "hello") {
         return None;
     }
+    if !command.takes(args.len()) {
+        return None;
+    }
     let writes = match command.name {
         "exec" => client.transaction.as_ref().is_some_and(Transaction::changes_anything),
-        _ => client.transaction.is_none() && command.changes_anything(),
+        _ => {
+            client.transaction.is_none()
+                && command.changes_anything()
+                && !declares_no_writes(command, args, server, node)
+        }
     };
     let end_ms = if writes { pause.writes_ms } else { pause.all_ms };
     (end_ms > wall_ms).then(|| Duration::from_millis(end_ms - wall_ms).min(POLL))
+}
+
+/// Whether a command calls a script or function with the flag `no-writes`.
+fn declares_no_writes(
+    command: &Command,
+    args: &[Arg],
+    server: &Server,
+    node: &dyn NodeView,
+) -> bool {
+    let has_flag = |source: &[u8]| kvorum_script::flags(source).is_ok_and(|flags| flags.no_writes);
+    let named = args.get(1).map(Arg::as_slice).unwrap_or_default();
+    match command.name {
+        "eval" => has_flag(named),
+        "evalsha" => node.script(&named.to_ascii_lowercase()).is_some_and(|it| has_flag(&it)),
+        "fcall" => server.functions.get(node).is_ok_and(|all| all.is_read_only(named)),
+        _ => false,
+    }
 }
 
 /// `CLIENT PAUSE milliseconds [WRITE | ALL]`

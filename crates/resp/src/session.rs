@@ -364,6 +364,7 @@ impl Session {
         self.client.note_activity(|activity| {
             activity.blocked = self.queue.blocked.waits();
             activity.wait_queued &= activity.blocked;
+            activity.paused = self.is_paused;
             activity.input_bytes = self.input_bytes();
             activity.output_bytes = self.out.len() + self.client.subscriptions.backlog();
         });
@@ -522,6 +523,9 @@ impl Session {
         }
         // HELLO and RESET change the version for all replies behind them.
         self.version = if direct { self.out.version } else { self.aside.version };
+        // CLIENT REPLY ON answers also where it would have been skipped.
+        let skipped =
+            skipped && (handled.is_err() || self.client.last_command != Some("client|reply"));
         let mute = (skipped || self.client.replies == Replies::Off)
             && !(handled.is_ok() && command.is_some_and(|command| command.changes_subscriptions));
         let footprint = footprint.filter(|_| handled.is_ok());
@@ -609,7 +613,7 @@ impl kvorum_node::Session for Session {
             self.refresh(port.node());
             self.packed = self.submit_packed(input, port);
             if self.packed.is_some() {
-                self.server.meters.input_bytes.add(offered as u64);
+                self.count_input(offered);
                 self.note_activity();
                 return Flow::Continue;
             }
@@ -618,7 +622,7 @@ impl kvorum_node::Session for Session {
         if self.is_full() || !self.backlog.is_empty() {
             self.backlog.append(input);
         }
-        self.server.meters.input_bytes.add(offered.saturating_sub(input.len()) as u64);
+        self.count_input(offered.saturating_sub(input.len()));
         self.advance(port)
     }
 
@@ -648,6 +652,7 @@ impl kvorum_node::Session for Session {
 
     fn count_output(&mut self, bytes: usize) {
         self.server.meters.output_bytes.add(bytes as u64);
+        self.client.totals.output_bytes += bytes as u64;
     }
 
     fn written(&mut self, port: &mut Port<'_>) -> Flow {

@@ -15,7 +15,7 @@ pub(crate) enum Tunable {
 }
 
 /// The name, the former name and the default of each.
-const TUNABLES: [(&str, Option<&str>, i64); 15] = [
+const TUNABLES: [(&str, Option<&str>, i64); 17] = [
     ("slowlog-log-slower-than", None, 10_000),
     ("slowlog-max-len", None, 128),
     ("latency-monitor-threshold", None, 0),
@@ -27,6 +27,8 @@ const TUNABLES: [(&str, Option<&str>, i64); 15] = [
     ("list-compress-depth", None, 0),
     ("list-max-listpack-size", Some("list-max-ziplist-size"), -2),
     ("set-max-intset-entries", None, 512),
+    ("set-max-listpack-entries", None, 128),
+    ("set-max-listpack-value", None, 64),
     ("stream-node-max-bytes", None, 4096),
     ("stream-node-max-entries", None, 100),
     ("zset-max-listpack-entries", Some("zset-max-ziplist-entries"), 128),

@@ -1,4 +1,4 @@
-//! The Lua sandbox of EVAL and FCALL: Lua 5.1 with the environment of Redis 7.0.
+//! The Lua sandbox of EVAL and FCALL: Lua 5.1 with the environment of Redis 7.4.
 //!
 //! **Invariant:** a script reaches nothing but its arguments and its [`Host`], and leaves nothing
 //! that a later script can use. Only the functions of one library share its local variables.
@@ -24,6 +24,7 @@ mod variables;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_core::{Frame, RequestMemory};
@@ -42,6 +43,7 @@ pub struct Interpreter {
     sandbox: Option<Box<Sandbox>>,
     seed: i32,
     memory: RequestMemory,
+    clock: Option<Clock>,
     /// It belongs to one of the [`Libraries`].
     has_variables: bool,
 }
@@ -80,6 +82,9 @@ pub trait Host {
     /// `redis.acl_check_cmd`: whether the caller may run a command; `None` if there is no such one.
     fn may_call(&mut self, args: Vec<Bytes>) -> Option<bool>;
 }
+
+/// The time since some fixed moment, for `os.clock`.
+pub type Clock = fn() -> Duration;
 
 /// Tells whether a script's time is up. It is cheap to ask.
 pub type Overdue = Box<dyn Fn() -> bool + Send + Sync>;
@@ -147,7 +152,7 @@ impl Interpreter {
     ) -> Result<Frame, Aborted> {
         let sandbox = match self.sandbox.take() {
             Some(sandbox) => sandbox,
-            None => Box::new(Sandbox::new().map_err(|_| Aborted::Memory)?),
+            None => Box::new(Sandbox::new(self.clock).map_err(|_| Aborted::Memory)?),
         };
         let reply = sandbox.run(script, host, overdue, suspend, self.seed, &self.memory);
         // Restarts are routine, and must not cost the compiled scripts.
@@ -168,6 +173,11 @@ impl Interpreter {
     /// Sets the budget that later runs draw on. By default the small limits apply.
     pub fn set_memory(&mut self, memory: &RequestMemory) {
         self.memory.clone_from(memory);
+    }
+
+    /// Sets what `os.clock` reads, before the first run. By default it stands still.
+    pub const fn set_clock(&mut self, clock: Option<Clock>) {
+        self.clock = clock;
     }
 
     /// Sets the seed with which `math.random` begins each later run. The default is 0.

@@ -14,7 +14,7 @@ use crate::meter::Meter;
 use crate::native::{Call, Library};
 use crate::redis::Redis;
 use crate::reply::{self, Fields};
-use crate::{Aborted, EntryPoint, Host, Overdue, Script, Suspend};
+use crate::{Aborted, Clock, EntryPoint, Host, Overdue, Script, Suspend};
 
 /// A state in which scripts run one after another.
 pub struct Sandbox {
@@ -37,7 +37,7 @@ pub struct Sandbox {
 
 impl Sandbox {
     /// Builds the environment.
-    pub fn new() -> Result<Sandbox> {
+    pub fn new(clock: Option<Clock>) -> Result<Sandbox> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         lua.gc_stop();
@@ -49,6 +49,9 @@ impl Sandbox {
         let native = Library::new(&lua, &meter, lua.create_table()?);
         native.add("caught", failure::caught)?;
         let settings = library::install(&globals, &native, compiler.clone())?;
+        globals.child("os")?.add("clock", move |_| {
+            Ok(Value::Number(clock.map_or(0.0, |read| read().as_secs_f64())))
+        })?;
         let redis = Redis::install(&globals.child("redis")?)?;
 
         let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);

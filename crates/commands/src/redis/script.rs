@@ -44,8 +44,8 @@ pub(super) const SPECS: &[Spec] = &[
 /// Commands of the front end, which a script is told exist.
 const NOT_IN_SCRIPTS: &str = "acl asking auth client cluster command config debug discard exec \
     flushall function hello multi psubscribe pubsub punsubscribe quit readonly readwrite reset \
-    script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch wait watch \
-    lastsave latency monitor move role sentinel swapdb waitaof";
+    script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch watch \
+    lastsave latency monitor move role sentinel swapdb";
 
 fn eval(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     run(db, args, kvorum_script::sha1(args.at(1)).as_bytes(), Some(args.at(1)), EntryPoint::Script)
@@ -147,6 +147,7 @@ fn interpret(
 ) -> Result<Frame> {
     interpreter.set_seed(db.random(u64::MAX));
     interpreter.set_memory(&db.evaluation.environment.runtime.memory);
+    interpreter.set_clock(db.evaluation.environment.runtime.stopwatch);
     let overdue = db.meter().overdue();
     let has_clock = overdue.is_some();
     let suspend = db.evaluation.environment.suspender.map(|suspender| suspender.suspend);

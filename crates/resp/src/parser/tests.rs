@@ -64,6 +64,9 @@ fn violations_are_named_as_redis_names_them() {
         (b"*1\r\n$-1\r\n", "invalid bulk length"),
         (b"*1\r\n$536870913\r\n", "invalid bulk length"),
         (b"*1\r\n$4x", "invalid bulk length"),
+        (b"*1\rx", "invalid CRLF in request"),
+        (b"*1\r\n$4\rxPING\r\n", "invalid CRLF in request"),
+        (b"*1\r\n$4\r\nPING\rx", "invalid CRLF in request"),
         (b"get \"x\r\n", "unbalanced quotes in request"),
     ] {
         let (_, end) = parse(&[bytes]);
@@ -71,6 +74,23 @@ fn violations_are_named_as_redis_names_them() {
     }
     let line = vec![b'x'; super::MAX_INLINE + 1];
     assert_eq!(parse(&[&line]).1, Err(ProtocolError::InlineTooLong));
+}
+
+#[test]
+fn miscounted_argument_is_not_truncated() {
+    for len in [3, super::LARGE] {
+        let header = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n");
+        let bytes = [header.as_bytes(), &vec![b'v'; len + 1], b"\r\n"].concat();
+        for piece in [7, bytes.len()] {
+            let mut parser = Parser::new();
+            let mut input = BytesMut::new();
+            let mut outcomes = bytes.chunks(piece).map(|piece| {
+                input.extend_from_slice(piece);
+                parser.next(&mut input, 1 << 20)
+            });
+            assert_eq!(outcomes.find(|it| *it != Ok(None)), Some(Err(ProtocolError::LineEnd)));
+        }
+    }
 }
 
 #[test]

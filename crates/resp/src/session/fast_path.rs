@@ -162,6 +162,7 @@ impl Session {
         let micros = took.as_micros() as u64;
         let meters = &self.server.meters;
         meters.pipeline(took);
+        self.client.totals.commands += replies.len() as u64;
         let mut lookups = Lookups::default();
         replies.iter().for_each(|reply| lookups.count(reply));
         meters.looked_up(lookups);

@@ -25,7 +25,7 @@ impl Session {
         args: &[Arg],
         node: &dyn NodeView,
     ) -> bool {
-        let delay = crate::pause::delay(node.pause(), command, &self.client, node.now().wall_ms);
+        let delay = crate::pause::delay(command, args, &self.client, &self.server, node);
         self.is_paused = delay.is_some();
         if self.is_paused {
             self.pause = delay;

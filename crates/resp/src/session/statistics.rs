@@ -44,6 +44,11 @@ impl Session {
         }
     }
 
+    pub(super) fn count_input(&mut self, bytes: usize) {
+        self.server.meters.input_bytes.add(bytes as u64);
+        self.client.totals.input_bytes += bytes as u64;
+    }
+
     /// Ends the trace of the newest command, which has not run. EXEC accounts for a queued one.
     pub(super) fn dismiss(&mut self, trace: Trace, is_rejected: bool) {
         self.excerpts.remove(trace.excerpt as usize, false, |_| {});
@@ -64,6 +69,7 @@ impl Session {
         // Waiting for a push is no latency.
         let micros = if trace.blocks { 0 } else { micros };
         self.server.meters.executed(trace.command, 1, micros, has_failed);
+        self.client.totals.commands += 1;
         self.log_if_slow(trace, micros, is_oldest, node);
     }
 

@@ -1,4 +1,4 @@
-//! SLOWLOG and CLIENT KILL.
+//! SLOWLOG, CLIENT LIST and CLIENT KILL.
 
 use std::time::Duration;
 
@@ -73,4 +73,56 @@ fn kill_with_maxage_spares_younger_connections() {
     assert!(young.say("CLIENT KILL MAXAGE 0", &world).starts_with("-ERR maxage"));
     assert_eq!(young.say("CLIENT KILL MAXAGE 6", &world), ":0");
     assert_eq!(young.say("CLIENT KILL MAXAGE 5 SKIPME NO", &world), ":1");
+}
+
+#[test]
+fn list_and_kill_share_their_filters() {
+    let world = World::new();
+    let mut port = protocol(6379, Authenticator::open());
+    let [mut one, mut two, mut me] = [(); 3].map(|()| Connection::open(&mut port));
+    one.say("CLIENT SETNAME one\r\nCLIENT SETINFO LIB-NAME py\r\nSELECT 3", &world);
+    world.obey("advance 5000");
+    two.say("CLIENT CAPA redirect\r\nCLIENT SETINFO LIB-VER 1.2\r\nMULTI", &world);
+    for (filter, ids) in [
+        ("NAME one", "1"),
+        ("NAME other NAME one", "1"),
+        ("NAME \"\"", ""),
+        ("NOT-NAME one", "23"),
+        ("LIB-NAME py", "1"),
+        ("LIB-VER 1.2", "2"),
+        ("DB 3", "1"),
+        ("NOT-DB 3 SKIPME yes", "2"),
+        ("IDLE 5", "1"),
+        ("FLAGS x", "2"),
+        ("FLAGS N", "13"),
+        ("CAPA r", "2"),
+        ("ID 1 2 TYPE normal ID 3 NOT-ID 2", "13"),
+        ("IP 127.0.0.1 NOT-CAPA r", "13"),
+        ("NOT-IP 127.0.0.1", ""),
+    ] {
+        let told = me.say(&format!("CLIENT LIST {filter}"), &world);
+        let found: String = told.split(' ').filter_map(|word| word.strip_prefix("id=")).collect();
+        assert_eq!(found, ids, "{filter}");
+    }
+    for wrong in ["FLAGS z", "NOT-IDLE 1", "NOT-ID SKIPME no", "DB -1", "NAME one DB", "NOT-x y"] {
+        assert!(me.say(&format!("CLIENT KILL {wrong}"), &world).starts_with("-ERR"), "{wrong}");
+    }
+    assert_eq!(me.say("CLIENT KILL NOT-NAME one", &world), ":1");
+}
+
+#[test]
+fn connection_counts_its_input_commands_and_watched_keys() {
+    let world = World::new();
+    let mut me = connect();
+    me.say("PING", &world);
+    me.say("WATCH a b a", &world);
+    let told = me.say("CLIENT INFO", &world);
+    for field in ["watch=2", "tot-net-in=19", "tot-cmds=2"] {
+        assert!(told.split_whitespace().any(|word| word == field), "{field}: {told}");
+    }
+}
+
+#[test]
+fn reply_on_is_not_skipped() {
+    assert_eq!(connect().say("CLIENT REPLY SKIP\r\nCLIENT REPLY ON", &World::new()), "+OK");
 }

@@ -152,7 +152,7 @@ fn connections_are_listed_unblocked_and_killed() {
     queuing.say("MULTI\r\nGET k", &world);
     for (line, pattern) in [
         ("CLIENT INFO", "* id=1 * laddr=127.0.0.1:6379 * flags=N * cmd=client|info *"),
-        ("CLIENT LIST TYPE pubsub", "$* id=2 * flags=P db=0 sub=2 psub=0 ssub=1 multi=-1 *"),
+        ("CLIENT LIST TYPE pubsub", "$* id=2 * flags=P capa= db=0 sub=2 psub=0 ssub=1 multi=-1 *"),
         ("CLIENT LIST ID 3", "* flags=x * multi=1 * cmd=get *"),
         ("INFO stats", "* pubsub_channels:2 pubsub_patterns:0 pubsubshard_channels:1*"),
         ("CLIENT UNBLOCK 3", ":0"),

@@ -1,4 +1,4 @@
-//! INFO and PUBSUB in scripts, which the node that runs the script answers.
+//! INFO, PUBSUB and WAIT in scripts, which the node that runs the script answers.
 
 use bytes::Bytes;
 use kvorum_core::{CHANNELS, Denial, Frame, Permissions, Verbs, glob};
@@ -9,8 +9,10 @@ use crate::error::{Result, fail};
 use crate::runtime::Inquiry;
 
 /// Their names, as ACL rules know them.
-pub const INQUIRIES: [&str; 6] = [
+pub const INQUIRIES: [&str; 8] = [
     "info",
+    "wait",
+    "waitaof",
     "pubsub|channels",
     "pubsub|shardchannels",
     "pubsub|numsub",
@@ -20,12 +22,12 @@ pub const INQUIRIES: [&str; 6] = [
 
 /// The name of the inquiry that these words are.
 pub(super) fn find(args: Args<'_>) -> Option<&'static str> {
-    if is(args.at(0), "info") {
-        return Some("info");
+    if !is(args.at(0), "pubsub") {
+        return ["info", "wait", "waitaof"].into_iter().find(|name| is(args.at(0), name));
     }
     let is_named =
         |name: &&str| name.strip_prefix("pubsub|").is_some_and(|own| is(args.at(1), own));
-    is(args.at(0), "pubsub").then(|| INQUIRIES.into_iter().find(is_named)).flatten()
+    INQUIRIES.into_iter().find(is_named)
 }
 
 pub(super) fn answer(db: &mut Db<'_, '_>, name: &str, args: Args<'_>) -> Result<Frame> {
@@ -37,6 +39,12 @@ pub(super) fn answer(db: &mut Db<'_, '_>, name: &str, args: Args<'_>) -> Result<
         ("info", _) => {
             authorize(db, |permissions| permissions.check_prefix("*", b"", Verbs::METRICS))?;
             ask(db, Inquiry::Info(db.keyspace, args.rest(1).to_vec()))?
+        }
+        // A script cannot wait, and nothing has synced its writes before it ends.
+        ("wait", [_]) => args.integer(1).and(args.integer(2)).map(|_| Frame::Integer(0))?,
+        ("waitaof", [_, _]) => {
+            (1..=3).try_for_each(|at| args.integer(at).map(drop))?;
+            Frame::Array(vec![Frame::Integer(0); 2])
         }
         ("pubsub|numsub" | "pubsub|shardnumsub", channels) => {
             let mut counts = Vec::new();

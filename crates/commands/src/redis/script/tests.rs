@@ -26,6 +26,28 @@ fn error_keeps_writes_but_limit_discards_them() {
 }
 
 #[test]
+fn wait_returns_at_once() {
+    let mut client = Client::default();
+    assert_eq!(
+        client.eval("return {redis.call('wait', 1, 0), redis.call('waitaof', 0, 1, 0)}"),
+        "[0 [0 0]]"
+    );
+    for wrong in ["'wait', 1", "'wait', 'x', 0", "'waitaof', 0, 1, 'x'"] {
+        assert!(client.eval(&format!("return redis.call({wrong})")).starts_with("-ERR"), "{wrong}");
+    }
+}
+
+#[test]
+fn os_has_only_the_clock() {
+    let mut client = Client::default();
+    client.runtime.stopwatch = Some(|| std::time::Duration::from_millis(1500));
+    assert_eq!(
+        client.eval("return {os.clock() * 10, (next(os)), (next(os, 'clock')) or 0}"),
+        "[15 clock 0]"
+    );
+}
+
+#[test]
 fn calls_obey_key_and_channel_permissions() {
     let mut client = Client::default();
     client.check(&[("SET secret 1", "OK"), ("RPUSH own:l ecret", "1")]);
