@@ -50,7 +50,7 @@ pub use ledger::{Ledger, Reader};
 pub use load::Load;
 pub use loop_disk::LoopDisk;
 pub use memory::MemoryGroup;
-pub use network::Network;
+pub use network::{Network, address as host_address};
 pub use node::{Node, Refusal};
 pub use poll::{PATIENCE, until, within};
 pub use ports::{NodePorts, PortBlock};

@@ -282,7 +282,8 @@ fn peers(cluster: &Cluster) -> String {
 }
 
 /// The address of a host.
-fn address(host: u32) -> String {
+#[must_use]
+pub fn address(host: u32) -> String {
     format!("10.0.0.{host}")
 }
 

@@ -7,12 +7,14 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::process;
+use std::sync::OnceLock;
 
 const FIRST_PORT: u16 = 22_000;
 const BLOCK: u16 = 50;
 const BLOCKS: u16 = 200;
 /// Ports of one node; the fifth is left free for the cluster-aware Redis protocol.
 const PER_NODE: u16 = 5;
+const NODES_PER_BLOCK: u16 = (BLOCK - 1) / PER_NODE;
 
 /// The ports of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,8 @@ impl NodePorts {
 pub struct PortBlock {
     first: u16,
     _guard: TcpListener,
+    /// For the nodes that this block has no room for.
+    next: OnceLock<Box<PortBlock>>,
 }
 
 impl PortBlock {
@@ -63,17 +67,20 @@ impl PortBlock {
         let free = (first + 1..first + BLOCK).all(|port| {
             TcpListener::bind(address(port)).is_ok() && UdpSocket::bind(address(port)).is_ok()
         });
-        free.then_some(PortBlock { first, _guard: guard })
+        free.then_some(PortBlock { first, _guard: guard, next: OnceLock::new() })
     }
 
     /// The ports of node `id`, counted from one.
     ///
     /// # Panics
-    /// The block is too small for so many nodes.
+    /// The id is zero, or a further block is needed and none is free.
     #[must_use]
     pub fn of(&self, id: u32) -> NodePorts {
         let at = u16::try_from(id).ok().and_then(|id| id.checked_sub(1)).expect("ids begin at 1");
-        assert!((at + 1) * PER_NODE < BLOCK, "a block of ports is too small for node {id}");
+        if at >= NODES_PER_BLOCK {
+            let next = self.next.get_or_init(|| Box::new(PortBlock::take()));
+            return next.of(id - u32::from(NODES_PER_BLOCK));
+        }
         let resp = self.first + 1 + at * PER_NODE;
         NodePorts { resp, grpc: resp + 1, http: resp + 2, peer: resp + 3 }
     }

@@ -2,6 +2,7 @@
 
 mod broadcasts;
 mod failover;
+mod resumption;
 mod scripts;
 
 use std::fs::{self, File};
