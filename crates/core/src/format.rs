@@ -23,8 +23,9 @@ pub struct Format {
 
 /// Log segments. This is also the version of the data directory as a whole.
 pub const SEGMENT: Format = Format { name: "log segment", oldest: 1, current: 9 };
-/// Checkpoints of the index: odd versions are plain, even ones encrypted.
-pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 4 };
+/// Checkpoints of the index: odd versions are plain, even ones encrypted. From version 5 on, a block may
+/// be longer than 4 GiB.
+pub const CHECKPOINT: Format = Format { name: "checkpoint", oldest: 1, current: 6 };
 /// The index table of an on-disk engine. Version 3 stores its manifest.
 pub const INDEX_TABLE: Format = Format { name: "index table", oldest: 1, current: 3 };
 /// The wrapped data keys of an encrypted store.
@@ -165,7 +166,7 @@ mod tests {
         (7, 5, &[5, 3, 2, 2, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (8, 5, &[5, 3, 2, 3, 1, 1, 1, 1], &[4, 2, 1, 4, 1, 2, 1, 1, 1, 1]),
         (9, 5, &[6, 4, 2, 3, 1, 4, 2, 2, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
-        (9, 5, &[6, 4, 2, 4, 2, 5, 2, 2, 1, 1, 1, 1], &[4, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
+        (9, 5, &[6, 4, 2, 4, 2, 5, 2, 2, 1, 1, 1, 1], &[6, 3, 1, 5, 3, 3, 2, 1, 1, 1, 1, 1]),
     ];
 
     #[test]

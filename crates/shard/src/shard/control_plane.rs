@@ -13,6 +13,12 @@ use crate::turn::Turn;
 use crate::{Mutation, Out};
 
 impl Shard {
+    /// Whether the cluster's feature level allows the formats of this release.
+    #[must_use]
+    pub fn has_new_formats(&self) -> bool {
+        self.control.as_ref().is_some_and(|control| control.has_new_formats())
+    }
+
     /// The metadata in force and the reports of the nodes; nothing with a fixed layout.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterState> {

@@ -19,8 +19,11 @@ use crate::index::{Address, Entry, LoadedSlot, MAX_BUILT, Row, SlotId, SlotIndex
 use crate::log::{self, MAX_LSN};
 
 /// The first version with hashes. Odd versions are plain and even ones encrypted.
-const FORMAT: u32 = 3;
-const ENCRYPTED_FORMAT: u32 = CHECKPOINT.current as u32;
+const HASHED_FORMAT: u32 = 3;
+/// The first version in which the length of a block has 48 bits instead of 32.
+const LONG_FORMAT: u32 = 5;
+/// A longer part is not read into memory to correct a bit; parity repairs it.
+const MAX_CORRECTED: u32 = 256 << 20;
 const MAGIC: u64 = u64::from_le_bytes(*b"kvorumcp");
 const BLOCK: u32 = u32::from_le_bytes(*b"KCPB");
 const FOOTER: u32 = u32::from_le_bytes(*b"KCPE");
@@ -42,6 +45,7 @@ pub(crate) const BLOCK_TARGET: usize = 256 << 10;
 /// The header of a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileHeader {
+    pub(crate) format: u32,
     /// The number of the checkpoint, as in its name.
     pub(crate) number: u64,
     pub(crate) store_id: u128,
@@ -54,11 +58,16 @@ pub(crate) struct FileHeader {
 }
 
 impl FileHeader {
+    /// The version of a new file. The previous release reads it unless `new_formats` are allowed.
+    pub(crate) fn format_for(key: KeyId, new_formats: bool) -> u32 {
+        (if new_formats { LONG_FORMAT } else { HASHED_FORMAT }) + u32::from(key != KeyId::NONE)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let encrypted = self.key != KeyId::NONE;
         let mut out = Vec::with_capacity(log::BLOCK);
         out.put_u64_le(MAGIC);
-        out.put_u32_le(if encrypted { ENCRYPTED_FORMAT } else { FORMAT });
+        out.put_u32_le(self.format);
         out.put_u32_le(0);
         out.put_u128_le(self.store_id);
         out.put_u64_le(self.number);
@@ -91,8 +100,7 @@ impl FileHeader {
         Ok(if intact { CHECKPOINT.check(version) } else { Ok(()) })
     }
 
-    /// The header and its version.
-    fn decode(bytes: &[u8], number: u64) -> Option<(FileHeader, u32)> {
+    fn decode(bytes: &[u8], number: u64) -> Option<FileHeader> {
         let mut reader = Reader::new(bytes);
         let magic = reader.u64().ok()?;
         let format = reader.u32().ok()?;
@@ -101,16 +109,15 @@ impl FileHeader {
         let at = reader.u64().ok()?;
         let start = reader.u32().ok()?;
         let reserved = reader.u32().ok()?;
-        let (len, epoch, key) = match format {
-            1 | FORMAT => (HEADER, 0, KeyId::NONE),
-            2 | ENCRYPTED_FORMAT => {
-                (ENCRYPTED_HEADER, reader.u128().ok()?, KeyId(reader.u64().ok()?))
-            }
-            _ => return None,
+        CHECKPOINT.check(format).ok()?;
+        let (len, epoch, key) = if format.is_multiple_of(2) {
+            (ENCRYPTED_HEADER, reader.u128().ok()?, KeyId(reader.u64().ok()?))
+        } else {
+            (HEADER, 0, KeyId::NONE)
         };
         let valid = magic == MAGIC && at == number && reserved == 0 && start != u32::MAX;
-        let header = FileHeader { number, store_id, start, epoch, key };
-        (valid && sum == header_sum(bytes.get(..len)?)).then_some((header, format))
+        let header = FileHeader { format, number, store_id, start, epoch, key };
+        (valid && sum == header_sum(bytes.get(..len)?)).then_some(header)
     }
 
     /// What the file is written with; nothing if its key is not in the keyring.
@@ -200,12 +207,12 @@ impl BlockBuilder {
         let mut front = self.bytes.as_mut_slice();
         front.put_u32_le(BLOCK);
         front.put_u32_le(0);
-        front.put_u32_le(u32::try_from(self.len).unwrap_or(u32::MAX));
+        front.put_u32_le(self.len as u32);
         front.put_u32_le(self.slots);
         front.put_u64_le(lsn.0);
         front.put_u32_le(first.0.0);
         front.put_u16_le(first.1.get());
-        front.put_u16_le(0);
+        front.put_u16_le(((self.len as u64) >> u32::BITS) as u16);
         BlockWriter::new(self.bytes, offset, incarnation)
     }
 }
@@ -322,18 +329,17 @@ struct Prefix {
 }
 
 impl Prefix {
-    fn decode(bytes: &[u8]) -> Option<Prefix> {
+    fn decode(bytes: &[u8], format: u32) -> Option<Prefix> {
         let mut reader = Reader::new(bytes);
         let magic = reader.u32().ok()?;
         let _sum = reader.u32().ok()?;
-        let front = Prefix {
-            magic,
-            len: usize::try_from(reader.u32().ok()?).ok()?,
-            count: reader.u32().ok()?,
-            number: reader.u64().ok()?,
-            unit: (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?),
-        };
-        (reader.u16().ok()? == 0).then_some(front)
+        let low = u64::from(reader.u32().ok()?);
+        let count = reader.u32().ok()?;
+        let number = reader.u64().ok()?;
+        let unit = (KeyspaceId(reader.u32().ok()?), Slot::new(reader.u16().ok()?)?);
+        let high = u64::from(reader.u16().ok()?);
+        let len = usize::try_from(high << u32::BITS | low).ok()?;
+        (high == 0 || format >= LONG_FORMAT).then_some(Prefix { magic, len, count, number, unit })
     }
 }
 
@@ -428,7 +434,6 @@ pub(super) struct CheckpointReader {
     file: BlockFile,
     pub(super) header: FileHeader,
     incarnation: Incarnation,
-    format: u32,
     offset: u64,
     size: u64,
     /// The length on disk, which includes authentication tags.
@@ -453,7 +458,7 @@ impl CheckpointReader {
         let is_valid = |bytes: &[u8]| FileHeader::decode(bytes, number).is_some();
         let corrected =
             !is_valid(&bytes) && checksum::try_bits(&mut bytes, 0..ENCRYPTED_HEADER * 8, is_valid);
-        let Some((header, format)) = FileHeader::decode(&bytes, number) else { return Ok(None) };
+        let Some(header) = FileHeader::decode(&bytes, number) else { return Ok(None) };
         let Some(incarnation) = header.incarnation(keyring) else { return Ok(None) };
         incarnation.corrected.note(corrected);
         let file = incarnation.of(file)?;
@@ -464,7 +469,6 @@ impl CheckpointReader {
             file,
             header,
             incarnation,
-            format,
             offset,
             size,
             stored_size,
@@ -481,16 +485,21 @@ impl CheckpointReader {
         }
     }
 
+    /// The prefix that was just read.
+    fn prefix(&self) -> Option<Prefix> {
+        Prefix::decode(&self.buffer, self.header.format)
+    }
+
     /// The length of the hash behind a payload.
     const fn trailer(&self) -> usize {
-        if self.format < FORMAT { 0 } else { 4 }
+        if self.header.format < HASHED_FORMAT { 0 } else { 4 }
     }
 
     /// Verifies the block whose front was just read, if it is longer than a window, and moves on.
     /// Nothing if it is not, or needs a correction.
     fn large_block(&mut self) -> io::Result<Option<Part>> {
         let is_large = |it: &Prefix| it.magic == BLOCK && it.len > WINDOW && it.number <= MAX_LSN.0;
-        let Some(front) = Prefix::decode(&self.buffer).filter(is_large) else { return Ok(None) };
+        let Some(front) = self.prefix().filter(is_large) else { return Ok(None) };
         let len = FRONT + front.len + self.trailer();
         let padded = self.incarnation.padded(len) as u64;
         let mut summed = Reader::new(self.buffer.get(4..).unwrap_or_default());
@@ -512,7 +521,8 @@ impl CheckpointReader {
         let len = FRONT + payload as usize + self.trailer();
         let padded = self.incarnation.padded(len) as u64;
         let seed = self.incarnation.seed;
-        if padded > self.size.saturating_sub(self.offset) || self.read(len)?.is_none() {
+        let fits = payload <= MAX_CORRECTED && padded <= self.size.saturating_sub(self.offset);
+        if !fits || self.read(len)?.is_none() {
             return Ok(false);
         }
         let bytes = self.buffer.get_mut(4..).unwrap_or_default();
@@ -544,7 +554,7 @@ impl CheckpointReader {
         for bit in 0..u32::BITS {
             intact = intact || self.read_part(stated ^ (1 << bit))?;
         }
-        let Some(front) = Prefix::decode(&self.buffer).filter(|_| intact) else { return Ok(None) };
+        let Some(front) = self.prefix().filter(|_| intact) else { return Ok(None) };
         let Some(payload) = self.buffer.get(FRONT..FRONT + front.len) else { return Ok(None) };
         // No checksum covers the magics, but they differ in three bits.
         let nearest = [BLOCK, FOOTER].into_iter().find(|it| (it ^ front.magic).is_power_of_two());

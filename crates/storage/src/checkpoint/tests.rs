@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kvorum_core::{Header, ValueType, Version, Writer};
 
 use super::*;
-use crate::disk::{Disk, MemDisk};
+use crate::disk::{Disk, MemDisk, RealDisk};
 use crate::encryption::Secret;
 use crate::index::{Address, Entry};
 
@@ -71,6 +71,14 @@ fn key(number: u32) -> Vec<u8> {
 
 /// A checkpoint of one slot of 3 MB.
 fn write(keyring: &Keyring) -> Arc<dyn DiskFile> {
+    write_keys(&MemDisk::default(), keyring, (0..KEYS).map(key))
+}
+
+fn write_keys(
+    disk: &dyn Disk,
+    keyring: &Keyring,
+    keys: impl Iterator<Item = Vec<u8>>,
+) -> Arc<dyn DiskFile> {
     let id = (KeyspaceId(0), Slot::default());
     let header = Header {
         version: Version { hlc: Hlc(1), writer: Writer(1) },
@@ -81,29 +89,32 @@ fn write(keyring: &Keyring) -> Arc<dyn DiskFile> {
         value_len: 7,
     };
     let mut index = MemoryIndex::default();
-    for number in 0..KEYS {
-        index.insert(id.0, id.1, &key(number), Entry::new(&header, Address::NOWHERE));
+    for key in keys {
+        index.insert(id.0, id.1, &key, Entry::new(&header, Address::NOWHERE));
     }
-    let header =
-        FileHeader { number: NUMBER, store_id: 1, start: 1, epoch: 0, key: keyring.active() };
+    let key = keyring.active();
+    let format = FileHeader::format_for(key, true);
+    let header = FileHeader { format, number: NUMBER, store_id: 1, start: 1, epoch: 0, key };
     let incarnation = header.new_incarnation(keyring);
-    let file = MemDisk::default().create("checkpoint", 0).unwrap();
+    let file = disk.create("checkpoint", 0).unwrap();
     let blocks = incarnation.of(Arc::clone(&file)).unwrap();
     blocks.begin(&header.encode(), &[]).unwrap();
     let slot = index.slot(id.0, id.1).unwrap();
     let mut block = BlockBuilder::new();
     block.announce(id, slot);
     let mut block = block.begin(id, Lsn(9), header.encode().len() as u64, &incarnation);
-    let mut pieces = Vec::new();
+    let mut offset = 0;
+    let mut write = |piece: Piece| {
+        blocks.write_at(&piece.bytes, piece.offset).unwrap();
+        offset = offset.max(piece.offset + piece.bytes.len() as u64);
+    };
     for (key, entry) in slot.range(b"", None) {
         block.add_key(key.as_slice(), entry);
-        pieces.push(block.take_piece(&incarnation));
+        write(block.take_piece(&incarnation));
     }
-    pieces.extend(block.finish(&incarnation));
-    let offset = pieces.iter().map(|piece| piece.offset + piece.bytes.len() as u64).max().unwrap();
+    block.finish(&incarnation).into_iter().for_each(write);
     let footer = Footer { blocks: 1, highest: Hlc(1), segments: BTreeMap::new() };
-    pieces.push(Piece { offset, bytes: footer.encode(&incarnation) });
-    pieces.iter().for_each(|piece| blocks.write_at(&piece.bytes, piece.offset).unwrap());
+    blocks.write_at(&footer.encode(&incarnation), offset).unwrap();
     file
 }
 
@@ -111,9 +122,7 @@ fn write(keyring: &Keyring) -> Arc<dyn DiskFile> {
 fn load(file: Arc<dyn DiskFile>, keyring: &Keyring) -> io::Result<Option<bool>> {
     let base = Base::load(file, NUMBER, keyring, Parallel::default())?;
     Ok(base.map(|base| {
-        let slot = base.index.memory().unwrap().slot(KeyspaceId(0), Slot::default()).unwrap();
-        let keys = slot.range(b"", None).map(|(key, _)| key.as_slice().to_vec());
-        assert!(keys.eq((0..KEYS).map(key)));
+        assert!(loaded_keys(&base).eq((0..KEYS).map(key)));
         base.corrected
     }))
 }
@@ -151,4 +160,41 @@ fn large_slot_read_fault_is_not_corruption() {
         assert!(load(observe(&file, Some((read, Fault::Error))), &keyring).is_err());
         load(observe(&file, Some((read, Fault::WrongBit))), &keyring).unwrap();
     }
+}
+
+fn loaded_keys(base: &Base) -> impl Iterator<Item = &[u8]> {
+    let slot = base.index.memory().unwrap().slot(KeyspaceId(0), Slot::default()).unwrap();
+    slot.range(b"", None).map(|(key, _)| key.as_slice())
+}
+
+#[test]
+fn fixtures_of_versions_5_and_6_load() {
+    let encrypted = Keyring::plain().with_new_key(&Secret::new([5; 32]));
+    for (version, keyring) in [(5, Keyring::plain()), (6, encrypted)] {
+        let path = format!("{}/tests/fixtures/checkpoint-{version}", env!("CARGO_MANIFEST_DIR"));
+        let bytes = std::fs::read(path).unwrap();
+        assert_eq!(bytes[8], version);
+        let file = MemDisk::default().create("checkpoint", 0).unwrap();
+        file.write_at(&bytes, 0).unwrap();
+        let base = Base::load(file, NUMBER, &keyring, Parallel::default()).unwrap().unwrap();
+        assert!(loaded_keys(&base).eq([b"a".as_slice(), b"bc"]));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn slot_beyond_4_gib_loads_and_is_repaired() {
+    let long_key = |number: u32| [&number.to_be_bytes()[..], &[7; 60_000]].concat();
+    let keys = || (0..72_000).map(long_key);
+    let directory = tempfile::tempdir().unwrap();
+    let keyring = Keyring::plain();
+    let file = write_keys(&RealDisk::open(directory.path()).unwrap(), &keyring, keys());
+    assert!(file.size().unwrap() > 1 << 32);
+    append_parity(&*file, NUMBER).unwrap();
+    assert!(verify(Arc::clone(&file), NUMBER, &keyring).unwrap());
+    file.write_at(&[6], 30_000).unwrap();
+    let file = observe(&file, None);
+    let base = Base::load(file.clone(), NUMBER, &keyring, Parallel::default()).unwrap().unwrap();
+    assert!(base.corrected && loaded_keys(&base).eq(keys()));
+    assert!(file.longest_read.load(Ordering::Relaxed) <= 256 << 20);
 }

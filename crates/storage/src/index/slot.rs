@@ -1,7 +1,5 @@
 //! The index of one slot, with incrementally maintained counts and digests.
 
-use std::num::Wrapping;
-
 use kvorum_core::digest::{self, MAX_BITS};
 
 use super::leaf::{Leaf, Row};
@@ -16,8 +14,7 @@ use super::{Entry, IndexKey};
 pub(crate) struct SlotIndex {
     entries: KeyMap,
     len: u32,
-    /// Modulo 4 GiB, which is the most that a checkpoint holds of one slot.
-    key_bytes: Wrapping<u32>,
+    key_bytes: usize,
     tombstones: u32,
     /// How many are tombstones or expire.
     purgeable: u32,
@@ -35,11 +32,11 @@ impl SlotIndex {
     pub(super) fn new(runs: Vec<Vec<Row>>) -> SlotIndex {
         let len = runs.iter().map(|run| run.len() as u32).sum();
         let entries = KeyMap::from_sorted(runs);
-        let mut key_bytes = Wrapping(0);
+        let mut key_bytes = 0;
         let mut tombstones = 0;
         let mut purgeable = 0;
         for (key, entry) in entries.unordered() {
-            key_bytes += key.as_slice().len() as u32;
+            key_bytes += key.as_slice().len();
             tombstones += u32::from(entry.tombstone());
             purgeable += u32::from(entry.purgeable());
         }
@@ -77,7 +74,7 @@ impl SlotIndex {
 
     /// The lengths of all keys together.
     pub(crate) const fn key_bytes(&self) -> usize {
-        self.key_bytes.0 as usize
+        self.key_bytes
     }
 
     pub(super) fn into_leaves(self) -> Vec<Leaf> {
@@ -175,7 +172,7 @@ impl SlotIndex {
         }
         self.entries.remove_range(from, to, |key, entry| {
             self.len -= 1;
-            self.key_bytes -= key.as_slice().len() as u32;
+            self.key_bytes -= key.as_slice().len();
             self.tombstones -= u32::from(entry.tombstone());
             self.purgeable -= u32::from(entry.purgeable());
             if let Some(hashing) = hashing {
@@ -210,14 +207,14 @@ impl SlotIndex {
     }
 
     fn count(&mut self, key: &[u8], entry: &Entry) {
-        self.key_bytes += key.len() as u32;
+        self.key_bytes += key.len();
         self.len += 1;
         self.tombstones += u32::from(entry.tombstone());
         self.purgeable += u32::from(entry.purgeable());
     }
 
     fn discount(&mut self, key: &[u8], entry: &Entry) {
-        self.key_bytes -= key.len() as u32;
+        self.key_bytes -= key.len();
         self.len -= 1;
         self.tombstones -= u32::from(entry.tombstone());
         self.purgeable -= u32::from(entry.purgeable());

@@ -46,6 +46,8 @@ pub(super) struct Checkpoints {
     next: u64,
     /// After a failure: not before this time.
     not_before: Mono,
+    /// Whether the cluster's feature level allows the newest format.
+    pub(super) new_formats: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -203,7 +205,7 @@ impl Checkpoints {
             index.end_copy();
         }
         if self.run.is_none() && self.begin(least, now) {
-            self.run = Some(source.new_run(self.next));
+            self.run = Some(source.new_run(self.next, self.new_formats));
             self.next += 1;
         }
         let previous = self.newest();
@@ -312,8 +314,9 @@ impl Source<'_> {
     }
 
     /// A new checkpoint, with nothing written yet.
-    fn new_run(&self, number: u64) -> Run {
+    fn new_run(&self, number: u64, new_formats: bool) -> Run {
         let header = FileHeader {
+            format: FileHeader::format_for(self.keyring.active(), new_formats),
             number,
             store_id: self.store_id,
             start: self.start,

@@ -217,6 +217,11 @@ impl Store {
         self.maintenance.checkpoints.next_task(source, yields, now)
     }
 
+    /// From now on writes the formats that the previous release cannot read.
+    pub const fn allow_new_formats(&mut self) {
+        self.maintenance.checkpoints.new_formats = true;
+    }
+
     /// For an idle log: asks for a checkpoint if that costs little beside the log that it covers. A
     /// hole that parity cannot repair then costs the values in it, instead of all replicas.
     pub fn checkpoint_if_cheap(&mut self) {

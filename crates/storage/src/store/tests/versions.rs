@@ -72,6 +72,31 @@ fn unknown_checkpoint_version_is_refused_not_deleted() {
     }
 }
 
+#[test]
+fn checkpoints_keep_their_version_until_new_formats_are_allowed() {
+    for options in both() {
+        let disk = SimDisk::new();
+        for (start, version) in [(1, 3), (2, 5), (3, 3)] {
+            let (mut store, _) = open(&disk, &options, start);
+            if version == 5 {
+                store.allow_new_formats();
+            }
+            put(&mut store, &start.to_le_bytes(), 1, Some(b"v")).unwrap();
+            sync(&mut store);
+            store.maintenance.checkpoints.want();
+            for _ in 0..100 {
+                if let Some(work) = store.maintain(Mono(0)) {
+                    store.work_done(work.run());
+                }
+            }
+            assert_eq!(store.stats().keys, start);
+            let mut files = files(&disk).into_iter();
+            let (_, bytes) = files.find(|(name, _)| name.starts_with("checkpoint-")).unwrap();
+            assert_eq!(bytes[8], version + u8::from(store.key_status().is_some()));
+        }
+    }
+}
+
 /// The highest version in a segment header, which decides whether an older release opens the store.
 fn newest_segment_version(disk: &SimDisk) -> u8 {
     let segments = files(disk).into_iter().filter(|(name, _)| segment::number(name).is_some());
