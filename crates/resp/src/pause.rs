@@ -28,7 +28,8 @@ pub(crate) fn delay(
     server: &Server,
     node: &dyn NodeView,
 ) -> Option<Duration> {
-    let (pause, wall_ms) = (node.pause(), node.now().wall_ms);
+    let pause = node.pause();
+    let wall_ms = node.now().wall_ms;
     // Otherwise nothing could end a pause that is too long.
     if pause.writes_ms <= wall_ms || matches!(command.name, "client|unpause" | "auth" | "hello") {
         return None;

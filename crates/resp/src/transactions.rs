@@ -553,12 +553,19 @@ impl Job for Watch {
             return Err(failure);
         }
         let keyspace = self.keyspace;
-        let watched = self.unchanged.into_iter().map(|unchanged| {
+        let watched = &mut finish.client.watched;
+        for unchanged in self.unchanged {
+            // The first comparison of a key fails whenever a later one would.
+            if watched
+                .iter()
+                .any(|one| one.keyspace == keyspace && one.unchanged.key == unchanged.key)
+            {
+                continue;
+            }
             let mut memory = self.memory.memory().reservation();
             memory.force(counted_len(&unchanged.key));
-            Watched { keyspace, is_swapped: false, unchanged, memory }
-        });
-        finish.client.watched.extend(watched);
+            watched.push(Watched { keyspace, is_swapped: false, unchanged, memory });
+        }
         finish.out.simple("OK");
         Ok(())
     }

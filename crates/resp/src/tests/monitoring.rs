@@ -101,7 +101,8 @@ fn list_and_kill_share_their_filters() {
         ("NOT-IP 127.0.0.1", ""),
     ] {
         let told = me.say(&format!("CLIENT LIST {filter}"), &world);
-        let found: String = told.split(' ').filter_map(|word| word.strip_prefix("id=")).collect();
+        let found: String =
+            told.split_whitespace().filter_map(|word| word.strip_prefix("id=")).collect();
         assert_eq!(found, ids, "{filter}");
     }
     for wrong in ["FLAGS z", "NOT-IDLE 1", "NOT-ID SKIPME no", "DB -1", "NAME one DB", "NOT-x y"] {

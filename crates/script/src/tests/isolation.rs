@@ -58,7 +58,7 @@ fn the_globals_are_those_of_redis() {
     assert_eq!(
         Session::default().eval(names),
         "+ARGV KEYS _G _VERSION assert bit cjson cmsgpack collectgarbage coroutine error gcinfo \
-         getmetatable ipairs load loadstring math next pairs pcall rawequal rawget rawset \
+         getmetatable ipairs load loadstring math next os pairs pcall rawequal rawget rawset \
          redis select server setmetatable string struct table tonumber tostring type unpack xpcall"
     );
 }
