@@ -133,7 +133,9 @@ fn eventual_copy_keeps_ttls_and_gateway_reports_encryption() {
     let mut redis = cluster.node(2).resp();
     let keys = Vec::from_iter((0..5000).map(|n| format!("k{n}")));
     let set = keys.iter().map(|key| vec![&b"SET"[..], key.as_bytes(), b"v", b"EX", b"900"]);
-    assert!(redis.pipeline(&Vec::from_iter(set)).iter().all(Answer::is_ok));
+    let set = Vec::from_iter(set);
+    // On a busy machine, some of them may miss their deadline.
+    until("the keys are set", || redis.pipeline(&set).iter().all(Answer::is_ok).then_some(()));
     let mut gateway = cluster.gateway(1);
     gateway.start();
     let backup = Client::new(Options::new([gateway.endpoint()])).unwrap().backup();
