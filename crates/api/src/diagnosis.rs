@@ -20,6 +20,10 @@ pub struct NodeObservation {
     pub other_secret: bool,
     /// Whether it answers.
     pub answers: bool,
+    /// Whether that is only known from gossip, which lags a second or two behind a stop.
+    pub by_gossip: bool,
+    /// Whether the node that was asked has only just started, and may not have met it yet.
+    pub awaited: bool,
     /// Whether it is drained or evicted and has no replica left, so that it may be down.
     pub vacant: bool,
     /// Why it does not serve, if it does not.
@@ -67,12 +71,63 @@ pub fn problems(nodes: &[NodeObservation]) -> Vec<Problem> {
     needed.filter_map(|node| problem(node, nodes)).collect()
 }
 
+/// How well a cluster is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// Every node answers, and nothing is wrong.
+    Good,
+    /// It serves, but something needs attention.
+    Warning,
+    /// A node with replicas is missing, or a partition is unavailable.
+    Bad,
+}
+
+impl Health {
+    /// Its name in documents.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Health::Good => "good",
+            Health::Warning => "warning",
+            Health::Bad => "bad",
+        }
+    }
+}
+
+/// The health of a cluster, and a sentence for it. `unavailable` counts partitions.
+#[must_use]
+pub fn verdict(nodes: &[NodeObservation], unavailable: u32) -> (Health, String) {
+    let problems = problems(nodes).len();
+    let silent = || nodes.iter().filter(|node| !node.answers);
+    if nodes.is_empty() {
+        return (Health::Warning, "no node has joined the cluster yet".to_owned());
+    }
+    if problems > 0 {
+        let is_bad = unavailable > 0 || silent().any(|node| !node.vacant && !node.awaited);
+        return (if is_bad { Health::Bad } else { Health::Warning }, counted(problems, "problem"));
+    }
+    let vacant = Vec::from_iter(silent().map(|node| format!("node {}", node.id))).join(" and ");
+    let up = format!("all nodes{} are up", if vacant.is_empty() { "" } else { " with replicas" });
+    if unavailable > 0 {
+        let partitions = counted(unavailable, "partition");
+        (Health::Bad, format!("{up}, but {partitions} cannot serve"))
+    } else if vacant.is_empty() {
+        (Health::Good, up)
+    } else {
+        (Health::Warning, format!("{up}, but there is no answer from {vacant}"))
+    }
+}
+
 /// The worst of what is wrong with a node.
 fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
     let NodeObservation { id, grpc, state, .. } = node;
     let look = || format!("kvorum status --endpoint {grpc}");
     let found =
         |sentence: String, advice, command| Some(Problem { node: *id, sentence, advice, command });
+    if node.awaited && !(node.answers && node.connected) {
+        let sentence = format!("the node that was asked has just started, and awaits node {id}");
+        return found(sentence, "wait a few seconds", String::new());
+    }
     if !node.answers && grpc.is_empty() {
         let sentence = format!("node {id} has never connected to the node that was asked");
         return found(sentence, "start it with the same list of peers", start(*id, all));
@@ -108,6 +163,12 @@ fn problem(node: &NodeObservation, all: &[NodeObservation]) -> Option<Problem> {
                       otherwise continue from the survivors";
         let command = format!("kvorum cluster recover --accept-data-loss --endpoint {grpc}");
         return found(sentence, advice, command);
+    }
+    if !node.connected && node.by_gossip {
+        let sentence = format!("node {id} is not connected to the node that was asked");
+        let advice = "it may have just stopped; if this lasts, let the nodes reach each other's \
+                      peer ports";
+        return found(sentence, advice, look());
     }
     if !node.connected {
         let sentence =
@@ -254,6 +315,29 @@ mod tests {
         assert!(problems(&[well(1), down(2), down(3)])[0].advice.contains("cluster recover"));
         let wiped = NodeObservation { unrecoverable: true, ..well(2) };
         assert!(problems(&[wiped])[0].command.starts_with("kvorum cluster recover"));
+    }
+
+    #[test]
+    fn verdict_is_good_only_if_every_node_and_partition_is() {
+        let down = NodeObservation { answers: false, ..well(2) };
+        let vacant = NodeObservation { vacant: true, ..down.clone() };
+        let awaited = NodeObservation { awaited: true, ..down.clone() };
+        assert_eq!(problems(std::slice::from_ref(&awaited))[0].advice, "wait a few seconds");
+        for (node, unavailable, health, sentence) in [
+            (well(2), 0, Health::Good, "all nodes are up"),
+            (well(2), 3, Health::Bad, "all nodes are up, but 3 partitions cannot serve"),
+            (down, 0, Health::Bad, "1 problem"),
+            (awaited, 0, Health::Warning, "1 problem"),
+            (
+                vacant,
+                0,
+                Health::Warning,
+                "all nodes with replicas are up, but there is no answer from node 2",
+            ),
+        ] {
+            assert_eq!(verdict(&[well(1), node], unavailable), (health, sentence.to_owned()));
+        }
+        assert_eq!(verdict(&[], 0).0, Health::Warning);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod passwords;
 mod reload;
 mod replication;
 mod requirement;
+mod sessions;
 mod suspension;
 
 use std::collections::{BTreeSet, HashMap};

@@ -41,6 +41,7 @@ mod request_ids;
 mod retry;
 mod routing;
 mod scan;
+mod top_keys;
 mod txn;
 mod types;
 pub mod users;
@@ -62,6 +63,7 @@ pub use quarantine::{QuarantinePage, Quarantined};
 pub use records::Record;
 pub use repair::{KeyspaceRepair, PeerRepair, RepairStatus};
 pub use scan::Scan;
+pub use top_keys::{TopKey, TopKeys};
 pub use txn::{Condition, Step, StepOutcome, Txn, TxnOutcome};
 pub use types::{
     Found, NodeInfo, NodeStatus, Operation, OperationResult, Pulse, PutOptions, Waiting, Written,

@@ -231,7 +231,7 @@ impl ClusterState {
                 (NodeState::Draining, _) if is_host => "is draining",
                 (NodeState::Active, None) if is_host || sharded => "is down",
                 (_, Some(report)) if report.version != layout.version() => {
-                    "runs another metadata version"
+                    "is applying the latest change"
                 }
                 // The log id of a founder is zero until its first report is recorded.
                 (_, Some(report)) if ![0, report.info.log_id].contains(&record.info.log_id) => {

@@ -119,7 +119,9 @@ pub struct Grant {
 }
 
 impl Grant {
-    fn covers(&self, keyspace: &str) -> bool {
+    /// Whether it applies to a keyspace.
+    #[must_use]
+    pub fn covers(&self, keyspace: &str) -> bool {
         match self.keyspaces.strip_prefix(KEYS_ONLY) {
             Some(pattern) => keyspace != CHANNELS && matches(pattern, keyspace),
             None => &*self.keyspaces == "*" || matches(&self.keyspaces, keyspace),

@@ -152,6 +152,17 @@ pub async fn ask_all(client: &Client) -> Result<Vec<Row>, Error> {
 /// What is wrong, as the admin UI says it too.
 #[must_use]
 pub fn problems(rows: &[Row]) -> Vec<Problem> {
+    diagnosis::problems(&observations(rows))
+}
+
+/// The health of the cluster in a sentence, as the admin UI says it too.
+#[must_use]
+pub fn verdict(rows: &[Row]) -> String {
+    let unavailable = partitions::best_view(rows).map_or(0, |view| view.unavailable);
+    diagnosis::verdict(&observations(rows), unavailable).1
+}
+
+fn observations(rows: &[Row]) -> Vec<NodeObservation> {
     let patient =
         |Row { node, status, partitions, vacant, other_secret, protocol_mismatch }: &Row| {
             let health = partitions.clone().unwrap_or_default();
@@ -166,6 +177,8 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
                 other_secret: *other_secret,
                 vacant: *vacant,
                 answers: status.is_some(),
+                by_gossip: false,
+                awaited: false,
                 idle: idle.map(|status| status.detail.clone()),
                 protocol_mismatch: *protocol_mismatch,
                 rebuilding: status.as_ref().map_or(0, |status| status.rebuilding_partitions.into()),
@@ -178,7 +191,7 @@ pub fn problems(rows: &[Row]) -> Vec<Problem> {
                 clock_ahead_ms: pulse.clock_ahead_ms,
             }
         };
-    diagnosis::problems(&rows.iter().map(patient).collect::<Vec<_>>())
+    rows.iter().map(patient).collect()
 }
 
 /// A problem, and below it what to do about it.
@@ -230,8 +243,7 @@ fn text(rows: &[Row], problems: &[Problem]) -> String {
     let mut lines = Vec::new();
     lines.extend(partitions::summary(rows));
     if problems.is_empty() {
-        let all = rows.iter().all(|row| row.status.is_some());
-        lines.push(format!("all nodes{} are up", if all { "" } else { " with replicas" }));
+        lines.push(verdict(rows));
     }
     lines.extend(problems.iter().map(told));
     lines.extend(waiting(rows));

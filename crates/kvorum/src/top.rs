@@ -1,5 +1,6 @@
 //! `kvorum top`: node load, refreshed every second on a terminal and printed once otherwise.
 
+mod keys;
 mod screen;
 mod table;
 
@@ -7,7 +8,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
-use kvorum_client::{Client, Error, Pulse};
+use kvorum_client::{Client, Error, Pulse, TopKeys};
 use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
@@ -41,27 +42,32 @@ pub struct Options {
 /// If no node answers at first.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
     let (client, runtime) = options.target.connect()?;
-    let rows = runtime.block_on(status::ask_all(&client)).map_err(Failure::from)?;
+    let (rows, keys) = runtime.block_on(ask(&client)).map_err(Failure::from)?;
     if options.target.output == Format::Json {
-        output::json(&document(&rows))?;
+        output::json(&document(&rows, &keys))?;
     } else if std::io::stdout().is_terminal() {
-        runtime.block_on(watch(&client, rows))?;
+        runtime.block_on(watch(&client, (rows, keys)))?;
     } else {
-        output::line(&text(&rows, usize::MAX))?;
+        output::line(&text(&rows, &keys, usize::MAX))?;
     }
     Ok(Exit::Ok)
 }
 
+async fn ask(client: &Client) -> Result<(Vec<Row>, TopKeys), Error> {
+    let (rows, keys) = tokio::join!(status::ask_all(client), keys::ask(client));
+    Ok((rows?, keys))
+}
+
 /// Draws until the user quits.
-async fn watch(client: &Client, first: Vec<Row>) -> anyhow::Result<()> {
+async fn watch(client: &Client, first: (Vec<Row>, TopKeys)) -> anyhow::Result<()> {
     let mut screen = Screen::enter()?;
-    let mut looked: Result<Vec<Row>, Error> = Ok(first);
+    let mut looked: Result<_, Error> = Ok(first);
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
     loop {
         let render = |width| match &looked {
-            Ok(rows) => text(rows, width),
+            Ok((rows, keys)) => text(rows, keys, width),
             Err(error) => format!("no node answers: {error}"),
         };
         if screen.draw(render)? == Printed::Unread {
@@ -69,7 +75,7 @@ async fn watch(client: &Client, first: Vec<Row>) -> anyhow::Result<()> {
         }
         let again = async {
             ticks.tick().await;
-            status::ask_all(client).await
+            ask(client).await
         };
         looked = tokio::select! {
             () = screen.quit() => return Ok(()),
@@ -78,7 +84,7 @@ async fn watch(client: &Client, first: Vec<Row>) -> anyhow::Result<()> {
     }
 }
 
-fn text(rows: &[Row], width: usize) -> String {
+fn text(rows: &[Row], keys: &TopKeys, width: usize) -> String {
     let nodes = rows.iter().map(|row| table::Node {
         name: &row.node.name,
         state: row.state(),
@@ -88,13 +94,14 @@ fn text(rows: &[Row], width: usize) -> String {
     let problems = status::problems(rows);
     lines.push(String::new());
     if problems.is_empty() {
-        lines.push("all nodes are up".to_owned());
+        lines.push(status::verdict(rows));
     }
     lines.extend(problems.iter().map(status::told));
+    lines.extend(keys::lines(keys));
     lines.join("\n")
 }
 
-fn document(rows: &[Row]) -> serde_json::Value {
+fn document(rows: &[Row], keys: &TopKeys) -> serde_json::Value {
     let pulse = |pulse: &Pulse| {
         json!({
             "reads_per_second": pulse.reads_per_second,
@@ -118,7 +125,11 @@ fn document(rows: &[Row]) -> serde_json::Value {
             "pulse": told.map(pulse),
         })
     };
-    json!({"nodes": rows.iter().map(node).collect::<Vec<_>>()})
+    json!({
+        "nodes": rows.iter().map(node).collect::<Vec<_>>(),
+        "hot_keys": keys::document(&keys.hot, "per_second"),
+        "big_keys": keys::document(&keys.big, "bytes"),
+    })
 }
 
 #[cfg(test)]
@@ -143,9 +154,9 @@ mod tests {
             start_command: String::new(),
         };
         let rows = [Row::new(node, None)];
-        let text = text(&rows, 80);
+        let text = text(&rows, &TopKeys::default(), 80);
         assert!(text.contains("node-1 down       -"), "{text}");
         assert!(text.contains("node 1 does not answer"), "{text}");
-        assert_eq!(document(&rows)["nodes"][0]["pulse"], json!(null));
+        assert_eq!(document(&rows, &TopKeys::default())["nodes"][0]["pulse"], json!(null));
     }
 }

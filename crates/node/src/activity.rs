@@ -12,6 +12,8 @@ use kvorum_core::KeyspaceId;
 pub struct Activity {
     /// The most requested keys, hottest first, estimated from a sample.
     pub hot_keys: Arc<[HotKey]>,
+    /// The keys with the largest requests or replies of the last ten minutes, biggest first.
+    pub big_keys: Arc<[BigKey]>,
     /// Requests that took long, the newest first.
     pub slow: Arc<[SlowRequest]>,
 }
@@ -25,6 +27,19 @@ pub struct HotKey {
     pub key: Bytes,
     /// How many requests per second were about it at least, over the last ten seconds or so.
     pub per_second: u64,
+}
+
+/// A key with large requests or replies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BigKey {
+    /// Its keyspace.
+    pub keyspace: KeyspaceId,
+    /// How it begins.
+    pub key_start: Bytes,
+    /// Its length in bytes.
+    pub key_len: usize,
+    /// The size of the largest request or reply.
+    pub bytes: usize,
 }
 
 /// An entry of the slow request log.

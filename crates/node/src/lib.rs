@@ -62,7 +62,7 @@ mod tickets;
 mod traces;
 mod watchdog;
 
-pub use activity::{Activity, HotKey, SlowCommand, SlowRequest};
+pub use activity::{Activity, BigKey, HotKey, SlowCommand, SlowRequest};
 pub use controller::process_stats::cpu_times;
 pub use cuts::Cuts;
 pub use handle::Node;

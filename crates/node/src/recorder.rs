@@ -4,6 +4,7 @@
 //! few bytes: no lock, no allocation, no reading of a clock. Only a request that is traced costs more.
 //! Each operation of an ordered batch counts as a request.
 
+mod big_keys;
 mod hot_keys;
 mod latencies;
 mod meters;
@@ -15,6 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use kvorum_core::{Error, Mono, Now, Op, Outcome, Reply, Request};
 
+use self::big_keys::BigKeys;
 use self::hot_keys::HotKeys;
 use self::latencies::Latencies;
 use self::meters::{Ending, Meters};
@@ -43,6 +45,7 @@ pub(crate) struct Recorder {
     latencies: Latencies,
     meters: Meters,
     hot_keys: HotKeys,
+    big_keys: BigKeys,
     slow: SlowRequests,
     tracer: Option<Tracer>,
     times: Times,
@@ -58,6 +61,7 @@ impl Recorder {
             latencies: Latencies::new(),
             meters: Meters::new(),
             hot_keys: HotKeys::new(seed),
+            big_keys: BigKeys::default(),
             slow: SlowRequests::default(),
             tracer,
             times: Times::default(),
@@ -86,7 +90,9 @@ impl Recorder {
         }
         self.meters.arrived(request.consistency);
         let traced = span.map(|span| self.trace(span, request, taken));
-        RequestSummary { traced, ..RequestSummary::new(request, arrived, taken) }
+        let summary = RequestSummary { traced, ..RequestSummary::new(request, arrived, taken) };
+        self.big_keys.moved(&summary, request.op.weight());
+        summary
     }
 
     /// It is answered.
@@ -96,8 +102,11 @@ impl Recorder {
         }
         let error = outcome.as_ref().err();
         let took = now.mono.since(asked.arrived);
-        self.count(asked.kind, asked.is_write, error, (!asked.blocks).then_some(took));
-        if !asked.blocks && self.slow.is_slow(took) {
+        // Counting asks every partition, so a dashboard that polls would pass for load.
+        let is_timed = !asked.blocks && asked.kind != Kind::Count;
+        self.count(asked.kind, asked.is_write, error, is_timed.then_some(took));
+        self.big_keys.moved(asked, outcome.as_ref().map_or(0, Reply::weight));
+        if is_timed && self.slow.is_slow(took) {
             self.slow.add(asked, took, error.map(Error::code), now.wall_ms);
         }
         if let Some(traced) = &asked.traced {
@@ -112,6 +121,7 @@ impl Recorder {
         self.latencies.second();
         self.meters.second();
         self.hot_keys.second(seconds);
+        self.big_keys.age(seconds);
         self.slow.second();
         Rates {
             reads: rate(&mut self.reads),
@@ -122,9 +132,13 @@ impl Recorder {
         }
     }
 
-    /// The hot keys and the slow requests.
+    /// The hot and big keys, and the slow requests.
     pub(crate) fn activity(&self) -> Activity {
-        Activity { hot_keys: self.hot_keys.list().into(), slow: self.slow.list() }
+        Activity {
+            hot_keys: self.hot_keys.list().into(),
+            big_keys: self.big_keys.list().collect(),
+            slow: self.slow.list(),
+        }
     }
 
     /// The time that the shard thread spends in turns and syncs.
@@ -157,7 +171,11 @@ impl Recorder {
         };
         let error = outcome.as_ref().err();
         let took = now.mono.since(asked.arrived);
-        for op in batch.op.parts().iter().take(covered) {
+        let replies = outcome.as_ref().ok().and_then(|reply| match reply {
+            Reply::Batch(replies) => Some(replies),
+            _ => None,
+        });
+        for (at, op) in batch.op.parts().iter().enumerate().take(covered) {
             let key = key_of(op);
             let is_write = op.is_write();
             if !key.is_empty() {
@@ -168,6 +186,11 @@ impl Recorder {
             let latency = (!blocks(op)).then_some(took);
             self.count(Kind::of(op), is_write, error, latency);
             let summary = || RequestSummary::of(asked.keyspace, op, asked.arrived, asked.taken);
+            let reply = replies.and_then(|replies| replies.get(at));
+            let bytes = op.weight().max(reply.map_or(0, Reply::weight));
+            if bytes >= BigKeys::BIG {
+                self.big_keys.moved(&summary(), bytes);
+            }
             if latency.is_some() && self.slow.is_slow(took) {
                 let slow = RequestSummary {
                     from_session: asked.from_session,
@@ -185,7 +208,7 @@ impl Recorder {
 
     fn count(&mut self, kind: Kind, is_write: bool, error: Option<&Error>, took: Option<Duration>) {
         self.writes += u64::from(is_write);
-        self.reads += u64::from(!is_write && kind != Kind::Feed);
+        self.reads += u64::from(!is_write && !matches!(kind, Kind::Feed | Kind::Count));
         let ending = match error {
             None => Ending::Answered,
             Some(error) if is_ours(error) => Ending::Failed,
@@ -290,6 +313,31 @@ mod tests {
             (Duration::from_millis(11), Duration::from_millis(2))
         );
         assert_eq!(first.error, Some("COORDINATORLOST"));
+    }
+
+    #[test]
+    fn big_keys_are_listed_by_size_for_ten_minutes() {
+        let mut recorder = Recorder::new(1, None);
+        for (key, len) in [("a", 70_000), ("b", 90_000), ("a", 80_000), ("a", 75_000), ("c", 9)] {
+            let value = vec![0; len].into();
+            let put = Op::Put { key: key.into(), value, expiry: Expiry::Never, tag: 0 };
+            recorder.asked(&request(put), Mono(0), Mono(0), None);
+        }
+        let big = recorder.activity().big_keys;
+        let listed = Vec::from_iter(big.iter().map(|one| (&one.key_start[..], one.bytes)));
+        assert_eq!(listed, [(&b"b"[..], 90_001), (b"a", 80_001)]);
+        recorder.take(Duration::from_secs(601));
+        assert!(recorder.activity().big_keys.is_empty());
+    }
+
+    #[test]
+    fn counting_keys_is_neither_load_nor_slow() {
+        let mut recorder = Recorder::new(1, None);
+        let partition = kvorum_core::PartitionId { placement: 0, number: 0 };
+        let count = recorder.asked(&request(Op::Count { partition }), Mono(0), Mono(0), None);
+        recorder.answered(&count, &Ok(Reply::Count(1)), Now { mono: Mono(50_000), wall_ms: 5 });
+        assert_eq!(recorder.take(Duration::from_secs(1)), Rates::default());
+        assert!(recorder.activity().slow.is_empty());
     }
 
     #[test]

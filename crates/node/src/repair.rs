@@ -21,6 +21,11 @@ pub struct Repair {
     pub quarantined: u64,
 }
 
+impl Repair {
+    /// How many events are kept.
+    pub const MAX_EVENTS: usize = 50;
+}
+
 /// Anti-entropy statistics for one peer, since this node started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerRepair {

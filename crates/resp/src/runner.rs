@@ -149,7 +149,13 @@ impl CommandRunner {
         }
         let reply = take_reply(&mut session, executed)?;
         let Some(line) = reply.strip_prefix(b"-") else { return Ok(reply) };
-        let (code, text) = split_error(line);
+        let (code, mut text) = split_error(line);
+        if command.is_script() && executed == Executed::Unknown {
+            text = format!(
+                "{}; a script keeps what it wrote before an error",
+                text.trim_end_matches('.')
+            );
+        }
         // The leader undoes a command that ends in an error. But a script can write and then return
         // any error, and one request of several can fail alone.
         let is_undone = is_evaluated

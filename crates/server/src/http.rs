@@ -2,6 +2,7 @@
 
 mod activity;
 mod body;
+mod caller;
 mod cluster;
 mod control;
 mod diagnostics;
@@ -28,6 +29,7 @@ pub fn routes(api: Api) -> Api {
         repair::routes,
         quarantine::routes,
         encryption::routes,
+        caller::routes,
         users::routes,
         ui::routes,
     ];

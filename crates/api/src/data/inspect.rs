@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use kvorum_auth::Privilege;
-use kvorum_core::{Error, Identity, NodeId, Op, Outcome, Reply, Want};
-use kvorum_node::{MemberState, NodeStatus, PartitionHealth, Serving};
+use kvorum_core::{Error, Identity, KeyspaceId, NodeId, Op, Outcome, Reply, Verbs, Want};
+use kvorum_node::{BigKey, HotKey, MemberState, NodeStatus, PartitionHealth, Serving};
 
 use super::{Call, Data};
-use crate::diagnosis::{self, NodeObservation, Problem};
+use crate::diagnosis::NodeObservation;
 
 /// How long a replica may take to tell what it holds.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// How many seconds a node that has started may take to connect to the others.
+const STARTING_S: u64 = 5;
 
 /// The state of a key on one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,10 +30,10 @@ impl Data {
         self.layout().ok().map(|layout| self.status().partition_health(&layout))
     }
 
-    /// What is wrong with the cluster, as this node sees it. How nodes are started is told to those who
+    /// The nodes as this one sees them, for a diagnosis. How nodes are started is told to those who
     /// may look into them.
     #[must_use]
-    pub fn problems(&self, identity: &Identity) -> Vec<Problem> {
+    pub fn observations(&self, identity: &Identity) -> Vec<NodeObservation> {
         let may_know = Privilege::Insight.check(identity, "").is_ok();
         let status = self.status();
         let now_s = self.wall_ms() / 1000;
@@ -57,6 +59,8 @@ impl Data {
                 connected: node.up,
                 other_secret: status.nodes_with_other_secret.contains(&node.id),
                 answers: node.standing == MemberState::Alive && (node.up || heard(node)),
+                by_gossip: true,
+                awaited: !own && now_s.saturating_sub(status.started_s) < STARTING_S,
                 vacant: self.is_vacant(node.id),
                 idle,
                 protocol_mismatch: own && status.protocol_mismatch,
@@ -70,7 +74,26 @@ impl Data {
                 clock_ahead_ms: told.clock_ahead_ms,
             }
         };
-        diagnosis::problems(&status.nodes.iter().map(patient).collect::<Vec<_>>())
+        status.nodes.iter().map(patient).collect()
+    }
+
+    /// The hot and the big keys of this node, as far as the user may list them.
+    #[must_use]
+    pub fn top_keys(&self, identity: &Identity) -> (Vec<HotKey>, Vec<BigKey>) {
+        let status = self.status();
+        let may_list =
+            |keyspace, key: &[u8]| identity.may(&self.keyspace_name(keyspace), key, Verbs::SCAN);
+        let hot = status.activity.hot_keys.iter().filter(|one| may_list(one.keyspace, &one.key));
+        let big = status.activity.big_keys.iter();
+        let big = big.filter(|one| may_list(one.keyspace, &one.key_start));
+        (hot.cloned().collect(), big.cloned().collect())
+    }
+
+    /// The name of a keyspace; empty if it has been dropped.
+    #[must_use]
+    pub fn keyspace_name(&self, id: KeyspaceId) -> String {
+        let layout = self.layout().ok();
+        layout.and_then(|layout| Some(layout.keyspace(id)?.name.clone())).unwrap_or_default()
     }
 
     /// What each replica of a key holds, by asking them one by one.

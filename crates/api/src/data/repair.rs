@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_core::{Error, Mode, Mono, NodeId, Now, Outcome};
-use kvorum_node::{KeyspaceRepair, NodeStatus, PeerRepair, RepairEvent};
+use kvorum_node::{KeyspaceRepair, NodeStatus, PeerRepair, Repair, RepairEvent};
 
 use super::Data;
 
@@ -161,6 +161,15 @@ impl Repairs<'_> {
         let status = self.data.status();
         let events = status.repair.events.iter();
         events.filter(|event| event.at_ms >= oldest).cloned().collect()
+    }
+
+    /// The time after which [`Repairs::events`] lacks nothing.
+    #[must_use]
+    pub fn events_since_ms(self) -> u64 {
+        let status = self.data.status();
+        let last = status.repair.events.get(Repair::MAX_EVENTS - 1);
+        let kept_ms = last.map_or(status.started_s * 1000, |event| event.at_ms);
+        kept_ms.max(self.data.wall_ms().saturating_sub(RECENT.as_millis() as u64))
     }
 }
 

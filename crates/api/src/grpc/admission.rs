@@ -75,7 +75,7 @@ pub fn need(path: &str) -> Privilege {
         ("kvorum.v1.Admin", "Status" | "ListNodes" | "ListKeyspaces" | "Layout" | "Route")
         | ("kvorum.v1.Cluster", "GetClusterStatus" | "CanStop") => Privilege::User,
         ("kvorum.v1.Admin", "RepairStatus") => Privilege::Metrics,
-        ("kvorum.v1.Admin", "ListQuarantined" | "GetQuarantined" | "KeyStatus") => {
+        ("kvorum.v1.Admin", "ListQuarantined" | "GetQuarantined" | "KeyStatus" | "TopKeys") => {
             Privilege::Insight
         }
         // A backup has all data and password hashes, and whoever manages users can grant anything.

@@ -57,6 +57,7 @@ pub fn routes(api: Api) -> Api {
         .answers::<body::Item<'_>>(JSON);
     let put = run_headers(Doc::new("Store a value: a JSON document, or raw bytes."))
         .query("ttl_ms", "The time to live in milliseconds.")
+        .query("expires_at_ms", "Instead of that, the expiry in milliseconds since 1970.")
         .header("If-Match", IF_MATCH_MEANS)
         .header("If-None-Match", IF_NONE_MATCH_MEANS)
         .header("Idempotency-Key", IDEMPOTENCY_KEY_MEANS)
@@ -242,12 +243,16 @@ async fn store(
     headers: HeaderMap,
     payload: Payload,
 ) -> Result<Response, Problem> {
-    query.only(&["ttl_ms"])?;
+    query.only(&["ttl_ms", "expires_at_ms"])?;
     let keyspace = path.keyspace()?;
     let key = path.bytes("key");
     let preconditions = preconditions(&app, &keyspace, &headers)?;
     let options = RequestOptions::of(&headers)?;
-    let expiry = expiry(query.number("ttl_ms")?)?;
+    let expiry = match (query.number("ttl_ms")?, query.number("expires_at_ms")?) {
+        (ttl_ms, None) => expiry(ttl_ms)?,
+        (None, Some(at_ms)) if at_ms > 0 && i64::try_from(at_ms).is_ok() => Expiry::At(at_ms),
+        _ => return Err(Error::invalid("give either ttl_ms or a positive expires_at_ms").into()),
+    };
     let value = value_of(payload.for_keyspace(app.data(), &keyspace)).await?;
     if let Some(preconditions) = preconditions {
         let step = put(key, value, expiry, 0);

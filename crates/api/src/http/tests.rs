@@ -18,6 +18,20 @@ use serde_json::{Value, json};
 const KEY: &str = "/v1/keyspaces/default/keys/k";
 
 #[tokio::test]
+async fn put_takes_an_absolute_expiry() {
+    let page = Page::new();
+    let at_ms = WALL_MS + 77;
+    let put = async |query: &str| {
+        page.json("PUT", &format!("{KEY}?{query}"), &json!({ "value": "v" })).await.status
+    };
+    assert_eq!(put(&format!("expires_at_ms={at_ms}")).await, StatusCode::OK);
+    for wrong in ["expires_at_ms=0", "expires_at_ms=5&ttl_ms=5"] {
+        assert_eq!(put(wrong).await, StatusCode::BAD_REQUEST);
+    }
+    assert_eq!(page.get(KEY).await.json()["expires_at_ms"], at_ms);
+}
+
+#[tokio::test]
 async fn raw_value_reads_back_as_json_or_raw() {
     let page = Page::new();
     let octets = [("Content-Type", "application/octet-stream")];

@@ -49,9 +49,28 @@ impl<S: Sync> FromRequestParts<S> for Path {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Path, Problem> {
-        let template = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
-        Ok(Path::of(template, parts.uri.path())?)
+        if parts.uri.path().contains("/-") {
+            return Ok(parameters(parts)?.0);
+        }
+        Ok(Path::of(template(parts), parts.uri.path())?)
     }
+}
+
+fn template(parts: &Parts) -> &str {
+    parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str)
+}
+
+/// Browsers remove the segments `.` and `..` from a path, however they are encoded. So a segment `-`
+/// stands for the query parameter of the same name, if there is one.
+fn parameters(parts: &Parts) -> Outcome<(Path, Query)> {
+    let mut path = Path::of(template(parts), parts.uri.path())?;
+    let mut query = Query::of(parts.uri.query().unwrap_or_default())?;
+    for (name, value) in path.0.iter_mut().filter(|(_, value)| value == "-") {
+        if let Some(at) = query.0.iter().position(|(known, _)| known == name) {
+            *value = query.0.remove(at).1;
+        }
+    }
+    Ok((path, query))
 }
 
 /// The parameters of the query, decoded.
@@ -129,6 +148,9 @@ impl<S: Sync> FromRequestParts<S> for Query {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Query, Problem> {
+        if parts.uri.path().contains("/-") {
+            return Ok(parameters(parts)?.1);
+        }
         Ok(Query::of(parts.uri.query().unwrap_or_default())?)
     }
 }

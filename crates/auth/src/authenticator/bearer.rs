@@ -132,7 +132,10 @@ impl Authenticator {
     }
 
     /// Returns the claims, and the key set that they were checked with.
-    async fn check(&self, token: &str) -> Result<(Arc<Claims>, Arc<KeySet>), TokenError> {
+    pub(super) async fn check(
+        &self,
+        token: &str,
+    ) -> Result<(Arc<Claims>, Arc<KeySet>), TokenError> {
         let mut changes = self.0.keys.subscribe();
         let mut keys = Arc::clone(&changes.borrow_and_update());
         let mut claims = self.0.tokens.check(token, &keys);

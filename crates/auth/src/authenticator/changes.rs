@@ -47,7 +47,7 @@ pub enum UsersError {
     /// No user would be left who may change users.
     #[error("the cluster would lose its last administrator; add another one first")]
     LastAdministrator,
-    /// No token can be made.
+    /// No token can be made, or this one cannot be revoked.
     #[error("{0}")]
     Token(String),
     /// It was broken off, and may have been made.
@@ -286,6 +286,19 @@ impl Authenticator {
         let by = author.identity.user().map(str::to_owned);
         self.record("users_changed", by, author.from, what);
         Ok((token, claims))
+    }
+
+    /// The change that revokes a whole token.
+    ///
+    /// # Errors
+    /// [`UsersError::Token`] unless it is a valid token with an id.
+    pub async fn revocation_of(&self, token: &str) -> Result<UsersChange, UsersError> {
+        let refused = |why: &str| UsersError::Token(format!("the token cannot be revoked: {why}"));
+        let (claims, _) = self.check(token).await.map_err(|error| refused(&error.to_string()))?;
+        let id = claims.jti.clone();
+        let id =
+            id.ok_or_else(|| refused("it has no id; revoke all tokens of its user instead"))?;
+        Ok(UsersChange::RevokeToken { id, until_s: Some(claims.exp) })
     }
 
     /// Checks a password against a hash, within the limit that logins have.

@@ -156,7 +156,13 @@ pub(super) fn alter(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outco
         refuse!("keyspace {name} is always database 0");
     }
     check_settings(draft, &new)?;
+    let old_cache = CachePolicy::of(&draft.metadata.settings, old.id);
     set_cache_policy(draft, &new, spec)?;
+    let changes =
+        describe(&old, old_cache).into_iter().zip(describe(&new, spec.cache_policy(old_cache)));
+    for ((setting, from), (_, to)) in changes.filter(|(from, to)| from != to) {
+        draft.note(format!("the {setting} of {name} goes from {from} to {to}"));
+    }
     let before = policy_of(draft, &old);
     let policy = regions::policy(&before, spec);
     let sum = regions::check(draft, old.mode, [&before, &policy], spec)?;
@@ -178,6 +184,19 @@ pub(super) fn alter(draft: &mut Draft, name: &str, spec: &KeyspaceSpec) -> Outco
     }
     update(draft, new);
     Ok(())
+}
+
+/// The settings of a keyspace that move no replica, for the notes of a plan.
+fn describe(keyspace: &Keyspace, cache: CachePolicy) -> [(&'static str, String); 5] {
+    let none = || "none".to_owned();
+    let limit = Some(cache.max_bytes).filter(|bytes| *bytes > 0);
+    [
+        ("database number", keyspace.database.map_or_else(none, |number| number.to_string())),
+        ("read consistency", keyspace.read.to_string()),
+        ("write consistency", keyspace.write.to_string()),
+        ("size limit", limit.map_or_else(none, |bytes| format!("{bytes} bytes"))),
+        ("eviction policy", cache.eviction.name().to_owned()),
+    ]
 }
 
 /// Replaces the keyspace of the same id.

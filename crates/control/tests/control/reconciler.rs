@@ -180,7 +180,7 @@ fn leaders_rebalance_only_on_sustained_heavy_load() {
 fn a_lagging_node_keeps_the_cluster_unsettled() {
     let mut state = Cluster::new(3, 1).state();
     Arc::make_mut(state.view.reports.get_mut(&id(2)).unwrap()).version -= 1;
-    assert_eq!(state.summary().waiting_for, ["node 2 runs another metadata version"]);
+    assert_eq!(state.summary().waiting_for, ["node 2 is applying the latest change"]);
 }
 
 #[test]

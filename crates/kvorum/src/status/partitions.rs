@@ -9,7 +9,7 @@ use super::Row;
 
 /// The view of the best-connected node: one that is cut off sees every partition as unavailable,
 /// and cannot see which replicas the others lost.
-fn best_view(rows: &[Row]) -> Option<&PartitionHealth> {
+pub(super) fn best_view(rows: &[Row]) -> Option<&PartitionHealth> {
     let views = rows.iter().filter_map(|row| row.partitions.as_ref());
     views.min_by_key(|view| {
         (Reverse(view.quorum_lost), view.unavailable, Reverse(view.under_replicated))

@@ -10,9 +10,6 @@ use metrics::{Counter, counter};
 
 use crate::repair::{Pair, PeerRepair, Repair, RepairEvent, RepairStep};
 
-/// How many events are kept.
-const KEPT: usize = 50;
-
 /// The gathered reports. Lives on the shard thread; readers get copies.
 pub(super) struct Repairs {
     peers: BTreeMap<NodeId, Peer>,
@@ -191,7 +188,7 @@ impl Repairs {
         let at_ms = now.wall_ms;
         let peer = peer.into();
         let (chunk, keys) = keys.map_or((None, 0), |(chunk, keys)| (Some(chunk), keys.into()));
-        self.events.truncate(KEPT - 1);
+        self.events.truncate(Repair::MAX_EVENTS - 1);
         self.events.push_front(RepairEvent { at_ms, step, peer, chunk, keys });
         self.shared = None;
     }

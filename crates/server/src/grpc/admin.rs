@@ -60,6 +60,26 @@ impl Admin for AdminService {
         self.gate.data.locate(&keyspace, &key).map(Response::new).map_err(refuse)
     }
 
+    async fn top_keys(
+        &self,
+        request: Request<v1::TopKeysRequest>,
+    ) -> RpcResult<v1::TopKeysResponse> {
+        let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
+        let (hot, big) = self.gate.data.top_keys(&identity);
+        let top = |keyspace, key, length: usize, amount| v1::TopKey {
+            keyspace: self.gate.data.keyspace_name(keyspace),
+            key,
+            key_length: length as u64,
+            amount,
+        };
+        let hot =
+            hot.iter().map(|one| top(one.keyspace, one.key.clone(), one.key.len(), one.per_second));
+        let big = big
+            .into_iter()
+            .map(|one| top(one.keyspace, one.key_start, one.key_len, one.bytes as u64));
+        Ok(Response::new(v1::TopKeysResponse { hot: hot.collect(), big: big.collect() }))
+    }
+
     async fn repair_status(
         &self,
         request: Request<v1::RepairStatusRequest>,

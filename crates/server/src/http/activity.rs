@@ -4,8 +4,9 @@ use axum::Json;
 use axum::extract::State;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kvorum_api::diagnosis;
 use kvorum_core::{Error, Identity, KeyspaceId, Outcome, Verbs};
-use kvorum_node::{HotKey, LogFilter, SlowCommand, SlowRequest};
+use kvorum_node::{BigKey, HotKey, LogFilter, SlowCommand, SlowRequest};
 use tracing::Level;
 
 use super::api::{Api, Doc, Verb};
@@ -21,7 +22,7 @@ use kvorum_api::log_tail::{LINES, Line, TAIL};
 /// How many lines of the log are answered unless the client says otherwise, and at most.
 const DEFAULT_LINES: u64 = 200;
 const MAX_LINES: u64 = 1000;
-const MAX_SLOW_COMMANDS: usize = 30;
+const MAX_SLOW_COMMANDS: usize = 128;
 
 pub fn routes(api: Api) -> Api {
     use kvorum_auth::Privilege::{Insight, User};
@@ -53,9 +54,11 @@ pub fn log_doc(summary: &'static str) -> Doc {
 
 async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json<body::Problems> {
     let status = app.data().status();
-    let problems = app
-        .data()
-        .problems(&identity)
+    let nodes = app.data().observations(&identity);
+    let partitions = app.data().partition_health();
+    let unavailable = partitions.as_ref().map_or(0, |partitions| partitions.unavailable);
+    let (health, sentence) = diagnosis::verdict(&nodes, unavailable);
+    let problems = diagnosis::problems(&nodes)
         .into_iter()
         .map(|problem| body::Finding {
             node: problem.node,
@@ -74,7 +77,8 @@ async fn list_problems(State(app): State<App>, Caller(identity): Caller) -> Json
             .and_then(|state| state.metadata.last_backup_ms()),
         replication_factor: status.replication_factor,
         problems,
-        partitions: app.data().partition_health().map(|health| body::PartitionHealth {
+        verdict: body::Verdict { health: health.name(), sentence },
+        partitions: partitions.map(|health| body::PartitionHealth {
             total: health.total,
             unavailable: health.unavailable,
             under_replicated: health.under_replicated,
@@ -150,11 +154,22 @@ pub fn activity(data: &Data, identity: &Identity) -> body::Activity {
             client: slow.client.map(|ip| ip.to_string()),
         }
     };
-    let hot_keys = status.activity.hot_keys.iter();
-    let hot_keys = hot_keys.filter(|hot| may_list(hot.keyspace, &hot.key)).map(hot);
+    let big = |big: &BigKey| {
+        let (key_start, key_start_base64) = text::fields(Some(&big.key_start));
+        let keyspace = name(big.keyspace);
+        body::BigKey {
+            bytes: big.bytes,
+            key_length: big.key_len,
+            key_start,
+            key_start_base64,
+            keyspace,
+        }
+    };
+    let (hot_keys, big_keys) = data.top_keys(identity);
     let commands = data.slow_commands(identity, MAX_SLOW_COMMANDS);
     body::Activity {
-        hot_keys: hot_keys.collect(),
+        big_keys: big_keys.iter().map(big).collect(),
+        hot_keys: hot_keys.iter().map(hot).collect(),
         slow: status.activity.slow.iter().map(slow).collect(),
         slow_commands: commands.into_iter().map(slow_command).collect(),
     }
@@ -257,6 +272,9 @@ mod tests {
         let activity = page.get("/v1/activity").await.json();
         let hot = json!({ "keyspace": "default", "key_base64": "/2hvdA==", "per_second": 70 });
         assert_eq!(activity["hot_keys"], json!([hot]));
+        let big =
+            json!({ "keyspace": "default", "key_start": "big", "key_length": 3, "bytes": 70_000 });
+        assert_eq!(activity["big_keys"], json!([big]));
         let slow = json!({
             "number": 3, "at_ms": WALL_MS, "keyspace": "default", "kind": "get", "key_start": "user:",
             "key_length": 400, "took_us": 30_000, "waited_us": 2_000, "error": null,

@@ -54,6 +54,15 @@ pub struct Problems {
     pub partitions: Option<PartitionHealth>,
     pub problems: Vec<Finding>,
     pub replication_factor: usize,
+    pub verdict: Verdict,
+}
+
+/// The health of the cluster, as `kvorum status` judges it.
+#[derive(Serialize, JsonSchema)]
+pub struct Verdict {
+    /// `good`, `warning` or `bad`.
+    pub health: &'static str,
+    pub sentence: String,
 }
 
 /// A problem and its remedy.
@@ -107,11 +116,13 @@ pub struct Load {
 /// Hot keys and slow requests.
 #[derive(Serialize, JsonSchema)]
 pub struct Activity {
+    /// The keys of which one request has moved 64 KiB or more in the last ten minutes, biggest first.
+    pub big_keys: Vec<BigKey>,
     /// Hottest first, estimated from a sample.
     pub hot_keys: Vec<HotKey>,
     /// Each second's slowest requests of 10 ms or more, newest first.
     pub slow: Vec<SlowRequest>,
-    /// The 30 newest commands in the `SLOWLOG` of the Redis ports, newest first.
+    /// The 128 newest commands in the `SLOWLOG` of the Redis ports, newest first.
     pub slow_commands: Vec<SlowCommand>,
 }
 
@@ -128,6 +139,21 @@ pub struct SlowCommand {
     pub command_base64: Vec<String>,
     pub keyspace: String,
     pub took_us: u64,
+}
+
+/// A key with large requests or replies.
+#[derive(Serialize, JsonSchema)]
+pub struct BigKey {
+    /// The size of the largest one.
+    pub bytes: usize,
+    pub key_length: usize,
+    /// Up to 32 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_start: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<schema::Base64>")]
+    pub key_start_base64: Option<String>,
+    pub keyspace: Option<String>,
 }
 
 /// A frequently requested key.
@@ -220,11 +246,27 @@ pub struct EncryptionKeys {
 /// The authenticated user.
 #[derive(Serialize, JsonSchema)]
 pub struct Caller {
+    /// The grants on pub/sub channels.
+    pub channels: Vec<KeyGrant>,
+    /// The grants by keyspace, for those that have any. Null until the node knows the keyspaces.
+    pub keyspaces: Option<BTreeMap<String, Vec<KeyGrant>>>,
+    /// `password`, `token`, `certificate`, or `none` if authentication is off.
+    pub login: &'static str,
     /// Whether they may change nodes and keyspaces.
     pub may_administer: bool,
     pub may_change_users: bool,
+    pub may_see_metrics: bool,
+    /// Requests that send it in the header `Kvorum-Session` are refused after the next logout.
+    pub session: u64,
     /// Null if authentication is off.
     pub user: Option<String>,
+}
+
+/// What the caller may do with the keys that have a prefix.
+#[derive(Serialize, JsonSchema)]
+pub struct KeyGrant {
+    pub prefix: String,
+    pub verbs: Vec<String>,
 }
 
 /// The users in force on the answering node.
@@ -280,6 +322,8 @@ pub struct Token {
 pub struct RepairBegun {
     /// Pass it as `since` to the same node to follow the progress.
     pub clock: u64,
+    /// Pass it too, so that a restart of the node is noticed.
+    pub started_ms: u64,
 }
 
 /// The anti-entropy status of a node.
@@ -287,8 +331,10 @@ pub struct RepairBegun {
 pub struct Repair {
     /// The node's monotonic clock in microseconds, to pass as `since`.
     pub clock: u64,
-    /// The last 15 minutes, newest first.
+    /// The last 50 of the last 15 minutes, newest first.
     pub events: Vec<RepairEvent>,
+    /// No event after this time is missing.
+    pub events_since_ms: u64,
     pub keyspaces: Vec<RepairKeyspace>,
     /// Seconds since the last complete scrub.
     pub last_scrub_s: Option<f64>,
@@ -297,6 +343,20 @@ pub struct Repair {
     /// Quarantined records on the node.
     pub quarantined: u64,
     pub scrub_bytes_per_second: u64,
+    /// When the node started.
+    pub started_ms: u64,
+    pub verdict: RepairVerdict,
+}
+
+/// The result of the comparisons since `since`.
+#[derive(Serialize, JsonSchema)]
+pub struct RepairVerdict {
+    pub compared: usize,
+    pub sentence: String,
+    /// `in_sync`, `comparing`, `differing`, `incomplete` (a peer is down), `restarted` or `nothing`.
+    pub state: &'static str,
+    /// The replicas on other nodes that there are to compare.
+    pub total: usize,
 }
 
 /// Anti-entropy statistics for one peer.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use kvorum_core::{Chunk, Mono, NodeId};
+use kvorum_core::{Chunk, Mono, NodeId, counted};
 use kvorum_node::{RepairEvent, RepairStep};
 
 use super::api::{Api, Doc, Verb};
@@ -19,6 +19,7 @@ pub fn routes(api: Api) -> Api {
     let show = Doc::new("The anti-entropy status of the node.")
         .query("keyspace", "Of an eventual keyspace only; of all when absent.")
         .query("since", "Counts what was compared since this reading of the node's `clock`.")
+        .query("started_ms", "That of the same answer, so that a restart is noticed.")
         .answers::<body::Repair>("application/json");
     let run = Doc::new("Run anti-entropy now.")
         .query("peer", "Only with the node of this id.")
@@ -33,11 +34,16 @@ pub fn routes(api: Api) -> Api {
 }
 
 async fn status(State(app): State<App>, query: Query) -> Result<Json<body::Repair>, Problem> {
-    query.only(&["keyspace", "since"])?;
+    query.only(&["keyspace", "since", "started_ms"])?;
     let name = query.text("keyspace")?.unwrap_or_default();
     let since = Mono(query.number("since")?.unwrap_or_default());
     let status = app.data().repairs().status(&name, since)?;
+    let started_ms = app.data().status().started_s * 1000;
+    let has_restarted = query.number("started_ms")?.is_some_and(|known| known != started_ms);
     Ok(Json(body::Repair {
+        started_ms,
+        verdict: verdict(&status.peers, has_restarted),
+        events_since_ms: app.data().repairs().events_since_ms(),
         node: status.node.get(),
         clock: status.clock.0,
         peers: status.peers.iter().map(peer).collect(),
@@ -53,7 +59,33 @@ async fn begin(State(app): State<App>, query: Query) -> Result<Json<body::Repair
     query.only(&["peer"])?;
     let peer = query.number("peer")?.map(|id| u32::try_from(id).unwrap_or(u32::MAX));
     let clock = app.data().repairs().start(peer).await?;
-    Ok(Json(body::RepairBegun { clock: clock.0 }))
+    Ok(Json(body::RepairBegun { clock: clock.0, started_ms: app.data().status().started_s * 1000 }))
+}
+
+/// Replicas are in sync only if every one was compared, as in `kvorum repair run`.
+fn verdict(peers: &[PeerStatus], has_restarted: bool) -> body::RepairVerdict {
+    let up = || peers.iter().filter(|peer| peer.up);
+    let total: usize = peers.iter().map(|peer| peer.partitions).sum();
+    let reachable: usize = up().map(|peer| peer.partitions).sum();
+    let compared: usize = up().map(|peer| peer.compared).sum();
+    let differing: usize = up().map(|peer| peer.differing).sum();
+    let progress = format!("compared {compared} of {}", counted(total, "replica"));
+    let (state, sentence) = if has_restarted {
+        ("restarted", "the node has restarted since; compare again".to_owned())
+    } else if total == 0 {
+        ("nothing", "this node shares no eventual keyspace with another".to_owned())
+    } else if compared < reachable {
+        ("comparing", progress)
+    } else if differing > 0 {
+        ("differing", format!("{progress}, with differences in {differing}; repair goes on"))
+    } else if reachable < total {
+        let down = peers.iter().filter(|peer| !peer.up && peer.partitions > 0);
+        let down = Vec::from_iter(down.map(|peer| format!("node {}", peer.node))).join(" and ");
+        ("incomplete", format!("{progress}; there is no answer from {down}"))
+    } else {
+        ("in_sync", format!("{progress}: they are in sync"))
+    };
+    body::RepairVerdict { compared, sentence, state, total }
 }
 
 fn keyspace(keyspace: &KeyspaceStatus) -> body::RepairKeyspace {
@@ -106,4 +138,32 @@ fn event(event: &RepairEvent) -> body::RepairEvent {
 
 fn seconds(age: Duration) -> f64 {
     age.as_millis() as f64 / 1000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_core::Mono;
+
+    use super::super::tests::page;
+
+    #[tokio::test]
+    async fn replicas_are_in_sync_only_if_all_were_compared() {
+        let page = page();
+        let state = async |query: &str| {
+            page.get(&format!("/v1/repair?{query}")).await.json()["verdict"]["state"].clone()
+        };
+        assert_eq!(state("since=500000").await, "comparing");
+        assert_eq!(state("").await, "differing");
+        page.memory.change_status(|status| {
+            for pair in &mut status.repair.peers[0].pairs {
+                (pair.compared, pair.clean) = (Some(Mono(9)), Some(Mono(9)));
+            }
+        });
+        assert_eq!(state("").await, "in_sync");
+        assert_eq!(state("started_ms=5").await, "restarted");
+        page.memory.change_status(|status| status.nodes[1].up = false);
+        assert_eq!(state("").await, "incomplete");
+        page.memory.change_status(|status| status.repair.peers.clear());
+        assert_eq!(state("").await, "nothing");
+    }
 }

@@ -44,17 +44,21 @@ async fn repair_status_reports_ages_and_honours_since() {
         "name": "eventual", "floor_age_s": 3600.0, "digest": "00000000000000ab", "tombstones": 8,
         "held_up_by": [2],
     });
+    let started_ms = &repair["started_ms"];
     let expected = json!({
         "node": 1, "clock": 1_000_000, "peers": [peer], "keyspaces": [keyspace],
         "scrub_bytes_per_second": 4 << 20, "last_scrub_s": 1.0, "quarantined": 4,
-        "events": [],
+        "events": [], "events_since_ms": started_ms, "started_ms": started_ms,
+        "verdict": {
+            "state": "comparing", "sentence": "compared 1 of 2 replicas", "compared": 1, "total": 2,
+        },
     });
     assert_eq!(repair, expected);
     assert_eq!(page.get("/v1/repair").await.json()["peers"][0]["compared"], 2);
     let eventual = page.get("/v1/repair?keyspace=eventual").await.json();
     assert_eq!(eventual["peers"][0]["partitions"], 2);
     let begun = page.json("POST", "/v1/repair?peer=2", &json!(null)).await;
-    assert_eq!((begun.status, begun.json()), (StatusCode::OK, json!({ "clock": 1_000_000 })));
+    assert_eq!(begun.json(), json!({ "clock": 1_000_000, "started_ms": started_ms }));
     page.json("POST", "/v1/repair", &json!(null)).await;
     assert_eq!(page.memory.repairs(), [kvorum_core::NodeId::new(2), None]);
     for wrong in ["peer=1", "peer=4", "peer=x", "keyspace=eventual"] {

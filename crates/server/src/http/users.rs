@@ -1,27 +1,23 @@
-//! Users, roles and tokens: `/v1/users`, `/v1/roles`, `/v1/tokens`, `/v1/whoami`.
+//! Users, roles and tokens: `/v1/users`, `/v1/roles`, `/v1/tokens`.
 
 use axum::Json;
 use axum::extract::State;
-use kvorum_auth::{Author, EditError, Privilege, RoleGrant, User, UsersChange, UsersError};
+use kvorum_auth::{Author, EditError, Editor, RoleGrant, User, UsersChange, UsersError};
 use kvorum_core::{Error, Permissions};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::api::{Api, Doc, Verb};
-use super::app::{App, Caller};
+use super::app::App;
 use super::body;
 use super::payload::Payload;
 use super::problem::Problem;
 use super::uri::{Path, Query};
 
 pub fn routes(api: Api) -> Api {
-    use kvorum_auth::Privilege::{Everything, User};
+    use kvorum_auth::Privilege::Everything;
     let json = "application/json";
     let answers = |text| Doc::new(text).answers::<body::Users>(json);
-    let who = Doc::new(
-        "The authenticated user, and whether they may administer the cluster and its users.",
-    )
-    .answers::<body::Caller>(json);
     let list = answers("The users and roles of the cluster.");
     let add = answers("Add a user.").takes::<NewUser>(json);
     let password = answers("Set a user's password.").takes::<NewPassword>(json);
@@ -44,12 +40,16 @@ pub fn routes(api: Api) -> Api {
         .query("keyspaces", "The keyspace pattern of the grant; required.")
         .query("prefix", "The key prefix of the grant; empty by default.")
         .query("verbs", "Comma-separated; by default the whole grant is removed.");
-    api.route(Verb::Get, "/v1/whoami", User, whoami, &who)
-        .route(Verb::Get, "/v1/users", Everything, list_users, &list)
+    let disable = answers("Disable a user, which ends its logins.");
+    let enable = answers("Enable a disabled user.");
+    let revoke_whole = answers("Verify a token and revoke it.").takes::<WholeToken>(json);
+    api.route(Verb::Get, "/v1/users", Everything, list_users, &list)
         .route(Verb::Put, "/v1/users/{user}", Everything, add_user, &add)
         .route(Verb::Delete, "/v1/users/{user}", Everything, remove_user, &remove)
         .route(Verb::Put, "/v1/users/{user}/password", Everything, set_password, &password)
         .route(Verb::Delete, "/v1/users/{user}/old-password", Everything, drop_old_password, &old)
+        .route(Verb::Put, "/v1/users/{user}/disabled", Everything, disable_user, &disable)
+        .route(Verb::Delete, "/v1/users/{user}/disabled", Everything, enable_user, &enable)
         .route(Verb::Put, "/v1/users/{user}/roles", Everything, set_roles, &roles)
         .route(Verb::Post, "/v1/users/{user}/tokens", Everything, issue_token, &issue)
         .route(Verb::Delete, "/v1/users/{user}/tokens", Everything, revoke_tokens_of, &revoke_all)
@@ -60,6 +60,7 @@ pub fn routes(api: Api) -> Api {
         .route(Verb::Post, "/v1/roles/{role}/grants", Everything, add_grant, &grant)
         .route(Verb::Delete, "/v1/roles/{role}/grants", Everything, remove_grant, &ungrant)
         .route(Verb::Delete, "/v1/tokens/{id}", Everything, revoke_token, &revoke)
+        .route(Verb::Post, "/v1/revocations", Everything, revoke_whole_token, &revoke_whole)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -114,18 +115,14 @@ struct NewToken {
     ttl_s: u64,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct WholeToken {
+    token: String,
+}
+
 /// The response to a change: the users and roles afterwards.
 type Listed = Result<Json<body::Users>, Problem>;
-
-async fn whoami(State(app): State<App>, Caller(identity): Caller) -> Json<body::Caller> {
-    let may = Privilege::Everything.check(&identity, "").is_ok();
-    let may = may && app.authenticator().users_file().is_ok();
-    Json(body::Caller {
-        user: identity.user().map(str::to_owned),
-        may_administer: Privilege::Admin.check(&identity, "").is_ok(),
-        may_change_users: may,
-    })
-}
 
 async fn list_users(State(app): State<App>) -> Listed {
     let authenticator = app.authenticator();
@@ -190,6 +187,21 @@ async fn set_password(state: State<App>, author: Author, path: Path, payload: Pa
 
 async fn drop_old_password(state: State<App>, author: Author, path: Path) -> Listed {
     apply(state, author, UsersChange::DropOldPassword(path.text("user")?)).await
+}
+
+async fn disable_user(state: State<App>, author: Author, path: Path) -> Listed {
+    set_disabled(state, author, path.text("user")?, true).await
+}
+
+async fn enable_user(state: State<App>, author: Author, path: Path) -> Listed {
+    set_disabled(state, author, path.text("user")?, false).await
+}
+
+async fn set_disabled(state: State<App>, author: Author, user: String, disabled: bool) -> Listed {
+    let what = format!("user {user} was {}", if disabled { "disabled" } else { "enabled" });
+    let change = move |editor: &mut Editor| editor.set_disabled(&user, disabled);
+    state.authenticator().change_users(author, what, change).await?;
+    list_users(state).await
 }
 
 async fn set_roles(state: State<App>, author: Author, path: Path, payload: Payload) -> Listed {
@@ -257,8 +269,18 @@ async fn revoke_token(state: State<App>, author: Author, path: Path, query: Quer
     query.only(&["until_s"])?;
     let change =
         UsersChange::RevokeToken { id: path.text("id")?, until_s: query.number("until_s")? };
+    revoke(state, author, change).await
+}
+
+async fn revoke_whole_token(state: State<App>, author: Author, payload: Payload) -> Listed {
+    let WholeToken { token } = payload.json().await?;
+    let change = state.authenticator().revocation_of(token.trim()).await?;
+    revoke(state, author, change).await
+}
+
+async fn revoke(state: State<App>, author: Author, change: UsersChange) -> Listed {
     match state.authenticator().apply(author, change).await {
-        // This route is idempotent.
+        // These routes are idempotent.
         Ok(()) | Err(UsersError::Edit(EditError::Exists(_))) => list_users(state).await,
         Err(error) => Err(error.into()),
     }

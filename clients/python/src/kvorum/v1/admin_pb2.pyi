@@ -15,6 +15,30 @@ KEY_CHANGE_UNSPECIFIED: KeyChange
 KEY_CHANGE_ROTATE: KeyChange
 KEY_CHANGE_REWRAP: KeyChange
 
+class TopKeysRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class TopKeysResponse(_message.Message):
+    __slots__ = ("hot", "big")
+    HOT_FIELD_NUMBER: _ClassVar[int]
+    BIG_FIELD_NUMBER: _ClassVar[int]
+    hot: _containers.RepeatedCompositeFieldContainer[TopKey]
+    big: _containers.RepeatedCompositeFieldContainer[TopKey]
+    def __init__(self, hot: _Optional[_Iterable[_Union[TopKey, _Mapping]]] = ..., big: _Optional[_Iterable[_Union[TopKey, _Mapping]]] = ...) -> None: ...
+
+class TopKey(_message.Message):
+    __slots__ = ("keyspace", "key", "key_length", "amount")
+    KEYSPACE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    KEY_LENGTH_FIELD_NUMBER: _ClassVar[int]
+    AMOUNT_FIELD_NUMBER: _ClassVar[int]
+    keyspace: str
+    key: bytes
+    key_length: int
+    amount: int
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., key_length: _Optional[int] = ..., amount: _Optional[int] = ...) -> None: ...
+
 class StatusRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

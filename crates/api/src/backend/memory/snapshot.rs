@@ -81,7 +81,8 @@ fn activity() -> Activity {
         client: Some([10, 0, 0, 7].into()),
     };
     let hot_keys = [HotKey { keyspace, key, per_second: 70 }].into();
-    Activity { hot_keys, slow: [slow].into() }
+    let big = kvorum_node::BigKey { keyspace, key_start: "big".into(), key_len: 3, bytes: 70_000 };
+    Activity { hot_keys, big_keys: [big].into(), slow: [slow].into() }
 }
 
 /// A second after the start: of two partitions shared with a node, one was clean 0.6 s ago, and the

@@ -80,8 +80,8 @@ async fn listing_users_requires_full_permissions() {
     for (user, may) in [("admin", true), ("op", false), ("ann", false)] {
         let who = ask(&page, user, "GET", "/v1/whoami", json!(null)).await.json();
         assert_eq!(
-            who,
-            json!({ "user": user, "may_administer": user != "ann", "may_change_users": may })
+            json!([who["user"], who["may_administer"], who["may_change_users"]]),
+            json!([user, user != "ann", may])
         );
         let expected = if may { StatusCode::OK } else { StatusCode::FORBIDDEN };
         assert_eq!(status(&page, user, "GET", "/v1/users", json!(null)).await, expected);
@@ -121,8 +121,8 @@ async fn rejected_change_gives_reason_and_changes_nothing() {
     assert_eq!(std::fs::read_to_string(world.file()).unwrap(), before);
     let open = super::super::tests::page();
     assert_eq!(open.get("/v1/users").await.status, StatusCode::CONFLICT);
-    let nobody = json!({ "user": null, "may_administer": true, "may_change_users": false });
-    assert_eq!(open.get("/v1/whoami").await.json(), nobody);
+    let who = open.get("/v1/whoami").await.json();
+    assert_eq!(json!([who["may_administer"], who["may_change_users"]]), json!([true, false]));
 }
 
 #[tokio::test]
@@ -183,5 +183,53 @@ async fn token_revocation_covers_user_and_is_idempotent() {
     assert_eq!(answer.status, StatusCode::UNAUTHORIZED);
     for _ in 0..2 {
         assert_eq!(status(&page, "admin", "DELETE", "/v1/tokens/1", json!(null)).await, 200);
+    }
+}
+
+#[tokio::test]
+async fn disabled_user_can_be_enabled_but_not_oneself_disabled() {
+    let world = World::new();
+    let page = page_with_users(&world.authenticator);
+    for (method, expected) in [("PUT", 401), ("DELETE", 404)] {
+        assert_eq!(
+            status(&page, "admin", method, "/v1/users/ann/disabled", json!(null)).await,
+            200
+        );
+        assert_eq!(status(&page, "ann", "GET", OWN, json!(null)).await, expected);
+    }
+    assert_eq!(status(&page, "admin", "PUT", "/v1/users/admin/disabled", json!(null)).await, 400);
+}
+
+#[tokio::test]
+async fn only_a_genuine_token_is_reported_as_revoked() {
+    let world = World::new();
+    let page = page_with_users(&world.authenticator);
+    let issued = ask(&page, "admin", "POST", "/v1/users/ann/tokens", json!({ "ttl_s": 60 })).await;
+    let token = issued.json()["token"].as_str().unwrap().to_owned();
+    let bearer = format!("Bearer {token}");
+    for (given, answer, login) in
+        [("ann", 400, 200), (&token[..token.len() - 9], 400, 200), (&token, 200, 401)]
+    {
+        let body = json!({ "token": given });
+        assert_eq!(status(&page, "admin", "POST", "/v1/revocations", body).await, answer);
+        let who = page.send("GET", "/v1/whoami", &[("authorization", &bearer)], "").await;
+        assert_eq!(who.status, login, "{given}");
+    }
+}
+
+#[tokio::test]
+async fn query_names_what_browsers_cannot_put_in_a_path() {
+    let world = World::new();
+    let page = page_with_users(&world.authenticator);
+    let new = || json!({ "roles": [] });
+    for uri in ["/v1/users/-?user=..", "/v1/users/-"] {
+        assert_eq!(status(&page, "admin", "PUT", uri, new()).await, 200);
+    }
+    let policy = world.authenticator.policy();
+    assert!(policy.user("..").is_some() && policy.user("-").is_some());
+    // Routes that check their parameters take it too, but only beside the placeholder.
+    for (key, expected) in [("-?key=.", 404), ("k?key=.", 400)] {
+        let uri = format!("/v1/keyspaces/default/keys/{key}");
+        assert_eq!(status(&page, "admin", "GET", &uri, json!(null)).await, expected);
     }
 }

@@ -49,7 +49,7 @@ const TABLE: &[Rows] = &[
     (TRANSACTION, &["kvorum.v1.Kv/Txn"]),
     (METRICS, &["kvorum.v1.Admin/RepairStatus"]),
     (ADMIN, &[
-        "kvorum.v1.Admin/Repair", "kvorum.v1.Admin/ListQuarantined",
+        "kvorum.v1.Admin/Repair", "kvorum.v1.Admin/TopKeys", "kvorum.v1.Admin/ListQuarantined",
         "kvorum.v1.Admin/GetQuarantined", "kvorum.v1.Admin/RestoreQuarantined",
         "kvorum.v1.Admin/DropQuarantined", "kvorum.v1.Admin/KeyStatus", "kvorum.v1.Admin/ChangeKey => encrypt",
         "kvorum.v1.Cluster/CreateKeyspace", "kvorum.v1.Cluster/AlterKeyspace",

@@ -17,7 +17,7 @@ use super::{
 const TABLE: &[Rows] = &[
     (OPEN, &["GET /healthz", "GET /livez", "GET /readyz", "GET /ui/", "GET /ui => 404", "GET / => 404"]),
     (ANY_USER, &[
-        "GET /openapi.json", "GET /v1/whoami", "GET /v1/nodes", "GET /v1/layout", "GET /v1/route?key=@s",
+        "GET /openapi.json", "GET /v1/whoami", "POST /v1/logout", "GET /v1/nodes", "GET /v1/layout", "GET /v1/route?key=@s",
         "GET /v1/problems", "GET /v1/history", "GET /v1/keyspaces",
         "GET /v1/cluster/rebalance", "GET /v1/cluster/nodes/1/can-stop",
         "GET /membership", "GET /nodes", "GET /mapping?key=@s", "GET /api/cluster/nodes",
@@ -80,6 +80,8 @@ const TABLE: &[Rows] = &[
         r#"PUT /v1/users/spare/password {"password":"another password"}"#,
         r#"PUT /v1/users/spare/password {"password":"a third","keep_old":true}"#,
         "DELETE /v1/users/spare/old-password",
+        "PUT /v1/users/spare/disabled", "DELETE /v1/users/spare/disabled",
+        r#"POST /v1/revocations {"token":"none"} => INVALID"#,
         r#"PUT /v1/users/spare/roles {"roles":["admin"]}"#, r#"POST /v1/users/spare/tokens {"ttl_s":60}"#,
         r#"PUT /v1/roles/new {"grants":[]}"#,
         r#"POST /v1/roles/new/grants {"keyspaces":"*","prefix":"a","verbs":["read"]}"#,
