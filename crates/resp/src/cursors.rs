@@ -3,8 +3,9 @@
 //! A Redis cursor is an integer and cannot hold a key. It is `slot << 39 | id`: a slot (14 bits) and
 //! a hash of the last key examined in it, or 0 for the start of the slot. Every node computes the
 //! same hash, so any node can resume a scan by searching the slot for that key. A bounded cache
-//! saves the search on the node that issued the cursor. It evicts used cursors first, so that a fast
-//! scan does not push out the cursors of slow ones. Cursors stay below 2^53 because some clients keep
+//! saves the search on the node that issued the cursor. Used and unused cursors each get half of it,
+//! so that a fast scan does not push out the cursors of slow ones, nor abandoned scans those that a
+//! retry or a second scan needs. Cursors stay below 2^53 because some clients keep
 //! them in a floating-point number.
 //!
 //! A scan on the cluster port keeps the slots that the node had at its start, so a change of masters
@@ -28,23 +29,19 @@ const MAX_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(crate) struct Cursors {
     points: BTreeMap<(KeyspaceId, u64), Point>,
-    /// In the order of eviction.
-    order: BTreeMap<Rank, (KeyspaceId, u64)>,
-    issued: u64,
+    /// The points by their [`Point::time`], the oldest first.
+    unused: BTreeMap<u64, (KeyspaceId, u64)>,
+    used: BTreeMap<u64, (KeyspaceId, u64)>,
+    /// Counts issues and uses.
+    time: u64,
     bytes: usize,
 }
 
 struct Point {
     place: Cursor,
     slots: SlotSet,
-    rank: Rank,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    /// A used cursor is only needed again for a retry.
-    is_unused: bool,
-    issued: u64,
+    /// When it was last issued or used.
+    time: u64,
 }
 
 impl Point {
@@ -89,17 +86,22 @@ impl Cursors {
         };
         let place = after.map_or(Cursor::start_of(slot), |key| Cursor::after(slot, key));
         let number = start | id;
-        self.issued += 1;
-        let rank = Rank { is_unused: true, issued: self.issued };
-        let point = Point { place, slots: slots.clone(), rank };
+        self.time += 1;
+        let point = Point { place, slots: slots.clone(), time: self.time };
         self.bytes += point.weight();
-        self.order.insert(rank, (keyspace, number));
+        self.unused.insert(self.time, (keyspace, number));
         if let Some(replaced) = self.points.insert((keyspace, number), point) {
             self.bytes -= replaced.weight();
-            self.order.remove(&replaced.rank);
+            self.unused.remove(&replaced.time);
+            self.used.remove(&replaced.time);
         }
-        while self.order.len() > MAX_POINTS || self.bytes > MAX_BYTES {
-            let Some((_, first)) = self.order.pop_first() else { break };
+        while self.points.len() > MAX_POINTS || self.bytes > MAX_BYTES {
+            let longer = if self.used.len() >= self.unused.len() {
+                &mut self.used
+            } else {
+                &mut self.unused
+            };
+            let Some((_, first)) = longer.pop_first() else { break };
             if let Some(point) = self.points.remove(&first) {
                 self.bytes -= point.weight();
             }
@@ -112,9 +114,11 @@ impl Cursors {
         let slot = Slot::new(u16::try_from(number >> ID_BITS).ok()?)?;
         Some(match (self.points.get_mut(&(keyspace, number)), number & ((1 << ID_BITS) - 1)) {
             (Some(point), _) => {
-                self.order.remove(&point.rank);
-                point.rank.is_unused = false;
-                self.order.insert(point.rank, (keyspace, number));
+                self.unused.remove(&point.time);
+                self.used.remove(&point.time);
+                self.time += 1;
+                point.time = self.time;
+                self.used.insert(point.time, (keyspace, number));
                 Resume::At(point.place.clone(), point.slots.clone())
             }
             (None, 0) => Resume::At(Cursor::start_of(slot), SlotSet::all()),
@@ -174,6 +178,17 @@ mod tests {
     }
 
     #[test]
+    fn abandoned_scans_keep_a_used_cursor() {
+        let mut cursors = Cursors::default();
+        let used = cursors.issue(KEYSPACE, slot(1), Some(b"used"), &SlotSet::all());
+        cursors.resume(KEYSPACE, used);
+        for n in 0..2 * MAX_POINTS {
+            cursors.issue(KEYSPACE, slot(2), Some(&n.to_be_bytes()), &SlotSet::all());
+        }
+        assert!(matches!(cursors.resume(KEYSPACE, used), Some(Resume::At(..))));
+    }
+
+    #[test]
     fn the_cache_stays_bounded_and_evicts_the_oldest() {
         let mut cursors = Cursors::default();
         let first = cursors.issue(KEYSPACE, slot(1), Some(b"first"), &SlotSet::all());
@@ -181,7 +196,7 @@ mod tests {
             cursors.issue(KEYSPACE, slot(2), Some(format!("{n}").as_bytes()), &SlotSet::all());
         }
         assert!(matches!(cursors.resume(KEYSPACE, first), Some(Resume::Search(..))));
-        assert!(cursors.order.len() <= MAX_POINTS && cursors.points.len() <= MAX_POINTS);
+        assert!(cursors.unused.len() <= MAX_POINTS && cursors.points.len() <= MAX_POINTS);
         for n in 0..2 * MAX_BYTES / 4096 {
             cursors.issue(KEYSPACE, slot(3), Some(format!("{n:4096}").as_bytes()), &SlotSet::all());
         }

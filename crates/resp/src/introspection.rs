@@ -288,7 +288,8 @@ fn describe(command: &Command, reply: &mut Encoder) {
     subcommands(command).iter().for_each(|subcommand| describe(subcommand, reply));
 }
 
-/// How a cluster client sends a command to several nodes and combines their replies.
+/// How a cluster client sends a command to several nodes and combines their replies. Functions, users
+/// and settings belong to the whole cluster, so their commands need only one node.
 fn tips(command: &Command) -> &'static [&'static str] {
     match command.name {
         "dbsize" => &["request_policy:all_shards", "response_policy:agg_sum"],
@@ -299,7 +300,23 @@ fn tips(command: &Command) -> &'static [&'static str] {
         }
         "scan" => &["request_policy:special"],
         "mget" => &["request_policy:multi_shard"],
-        "mset" => &["request_policy:multi_shard", "response_policy:all_succeeded"],
+        "ping" => &["request_policy:all_shards", "response_policy:all_succeeded"],
+        "info" | "function|stats" | "memory|doctor" | "memory|stats" => {
+            &["request_policy:all_shards", "response_policy:special"]
+        }
+        "client|setinfo" | "client|setname" | "config|resetstat" | "slowlog|reset" => {
+            &["request_policy:all_nodes", "response_policy:all_succeeded"]
+        }
+        "latency|doctor" | "latency|graph" | "latency|histogram" | "latency|history"
+        | "latency|latest" => &["request_policy:all_nodes", "response_policy:special"],
+        "latency|reset" | "slowlog|len" => &["request_policy:all_nodes", "response_policy:agg_sum"],
+        "slowlog|get" => &["request_policy:all_nodes"],
+        "script|exists" => &["request_policy:all_shards", "response_policy:agg_logical_and"],
+        "script|kill" | "function|kill" => {
+            &["request_policy:all_shards", "response_policy:one_succeeded"]
+        }
+        "wait" | "waitaof" => &["request_policy:all_shards", "response_policy:agg_min"],
+        "mset" | "msetex" => &["request_policy:multi_shard", "response_policy:all_succeeded"],
         "del" | "unlink" | "exists" | "touch" => {
             &["request_policy:multi_shard", "response_policy:agg_sum"]
         }

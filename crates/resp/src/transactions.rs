@@ -486,11 +486,21 @@ pub(crate) fn watch(call: &mut Call<'_, '_>) -> Handled {
     if !call.is_strong() {
         return Err(strong_only::command(call));
     }
-    if call.client.watched.len() + call.args.len() > MAX_WATCHED {
-        let text = format!("a connection watches at most {MAX_WATCHED} keys; none was added");
-        return Err(ErrorReply::err(text));
+    // The first comparison of a key fails whenever a later one would.
+    let watched = call.client.watched.iter().filter(|one| one.keyspace == call.client.keyspace);
+    let mut known: BTreeSet<Bytes> = watched.map(|one| one.unchanged.key.clone()).collect();
+    let mut keys = Vec::new();
+    for at in 1..call.args.len() {
+        let key = call.key(at)?;
+        keys.extend(known.insert(key.clone()).then_some(key));
+        if call.client.watched.len() + keys.len() > MAX_WATCHED {
+            let text = format!("a connection watches at most {MAX_WATCHED} keys; none was added");
+            return Err(ErrorReply::err(text));
+        }
     }
-    let keys: Vec<Bytes> = (1..call.args.len()).map(|at| call.key(at)).collect::<Result<_, _>>()?;
+    if keys.is_empty() {
+        return call.simple("OK");
+    }
     let mut memory = call.calls.node().request_memory().unfinished().reservation();
     memory.resize(keys.iter().map(|key| counted_len(key)).sum())?;
     let aim = call.client.aim(call.calls.node());
@@ -553,19 +563,12 @@ impl Job for Watch {
             return Err(failure);
         }
         let keyspace = self.keyspace;
-        let watched = &mut finish.client.watched;
-        for unchanged in self.unchanged {
-            // The first comparison of a key fails whenever a later one would.
-            if watched
-                .iter()
-                .any(|one| one.keyspace == keyspace && one.unchanged.key == unchanged.key)
-            {
-                continue;
-            }
+        let watched = self.unchanged.into_iter().map(|unchanged| {
             let mut memory = self.memory.memory().reservation();
             memory.force(counted_len(&unchanged.key));
-            watched.push(Watched { keyspace, is_swapped: false, unchanged, memory });
-        }
+            Watched { keyspace, is_swapped: false, unchanged, memory }
+        });
+        finish.client.watched.extend(watched);
         finish.out.simple("OK");
         Ok(())
     }

@@ -117,8 +117,9 @@ fn connection_counts_its_input_commands_and_watched_keys() {
     let mut me = connect();
     me.say("PING", &world);
     me.say("WATCH a b a", &world);
+    assert_eq!(me.say(&format!("WATCH{}", " a".repeat(600)), &world), "+OK");
     let told = me.say("CLIENT INFO", &world);
-    for field in ["watch=2", "tot-net-in=19", "tot-cmds=2"] {
+    for field in ["watch=2", "tot-net-in=1226", "tot-cmds=3"] {
         assert!(told.split_whitespace().any(|word| word == field), "{field}: {told}");
     }
 }
@@ -126,4 +127,13 @@ fn connection_counts_its_input_commands_and_watched_keys() {
 #[test]
 fn reply_on_is_not_skipped() {
     assert_eq!(connect().say("CLIENT REPLY SKIP\r\nCLIENT REPLY ON", &World::new()), "+OK");
+}
+
+#[test]
+fn commands_about_one_node_ask_cluster_clients_to_visit_all() {
+    let world = World::new();
+    for command in ["ping", "info", "wait", "slowlog|get", "client|setname"] {
+        let told = connect().say(&format!("COMMAND INFO {command}"), &world);
+        assert!(told.contains("request_policy:all_"), "{told}");
+    }
 }
