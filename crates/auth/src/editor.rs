@@ -297,6 +297,12 @@ impl Editor {
         Ok(())
     }
 
+    /// Forgets the revocations whose ids have a prefix.
+    pub(crate) fn drop_revocations(&mut self, prefix: &str) -> Result<(), EditError> {
+        self.section("revoked")?.retain(|id, _| !id.starts_with(prefix));
+        Ok(())
+    }
+
     /// Revokes all tokens that have been issued to a user so far.
     ///
     /// # Errors
