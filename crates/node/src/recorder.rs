@@ -323,6 +323,12 @@ mod tests {
             let put = Op::Put { key: key.into(), value, expiry: Expiry::Never, tag: 0 };
             recorder.asked(&request(put), Mono(0), Mono(0), None);
         }
+        let step =
+            |key: &'static str| kvorum_core::Step::new(key.into(), kvorum_core::Action::Watch);
+        let mut several = kvorum_core::Txn::always(step("d"));
+        several.then.push(step("e"));
+        let several = recorder.asked(&request(Op::Txn(several)), Mono(0), Mono(0), None);
+        recorder.big_keys.moved(&several, 1 << 20);
         let big = recorder.activity().big_keys;
         let listed = Vec::from_iter(big.iter().map(|one| (&one.key_start[..], one.bytes)));
         assert_eq!(listed, [(&b"b"[..], 90_001), (b"a", 80_001)]);

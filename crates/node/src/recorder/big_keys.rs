@@ -22,7 +22,7 @@ impl BigKeys {
 
     /// A request or its reply had so many bytes.
     pub(super) fn moved(&mut self, asked: &RequestSummary, bytes: usize) {
-        if bytes < BigKeys::BIG || asked.key_len == 0 {
+        if bytes < BigKeys::BIG || !asked.has_one_key {
             return;
         }
         let keyspace = asked.keyspace;

@@ -20,6 +20,8 @@ pub(crate) struct RequestSummary {
     pub(super) kind: Kind,
     pub(super) is_write: bool,
     pub(super) blocks: bool,
+    /// Whether the size of the request and of its reply is that of one key.
+    pub(super) has_one_key: bool,
     pub(crate) from_session: bool,
     pub(crate) client: Option<IpAddr>,
     pub(super) key_len: u16,
@@ -48,6 +50,7 @@ impl RequestSummary {
             kind: Kind::of(op),
             is_write: op.is_write(),
             blocks: blocks(op),
+            has_one_key: has_one_key(op),
             from_session: false,
             client: None,
             key_len: u16::try_from(key.len()).unwrap_or(u16::MAX),
@@ -68,6 +71,12 @@ impl RequestSummary {
 pub(super) fn blocks(op: &Op) -> bool {
     matches!(op, Op::Feed(_))
         || matches!(op, Op::Txn(txn) if txn.command().is_some_and(|command| command.wait.is_some()))
+}
+
+fn has_one_key(op: &Op) -> bool {
+    let Op::Txn(txn) = op else { return op.key().is_some() };
+    txn.then.len() == 1
+        && txn.command().is_none_or(|command| command.keys.len() == 1 && !command.is_script())
 }
 
 /// The key that a request is about; the first one of a transaction, nothing of a scan.
