@@ -417,9 +417,8 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
     /// The next job of background maintenance; its result goes to [`Store::work_done`]. There is none
     /// during a sync: the records that compaction relocates would crowd requests out of the open frame.
     pub fn maintain(&mut self, now: Mono) -> Option<Work> {
-        if self.shard.as_ref().is_some_and(Shard::has_new_formats) {
-            self.store_mut().allow_new_formats();
-        }
+        let allowed = self.shard.as_ref().is_some_and(Shard::has_new_formats);
+        self.store_mut().allow_new_formats(allowed);
         if self.commit.syncing { None } else { self.store_mut().maintain(now) }
     }
 

@@ -217,9 +217,9 @@ impl Store {
         self.maintenance.checkpoints.next_task(source, yields, now)
     }
 
-    /// From now on writes the formats that the previous release cannot read.
-    pub const fn allow_new_formats(&mut self) {
-        self.maintenance.checkpoints.new_formats = true;
+    /// Sets whether it may write the formats that the previous release cannot read.
+    pub const fn allow_new_formats(&mut self, allowed: bool) {
+        self.maintenance.checkpoints.new_formats = allowed;
     }
 
     /// For an idle log: asks for a checkpoint if that costs little beside the log that it covers. A

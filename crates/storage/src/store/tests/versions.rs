@@ -78,9 +78,7 @@ fn checkpoints_keep_their_version_until_new_formats_are_allowed() {
         let disk = SimDisk::new();
         for (start, version) in [(1, 3), (2, 5), (3, 3)] {
             let (mut store, _) = open(&disk, &options, start);
-            if version == 5 {
-                store.allow_new_formats();
-            }
+            store.allow_new_formats(version == 5);
             put(&mut store, &start.to_le_bytes(), 1, Some(b"v")).unwrap();
             sync(&mut store);
             store.maintenance.checkpoints.want();
