@@ -57,6 +57,10 @@ bench *ARGS:
 redis-suite *ARGS:
     cargo xtask redis-suite {{ARGS}}
 
+# The same with Valkey's suite (also needs valkey-server).
+valkey-suite *ARGS:
+    cargo xtask valkey-suite {{ARGS}}
+
 # Compare the replies of Valkey, Redis and a cluster to random commands.
 redis-differential SEEDS="100" FIRST="1":
     KVORUM_E2E_SEEDS={{SEEDS}} KVORUM_E2E_SEED={{FIRST}} cargo test --release --package kvorum-e2e -- --include-ignored --nocapture differential::

@@ -17,6 +17,7 @@ mod failover;
 mod generator;
 mod h2load;
 mod import;
+mod keyspaces;
 mod large_requests;
 mod load;
 mod moves;

@@ -10,7 +10,7 @@
 //!
 //! [`monitoring`] writes the dashboard of Grafana, and asks a real Prometheus whether it shows anything.
 //!
-//! [`redis_suite`] runs the test suite of redis-server against a cluster.
+//! [`redis_suite`] runs the test suite of Redis or Valkey against a cluster.
 
 pub mod bench;
 pub mod coverage;

@@ -26,9 +26,15 @@ cargo xtask COMMAND
                   start a cluster and Prometheus (Debian: prometheus), and fail if a query of the
                   dashboard or a rule finds nothing
   redis-suite [UNIT …]
-                  run redis-server's own test suite against a cluster; exit 1 unless exactly the
-                  cases that docs/reference/redis-compat.md lists fail
+  valkey-suite [UNIT …]
+                  run the test suite of Redis or Valkey against a cluster; exit 1 unless exactly the
+                  cases that xtask/src/redis_suite/ lists fail
 ";
+
+fn run_suite(suite: &redis_suite::Suite, units: &[&str]) -> Result<ExitCode> {
+    let is_as_listed = redis_suite::run(root()?, suite, units)?;
+    Ok(if is_as_listed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
 
 fn main() -> Result<ExitCode> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -43,10 +49,8 @@ fn main() -> Result<ExitCode> {
         ["coverage", figures] => done(coverage::run(root()?, Path::new(figures))),
         ["monitoring"] => done(monitoring::write(root()?)),
         ["monitoring", "check"] => done(monitoring::check(root()?)),
-        ["redis-suite", units @ ..] => match redis_suite::run(root()?, units)? {
-            true => Ok(ExitCode::SUCCESS),
-            false => Ok(ExitCode::FAILURE),
-        },
+        ["redis-suite", units @ ..] => run_suite(&redis_suite::REDIS, units),
+        ["valkey-suite", units @ ..] => run_suite(&redis_suite::VALKEY, units),
         _ => {
             std::io::stderr().write_all(USAGE.as_bytes())?;
             Ok(ExitCode::from(2))

@@ -1,15 +1,15 @@
-//! Runs the test suite of redis-server against a three-node cluster.
+//! Runs the test suite of Redis or Valkey against three-node clusters.
 //!
 //! The suite comes from Debian's source package, which apt fetches and checks. Its runner is pointed
-//! at one node, unit by unit. The cases that fail must be exactly those that docs/reference/redis-compat.md
-//! lists, each with its reason.
+//! at one node of a new cluster for each unit. The cases that fail must be exactly those that are
+//! listed, each with its reason.
 
 mod cases;
 mod fetch;
 
 use std::fs;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -23,7 +23,7 @@ const DENIED: &str = "-needs:repl -needs:config-maxmemory";
 /// In the units of collections and scripts, `DEBUG` reloads Redis's files or inspects its encodings.
 const DENIED_WITH_DEBUG: &str = "-needs:repl -needs:config-maxmemory -needs:debug";
 
-/// The units, each with the tags that are denied in it.
+/// The units of both suites, each with the tags that are denied in it.
 const UNITS: [(&str, &str); 29] = [
     ("unit/type/string", DENIED),
     ("unit/type/incr", DENIED),
@@ -56,6 +56,54 @@ const UNITS: [(&str, &str); 29] = [
     ("unit/info-command", DENIED_WITH_DEBUG),
 ];
 
+/// The other files of Valkey's `tests/unit` that have cases for an external server.
+const VALKEY_UNITS: [&str; 15] = [
+    "unit/acl",
+    "unit/commandlog",
+    "unit/fuzzer",
+    "unit/hashexpire",
+    "unit/introspection",
+    "unit/introspection-2",
+    "unit/latency-monitor",
+    "unit/lazyfree",
+    "unit/other",
+    "unit/pause",
+    "unit/querybuf",
+    "unit/replybufsize",
+    "unit/slowlog",
+    "unit/tls",
+    "unit/violations",
+];
+
+/// The test suite of a server.
+pub struct Suite {
+    package: &'static str,
+    version: &'static str,
+    /// The archives and releases of Debian that have this version.
+    releases: &'static [&'static str],
+    further_units: &'static [&'static str],
+    /// The cases that are known to fail.
+    listed: &'static str,
+}
+
+/// That of Redis 7.0.
+pub const REDIS: Suite = Suite {
+    package: "redis",
+    version: "7.0.15",
+    releases: &["debian bookworm", "debian-security bookworm-security"],
+    further_units: &[],
+    listed: include_str!("redis_suite/redis.txt"),
+};
+
+/// That of Valkey 9.
+pub const VALKEY: Suite = Suite {
+    package: "valkey",
+    version: "9.1.2",
+    releases: &["debian sid"],
+    further_units: &VALKEY_UNITS,
+    listed: include_str!("redis_suite/valkey.txt"),
+};
+
 /// The cluster takes values of some megabytes, as some cases need.
 const SETTINGS: [(&str, &str); 1] = [("max_value", "8MiB")];
 
@@ -64,31 +112,42 @@ const SETTINGS: [(&str, &str); 1] = [("max_value", "8MiB")];
 ///
 /// # Errors
 /// If the suite cannot be fetched or the cluster does not start.
-pub fn run(root: &Path, only: &[&str]) -> Result<bool> {
-    let names = UNITS.map(|(unit, _)| unit);
+pub fn run(root: &Path, suite: &Suite, only: &[&str]) -> Result<bool> {
+    let further = suite.further_units.iter().map(|unit| (*unit, DENIED_WITH_DEBUG));
+    let mut units = Vec::from_iter(UNITS.into_iter().chain(further));
+    let names = Vec::from_iter(units.iter().map(|(unit, _)| *unit));
     for unit in only {
         ensure!(names.contains(unit), "{unit} is none of {}", names.join(", "));
     }
-    let page = fs::read_to_string(root.join("docs/reference/redis-compat.md"))?;
-    let listed = Listed::read(&page)?;
+    units.retain(|(unit, _)| only.is_empty() || only.contains(unit));
     let scratch = server::scratch_directory("redis-suite")?;
-    let result = run_all(root, &scratch, &listed, only);
+    let result = run_all(root, &scratch, suite, &units);
     fs::remove_dir_all(&scratch).with_context(|| format!("removing {}", scratch.display()))?;
     result
 }
 
-fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Result<bool> {
-    let suite = fetch::suite(scratch)?;
-    fs::write(suite.join("tests/hooks.tcl"), include_str!("redis_suite/hooks.tcl"))?;
-    let cluster = Server::cluster(root, &scratch.join("cluster"), &SETTINGS)?;
+/// The directory of the `valkey-server` on the path, without which Valkey's runner does not start.
+fn valkey_directory() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).find(|directory| directory.join("valkey-server").exists())
+}
+
+fn run_all(root: &Path, scratch: &Path, suite: &Suite, units: &[(&str, &str)]) -> Result<bool> {
+    let listed = &Listed::read(suite.listed)?;
+    let valkey = valkey_directory();
+    ensure!(valkey.is_some() || suite.package != VALKEY.package, "valkey-server is not installed");
+    let runner = fetch::suite(suite, scratch)?;
+    fs::write(runner.join("tests/hooks.tcl"), include_str!("redis_suite/hooks.tcl"))?;
     let mut reports = Vec::new();
     let mut is_as_listed = true;
-    for (unit, denied) in UNITS.iter().filter(|(unit, _)| only.is_empty() || only.contains(unit)) {
+    for (unit, denied) in units {
+        let cluster = Server::cluster(root, &scratch.join("cluster"), &SETTINGS)?;
         let output = Command::new("./runtest")
             .args(["--host", "127.0.0.1", "--port", &cluster.port.to_string(), "--singledb"])
             .args(["--ignore-encoding", "--ignore-digest", "--durable", "--tags", denied])
             .args(["--single", "hooks", "--single", unit])
-            .current_dir(&suite)
+            .envs(valkey.iter().map(|directory| ("VALKEY_BIN_DIR", directory)))
+            .current_dir(&runner)
             .output()
             .context("running the suite; it needs tclsh (Debian: apt-get install tcl)")?;
         let report = Report::read(unit, &String::from_utf8_lossy(&output.stdout));
@@ -103,12 +162,12 @@ fn run_all(root: &Path, scratch: &Path, listed: &Listed, only: &[&str]) -> Resul
         is_as_listed &= surprises.is_empty();
         reports.push(report);
     }
-    summarize(&reports)?;
+    summarize(suite, &reports)?;
     Ok(is_as_listed)
 }
 
 /// Prints the share of passed cases.
-fn summarize(reports: &[Report<'_>]) -> Result<()> {
+fn summarize(suite: &Suite, reports: &[Report<'_>]) -> Result<()> {
     let count = |outcome| reports.iter().map(|report| report.count(outcome)).sum::<usize>();
     let passed = count(Outcome::Passed);
     let share = |total: usize| {
@@ -117,7 +176,7 @@ fn summarize(reports: &[Report<'_>]) -> Result<()> {
     };
     let ran = passed + count(Outcome::Failed);
     let mut out = std::io::stdout().lock();
-    writeln!(out, "redis-server 7.0.15: {}", share(ran))?;
+    writeln!(out, "{} {}: {}", suite.package, suite.version, share(ran))?;
     writeln!(out, "left out by their tags: {} cases or blocks", count(Outcome::Ignored))?;
     Ok(())
 }

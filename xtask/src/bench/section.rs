@@ -10,8 +10,8 @@ use anyhow::{Context, Result};
 use super::prerequisites::{CGROUP, ROOT};
 use super::{
     Options, backup, ceiling, chart, cold_reads, collections, comparisons, convergence, counts,
-    digests, engines, eviction, failover, import, large_requests, moves, peers, regions, scale,
-    security, slow_syncs, stalls, store, watch,
+    digests, engines, eviction, failover, import, keyspaces, large_requests, moves, peers, regions,
+    scale, security, slow_syncs, stalls, store, watch,
 };
 use crate::server;
 
@@ -45,6 +45,7 @@ pub(super) const PAGE: &[Section] = &[
     section("watch", "Watch", watch::measure, &["etcd"]),
     section("failover", "Failover", failover::measure, &[]),
     section("moves", "Moves", moves::measure, &[]),
+    section("keyspaces", "Many keyspaces", keyspaces::measure, &[]),
     section(
         "regions",
         "Regions",

@@ -1,6 +1,6 @@
 //! The runner's results, and the list of cases that are known to fail.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 /// A case that is known to fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,30 +9,26 @@ struct Difference {
     case: String,
 }
 
-/// The cases that docs/reference/redis-compat.md lists.
+/// The cases of a suite that are known to fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Listed {
     differences: Vec<Difference>,
 }
 
 impl Listed {
-    /// Reads the rows of the page that begin with the name of a unit.
+    /// Reads paragraphs that give a reason after `#`, and then one `unit: case` per line.
     ///
     /// # Errors
-    /// Names the row that is no row of three cells, or has no reason.
-    pub(super) fn read(page: &str) -> Result<Listed> {
+    /// Names the line that is no case, or has no reason.
+    pub(super) fn read(list: &str) -> Result<Listed> {
         let mut differences = Vec::new();
-        for row in page.lines().filter(|line| line.starts_with("| `unit/")) {
-            let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
-            let [unit, case, reason] = cells.as_slice() else {
-                anyhow::bail!("a row of docs/reference/redis-compat.md has not three cells: {row}");
-            };
-            ensure!(
-                !reason.is_empty(),
-                "a row of docs/reference/redis-compat.md has no reason: {row}"
-            );
-            let name = |cell: &str| cell.trim_matches('`').to_owned();
-            differences.push(Difference { unit: name(unit), case: name(case) });
+        for paragraph in list.split("\n\n") {
+            for line in paragraph.lines().skip_while(|line| line.starts_with("# ")) {
+                ensure!(paragraph.starts_with("# "), "a listed case has no reason: {line}");
+                let (unit, case) =
+                    line.split_once(": ").with_context(|| format!("no `unit: case`: {line}"))?;
+                differences.push(Difference { unit: unit.to_owned(), case: case.to_owned() });
+            }
         }
         Ok(Listed { differences })
     }
@@ -168,19 +164,25 @@ unknown command
     #[test]
     fn the_list_must_name_exactly_the_failures() {
         let surprises =
-            |page| Report::read("unit/incr", OUTPUT).surprises(&Listed::read(page).unwrap());
-        assert!(surprises("| `unit/incr` | `INCR of a list` | why |").is_empty());
+            |list| Report::read("unit/incr", OUTPUT).surprises(&Listed::read(list).unwrap());
+        assert!(surprises("# why\nunit/incr: INCR of a list").is_empty());
         assert_eq!(surprises("").len(), 1);
-        assert_eq!(surprises("| `unit/incr` | `INCR of a` | why |").len(), 2);
+        assert_eq!(surprises("# why\nunit/incr: INCR of a").len(), 2);
     }
 
     #[test]
-    fn page_lists_cases_with_units_and_reasons() {
-        let page = "text\n| unit | case | reason |\n|---|---|---|\n| `unit/a` | `x: y` | lists |\n";
-        let listed = Listed::read(page).unwrap();
+    fn the_lists_of_the_suites_are_well_formed() {
+        for suite in [super::super::REDIS, super::super::VALKEY] {
+            assert!(Listed::read(suite.listed).unwrap().names("unit/scripting").count() > 0);
+        }
+    }
+
+    #[test]
+    fn list_has_cases_with_units_and_reasons() {
+        let listed = Listed::read("# why\nunit/a: x: y\n\n# another\nunit/c: z\n").unwrap();
         assert_eq!(listed.names("unit/a").collect::<Vec<_>>(), ["x: y"]);
         assert_eq!(listed.names("unit/b").count(), 0);
-        assert!(Listed::read("| `unit/a` | `x` | |").is_err());
-        assert!(Listed::read("| `unit/a` | `x` |").is_err());
+        assert!(Listed::read("# why\nunit/a: x\n\nunit/a: y").is_err());
+        assert!(Listed::read("# why\nunit/a").is_err());
     }
 }

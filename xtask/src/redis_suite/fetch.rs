@@ -1,4 +1,4 @@
-//! The source package of redis-server: apt downloads it and checks it against Debian's signatures.
+//! The source package of a suite: apt downloads it and checks it against Debian's signatures.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,22 +6,22 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-/// Where Debian 12, which has this version, is.
-const SOURCES: &str = "\
-deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main
-deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian-security bookworm-security main
-";
+use super::Suite;
 
-/// What the package holds of redis-server itself.
-const ARCHIVE: &str = "redis_7.0.15.orig.tar.gz";
+const SOURCE: &str =
+    "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org";
 
 /// Fetches and unpacks the suite. Returns the directory of its runner.
 ///
 /// # Errors
 /// If apt or tar fails, or Debian has another version.
-pub(super) fn suite(scratch: &Path) -> Result<PathBuf> {
+pub(super) fn suite(
+    Suite { package, version, releases, .. }: &Suite,
+    scratch: &Path,
+) -> Result<PathBuf> {
     let sources = scratch.join("sources.list");
-    fs::write(&sources, SOURCES)?;
+    let lines = releases.iter().map(|release| format!("{SOURCE}/{release} main"));
+    fs::write(&sources, Vec::from_iter(lines).join("\n"))?;
     let state = scratch.join("apt/state");
     let cache = scratch.join("apt/cache");
     for directory in [state.join("lists/partial"), cache.join("archives/partial")] {
@@ -42,9 +42,9 @@ pub(super) fn suite(scratch: &Path) -> Result<PathBuf> {
         output_of(command)
     };
     apt(&["-q", "update"])?;
-    apt(&["-q", "source", "--download-only", "redis"])?;
-    let archive = scratch.join(ARCHIVE);
-    ensure!(archive.exists(), "Debian's package of redis no longer holds {ARCHIVE}");
+    apt(&["-q", "source", "--download-only", package])?;
+    let archive = scratch.join(format!("{package}_{version}.orig.tar.gz"));
+    ensure!(archive.exists(), "Debian's package of {package} no longer has version {version}");
     let suite = scratch.join("suite");
     fs::create_dir_all(&suite)?;
     let mut tar = Command::new("tar");

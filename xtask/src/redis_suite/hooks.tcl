@@ -1,10 +1,14 @@
-# Loaded by Redis's test runner before a unit. It changes no assertion. It removes a race, and keeps a
-# failure from hiding or breaking the cases after it.
+# Loaded by the test runner of Redis or Valkey before a unit. It changes no assertion. It removes a
+# race, and keeps a failure from hiding or breaking the cases after it.
+
+# The namespace of the runner's client, and the prefix of its procedures.
+set ::client_name [expr {[namespace exists ::valkey] ? "valkey" : "redis"}]
 
 # A reply that never comes fails its case instead of the run.
-rename ::redis::redis_read_reply ::redis::read_without_timeout
-proc ::redis::redis_read_reply {id fd} {
-    if {$::redis::blocking($id) && [chan pending input $fd] == 0} {
+rename ::${::client_name}::${::client_name}_read_reply ::${::client_name}::read_without_timeout
+proc ::${::client_name}::${::client_name}_read_reply {id fd} {
+    variable blocking
+    if {$blocking($id) && [chan pending input $fd] == 0} {
         flush $fd
         set timer [after 20000 {set ::is_readable 0}]
         fileevent $fd readable {set ::is_readable 1}
@@ -13,7 +17,7 @@ proc ::redis::redis_read_reply {id fd} {
         after cancel $timer
         if {!$::is_readable} {error "assertion:no reply within 20 s"}
     }
-    ::redis::read_without_timeout $id $fd
+    read_without_timeout $id $fd
 }
 
 # A command that fails between cases is reported as a case of its own.
@@ -33,24 +37,26 @@ proc test {name code {okpattern undefined} {tags {}}} {
         regsub -line {XREAD BLOCK 0 .*} $code {&; wait_for_blocked_clients_count 1} code
     }
     set failures $::num_failed
-    set clients [array names ::redis::fd]
+    set clients [array names ::${::client_name}::fd]
     uplevel 1 [list test_unguarded $name $code $okpattern $tags]
     if {$::num_failed > $failures && [string match *tracking* $::curfile]} {
         # Its cases share their connections, so only the unread messages are dropped.
         after 300
-        foreach {id fd} [array get ::redis::fd] {
+        foreach {id fd} [array get ::${::client_name}::fd] {
             catch {fconfigure $fd -blocking 0; read $fd; fconfigure $fd -blocking 1}
         }
     } elseif {$::num_failed > $failures} {
         # The case may have left clients blocked, subscribed, in MULTI or with unread replies.
-        foreach id [array names ::redis::fd] {
-            if {$id ni $clients} {catch {::redis::redisHandle$id close}}
+        foreach id [array names ::${::client_name}::fd] {
+            if {$id ni $clients} {catch {::${::client_name}::${::client_name}Handle$id close}}
         }
         catch {[srv client] close}
         lset ::servers end [dict remove [lindex $::servers end] client]
         reconnect
-        # Or a script running, which would hold the writes of the next cases.
+        # Or a pause or a running script, which would hold the writes of the next cases.
+        catch {r_unguarded client unpause}
         catch {r_unguarded script kill}
+        catch {r_unguarded function kill}
         catch {r_unguarded config set maxmemory 0}
     }
 }
