@@ -17,6 +17,10 @@ export function ofJson(text: string | undefined, base64: string | undefined): Ui
   return bytes;
 }
 
+export function base64(bytes: Uint8Array): string {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+}
+
 /** The text that bytes are in UTF-8, if they are. */
 export function asText(bytes: Uint8Array): string | null {
   try {
@@ -33,6 +37,7 @@ export function shown(bytes: Uint8Array): string {
     return Array.from(bytes, (byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : escaped(byte))).join("");
   }
   // Control characters, the byte order mark, and those that turn the direction of writing.
+  // oxlint-disable-next-line no-control-regex
   return text.replace(/[\u0000-\u001f\u007f-\u009f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu, (letter) => {
     return Array.from(ofText(letter), escaped).join("");
   });
@@ -83,6 +88,10 @@ export function hexDump(bytes: Uint8Array, most: number): string {
     lines.push(`${at.toString(16).padStart(6, "0")}  ${left}  ${right}  ${text.join("")}`);
   }
   return lines.join("\n");
+}
+
+export function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
+  return same(bytes.subarray(0, prefix.length), prefix);
 }
 
 /** Whether two byte strings are the same. */

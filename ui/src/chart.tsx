@@ -108,10 +108,10 @@ export function Chart({ title, times, seconds, lines, format }: Props) {
           {lines.map((line) => (
             <span key={line.name}>
               <i class={`swatch ${line.colour}`} aria-hidden="true" />
-              {line.name} <b>{format(line.values[index] ?? 0)}</b>
+              {line.name} <b>{moment === undefined ? "–" : format(line.values[index] ?? 0)}</b>
             </span>
           ))}
-          <time>{at !== null && moment !== undefined ? time(moment * 1000) : "now"}</time>
+          <time>{at !== null && moment !== undefined ? time(moment * 1000) : "latest"}</time>
         </span>
       </figcaption>
       <div ref={place} class="plot" />

@@ -46,6 +46,7 @@ function threeDigits(value: number): string {
 /** 12 s, 5 min, 3 h, 4 d. */
 export function span(seconds: number): string {
   const units: [number, string][] = [
+    [365 * 86_400, "years"],
     [86_400, "d"],
     [3600, "h"],
     [60, "min"],
@@ -70,6 +71,18 @@ export function time(atMs: number): string {
 export function dateTime(atMs: number): string {
   const at = new Date(atMs);
   return `${at.toLocaleDateString("sv-SE")} ${time(atMs)}`;
+}
+
+/** never, or: in 5 min, 2026-03-01 14:02:31. */
+export function expiry(atMs: number | undefined): string {
+  if (!atMs) return "never";
+  const left = `in ${span((atMs - Date.now()) / 1000)}`;
+  return atMs < Date.UTC(10_000) ? `${left}, ${dateTime(atMs)}` : left;
+}
+
+/** A sentence of the server, which begins in lower case, as a heading. */
+export function capitalized(text: string): string {
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
 }
 
 /** The exact number, with thin spaces. */

@@ -2,9 +2,9 @@
 
 import { useState } from "preact/hooks";
 
-import type { Move } from "./api";
+import type { Move } from "./api/cluster";
 import { exact, many, size } from "./format";
-import { type Column, Table } from "./parts";
+import { type Column, Table } from "./table";
 
 const FIRST_ROWS = 8;
 

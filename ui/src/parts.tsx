@@ -3,8 +3,9 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import type { Failure, Node, Problems, ValueType } from "./api";
-import { visible } from "./bytes";
+import type { Node } from "./api/cluster";
+import type { ValueType } from "./api/keys";
+import { shown } from "./bytes";
 
 export type Health = "good" | "warning" | "bad" | "unknown";
 
@@ -16,13 +17,6 @@ export function healthOf(node: Node): { health: Health; word: string } {
   if (node.pulse && !node.pulse.serving) return { health: "warning", word: "not serving" };
   if (node.pulse && node.pulse.rebuilding_partitions > 0) return { health: "warning", word: "rebuilding" };
   return { health: "good", word: "up" };
-}
-
-/** How the cluster is: as bad as the node that is worst. */
-export function toneOf(nodes: Node[], { problems, partitions }: Problems): Health {
-  if (partitions && partitions.unavailable > 0) return "bad";
-  if (problems.length === 0) return "good";
-  return nodes.some((node) => healthOf(node).health === "bad") ? "bad" : "warning";
 }
 
 export function Dot({ health }: { health: Health }) {
@@ -79,57 +73,33 @@ export function Backticks({ text }: { text: string }) {
   return <>{text.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</>;
 }
 
-/** Says that something could not be read, in place of it or above what is old. */
-export function Trouble({ failure }: { failure: Failure | undefined }) {
-  if (!failure || failure.isSilence) return null;
-  return (
-    <p class="notice bad" role="alert">
-      {visible(failure.message)}
-    </p>
-  );
-}
-
 export function Empty({ children }: { children: ComponentChildren }) {
   return <p class="empty">{children}</p>;
 }
 
-export interface Column<T> {
-  name: string;
-  /** Figures stand to the right, so that they can be compared. */
-  figure?: boolean;
-  cell: (row: T) => ComponentChildren;
+export function KeyName({ name }: { name: Uint8Array }) {
+  return name.length > 0 ? <code>{shown(name)}</code> : <code><i class="muted">the empty key</i></code>;
 }
 
-/** A table that becomes a list of small tables where there is no room. */
-export function Table<T>({ label, columns, rows, id }: {
+/** The details of an item, beside its list. It takes the focus, which would otherwise have to pass the whole list. */
+export function Panel({ label, title, aside, back, children }: {
   label: string;
-  columns: Column<T>[];
-  rows: T[];
-  id: (row: T) => string | number;
+  title: ComponentChildren;
+  aside?: ComponentChildren;
+  back: string;
+  children: ComponentChildren;
 }) {
+  const panel = useRef<HTMLElement>(null);
+  useLayoutEffect(() => (panel.current?.querySelector<HTMLElement>("input[required]:not([type=password])") ?? panel.current)?.focus(), []);
   return (
-    <table aria-label={label}>
-      <thead>
-        <tr>
-          {columns.map((column) => (
-            <th key={column.name} scope="col" class={column.figure ? "figure" : ""}>
-              {column.name}
-            </th>
-          ))}
-        </tr>
-      </thead>
-      <tbody>
-        {rows.map((row) => (
-          <tr key={id(row)}>
-            {columns.map((column) => (
-              <td key={column.name} data-name={column.name} class={column.figure ? "figure" : ""}>
-                {column.cell(row)}
-              </td>
-            ))}
-          </tr>
-        ))}
-      </tbody>
-    </table>
+    <section ref={panel} class="key" aria-label={label} tabIndex={-1}>
+      <header>
+        <a class="back" href={back} aria-label="Close">←</a>
+        <h2>{title}</h2>
+        {aside}
+      </header>
+      {children}
+    </section>
   );
 }
 
@@ -180,27 +150,6 @@ export function Search({ label, value, placeholder, onInput }: {
       autocomplete="off"
       onInput={(event) => onInput(event.currentTarget.value)}
     />
-  );
-}
-
-/** Asks before something is done that cannot be undone. */
-export function Sure({ question, action, onYes, onNo }: {
-  question: string;
-  action: string;
-  onYes: () => void;
-  onNo: () => void;
-}) {
-  const first = useFocus<HTMLButtonElement>();
-  return (
-    <>
-      <span>{question}</span>
-      <button type="button" class="danger" onClick={onYes}>
-        {action}
-      </button>
-      <button type="button" class="quiet" onClick={onNo} ref={first}>
-        Keep
-      </button>
-    </>
   );
 }
 

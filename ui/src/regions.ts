@@ -1,6 +1,6 @@
 // Replicas per region as text, in the syntax of `kvorum keyspace create --regions`.
 
-import type { Keyspace } from "./api";
+import type { Keyspace } from "./api/cluster";
 
 export function formatRegions(regions: Keyspace["regions"]): string {
   return Object.entries(regions).map(([name, replicas]) => `${name}=${replicas}`).join(", ");

@@ -2,9 +2,10 @@
 
 import type { JSX } from "preact";
 
-import { get } from "./api";
+import { get } from "./api/http";
 import { visible } from "./bytes";
-import { replace, to, useRoute } from "./route";
+import { Incomplete } from "./loaded";
+import { setParameters, useRoute } from "./route";
 
 export interface NodeReport<T> {
   id: number;
@@ -17,24 +18,27 @@ export async function gather<T>(path: string, signal: AbortSignal): Promise<Node
   return (await get<{ nodes: NodeReport<T>[] }>(`/v1/cluster/${path}`, signal)).nodes;
 }
 
-/** Whether the node filter in the address lets a node pass. */
-export function useNodeFilter(): (id: number) => boolean {
+/** Whether the node filter in the address, a name or an id, lets a node pass. */
+export function useNodeFilter(): (node: { id: number; name: string }) => boolean {
   const selected = useRoute().parameters.get("node");
-  return (id) => !selected || selected === String(id);
+  return ({ id, name }) => !selected || selected === name || selected === String(id);
 }
 
 export function NodeFilter({ nodes }: { nodes: NodeReport<unknown>[] }): JSX.Element {
-  const { page, parameters } = useRoute();
+  const selected = useRoute().parameters.get("node") ?? "";
+  const isShown = useNodeFilter();
+  const value = selected && (nodes.find(isShown)?.name ?? selected);
   return (
-    <select aria-label="Shown nodes" value={parameters.get("node") ?? ""} onChange={(event) => replace(to(page, { node: event.currentTarget.value }))}>
+    <select aria-label="Shown nodes" value={value} onChange={(event) => setParameters({ node: event.currentTarget.value })}>
       <option value="">All nodes</option>
-      {nodes.map(({ id, name }) => <option key={id} value={String(id)}>{name}</option>)}
+      {[...new Set([...nodes.map(({ name }) => name), value])].filter(Boolean).map((name) => <option key={name} value={name}>{name}</option>)}
     </select>
   );
 }
 
 export function MissingReports({ nodes }: { nodes: NodeReport<unknown>[] }): JSX.Element | null {
+  if (nodes.length === 0) return <Incomplete>The cluster has no such node.</Incomplete>;
   const missing = nodes.filter(({ error }) => error !== null);
   if (missing.length === 0) return null;
-  return <p class="notice bad" role="status">{visible(missing.map(({ name, error }) => `No report from ${name}: ${error}.`).join(" "))}</p>;
+  return <Incomplete>{visible(missing.map(({ name, error }) => `No report from ${name}: ${error}.`).join(" "))}</Incomplete>;
 }

@@ -1,5 +1,6 @@
 // Any bytes as text that can be typed, with the quoting of redis-cli.
 
+import { refusal } from "./api/failure";
 import { ofText, shown } from "./bytes";
 
 const BACKSLASH = 0x5c;
@@ -25,7 +26,7 @@ export function split(line: string): Uint8Array[] {
   const words: Uint8Array[] = [];
   while (word.lastIndex < line.length) {
     const found = word.exec(line);
-    if (!found) throw new Error("quotes must enclose a whole argument; nothing was executed");
+    if (!found) throw refusal("quotes must enclose a whole argument");
     const [, double, single, bare = ""] = found;
     words.push(double === undefined ? ofText(single?.replaceAll("\\'", "'") ?? bare) : unescape(double, /\\(x[\da-fA-F]{2}|.)/su));
   }

@@ -75,8 +75,9 @@ export class Cluster {
     return this.#settings;
   }
 
-  launch(id) {
-    this.#spawn(id, { "node-num": id, ...this.settings(id) });
+  /** With another binary, this upgrades the node. */
+  launch(id, binary) {
+    this.#spawn(id, { "node-num": id, ...this.settings(id) }, binary);
   }
 
   /** A node without data, which is none of the three; returns its id. */
@@ -97,7 +98,7 @@ export class Cluster {
     return id;
   }
 
-  #spawn(id, own) {
+  #spawn(id, own, binary = this.#binary) {
     const { resp, grpc, http, peer } = this.ports(id);
     const peers = NODES.map((other) => `${other}=127.0.0.1:${this.ports(other).grpc}`).join(",");
     const flags = {
@@ -109,7 +110,7 @@ export class Cluster {
     const log = openSync(join(this.#folder, `node-${id}.log`), "a");
     // What is meant for the tests is no setting of a server.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("KVORUM_")));
-    const child = spawn(this.#binary, ["server", "--showcase", "--bootstrap-wait=0", ...given], { env, stdio: ["ignore", log, log] });
+    const child = spawn(binary, ["server", "--showcase", "--bootstrap-wait=0", ...given], { env, stdio: ["ignore", log, log] });
     this.#processes.set(id, child);
   }
 

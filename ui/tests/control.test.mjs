@@ -73,7 +73,7 @@ test("a keyspace is dropped only after its name is typed", async () => {
   await page.getByRole("row", { name: /^orders/ }).waitFor({ state: "detached" });
   assert.equal(await orders(), undefined);
   await page.goto(cluster.ui(1, "keys?ks=orders&key=k"));
-  await page.getByText("There is no keyspace orders.").waitFor();
+  await page.getByText("There is no keyspace orders that you may use.").waitFor();
 });
 
 test("a drain below the replication factor is refused with the reason", async () => {
@@ -99,6 +99,8 @@ test("a joined node shows its zone, and is drained, undrained and removed", asyn
   await confirm("Undrain");
   await member(/^node-4 active/).waitFor();
   await button("Remove node-4").click();
+  assert.ok(await button("Remove").isDisabled());
+  await page.getByLabel("Type node-4 to confirm").fill("node-4");
   await confirm("Remove");
   await member(/^node-4/).waitFor({ state: "detached", timeout: MOVES_MS });
   await page.getByText("Every partition is in place").waitFor({ timeout: MOVES_MS });

@@ -5,6 +5,7 @@ import { test } from "node:test";
 
 import { PATIENCE_MS, complaints, onEveryScreen, shoot, withBrowser } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
+import { shows as showsOn } from "./steps.mjs";
 
 const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
 let page;
@@ -18,12 +19,7 @@ const address = (key) => cluster.ui(1, `keys?key=${encodeURIComponent(encodeURIC
 const button = (name) => page.getByRole("button", { name, exact: true });
 const store = (key, body) => fetch(`http://127.0.0.1:${cluster.ports(1).http}/v1/keyspaces/default/keys/${key}`, { method: "PUT", body });
 
-/** Waits until the elements with this selector have exactly these texts. */
-async function shows(selector, expected) {
-  const texts = () => page.locator(selector).allTextContents();
-  const same = async () => JSON.stringify(await texts()) === JSON.stringify(expected);
-  await until(selector, PATIENCE_MS, same).catch(async () => assert.deepEqual(await texts(), expected));
-}
+const shows = (selector, expected) => showsOn(page, selector, expected);
 
 test("keys are grouped by prefix, level by level", async () => {
   for (const key of ["app:user:10", "app:user:2", "app:conf/db", "app:conf/ui", "app:one:only", "app:", "alone", "%ff:1", "%ff:2"]) {
@@ -63,6 +59,7 @@ test("JSON is indented with its numbers, escapes and repeated keys as stored, an
   const lines = ['"id": 12345678901234567890,', '"id": 1.50,', String.raw`"s": "a \"{,:\u00e9\\",`, '"e": [],', '"n": [', "  {", '    "x": 1e999', "  }", "]"];
   await shows("pre", [`{\n  ${lines.join("\n  ")}\n}`]);
   await button("Edit").click();
+  await page.getByLabel("TTL in seconds").fill("5000");
   await button("Save").click();
   await button("Edit").waitFor();
   assert.equal(redis("get", "document"), stored);
@@ -84,8 +81,8 @@ test("a long value is downloaded once, and again when it changes", async () => {
   redis("setrange", "long", "0", "changed");
   await until("the change", PATIENCE_MS, async () => (await page.locator("pre.value").textContent()).startsWith("changed"));
   await page.getByText("20\u202f971\u202f520 bytes").first().waitFor();
-  await button("Edit").click();
   await page.getByText("This value is too long and cannot be edited here.").waitFor();
+  assert.equal(await button("Edit").count(), 0);
   redis("del", "long");
 });
 
@@ -132,8 +129,9 @@ test("the editor never replaces a collection, which can be deleted", async () =>
   await page.goto(cluster.ui(1, "keys?new=1"));
   await page.getByRole("textbox", { name: "Key" }).fill("queue");
   await button("Save").click();
-  await page.getByText("Nothing was saved: this key holds a list.").waitFor();
+  await page.getByText("Nothing was saved: a key of this name exists already, and holds a list.").waitFor();
   assert.equal(redis("llen", "queue"), "119");
+  await button("Cancel").click();
   await page.goto(address("queue"));
   await button("Delete …").click();
   await button("Delete").click();
@@ -149,7 +147,10 @@ test("groups and collections fit on wide and narrow screens", async () => {
 
 async function submit(opener, fields, action) {
   await button(opener).last().click();
-  for (const [name, value] of Object.entries(fields)) await page.locator(`dialog [name=${name}]`).fill(value);
+  for (const [name, value] of Object.entries(fields)) {
+    if (value.includes("\\x")) await page.locator(`dialog .bytes:has([name=${name}])`).getByLabel("Escapes").check();
+    await page.locator(`dialog [name=${name}]`).fill(value);
+  }
   await button(action).click();
   await page.locator("dialog").waitFor({ state: "detached" });
 }
@@ -165,7 +166,7 @@ test("keys are found by pattern and type, and a TTL is set and removed", async (
   await shows("td[data-name=Score]", ["inf", "1.5"]);
   await submit("Set TTL …", { ttl: "37000" }, "Save");
   await shows(".list .muted", ["TTL 10 h", "2 members"]);
-  await submit("Set TTL …", {}, "Save");
+  await submit("Set TTL …", {}, "Remove the TTL");
   assert.equal(redis("ttl", "typed:zset"), "-1");
 });
 
@@ -182,6 +183,7 @@ test("elements are added, changed and removed", async () => {
     await shows(".key h2", [create]);
     await submit("Add …", added, "Add");
     await button("Remove …").nth(1).waitFor();
+    if (create === "hset") assert.match(redis("--no-raw", "hkeys", create), /"b\\xff"/);
     if (changed) {
       await submit("Change …", changed, "Save");
       await page.getByRole("cell", { name: "77", exact: true }).waitFor();
@@ -229,7 +231,7 @@ test("the console keeps bytes and digits, and tells the outcome of errors", asyn
     ["INCRBY big 9007199254740993", "(integer) 9007199254740993"],
     ["LPUSH big a", /WRONGTYPE.*nothing was executed/],
     ["BLPOP q 0", /would block.*nothing was executed/],
-    [`EVAL "redis.call('DEL', KEYS[1]) return {err='ERR late'}" 1 big`, /late; the outcome is unknown/],
+    [`EVAL "redis.call('DEL', KEYS[1]) return {err='ERR late'}" 1 big`, /late; .*the outcome is unknown/],
     ['GET "a', "quotes must"],
   ]) {
     await page.getByLabel("Command").fill(line);

@@ -31,7 +31,7 @@ try {
     const flags = [`--endpoint=${endpoint}`, `--rate=${rate}`, `--duration=${STEP_S}s`, "--read-share=70", "--no-load"];
     await promisify(execFile)(binary, ["bench", ...flags]);
   }
-  await page.getByRole("heading", { name: "All three nodes are healthy" }).waitFor();
+  await page.locator("h1.good").waitFor();
   const cards = await page.locator(".cards").boundingBox();
   await page.screenshot({ path: PICTURE, fullPage: true, clip: { x: 0, y: 0, width: 1100, height: cards.y + cards.height + 20 } });
 } finally {

@@ -1,32 +1,17 @@
 // Users in a real browser, against a cluster that asks who people are.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
 
 import { PATIENCE_MS, close, complaints, launch, onEveryScreen, open } from "./browser.mjs";
-import { Cluster, until } from "./cluster.mjs";
+import { until } from "./cluster.mjs";
+import { PASSWORD, SecureCluster } from "./secure.mjs";
 
-const BINARY = process.env.KVORUM_BIN ?? "kvorum";
-const PASSWORD = "correct horse";
-
-const settings = { auth: "required" };
-const cluster = new Cluster(BINARY, settings);
-settings["users-file"] = cluster.path("users.toml");
-settings["jwt-secret-file"] = cluster.path("token.secret");
-settings["cluster-secret-file"] = settings["jwt-secret-file"];
+const cluster = new SecureCluster();
 let page;
 
-/** Runs `kvorum` on the file of users. */
-function kvorum(words, input = "") {
-  const env = { ...process.env, KVORUM_USERS_FILE: settings["users-file"] };
-  return execFileSync(BINARY, words, { env, input, encoding: "utf8" });
-}
-
-/** What redis-cli says to a user. */
-function redis(user, password, ...words) {
-  return cluster.redis(1, "--no-auth-warning", "--user", user, "--pass", password, ...words);
-}
+const kvorum = (words) => cluster.kvorum(words);
+const redis = (user, password, ...words) => cluster.redisAs(user, password, ...words);
 
 /** How the node answers a user. */
 async function status(user, method, path, body) {
@@ -45,8 +30,6 @@ async function logIn(own, user, secret, path = "") {
 
 before(async () => {
   kvorum(["role", "add", "shop", "--keyspace", "default", "--prefix", "cart:", "--allow", "read,write,scan"]);
-  kvorum(["user", "add", "root", "--role", "admin"], PASSWORD);
-  execFileSync("sh", ["-c", "umask 077; od -An -N32 -tx1 /dev/urandom | tr -d ' \\n' > \"$0\"", settings["jwt-secret-file"]]);
   await cluster.start();
   await launch();
   page = await open();
@@ -80,7 +63,7 @@ test("an administrator adds a user, by keyboard alone, who can write where its r
 test("who may not do everything sees no users, and is refused by the node", async () => {
   const own = await open();
   await logIn(own, "bob", "wrong", "users");
-  await own.getByLabel("Password or token").waitFor();
+  await own.getByRole("alert").waitFor();
   await logIn(own, "bob", PASSWORD, "users");
   await own.getByText("Managing users requires admin permissions").waitFor();
   assert.equal(await own.getByRole("link", { name: "Users" }).count(), 0);
@@ -120,7 +103,9 @@ test("an operator sees a slow command without its key and value", async () => {
 
 test("pub/sub runs with the permissions of the logged-in user", async () => {
   const own = await open();
-  await logIn(own, "bob", PASSWORD, "pubsub");
+  assert.equal(redis("root", PASSWORD, "acl", "setuser", "sub", "on", `>${PASSWORD}`, "&cart.*", "+@pubsub"), "OK");
+  await logIn(own, "sub", PASSWORD, "pubsub");
+  assert.equal(await own.getByLabel("Subscribe to").inputValue(), "cart.*");
   await own.getByLabel("Subscribe to").fill("news");
   await own.getByRole("button", { name: "Subscribe" }).click();
   await own.getByRole("alert").getByText(/permission/i).waitFor();
@@ -146,7 +131,7 @@ test("a token that is issued lets its user in until it is revoked", async () => 
   assert.equal(await answered(), 200);
   const own = await open();
   await logIn(own, "", token);
-  await own.getByRole("heading", { name: /nodes are healthy/ }).waitFor();
+  await own.locator("h1.good").waitFor();
   await own.close();
   await page.getByRole("button", { name: "Revoke it" }).click();
   await page.getByText("The token was revoked.").waitFor();

@@ -2,12 +2,15 @@
 
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
-import { type Log, type LogLine } from "../api";
+import type { Node } from "../api/cluster";
+import type { Log, LogLine } from "../api/reports";
 import { visible } from "../bytes";
 import { dateTime, time } from "../format";
-import { Choice, Empty, Search, Trouble } from "../parts";
-import { usePoll } from "../poll";
+import { Incomplete, Loaded } from "../loaded";
+import { Choice, Empty, Search } from "../parts";
+import { useQuery } from "../query";
 import { MissingReports, NodeFilter, type NodeReport, gather, useNodeFilter } from "../reports";
+import { setParameters, useRoute } from "../route";
 
 /** How many lines are kept per node, and shown at once. */
 const KEPT = 1000;
@@ -55,16 +58,24 @@ function extend(tails: Map<number, Tail>, { id, name, report }: NodeReport<Log>)
   tails.set(id, { lines: [...tail.lines, ...added].slice(-KEPT), after: Math.max(tail.after, newest), started_ms });
 }
 
-export function LogPage() {
-  const [level, setLevel] = useState<Level>("info");
-  const [text, setText] = useState("");
+/** A line is about a node if that node wrote it, or if its text has the node's name or id. */
+function concerns(line: Line, { id, name }: Node): boolean {
+  return line.node === name || line.text.includes(name) || new RegExp(`\\bnode ${id}\\b`, "i").test(line.text);
+}
+
+export function LogPage({ nodes: known }: { nodes: Node[] }) {
+  const { parameters } = useRoute();
+  const level: Level = LEVELS.find(([one]) => one === parameters.get("level"))?.[0] ?? "info";
+  const typed = parameters.get("text") ?? "";
+  // The nodes know only the text of their lines, so a node's name is looked for here.
+  const named = known.find(({ name }) => name === typed.trim());
+  const text = named ? "" : typed;
   const [follow, setFollow] = useState(true);
   const list = useRef<HTMLOListElement>(null);
-  const filter = `${level} ${text}`;
-  const tails = useMemo(() => new Map<number, Tail>(), [filter]);
+  const tails = useMemo(() => new Map<number, Tail>(), [level, text]);
   const isShown = useNodeFilter();
 
-  const { data, failure } = usePoll(`log ${filter}`, 1000, async (signal) => {
+  const query = useQuery(["log", level, text], 1000, async (signal) => {
     for (let page = 1; ; page += 1) {
       const after = [...tails].map(([id, tail]) => `${id}:${tail.after}`).join();
       const nodes = await gather<Log>(`log?after=${after}&level=${level}&text=${encodeURIComponent(text)}&limit=${KEPT}`, signal);
@@ -72,11 +83,14 @@ export function LogPage() {
       if (page === MAX_PAGES || !nodes.some(({ report }) => report?.more)) return nodes;
     }
   });
-  const lines = [...tails].flatMap(([id, tail]) => (isShown(id) ? tail.lines : [])).sort((a, b) => a.at_ms - b.at_ms).slice(-KEPT);
+  const lines = [...tails]
+    .flatMap(([id, tail]) => tail.lines.filter((line) => isShown({ id, name: line.node }) && (!named || concerns(line, named))))
+    .sort((a, b) => a.at_ms - b.at_ms)
+    .slice(-KEPT);
 
   useLayoutEffect(() => {
     if (follow && list.current) list.current.scrollTop = list.current.scrollHeight;
-  }, [lines.length, lines.at(-1), follow]);
+  }, [lines.length, lines.at(-1), follow, query.data === undefined]);
 
   const onScroll = () => {
     const element = list.current;
@@ -87,31 +101,39 @@ export function LogPage() {
     <div class="log">
       <div class="heading">
         <h1>Log</h1>
-        <Choice label="Minimum level" options={LEVELS} value={level} onChange={setLevel} />
+        <Choice label="Minimum level" options={LEVELS} value={level} onChange={(chosen) => setParameters({ level: chosen })} />
       </div>
       <div class="tools">
-        <Search label="Lines that contain" placeholder="Contains …  ( / )" value={text} onInput={setText} />
-        <NodeFilter nodes={data ?? []} />
+        <Search label="Lines that contain" placeholder="Text or a node's name …  ( / )" value={typed} onInput={(value) => setParameters({ text: value })} />
+        <NodeFilter nodes={query.data ?? []} />
         <button type="button" class="quiet" aria-pressed={follow} onClick={() => setFollow(!follow)}>
           {follow ? "Following" : "Follow"}
         </button>
       </div>
-      <Trouble failure={failure} />
-      <MissingReports nodes={data?.filter(({ id }) => isShown(id)) ?? []} />
-      {data?.some(({ id, report }) => isShown(id) && report?.more) && <p class="notice" role="status">Newer lines are still loading.</p>}
-      {data !== undefined && lines.length === 0 && <Empty>No such line among the last {KEPT}.</Empty>}
-      {lines.length > 0 && (
-        <ol ref={list} class="lines" tabIndex={0} onScroll={onScroll} aria-label="Lines">
-          {lines.map((line) => (
-            <li key={line.key} class={line.level}>
-              <time title={dateTime(line.at_ms)}>{time(line.at_ms)}</time>
-              <b>{line.node}</b>
-              <b>{line.level}</b>
-              <span>{visible(line.text)}</span>
-            </li>
-          ))}
-        </ol>
-      )}
+      <Loaded query={query} what="the log">
+        {(all) => {
+          const nodes = all.filter(isShown);
+          return (
+            <>
+              <MissingReports nodes={nodes} />
+              {nodes.some(({ report }) => report?.more) && <Incomplete>Newer lines are still loading.</Incomplete>}
+              {lines.length === 0 && nodes.some(({ report }) => report) && <Empty>No such line among the last {KEPT}.</Empty>}
+              {lines.length > 0 && <ol ref={list} class="lines" tabIndex={0} onScroll={onScroll} aria-label="Lines">{lines.map(row)}</ol>}
+            </>
+          );
+        }}
+      </Loaded>
     </div>
+  );
+}
+
+function row(line: Line) {
+  return (
+    <li key={line.key} class={line.level}>
+      <time title={dateTime(line.at_ms)}>{time(line.at_ms)}</time>
+      <b>{line.node}</b>
+      <b>{line.level}</b>
+      <span>{visible(line.text)}</span>
+    </li>
   );
 }

@@ -2,12 +2,16 @@
 
 import { useState } from "preact/hooks";
 
-import { type ClusterStatus, type Member, get } from "../api";
-import { Accepted, Confirm } from "../confirm";
+import { useCaller } from "../access";
+import type { ClusterStatus, Member } from "../api/cluster";
+import { get } from "../api/http";
+import { Confirm } from "../confirm";
 import { exact, size } from "../format";
+import { Loaded } from "../loaded";
 import { Moves } from "../moves";
-import { type Column, Sentence, Table, Trouble } from "../parts";
-import { usePoll } from "../poll";
+import { Sentence } from "../parts";
+import { useQuery } from "../query";
+import { type Column, Table } from "../table";
 
 type Action = "Drain" | "Undrain" | "Remove";
 
@@ -24,11 +28,19 @@ const REGION: Column<Member> = { name: "Region", cell: (member) => member.region
 
 const nameOf = (member: Member) => member.name || `node ${member.id}`;
 
-export function Membership({ admin }: { admin: boolean }) {
-  const { data, failure, refresh } = usePoll("rebalance", 1000, (signal) => get<ClusterStatus>("/v1/cluster/rebalance", signal));
+export function Membership() {
+  const query = useQuery(["rebalance"], 1000, (signal) => get<ClusterStatus>("/v1/cluster/rebalance", signal));
+  return (
+    <>
+      <h2>Membership</h2>
+      <Loaded query={query} what="the membership">{(data) => <Members data={data} />}</Loaded>
+    </>
+  );
+}
+
+function Members({ data }: { data: ClusterStatus }) {
+  const admin = useCaller().may_administer;
   const [command, setCommand] = useState<{ action: string; subject: string; path: string }>();
-  const [accepted, setAccepted] = useState<string>();
-  if (!data) return <Trouble failure={failure} />;
   const button = (action: string, subject: string, path: string) => (
     <button key={action} type="button" class="quiet" aria-label={`${action} ${subject}`} onClick={() => setCommand({ action, subject, path })}>
       {action} …
@@ -49,15 +61,9 @@ export function Membership({ admin }: { admin: boolean }) {
     const cell = (member: Member) => ACTIONS[member.state].map((action) => button(action, nameOf(member), `/v1/cluster/nodes/${member.id}/${action.toLowerCase()}`));
     columns.push({ name: "Actions", figure: true, cell });
   }
-  const done = (title: string) => {
-    setAccepted(title);
-    refresh();
-  };
+  const isRemoval = command?.action === "Remove";
   return (
     <>
-      <h2>Membership</h2>
-      <Trouble failure={failure} />
-      <Accepted title={accepted} />
       {data.leader === null && <p class="notice bad">The metadata group has no leader. Moves and changes need a majority of nodes {data.voters.join(", ")}.</p>}
       <Table label="Membership" columns={columns} rows={data.nodes.filter((member) => member.state !== "removed")} id={(member) => member.id} />
       <div class="heading">
@@ -69,7 +75,7 @@ export function Membership({ admin }: { admin: boolean }) {
         {data.settled ? "Every partition is in place and fully replicated." : data.waiting_for.map((reason) => <Sentence key={reason} text={reason} />)}
       </div>
       {data.advice.map((advice) => <div key={advice} class="notice"><Sentence text={advice} /></div>)}
-      {command && <Confirm {...command} irreversible={command.action === "Remove"} onDone={done} onClose={() => setCommand(undefined)} />}
+      {command && <Confirm {...command} irreversible={isRemoval} retype={isRemoval ? command.subject : undefined} onClose={() => setCommand(undefined)} />}
     </>
   );
 }

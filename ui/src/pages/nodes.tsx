@@ -2,55 +2,66 @@
 
 import { useState } from "preact/hooks";
 
-import { type Keyspace, type Layout, type Node, type Partition, get } from "../api";
+import { grantsIn, useCaller } from "../access";
+import type { Cluster, Keyspace, Layout, Node, Partition } from "../api/cluster";
+import { get } from "../api/http";
 import { ago, exact, many } from "../format";
-import { Choice, type Column, Status, Table, Trouble, uiOf } from "../parts";
-import { usePoll } from "../poll";
-import { go, to, useRoute } from "../route";
+import { KeyspaceChoice, NoKeyspace, useKeyspace } from "../keyspace";
+import { Loaded } from "../loaded";
+import { Status, uiOf } from "../parts";
+import { type Query, useQuery } from "../query";
+import { go, to } from "../route";
+import { type Column, Table } from "../table";
 import { Membership } from "./membership";
 
 const SLOTS = 16_384;
 
-export function Nodes({ nodes, gateways, keyspaces, admin }: {
-  nodes: Node[];
-  gateways: Node[];
-  keyspaces: Keyspace[];
-  admin: boolean;
-}) {
-  const wanted = useRoute().parameters.get("ks");
-  const keyspace = keyspaces.find((one) => one.name === wanted) ?? keyspaces[0];
-  const name = keyspace?.name ?? "default";
-  const { data: layout, failure } = usePoll(`layout ${name}`, 2000, (signal) =>
-    get<Layout>(`/v1/layout?keyspace=${encodeURIComponent(name)}`, signal),
-  );
-  const columns = [...nodes, ...gateways].some((node) => node.region) ? COLUMNS : COLUMNS.filter((column) => column !== REGION);
+export function Nodes({ cluster, keyspaces }: { cluster: Query<Cluster>; keyspaces: Query<Keyspace[]> }) {
   return (
     <>
       <h1>Nodes</h1>
-      <Table label="Nodes" columns={columns} rows={nodes} id={(node) => node.id} />
-      {gateways.length > 0 && (
-        <>
-          <h2>Gateways</h2>
-          <p class="muted">Gateways hold no data and forward requests to the nodes.</p>
-          <Table label="Gateways" columns={columns} rows={gateways} id={(gateway) => gateway.id} />
-        </>
-      )}
-      <Membership admin={admin} />
-      <div class="heading">
-        <h2>Partition placement</h2>
-        {keyspaces.length > 1 && (
-          <Choice
-            label="Keyspace"
-            options={keyspaces.map((one) => [one.name, one.name] as const)}
-            value={name}
-            onChange={(chosen) => go(to("nodes", { ks: chosen }))}
-          />
-        )}
-      </div>
-      <Trouble failure={failure} />
-      {layout && keyspace && <Ring nodes={nodes} layout={layout} keyspace={keyspace} />}
+      <Loaded query={cluster} what="the nodes">
+        {({ nodes, gateways }) => {
+          const columns = [...nodes, ...gateways].some((node) => node.region) ? COLUMNS : COLUMNS.filter((column) => column !== REGION);
+          return (
+            <>
+              <Table label="Nodes" columns={columns} rows={nodes} id={(node) => node.id} />
+              {gateways.length > 0 && (
+                <>
+                  <h2>Gateways</h2>
+                  <p class="muted">Gateways hold no data and forward requests to the nodes.</p>
+                  <Table label="Gateways" columns={columns} rows={gateways} id={(gateway) => gateway.id} />
+                </>
+              )}
+              <Membership />
+              <Loaded query={keyspaces} what="the keyspaces">{(all) => <Placement nodes={nodes} keyspaces={all} />}</Loaded>
+            </>
+          );
+        }}
+      </Loaded>
     </>
   );
+}
+
+function Placement({ nodes, keyspaces }: { nodes: Node[]; keyspaces: Keyspace[] }) {
+  const caller = useCaller();
+  // The choice leads on to the other pages, so a keyspace that the user can use comes first.
+  const isUsable = ({ name }: Keyspace) => Number(grantsIn(caller, name).length > 0);
+  const { name, keyspace } = useKeyspace(keyspaces.toSorted((a, b) => isUsable(b) - isUsable(a)));
+  return (
+    <>
+      <div class="heading">
+        <h2>Partition placement</h2>
+        <KeyspaceChoice keyspaces={keyspaces} name={name} onChange={(ks) => go(to("nodes", { ks }))} />
+      </div>
+      {keyspace ? <LoadedRing nodes={nodes} keyspace={keyspace} /> : <NoKeyspace name={name} />}
+    </>
+  );
+}
+
+function LoadedRing({ nodes, keyspace }: { nodes: Node[]; keyspace: Keyspace }) {
+  const query = useQuery(["layout", keyspace.name], 2000, (signal) => get<Layout>(`/v1/layout?keyspace=${encodeURIComponent(keyspace.name)}`, signal));
+  return <Loaded query={query} what="the placement">{(layout) => <Ring nodes={nodes} layout={layout} keyspace={keyspace} />}</Loaded>;
 }
 
 function Name({ node }: { node: Node }) {
@@ -60,7 +71,7 @@ function Name({ node }: { node: Node }) {
 
 const port = (of: (node: Node) => number) => (node: Node) => {
   const number = of(node);
-  return node.host && number ? <code>{`${node.host}:${number}`}</code> : "–";
+  return node.host && number ? <code class="word">{`${node.host}:${number}`}</code> : "–";
 };
 
 const REGION: Column<Node> = { name: "Region", cell: (node) => node.region || "–" };
@@ -69,7 +80,7 @@ const COLUMNS: Column<Node>[] = [
   { name: "Node", cell: (node) => <Name node={node} /> },
   { name: "State", cell: (node) => <Status node={node} /> },
   REGION,
-  { name: "Version", cell: (node) => (node.build ? <code>{node.build}</code> : "unknown") },
+  { name: "Version", cell: (node) => (node.build ? <code class="word">{node.build}</code> : "unknown") },
   { name: "Last seen", cell: (node) => (node.last_seen_s ? ago(node.last_seen_s * 1000) : "never") },
   { name: "Redis", cell: port((node) => node.resp_port) },
   { name: "gRPC", cell: port((node) => node.grpc_port) },

@@ -1,13 +1,14 @@
 // The daily look: is the cluster well, and what is wrong if it is not?
 
-import { type Encryption, type Load, type Node, type PartitionHealth, type Problem, type Problems, type Sample, get } from "../api";
+import { useCaller } from "../access";
+import type { Cluster, Encryption, Load, Node, PartitionHealth, Problem, Sample } from "../api/cluster";
+import { get } from "../api/http";
 import { Chart, Spark } from "../chart";
-import { ago, count, exact, many, micros, size, span } from "../format";
-import { Backticks, Choice, Command, Dot, Status, Trouble, healthOf, toneOf, uiOf } from "../parts";
-import { usePoll } from "../poll";
-import { replace, to, useRoute } from "../route";
-
-const WORDS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"];
+import { ago, capitalized, count, exact, many, micros, size, span } from "../format";
+import { Loaded, LoadedText } from "../loaded";
+import { Backticks, Choice, Command, Dot, Status, healthOf, uiOf } from "../parts";
+import { type Query, useQuery } from "../query";
+import { setParameters, useRoute } from "../route";
 
 const RANGES = [
   { name: "10 min", resolution: "2s", samples: 300, seconds: 600 },
@@ -16,16 +17,11 @@ const RANGES = [
 ] as const;
 type Range = (typeof RANGES)[number];
 
-const histories = new Map<Range, Sample[]>();
-
 /** Only what is new is asked for; the page keeps the rest. */
-async function history(range: Range, signal: AbortSignal): Promise<Sample[]> {
-  const known = histories.get(range) ?? [];
+async function history(range: Range, signal: AbortSignal, known: Sample[] = []): Promise<Sample[]> {
   const newest = known.at(-1)?.at_ms ?? 0;
   const { samples: later } = await get<{ samples: Sample[] }>(`/v1/history?resolution=${range.resolution}&after=${newest}`, signal);
-  const samples = [...known, ...later].slice(-range.samples);
-  histories.set(range, samples);
-  return samples;
+  return [...known, ...later].slice(-range.samples);
 }
 
 const sum = (sample: Sample, of: (load: Load) => number) =>
@@ -33,82 +29,87 @@ const sum = (sample: Sample, of: (load: Load) => number) =>
 const most = (sample: Sample, of: (load: Load) => number) =>
   Object.values(sample.nodes).reduce((top, load) => Math.max(top, of(load)), 0);
 
-export function Overview({ nodes, health, admin }: { nodes: Node[] | undefined; health: Problems | undefined; admin: boolean }) {
+export function Overview({ cluster }: { cluster: Query<Cluster> }) {
   const chosen = useRoute().parameters.get("range");
   const range = RANGES.find(({ name }) => name === chosen) ?? RANGES[0];
-  const { data, failure } = usePoll(`history ${range.name}`, 2000, (signal) => history(range, signal));
-  if (!nodes || !health) return <p class="empty">Loading …</p>;
-  const drawn = data ?? [];
+  const samples = useQuery<Sample[]>(["history", range.name], 2000, (signal, known) => history(range, signal, known));
+  const admin = useCaller().may_administer;
+  return (
+    <Loaded query={cluster} what="the state of the cluster">
+      {({ nodes, gateways, health }, stale) => (
+        <>
+          {stale ? <NoVerdict /> : <Verdict cluster={{ nodes, gateways, health }} />}
+          <Totals nodes={nodes} />
+          <div class="heading">
+            <p class="muted">
+              Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}
+              {admin && nodes.some((node) => node.id === health.node) && <EncryptionState />}
+            </p>
+            <Choice label="Time range" options={RANGES.map(({ name }) => [name, name] as const)} value={range.name} onChange={(name) => setParameters({ range: name })} />
+          </div>
+          {range.resolution === "1m" && <p class="muted">Each point has one minute's mean rate and highest latency, since this node started.</p>}
+          <Loaded query={samples} what="the history">{(drawn) => <Charts drawn={drawn} range={range} />}</Loaded>
+          <h2>Nodes</h2>
+          <ul class="cards">
+            {nodes.map((node) => <Card key={node.id} node={node} own={node.id === health.node} samples={samples.data ?? []} />)}
+          </ul>
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Charts({ drawn, range }: { drawn: Sample[]; range: Range }) {
   const times = drawn.map((sample) => sample.at_ms / 1000);
   return (
-    <>
-      <Verdict nodes={nodes} health={health} />
-      <Trouble failure={failure} />
-      <Totals nodes={nodes} />
-      <div class="heading">
-        <p class="muted">
-          Last backup: {health.last_backup_ms ? ago(health.last_backup_ms) : "none recorded"}
-          {admin && nodes.some((node) => node.id === health.node) && <EncryptionState />}
-        </p>
-        <Choice label="Time range" options={RANGES.map(({ name }) => [name, name] as const)} value={range.name} onChange={(name) => replace(to("", { range: name }))} />
-      </div>
-      {range.resolution === "1m" && <p class="muted">Each point has one minute's mean rate and highest latency, since this node started.</p>}
-      <div class="charts">
-        <Chart
-          title="Requests per second"
-          times={times}
-          seconds={range.seconds}
-          format={count}
-          lines={[
-            { name: "reads", colour: "first", values: drawn.map((one) => sum(one, (load) => load.reads)) },
-            { name: "writes", colour: "second", values: drawn.map((one) => sum(one, (load) => load.writes)) },
-          ]}
-        />
-        <Chart
-          title="Latency of the slowest node"
-          times={times}
-          seconds={range.seconds}
-          format={micros}
-          lines={[
-            { name: "p99", colour: "second", values: drawn.map((one) => most(one, (load) => load.p99_us)) },
-            { name: "p50", colour: "first", values: drawn.map((one) => most(one, (load) => load.median_us)) },
-          ]}
-        />
-      </div>
-      <h2>Nodes</h2>
-      <ul class="cards">
-        {nodes.map((node) => (
-          <Card key={node.id} node={node} own={node.id === health.node} samples={drawn} />
-        ))}
-      </ul>
-    </>
+    <div class="charts">
+      <Chart
+        title="Requests per second"
+        times={times}
+        seconds={range.seconds}
+        format={count}
+        lines={[
+          { name: "reads", colour: "first", values: drawn.map((one) => sum(one, (load) => load.reads)) },
+          { name: "writes", colour: "second", values: drawn.map((one) => sum(one, (load) => load.writes)) },
+        ]}
+      />
+      <Chart
+        title="Latency of the slowest node"
+        times={times}
+        seconds={range.seconds}
+        format={micros}
+        lines={[
+          { name: "p99", colour: "second", values: drawn.map((one) => most(one, (load) => load.p99_us)) },
+          { name: "p50", colour: "first", values: drawn.map((one) => most(one, (load) => load.median_us)) },
+        ]}
+      />
+    </div>
   );
 }
 
 function EncryptionState() {
-  const { data } = usePoll("encryption", 10_000, (signal) => get<Encryption>("/v1/encryption", signal));
-  if (!data) return null;
-  const left = data.keys?.former_bytes ? `, ${size(data.keys.former_bytes)} not yet under the current key` : "";
-  return <> · Encryption at rest on this node: {data.keys ? `on${left}` : "off"}</>;
+  const query = useQuery(["encryption"], 10_000, (signal) => get<Encryption>("/v1/encryption", signal));
+  const state = ({ keys }: Encryption) => (keys ? `on${keys.former_bytes ? `, ${size(keys.former_bytes)} not yet under the current key` : ""}` : "off");
+  return <> · Encryption at rest on this node: <LoadedText query={query}>{state}</LoadedText></>;
 }
 
-function Verdict({ nodes, health }: { nodes: Node[]; health: Problems }) {
-  const { problems } = health;
-  const number = WORDS[nodes.length] ?? String(nodes.length);
-  const all = nodes.length === 1 ? "The node is healthy" : `All ${number} nodes are healthy`;
-  const wrong = problems.length === 1 ? "1 problem" : many(problems.length, "problem");
-  const tone = toneOf(nodes, health);
+function NoVerdict() {
+  return <section class="verdict" aria-live="polite"><h1><Dot health="unknown" />The state of the cluster is unknown</h1></section>;
+}
+
+function Verdict({ cluster: { nodes, health } }: { cluster: Cluster }) {
+  const { problems, verdict } = health;
   return (
     <section class="verdict" aria-live="polite">
-      <h1 class={tone}>
-        <Dot health={tone} />
-        {problems.length === 0 ? all : wrong}
+      <h1 class={verdict.health}>
+        <Dot health={verdict.health} />
+        {capitalized(verdict.sentence)}
       </h1>
       {health.partitions && <Partitions counts={health.partitions} />}
       {problems.length > 0 && (
         <ul class="problems">
           {problems.map((problem) => (
-            <Wrong key={problem.node} problem={problem} />
+            <Wrong key={problem.sentence} problem={problem} />
           ))}
         </ul>
       )}
@@ -138,7 +139,7 @@ function Wrong({ problem }: { problem: Problem }) {
 }
 
 function sentence(text: string): string {
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+  return `${capitalized(text)}.`;
 }
 
 /** What will be sent to nodes that were away: nothing that anybody must see to. */
@@ -164,14 +165,17 @@ function Totals({ nodes }: { nodes: Node[] }) {
     ["Memory", size(total((pulse) => pulse.memory_bytes)), ""],
   ];
   return (
-    <dl class="totals">
-      {figures.map(([name, value, tone]) => (
-        <div key={name}>
-          <dt>{name}</dt>
-          <dd class={tone}>{value}</dd>
-        </div>
-      ))}
-    </dl>
+    <>
+      <dl class="totals">
+        {figures.map(([name, value, tone]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd class={tone}>{there.length > 0 ? value : "–"}</dd>
+          </div>
+        ))}
+      </dl>
+      {there.length < nodes.length && <p class="muted">These totals cover only {exact(there.length)} of {many(nodes.length, "node")}.</p>}
+    </>
   );
 }
 

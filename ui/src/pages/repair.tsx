@@ -2,10 +2,17 @@
 
 import { useState } from "preact/hooks";
 
-import { type Node, type Repair, type RepairEvent, type RepairKeyspace, type RepairPeer, ask, get } from "../api";
-import { ago, count, exact, many, size, span, time } from "../format";
-import { type Column, Dot, Empty, Table, Trouble } from "../parts";
-import { usePoll } from "../poll";
+import { useCaller } from "../access";
+import type { Node } from "../api/cluster";
+import { get, send } from "../api/http";
+import { pathWith } from "../api/path";
+import type { Repair, RepairEvent, RepairKeyspace, RepairPeer, RepairStart } from "../api/repair";
+import { Failed, useChange } from "../change";
+import { ago, capitalized, count, exact, many, size, span, time } from "../format";
+import { Loaded } from "../loaded";
+import { Dot, Empty, type Health } from "../parts";
+import { useQuery } from "../query";
+import { type Column, Table } from "../table";
 
 const CHUNKS = 16;
 
@@ -19,60 +26,66 @@ const SAYS: Record<string, string> = {
   failed: "comparison failed",
 };
 
+const TONES: Record<Repair["verdict"]["state"], Health> = {
+  in_sync: "good",
+  comparing: "unknown",
+  nothing: "unknown",
+  differing: "warning",
+  incomplete: "warning",
+  restarted: "warning",
+};
+
 export function RepairPage({ nodes }: { nodes: Node[] }) {
-  const [since, setSince] = useState(0);
-  const [problem, setProblem] = useState<string>();
-  const { data: repair, failure } = usePoll(`repair ${since}`, 2000, (signal) =>
-    get<Repair>(`/v1/repair?since=${since}`, signal),
-  );
-  const events = repair?.events;
-  const compare = async () => {
-    try {
-      const { body } = await ask<{ clock: number }>("/v1/repair", { method: "POST" });
-      setSince(body.clock);
-      setProblem(undefined);
-    } catch (error) {
-      setProblem((error as Error).message);
-    }
-  };
-  const own = nodes.find((node) => node.id === repair?.node);
-  const name = (id: number) => nodes.find((node) => node.id === id)?.name ?? `node ${id}`;
+  const [start, setStart] = useState<RepairStart>();
+  const path = pathWith("/v1/repair", {}, { since: start?.clock, started_ms: start?.started_ms });
+  const query = useQuery(["repair", path], 2000, (signal) => get<Repair>(path, signal));
+  const change = useChange();
+  const compare = () => change.run(async () => setStart(await send<RepairStart>("POST", "/v1/repair")));
   return (
     <>
       <div class="heading">
         <h1>Repair</h1>
-        <button type="button" class="primary" onClick={compare}>
-          Compare now
-        </button>
+        {useCaller().may_administer && <button type="button" class="primary" onClick={compare}>Compare now</button>}
       </div>
       <p class="muted">
-        Anti-entropy: {own?.name ?? "this node"} compares its replicas of eventual keyspaces with its peers and
+        Anti-entropy: this node compares its replicas of eventual keyspaces with its peers and
         repairs differences automatically. Strong keyspaces do not need it.
       </p>
-      {problem && <p class="notice bad" role="alert">{problem}</p>}
-      <Trouble failure={failure} />
-      {repair && since > 0 && <Progress repair={repair} />}
-      {repair && repair.peers.length > 0 && (
+      <Failed change={change} />
+      <Loaded query={query} what="the repair status">{(repair) => <Status repair={repair} nodes={nodes} />}</Loaded>
+    </>
+  );
+}
+
+function Status({ repair, nodes }: { repair: Repair; nodes: Node[] }) {
+  const { events, verdict } = repair;
+  const name = (id: number) => nodes.find((node) => node.id === id)?.name ?? `node ${id}`;
+  return (
+    <>
+      <div class={`notice ${TONES[verdict.state]}`} role="status">
+        {verdict.state === "comparing" && <progress max={Math.max(verdict.total, 1)} value={verdict.compared} aria-label="Compared" />}
+        {capitalized(verdict.sentence)}.
+      </div>
+      {repair.peers.length > 0 && (
         <Table label="Comparisons" columns={pairs(name, nodes)} rows={repair.peers} id={(peer) => peer.node} />
       )}
-      {repair?.peers.length === 0 && <Empty>Nothing has been compared since this node started.</Empty>}
       <h2>Tombstones</h2>
-      {repair && repair.keyspaces.length > 0 ? (
+      {repair.keyspaces.length > 0 ? (
         <Table label="Tombstones" columns={floors(name)} rows={repair.keyspaces} id={(one) => one.name} />
       ) : (
-        <Empty>There is no eventual keyspace.</Empty>
+        <Empty>This node holds no eventual keyspace.</Empty>
       )}
       <div class="halves">
         <section>
-          <h2>Last 15 minutes, by chunk</h2>
+          <h2>By chunk, since {time(repair.events_since_ms)}</h2>
           <p class="muted">Keys are divided by hash into {CHUNKS} chunks. A chunk is marked if replicas differed in one of its keys.</p>
-          <Chunks events={events ?? []} />
+          <Chunks events={events} inSync={verdict.state === "in_sync"} />
         </section>
         <section>
           <h2>Events</h2>
-          {events?.length === 0 && <Empty>No events.</Empty>}
+          {events.length === 0 && <Empty>No events.</Empty>}
           <ol class="events">
-            {(events ?? []).slice(0, 12).map((event, at) => (
+            {events.slice(0, 12).map((event, at) => (
               <li key={`${event.at_ms} ${at}`}>
                 <time>{time(event.at_ms)}</time>
                 <span>
@@ -90,22 +103,6 @@ export function RepairPage({ nodes }: { nodes: Node[] }) {
   );
 }
 
-function Progress({ repair }: { repair: Repair }) {
-  const reachable = repair.peers.filter((peer) => peer.up);
-  const all = reachable.reduce((sum, peer) => sum + peer.partitions, 0);
-  const compared = reachable.reduce((sum, peer) => sum + peer.compared, 0);
-  const differing = reachable.reduce((sum, peer) => sum + peer.differing, 0);
-  const done = compared >= all;
-  return (
-    <div class="notice" role="status">
-      <progress max={Math.max(all, 1)} value={compared} aria-label="Compared" />
-      {done && differing === 0
-        ? `Compared all ${exact(all)} replicas: they are in sync.`
-        : `Compared ${exact(compared)} of ${exact(all)} replicas; ${differing === 0 ? "none differs" : `${many(differing, "differs", "differ")}`} so far.`}
-    </div>
-  );
-}
-
 function pairs(name: (id: number) => string, nodes: Node[]): Column<RepairPeer>[] {
   const waiting = (peer: RepairPeer) => nodes.find((node) => node.id === peer.node);
   return [
@@ -113,7 +110,7 @@ function pairs(name: (id: number) => string, nodes: Node[]): Column<RepairPeer>[
       name: "Peer",
       cell: (peer) => (
         <span class="status">
-          <Dot health={!peer.up ? "bad" : peer.differing > 0 ? "warning" : "good"} />
+          <Dot health={!peer.up ? "bad" : peer.differing > 0 ? "warning" : peer.last_clean_s === null ? "unknown" : "good"} />
           {name(peer.node)}
         </span>
       ),
@@ -153,7 +150,7 @@ function floors(name: (id: number) => string): Column<RepairKeyspace>[] {
 }
 
 /** The sixteen parts of a keyspace by which programs of a3.store know it. */
-function Chunks({ events }: { events: RepairEvent[] }) {
+function Chunks({ events, inSync }: { events: RepairEvent[]; inSync: boolean }) {
   const tiles = Array.from({ length: CHUNKS }, (_, chunk) => {
     const about = events.filter((event) => event.chunk === chunk);
     // The newest comes first.
@@ -164,9 +161,9 @@ function Chunks({ events }: { events: RepairEvent[] }) {
   return (
     <ol class="chunks">
       {tiles.map(({ chunk, keys, differed }) => (
-        <li key={chunk} class={differed ? "warning" : "good"} title={differed ? `differed ${ago(differed.at_ms)}` : "no difference"}>
+        <li key={chunk} class={differed ? "warning" : inSync ? "good" : "unknown"} title={differed ? `differed ${ago(differed.at_ms)}` : "no difference was found"}>
           <b>{chunk}</b>
-          <span>{!differed ? "equal" : keys > 0 ? many(keys, "key") : "differed"}</span>
+          <span>{differed ? (keys > 0 ? many(keys, "key") : "differed") : inSync ? "equal" : "unknown"}</span>
         </li>
       ))}
     </ol>

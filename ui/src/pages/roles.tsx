@@ -3,10 +3,14 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 
-import { type Role, send } from "../api";
+import type { Keyspace } from "../api/cluster";
+import { refusal } from "../api/failure";
+import { send } from "../api/http";
+import { type Role, rolePath } from "../api/users";
 import { visible } from "../bytes";
+import { notify } from "../change";
 import { FormDialog } from "../form";
-import { type Column, Table } from "../parts";
+import { type Column, Table } from "../table";
 
 const BUILT_IN = ["admin", "metrics", "operator"];
 const VERBS = ["read", "write", "delete", "scan", "txn", "admin", "metrics"];
@@ -21,7 +25,7 @@ interface Task extends Row {
   action: "Add" | "Grant" | "Revoke" | "Remove";
 }
 
-export function RoleTable({ roles, onDone }: { roles: Role[]; onDone: (what: string) => void }): JSX.Element {
+export function RoleTable({ roles, keyspaces }: { roles: Role[]; keyspaces: Keyspace[] | undefined }): JSX.Element {
   const [task, setTask] = useState<Task>();
   const rows = roles.flatMap(({ name: role, grants }): Row[] => (grants.length > 0 ? grants.map((grant) => ({ role, grant })) : [{ role }]));
   const button = (action: Task["action"], row: Row) => (
@@ -44,39 +48,64 @@ export function RoleTable({ roles, onDone }: { roles: Role[]; onDone: (what: str
         <h2>Roles</h2>
         <button type="button" onClick={() => setTask({ action: "Add", role: "" })}>New role</button>
       </div>
-      <Table label="Roles" columns={columns} rows={rows} id={(row) => rows.indexOf(row)} />
-      {task && <RoleDialog task={task} onDone={onDone} onClose={() => setTask(undefined)} />}
+      <Table label="Roles" columns={columns} rows={rows} />
+      {task && <RoleDialog task={task} keyspaces={keyspaces} onClose={() => setTask(undefined)} />}
     </>
   );
 }
 
-function RoleDialog({ task: { action, role, grant }, onDone, onClose }: { task: Task; onDone: (what: string) => void; onClose: () => void }): JSX.Element {
-  const run = async (fields: FormData) => {
-    const name = role || String(fields.get("name"));
-    const path = `/v1/roles/${encodeURIComponent(name)}`;
-    const verbs = fields.getAll("verb").map(String);
-    const typed = { keyspaces: fields.get("keyspaces"), prefix: fields.get("prefix"), verbs };
-    if (action === "Remove") await send("DELETE", path);
-    else if (verbs.length === 0) throw new Error("Choose at least one permission.");
-    else if (action === "Add") await send("PUT", path, { grants: [typed] });
-    else if (action === "Grant") await send("POST", `${path}/grants`, typed);
-    else if (grant) await send("DELETE", `${path}/grants?keyspaces=${encodeURIComponent(grant.keyspaces)}&prefix=${encodeURIComponent(grant.prefix)}&verbs=${verbs.join(",")}`);
-    onDone(`The role ${name} was ${action === "Remove" ? "removed" : "saved"}.`);
-  };
+/** What is allowed in a grant, but probably not meant. */
+function doubts(pattern: string, prefix: string, keyspaces: Keyspace[] | undefined): string[] {
+  const matcher = new RegExp(`^${pattern.replace(/[^*\w]/g, "\\$&").replace(/\*+/g, ".*")}$`);
+  const isUnknown = pattern !== "" && keyspaces && !["@channels", ...keyspaces.map(({ name }) => name)].some((name) => matcher.test(name));
+  return [
+    isUnknown && `No keyspace matches “${pattern}”.`,
+    /[*?[]/.test(prefix) && `A prefix is no pattern: this covers only keys that begin with the very characters “${prefix}”.`,
+    prefix !== prefix.trim() && "The prefix begins or ends with a space, which is part of it.",
+  ].filter((doubt) => typeof doubt === "string");
+}
+
+function RoleDialog({ task: { action, role, grant }, keyspaces, onClose }: { task: Task; keyspaces: Keyspace[] | undefined; onClose: () => void }): JSX.Element {
+  const [name, setName] = useState(role);
+  const [pattern, setPattern] = useState(grant?.keyspaces ?? "*");
+  const [prefix, setPrefix] = useState(grant?.prefix ?? "");
+  const [verbs, setVerbs] = useState<string[]>([]);
+  const [accepted, setAccepted] = useState("");
   const revokes = action === "Revoke";
+  const doubted = action === "Add" || action === "Grant" ? doubts(pattern, prefix, keyspaces) : [];
+  const isAccepted = doubted.length === 0 || accepted === doubted.join();
+  const run = async () => {
+    const typed = { keyspaces: pattern, prefix, verbs };
+    if (action === "Remove") await send("DELETE", rolePath(name));
+    else if (verbs.length === 0) throw refusal("Nothing was saved: choose at least one permission.");
+    else if (action === "Add") await send("PUT", rolePath(name), { grants: [typed] });
+    else if (action === "Grant") await send("POST", rolePath(name, "/grants"), typed);
+    else await send("DELETE", rolePath(name, "/grants", { ...typed, verbs: verbs.join(",") }));
+    notify(`The role ${name} was ${action === "Remove" ? "removed" : "saved"}.`);
+    onClose();
+  };
+  const toggle = (verb: string) => setVerbs(verbs.includes(verb) ? verbs.filter((one) => one !== verb) : [...verbs, verb]);
   return (
-    <FormDialog title={role ? `Role ${role}` : "New role"} action={action} run={run} onClose={onClose}>
+    <FormDialog title={role ? `Role ${role}` : "New role"} action={action} tone={action === "Remove" ? "danger" : "primary"} disabled={!isAccepted} onSubmit={run} onCancel={onClose}>
       {action === "Remove" ? <p>Remove this role with all its grants?</p> : (
         <>
           <div class="fields">
-            {!role && <label>Name<input name="name" required autocomplete="off" /></label>}
-            <label>Keyspaces<input name="keyspaces" required disabled={revokes} defaultValue={grant?.keyspaces ?? "*"} /></label>
-            <label>Key prefix<input name="prefix" placeholder="all keys" disabled={revokes} defaultValue={grant?.prefix ?? ""} /></label>
+            {!role && <label>Name<input required autocomplete="off" value={name} onInput={(event) => setName(event.currentTarget.value)} /></label>}
+            <label>Keyspaces<input required disabled={revokes} value={pattern} onInput={(event) => setPattern(event.currentTarget.value)} /></label>
+            <label>Key prefix<input placeholder="all keys" disabled={revokes} value={prefix} onInput={(event) => setPrefix(event.currentTarget.value)} /></label>
           </div>
           <fieldset class="roles">
             <legend>Permissions to {revokes ? "revoke" : "grant"}</legend>
-            {(revokes && grant ? grant.verbs : VERBS).map((verb) => <label key={verb}><input type="checkbox" name="verb" value={verb} />{verb}</label>)}
+            {(revokes && grant ? grant.verbs : VERBS).map((verb) => (
+              <label key={verb} class="check"><input type="checkbox" checked={verbs.includes(verb)} onChange={() => toggle(verb)} />{verb}</label>
+            ))}
           </fieldset>
+          {doubted.length > 0 && (
+            <div class="notice warning" role="status">
+              {doubted.map((doubt) => <p key={doubt}>{visible(doubt)}</p>)}
+              <label class="check"><input type="checkbox" checked={isAccepted} onChange={() => setAccepted(isAccepted ? "" : doubted.join())} />I mean it as typed</label>
+            </div>
+          )}
         </>
       )}
     </FormDialog>

@@ -1,7 +1,7 @@
 // Searches the fields of a hash or the members of a set or sorted set, in a bounded number of requests.
 
-import type { CollectionType, Element } from "./api";
-import { command, plain } from "./redis";
+import type { CollectionType, Element } from "../../api/keys";
+import { command, plain } from "../../api/redis";
 import { isGlob } from "./search";
 
 export const SCANS: Partial<Record<CollectionType, string>> = { hash: "HSCAN", set: "SSCAN", zset: "ZSCAN" };
@@ -16,6 +16,8 @@ export interface Matches {
   type: CollectionType;
   elements: Element[];
   cursor: string | null;
+  /** Absent for a search, which reads several. */
+  version?: string;
 }
 
 /** A page of matches from `cursor` on. As for keys, `text` is a glob or else a prefix. */

@@ -1,7 +1,7 @@
 // Groups keys by prefix, like folders, at the delimiters ":" and "/".
 
-import type { Item } from "./api";
-import { asText, ofJson, ofText, shown } from "./bytes";
+import type { Item } from "../../api/keys";
+import { asText, ofJson, ofText, shown } from "../../bytes";
 
 export interface Group {
   /** Ends with a delimiter. */

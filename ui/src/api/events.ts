@@ -1,6 +1,6 @@
 // Server-sent events through `fetch`, because an `EventSource` cannot send credentials.
 
-import { failureOf, withCredentials } from "./api";
+import { failureOf, open } from "./http";
 
 /** The server sends a heartbeat every second. */
 const IDLE_TIMEOUT_MS = 35_000;
@@ -12,8 +12,8 @@ export async function* events<T>(path: string, signal: AbortSignal): AsyncGenera
     const timer = window.setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS);
     return step.finally(() => window.clearTimeout(timer));
   };
-  const response = await withTimeout(fetch(`..${path}`, { headers: withCredentials(), signal: AbortSignal.any([signal, idle.signal]), cache: "no-store" }));
-  if (!response.ok || !response.body) throw failureOf(response.status, await withTimeout(response.text()));
+  const response = await withTimeout(open(path, { signal: AbortSignal.any([signal, idle.signal]) }));
+  if (!response.body) throw new Error("the stream has no body");
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {

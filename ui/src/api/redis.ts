@@ -1,8 +1,9 @@
 // Redis commands over REST, and their replies as redis-cli prints them.
 
-import { ask } from "./api";
-import { ofJson, ofText, shown } from "./bytes";
-import { escape } from "./words";
+import { base64, ofJson, ofText, shown } from "../bytes";
+import { escape } from "../words";
+import { keyspacePath } from "./cluster";
+import { send } from "./http";
 
 export type Word = string | Uint8Array;
 export type Reply = null | string | { base64: string } | { integer: string } | { status: string } | { error: string } | Reply[];
@@ -11,14 +12,14 @@ export type Reply = null | string | { base64: string } | { integer: string } | {
 const TIMEOUT_MS = 35_000;
 
 export async function command(keyspace: string, words: Word[], signal?: AbortSignal): Promise<Reply> {
-  const body = ofText(JSON.stringify({ command_base64: words.map(base64) }));
-  const path = `/v1/keyspaces/${encodeURIComponent(keyspace)}/command`;
-  const headers = { "Content-Type": "application/json" };
-  return (await ask<{ reply: Reply }>(path, { method: "POST", headers, body, signal, timeoutMs: TIMEOUT_MS })).body.reply;
+  const command_base64 = words.map((word) => base64(typeof word === "string" ? ofText(word) : word));
+  return (await send<{ reply: Reply }>("POST", `${keyspacePath(keyspace)}/command`, { command_base64 }, { signal, timeoutMs: TIMEOUT_MS })).reply;
 }
 
-function base64(word: Word): string {
-  return btoa(Array.from(typeof word === "string" ? ofText(word) : word, (byte) => String.fromCharCode(byte)).join(""));
+/** The bytes of a string reply; none for other replies. */
+export function bytesOf(reply: Reply | undefined): Uint8Array {
+  if (typeof reply === "string") return ofText(reply);
+  return ofJson(undefined, reply && "base64" in reply ? reply.base64 : "");
 }
 
 /** A string or integer without quotes or a label. */

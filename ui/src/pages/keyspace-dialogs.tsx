@@ -2,20 +2,21 @@
 
 import { useState } from "preact/hooks";
 
-import type { Keyspace } from "../api";
-import { Confirm, type Outcomes } from "../confirm";
+import { mayOnAllKeys, useCaller } from "../access";
+import { type Keyspace, keyspacePath } from "../api/cluster";
+import { Confirm } from "../confirm";
 import { formatRegions, parseRegions } from "../regions";
+import { formatSize, parseSize } from "../sizes";
 
 type Mode = Keyspace["mode"];
-type Props = Outcomes & { keyspace: Keyspace };
+type Props = { keyspace: Keyspace; onClose: () => void };
 
 const LEVELS = { strong: ["lease", "safe", "follower", "stale:1000"], eventual: ["one", "quorum", "all", "local_one", "local_quorum"] };
-const BLANK = { replication_factor: "", regions: "", leader_region: "", database: "", read_consistency: "", write_consistency: "" };
+const POLICIES = ["noeviction", ...["lru", "lfu", "lrm", "random"].flatMap((by) => [`allkeys-${by}`, `volatile-${by}`]), "volatile-ttl"];
+const BLANK = { replication_factor: "", regions: "", leader_region: "", database: "", read_consistency: "", write_consistency: "", max_size: "", eviction: "noeviction" };
 type Values = typeof BLANK;
 
-export const pathOf = (name: string) => `/v1/keyspaces/${encodeURIComponent(name)}`;
-
-export function Create(outcomes: Outcomes) {
+export function Create({ onClose }: Pick<Props, "onClose">) {
   const [name, setName] = useState("");
   const [mode, setMode] = useState<Mode>("strong");
   const [partitions, setPartitions] = useState("");
@@ -23,10 +24,10 @@ export function Create(outcomes: Outcomes) {
   const body = { name, mode, ...(partitions && { partitions: Number(partitions) }), ...changes(BLANK, values) };
   const changeMode = (chosen: Mode) => {
     setMode(chosen);
-    setValues({ ...values, leader_region: "", read_consistency: "", write_consistency: "" });
+    setValues({ ...values, leader_region: "", read_consistency: "", write_consistency: "", max_size: "", eviction: BLANK.eviction });
   };
   return (
-    <Confirm action="Create" subject={name || "a keyspace"} path="/v1/keyspaces" body={body} {...outcomes}>
+    <Confirm action="Create" subject={name || "a keyspace"} path="/v1/keyspaces" body={body} onClose={onClose}>
       <label>
         Name
         <input required autocomplete="off" spellcheck={false} value={name} onInput={(event) => setName(event.currentTarget.value)} />
@@ -39,12 +40,12 @@ export function Create(outcomes: Outcomes) {
         </select>
       </label>
       <Count label="Partitions" min={1} blank="default" value={partitions} onInput={setPartitions} />
-      <Settings mode={mode} blank="default" values={values} onChange={setValues} />
+      <Settings mode={mode} blank="default" mayEvict values={values} onChange={setValues} />
     </Confirm>
   );
 }
 
-export function Alter({ keyspace, ...outcomes }: Props) {
+export function Alter({ keyspace, onClose }: Props) {
   const { name, mode, read_consistency, write_consistency } = keyspace;
   const before = {
     replication_factor: String(keyspace.replication_factor),
@@ -53,41 +54,45 @@ export function Alter({ keyspace, ...outcomes }: Props) {
     database: String(keyspace.database ?? ""),
     read_consistency,
     write_consistency,
+    max_size: formatSize(keyspace.max_size ?? 0),
+    eviction: keyspace.eviction ?? BLANK.eviction,
   };
   const [values, setValues] = useState(before);
   return (
-    <Confirm action="Alter" subject={name} method="PATCH" path={pathOf(name)} body={changes(before, values)} {...outcomes}>
-      <Settings mode={mode} blank="unchanged" values={values} onChange={setValues} />
+    <Confirm action="Alter" subject={name} method="PATCH" path={keyspacePath(name)} body={changes(before, values)} onClose={onClose}>
+      <Settings mode={mode} blank="unchanged" mayEvict={mayOnAllKeys(useCaller(), name, "delete")} values={values} onChange={setValues} />
     </Confirm>
   );
 }
 
-export function Split({ keyspace: { name, partitions }, ...outcomes }: Props) {
+export function Split({ keyspace: { name, partitions }, onClose }: Props) {
   const [count, setCount] = useState(String(partitions * 2));
   return (
-    <Confirm action="Split" subject={name} path={`${pathOf(name)}/split`} body={{ partitions: Number(count) }} irreversible {...outcomes}>
+    <Confirm action="Split" subject={name} path={`${keyspacePath(name)}/split`} body={{ partitions: Number(count) }} irreversible onClose={onClose}>
       <Count label="Partitions (a power of two)" min={partitions * 2} value={count} onInput={setCount} />
     </Confirm>
   );
 }
 
-export function Drop({ keyspace: { name }, ...outcomes }: Props) {
-  return <Confirm action="Drop" subject={name} method="DELETE" path={pathOf(name)} irreversible retype={name} {...outcomes} />;
+export function Drop({ keyspace: { name }, onClose }: Props) {
+  return <Confirm action="Drop" subject={name} method="DELETE" path={keyspacePath(name)} irreversible retype={name} onClose={onClose} />;
 }
 
 /** Only the edited settings, so that a concurrent change of another one is kept. */
 function changes(before: Values, after: Values) {
   const names = (Object.keys(after) as (keyof Values)[]).filter((name) => after[name] !== before[name]);
   const parsed = (name: keyof Values) => {
+    if (name === "max_size") return parseSize(after.max_size);
+    if (after[name] === "") return null;
     if (name === "regions") return parseRegions(after.regions);
     return name === "replication_factor" || name === "database" ? Number(after[name]) : after[name];
   };
   // With regions, the replication factor is their sum.
   const sent = names.filter((name) => name !== "replication_factor" || !after.regions);
-  return Object.fromEntries(sent.map((name) => [name, after[name] === "" ? null : parsed(name)]));
+  return Object.fromEntries(sent.map((name) => [name, parsed(name)]));
 }
 
-function Settings({ mode, blank, values, onChange }: { mode: Mode; blank: string; values: Values; onChange: (values: Values) => void }) {
+function Settings({ mode, blank, mayEvict, values, onChange }: { mode: Mode; blank: string; mayEvict: boolean; values: Values; onChange: (values: Values) => void }) {
   const set = (name: keyof Values) => (value: string) => onChange({ ...values, [name]: value });
   const level = (label: string, name: keyof Values) => (
     <label>
@@ -98,7 +103,8 @@ function Settings({ mode, blank, values, onChange }: { mode: Mode; blank: string
   return (
     <>
       <Count label="Replication factor" min={1} blank={values.regions ? "sum of the regions" : blank} disabled={values.regions !== ""} value={values.regions ? "" : values.replication_factor} onInput={set("replication_factor")} />
-      <Regions value={values.regions} onInput={set("regions")} />
+      <Checked label="Replicas per region" placeholder="any, or eu=3, us=3" value={values.regions} onInput={set("regions")}
+        problem={values.regions && !parseRegions(values.regions) ? "List each region once with its replicas, such as eu=3, us=3." : ""} />
       {mode === "strong" && (
         <label>
           Leader region
@@ -108,17 +114,29 @@ function Settings({ mode, blank, values, onChange }: { mode: Mode; blank: string
       <Count label="Redis database" min={0} blank="none" value={values.database} onInput={set("database")} />
       {level("Read consistency", "read_consistency")}
       {mode === "eventual" && level("Write consistency", "write_consistency")}
+      {mode === "strong" && (
+        <>
+          <Checked label="Size limit" placeholder="none, or 2GiB" value={values.max_size} onInput={set("max_size")}
+            problem={parseSize(values.max_size) === undefined ? "Give a number of bytes, or a size such as 512MiB or 2GiB." : ""} />
+          <label>
+            Eviction policy
+            <select disabled={!mayEvict} value={values.eviction} onChange={(event) => set("eviction")(event.currentTarget.value)}>
+              {POLICIES.map((one) => <option key={one}>{one}</option>)}
+            </select>
+          </label>
+        </>
+      )}
       <datalist id="levels">{LEVELS[mode].map((one) => <option key={one} value={one} />)}</datalist>
     </>
   );
 }
 
-function Regions({ value, onInput }: { value: string; onInput: (value: string) => void }) {
-  const problem = value && !parseRegions(value) ? "List each region once with its replicas, such as eu=3, us=3." : "";
+/** A text that keeps the form from being submitted while it has a problem. */
+function Checked({ label, placeholder, problem, value, onInput }: { label: string; placeholder: string; problem: string; value: string; onInput: (value: string) => void }) {
   return (
     <label>
-      Replicas per region
-      <input ref={(input) => input?.setCustomValidity(problem)} placeholder="any, or eu=3, us=3" autocomplete="off" spellcheck={false} value={value} onInput={(event) => onInput(event.currentTarget.value)} />
+      {label}
+      <input ref={(input) => input?.setCustomValidity(problem)} placeholder={placeholder} autocomplete="off" spellcheck={false} value={value} onInput={(event) => onInput(event.currentTarget.value)} />
     </label>
   );
 }

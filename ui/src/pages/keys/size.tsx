@@ -3,11 +3,13 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import { type Collection, get } from "../api";
-import { many } from "../format";
+import { get } from "../../api/http";
+import { type Collection, type KeyRef, collectionPath } from "../../api/keys";
+import { many } from "../../format";
 import { NOUNS } from "./collection";
 
-export function CollectionSize({ path, version }: { path: string; version: string }): JSX.Element {
+export function CollectionSize({ target, version }: { target: KeyRef; version: string }): JSX.Element {
+  const path = collectionPath(target, { limit: 1, max_bytes: 0 });
   const element = useRef<HTMLSpanElement>(null);
   const [text, setText] = useState("");
   useEffect(() => {
@@ -15,7 +17,7 @@ export function CollectionSize({ path, version }: { path: string; version: strin
     const observer = new IntersectionObserver((entries) => {
       if (!entries.some((entry) => entry.isIntersecting)) return;
       observer.disconnect();
-      get<Collection>(`${path}?limit=1&max_bytes=0`, ending.signal).then(
+      get<Collection>(path, ending.signal).then(
         ({ size, type }) => setText(many(size, ...NOUNS[type])),
         // The key is gone, or the user may list it but not read it.
         () => setText("–"),

@@ -1,0 +1,53 @@
+// State that outlives the component that shows it.
+
+import { useLayoutEffect, useReducer } from "preact/hooks";
+
+export class Store<T> {
+  #value: T;
+  readonly #listeners = new Set<() => void>();
+
+  constructor(value: T) {
+    this.#value = value;
+  }
+
+  get value(): T {
+    return this.#value;
+  }
+
+  set(value: T): void {
+    this.#value = value;
+    this.#listeners.forEach((call) => call());
+  }
+
+  subscribe(call: () => void): () => void {
+    this.#listeners.add(call);
+    return () => void this.#listeners.delete(call);
+  }
+}
+
+export function useRerender(): () => void {
+  return useReducer<number, void>((renders) => renders + 1, 0)[1];
+}
+
+export function useStore<T>(store: Store<T>): T {
+  const rerender = useRerender();
+  const { value } = store;
+  useLayoutEffect(() => {
+    if (store.value !== value) rerender();
+    return store.subscribe(rerender);
+  }, [store]);
+  return value;
+}
+
+const resets: (() => void)[] = [];
+
+/** A store for the user's own work. It survives the end of a login, but no other user sees it. */
+export function userStore<T>(initial: T): Store<T> {
+  const store = new Store(initial);
+  resets.push(() => store.set(initial));
+  return store;
+}
+
+export function resetUserStores(): void {
+  resets.forEach((reset) => reset());
+}
