@@ -5,8 +5,6 @@ set -eu
 cd "$(dirname "$0")/.."
 : "${KVORUM_BIN:=$(realpath "${CARGO_TARGET_DIR:-../target}")/release/kvorum}"
 export KVORUM_BIN
-node --test tests/pages.test.mjs
-node --test tests/keys.test.mjs
-node --test tests/control.test.mjs
-node --test tests/regions.test.mjs
-exec node --test tests/users.test.mjs
+for file in pages keys changes evidence tools control regions users logins certificates layout; do
+    node --test "tests/$file.test.mjs"
+done

@@ -1,0 +1,11 @@
+#!/bin/sh
+# The tests of the UI that take too long for every change: a short run in Firefox, and a cluster of mixed versions.
+# KVORUM_BIN names the program, as for run.sh, and KVORUM_OLD_BIN that of the last release.
+set -eu
+cd "$(dirname "$0")/.."
+: "${KVORUM_BIN:=$(realpath "${CARGO_TARGET_DIR:-../target}")/release/kvorum}"
+: "${KVORUM_OLD_BIN:?must name the binary of the last release}"
+export KVORUM_BIN KVORUM_OLD_BIN
+KVORUM_BROWSER=firefox node --test tests/layout.test.mjs
+KVORUM_BROWSER=firefox node --test tests/keys.test.mjs
+exec node --test tests/versions.test.mjs

@@ -1,0 +1,253 @@
+// Deleting many keys, creating collections, consumers, cache limits, and unusual keys and values.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { complaints, shoot, withFreshPages } from "./browser.mjs";
+import { Cluster, until } from "./cluster.mjs";
+import { CLUSTER_MS, becomes, button, keyPage, loseReply, rest, settled, shows } from "./steps.mjs";
+
+const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
+let page;
+
+withFreshPages(cluster, (opened) => {
+  page = opened;
+}, async () => {
+  await settled(cluster);
+  await rest(cluster, "POST", "/v1/keyspaces", { body: { name: "sharded", partitions: 4 } });
+  await settled(cluster);
+});
+
+const redis = (...words) => cluster.redis(1, ...words);
+const press = (name) => button(page, name).click();
+const closed = () => page.locator("dialog").waitFor({ state: "detached" });
+const textbox = (name) => page.getByRole("textbox", { name, exact: true });
+const run = async (keyspace, ...command) => (await rest(cluster, "POST", `/v1/keyspaces/${keyspace}/command`, { body: { command } })).body.reply;
+
+async function fill(keyspace, keys) {
+  const operations = keys.map((key) => ({ op: "put", key, value: "v" }));
+  await until("the keys are written", CLUSTER_MS, async () => {
+    return (await rest(cluster, "POST", `/v1/keyspaces/${keyspace}/batch`, { body: { operations } })).body.results.every(({ error }) => !error);
+  });
+}
+
+test("keys are deleted by pattern in every kind of keyspace, exactly those that were counted", async () => {
+  for (const [keyspace, count] of [["default", 1100], ["eventual", 40], ["sharded", 40]]) {
+    await fill(keyspace, [...Array.from({ length: count }, (_, n) => `tmp:${n}:x`), "tmp:keep"]);
+    await page.goto(cluster.ui(1, `keys?ks=${keyspace}&match=tmp:*:x`));
+    await page.getByRole("button", { name: keyspace, pressed: true }).waitFor();
+    await press("Delete all matches …");
+    const keys = `${count.toLocaleString("en-US").replace(",", "\u202f")} keys`;
+    assert.ok(await button(page, `Delete ${keys}`).isDisabled());
+    await fill(keyspace, ["tmp:late:x"]);
+    await page.getByLabel(`Type ${keyspace} to confirm`).fill(keyspace);
+    await shoot(page, "delete-matches");
+    await press(`Delete ${keys}`);
+    await page.getByText(`Deleted ${keys}.`).waitFor();
+    assert.deepEqual((await run(keyspace, "KEYS", "tmp:*")).toSorted(), ["tmp:keep", "tmp:late:x"]);
+    await shows(page, ".list code", ["tmp:late:x"]);
+  }
+});
+
+test("selected keys are deleted, and one that is gone is not counted", async () => {
+  await fill("default", ["pick1", "pick2", "pick3"]);
+  await page.goto(cluster.ui(1, "keys?prefix=pick"));
+  await page.getByLabel("Select all").check();
+  await page.getByLabel("Select pick2").uncheck();
+  await press("Delete 2 selected …");
+  redis("del", "pick3");
+  await press("Delete 2 keys");
+  await page.getByText("Deleted 1 key. 1 key no longer existed.").waitFor();
+  assert.equal(redis("keys", "pick*"), "pick2");
+});
+
+test("a deletion of many keys stops at a lost reply, and accounts for every key", async () => {
+  await fill("default", Array.from({ length: 600 }, (_, n) => `half:${n}`));
+  await page.goto(cluster.ui(1, "keys?prefix=half"));
+  await press("Delete all matches …");
+  await page.getByLabel("Type default to confirm").fill("default");
+  await loseReply(page, "POST");
+  await press("Delete 600 keys");
+  await page.getByRole("alert").getByText("For 500 keys the outcome is unknown. 100 keys were not deleted.").waitFor();
+  assert.equal((await run("default", "KEYS", "half:*")).length, 100);
+});
+
+test("a collection of each type is created, but never added to by that", async () => {
+  const create = async (name, type, fields) => {
+    await page.goto(cluster.ui(1, "keys?new=1"));
+    await textbox("Key").fill(name);
+    await page.getByLabel("Holds a").selectOption(type);
+    if (type === "stream") await press("Another field");
+    for (const [label, value] of Object.entries(fields)) await textbox(label).fill(value);
+    await shoot(page, `new-${type}`);
+    await press("Save");
+  };
+  for (const [type, fields, read, expected] of [
+    ["hash", { Field: "f", Value: "v" }, ["hgetall"], /^f\nv$/],
+    ["list", { Value: "v" }, ["lrange", "0", "-1"], /^v$/],
+    ["set", { Member: "m" }, ["smembers"], /^m$/],
+    ["zset", { Score: "-inf", Member: "m" }, ["zscore", "m"], /^-inf$/],
+    ["stream", { Field: "a", Value: "1", "Field 2": "b", "Value 2": "2" }, ["xrange", "-", "+"], /^\d+-0\na\n1\nb\n2$/],
+  ]) {
+    await create(`new:${type}`, type, fields);
+    await shows(page, ".key .badge", [type]);
+    assert.match(redis(read[0], `new:${type}`, ...read.slice(1)), expected);
+  }
+  await create("new:list", "list", { Value: "again" });
+  await page.getByText("a key of this name exists already").waitFor();
+  assert.equal(redis("llen", "new:list"), "1");
+});
+
+test("a group shows its consumers with idle times, and pages its pending entries", async () => {
+  await run("default", "EVAL", "for n = 1, 60 do redis.call('XADD', KEYS[1], n .. '-0', 'f', 'v') end", "1", "orders");
+  redis("xgroup", "create", "orders", "packers", "0");
+  redis("xreadgroup", "group", "packers", "ann", "streams", "orders", ">");
+  redis("xclaim", "orders", "packers", "bob", "0", "60-0", "idle", "11000000");
+  await page.goto(cluster.ui(1, keyPage("orders")));
+  await press("packers");
+  const row = (table, name) => page.getByRole("table", { name: table, exact: true }).getByRole("row", { name });
+  await row("Consumers", /^ann 59 \d+ s/).waitFor();
+  await row("Pending entries", /^50-0 ann \d+ s 1$/).waitFor();
+  await shoot(page, "consumers");
+  await button(page, "Next").last().click();
+  await row("Pending entries", "60-0 bob 3 h 2").waitFor();
+  assert.equal(await row("Pending entries", /-0/).count(), 10);
+});
+
+test("a binary string and a large element are edited", async () => {
+  const command_base64 = ["SET", "binary", "\xff\x00\\\r\n"].map((word) => btoa(word));
+  await rest(cluster, "POST", "/v1/keyspaces/default/command", { body: { command_base64 } });
+  await page.goto(cluster.ui(1, keyPage("binary")));
+  await press("Edit");
+  await textbox("Value").fill(`${await textbox("Value").inputValue()}\\xfe`);
+  await press("Save");
+  await page.getByText("Saved.").waitFor();
+  assert.equal(atob((await run("default", "GET", "binary")).base64), "\xff\x00\\\r\n\xfe");
+
+  const large = `${"x".repeat(99)}\n`.repeat(9000);
+  await run("default", "HSET", "large", "f", large);
+  await page.goto(cluster.ui(1, keyPage("large")));
+  await press("Change …");
+  await textbox("Value").press("Control+End");
+  await page.keyboard.insertText("end");
+  await press("Save");
+  await closed();
+  assert.ok((await run("default", "HGET", "large", "f")) === `${large}end`);
+});
+
+test("the keys . and .. are opened, edited and deleted", async () => {
+  for (const key of [".", ".."]) {
+    redis("set", key, "old");
+    await page.goto(cluster.ui(1, "keys"));
+    await page.reload();
+    await page.locator(".list a").filter({ has: page.getByText(key, { exact: true }) }).click();
+    await press("Edit");
+    await textbox("Value").fill("new");
+    await press("Save");
+    await shows(page, ".key pre", ["new"]);
+    assert.equal(redis("get", key), "new");
+    await press("Delete …");
+    await press("Delete");
+    await closed();
+    assert.equal(redis("exists", key), "0");
+  }
+});
+
+test("the empty key is opened, and deleted by selecting it", async () => {
+  redis("set", "", "nameless");
+  await page.goto(cluster.ui(1, "keys"));
+  await page.locator(".list a", { hasText: "the empty key" }).click();
+  await page.locator(".key pre", { hasText: '"nameless"' }).waitFor();
+  await page.getByRole("checkbox", { name: "Select", exact: true }).check();
+  await press("Delete 1 selected …");
+  await press("Delete 1 key");
+  await page.getByText("This key has no value.").waitFor();
+  assert.equal(redis("exists", ""), "0");
+});
+
+test("a huge TTL is shown in years", async () => {
+  redis("set", "forever", "v", "ex", "9000000000000000");
+  await page.goto(cluster.ui(1, keyPage("forever")));
+  await page.locator(".facts").getByText(/^in \d+ years$/).waitFor();
+});
+
+test("a keyspace's size limit and eviction policy are set, shown and removed", async () => {
+  const limits = async () => {
+    const { max_size = 0, eviction } = (await rest(cluster, "GET", "/v1/keyspaces")).body.keyspaces.find(({ name }) => name === "sharded");
+    return [max_size, eviction];
+  };
+  const alter = async () => {
+    await press("Show plan");
+    await press("Alter");
+    await closed();
+  };
+  await page.goto(cluster.ui(1, "keyspaces"));
+  await press("Alter sharded");
+  await page.getByLabel("Size limit").fill("2 parsecs");
+  assert.match(await page.getByLabel("Size limit").evaluate((input) => input.validationMessage), /such as/);
+  await page.getByLabel("Size limit").fill("1.5GiB");
+  await page.getByLabel("Eviction policy").selectOption("allkeys-lru");
+  await alter();
+  await becomes(limits, [1.5 * 2 ** 30, "allkeys-lru"]);
+  await page.getByRole("row", { name: /^sharded .* 1.50 GiB allkeys-lru/ }).waitFor();
+  await press("Alter sharded");
+  assert.equal(await page.getByLabel("Size limit").inputValue(), "1536MiB");
+  await page.getByLabel("Size limit").fill("");
+  await alter();
+  await becomes(limits, [0, "allkeys-lru"]);
+});
+
+test("a big key is listed with its keyspace and size", async () => {
+  await rest(cluster, "PUT", "/v1/keyspaces/eventual/keys/bulky", { body: { value: "x".repeat(300 << 10) } });
+  await page.goto(cluster.ui(2, "activity"));
+  await page.getByRole("table", { name: "Big keys" }).getByRole("row", { name: "bulky eventual 300 KiB" }).waitFor();
+});
+
+test("a slow command is found behind many short ones, by paging and by sorting", async () => {
+  redis("config", "set", "slowlog-log-slower-than", "0");
+  redis("eval", "for n = 1, 3000000 do end -- the slow one", "0");
+  redis("-r", "40", "echo", "short");
+  redis("config", "set", "slowlog-log-slower-than", "10000");
+  await page.goto(cluster.ui(1, "activity?node=node-1"));
+  const rows = page.getByRole("table", { name: "Slow Redis commands" }).locator("tbody tr");
+  const slow = rows.filter({ hasText: "the slow one" });
+  await becomes(() => rows.count(), 30);
+  assert.equal(await slow.count(), 0);
+  await button(page, "Next").first().click();
+  await slow.waitFor();
+  await press("Slowest first");
+  await page.getByRole("button", { name: "Slowest first", pressed: true }).waitFor();
+  await slow.waitFor();
+  assert.ok(await button(page, "Previous").first().isDisabled());
+});
+
+test("the log's filters are in its address, and a node is found by its name", async () => {
+  await page.goto(cluster.ui(1, "log"));
+  await press("All");
+  await page.getByRole("searchbox").fill("node-2");
+  await page.reload();
+  await page.getByRole("button", { name: "All", pressed: true }).waitFor();
+  assert.equal(await page.getByRole("searchbox").inputValue(), "node-2");
+  await page.locator(".lines li", { hasText: /node-1.*node 2 is alive/ }).first().waitFor();
+  const lines = await page.locator(".lines li").allTextContents();
+  assert.ok(lines.some((line) => /^[\d:]+node-2/.test(line)));
+  assert.deepEqual(lines.filter((line) => !/node[- ]2/i.test(line)), []);
+});
+
+test("the console's history and a subscription survive a change of page", async () => {
+  const visit = (name) => page.getByRole("link", { name, exact: true }).click();
+  await page.goto(cluster.ui(1, "pubsub"));
+  await press("Subscribe");
+  await page.getByText(/^Subscribed/).waitFor();
+  await visit("Console");
+  await page.getByLabel("Command").fill("PUBLISH news meanwhile");
+  await press("Run");
+  await shows(page, "output", ["(integer) 1"]);
+  await visit("Pub/Sub");
+  await page.getByRole("cell", { name: "meanwhile" }).waitFor();
+  await visit("Console");
+  await page.getByLabel("Command").press("ArrowUp");
+  assert.equal(await page.getByLabel("Command").inputValue(), "PUBLISH news meanwhile");
+});
+
+test("no page has complained", () => assert.deepEqual(complaints, []));
