@@ -24,7 +24,7 @@ export function useChange(): Change {
   const run = async (action: () => Promise<void>) => {
     if (running.current) return;
     running.current = true;
-    toast.set(null);
+    dismiss();
     setState({ busy: true });
     try {
       await action();
@@ -59,11 +59,15 @@ export function notify(text: string): void {
   toast.set({ text, failed: false });
 }
 
+export function dismiss(): void {
+  toast.set(null);
+}
+
 export function Toast(): JSX.Element {
   const shown = useStore(toast);
   useEffect(() => {
     if (!shown || shown.failed) return undefined;
-    const timer = window.setTimeout(() => toast.set(null), TOAST_MS);
+    const timer = window.setTimeout(dismiss, TOAST_MS);
     return () => window.clearTimeout(timer);
   }, [shown]);
   return (
@@ -71,7 +75,7 @@ export function Toast(): JSX.Element {
       {shown && (
         <p class={shown.failed ? "notice bad" : "notice"}>
           <span>{shown.text}</span>
-          <button type="button" class="quiet" onClick={() => toast.set(null)}>Dismiss</button>
+          <button type="button" class="quiet" onClick={dismiss}>Dismiss</button>
         </p>
       )}
     </div>

@@ -3,13 +3,15 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
-import { type Change, Failed, useChange } from "./change";
+import { type Change, Failed, dismiss, useChange } from "./change";
 
 /** A modal dialog, open as long as it is rendered. A change that was sent cannot be cancelled, so it stays while `busy`. */
 export function Dialog({ title, busy, onClose, children }: { title: string; busy: boolean; onClose: () => void; children: ComponentChildren }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     const opener = document.activeElement;
+    // The result of the last change would pass for that of this one.
+    dismiss();
     dialog.current?.showModal();
     return () => queueMicrotask(() => opener instanceof HTMLElement && opener.focus({ preventScroll: true }));
   }, []);

@@ -109,6 +109,8 @@ test("a group shows its consumers with idle times, and pages its pending entries
   await row("Consumers", /^ann 59 \d+ s/).waitFor();
   await row("Pending entries", /^50-0 ann \d+ s 1$/).waitFor();
   await shoot(page, "consumers");
+  const heights = await page.locator(".key .scroll").evaluateAll((tables) => tables.map(({ clientHeight }) => clientHeight));
+  assert.ok(heights.length === 2 && heights.every((height) => height > 200), `the tables have no room: ${heights}`);
   await button(page, "Next").last().click();
   await row("Pending entries", "60-0 bob 3 h 2").waitFor();
   assert.equal(await row("Pending entries", /-0/).count(), 10);
