@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { complaints, shoot, withFreshPages } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
-import { CLUSTER_MS, becomes, button, keyPage, loseReply, outcome, rest, sent, settled, shows } from "./steps.mjs";
+import { CLUSTER_MS, becomes, button, keyPage, loseReply, rest, sent, settled, shows } from "./steps.mjs";
 
 const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
 let page;
@@ -246,7 +246,7 @@ test("an existing name and an expiry are not blamed on another client", async ()
   await page.goto(cluster.ui(1, "keys?new=1"));
   await page.getByRole("textbox", { name: "Key", exact: true }).fill("taken-name");
   await save();
-  assert.match(await outcome(page, /Nothing was saved/), /a key of this name exists already/);
+  assert.match(await page.getByRole("alert").innerText(), /a key of this name exists already/);
   assert.equal(redis("get", "taken-name"), "old");
   await press("Cancel");
 
@@ -262,7 +262,7 @@ test("an existing name and an expiry are not blamed on another client", async ()
   await page.getByLabel("Value").fill("mine");
   await becomes(() => redis("exists", "brief"), "0", CLUSTER_MS);
   await save();
-  assert.match(await outcome(page, /Nothing was saved/), /The key has expired/);
+  assert.match(await page.getByRole("alert").innerText(), /The key has expired/);
 });
 
 test("a save during which the leader is killed tells the truth, and keeps the draft", async () => {

@@ -71,11 +71,13 @@ test("Repair paints no chunk green when it could read nothing", async () => {
 });
 
 test("Repair names the time since which it knows its events", async () => {
+  // The time moves on, so the page gets one answer of the node again and again.
+  const { body: json } = await rest(cluster, "GET", "/v1/repair");
+  await page.route(/v1\/repair/, (route) => route.fulfill({ json }));
   await page.goto(cluster.ui(1, "repair"));
   await page.locator(".chunks").waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /15 minutes/);
-  const { events_since_ms } = (await rest(cluster, "GET", "/v1/repair")).body;
-  await page.getByRole("heading", { name: `By chunk, since ${new Date(events_since_ms).toLocaleTimeString("en-GB")}` }).waitFor();
+  await page.getByRole("heading", { name: `By chunk, since ${new Date(json.events_since_ms).toLocaleTimeString("en-GB")}` }).waitFor();
 });
 
 test("data whose poll hangs turns stale, and current again", async () => {

@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { complaints, open, shoot, withFreshPages } from "./browser.mjs";
 import { until } from "./cluster.mjs";
 import { PASSWORD, SecureCluster, as } from "./secure.mjs";
-import { CLUSTER_MS, becomes, button, keyPage, logIn, loseReply, rest, sent, settled, shows } from "./steps.mjs";
+import { CLUSTER_MS, becomes, button, keyPage, logIn, loseReply, rest, sent, settled, shows, visit } from "./steps.mjs";
 
 const cluster = new SecureCluster();
 let page;
@@ -138,12 +138,9 @@ test("limited users are offered only pages that work and changes that they may m
     await enter(user, "", { tab });
     await shows(tab, "nav a", pages);
     const offered = new Set();
-    const all = ["", "nodes", "keyspaces", "keys", keyPage("cart:1"), keyPage("cart:list"), "console", "pubsub", "repair", "activity", "log", "users", "metrics", "api"];
+    const all = ["nodes", "", "keyspaces", "keys", keyPage("cart:1"), keyPage("cart:list"), "console", "pubsub", "repair", "activity", "log", "users", "metrics", "api"];
     for (const path of all) {
-      await tab.goto(cluster.ui(1, path));
-      await tab.reload();
-      await button(tab, "Log out").waitFor();
-      await becomes(() => tab.locator("[aria-busy=true], main [role=alert]").allTextContents(), []);
+      await visit(tab, path);
       const texts = await tab.locator("main :is(button, .button, .check)").allTextContents();
       for (const text of texts) if (CHANGES.test(text)) offered.add(CHANGES.exec(text)[0]);
     }

@@ -6,6 +6,5 @@ cd "$(dirname "$0")/.."
 : "${KVORUM_BIN:=$(realpath "${CARGO_TARGET_DIR:-../target}")/release/kvorum}"
 : "${KVORUM_OLD_BIN:?must name the binary of the last release}"
 export KVORUM_BIN KVORUM_OLD_BIN
-KVORUM_BROWSER=firefox node --test tests/layout.test.mjs
-KVORUM_BROWSER=firefox node --test tests/keys.test.mjs
+KVORUM_BROWSER=firefox node --test tests/firefox.test.mjs
 exec node --test tests/versions.test.mjs

@@ -24,15 +24,20 @@ export function shows(page, selector, expected) {
   return becomes(() => page.locator(selector).allTextContents(), expected);
 }
 
-/** Waits for one of the texts that end a change, and returns the text of the whole page. */
-export async function outcome(page, pattern) {
-  await page.getByText(pattern).first().waitFor();
-  return page.locator("body").innerText();
-}
-
 /** Runs `act`, and waits until the node has answered the change that it sends. */
 export async function sent(page, act) {
-  await Promise.all([page.waitForResponse((response) => response.request().method() !== "GET"), act()]);
+  // The TTLs of a hash's fields are read with a command, which is a POST too.
+  const isChange = (request) => request.method() !== "GET" && !request.postData()?.includes(btoa("HPEXPIRETIME"));
+  await Promise.all([page.waitForResponse((response) => isChange(response.request())), act()]);
+}
+
+/** Goes to another address below `#/`, and waits until all that it shows has loaded without an error. */
+export async function visit(page, path) {
+  await page.evaluate((hash) => new Promise((resolve) => {
+    window.addEventListener("hashchange", () => requestAnimationFrame(resolve), { once: true });
+    location.hash = hash;
+  }), `#/${path}`);
+  await shows(page, "[aria-busy=true], main [role=alert]", []);
 }
 
 /** The node executes the next request with this method, but its reply does not reach the page. */

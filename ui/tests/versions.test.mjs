@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { complaints, shoot, withFreshPages } from "./browser.mjs";
 import { BINARY, PASSWORD, SecureCluster, as } from "./secure.mjs";
-import { CLUSTER_MS, becomes, button, keyPage, logIn, sent, settled } from "./steps.mjs";
+import { CLUSTER_MS, becomes, button, keyPage, logIn, sent, settled, visit } from "./steps.mjs";
 
 assert.ok(process.env.KVORUM_OLD_BIN, "KVORUM_OLD_BIN must name an older binary");
 const cluster = new SecureCluster(process.env.KVORUM_OLD_BIN);
@@ -43,11 +43,8 @@ test("the nodes show two versions", async () => {
 
 test("every page loads, and the reports include the old node", async () => {
   await enter("");
-  for (const path of ["", "nodes", "keyspaces", "keys", keyPage("profile"), "console", "pubsub", "repair", "activity", "log", "users"]) {
-    await page.goto(cluster.ui(1, path));
-    await page.reload();
-    await button(page, "Log out").waitFor();
-    await becomes(() => page.locator("[aria-busy=true], main [role=alert]").allTextContents(), []);
+  for (const path of ["nodes", "", "keyspaces", "keys", keyPage("profile"), "console", "pubsub", "repair", "activity", "log", "users"]) {
+    await visit(page, path);
     assert.equal(await page.getByText("No report from").count(), 0, path);
     await shoot(page, `versions-${path.replace(/\?.*/, "-one")}`);
   }
