@@ -81,6 +81,34 @@ test("a field that has changed is not removed unseen", async () => {
   assert.equal(redis("exists", "kept"), "0");
 });
 
+test("in a list that has shifted, no other element is changed or removed", async () => {
+  redis("rpush", "shifting", "first", "second", "third");
+  await change("shifting", "Value", "mine");
+  redis("lpop", "shifting");
+  await save();
+  await shows(page, "dialog :is(del, ins)", ["first", "second"]);
+  await press("Cancel");
+  await shows(page, ".elements pre", ["second", "third"]);
+  await button(page, "Remove …").first().click();
+  redis("lpop", "shifting");
+  await press("Remove");
+  await page.getByText("Nothing was removed.").waitFor();
+  assert.ok(await button(page, "Remove").isDisabled());
+  assert.equal(redis("lrange", "shifting", "0", "-1"), "third");
+});
+
+test("a conflict in an eventual keyspace shows what saving would change", async () => {
+  const path = "/v1/keyspaces/eventual/keys/shared";
+  await rest(cluster, "PUT", path, { body: { value: "red old" } });
+  await edit("shared", "red mine", "eventual");
+  await rest(cluster, "PUT", path, { body: { value: "blue old" } });
+  await press("Save");
+  await shows(page, ".key :is(del, ins)", ["red", "blue"]);
+  await press("What mine would change");
+  await shows(page, ".key ins", ["red", "mine"]);
+  assert.equal((await rest(cluster, "GET", path)).body.value, "blue old");
+});
+
 test("a conflict shows a change far into a value, and the TTL", async () => {
   const start = "word ".repeat(2000);
   redis("set", "essay", `${start}old`);

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { complaints, shoot, withFreshPages } from "./browser.mjs";
+import { complaints, open, shoot, withFreshPages } from "./browser.mjs";
 import { BINARY, PASSWORD, SecureCluster, as } from "./secure.mjs";
 import { CLUSTER_MS, becomes, button, keyPage, logIn, sent, settled, visit } from "./steps.mjs";
 
@@ -66,12 +66,18 @@ test("a string and a field are edited, and the expiry stays", async () => {
   assert.equal(redis("hget", "profile", "name"), "new");
 });
 
-test("a logout ends the login of its tab", async () => {
+test("a logout ends the login on the other new node too, or says that it may not", async () => {
+  const other = await open();
+  await other.goto(cluster.ui(2));
+  await logIn(other, "root", PASSWORD);
+  await button(other, "Log out").waitFor();
   await enter("");
   await button(page, "Log out").click();
   await page.getByLabel("Password or token").waitFor({ timeout: CLUSTER_MS });
+  if (!(await page.getByText("may stay logged in").isVisible())) await other.getByText("Your login has ended").waitFor();
   await page.reload();
   await page.getByLabel("Password or token").waitFor();
+  await other.close();
 });
 
 test("no page has complained", () => assert.deepEqual(complaints, []));
