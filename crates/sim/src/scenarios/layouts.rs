@@ -28,9 +28,11 @@ pub(super) fn configure(settings: &mut Settings, nodes: u32, replicas: usize) {
 pub(super) fn stale_writer(world: &mut World) -> anyhow::Result<()> {
     let [first, second, leaving, target] = roles(world)?;
     world.delay_metadata(leaving, true);
-    drain_until(world, leaving, MoveStage::Swap)?;
-    // The move stays in this stage.
+    drain_until(world, leaving, MoveStage::CatchUp)?;
+    await_adoption(world, target)?;
+    // The move stays in the next stage. A target that leads the metadata would adopt that at once.
     world.delay_metadata(target, true);
+    await_stage(world, MoveStage::Swap)?;
     world.pass_ms(200)?;
     let written = call_without(world, leaving, [second, target], PROBE.put())?;
     world.delay_metadata(target, false);
@@ -80,12 +82,7 @@ pub(super) fn divergent_sources(world: &mut World) -> anyhow::Result<()> {
     world.command(3, replication(1));
     await_stage(world, MoveStage::Cleanup)?;
     let reader = world.replica_hosts(partition(world)?).pop().context("there is no replica")?;
-    world.wait("the replica has adopted the stage", |world| {
-        world
-            .hosts
-            .get(reader)
-            .is_some_and(|host| host.metadata.as_ref() == Some(world.versions.newest()))
-    })?;
+    await_adoption(world, reader)?;
     // The leaving replicas would hand over what is missing.
     world.isolate(reader);
     for probe in probes {
@@ -141,6 +138,13 @@ fn replication(factor: u8) -> Command {
 
 fn partition(world: &World) -> anyhow::Result<PartitionId> {
     world.layout.partitions(EVENTUAL).next().context("there is no partition")
+}
+
+fn await_adoption(world: &mut World, host: usize) -> anyhow::Result<()> {
+    world.wait("the replica has adopted the stage", |world| {
+        let adopted = world.hosts.get(host).and_then(|host| host.metadata.as_ref());
+        adopted == Some(world.versions.newest())
+    })
 }
 
 fn await_stage(world: &mut World, stage: MoveStage) -> anyhow::Result<()> {
