@@ -109,6 +109,12 @@ install-e2e:
 upgrade-e2e *ARGS:
     scripts/upgrade-e2e.sh {{ARGS}}
 
+# Run the admin UI in Firefox, and against a cluster with nodes of the last release (builds that release).
+ui-slow:
+    cargo build --release --locked
+    cd ui && npm ci --silent --no-fund --no-audit
+    KVORUM_OLD_BIN="$(scripts/last-release.sh)" ui/tests/slow.sh
+
 # Install the Debian package in a Debian of its own, use it and remove it (needs root and debootstrap).
 package-e2e:
     deploy/package/e2e.sh

@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Recipes of the justfile, each with its arguments.
 all_suites=(
-    slow "sim 1000" mutations corruption-sweep upgrade-e2e faults failover redis-suite valkey-suite
+    slow "sim 1000" mutations corruption-sweep upgrade-e2e ui-slow faults failover redis-suite valkey-suite
     redis-differential fuzz install-e2e package-e2e deploy-check k8s-e2e docker-e2e operator-e2e deny
 )
 suites=("$@")
