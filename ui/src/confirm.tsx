@@ -11,7 +11,7 @@ import { Dialog, Retype } from "./form";
 import { Moves } from "./moves";
 import { Sentence } from "./parts";
 
-export function Confirm({ action, subject, method = "POST", path, body, irreversible = false, retype, children, onClose }: {
+export function Confirm({ action, subject, method = "POST", path, body, irreversible = false, retype, check, children, onClose }: {
   action: string;
   subject: string;
   method?: Method;
@@ -20,6 +20,8 @@ export function Confirm({ action, subject, method = "POST", path, body, irrevers
   irreversible?: boolean;
   /** A name that must be typed to confirm. */
   retype?: string | undefined;
+  /** Refuses the command if its subject is no longer as the user saw it. */
+  check?: () => Promise<void>;
   /** The fields that make up `body`. Without any, the plan is fetched at once. */
   children?: ComponentChildren;
   onClose: () => void;
@@ -36,6 +38,7 @@ export function Confirm({ action, subject, method = "POST", path, body, irrevers
   const execute = () => change.run(async () => {
     setExecuting(true);
     try {
+      await check?.();
       await send(method, path, body);
       notify(`${title}: accepted.`);
       onClose();

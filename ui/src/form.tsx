@@ -5,8 +5,8 @@ import { useLayoutEffect, useRef } from "preact/hooks";
 
 import { type Change, Failed, dismiss, useChange } from "./change";
 
-/** A modal dialog, open as long as it is rendered. A change that was sent cannot be cancelled, so it stays while `busy`. */
-export function Dialog({ title, busy, onClose, children }: { title: string; busy: boolean; onClose: () => void; children: ComponentChildren }): JSX.Element {
+/** A modal dialog, open as long as it is rendered. A change that was sent cannot be cancelled, so it stays while `busy`. Escape discards no draft. */
+export function Dialog({ title, busy, hasDraft = false, onClose, children }: { title: string; busy: boolean; hasDraft?: boolean; onClose: () => void; children: ComponentChildren }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     const opener = document.activeElement;
@@ -16,7 +16,8 @@ export function Dialog({ title, busy, onClose, children }: { title: string; busy
     return () => queueMicrotask(() => opener instanceof HTMLElement && opener.focus({ preventScroll: true }));
   }, []);
   return (
-    <dialog ref={dialog} aria-label={title} onCancel={(event) => busy && event.preventDefault()} onClose={onClose}>
+    <dialog ref={dialog} aria-label={title} onCancel={(event) => busy && event.preventDefault()} onClose={onClose}
+      onKeyDown={(event) => hasDraft && event.key === "Escape" && event.preventDefault()}>
       <h2>{title}</h2>
       {children}
     </dialog>
@@ -57,11 +58,11 @@ export function Form({ action, tone = "primary", disabled = false, onSubmit, onC
   );
 }
 
-export function FormDialog({ title, onCancel, change: given, ...form }: FormProps & { title: string; onCancel: () => void }): JSX.Element {
+export function FormDialog({ title, hasDraft = false, onCancel, change: given, ...form }: FormProps & { title: string; hasDraft?: boolean; onCancel: () => void }): JSX.Element {
   const own = useChange();
   const change = given ?? own;
   return (
-    <Dialog title={title} busy={change.busy} onClose={onCancel}>
+    <Dialog title={title} busy={change.busy} hasDraft={hasDraft} onClose={onCancel}>
       <Form {...form} change={change} onCancel={onCancel} />
     </Dialog>
   );

@@ -48,6 +48,15 @@ export function userStore<T>(initial: T): Store<T> {
   return store;
 }
 
+let generation = 0;
+
+/** Like `work`, but never settles if the user has changed meanwhile, so that the next one learns nothing of it. */
+export function forThisUser<T>(work: Promise<T>): Promise<T> {
+  const began = generation;
+  return work.finally(() => (generation === began ? undefined : new Promise(() => {})));
+}
+
 export function resetUserStores(): void {
+  generation += 1;
   resets.forEach((reset) => reset());
 }

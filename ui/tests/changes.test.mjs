@@ -69,6 +69,40 @@ test("a save does not bring back a removed field or a deleted key", async () => 
   assert.equal(redis("hgetall", "removed"), "f\nmine");
 });
 
+test("Escape keeps a typed element", async () => {
+  redis("hset", "escaped", "f", "1");
+  await change("escaped", "Value", "mine");
+  await page.keyboard.press("Escape");
+  await page.keyboard.press("Escape");
+  await save();
+  assert.equal(redis("hget", "escaped", "f"), "mine");
+});
+
+test("a new collection gets the TTL and the pairs that were typed", async () => {
+  await page.goto(cluster.ui(1, "keys?ks=default&new=1&key=brief"));
+  await page.getByLabel("Holds a").selectOption("hash");
+  await page.locator('[name="Field"]').fill("f");
+  await page.getByLabel("Holds a").selectOption("string");
+  await page.getByLabel("TTL").fill("6000");
+  await page.getByLabel("Holds a").selectOption("hash");
+  await save();
+  assert.equal(redis("hexists", "brief", "f"), "1");
+  assert.ok(Number(redis("ttl", "brief")) > 5000);
+});
+
+test("a keyspace that was replaced is not dropped unseen", async () => {
+  const create = async () => assert.equal((await rest(cluster, "POST", "/v1/keyspaces", { body: { name: "twice" } })).status, 200);
+  await create();
+  await page.goto(cluster.ui(1, "keyspaces"));
+  await press("Drop twice");
+  await page.getByLabel("Type twice to confirm").fill("twice");
+  assert.equal((await rest(cluster, "DELETE", "/v1/keyspaces/twice")).status, 200);
+  await create();
+  await button(page.locator("dialog"), "Drop").click();
+  await page.getByText("has been dropped or replaced").waitFor();
+  assert.ok((await rest(cluster, "GET", "/v1/keyspaces")).body.keyspaces.some(({ name }) => name === "twice"));
+});
+
 test("a field that has changed is not removed unseen", async () => {
   redis("hset", "kept", "f", "old");
   await page.goto(cluster.ui(1, keyPage("kept")));

@@ -118,6 +118,43 @@ test("a token with a character outside Latin-1 is refused, and a real one logs i
   await loginForm();
 });
 
+test("a reply that comes after a logout does not reach the next user", async () => {
+  await addUser("next", grant("read", "*", "none:"));
+  let release;
+  const released = new Promise((resolve) => (release = resolve));
+  let held = 0;
+  await page.route("**/command", async (route) => {
+    const response = await route.fetch();
+    held += 1;
+    await released;
+    await route.fulfill({ response });
+  });
+  const run = async (line, count) => {
+    await page.getByLabel("Command").fill(line);
+    await press("Run");
+    await becomes(() => held, count);
+  };
+  await enter("root", "console");
+  await run("GET cart:1", 1);
+  await press("Log out");
+  await logIn(page, "next", PASSWORD);
+  await page.getByRole("link", { name: "Console" }).click();
+  await run("GET none:1", 2);
+  release();
+  await shows(page, "pre output", ["(nil)"]);
+});
+
+test("the list of keys follows the user's permissions", async () => {
+  await addUser("narrowed", [...grant("read scan"), ...grant("read scan", "*", "cart:")]);
+  redis("set", "secret", "s");
+  await enter("narrowed", "keys?ks=default&view=flat");
+  const secret = page.locator(".list").getByText("secret", { exact: true });
+  await secret.waitFor();
+  await root("DELETE", "/v1/roles/narrowed/grants?keyspaces=*");
+  await secret.waitFor({ state: "detached" });
+  redis("del", "secret");
+});
+
 const CHANGES = /^(Edit|Add|Change|Remove|Delete|Set TTL|New|Create|Write|Alter|Split|Drop|Drain|Rebalance|Compare now|Publish|Select)/;
 
 test("limited users are offered only pages that work and changes that they may make", async () => {

@@ -110,6 +110,7 @@ test("pub/sub runs with the permissions of the logged-in user", async () => {
   await own.getByRole("button", { name: "Subscribe" }).click();
   await own.getByRole("alert").getByText(/permission/i).waitFor();
   await own.getByRole("button", { name: "Log out" }).click();
+  await own.getByLabel("Password or token").waitFor();
   await logIn(own, "root", PASSWORD, "pubsub");
   await own.getByLabel("Subscribe to").fill("news");
   await own.getByRole("button", { name: "Subscribe" }).click();

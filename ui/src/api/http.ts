@@ -1,6 +1,7 @@
 // Every request of the UI goes through here: one place for credentials, errors and time-outs.
 
 import { ofText } from "../bytes";
+import { forThisUser } from "../store";
 import { Failure, reasonIn, refusal } from "./failure";
 import { type Credentials, endByLogout, endSession, session } from "./session";
 
@@ -55,7 +56,11 @@ export function failureOf(status: number, text: string): Failure {
   return new Failure(problem.detail ?? `the node answered ${status}`, status, problem.code ?? "", problem.executed ?? "unknown");
 }
 
-export async function askText(path: string, request: Request = {}): Promise<string> {
+export function askText(path: string, request: Request = {}): Promise<string> {
+  return forThisUser(fetchText(path, request));
+}
+
+async function fetchText(path: string, request: Request): Promise<string> {
   const timeout = AbortSignal.timeout(request.timeoutMs ?? TIMEOUT_MS);
   try {
     const response = await open(path, { ...request, signal: request.signal ? AbortSignal.any([request.signal, timeout]) : timeout });

@@ -1,6 +1,7 @@
 // Logging in and out.
 
 import { base64, ofText } from "../bytes";
+import { replace, to } from "../route";
 import { resetUserStores } from "../store";
 import { asFailure, explain, hasStatus, reasonIn, refusal } from "./failure";
 import { ask, get, send } from "./http";
@@ -82,4 +83,6 @@ export async function logOut(): Promise<void> {
   );
   endByLogout(reason);
   resetUserStores();
+  // The address may name a key.
+  replace(to(""));
 }

@@ -67,9 +67,7 @@ function Console({ keyspace }: { keyspace: string }): JSX.Element {
     running.set(true);
     typed.set("");
     setRecalled(-1);
-    const entry = await run(keyspace, line);
-    // A logout meanwhile has reset the stores, and the next user must not see the reply.
-    if (running.value) record(entry);
+    record(await run(keyspace, line));
     running.set(false);
   };
   const recall = (event: KeyboardEvent) => {

@@ -4,6 +4,8 @@ import { useState } from "preact/hooks";
 
 import { mayOnAllKeys, useCaller } from "../access";
 import { type Keyspace, keyspacePath } from "../api/cluster";
+import { harmless, refusal } from "../api/failure";
+import { get } from "../api/http";
 import { Confirm } from "../confirm";
 import { formatRegions, parseRegions } from "../regions";
 import { formatSize, parseSize } from "../sizes";
@@ -45,9 +47,9 @@ export function Create({ onClose }: Pick<Props, "onClose">) {
   );
 }
 
-export function Alter({ keyspace, onClose }: Props) {
-  const { name, mode, read_consistency, write_consistency } = keyspace;
-  const before = {
+function valuesOf(keyspace: Keyspace): Values {
+  const { read_consistency, write_consistency } = keyspace;
+  return {
     replication_factor: String(keyspace.replication_factor),
     regions: formatRegions(keyspace.regions),
     leader_region: keyspace.leader_region ?? "",
@@ -57,25 +59,39 @@ export function Alter({ keyspace, onClose }: Props) {
     max_size: formatSize(keyspace.max_size ?? 0),
     eviction: keyspace.eviction ?? BLANK.eviction,
   };
+}
+
+export function Alter({ keyspace, onClose }: Props) {
+  const { name, mode } = keyspace;
+  const before = valuesOf(keyspace);
   const [values, setValues] = useState(before);
   return (
-    <Confirm action="Alter" subject={name} method="PATCH" path={keyspacePath(name)} body={changes(before, values)} onClose={onClose}>
+    <Confirm action="Alter" subject={name} method="PATCH" path={keyspacePath(name)} body={changes(before, values)} check={() => checkUnchanged(keyspace)} onClose={onClose}>
       <Settings mode={mode} blank="unchanged" mayEvict={mayOnAllKeys(useCaller(), name, "delete")} values={values} onChange={setValues} />
     </Confirm>
   );
 }
 
-export function Split({ keyspace: { name, partitions }, onClose }: Props) {
+export function Split({ keyspace, onClose }: Props) {
+  const { name, partitions } = keyspace;
   const [count, setCount] = useState(String(partitions * 2));
   return (
-    <Confirm action="Split" subject={name} path={`${keyspacePath(name)}/split`} body={{ partitions: Number(count) }} irreversible onClose={onClose}>
+    <Confirm action="Split" subject={name} path={`${keyspacePath(name)}/split`} body={{ partitions: Number(count) }} check={() => checkUnchanged(keyspace)} irreversible onClose={onClose}>
       <Count label="Partitions (a power of two)" min={partitions * 2} value={count} onInput={setCount} />
     </Confirm>
   );
 }
 
-export function Drop({ keyspace: { name }, onClose }: Props) {
-  return <Confirm action="Drop" subject={name} method="DELETE" path={keyspacePath(name)} irreversible retype={name} onClose={onClose} />;
+export function Drop({ keyspace, onClose }: Props) {
+  const { name } = keyspace;
+  return <Confirm action="Drop" subject={name} method="DELETE" path={keyspacePath(name)} check={() => checkUnchanged(keyspace)} irreversible retype={name} onClose={onClose} />;
+}
+
+async function checkUnchanged(seen: Keyspace): Promise<void> {
+  const { keyspaces } = await harmless(get<{ keyspaces: Keyspace[] }>("/v1/keyspaces"));
+  const present = keyspaces.find(({ id }) => id === seen.id);
+  if (present && JSON.stringify(valuesOf(present)) === JSON.stringify(valuesOf(seen))) return;
+  throw refusal(`Nothing was changed: ${seen.name} has been ${present ? "altered" : "dropped or replaced"} since you opened this dialog. Close it and look again.`);
 }
 
 /** Only the edited settings, so that a concurrent change of another one is kept. */

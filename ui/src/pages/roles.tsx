@@ -4,8 +4,8 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 
 import type { Keyspace } from "../api/cluster";
-import { refusal } from "../api/failure";
-import { send } from "../api/http";
+import { harmless, refusal } from "../api/failure";
+import { get, send } from "../api/http";
 import { type Role, rolePath } from "../api/users";
 import { visible } from "../bytes";
 import { notify } from "../change";
@@ -49,7 +49,7 @@ export function RoleTable({ roles, keyspaces }: { roles: Role[]; keyspaces: Keys
         <button type="button" onClick={() => setTask({ action: "Add", role: "" })}>New role</button>
       </div>
       <Table label="Roles" columns={columns} rows={rows} />
-      {task && <RoleDialog task={task} keyspaces={keyspaces} onClose={() => setTask(undefined)} />}
+      {task && <RoleDialog task={task} roles={roles} keyspaces={keyspaces} onClose={() => setTask(undefined)} />}
     </>
   );
 }
@@ -65,8 +65,15 @@ function doubts(pattern: string, prefix: string, keyspaces: Keyspace[] | undefin
   ].filter((doubt) => typeof doubt === "string");
 }
 
-function RoleDialog({ task: { action, role, grant }, keyspaces, onClose }: { task: Task; keyspaces: Keyspace[] | undefined; onClose: () => void }): JSX.Element {
+function RoleDialog({ task: { action, role, grant }, roles, keyspaces, onClose }: { task: Task; roles: Role[]; keyspaces: Keyspace[] | undefined; onClose: () => void }): JSX.Element {
   const [name, setName] = useState(role);
+  const grantsIn = (listed: Role[]) => JSON.stringify(listed.find((one) => one.name === role)?.grants);
+  const [seen] = useState(grantsIn(roles));
+  const remove = async () => {
+    const present = await harmless(get<{ roles: Role[] }>("/v1/users"));
+    if (grantsIn(present.roles) !== seen) throw refusal("Nothing was removed: the role has changed since you opened this dialog. Close it and look again.");
+    await send("DELETE", rolePath(name));
+  };
   const [pattern, setPattern] = useState(grant?.keyspaces ?? "*");
   const [prefix, setPrefix] = useState(grant?.prefix ?? "");
   const [verbs, setVerbs] = useState<string[]>([]);
@@ -76,7 +83,7 @@ function RoleDialog({ task: { action, role, grant }, keyspaces, onClose }: { tas
   const isAccepted = doubted.length === 0 || accepted === doubted.join();
   const run = async () => {
     const typed = { keyspaces: pattern, prefix, verbs };
-    if (action === "Remove") await send("DELETE", rolePath(name));
+    if (action === "Remove") await remove();
     else if (verbs.length === 0) throw refusal("Nothing was saved: choose at least one permission.");
     else if (action === "Add") await send("PUT", rolePath(name), { grants: [typed] });
     else if (action === "Grant") await send("POST", rolePath(name, "/grants"), typed);

@@ -11,7 +11,7 @@ import { Form } from "../../form";
 import { Empty, Panel } from "../../parts";
 import { go } from "../../route";
 import { NO_TEXT, toBytes, toText } from "../../text";
-import { type NewKeyDraft, dropDraft, setDraft, useDraft } from "./drafts";
+import { type NewKeyDraft, dropDraft, dropSavedDraft, setDraft, useDraft } from "./drafts";
 import { ElementFields, blankInputs } from "./element-dialogs";
 import { addElement } from "./elements";
 import { BytesField, TtlField, toMs } from "./fields";
@@ -40,11 +40,11 @@ export function NewKey({ keyspace, suggested, back, address }: {
       const conflict = await putString(key, keyspace.mode, null, words[0] ?? new Uint8Array(), ttl ? toMs(ttl) : "never");
       found = conflict && (conflict.present?.type ?? "value that has just gone");
     } else {
-      found = await addElement(key, type, "none", words);
+      found = await addElement(key, type, "none", words, ttl ? toMs(ttl) : undefined);
     }
     if (found) throw refusal(`Nothing was saved: a key of this name exists already, and holds a ${found}.`);
     notify("Created.");
-    dropDraft(place);
+    dropSavedDraft(place, draft);
     go(address(key.name));
   };
   const cancel = () => {
@@ -55,7 +55,8 @@ export function NewKey({ keyspace, suggested, back, address }: {
     // What was typed moves into the fields of the other type, from the last one backwards.
     const blank = chosen === "string" ? [NO_TEXT] : blankInputs(chosen);
     const carried = blank.map((_, at) => inputs.at(at - blank.length) ?? NO_TEXT);
-    update({ type: chosen, inputs: chosen === "set" || chosen === "zset" ? carried.map((text) => toText(toBytes(text), true)) : carried });
+    const fitted = chosen === "set" || chosen === "zset" ? carried.map((text) => toText(toBytes(text), true)) : carried;
+    update({ type: chosen, inputs: draft.earlier?.[chosen] ?? fitted, earlier: { ...draft.earlier, ...(inputs.some(({ text }) => text) && { [type]: inputs }) } });
   };
   return (
     <Panel label="New key" title={`New key in ${keyspace.name}`} back={back}>
@@ -69,13 +70,11 @@ export function NewKey({ keyspace, suggested, back, address }: {
             </label>
           )}
           {type === "string" ? (
-            <>
-              <BytesField label="Value" rows={12} value={inputs[0] ?? NO_TEXT} onInput={(typed) => update({ inputs: [typed] })} />
-              <TtlField value={ttl} blank="never" onInput={(typed) => update({ ttl: typed })} />
-            </>
+            <BytesField label="Value" rows={12} value={inputs[0] ?? NO_TEXT} onInput={(typed) => update({ inputs: [typed] })} />
           ) : (
             <ElementFields type={type} inputs={inputs} onInput={(typed) => update({ inputs: typed })} />
           )}
+          <TtlField value={ttl} blank="never" onInput={(typed) => update({ ttl: typed })} />
         </Form>
       )}
     </Panel>

@@ -37,6 +37,8 @@ export interface NewKeyDraft {
   name: Text;
   type: ValueType;
   inputs: Text[];
+  /** What was typed for the types that were chosen before. */
+  earlier?: Partial<Record<ValueType, Text[]>>;
   ttl: string;
 }
 
@@ -76,6 +78,15 @@ export function setDraft(place: Place, draft: Draft, edited = true): void {
 
 export function dropDraft(place: Place): void {
   drafts.set(Object.fromEntries(Object.entries(drafts.value).filter(([id]) => id !== idOf(place))));
+}
+
+/** Keeps what was typed while the save was under way. */
+export function dropSavedDraft(place: Place, saved: Draft): void {
+  if (drafts.value[idOf(place)]?.draft === saved) dropDraft(place);
+}
+
+export function useIsEdited(place: Place): boolean {
+  return useStore(drafts)[idOf(place)]?.edited ?? false;
 }
 
 export function dropDraftIfUnedited(place: Place): void {

@@ -12,7 +12,7 @@ import { Form } from "../../form";
 import { expiry } from "../../format";
 import { toBytes, toText } from "../../text";
 import { Difference } from "./difference";
-import { type StringDraft, dropDraft, setDraft } from "./drafts";
+import { type StringDraft, dropDraft, dropSavedDraft, setDraft } from "./drafts";
 import { BytesField, TtlField, toMs } from "./fields";
 import { refreshKey } from "./queries";
 import { type Conflict, putString } from "./writes";
@@ -46,7 +46,7 @@ export function Editor({ target, mode, draft }: { target: KeyRef; mode: Keyspace
     // That is the usual end of a retry after a lost reply.
     notify(found ? "The key already holds your value, so it was not written again." : "Saved.");
     await refreshKey(target);
-    dropDraft(target);
+    dropSavedDraft(target, draft);
   };
   const resolve = (resolved: StringDraft) => {
     setDraft(target, resolved);

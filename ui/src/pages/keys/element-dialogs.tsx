@@ -11,7 +11,7 @@ import { FormDialog } from "../../form";
 import { NO_TEXT, type Text, toBytes, toText } from "../../text";
 import { escape } from "../../words";
 import { Difference } from "./difference";
-import { type AddDraft, type ChangeDraft, dropDraft, setDraft } from "./drafts";
+import { type AddDraft, type ChangeDraft, dropDraft, dropSavedDraft, setDraft, useIsEdited } from "./drafts";
 import { type ElementConflict, type Seen, type Target, addElement, changeElement, isChangeable, removeElement } from "./elements";
 import { BytesField } from "./fields";
 import { refreshKey } from "./queries";
@@ -68,10 +68,10 @@ export function AddDialog({ target, draft }: { target: KeyRef; draft: AddDraft }
     if (found) throw refusal(`Nothing was added: the key ${found === "none" ? "no longer exists" : `now holds a ${found}`}.`);
     notify("Added.");
     await refreshKey(target);
-    dropDraft(target);
+    dropSavedDraft(target, draft);
   };
   return (
-    <FormDialog title="Add an element" action={creates ? "Create the key again" : "Add"} onSubmit={add} onCancel={() => dropDraft(target)}>
+    <FormDialog title="Add an element" action={creates ? "Create the key again" : "Add"} onSubmit={add} hasDraft={useIsEdited(target)} onCancel={() => dropDraft(target)}>
       <ElementFields type={type} inputs={inputs} onInput={(typed) => setDraft(target, { ...draft, inputs: typed })} />
     </FormDialog>
   );
@@ -107,7 +107,7 @@ export function ChangeDialog({ target, draft }: { target: KeyRef; draft: ChangeD
     if (found && !(found.present && same(found.present.value, bytes))) return setConflict(found);
     notify(found ? "The element already holds your value, so it was not written again." : "Saved.");
     await refreshKey(target);
-    dropDraft(target);
+    dropSavedDraft(target, draft);
   };
   const resolve = (resolved: ChangeDraft | AddDraft) => {
     setDraft(target, resolved);
@@ -118,7 +118,7 @@ export function ChangeDialog({ target, draft }: { target: KeyRef; draft: ChangeD
     resolve({ kind: "add", type, creates: false, inputs: type === "hash" ? [named, value] : type === "zset" ? [value, named] : [value] });
   };
   return (
-    <FormDialog title="Change an element" action="Save" disabled={conflict !== null} onSubmit={save} onCancel={() => dropDraft(target)}>
+    <FormDialog title="Change an element" action="Save" disabled={conflict !== null} onSubmit={save} hasDraft={useIsEdited(target)} onCancel={() => dropDraft(target)}>
       <Subject type={type} name={name} />
       {conflict && (
         <Alert tone="warning">

@@ -98,10 +98,11 @@ const ADDITIONS: Record<CollectionType, string> = {
 };
 
 /** Adds an element if the key has the `expected` type, where "none" creates it. Returns the type that it has otherwise. */
-export async function addElement(key: KeyRef, type: CollectionType, expected: string, words: Uint8Array[]): Promise<string | null> {
+export async function addElement(key: KeyRef, type: CollectionType, expected: string, words: Uint8Array[], ttlMs?: number): Promise<string | null> {
   if (type === "zset" && words[0]) checkScore(words[0]);
-  const script = `local found = redis.call('TYPE', KEYS[1]).ok if found ~= ARGV[1] then return {found} end return redis.call(${ADDITIONS[type]}, unpack(ARGV, 2))`;
-  const reply = await run(key, script, expected, ...words);
+  const script = `local found = redis.call('TYPE', KEYS[1]).ok if found ~= ARGV[1] then return {found} end
+    local added = redis.call(${ADDITIONS[type]}, unpack(ARGV, 3)) if ARGV[2] ~= '' then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end return added`;
+  const reply = await run(key, script, expected, String(ttlMs ?? ""), ...words);
   if (Array.isArray(reply)) return plain(reply[0]);
   if (plain(reply) === "0") throw refusal(`Nothing was added: this ${type === "hash" ? "field" : "member"} exists already.`);
   return null;

@@ -6,7 +6,7 @@ import { useMemo, useState } from "preact/hooks";
 import { grantsIn, may, prefixesWith, useCaller } from "../../access";
 import { type Item, type Page, nameOf } from "../../api/keys";
 import { inPath, ofPath, ofText, shown } from "../../bytes";
-import { exact, many, size, span } from "../../format";
+import { exact, many, size, span, time } from "../../format";
 import { Incomplete, Loaded } from "../../loaded";
 import { Badge, Empty, KeyName } from "../../parts";
 import { usePagedQuery } from "../../query";
@@ -27,10 +27,11 @@ interface Props {
 }
 
 export function List({ keyspace, filter, flat, opened, address }: Props): JSX.Element {
-  const query = usePagedQuery<Page>(["keys", keyspace, filter], (cursor, signal) => search(keyspace, filter, cursor, signal));
+  const caller = useCaller();
+  // The list is not polled, so it is loaded again when the user's permissions change.
+  const query = usePagedQuery<Page>(["keys", keyspace, filter, grantsIn(caller, keyspace)], (cursor, signal) => search(keyspace, filter, cursor, signal));
   const [selected, setSelected] = useState<ReadonlySet<string>>(new Set());
   const [deleting, setDeleting] = useState<Filter | Uint8Array[]>();
-  const caller = useCaller();
   const mayDelete = prefixesWith(grantsIn(caller, keyspace), "delete").length > 0;
   const items = useMemo(() => [...new Map(query.data?.flatMap(({ keys }) => keys).map((item) => [inPath(nameOf(item)), item])).values()], [query.data]);
   const rows = useMemo(() => (flat ? { groups: [], items: sorted(items) } : grouped(items, filter.text)), [items, flat]);
@@ -47,6 +48,7 @@ export function List({ keyspace, filter, flat, opened, address }: Props): JSX.El
       <Loaded query={query} what="the keys">
         {() => (
           <>
+            <p class="muted">As of {time(query.loadedMs)}.</p>
             {isPartial && (
               <Incomplete>
                 <span><b>This list is incomplete.</b> The search paused after {many(items.length, "key")}. It does not go by name, so keys may be missing anywhere in the list.</span>
