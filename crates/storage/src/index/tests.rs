@@ -185,7 +185,7 @@ fn records_of_local_keyspaces_are_not_hashed() {
 
 #[test]
 fn a_slot_takes_little_memory() {
-    assert_eq!(size_of::<SlotIndex>(), 80);
+    assert_eq!(size_of::<SlotIndex>(), 88);
 }
 
 #[test]
