@@ -231,6 +231,11 @@ impl Policy {
         self.roles.iter().map(|(name, permissions)| (name.as_str(), permissions))
     }
 
+    /// What follows `prefix` in the ids of revoked tokens that begin with it.
+    pub(crate) fn revoked_under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+        self.revoked.range(prefix.to_owned()..).map_while(move |(id, _)| id.strip_prefix(prefix))
+    }
+
     /// The ids of revoked tokens, and until when they would have been valid.
     pub fn revoked(&self) -> impl Iterator<Item = (&str, u64)> {
         self.revoked.iter().map(|(id, until)| (id.as_str(), *until))

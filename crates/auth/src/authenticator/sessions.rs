@@ -36,7 +36,7 @@ fn prefix(identity: &Identity) -> String {
 }
 
 fn session(policy: &Policy, prefix: &str) -> u64 {
-    let numbers = policy.revoked().filter_map(|(id, _)| id.strip_prefix(prefix)?.parse().ok());
+    let numbers = policy.revoked_under(prefix).filter_map(|number| number.parse().ok());
     numbers.max().unwrap_or_default()
 }
 
