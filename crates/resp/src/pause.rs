@@ -39,14 +39,20 @@ pub(crate) fn delay(
     }
     let writes = match command.name {
         "exec" => client.transaction.as_ref().is_some_and(Transaction::changes_anything),
-        _ => {
-            client.transaction.is_none()
-                && command.changes_anything()
-                && !declares_no_writes(command, args, server, node)
-        }
+        _ => client.transaction.is_none() && is_write(command, args, server, node),
     };
     let end_ms = if writes { pause.writes_ms } else { pause.all_ms };
     (end_ms > wall_ms).then(|| Duration::from_millis(end_ms - wall_ms).min(POLL))
+}
+
+/// Whether a pause of writes holds a command.
+pub(crate) fn is_write(
+    command: &Command,
+    args: &[Arg],
+    server: &Server,
+    node: &dyn NodeView,
+) -> bool {
+    command.changes_anything() && !declares_no_writes(command, args, server, node)
 }
 
 /// Whether a command calls a script or function with the flag `no-writes`.

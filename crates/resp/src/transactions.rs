@@ -24,7 +24,7 @@ use crate::meters::Lookups;
 use crate::plan::{self, note_write, written};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
-use crate::{acl, dispatch, flush_log, strong_only};
+use crate::{acl, dispatch, flush_log, pause, strong_only};
 
 /// What a queued command takes beside its keys and values, in bytes.
 const QUEUED_OVERHEAD: usize = 384;
@@ -40,6 +40,8 @@ pub(crate) struct Transaction {
     queued: Vec<Queued>,
     /// The row of each of them.
     rows: Vec<&'static Command>,
+    /// A pause of writes holds one of them.
+    writes: bool,
     /// The slot of its keys in a sharded keyspace, once there is one.
     slot: Option<Slot>,
     /// Comparisons and steps.
@@ -131,6 +133,8 @@ pub(crate) fn multi(call: &mut Call<'_, '_>) -> Handled {
 
 /// Keeps a command for EXEC.
 pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
+    // Planning takes the arguments away.
+    let writes = pause::is_write(call.command, call.args, call.server, call.calls.node());
     let queued = understood(call);
     let sharded = call.is_sharded();
     let Some(transaction) = &mut call.client.transaction else {
@@ -143,6 +147,7 @@ pub(crate) fn queue(call: &mut Call<'_, '_>) -> Handled {
     transaction.names.insert(call.command.name);
     if !transaction.aborted {
         transaction.rows.push(call.command);
+        transaction.writes |= writes;
     }
     call.simple("QUEUED")
 }
@@ -190,8 +195,8 @@ impl Transaction {
         self.queued.len()
     }
 
-    pub(crate) fn changes_anything(&self) -> bool {
-        self.rows.iter().any(|row| row.changes_anything())
+    pub(crate) const fn changes_anything(&self) -> bool {
+        self.writes && !self.aborted
     }
 
     fn add(&mut self, mut queued: Queued, sharded: bool) -> Result<(), ErrorReply> {

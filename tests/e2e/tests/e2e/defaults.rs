@@ -94,6 +94,9 @@ fn client_pause_holds_the_writes_of_all_nodes() {
     let put = http::request(cluster.node(3).ports().http, "PUT", path, &[], b"v").unwrap();
     assert_eq!((put.status, &put.json()["executed"]), (503, &json!("no")));
     assert_eq!(say(admin, "GET k"), Answer::Null);
+    say(admin, "MULTI");
+    admin.say(&["EVAL", "#!lua flags=no-writes\nreturn 12", "0"]);
+    assert_eq!(say(admin, "EXEC"), Answer::Array(vec![Answer::Integer(12)]));
     assert!(say(admin, "CLIENT UNPAUSE").is_ok());
     assert!(other.receive().unwrap().is_ok());
 }
