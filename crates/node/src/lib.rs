@@ -95,7 +95,10 @@ pub use protocol::{
 };
 pub use quarantine::QuarantinePage;
 pub use removal::is_removed;
-pub use repair::{KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairStep};
+pub use repair::{
+    KeyspaceRepair, Pair, PeerRepair, Repair, RepairEvent, RepairProgress, RepairStep,
+    RepairVerdict,
+};
 pub use start_error::{Refusal, Remedy, StartError};
 pub use status::{KeyCount, Led, NodeStatus, PendingHints, Serving, Status};
 pub use traces::{Operation, Span, SpanContext, Spans, Tracer, Work};

@@ -155,3 +155,47 @@ impl Pair {
         self.compared.is_some() && self.compared != self.clean
     }
 }
+
+/// How far the replicas of two nodes have been compared, in partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct RepairProgress {
+    /// Whether both nodes answer.
+    pub is_reachable: bool,
+    /// Those that both hold.
+    pub partitions: usize,
+    /// Those that have been compared.
+    pub compared: usize,
+    /// Those that differed.
+    pub differing: usize,
+}
+
+/// Whether replicas are in sync. The admin UI and `kvorum repair run` both judge by it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RepairVerdict {
+    /// There are no replicas to compare.
+    Nothing,
+    /// All were compared and are the same.
+    InSync,
+    /// Some cannot be compared, because a node does not answer.
+    Incomplete,
+    /// Some differ, and repair goes on.
+    Differing,
+    /// Some are yet to be compared.
+    Comparing,
+}
+
+impl RepairVerdict {
+    /// The worst verdict on any of these pairs of nodes.
+    pub fn of(pairs: impl IntoIterator<Item = RepairProgress>) -> RepairVerdict {
+        let verdict = |pair| match pair {
+            RepairProgress { partitions: 0, .. } => RepairVerdict::Nothing,
+            RepairProgress { is_reachable: false, .. } => RepairVerdict::Incomplete,
+            RepairProgress { partitions, compared, .. } if compared < partitions => {
+                RepairVerdict::Comparing
+            }
+            RepairProgress { differing: 0, .. } => RepairVerdict::InSync,
+            RepairProgress { .. } => RepairVerdict::Differing,
+        };
+        pairs.into_iter().map(verdict).max().unwrap_or(RepairVerdict::Nothing)
+    }
+}

@@ -7,6 +7,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use kvorum_client::{Client, Error, NodeInfo};
 use kvorum_core::counted;
+use kvorum_node::{RepairProgress, RepairVerdict};
 use serde_json::{Value, json};
 
 use super::pairs::{NodeReply, PairStatus, pairs};
@@ -53,6 +54,7 @@ struct StartedRound {
 /// The combined result of a repair run.
 struct Outcome {
     pairs: BTreeMap<(u32, u32), PairStatus>,
+    verdict: RepairVerdict,
     problems: Vec<String>,
 }
 
@@ -110,7 +112,7 @@ async fn repair(options: &Options, client: &Client) -> anyhow::Result<Outcome> {
             bar.finish_and_clear();
             subtract(&mut now, &pairs(&before));
             let problems = problems(&now, &silent);
-            return Ok(Outcome { pairs: now, problems });
+            return Ok(Outcome { verdict: verdict(&now, &silent), pairs: now, problems });
         }
         // Nobody tells when a node has got further.
         tokio::time::sleep(ASK).await;
@@ -147,8 +149,16 @@ async fn ask(begun: &[StartedRound], keyspace: Option<&str>) -> Vec<NodeReply> {
 
 /// Whether there is nothing left to wait for: all that can be compared is the same.
 fn is_over(pairs: &BTreeMap<(u32, u32), PairStatus>, silent: &[u32]) -> bool {
-    let mut reachable = pairs.iter().filter(|(names, _)| !is_silent(names, silent));
-    reachable.all(|(_, pair)| pair.compared == pair.partitions && pair.differing == 0)
+    !matches!(verdict(pairs, silent), RepairVerdict::Comparing | RepairVerdict::Differing)
+}
+
+fn verdict(pairs: &BTreeMap<(u32, u32), PairStatus>, silent: &[u32]) -> RepairVerdict {
+    RepairVerdict::of(pairs.iter().map(|(names, pair)| RepairProgress {
+        is_reachable: !is_silent(names, silent),
+        partitions: pair.partitions as usize,
+        compared: pair.compared as usize,
+        differing: pair.differing as usize,
+    }))
 }
 
 fn is_silent((one, other): &(u32, u32), silent: &[u32]) -> bool {
@@ -223,9 +233,11 @@ fn text(outcome: &Outcome) -> String {
         counted(total(|pair| pair.sent + pair.received), "record"),
         size(total(|pair| pair.bytes)),
     )];
-    match outcome.problems.is_empty() {
-        true => lines.push("all replicas are in sync".to_owned()),
-        false => lines.extend(outcome.problems.iter().cloned()),
+    lines.extend(outcome.problems.iter().cloned());
+    match outcome.verdict {
+        _ if !outcome.problems.is_empty() => {}
+        RepairVerdict::InSync => lines.push("all replicas are in sync".to_owned()),
+        _ => lines.push("no two nodes share an eventual keyspace".to_owned()),
     }
     lines.join("\n")
 }
@@ -287,12 +299,20 @@ mod tests {
     }
 
     #[test]
+    fn nothing_compared_is_not_called_in_sync() {
+        let pairs =
+            pairs(&[node(1, Some(vec![PeerRepair { partitions: 0, ..compared(2, 0, 0) }]))]);
+        let outcome = Outcome { verdict: verdict(&pairs, &[]), pairs, problems: Vec::new() };
+        assert!(text(&outcome).ends_with("\nno two nodes share an eventual keyspace"));
+    }
+
+    #[test]
     fn figures_count_from_the_beginning_of_the_run() {
         let mut pairs = told(compared(2, 256, 0));
         let earlier = PeerRepair { sent: 1, received: 2, bytes: 1024, ..peer(2, 0, 1) };
         subtract(&mut pairs, &told(earlier));
         pairs.remove(&(1, 3));
-        let outcome = Outcome { pairs, problems: Vec::new() };
+        let outcome = Outcome { verdict: verdict(&pairs, &[]), pairs, problems: Vec::new() };
         let expected = "256 partitions compared, 4 records repaired, 1.0 KiB \
                         exchanged\nall replicas are in sync";
         assert_eq!(text(&outcome), expected);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use kvorum_core::{Chunk, Mono, NodeId, counted};
-use kvorum_node::{RepairEvent, RepairStep};
+use kvorum_node::{RepairEvent, RepairProgress, RepairStep, RepairVerdict};
 
 use super::api::{Api, Doc, Verb};
 use super::app::App;
@@ -62,28 +62,32 @@ async fn begin(State(app): State<App>, query: Query) -> Result<Json<body::Repair
     Ok(Json(body::RepairBegun { clock: clock.0, started_ms: app.data().status().started_s * 1000 }))
 }
 
-/// Replicas are in sync only if every one was compared, as in `kvorum repair run`.
 fn verdict(peers: &[PeerStatus], has_restarted: bool) -> body::RepairVerdict {
     let up = || peers.iter().filter(|peer| peer.up);
     let total: usize = peers.iter().map(|peer| peer.partitions).sum();
-    let reachable: usize = up().map(|peer| peer.partitions).sum();
     let compared: usize = up().map(|peer| peer.compared).sum();
     let differing: usize = up().map(|peer| peer.differing).sum();
     let progress = format!("compared {compared} of {}", counted(total, "replica"));
-    let (state, sentence) = if has_restarted {
-        ("restarted", "the node has restarted since; compare again".to_owned())
-    } else if total == 0 {
-        ("nothing", "this node shares no eventual keyspace with another".to_owned())
-    } else if compared < reachable {
-        ("comparing", progress)
-    } else if differing > 0 {
-        ("differing", format!("{progress}, with differences in {differing}; repair goes on"))
-    } else if reachable < total {
-        let down = peers.iter().filter(|peer| !peer.up && peer.partitions > 0);
-        let down = Vec::from_iter(down.map(|peer| format!("node {}", peer.node))).join(" and ");
-        ("incomplete", format!("{progress}; there is no answer from {down}"))
-    } else {
-        ("in_sync", format!("{progress}: they are in sync"))
+    let pairs = peers.iter().map(|&PeerStatus { up, partitions, compared, differing, .. }| {
+        RepairProgress { is_reachable: up, partitions, compared, differing }
+    });
+    let (state, sentence) = match RepairVerdict::of(pairs) {
+        _ if has_restarted => {
+            ("restarted", "the node has restarted since; compare again".to_owned())
+        }
+        RepairVerdict::Nothing => {
+            ("nothing", "this node shares no eventual keyspace with another".to_owned())
+        }
+        RepairVerdict::Comparing => ("comparing", progress),
+        RepairVerdict::Differing => {
+            ("differing", format!("{progress}, with differences in {differing}; repair goes on"))
+        }
+        RepairVerdict::Incomplete => {
+            let down = peers.iter().filter(|peer| !peer.up && peer.partitions > 0);
+            let down = Vec::from_iter(down.map(|peer| format!("node {}", peer.node))).join(" and ");
+            ("incomplete", format!("{progress}; there is no answer from {down}"))
+        }
+        RepairVerdict::InSync => ("in_sync", format!("{progress}: they are in sync")),
     };
     body::RepairVerdict { compared, sentence, state, total }
 }
