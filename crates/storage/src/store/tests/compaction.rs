@@ -2,9 +2,9 @@
 
 use std::io::ErrorKind;
 
-use kvorum_core::{Mono, Slot, Store as _};
+use kvorum_core::{Change, KeyspaceId, Mono, Record, Slot, Store as _};
 
-use super::rig::{KEYSPACE, get, no_parity, open, put, small, sync};
+use super::rig::{KEYSPACE, get, no_parity, open, put, put_op, record, small, sync};
 use crate::log::{BLOCK, segment};
 use crate::store::work::{Purpose, Task};
 use crate::{Options, SimDisk, Store};
@@ -164,4 +164,48 @@ fn segment_with_many_live_records_is_read_only_when_old() {
     assert_eq!((counts.frame_reads, counts.live_records), (0, 0));
     assert_ne!(overwrite(&mut store, 9 << 20).live_records, 0);
     assert_cold_relocated(&mut store);
+}
+
+#[test]
+fn a_turn_assembles_a_bounded_part_of_the_staged_records() {
+    const ENTRIES: u64 = 16;
+    const ENTRY_BYTES: usize = 128 << 10;
+    let options = Options {
+        segment_bytes: 32 << 20,
+        checkpoint_min_bytes: 1 << 20,
+        // As after a burst of writes, which buys many copies.
+        compaction_turn_bytes: 4 << 20,
+        ..options()
+    };
+    let (mut store, _) = open(&SimDisk::new(), &options, 1);
+    let entry = |n: u64| Record {
+        keyspace: KeyspaceId::RAFT,
+        ..record(&n.to_be_bytes(), 1, Some(b"term"))
+    };
+    let member = record(b"member", 1, Some(&[1; 1 << 10]));
+    for n in 0..ENTRIES {
+        let batch = std::iter::repeat_n(put_op(&member), ENTRY_BYTES >> 10).collect();
+        store.commit(&[Change::Stage { record: entry(n), batch, alias: None }]).unwrap();
+        sync(&mut store);
+    }
+    let segment = |store: &Store, n| {
+        let Record { keyspace, slot, key, .. } = entry(n);
+        store.index.get(keyspace, slot, &key).unwrap().address().segment
+    };
+    let first = segment(&store, 0);
+    let left = |store: &Store| (0..ENTRIES).filter(|n| segment(store, *n) == first).count();
+    let mut most = 0;
+    for version in 1..20_000 {
+        let before = left(&store);
+        put(&mut store, b"hot", version, Some(&[2; 8 << 10])).unwrap();
+        if let Some(work) = store.maintain(Mono(version * 10_000)) {
+            store.work_done(work.run());
+        }
+        sync(&mut store);
+        most = most.max(before - left(&store));
+        if before == 0 {
+            break;
+        }
+    }
+    assert_eq!((left(&store), most * ENTRY_BYTES), (0, 512 << 10));
 }
