@@ -71,6 +71,10 @@ fn with_keys(name: &str, client: usize, count: usize, len: usize, last: &[&[u8]]
 
 /// Clients that send what the node takes of their bytes, and read nothing.
 fn senders(port: u16, bytes: impl Fn(usize) -> Vec<u8>) -> Vec<TcpStream> {
+    some_senders(CLIENTS, port, bytes)
+}
+
+fn some_senders(clients: usize, port: u16, bytes: impl Fn(usize) -> Vec<u8>) -> Vec<TcpStream> {
     let send = |client| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_write_timeout(Some(Duration::from_millis(50))).unwrap();
@@ -78,7 +82,7 @@ fn senders(port: u16, bytes: impl Fn(usize) -> Vec<u8>) -> Vec<TcpStream> {
         let _ = stream.write_all(&bytes(client));
         stream
     };
-    (0..CLIENTS).map(send).collect()
+    (0..clients).map(send).collect()
 }
 
 /// A request body of one frame, which may never end.
@@ -105,6 +109,7 @@ impl Body for Upload {
 /// gRPC clients with four calls each, which read nothing. Without `ends`, the last byte of each message
 /// is never sent.
 fn callers<M: Message>(
+    clients: usize,
     node: &Node,
     method: &str,
     message: impl Fn(usize) -> M,
@@ -115,7 +120,7 @@ fn callers<M: Message>(
     let uri = format!("http://127.0.0.1:{port}/kvorum.v1.Kv/{method}");
     runtime.block_on(async {
         let mut calls = JoinSet::new();
-        for client in 0..CLIENTS {
+        for client in 0..clients {
             let message = message(client).encode_to_vec();
             let len = u32::try_from(message.len()).unwrap().to_be_bytes();
             let data = Bytes::from(
@@ -235,14 +240,20 @@ fn grpc_uploads() {
         value: vec![b'x'; VALUE_BYTES / 4].into(),
         ..Default::default()
     };
-    survives(|node| callers(node, "Put", put, false));
+    survives(|node| callers(CLIENTS, node, "Put", put, false));
 }
 
 #[test]
 #[ignore = "slow"]
 fn unread_grpc_responses() {
     survives(|node| {
-        callers(node, "Get", |_| v1::GetRequest { key: "page".into(), ..Default::default() }, true)
+        callers(
+            CLIENTS,
+            node,
+            "Get",
+            |_| v1::GetRequest { key: "page".into(), ..Default::default() },
+            true,
+        )
     });
 }
 
@@ -251,12 +262,50 @@ fn unread_grpc_responses() {
 fn unread_watches() {
     survives(|node| {
         let watch = |_| v1::WatchRequest { key: "event".into(), ..Default::default() };
-        let watchers = callers(node, "Watch", watch, true);
+        let watchers = callers(CLIENTS, node, "Watch", watch, true);
         let mut writer = node.resp();
         for _ in 0..10 {
             assert!(writer.call(&[b"SET", b"event", &vec![b'e'; 200_000]]).unwrap().is_ok());
         }
         watchers
+    });
+}
+
+/// Each kind has its own budget, and the budgets must fit into the container together.
+#[test]
+#[ignore = "slow"]
+fn all_kinds_at_once() {
+    const EACH: usize = CLIENTS / 8;
+    survives(|node| {
+        let redis = |bytes: &dyn Fn(usize) -> Vec<u8>| some_senders(EACH, node.ports().resp, bytes);
+        let watch = |_| v1::WatchRequest { key: "event".into(), ..Default::default() };
+        let watchers = callers(EACH, node, "Watch", watch, true);
+        let subscribers = redis(&|client| format!("SUBSCRIBE c{client}\r\n").into_bytes());
+        let tracking = b"HELLO 3\r\nCLIENT TRACKING ON\r\n";
+        let trackers =
+            redis(&|client| [&tracking[..], &with_keys("MGET", client, 1000, 1000, &[])].concat());
+        let mut writer = node.resp();
+        for _ in 0..10 {
+            assert!(writer.call(&[b"SET", b"event", &vec![b'e'; 200_000]]).unwrap().is_ok());
+        }
+        let message = vec![b'm'; 500_000];
+        for client in (0..12).flat_map(|_| 0..EACH) {
+            let answer = writer.call(&[b"PUBLISH", format!("c{client}").as_bytes(), &message]);
+            assert!(matches!(answer, Ok(Answer::Integer(_))), "{answer:?}");
+        }
+        let blocked = redis(&|client| with_keys("BLPOP", client, 450, 4000, &[b"0"]));
+        let watching = redis(&|client| with_keys("WATCH", client, 250, 4000, &[]));
+        let sets = command(&[b"SET", b"page", &vec![b'x'; 100_000]]).repeat(15);
+        let transactions = redis(&|_| [&b"MULTI\r\n"[..], &sets].concat());
+        let set = command(&[b"SET", b"page", &vec![b'x'; VALUE_BYTES]]);
+        let uploads = redis(&|_| set[..VALUE_BYTES].to_vec());
+        let put = |_| v1::PutRequest {
+            key: "page".into(),
+            value: vec![b'x'; VALUE_BYTES / 4].into(),
+            ..Default::default()
+        };
+        let streams = callers(EACH, node, "Put", put, false);
+        ([subscribers, trackers, blocked, watching, transactions, uploads], [watchers, streams])
     });
 }
 
@@ -267,7 +316,7 @@ fn unread_small_grpc_responses_make_room_for_other_clients() {
     let reader = cluster.node(1).rpc();
     reader.put("page", vec![b'x'; 10_000]).unwrap();
     let get = |_| v1::GetRequest { key: "page".into(), ..Default::default() };
-    let _stalled = callers(cluster.node(1), "Get", get, true);
+    let _stalled = callers(CLIENTS, cluster.node(1), "Get", get, true);
     assert_eq!(reader.get("page").unwrap_err().code(), "OVERLOAD");
     until("the stalled connections are closed", || reader.get("page").ok());
 }
