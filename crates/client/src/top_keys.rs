@@ -20,10 +20,8 @@ pub struct TopKeys {
 pub struct TopKey {
     /// The name of its keyspace.
     pub keyspace: String,
-    /// The key; of a big one only the first 32 bytes.
+    /// The key.
     pub key: Bytes,
-    /// The length of the whole key.
-    pub key_length: u64,
     /// Requests per second, or bytes.
     pub amount: u64,
 }
@@ -38,12 +36,7 @@ impl Client {
             attempt.admin().top_keys(v1::TopKeysRequest {}).await
         });
         let v1::TopKeysResponse { hot, big } = answer.await?;
-        let convert = |v1::TopKey { keyspace, key, key_length, amount }| TopKey {
-            keyspace,
-            key,
-            key_length,
-            amount,
-        };
+        let convert = |v1::TopKey { keyspace, key, amount }| TopKey { keyspace, key, amount };
         let [hot, big] = [hot, big].map(|keys| keys.into_iter().map(convert).collect());
         Ok(TopKeys { hot, big })
     }

@@ -34,10 +34,8 @@ pub struct HotKey {
 pub struct BigKey {
     /// Its keyspace.
     pub keyspace: KeyspaceId,
-    /// How it begins.
-    pub key_start: Bytes,
-    /// Its length in bytes.
-    pub key_len: usize,
+    /// The key.
+    pub key: Bytes,
     /// The size of the largest request or reply.
     pub bytes: usize,
 }

@@ -271,7 +271,6 @@ mod tests {
     use bytes::Bytes;
     use kvorum_core::{Executed, Expiry, Identity, KeyspaceId, Want};
 
-    use super::request::KEY_START;
     use super::*;
 
     fn request(op: Op) -> Request {
@@ -330,7 +329,7 @@ mod tests {
         let several = recorder.asked(&request(Op::Txn(several)), Mono(0), Mono(0), None);
         recorder.big_keys.moved(&several, 1 << 20);
         let big = recorder.activity().big_keys;
-        let listed = Vec::from_iter(big.iter().map(|one| (&one.key_start[..], one.bytes)));
+        let listed = Vec::from_iter(big.iter().map(|one| (&one.key[..], one.bytes)));
         assert_eq!(listed, [(&b"b"[..], 90_001), (b"a", 80_001)]);
         recorder.take(Duration::from_secs(601));
         assert!(recorder.activity().big_keys.is_empty());
@@ -367,9 +366,18 @@ mod tests {
     }
 
     #[test]
-    fn a_long_key_is_remembered_by_its_beginning() {
-        let key = Bytes::from(vec![b'x'; 4096]);
-        let asked = RequestSummary::new(&request(Op::Delete { key }), Mono(0), Mono(0));
-        assert_eq!((asked.key_start().len(), asked.key_len), (KEY_START, 4096));
+    fn slow_requests_keep_the_start_of_a_key_and_big_keys_all_of_it() {
+        let mut recorder = Recorder::new(1, None);
+        let keys = [1, 2].map(|last| Bytes::from(format!("{last:04096}")));
+        for key in keys.clone() {
+            let put = Op::Put { key, value: vec![0; 70_000].into(), expiry: Expiry::Never, tag: 0 };
+            let asked = recorder.asked(&request(put), Mono(0), Mono(0), None);
+            let now = Now { mono: Mono(1_000_000), wall_ms: 0 };
+            recorder.answered(&asked, &Ok(Reply::Count(0)), now);
+        }
+        recorder.take(Duration::from_secs(1));
+        let Activity { big_keys, slow, .. } = recorder.activity();
+        assert_eq!(Vec::from_iter(big_keys.iter().map(|one| one.key.clone())), keys);
+        assert_eq!((slow[0].key_start.len(), slow[0].key_len), (32, 4096));
     }
 }

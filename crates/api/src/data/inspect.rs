@@ -85,7 +85,7 @@ impl Data {
             |keyspace, key: &[u8]| identity.may(&self.keyspace_name(keyspace), key, Verbs::SCAN);
         let hot = status.activity.hot_keys.iter().filter(|one| may_list(one.keyspace, &one.key));
         let big = status.activity.big_keys.iter();
-        let big = big.filter(|one| may_list(one.keyspace, &one.key_start));
+        let big = big.filter(|one| may_list(one.keyspace, &one.key));
         (hot.cloned().collect(), big.cloned().collect())
     }
 

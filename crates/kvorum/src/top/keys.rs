@@ -47,21 +47,16 @@ fn paragraph(title: &str, keys: &[TopKey], amount: fn(u64) -> String) -> Vec<Str
     if keys.is_empty() {
         return Vec::new();
     }
-    let line =
-        |one: &TopKey| format!("{:>10}  {}  {}", amount(one.amount), one.keyspace, name(one));
+    let line = |one: &TopKey| {
+        format!("{:>10}  {}  {}", amount(one.amount), one.keyspace, escape::field(&one.key))
+    };
     [String::new(), title.to_owned()].into_iter().chain(keys.iter().map(line)).collect()
 }
 
 /// The keys as JSON, with the amount in a field of this name.
 pub fn document(keys: &[TopKey], amount: &str) -> Value {
-    let key =
-        |one: &TopKey| json!({"keyspace": one.keyspace, "key": name(one), amount: one.amount});
+    let key = |one: &TopKey| json!({"keyspace": one.keyspace, "key": escape::field(&one.key), amount: one.amount});
     keys.iter().map(key).collect()
-}
-
-fn name(one: &TopKey) -> String {
-    let is_cut = (one.key.len() as u64) < one.key_length;
-    escape::field(&one.key) + if is_cut { "…" } else { "" }
 }
 
 #[cfg(test)]
@@ -70,17 +65,15 @@ mod tests {
 
     #[test]
     fn rates_add_up_over_nodes_and_keys_stay_text() {
-        let key = |key: &'static str, key_length, amount| TopKey {
+        let key = |key: &'static str, amount| TopKey {
             keyspace: "default".to_owned(),
             key: key.into(),
-            key_length,
             amount,
         };
-        let one =
-            TopKeys { hot: vec![key("a", 1, 7), key("b\x1b", 2, 5)], big: vec![key("c", 40, 9)] };
-        let other = TopKeys { hot: vec![key("b\x1b", 2, 5)], big: vec![key("c", 40, 8)] };
+        let one = TopKeys { hot: vec![key("a", 7), key("b\x1b", 5)], big: vec![key("c", 9)] };
+        let other = TopKeys { hot: vec![key("b\x1b", 5)], big: vec![key("c", 8)] };
         let lines = lines(&merge([one, other].into_iter()));
-        let big = format!("{}  default  c…", size(9));
+        let big = format!("{}  default  c", size(9));
         let expected =
             ["", "hot keys", r"10/s  default  b\x1b", "7/s  default  a", "", "big keys", &big];
         assert_eq!(Vec::from_iter(lines.iter().map(|line| line.trim())), expected);

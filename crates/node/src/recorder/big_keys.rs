@@ -26,16 +26,14 @@ impl BigKeys {
             return;
         }
         let keyspace = asked.keyspace;
-        let key_len = usize::from(asked.key_len);
-        let key_start = Bytes::copy_from_slice(asked.key_start());
-        let is_same = |one: &BigKey| {
-            one.keyspace == keyspace && one.key_len == key_len && one.key_start == key_start
-        };
+        let is_same = |one: &BigKey| one.keyspace == keyspace && one.key == asked.key;
         if self.0.iter().any(|(one, _)| is_same(one) && one.bytes > bytes) {
             return;
         }
         self.0.retain(|(one, _)| !is_same(one));
-        self.0.push((BigKey { keyspace, key_start, key_len, bytes }, SECONDS));
+        // A copy, because the key may share its buffer with the large value.
+        let key = Bytes::copy_from_slice(&asked.key);
+        self.0.push((BigKey { keyspace, key, bytes }, SECONDS));
         self.0.sort_by_key(|(one, _)| Reverse(one.bytes));
         self.0.truncate(KEPT);
     }

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
+use bytes::Bytes;
 use kvorum_core::{Action, Consistency, KeyspaceId, Mono, Op, Request, Step};
 
 use super::times::Spent;
 use crate::traces::SpanContext;
 
-/// How many bytes of a key are remembered until its request is answered.
-pub(super) const KEY_START: usize = 32;
+static NO_KEY: Bytes = Bytes::new();
 
 /// The summary of a request in flight.
 #[derive(Debug)]
@@ -24,8 +24,7 @@ pub(crate) struct RequestSummary {
     pub(super) has_one_key: bool,
     pub(crate) from_session: bool,
     pub(crate) client: Option<IpAddr>,
-    pub(super) key_len: u16,
-    pub(super) key_start: [u8; KEY_START],
+    pub(super) key: Bytes,
     pub(super) traced: Option<Box<Traced>>,
     pub(super) batch: Option<Box<Batch>>,
 }
@@ -40,9 +39,6 @@ impl RequestSummary {
     }
 
     pub(super) fn of(keyspace: KeyspaceId, op: &Op, arrived: Mono, taken: Mono) -> RequestSummary {
-        let key = key_of(op);
-        let mut key_start = [0; KEY_START];
-        key_start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
         RequestSummary {
             arrived,
             taken,
@@ -53,17 +49,10 @@ impl RequestSummary {
             has_one_key: has_one_key(op),
             from_session: false,
             client: None,
-            key_len: u16::try_from(key.len()).unwrap_or(u16::MAX),
-            key_start,
+            key: key_of(op).clone(),
             traced: None,
             batch: None,
         }
-    }
-
-    /// How the key begins.
-    pub(super) fn key_start(&self) -> &[u8] {
-        let len = usize::from(self.key_len).min(KEY_START);
-        self.key_start.get(..len).unwrap_or_default()
     }
 }
 
@@ -80,12 +69,14 @@ fn has_one_key(op: &Op) -> bool {
 }
 
 /// The key that a request is about; the first one of a transaction, nothing of a scan.
-pub(super) fn key_of(op: &Op) -> &[u8] {
+pub(super) fn key_of(op: &Op) -> &Bytes {
     match op {
         Op::Get { key, .. } | Op::Put { key, .. } | Op::Delete { key } => key,
         Op::Txn(txn) => match txn.then.first() {
-            Some(Step { action: Action::Command(command), .. }) if command.keys.is_empty() => &[],
-            step => step.map_or(&[], |step| &step.key),
+            Some(Step { action: Action::Command(command), .. }) if command.keys.is_empty() => {
+                &NO_KEY
+            }
+            step => step.map_or(&NO_KEY, |step| &step.key),
         },
         Op::Scan { .. }
         | Op::Count { .. }
@@ -94,7 +85,7 @@ pub(super) fn key_of(op: &Op) -> &[u8] {
         | Op::Batch(_)
         | Op::Feed(_)
         | Op::Dump(_)
-        | Op::Load(_) => &[],
+        | Op::Load(_) => &NO_KEY,
     }
 }
 

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use super::request::RequestSummary;
 use crate::activity::SlowRequest;
 
+/// How many bytes of a key are logged.
+const KEY_START: usize = 32;
 /// The threshold of the slow log, as in redis-server.
 const SLOW: Duration = Duration::from_millis(10);
 /// How many of each second are remembered: when everything is slow, what was before is not lost.
@@ -53,8 +55,8 @@ impl SlowRequests {
             at_ms,
             keyspace: asked.keyspace,
             kind: asked.kind.name(),
-            key_start: Bytes::copy_from_slice(asked.key_start()),
-            key_len: usize::from(asked.key_len),
+            key_start: Bytes::copy_from_slice(asked.key.get(..KEY_START).unwrap_or(&asked.key)),
+            key_len: asked.key.len(),
             took,
             waited: asked.taken.since(asked.arrived),
             error,

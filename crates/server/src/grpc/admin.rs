@@ -66,17 +66,13 @@ impl Admin for AdminService {
     ) -> RpcResult<v1::TopKeysResponse> {
         let Caller { identity, .. } = self.gate.caller(&request).map_err(refuse)?;
         let (hot, big) = self.gate.data.top_keys(&identity);
-        let top = |keyspace, key, length: usize, amount| v1::TopKey {
+        let top = |keyspace, key, amount| v1::TopKey {
             keyspace: self.gate.data.keyspace_name(keyspace),
             key,
-            key_length: length as u64,
             amount,
         };
-        let hot =
-            hot.iter().map(|one| top(one.keyspace, one.key.clone(), one.key.len(), one.per_second));
-        let big = big
-            .into_iter()
-            .map(|one| top(one.keyspace, one.key_start, one.key_len, one.bytes as u64));
+        let hot = hot.iter().map(|one| top(one.keyspace, one.key.clone(), one.per_second));
+        let big = big.into_iter().map(|one| top(one.keyspace, one.key, one.bytes as u64));
         Ok(Response::new(v1::TopKeysResponse { hot: hot.collect(), big: big.collect() }))
     }
 

@@ -155,15 +155,8 @@ pub fn activity(data: &Data, identity: &Identity) -> body::Activity {
         }
     };
     let big = |big: &BigKey| {
-        let (key_start, key_start_base64) = text::fields(Some(&big.key_start));
-        let keyspace = name(big.keyspace);
-        body::BigKey {
-            bytes: big.bytes,
-            key_length: big.key_len,
-            key_start,
-            key_start_base64,
-            keyspace,
-        }
+        let (key, key_base64) = text::fields(Some(&big.key));
+        body::BigKey { bytes: big.bytes, key, key_base64, keyspace: name(big.keyspace) }
     };
     let (hot_keys, big_keys) = data.top_keys(identity);
     let commands = data.slow_commands(identity, MAX_SLOW_COMMANDS);
@@ -272,8 +265,7 @@ mod tests {
         let activity = page.get("/v1/activity").await.json();
         let hot = json!({ "keyspace": "default", "key_base64": "/2hvdA==", "per_second": 70 });
         assert_eq!(activity["hot_keys"], json!([hot]));
-        let big =
-            json!({ "keyspace": "default", "key_start": "big", "key_length": 3, "bytes": 70_000 });
+        let big = json!({ "keyspace": "default", "key": "big", "bytes": 70_000 });
         assert_eq!(activity["big_keys"], json!([big]));
         let slow = json!({
             "number": 3, "at_ms": WALL_MS, "keyspace": "default", "kind": "get", "key_start": "user:",

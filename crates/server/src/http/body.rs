@@ -146,13 +146,11 @@ pub struct SlowCommand {
 pub struct BigKey {
     /// The size of the largest one.
     pub bytes: usize,
-    pub key_length: usize,
-    /// Up to 32 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_start: Option<String>,
+    pub key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<schema::Base64>")]
-    pub key_start_base64: Option<String>,
+    pub key_base64: Option<String>,
     pub keyspace: Option<String>,
 }
 

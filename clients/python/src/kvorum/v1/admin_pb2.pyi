@@ -28,16 +28,14 @@ class TopKeysResponse(_message.Message):
     def __init__(self, hot: _Optional[_Iterable[_Union[TopKey, _Mapping]]] = ..., big: _Optional[_Iterable[_Union[TopKey, _Mapping]]] = ...) -> None: ...
 
 class TopKey(_message.Message):
-    __slots__ = ("keyspace", "key", "key_length", "amount")
+    __slots__ = ("keyspace", "key", "amount")
     KEYSPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
-    KEY_LENGTH_FIELD_NUMBER: _ClassVar[int]
     AMOUNT_FIELD_NUMBER: _ClassVar[int]
     keyspace: str
     key: bytes
-    key_length: int
     amount: int
-    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., key_length: _Optional[int] = ..., amount: _Optional[int] = ...) -> None: ...
+    def __init__(self, keyspace: _Optional[str] = ..., key: _Optional[bytes] = ..., amount: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ()

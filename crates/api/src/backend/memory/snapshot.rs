@@ -81,7 +81,7 @@ fn activity() -> Activity {
         client: Some([10, 0, 0, 7].into()),
     };
     let hot_keys = [HotKey { keyspace, key, per_second: 70 }].into();
-    let big = kvorum_node::BigKey { keyspace, key_start: "big".into(), key_len: 3, bytes: 70_000 };
+    let big = kvorum_node::BigKey { keyspace, key: "big".into(), bytes: 70_000 };
     Activity { hot_keys, big_keys: [big].into(), slow: [slow].into() }
 }
 
