@@ -245,6 +245,87 @@ test("a changed password ends the login with a reason, and the draft waits for t
   await shows(page, ".key pre", ["milk"]);
 });
 
+/** Ends the sessions of `user` as a logout in another tab does, and logs in again. */
+async function interrupt(user, next = user) {
+  assert.equal((await rest(cluster, "POST", "/v1/logout", { headers: as(user) })).status, 200);
+  await loginForm();
+  await logIn(page, next, PASSWORD);
+  await button(page, "Log out").waitFor();
+}
+
+/** Waits until the page's fields hold exactly these texts, followed by the names of the checked boxes. */
+const holds = (expected) => becomes(() => page.locator("main input").evaluateAll((inputs) => [
+  ...inputs.filter(({ type, value }) => type !== "checkbox" && value).map(({ value }) => value),
+  ...inputs.filter(({ checked }) => checked).map((box) => box.parentElement.textContent),
+]), expected);
+
+test("a user's form waits for the same user, without passwords and tokens", async () => {
+  await root("PUT", "/v1/users/deputy", { roles: ["admin"], password: PASSWORD });
+  await enter("deputy", "users?new=1");
+  await page.getByLabel("Name").fill("drafted");
+  await page.getByLabel("Password").fill("secret");
+  await page.getByRole("checkbox", { name: "operator" }).check();
+  await page.getByLabel("The whole token").fill("token");
+  await interrupt("deputy");
+  await holds(["drafted", "operator"]);
+
+  await visit(page, "users?user=root");
+  await page.getByRole("checkbox", { name: "metrics" }).check();
+  await page.getByLabel("Password").fill("secret");
+  await interrupt("deputy");
+  await holds(["admin", "metrics"]);
+  await interrupt("deputy", "root");
+  await holds(["admin"]);
+});
+
+test("a role's dialog waits for the same user, until it is cancelled", async () => {
+  await root("PUT", "/v1/users/author-of-roles", { roles: ["admin"], password: PASSWORD });
+  await enter("author-of-roles", "users");
+  await press("New role");
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel("Name").fill("drafted");
+  await dialog.getByLabel("Key prefix").fill("cart:");
+  await dialog.getByLabel("scan").check();
+  await interrupt("author-of-roles");
+  await holds(["drafted", "*", "cart:", "scan"]);
+  await press("Cancel");
+  await press("New role");
+  await holds(["*"]);
+  await interrupt("author-of-roles", "root");
+  await button(page, "New role").waitFor();
+  assert.equal(await dialog.count(), 0);
+});
+
+test("a keyspace's dialog waits for the same user, and still knows what they saw", async () => {
+  await root("PUT", "/v1/users/planner", { roles: ["admin"], password: PASSWORD });
+  await enter("planner", "keyspaces");
+  await press("New keyspace");
+  await page.getByLabel("Name").fill("drafted");
+  await page.getByLabel("Redis database").fill("7");
+  await interrupt("planner");
+  await holds(["drafted", "7"]);
+  await press("Show plan");
+  await press("Create");
+
+  await press("Alter drafted");
+  await page.getByLabel("Size limit").fill("2GiB");
+  await root("PATCH", "/v1/keyspaces/drafted", { database: 8 });
+  await interrupt("planner");
+  await holds(["3", "7", "lease", "2GiB"]);
+  await press("Show plan");
+  await press("Alter");
+  await page.getByText("drafted has been altered since you opened this dialog").waitFor();
+  await press("Cancel");
+
+  await press("New keyspace");
+  await holds([]);
+  await page.getByLabel("Name").fill("private");
+  await interrupt("planner", "root");
+  await press("New keyspace");
+  await page.getByLabel("Name").waitFor();
+  await holds([]);
+});
+
 test("saving roles does not give back one that was revoked meanwhile", async () => {
   await root("PUT", "/v1/users/carol", { roles: ["admin"] });
   await enter("root", "users?user=carol");

@@ -1,12 +1,11 @@
 // The dialogs that create, alter, split and drop a keyspace.
 
-import { useState } from "preact/hooks";
-
 import { mayOnAllKeys, useCaller } from "../access";
 import { type Keyspace, keyspacePath } from "../api/cluster";
 import { harmless, refusal } from "../api/failure";
 import { get } from "../api/http";
 import { Confirm } from "../confirm";
+import { useFormDraft } from "../form-draft";
 import { formatRegions, parseRegions } from "../regions";
 import { formatSize, parseSize } from "../sizes";
 
@@ -19,10 +18,10 @@ const BLANK = { replication_factor: "", regions: "", leader_region: "", database
 type Values = typeof BLANK;
 
 export function Create({ onClose }: Pick<Props, "onClose">) {
-  const [name, setName] = useState("");
-  const [mode, setMode] = useState<Mode>("strong");
-  const [partitions, setPartitions] = useState("");
-  const [values, setValues] = useState(BLANK);
+  const [name, setName] = useFormDraft("new keyspace", "");
+  const [mode, setMode] = useFormDraft<Mode>("new keyspace mode", "strong");
+  const [partitions, setPartitions] = useFormDraft("new keyspace partitions", "");
+  const [values, setValues] = useFormDraft("new keyspace settings", BLANK);
   const body = { name, mode, ...(partitions && { partitions: Number(partitions) }), ...changes(BLANK, values) };
   const changeMode = (chosen: Mode) => {
     setMode(chosen);
@@ -64,7 +63,7 @@ function valuesOf(keyspace: Keyspace): Values {
 export function Alter({ keyspace, onClose }: Props) {
   const { name, mode } = keyspace;
   const before = valuesOf(keyspace);
-  const [values, setValues] = useState(before);
+  const [values, setValues] = useFormDraft(keyspace, before);
   return (
     <Confirm action="Alter" subject={name} method="PATCH" path={keyspacePath(name)} body={changes(before, values)} check={() => checkUnchanged(keyspace)} onClose={onClose}>
       <Settings mode={mode} blank="unchanged" mayEvict={mayOnAllKeys(useCaller(), name, "delete")} values={values} onChange={setValues} />
@@ -74,7 +73,7 @@ export function Alter({ keyspace, onClose }: Props) {
 
 export function Split({ keyspace, onClose }: Props) {
   const { name, partitions } = keyspace;
-  const [count, setCount] = useState(String(partitions * 2));
+  const [count, setCount] = useFormDraft(keyspace, String(partitions * 2));
   return (
     <Confirm action="Split" subject={name} path={`${keyspacePath(name)}/split`} body={{ partitions: Number(count) }} check={() => checkUnchanged(keyspace)} irreversible onClose={onClose}>
       <Count label="Partitions (a power of two)" min={partitions * 2} value={count} onInput={setCount} />

@@ -1,10 +1,9 @@
 // The keyspaces, and what they promise.
 
-import { useState } from "preact/hooks";
-
 import { hasAny, mayOnAllKeys, useCaller } from "../access";
 import { type Keyspace, keyspacePath } from "../api/cluster";
 import { get } from "../api/http";
+import { useFormDraft } from "../form-draft";
 import { exact, size } from "../format";
 import { Loaded, LoadedText } from "../loaded";
 import { type Query, useQuery } from "../query";
@@ -42,7 +41,7 @@ function limit({ mode, max_size = 0, eviction = "noeviction" }: Keyspace) {
 }
 
 export function Keyspaces({ query }: { query: Query<Keyspace[]> }) {
-  const [open, setOpen] = useState<"new" | { Dialog: typeof Alter; keyspace: Keyspace }>();
+  const [open, setOpen] = useFormDraft<"new" | { Dialog: typeof Alter; keyspace: Keyspace } | undefined>("keyspace dialog", undefined);
   const caller = useCaller();
   const admin = caller.may_administer;
   const keyspaces = query.data ?? [];

@@ -1,7 +1,6 @@
 // The roles of the cluster and their grants. Each dialog makes one atomic change.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
 
 import type { Keyspace } from "../api/cluster";
 import { harmless, refusal } from "../api/failure";
@@ -10,6 +9,7 @@ import { type Role, rolePath } from "../api/users";
 import { visible } from "../bytes";
 import { notify } from "../change";
 import { FormDialog } from "../form";
+import { useFormDraft } from "../form-draft";
 import { type Column, Table } from "../table";
 
 const BUILT_IN = ["admin", "metrics", "operator"];
@@ -26,7 +26,7 @@ interface Task extends Row {
 }
 
 export function RoleTable({ roles, keyspaces }: { roles: Role[]; keyspaces: Keyspace[] | undefined }): JSX.Element {
-  const [task, setTask] = useState<Task>();
+  const [task, setTask] = useFormDraft<Task | undefined>("role dialog", undefined);
   const rows = roles.flatMap(({ name: role, grants }): Row[] => (grants.length > 0 ? grants.map((grant) => ({ role, grant })) : [{ role }]));
   const button = (action: Task["action"], row: Row) => (
     <button type="button" class="quiet" aria-label={`${action}: role ${row.role}`} onClick={() => setTask({ action, ...row })}>{action} …</button>
@@ -65,19 +65,17 @@ function doubts(pattern: string, prefix: string, keyspaces: Keyspace[] | undefin
   ].filter((doubt) => typeof doubt === "string");
 }
 
-function RoleDialog({ task: { action, role, grant }, roles, keyspaces, onClose }: { task: Task; roles: Role[]; keyspaces: Keyspace[] | undefined; onClose: () => void }): JSX.Element {
-  const [name, setName] = useState(role);
+function RoleDialog({ task, roles, keyspaces, onClose }: { task: Task; roles: Role[]; keyspaces: Keyspace[] | undefined; onClose: () => void }): JSX.Element {
+  const { action, role, grant } = task;
   const grantsIn = (listed: Role[]) => JSON.stringify(listed.find((one) => one.name === role)?.grants);
-  const [seen] = useState(grantsIn(roles));
+  const [draft, setDraft] = useFormDraft(task, { seen: grantsIn(roles), name: role, pattern: grant?.keyspaces ?? "*", prefix: grant?.prefix ?? "", verbs: [] as string[], accepted: "" });
+  const { seen, name, pattern, prefix, verbs, accepted } = draft;
+  const update = (changed: Partial<typeof draft>) => setDraft({ ...draft, ...changed });
   const remove = async () => {
     const present = await harmless(get<{ roles: Role[] }>("/v1/users"));
     if (grantsIn(present.roles) !== seen) throw refusal("Nothing was removed: the role has changed since you opened this dialog. Close it and look again.");
     await send("DELETE", rolePath(name));
   };
-  const [pattern, setPattern] = useState(grant?.keyspaces ?? "*");
-  const [prefix, setPrefix] = useState(grant?.prefix ?? "");
-  const [verbs, setVerbs] = useState<string[]>([]);
-  const [accepted, setAccepted] = useState("");
   const revokes = action === "Revoke";
   const doubted = action === "Add" || action === "Grant" ? doubts(pattern, prefix, keyspaces) : [];
   const isAccepted = doubted.length === 0 || accepted === doubted.join();
@@ -91,15 +89,15 @@ function RoleDialog({ task: { action, role, grant }, roles, keyspaces, onClose }
     notify(`The role ${name} was ${action === "Remove" ? "removed" : "saved"}.`);
     onClose();
   };
-  const toggle = (verb: string) => setVerbs(verbs.includes(verb) ? verbs.filter((one) => one !== verb) : [...verbs, verb]);
+  const toggle = (verb: string) => update({ verbs: verbs.includes(verb) ? verbs.filter((one) => one !== verb) : [...verbs, verb] });
   return (
     <FormDialog title={role ? `Role ${role}` : "New role"} action={action} tone={action === "Remove" ? "danger" : "primary"} disabled={!isAccepted} onSubmit={run} onCancel={onClose}>
       {action === "Remove" ? <p>Remove this role with all its grants?</p> : (
         <>
           <div class="fields">
-            {!role && <label>Name<input required autocomplete="off" value={name} onInput={(event) => setName(event.currentTarget.value)} /></label>}
-            <label>Keyspaces<input required disabled={revokes} value={pattern} onInput={(event) => setPattern(event.currentTarget.value)} /></label>
-            <label>Key prefix<input placeholder="all keys" disabled={revokes} value={prefix} onInput={(event) => setPrefix(event.currentTarget.value)} /></label>
+            {!role && <label>Name<input required autocomplete="off" value={name} onInput={(event) => update({ name: event.currentTarget.value })} /></label>}
+            <label>Keyspaces<input required disabled={revokes} value={pattern} onInput={(event) => update({ pattern: event.currentTarget.value })} /></label>
+            <label>Key prefix<input placeholder="all keys" disabled={revokes} value={prefix} onInput={(event) => update({ prefix: event.currentTarget.value })} /></label>
           </div>
           <fieldset class="roles">
             <legend>Permissions to {revokes ? "revoke" : "grant"}</legend>
@@ -110,7 +108,7 @@ function RoleDialog({ task: { action, role, grant }, roles, keyspaces, onClose }
           {doubted.length > 0 && (
             <div class="notice warning" role="status">
               {doubted.map((doubt) => <p key={doubt}>{visible(doubt)}</p>)}
-              <label class="check"><input type="checkbox" checked={isAccepted} onChange={() => setAccepted(isAccepted ? "" : doubted.join())} />I mean it as typed</label>
+              <label class="check"><input type="checkbox" checked={isAccepted} onChange={() => update({ accepted: isAccepted ? "" : doubted.join() })} />I mean it as typed</label>
             </div>
           )}
         </>

@@ -9,6 +9,7 @@ import { send } from "../api/http";
 import { type Role, type Token, type User, type Users, userPath, userRolePath } from "../api/users";
 import { Failed, notify, useChange } from "../change";
 import { Form, FormDialog } from "../form";
+import { useFormDraft } from "../form-draft";
 import { dateTime } from "../format";
 import { Command, Panel } from "../parts";
 import { refresh } from "../query";
@@ -33,9 +34,9 @@ function Password({ value, required, onInput }: { value: string; required: boole
 }
 
 export function NewUser({ roles }: { roles: Role[] }): JSX.Element {
-  const [name, setName] = useState("");
+  const [name, setName] = useFormDraft("new user", "");
   const [password, setPassword] = useState("");
-  const [chosen, setChosen] = useState<string[]>([]);
+  const [chosen, setChosen] = useFormDraft<string[]>("new user roles", []);
   const add = async () => {
     await send("PUT", userPath(name), { roles: chosen, ...(password && { password }) });
     notify(`${name} was added.`);
@@ -79,7 +80,7 @@ export function OneUser({ user, data }: { user: User; data: Users }): JSX.Elemen
 
 /** Only the boxes that were toggled are sent, one by one. The others follow the server. */
 function RolesForm({ user, roles }: { user: User; roles: Role[] }): JSX.Element {
-  const [edits, setEdits] = useState<ReadonlyMap<string, boolean>>(new Map());
+  const [edits, setEdits] = useFormDraft<ReadonlyMap<string, boolean>>(`roles of ${user.name}`, new Map());
   const has = (role: string) => edits.get(role) ?? user.roles.includes(role);
   const toggle = (role: string) => {
     const toggled = new Map(edits);
