@@ -8,7 +8,7 @@ import { Cluster, until } from "./cluster.mjs";
 
 const MOVES_MS = 120_000;
 
-const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum");
+const cluster = new Cluster(process.env.KVORUM_BIN ?? "kvorum", { "evict-after": "10s" });
 let page;
 
 const get = async (path) => (await fetch(`http://127.0.0.1:${cluster.ports(1).http}${path}`)).json();
@@ -104,6 +104,23 @@ test("a joined node shows its zone, and is drained, undrained and removed", asyn
   await confirm("Remove");
   await member(/^node-4/).waitFor({ state: "detached", timeout: MOVES_MS });
   await page.getByText("Every partition is in place").waitFor({ timeout: MOVES_MS });
+});
+
+test("the overview is not green while an evicted node is dead", async () => {
+  const id = await cluster.join();
+  await settled();
+  await page.goto(cluster.ui(1));
+  await page.locator("h1.good").waitFor({ timeout: MOVES_MS });
+  await cluster.kill(id);
+  await until("it is evicted, and its replicas are rebuilt", MOVES_MS, async () => {
+    const { nodes, moves } = await get("/v1/cluster/rebalance");
+    const { state, vacant } = nodes.find((node) => node.id === id);
+    return state === "evicted" && vacant && moves.length === 0;
+  });
+  await page.locator("h1.warning", { hasText: `there is no answer from node ${id}` }).waitFor();
+  await page.locator(`[data-node="${id}"] .status`).getByText("down").waitFor();
+  assert.equal(await page.locator(".brand .dot.warning").count(), 1);
+  await shoot(page, "evicted-dead");
 });
 
 test("moves show their progress, blocked ones first, on every screen", async () => {
