@@ -6,7 +6,7 @@ import { test } from "node:test";
 
 import { complaints, shoot, withFreshPages } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
-import { CLUSTER_MS, becomes, button, greens, keyPage, rest, settled } from "./steps.mjs";
+import { CLUSTER_MS, becomes, button, greens, keyPage, rest, settled, shows, visit } from "./steps.mjs";
 
 const BINARY = process.env.KVORUM_BIN ?? "kvorum";
 const cluster = new Cluster(BINARY);
@@ -137,6 +137,47 @@ test("the plan of an alteration names what changes, and a confirmed one cannot b
   await page.getByText("Alter eventual: accepted.").waitFor();
 });
 
+/** Runs `request` while nodes 2 and 3 hang, for ten times as long as makes an operation slow. */
+async function stalled(request) {
+  [2, 3].forEach((id) => cluster.pause(id));
+  const answer = request();
+  // Sleep, because the request is to take this long.
+  await new Promise((resolve) => setTimeout(resolve, 100));
+  [2, 3].forEach((id) => cluster.resume(id));
+  return answer;
+}
+
+test("counting keys on the Keyspaces page is neither load nor a slow operation", async () => {
+  // A safe read needs another node, whoever leads.
+  assert.equal((await rest(cluster, "POST", "/v1/keyspaces", { body: { name: "counted", read_consistency: "safe" } })).status, 200);
+  await settled(cluster);
+  const readsAfter = async (ms) => {
+    const { samples } = (await rest(cluster, "GET", `/v1/history?resolution=2s&after=${ms}`)).body;
+    return samples.map(({ nodes }) => Object.values(nodes).reduce((sum, { reads }) => sum + reads, 0));
+  };
+  const readNow = Date.now();
+  await until("the reads of other tests are over", CLUSTER_MS, async () => (await readsAfter(readNow)).slice(-2).join() === "0,0");
+  const began = Date.now();
+  let counts = 0;
+  await page.route(/keyspaces\/counted$/, async (route) => {
+    await route.fulfill({ response: await stalled(() => route.fetch()) });
+    counts += 1;
+  });
+  await page.goto(cluster.ui(1, "keyspaces"));
+  await until("the page has counted twice", CLUSTER_MS, async () => counts >= 2);
+  await shows(page, "[aria-busy=true], main .bad", []);
+  await visit(page, "activity");
+  const reads = await readsAfter(began);
+  assert.ok(reads.length >= 3, `only ${reads.length} samples`);
+
+  // A read that is held up in the same way is listed, so a count before it would be too.
+  await stalled(() => rest(cluster, "GET", "/v1/keyspaces/counted/keys/witness"));
+  const slow = page.getByRole("table", { name: "Slow operations" });
+  await slow.getByText("witness").first().waitFor();
+  const listed = await slow.getByRole("cell", { name: "count", exact: true }).count();
+  assert.deepEqual({ listed, mostReads: Math.max(...reads) }, { listed: 0, mostReads: 0 });
+});
+
 test("the overview is not green while its node is unreachable", async () => {
   await page.goto(cluster.ui(3));
   await healthy();
@@ -152,31 +193,49 @@ test("the overview is not green while its node is unreachable", async () => {
   }
 });
 
-test("a killed node is not taken for a blocked port, and a restarted one calls no healthy node silent", async () => {
+/** Collects every verdict that the overview shows from now on. */
+async function verdicts() {
   const said = new Set();
-  const watch = async (id) => {
-    await page.goto(cluster.ui(id));
-    await page.locator(".verdict").waitFor();
-  };
   await page.exposeFunction("said", (text) => said.add(text));
   await page.addInitScript(() => {
     new MutationObserver(() => window.said(document.querySelector(".verdict")?.textContent ?? "")).observe(document, { childList: true, subtree: true, characterData: true });
   });
-  await watch(1);
+  return said;
+}
+
+/** Adds a node's problems to `said` until `isOver` accepts them. The page polls too seldom to be sure to show what is said only for a moment. */
+function askOften(node, said, isOver) {
+  return until(`the problems of node ${node} are as expected`, CLUSTER_MS, async () => {
+    const { problems } = (await rest(cluster, "GET", "/v1/problems", { node })).body;
+    const texts = problems.map(({ sentence, advice }) => `${sentence}: ${advice}`);
+    texts.forEach((text) => said.add(text));
+    return isOver(texts);
+  });
+}
+
+test("a killed node is not taken for a blocked port", async () => {
+  const said = await verdicts();
+  await page.goto(cluster.ui(1));
   await healthy();
   await cluster.kill(3);
   try {
+    await askOften(1, said, (texts) => texts.some((text) => text.includes("node 3 does not answer")));
     await page.getByText("Node 3 does not answer").first().waitFor({ timeout: CLUSTER_MS });
     assert.deepEqual([...said].filter((text) => text.includes("peer ports") && !text.includes("may have just stopped")), []);
   } finally {
-    cluster.launch(3);
+    await restart(3);
   }
-  await page.goto("about:blank");
-  said.clear();
-  await until("node 3 serves its page", CLUSTER_MS, () => watch(3).then(() => true));
+});
+
+test("a restarted node calls no healthy node silent", async () => {
+  const said = await verdicts();
+  await cluster.kill(3);
+  cluster.launch(3);
+  const opened = () => page.goto(cluster.ui(3)).then(() => page.locator(".verdict").waitFor()).then(() => true);
+  await Promise.all([askOften(3, said, (texts) => texts.length === 0), until("node 3 serves its page", CLUSTER_MS, opened)]);
   await healthy();
-  assert.doesNotMatch([...said].join("\n"), /Node [12] does not answer/);
   await settled(cluster);
+  assert.doesNotMatch([...said].join("\n"), /node [12] (does not answer|has never connected|is not connected|answers, but)/i);
 });
 
 test("Repair is not in sync while a peer is down and behind", async () => {
