@@ -23,7 +23,8 @@ export interface KeyStart {
   key_length: number;
 }
 
-export interface BigKey extends KeyStart {
+export interface BigKey extends KeyText {
+  keyspace: string | null;
   /** The most that one request or reply has moved. */
   bytes: number;
 }

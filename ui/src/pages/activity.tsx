@@ -39,7 +39,7 @@ function hottest(nodes: NodeReport<Activity>[]): HotKey[] {
 /** Several nodes may report the same key. */
 function biggest(nodes: NodeReport<Activity>[]): BigKey[] {
   const rising = merged(nodes, (activity) => activity.big_keys ?? []).toSorted((a, b) => a.bytes - b.bytes);
-  const keys = new Map(rising.map((one) => [JSON.stringify([one.keyspace, one.key_start, one.key_start_base64, one.key_length]), one]));
+  const keys = new Map(rising.map((one) => [JSON.stringify([one.keyspace, one.key, one.key_base64]), one]));
   return [...keys.values()].toSorted((a, b) => b.bytes - a.bytes).slice(0, SHOWN);
 }
 
@@ -136,7 +136,7 @@ function keyStart(one: KeyStart) {
 }
 
 const BIG: Column<BigKey>[] = [
-  { name: "Key", cell: keyStart },
+  { name: "Key", cell: (one) => <KeyName name={nameOf(one)} /> },
   { name: "Keyspace", cell: (one) => one.keyspace ?? "–" },
   { name: "Size", figure: true, cell: (one) => size(one.bytes) },
 ];
