@@ -178,6 +178,11 @@ fn a_turn_assembles_a_bounded_part_of_the_staged_records() {
         ..options()
     };
     let (mut store, _) = open(&SimDisk::new(), &options, 1);
+    // The first segment has no bitmap, and is read in chunks that are smaller than the bound.
+    while store.tail.segment == 1 {
+        put(&mut store, b"hot", 1, Some(&[2; 8 << 10])).unwrap();
+        sync(&mut store);
+    }
     let entry = |n: u64| Record {
         keyspace: KeyspaceId::RAFT,
         ..record(&n.to_be_bytes(), 1, Some(b"term"))
