@@ -27,18 +27,24 @@ pub(super) fn configure(settings: &mut Settings, nodes: u32, replicas: usize) {
 /// A replica that has missed the start of its move writes to one other, after the catch-up.
 pub(super) fn stale_writer(world: &mut World) -> anyhow::Result<()> {
     let [first, second, leaving, target] = roles(world)?;
+    // A leader of the metadata adopts each stage at once, and advances no move while it is delayed.
+    [leaving, target].into_iter().for_each(|host| world.push(host, In::SlowDisk(true)));
+    world.wait("another node leads the metadata", |world| {
+        let state = world.members().find_map(|host| host.shard()?.cluster());
+        let leader = state.and_then(|state| state.view.leader(PartitionId::METADATA));
+        leader.is_some_and(|id| [first, second].contains(&world.host_of(id)))
+    })?;
     world.delay_metadata(leaving, true);
-    drain_until(world, leaving, MoveStage::CatchUp)?;
-    await_adoption(world, target)?;
-    // The move stays in the next stage. A target that leads the metadata would adopt that at once.
+    drain_until(world, leaving, MoveStage::Swap)?;
+    // The move stays in this stage.
     world.delay_metadata(target, true);
-    await_stage(world, MoveStage::Swap)?;
     world.pass_ms(200)?;
     let written = call_without(world, leaving, [second, target], PROBE.put())?;
     world.delay_metadata(target, false);
     await_stage(world, MoveStage::Cleanup)?;
     world.pass_ms(200)?;
     let read = call_without(world, second, [first, leaving], PROBE.get())?;
+    [leaving, target].into_iter().for_each(|host| world.push(host, In::SlowDisk(false)));
     require!(ReadsSeeAcknowledgedWrites, written.is_err() || PROBE.is_in(&read), "{read:?}");
     converge(world, leaving)
 }
