@@ -27,6 +27,7 @@ mod peers;
 mod prerequisites;
 mod program;
 mod regions;
+mod replicated;
 mod scale;
 mod section;
 mod security;

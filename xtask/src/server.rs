@@ -88,15 +88,15 @@ impl Server {
         Ok(Server { port, ports: vec![port], cluster: None, children })
     }
 
-    /// A redis-server with two replicas, all of which sync every write before they answer.
-    pub(crate) fn replicated_redis(directory: &Path) -> Result<Server> {
+    /// Redis or Valkey with two replicas, all of which sync every write before they answer.
+    pub(crate) fn replicated(wrapper: &[&str], program: &str, directory: &Path) -> Result<Server> {
         fs::create_dir_all(directory)?;
-        let mut primary = Server::redis(&directory.join("primary"))?;
+        let mut primary =
+            Server::like_redis(wrapper, program, &directory.join("primary"), &DURABLE)?;
         let port = primary.port.to_string();
         for name in ["second", "third"] {
-            let flags = ["--appendonly", "yes", "--appendfsync", "always", "--replicaof"];
-            let flags = [&flags[..], &["127.0.0.1", &port]].concat();
-            let mut replica = Server::redis_with(&directory.join(name), &flags)?;
+            let flags = [&DURABLE[..], &["--replicaof", "127.0.0.1", &port]].concat();
+            let mut replica = Server::like_redis(wrapper, program, &directory.join(name), &flags)?;
             primary.children.append(&mut replica.children);
         }
         await_answer(primary.port, &["WAIT", "2", "100"], &Answer::Integer(2));

@@ -31,7 +31,7 @@ use std::time::Duration;
 use kvorum_core::{Mode, NodeId, RequestMemory, limits};
 use kvorum_node::{
     Advertised, BootstrapPolicy, Convergence, Cuts, EngineKind, MasterKeySource, Options,
-    PeerAddress, Secret, WalSync,
+    PeerAddress, ProofSync, Secret, WalSync,
 };
 
 pub use command::quoted;
@@ -123,7 +123,7 @@ pub struct Config {
     tiny_pages: bool,
     wal_sync: WalSync,
     io_threads: Option<u8>,
-    sync_durable_lsn: bool,
+    sync_durable_lsn: ProofSync,
     segment_size: u64,
     engine: EngineKind,
     index_limit: u64,
@@ -209,7 +209,7 @@ impl Config {
             tiny_pages: false,
             wal_sync: WalSync::Auto,
             io_threads: None,
-            sync_durable_lsn: true,
+            sync_durable_lsn: ProofSync::Auto,
             segment_size: 64 << 20,
             engine: EngineKind::Log,
             index_limit: 1 << 30,

@@ -9,7 +9,7 @@ use bytesize::ByteSize;
 use http::Uri;
 use kvorum_core::{Mode, NodeId, text};
 use kvorum_node::{
-    BootstrapPolicy, EngineKind, MAX_DEFAULT_PARTITIONS, PeerAddress, Secret, WalSync,
+    BootstrapPolicy, EngineKind, MAX_DEFAULT_PARTITIONS, PeerAddress, ProofSync, Secret, WalSync,
 };
 
 /// The number of a node that is told none.
@@ -130,6 +130,14 @@ pub fn flag(text: &str) -> Parsed<bool> {
         "false" | "0" | "no" | "off" => Ok(false),
         _ => Err("expected true or false".to_owned()),
     }
+}
+
+pub const PROOF_SYNCS: [(&str, ProofSync); 3] =
+    [("auto", ProofSync::Auto), ("true", ProofSync::Always), ("false", ProofSync::Never)];
+
+/// `auto`, or a [`flag`] in any of its spellings.
+pub fn proof_sync(text: &str) -> Parsed<ProofSync> {
+    choice(&flag(text).map_or_else(|_| text.to_owned(), |on| on.to_string()), &PROOF_SYNCS)
 }
 
 /// A list of nodes; empty for none.

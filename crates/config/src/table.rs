@@ -427,13 +427,13 @@ pub(crate) static SETTINGS: [Setting; 53] = [
     Setting {
         name: "sync_durable_lsn",
         compat: &[],
-        help: "Whether a second fsync precedes each acknowledgement, so that a last write which the \
-               disk damages in a power cut is told from a torn one. Without it writes are faster, \
-               and rest on the disk's promise to keep what it has synced.",
-        default: "true",
+        help: "Whether a second fsync precedes an acknowledgement, so that a last write which the \
+               disk damages in a power cut is told from a torn one. With `auto` it does unless all \
+               replicas have the write, with `true` always, and with `false` never.",
+        default: "auto",
         switch: false,
-        apply: |config, text| parse::flag(text).map(|on| config.sync_durable_lsn = on),
-        show: |config| config.sync_durable_lsn.to_string(),
+        apply: |config, text| parse::proof_sync(text).map(|when| config.sync_durable_lsn = when),
+        show: |config| parse::name_of(&config.sync_durable_lsn, &parse::PROOF_SYNCS),
     },
     Setting {
         name: "segment_size",

@@ -15,6 +15,8 @@ pub struct Config {
     pub segment_bytes: u64,
     /// Whether its index is in memory, and so limits how much it can store.
     pub index_in_memory: bool,
+    /// Whether every sync of the log is proved, also while all replicas keep up.
+    pub always_proves: bool,
     /// A deliberate fault; nothing in a server.
     pub mutation: Option<Mutation>,
 }
@@ -25,4 +27,6 @@ pub enum Mutation {
     /// Admit input although the open log frame is too short for it. The store then refuses commits in
     /// the middle of a turn, which is rare otherwise and must do no harm.
     IgnoreShortFrames,
+    /// Call the log proved without a proof, so that an unproved majority acknowledges writes.
+    AcknowledgeUnproved,
 }

@@ -21,6 +21,7 @@ use crate::bootstrap::{Awaited, BootstrapState, Findings, Step};
 use crate::capacity::CapacityMeter;
 use crate::config::{Config, Mutation};
 use crate::group_commit::{GroupCommit, SyncTime};
+use crate::proofs::ProofSchedule;
 use crate::records::{Occasion, Records};
 use crate::write_rounds::{WriteRounds, joins_round};
 
@@ -43,6 +44,7 @@ pub struct Driver<C, S = Store> {
     senders: Senders,
     outputs: Vec<Out>,
     commit: GroupCommit,
+    proofs: ProofSchedule,
     sync_time: SyncTime,
     records: Records,
     capacity: CapacityMeter,
@@ -106,6 +108,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         let log: &Store = store.borrow();
         Driver {
             commit: GroupCommit::new(log.durable()),
+            proofs: ProofSchedule::default(),
             sync_time: SyncTime::default(),
             capacity: CapacityMeter::new(config.index_in_memory),
             config,
@@ -339,8 +342,8 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
 
     // Disk jobs.
 
-    /// Seals the open log frame, if something waits for it and no sync is in flight. With
-    /// `more_input` that may be deferred to the turn that follows.
+    /// Seals the open log frame or proves the last one, if something waits for that and no sync is in
+    /// flight. With `more_input` that may be deferred to the turn that follows.
     pub fn seal(
         &mut self,
         state: &mut BootstrapState,
@@ -348,22 +351,62 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         now: Mono,
     ) -> Option<SealedFrame> {
         let unawaited = self.store().is_unawaited() && !self.backlog.waits();
-        if unawaited || !self.commit.should_sync(more_input) {
+        let wants_proof = self.wants_proof();
+        if unawaited && !wants_proof || !self.commit.should_sync(more_input) {
             return None;
         }
+        let frame = if unawaited { None } else { self.seal_frame(state, now) };
+        let frame = match frame {
+            Some(frame) if wants_proof || self.proves_unasked() => frame,
+            Some(frame) => SealedFrame { job: frame.job.without_proof(), ..frame },
+            None if wants_proof => SealedFrame { job: self.store().prove()?, bytes: 0 },
+            None => return None,
+        };
+        if wants_proof && self.shard.as_ref().is_some_and(Shard::is_asked_for_proof) {
+            self.proofs.late();
+        }
+        self.commit.syncing = true;
+        Some(frame)
+    }
+
+    fn seal_frame(&mut self, state: &mut BootstrapState, now: Mono) -> Option<SealedFrame> {
         if self.store().newest() > self.durable() {
             self.keep_watermarks(state, Occasion::Frame, now);
         }
         let bytes = self.backlog.sealed();
-        let job = self.store_mut().seal()?;
-        self.commit.syncing = true;
-        Some(SealedFrame { job, bytes })
+        Some(SealedFrame { job: self.store_mut().seal()?, bytes })
+    }
+
+    fn wanted_proof(&self) -> Lsn {
+        self.shard.as_ref().map_or(Lsn(0), Shard::wanted_proof)
+    }
+
+    fn wants_proof(&self) -> bool {
+        self.wanted_proof() > self.store().proved()
+            && !mutated!(self.config, Mutation::AcknowledgeUnproved)
+    }
+
+    fn proves_unasked(&mut self) -> bool {
+        // Nodes of an older release take every acknowledgement for a proved one.
+        self.config.always_proves
+            || !self.shard.as_ref().is_some_and(Shard::has_new_formats)
+            || self.records.is_writing_membership()
+            || self.proofs.proves_unasked()
+    }
+
+    /// The input that tells the shard what the syncs have achieved so far.
+    pub fn durability(&self) -> In {
+        let durable = self.durable();
+        let is_proved = self.store().proved() == durable
+            || mutated!(self.config, Mutation::AcknowledgeUnproved);
+        if is_proved { In::Durable(durable) } else { In::Synced(durable) }
     }
 
     /// Called once per tick, which bounds how long a record stays in memory only. After an idle
     /// tick, seals the empty frame that proves the log's tail durable.
     pub fn seal_if_idle(&mut self) -> Option<SealedFrame> {
         self.store_mut().wait_for_all();
+        self.proofs.tick();
         if !self.commit.idle_since_last_tick(self.durable()) {
             return None;
         }
@@ -375,7 +418,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         Some(SealedFrame { job, bytes: 0 })
     }
 
-    /// Takes the result of a sync. The runtime then steps [`In::Durable`] at the start of a turn.
+    /// Takes the result of a sync. The runtime then steps [`Driver::durability`] at the start of a turn.
     ///
     /// # Errors
     /// [`Fatal`]: the state of the disk is unknown, and the process must exit.
@@ -540,7 +583,7 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         let options = self.config.shard.clone();
         let shard = Shard::with_control(options, control, Arc::clone(metadata), clock);
         self.shard = Some(shard.with_broker(self.broker.clone()));
-        self.step(now, In::Durable(self.durable()));
+        self.step(now, self.durability());
         self.report_capacity(now);
     }
 

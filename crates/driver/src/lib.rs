@@ -23,6 +23,7 @@ mod config;
 mod driver;
 mod group_commit;
 pub mod local;
+mod proofs;
 mod records;
 mod startup;
 mod write_rounds;

@@ -37,6 +37,10 @@ impl Records {
         }
     }
 
+    pub(crate) const fn is_writing_membership(&self) -> bool {
+        self.writing.is_some()
+    }
+
     /// Tells `bootstrap` if its latest membership has become durable, and returns whether it has.
     pub(crate) fn confirm_membership(
         &mut self,

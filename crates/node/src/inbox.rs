@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvorum_control::{Command, Plan};
-use kvorum_core::{Lsn, NodeId, Outcome, Reply, Request};
+use kvorum_core::{NodeId, Outcome, Reply, Request};
 use kvorum_shard::Class;
 use kvorum_storage::{MasterKey, ReadDone, WorkDone};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -57,8 +57,8 @@ pub(crate) enum Arrival {
     PeerDown { peer: NodeId },
     /// The log was written and synced, or could not be.
     Synced(SyncDone),
-    /// The log is durable up to here.
-    Durable(Lsn),
+    /// How far the log is durable now.
+    Durable(kvorum_shard::In),
     /// A disk read for a parked request is done.
     Read(ReadDone),
     /// A piece of background work is done.

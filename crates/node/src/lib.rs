@@ -82,7 +82,9 @@ pub use kvorum_shard::{
 };
 pub use kvorum_storage::{EngineKind, KeyId, KeyStatus, MasterKey};
 pub use kvorum_tls::{Files, ListenerKind, NodeTls};
-pub use options::{Advertised, Convergence, MetadataObserver, Options, PeerAddress, WalSync};
+pub use options::{
+    Advertised, Convergence, MetadataObserver, Options, PeerAddress, ProofSync, WalSync,
+};
 pub use peer::{
     IntroductionService, LogFilter, ReportKind, diagnostics_service, introduction_service,
 };

@@ -65,6 +65,17 @@ pub enum WalSync {
     Auto,
 }
 
+/// When the durable-LSN file is synced, which proves the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProofSync {
+    /// For votes, and for writes that not all replicas have synced.
+    Auto,
+    /// After every sync of the log.
+    Always,
+    /// Never: the disk is trusted to keep what it has synced.
+    Never,
+}
+
 /// Is called with the node's own id. It runs on the shard thread, so it must not block.
 #[derive(Clone)]
 pub struct MetadataObserver(pub Arc<Observe>);
@@ -153,8 +164,8 @@ pub struct Options {
     pub wal_sync: WalSync,
     /// The number of threads that serve sessions; `None` chooses it by the number of cores.
     pub io_threads: Option<u8>,
-    /// See [`kvorum_storage::Options::sync_durable_lsn`].
-    pub sync_durable_lsn: bool,
+    /// When a second sync proves the log.
+    pub sync_durable_lsn: ProofSync,
     /// The longest value that is stored as one record, in bytes.
     pub max_value: usize,
     /// For tests: small values are laid out like large ones.

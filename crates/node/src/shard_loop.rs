@@ -226,7 +226,7 @@ impl ShardLoop {
                 self.wal.finished(done.took);
                 self.synced(done)?;
             }
-            Arrival::Durable(lsn) => self.driver.step(now, In::Durable(lsn)),
+            Arrival::Durable(input) => self.driver.step(now, input),
             Arrival::Read(done) => {
                 self.reads.finished();
                 self.driver.complete_read(now, done);
@@ -396,7 +396,7 @@ impl ShardLoop {
         self.metrics.sync_records.record(synced.records as f64);
         self.recorder.borrow_mut().times().synced(took);
         self.controller.synced(&mut self.driver, now, synced, took);
-        self.inbox.push(Arrival::Durable(self.driver.durable()));
+        self.inbox.push(Arrival::Durable(self.driver.durability()));
         Ok(())
     }
 

@@ -36,7 +36,7 @@ use crate::inbox::{Arrival, Control, Inbox};
 use crate::incoming::Incoming;
 use crate::io_threads::IoThreads;
 use crate::join;
-use crate::options::{Convergence, Options, STORE_DIRECTORY};
+use crate::options::{Convergence, Options, ProofSync, STORE_DIRECTORY};
 use crate::peer::{self, Links, LocalNode};
 use crate::protocol::Protocol;
 use crate::shard_loop::ShardLoop;
@@ -212,6 +212,7 @@ fn driver_config(options: &Options, process: u64, bootstrap: &Discovery) -> Conf
         },
         segment_bytes: options.segment_bytes,
         index_in_memory: options.engine == EngineKind::Log,
+        always_proves: options.sync_durable_lsn == ProofSync::Always,
         mutation: None,
     }
 }
@@ -424,7 +425,7 @@ async fn open_store(options: &Options) -> Result<(Store, Recovery), StartError> 
         engine,
         max_disk_bytes: options.max_disk_bytes,
         scrub_bytes_per_second: options.scrub_bytes_per_second,
-        sync_durable_lsn: options.sync_durable_lsn,
+        sync_durable_lsn: options.sync_durable_lsn != ProofSync::Never,
         master_keys,
         check_format: local::check_format,
         parallel: kvorum_storage::Parallel(on_all_cores),

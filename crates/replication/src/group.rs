@@ -176,6 +176,14 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// How long a write that a quorum has synced waits for the other replicas, before it asks for proofs:
+    /// about as long as those would take. Timers cannot do less than a millisecond, and the upper limit
+    /// keeps a slow disk here from holding up a quorum of fast ones.
+    #[must_use]
+    pub fn sync_patience(&self) -> Duration {
+        self.sync_time.clamp(Duration::from_millis(1), Duration::from_millis(10))
+    }
+
     /// The present by the machine's own clocks, which show a suspension before any peer confirms it.
     #[must_use]
     pub const fn system_now(&self) -> Now {
@@ -199,6 +207,17 @@ pub trait Peers {
     /// Whether a node that is up should lead, as far as it has told. As little a matter of safety.
     fn leader_preference(&self, _node: NodeId) -> LeaderPreference {
         LeaderPreference::Willing
+    }
+
+    /// The position up to which a node has synced its log, unless it has proved all of that. Whatever
+    /// it has acknowledged so far lies below.
+    fn unproved(&self, _node: NodeId) -> Option<Lsn> {
+        None
+    }
+
+    /// Whether a node has proved its log up to a position, as far as the present connection has told.
+    fn has_proved(&self, _node: NodeId, _lsn: Lsn) -> bool {
+        true
     }
 
     /// Whether the cluster may use the formats and messages of this release.
@@ -255,6 +274,8 @@ pub enum Input {
     PeerLost(NodeId),
     /// The LSN passed to [`Outbox::notify`] is durable.
     Durable(u64),
+    /// A node that was [asked](Outbox::ask_for_proof) has proved more of its log.
+    Proved,
     /// The roots of this replica and of the one on another node were compared.
     Compared {
         /// The other node.
@@ -291,6 +312,17 @@ impl Input {
     }
 }
 
+/// What an effect waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// The log is synced. If the disk damages its last frame in a power cut, that may pass for a torn
+    /// write. So an acknowledgement counts only together with those of all other replicas, or once
+    /// [`Peers::has_proved`] says so.
+    Synced,
+    /// A second sync has recorded that the log is synced, so the node would know of a loss.
+    Proved,
+}
+
 /// An effect that a group asks its driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -311,6 +343,8 @@ pub enum Effect {
         message: Message,
         /// Not before this LSN is durable.
         after: Option<Lsn>,
+        /// How durable.
+        until: Durability,
     },
     /// Hand the group an [`Input::Durable`] with this number.
     Notify {
@@ -318,7 +352,11 @@ pub enum Effect {
         number: u64,
         /// When this LSN is durable.
         after: Option<Lsn>,
+        /// How durable.
+        until: Durability,
     },
+    /// Have a node (perhaps this one) prove what it has synced, and hand the group an [`Input::Proved`].
+    AskForProof(NodeId),
     /// An input has had no effect, because it needs values that are only on disk. Hand it to the
     /// group again when they have been read.
     Park {
@@ -423,15 +461,36 @@ impl Outbox {
 
     /// Sends a message once `after` is durable.
     pub fn send_after(&mut self, after: Option<Lsn>, to: NodeId, message: Message) {
+        self.send_when(Durability::Proved, after, to, message);
+    }
+
+    /// Sends a message once `after` is synced, or also proved.
+    pub fn send_when(
+        &mut self,
+        until: Durability,
+        after: Option<Lsn>,
+        to: NodeId,
+        message: Message,
+    ) {
         // The tests of this crate deliver messages without encoding them.
         #[cfg(test)]
         let message = message.joined();
-        self.effects.push_back(Effect::Send { to, message, after });
+        self.effects.push_back(Effect::Send { to, message, after, until });
     }
 
     /// Asks for an [`Input::Durable`] once `after` is durable.
     pub fn notify(&mut self, after: Option<Lsn>, number: u64) {
-        self.effects.push_back(Effect::Notify { number, after });
+        self.notify_when(Durability::Proved, after, number);
+    }
+
+    /// The same once `after` is synced, or also proved.
+    pub fn notify_when(&mut self, until: Durability, after: Option<Lsn>, number: u64) {
+        self.effects.push_back(Effect::Notify { number, after, until });
+    }
+
+    /// Asks a node to prove what it has synced. Repeating that costs nothing.
+    pub fn ask_for_proof(&mut self, node: NodeId) {
+        self.effects.push_back(Effect::AskForProof(node));
     }
 
     /// Gives an input back until a cold read is done.

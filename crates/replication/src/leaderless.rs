@@ -38,6 +38,7 @@ mod operation;
 mod options;
 mod pending;
 mod pressure;
+mod proofs;
 mod purge;
 pub mod quarantine;
 mod quorum_count;

@@ -29,8 +29,8 @@ mod value_repair;
 pub mod wire;
 
 pub use group::{
-    Context, Effect, Event, Group, Input, LeaderPreference, Leadership, Outbox, Peers, Root,
-    SentWrite, Ticket,
+    Context, Durability, Effect, Event, Group, Input, LeaderPreference, Leadership, Outbox, Peers,
+    Root, SentWrite, Ticket,
 };
 pub use kvorum_commands::PageSizes;
 pub use message::{Found, Message, OpId, PageItem, ScannedPage, Status, WriteKind};

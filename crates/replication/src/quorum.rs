@@ -64,6 +64,16 @@ impl Quorum {
         self.rule.is_met(self.yes)
     }
 
+    /// Whether enough answers count without those of some members.
+    pub(crate) const fn reached_without(&self, members: MemberSet) -> bool {
+        self.rule.is_met(MemberSet(self.yes.0 & !members.0))
+    }
+
+    /// How many members have not given an answer that counts.
+    pub(crate) const fn missing(&self) -> usize {
+        self.size.saturating_sub(self.yes.len())
+    }
+
     /// Whether the answers that count and those still to come are too few.
     pub(crate) const fn impossible(&self) -> bool {
         !self.rule.is_met(MemberSet(self.yes.0 | !self.no.union(self.lost).0))

@@ -107,6 +107,7 @@ mod message;
 mod mutation;
 mod options;
 mod orphans;
+mod proofs;
 mod proposals;
 mod random;
 mod read;

@@ -149,7 +149,9 @@ pub enum In {
     /// The requests of this turn have waited up to so long for it. Not wanted for turns without
     /// requests, and without the time a sync took before they could be read.
     Waited(Duration),
-    /// The log is durable up to this LSN.
+    /// The log is synced up to this LSN, but not [proved](kvorum_replication::Durability).
+    Synced(Lsn),
+    /// The log is synced and proved up to this LSN.
     Durable(Lsn),
     /// A connection to a peer is complete, handshake included; counting of frames starts again.
     PeerUp(NodeId),

@@ -17,7 +17,7 @@ use kvorum_core::{
     Error, Keyspace, KeyspaceId, Layout, Lsn, Mono, NodeId, Outcome, PartitionId, Reply, Request,
     Store,
 };
-use kvorum_replication::{Message, Ticket, WriteKind};
+use kvorum_replication::{Durability, Message, Ticket, WriteKind};
 
 use self::copy::LocalCopy;
 use self::exchange::Exchange;
@@ -451,7 +451,7 @@ impl Control {
         self.reconcile(term, changed, options.seed, now);
         let request = self.advance_updates(options.raft.lease, turn);
         self.exchange.send(&self.copy, now, links, turn.out);
-        if held.must_wait(Some(self.copy.written())).is_none() {
+        if !held.must_wait(Durability::Proved, self.copy.written()) {
             self.release_answers(turn);
         }
         self.schedule(now);
@@ -472,7 +472,7 @@ impl Control {
             return;
         }
         let now = turn.now.mono;
-        let is_durable = |lsn| held.must_wait(Some(lsn)).is_none();
+        let is_durable = |lsn| !held.must_wait(Durability::Proved, lsn);
         if self.reporter.deadline().is_some_and(|at| at <= now) {
             self.reporter.poll(me, layout, groups, links, turn.store, now);
         }

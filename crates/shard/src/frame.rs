@@ -5,7 +5,7 @@
 //! | offset | size | field |
 //! |---|---|---|
 //! | 0 | 1 | format version, 2 |
-//! | 1 | 1 | flags: bit 0 is set in the bulk class; bits 1 and 2 are 0 if the sender should lead, 1 if it is reluctant, 2 if it is about to stop; the others are zero |
+//! | 1 | 1 | flags: bit 0 is set in the bulk class; bits 1 and 2 are 0 if the sender should lead, 1 if it is reluctant, 2 if it is about to stop; bit 3 is set if the durable LSN is not proved, and bit 4 asks the receiver to prove its own; the others are zero |
 //! | 2 | 2 | number of envelopes |
 //! | 4 | 8 | layout version of the sender |
 //! | 12 | 8 | sequence number in its class, from 1; 0 for a frame without envelopes |
@@ -30,6 +30,9 @@ const FORMAT: u8 = 2;
 const BULK: u8 = 1;
 const RELUCTANT: u8 = 1 << 1;
 const LEAVING: u8 = 2 << 1;
+/// These two are set only from feature level 6 on.
+const UNPROVED: u8 = 1 << 3;
+const ASKS_FOR_PROOF: u8 = 1 << 4;
 const CHECKSUM_AT: usize = 44;
 
 /// The header of a frame, without its checksum.
@@ -47,6 +50,10 @@ pub(crate) struct Header {
     pub(crate) acks: [u64; 2],
     /// How far the sender's log is durable.
     pub(crate) durable: Lsn,
+    /// Whether it is also proved up to there.
+    pub(crate) is_proved: bool,
+    /// The receiver is to prove what it has synced, and to send a frame that says so.
+    pub(crate) asks_for_proof: bool,
     /// Whether the sender should lead.
     pub(crate) leader_preference: LeaderPreference,
 }
@@ -58,7 +65,7 @@ pub(crate) fn seal(header: &Header, frame: &mut BytesMut, tail: &[u8]) -> Bytes 
     let mut bytes = [0u8; HEADER];
     let mut rest: &mut [u8] = &mut bytes;
     rest.put_u8(FORMAT);
-    rest.put_u8(flags(header.class, header.leader_preference));
+    rest.put_u8(flags(header));
     rest.put_u16_le(header.count);
     rest.put_u64_le(header.layout);
     rest.put_u64_le(header.seq);
@@ -77,13 +84,17 @@ pub(crate) fn seal(header: &Header, frame: &mut BytesMut, tail: &[u8]) -> Bytes 
     frame.split().freeze()
 }
 
-const fn flags(class: Class, leader_preference: LeaderPreference) -> u8 {
-    let class = match class {
+const fn flags(header: &Header) -> u8 {
+    let unproved = if header.is_proved { 0 } else { UNPROVED };
+    let asks = if header.asks_for_proof { ASKS_FOR_PROOF } else { 0 };
+    let class = match header.class {
         Class::Data => 0,
         Class::Bulk => BULK,
     };
     class
-        | match leader_preference {
+        | unproved
+        | asks
+        | match header.leader_preference {
             LeaderPreference::Willing => 0,
             LeaderPreference::Reluctant => RELUCTANT,
             LeaderPreference::Leaving => LEAVING,
@@ -125,7 +136,7 @@ pub(crate) fn open(mut frame: Bytes) -> Result<(Header, Bytes), &'static str> {
         return Err("the frame fails its checksum");
     }
     let class = if flags & BULK == 0 { Class::Data } else { Class::Bulk };
-    let leader_preference = match flags & !BULK {
+    let leader_preference = match flags & !(BULK | UNPROVED | ASKS_FOR_PROOF) {
         0 => LeaderPreference::Willing,
         RELUCTANT => LeaderPreference::Reluctant,
         LEAVING => LeaderPreference::Leaving,
@@ -136,7 +147,20 @@ pub(crate) fn open(mut frame: Bytes) -> Result<(Header, Bytes), &'static str> {
             "the frame's sequence number and its number of envelopes contradict each other",
         );
     }
-    Ok((Header { class, count, layout, seq, acks, durable, leader_preference }, frame))
+    let is_proved = flags & UNPROVED == 0;
+    let asks_for_proof = flags & ASKS_FOR_PROOF != 0;
+    let header = Header {
+        class,
+        count,
+        layout,
+        seq,
+        acks,
+        durable,
+        is_proved,
+        asks_for_proof,
+        leader_preference,
+    };
+    Ok((header, frame))
 }
 
 /// Decodes the envelopes of a frame into `out`; nothing is added if one of them is malformed.
@@ -184,8 +208,17 @@ mod tests {
         let class = Class::Bulk;
         let durable = Lsn(9);
         let leader_preference = LeaderPreference::Leaving;
-        let header =
-            Header { class, count, layout: 3, seq, acks: [5, 6], durable, leader_preference };
+        let header = Header {
+            class,
+            count,
+            layout: 3,
+            seq,
+            acks: [5, 6],
+            durable,
+            is_proved: count == 1,
+            asks_for_proof: count == 5,
+            leader_preference,
+        };
         (header, seal(&header, &mut buffer, &[]))
     }
 

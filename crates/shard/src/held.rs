@@ -3,10 +3,11 @@
 //! The log becomes durable turn by turn, so effects are queued in order per turn. Releasing a turn
 //! takes its whole list, with no sorting or searching per effect.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use kvorum_core::{Lsn, NodeId, Outcome, PartitionId, Reply};
-use kvorum_replication::{Input, Ticket};
+use kvorum_replication::{Durability, Input, Ticket};
 
 use crate::links::Incarnation;
 use crate::rounds::PendingResult;
@@ -59,7 +60,12 @@ pub(crate) enum Effect {
 /// The deferred effects and their memory use.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
-    durable: Lsn,
+    synced: Lsn,
+    proved: Lsn,
+    /// The highest LSN whose proof something has waited for.
+    wanted: Cell<Lsn>,
+    /// Those that are synced, and wait for the proof.
+    unproved: Vec<Entry>,
     /// One list per turn, each with the last LSN it waits for; the lists' LSNs ascend.
     turns: VecDeque<Turn>,
     /// The last list still belongs to the present turn.
@@ -78,21 +84,38 @@ struct Turn {
 #[derive(Debug)]
 struct Entry {
     after: Lsn,
+    until: Durability,
     bytes: usize,
     effect: Effect,
 }
 
 impl Held {
-    /// Whether an effect that needs `after` to be durable must wait.
-    pub(crate) fn must_wait(&self, after: Option<Lsn>) -> Option<Lsn> {
-        after.filter(|&after| after > self.durable)
+    /// Whether an effect that needs `after` to be durable must wait. A proof that it lacks is then wanted.
+    pub(crate) fn must_wait(&self, until: Durability, after: Lsn) -> bool {
+        if until == Durability::Synced {
+            return after > self.synced;
+        }
+        self.wanted.set(self.wanted.get().max(after));
+        after > self.proved
+    }
+
+    /// Wants the proof of all that is synced.
+    pub(crate) fn want_proof(&self) {
+        self.must_wait(Durability::Proved, self.synced);
+    }
+
+    pub(crate) const fn wanted_proof(&self) -> Lsn {
+        self.wanted.get()
     }
 
     /// Holds an effect until `after` is durable. `bytes` is what a peer makes this node hold by it.
-    pub(crate) fn hold(&mut self, after: Lsn, bytes: usize, effect: Effect) {
-        let entry = Entry { after, bytes, effect };
+    pub(crate) fn hold(&mut self, until: Durability, after: Lsn, bytes: usize, effect: Effect) {
+        let entry = Entry { after, until, bytes, effect };
         self.count += 1;
         self.bytes += bytes;
+        if after <= self.synced {
+            return self.unproved.push(entry);
+        }
         // A record of an earlier turn that is read now is durable when that turn is.
         let earlier = self.turns.partition_point(|turn| turn.last < after);
         if let Some(turn) = self.turns.get_mut(earlier) {
@@ -119,16 +142,21 @@ impl Held {
     }
 
     /// The log is durable up to `durable`: moves what waited for that into `ready`.
-    pub(crate) fn release(&mut self, durable: Lsn, ready: &mut Vec<Effect>) {
-        self.durable = self.durable.max(durable);
+    pub(crate) fn release(&mut self, reached: Durability, durable: Lsn, ready: &mut Vec<Effect>) {
+        self.synced = self.synced.max(durable);
+        if reached == Durability::Proved {
+            self.proved = self.proved.max(durable);
+            let unproved = std::mem::take(&mut self.unproved);
+            self.take(unproved.into_iter(), ready);
+        }
         while let Some(mut turn) = self.turns.pop_front() {
-            if turn.last <= self.durable {
+            if turn.last <= self.synced {
                 self.take(turn.entries.drain(..), ready);
                 self.spare = turn.entries;
                 continue;
             }
             // The store splits a turn that is too large for one frame of its log.
-            let partial = turn.entries.extract_if(.., |entry| entry.after <= self.durable);
+            let partial = turn.entries.extract_if(.., |entry| entry.after <= self.synced);
             let partial: Vec<Entry> = partial.collect();
             self.take(partial.into_iter(), ready);
             self.turns.push_front(turn);
@@ -139,6 +167,10 @@ impl Held {
 
     fn take(&mut self, entries: impl Iterator<Item = Entry>, ready: &mut Vec<Effect>) {
         for entry in entries {
+            if entry.until == Durability::Proved && entry.after > self.proved {
+                self.unproved.push(entry);
+                continue;
+            }
             self.count -= 1;
             self.bytes -= entry.bytes;
             ready.push(entry.effect);
@@ -158,6 +190,8 @@ impl Held {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_replication::Durability::{Proved, Synced};
+
     use super::*;
 
     fn effect(number: u16) -> Effect {
@@ -166,8 +200,12 @@ mod tests {
     }
 
     fn released(held: &mut Held, durable: u64) -> Vec<u16> {
+        released_when(Proved, held, durable)
+    }
+
+    fn released_when(reached: Durability, held: &mut Held, durable: u64) -> Vec<u16> {
         let mut ready = Vec::new();
-        held.release(Lsn(durable), &mut ready);
+        held.release(reached, Lsn(durable), &mut ready);
         ready
             .into_iter()
             .map(|effect| match effect {
@@ -180,11 +218,11 @@ mod tests {
     #[test]
     fn effects_release_in_order_once_lsn_is_durable() {
         let mut held = Held::default();
-        held.hold(Lsn(1), 10, effect(1));
-        held.hold(Lsn(3), 10, effect(3));
+        held.hold(Proved, Lsn(1), 10, effect(1));
+        held.hold(Proved, Lsn(3), 10, effect(3));
         held.end_of_turn();
-        held.hold(Lsn(5), 10, effect(5));
-        held.hold(Lsn(2), 10, effect(2));
+        held.hold(Proved, Lsn(5), 10, effect(5));
+        held.hold(Proved, Lsn(2), 10, effect(2));
         assert_eq!((held.count(), held.bytes()), (4, 40));
         assert_eq!(released(&mut held, 0), []);
         assert_eq!(released(&mut held, 1), [1]);
@@ -192,22 +230,35 @@ mod tests {
         assert_eq!(released(&mut held, 4), [3]);
         assert_eq!(released(&mut held, 9), [5]);
         assert_eq!((held.count(), held.bytes()), (0, 0));
-        assert_eq!(held.must_wait(Some(Lsn(9))), None);
-        assert_eq!(held.must_wait(Some(Lsn(10))), Some(Lsn(10)));
+        assert!(!held.must_wait(Proved, Lsn(9)));
+        assert!(held.must_wait(Proved, Lsn(10)));
         assert_eq!(released(&mut held, 3), []);
-        assert_eq!(held.must_wait(Some(Lsn(9))), None);
+        assert!(!held.must_wait(Proved, Lsn(9)));
+    }
+
+    #[test]
+    fn a_sync_releases_only_what_needs_no_proof() {
+        let mut held = Held::default();
+        held.hold(Proved, Lsn(1), 1, effect(1));
+        held.hold(Synced, Lsn(2), 1, effect(2));
+        assert_eq!(released_when(Synced, &mut held, 2), [2]);
+        assert!(!held.must_wait(Synced, Lsn(2)) && held.wanted_proof() == Lsn(0));
+        assert!(held.must_wait(Proved, Lsn(2)) && held.wanted_proof() == Lsn(2));
+        held.hold(Proved, Lsn(2), 1, effect(3));
+        assert_eq!(released(&mut held, 2), [1, 3]);
+        assert_eq!((held.count(), held.bytes()), (0, 0));
     }
 
     #[test]
     fn a_partly_durable_turn_can_still_grow() {
         let mut held = Held::default();
-        held.hold(Lsn(1), 0, effect(1));
-        held.hold(Lsn(2), 0, effect(2));
+        held.hold(Proved, Lsn(1), 0, effect(1));
+        held.hold(Proved, Lsn(2), 0, effect(2));
         assert_eq!(released(&mut held, 1), [1]);
-        held.hold(Lsn(3), 0, effect(3));
+        held.hold(Proved, Lsn(3), 0, effect(3));
         assert_eq!(released(&mut held, 2), [2]);
         assert_eq!(released(&mut held, 3), [3]);
-        held.hold(Lsn(4), 0, effect(4));
+        held.hold(Proved, Lsn(4), 0, effect(4));
         assert_eq!(released(&mut held, 4), [4]);
     }
 }

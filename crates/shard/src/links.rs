@@ -10,15 +10,17 @@
 
 mod fragments;
 mod long_values;
+mod proofs;
 mod reorder;
 
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::{Lsn, NodeId, Outcome, Reply, Reservation, mutated};
-use kvorum_replication::{LeaderPreference, Peers, Ticket};
+use kvorum_replication::{Durability, LeaderPreference, Peers, Ticket};
 
 use self::fragments::{Fragments, Subject};
+use self::proofs::ProofExchange;
 use self::reorder::ReorderBuffer;
 use crate::frame::{self, HEADER, Header};
 use crate::wire::Envelope;
@@ -63,7 +65,14 @@ pub(crate) struct Links {
 struct SenderState {
     layout: u64,
     durable: Lsn,
+    proved: Lsn,
     leader_preference: LeaderPreference,
+}
+
+impl SenderState {
+    fn is_proved(self) -> bool {
+        self.proved >= self.durable
+    }
 }
 
 /// Numbers successive connections to one peer. A message for an earlier incarnation must not be
@@ -103,6 +112,7 @@ struct Link {
     owed_frames: usize,
     /// How far the peer's log is durable, as far as its frames have told.
     durable: Lsn,
+    proofs: ProofExchange,
     /// Whether the peer should lead, as its last frame has told.
     leader_preference: LeaderPreference,
 }
@@ -136,6 +146,7 @@ impl Links {
             stamp: SenderState {
                 layout,
                 durable: Lsn(0),
+                proved: Lsn(0),
                 leader_preference: LeaderPreference::Willing,
             },
             incarnations: 0,
@@ -362,7 +373,8 @@ impl Links {
         for link in self.links.iter_mut().filter(|link| link.incarnation.is_some()) {
             link.close(Class::Data, stamp, out);
             link.close(Class::Bulk, stamp, out);
-            if link.owed_frames >= ACK_FRAMES || link.owed_bytes > share {
+            let is_owed = link.owed_frames >= ACK_FRAMES || link.owed_bytes > share;
+            if is_owed || link.proofs.needs_frame(stamp.is_proved()) {
                 link.acknowledge(stamp, out);
             }
         }
@@ -383,8 +395,11 @@ impl Links {
 
     /// Tells in later frames that this node's log is durable up to here. What depends on it is
     /// sent no earlier, so whoever gets an answer knows how much log stands behind it.
-    pub(crate) const fn set_durable(&mut self, durable: Lsn) {
+    pub(crate) const fn set_durable(&mut self, reached: Durability, durable: Lsn) {
         self.stamp.durable = durable;
+        if matches!(reached, Durability::Proved) {
+            self.stamp.proved = durable;
+        }
     }
 
     /// Tells in later frames whether this node should lead. True if that has changed.
@@ -432,6 +447,15 @@ impl Peers for Links {
             None => LeaderPreference::Willing,
         }
     }
+
+    fn unproved(&self, node: NodeId) -> Option<Lsn> {
+        let synced = if node == self.me { self.stamp.durable } else { self.durable(node)? };
+        (!self.has_proved(node, synced)).then_some(synced)
+    }
+
+    fn has_proved(&self, node: NodeId, lsn: Lsn) -> bool {
+        self.proved(node) >= lsn
+    }
 }
 
 impl Link {
@@ -446,6 +470,7 @@ impl Link {
             owed_bytes: 0,
             owed_frames: 0,
             durable: Lsn(0),
+            proofs: ProofExchange::default(),
             leader_preference: LeaderPreference::Willing,
         }
     }
@@ -493,10 +518,20 @@ impl Link {
         bulk.early.release(data.received, limit, frame);
     }
 
-    /// What this node has received, as every frame to the peer tells; nothing is owed any more.
-    fn acks(&mut self) -> [u64; 2] {
+    /// What every frame to the peer tells, as the header of one without envelopes. Nothing is owed any more.
+    fn header(&mut self, stamp: SenderState) -> Header {
         (self.owed_bytes, self.owed_frames) = (0, 0);
-        self.lanes.each_ref().map(|lane| lane.received)
+        Header {
+            class: Class::Data,
+            count: 0,
+            layout: stamp.layout,
+            seq: 0,
+            acks: self.lanes.each_ref().map(|lane| lane.received),
+            durable: stamp.durable,
+            is_proved: stamp.is_proved(),
+            asks_for_proof: self.proofs.send(stamp.is_proved()),
+            leader_preference: stamp.leader_preference,
+        }
     }
 
     /// Closes the open frame of a class, if there is one.
@@ -504,13 +539,10 @@ impl Link {
         if self.lane(class).count == 0 {
             return;
         }
-        let acks = self.acks();
+        let header = self.header(stamp);
         let to = self.node;
         let lane = self.lane_mut(class);
-        let SenderState { layout, durable, leader_preference } = stamp;
-        let count = lane.count;
-        let seq = lane.next_seq;
-        let header = Header { class, count, layout, seq, acks, durable, leader_preference };
+        let header = Header { class, count: lane.count, seq: lane.next_seq, ..header };
         let tail = std::mem::take(&mut lane.tail);
         let frame = frame::seal(&header, &mut lane.open, &tail);
         let len = frame.len() + tail.len();
@@ -523,14 +555,9 @@ impl Link {
 
     /// Sends a frame that only acknowledges.
     fn acknowledge(&mut self, stamp: SenderState, out: &mut Vec<Out>) {
-        let SenderState { layout, durable, leader_preference } = stamp;
-        let class = Class::Data;
-        let count = 0;
-        let seq = 0;
-        let acks = self.acks();
-        let header = Header { class, count, layout, seq, acks, durable, leader_preference };
+        let header = self.header(stamp);
         let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER), &[]);
-        out.push(Out::Send { to: self.node, class, frame, tail: Bytes::new() });
+        out.push(Out::Send { to: self.node, class: header.class, frame, tail: Bytes::new() });
     }
 
     fn receive(
@@ -559,6 +586,7 @@ impl Link {
             lane.acknowledged(ack);
         }
         self.durable = self.durable.max(header.durable);
+        self.proofs.receive(&header);
         self.leader_preference = header.leader_preference;
         Ok(if fresh { Received::Fresh } else { Received::Nothing })
     }

@@ -10,6 +10,7 @@ mod control_plane;
 mod effects;
 mod parking;
 mod peers;
+mod proofs;
 mod publishing;
 mod reconfigure;
 mod routing;
@@ -27,7 +28,7 @@ use kvorum_core::{
 };
 use kvorum_replication::leaderless::quarantine::{self, Discarded};
 use kvorum_replication::pace::Pace;
-use kvorum_replication::{Input, LeaderPreference, Outbox, Peers};
+use kvorum_replication::{Durability, Input, LeaderPreference, Outbox, Peers};
 
 use crate::control::Control;
 use crate::deferred::DeferredWrites;
@@ -68,6 +69,8 @@ pub struct Shard {
     links: Links,
     router: Router,
     held: Held,
+    /// The nodes that groups have asked for a proof.
+    awaited_proofs: BTreeSet<(NodeId, PartitionId)>,
     pub(crate) deferred: DeferredWrites,
     pub(crate) parked: ParkedInputs,
     /// False while an input is delivered that must not be parked again.
@@ -163,6 +166,7 @@ impl Shard {
             links,
             router,
             held: Held::default(),
+            awaited_proofs: BTreeSet::new(),
             deferred: DeferredWrites::default(),
             parked: ParkedInputs::default(),
             may_park: true,
@@ -201,7 +205,8 @@ impl Shard {
                 self.router.waited(now.mono, span);
                 self.pace.background.waited(now.mono, span);
             }
-            In::Durable(lsn) => self.release(lsn, turn),
+            In::Synced(lsn) => self.release(Durability::Synced, lsn, turn),
+            In::Durable(lsn) => self.release(Durability::Proved, lsn, turn),
             In::PeerUp(node) => {
                 self.disconnect(node, turn);
                 self.links.up(node);

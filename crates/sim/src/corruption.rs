@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use kvorum_core::{Error, Expiry, KeyspaceId, Op, Outcome, Reply, Want};
+use kvorum_core::{Error, Expiry, KeyspaceId, Mode, Op, Outcome, Reply, Want};
 use kvorum_storage::{MasterKey, SimDisk};
 
 use crate::mutations::Mutation;
@@ -137,6 +137,103 @@ pub fn lost_tail(seed: u64, loss: TailLoss, mutation: Option<Mutation>) -> anyho
     world.start(absent);
     world.pass_ms(outage_ms)?;
     let answer = world.call(absent, STRONG, Op::Get { key, want: Want::Value })?;
+    ensure!(answer.is_err(), "seed {seed}: {answer:?} without the replica that has the write");
+    trial.start()?;
+    trial.verify()
+}
+
+/// Of 100 writes in a row, how many are acknowledged while their coordinator's log is not proved. The
+/// third replica is down unless `is_healthy`.
+///
+/// # Errors
+/// A write fails.
+pub fn unproved_writes(seed: u64, mode: Mode, is_healthy: bool) -> anyhow::Result<usize> {
+    let keyspace = if mode == Mode::Strong { STRONG } else { EVENTUAL };
+    let mut settings = settings(seed, 3);
+    settings.storage.sync_durable_lsn = true;
+    settings.always_proves = false;
+    let world = &mut Trial::new(seed, settings)?.world;
+    world.network.steady((200, 300));
+    world.network.stop_duplicating();
+    for host in &mut world.hosts {
+        host.sync_micros = (1_500, 2_500);
+        host.has_stalls = false;
+    }
+    let key = Bytes::from("key");
+    let partition = world.layout.partition_of(STRONG, kvorum_core::Slot::of(&key));
+    let [leader, _, third] = world.roles(partition)?;
+    if !is_healthy {
+        world.crash(third, false);
+    }
+    world.pass_ms(3_000)?;
+    let mut unproved = 0;
+    // During the first writes, the nodes learn how long a sync takes.
+    for write in 0..300 {
+        let put =
+            Op::Put { key: key.clone(), value: "value".into(), expiry: Expiry::Never, tag: 0 };
+        world.call(leader, keyspace, put)??;
+        let store = world.node(leader).context("the leader is down")?.store();
+        unproved += usize::from(write >= 200 && store.proved() < store.durable());
+    }
+    Ok(unproved)
+}
+
+/// How the third replica misses a write.
+#[derive(Clone, Copy, Debug)]
+pub enum Absence {
+    /// It is known to be down.
+    Down,
+    /// It hangs, and still counts as connected.
+    Frozen,
+}
+
+/// Two of three replicas acknowledge a write. A power cut takes the last frames from one of them, which
+/// restarts beside the third. Its proof must make it wait for the replica that has the write.
+///
+/// # Errors
+/// They serve the old value, or the write is lost.
+pub fn lost_tail_in_power_cut(
+    seed: u64,
+    mode: Mode,
+    absence: Absence,
+    acknowledges_unproved: bool,
+) -> anyhow::Result<()> {
+    let keyspace = if mode == Mode::Strong { STRONG } else { EVENTUAL };
+    let mut settings = settings(seed, 3);
+    settings.storage.sync_durable_lsn = true;
+    settings.always_proves = false;
+    settings.acknowledges_unproved = acknowledges_unproved;
+    let mut trial = Trial::new(seed, settings)?;
+    trial.write_all()?;
+    let Trial { world, model, .. } = &mut trial;
+    let key = Bytes::from("last");
+    let partition = world.layout.partition_of(STRONG, kvorum_core::Slot::of(&key));
+    let [leader, damaged, absent] = world.roles(partition)?;
+    if let Absence::Down = absence {
+        world.crash(absent, false);
+    }
+    world.pass_ms(3_000)?;
+    let put = |key: &Bytes| Op::Put {
+        key: key.clone(),
+        value: "value".into(),
+        expiry: Expiry::Never,
+        tag: 0,
+    };
+    // The first frame after a tick is proved anyway.
+    world.call(leader, keyspace, put(&"{last}before".into()))??;
+    world.hosts.get_mut(absent).context("no such host")?.paused =
+        matches!(absence, Absence::Frozen);
+    let disk = world.hosts.get(damaged).context("no such host")?.disk.clone();
+    let before = disk.snapshot();
+    world.call(leader, keyspace, put(&key))??;
+    model.insert((keyspace, key.clone()), Some("value".into()));
+    (0..3).for_each(|host| world.crash(host, true));
+    damage::revert_segments(&disk, &before)?;
+    world.start(damaged);
+    world.start(absent);
+    // Far longer than any election waits.
+    world.pass_ms(60_000)?;
+    let answer = world.call(absent, keyspace, Op::Get { key, want: Want::Value })?;
     ensure!(answer.is_err(), "seed {seed}: {answer:?} without the replica that has the write");
     trial.start()?;
     trial.verify()

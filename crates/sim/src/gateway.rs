@@ -13,7 +13,7 @@ use kvorum_control::Metadata;
 use kvorum_core::{Layout, Mono, NodeId, Now, Request};
 use kvorum_driver::{BootstrapState, Driver, Findings, QueuedRequest, ReceivedFrame, Stored};
 use kvorum_replication::Ticket;
-use kvorum_shard::{Broker, Class, In, Out};
+use kvorum_shard::{Broker, Class, Out};
 use kvorum_storage::{Fatal, Seed, SimDisk, Store};
 
 use crate::checkers::Property;
@@ -93,7 +93,7 @@ impl Gateway {
             }
             if let Some(frame) = driver.seal(bootstrap, false, now.mono) {
                 driver.complete_sync(bootstrap, frame.job.run(), Duration::ZERO, now.mono)?;
-                driver.step(now, In::Durable(driver.durable()));
+                driver.step(now, driver.durability());
             } else if !driver.has_work() {
                 return Ok(outputs);
             }

@@ -54,6 +54,8 @@ pub struct Host {
     pub synchronized_at: Mono,
     /// How long a sync takes, in microseconds: lowest and highest.
     pub sync_micros: (u64, u64),
+    /// Whether a few syncs take far longer.
+    pub has_stalls: bool,
     /// The log was called durable up to here.
     pub durable: Lsn,
     /// With whom this incarnation of the node has found its replicas clean, and up to which
@@ -113,6 +115,7 @@ impl Host {
             drift_ppm: 0,
             synchronized_at: Mono(0),
             sync_micros: (low, low + rng.between(50, 5_000)),
+            has_stalls: true,
             durable: Lsn::default(),
             clean: BTreeMap::new(),
             harmed: false,
@@ -266,7 +269,8 @@ impl Host {
 
     /// How long the next sync takes, in microseconds.
     pub fn sync_time(&mut self) -> u64 {
-        let slow = if self.rng.permille(3) { self.rng.between(10_000, 400_000) } else { 0 };
+        let stalls = self.has_stalls && self.rng.permille(3);
+        let slow = if stalls { self.rng.between(10_000, 400_000) } else { 0 };
         self.rng.between(self.sync_micros.0, self.sync_micros.1) + slow
     }
 

@@ -63,6 +63,8 @@ pub struct Network {
     rng: Rng,
     /// The usual delay of a packet, in microseconds: lowest and highest.
     delay: (u64, u64),
+    /// How many packets in a thousand arrive twice.
+    duplicates: u64,
     /// How many of a thousand packets take up to 200 ms more.
     stragglers: u64,
     /// Bytes per second of each stream, if limited.
@@ -80,7 +82,17 @@ impl Network {
         let links = BTreeMap::new();
         let sites = BTreeMap::new();
         let delay = (low, high);
-        Network { links, regions, sites, rng, delay, stragglers, bandwidth: None, sent_bytes: 0 }
+        Network {
+            links,
+            regions,
+            sites,
+            rng,
+            delay,
+            duplicates: 10,
+            stragglers,
+            bandwidth: None,
+            sent_bytes: 0,
+        }
     }
 
     /// Adds the links of a node to all earlier ones, which have lower ids.
@@ -114,7 +126,7 @@ impl Network {
         let straggles = self.rng.permille(self.stragglers);
         let slow = if straggles { self.rng.between(0, 200_000) } else { 0 };
         let delay = self.rng.between(self.delay.0, self.delay.1) + slow;
-        let copy = self.rng.permille(10).then(|| self.rng.between(0, 50_000));
+        let copy = self.rng.permille(self.duplicates).then(|| self.rng.between(0, 50_000));
         let key = (packet.from < packet.to, packet.class);
         let transmission =
             self.bandwidth.map_or(0, |rate| packet.body.len() as u64 * 1_000_000 / rate);
@@ -142,6 +154,11 @@ impl Network {
     /// Lets no packet take less or more than that, in microseconds.
     pub fn steady(&mut self, delay: (u64, u64)) {
         (self.delay, self.stragglers) = (delay, 0);
+    }
+
+    /// Lets no packet arrive twice. The late copy holds up all that follow it.
+    pub fn stop_duplicating(&mut self) {
+        self.duplicates = 0;
     }
 
     /// Limits every stream to this many bytes per second, until the network heals.

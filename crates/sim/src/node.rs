@@ -345,7 +345,7 @@ impl Node {
         let synced = self.driver.complete_sync(&mut self.bootstrap, job.run(), took, now.mono)?;
         self.news += u64::from(synced.membership_changed);
         let durable = self.driver.durable();
-        self.push(In::Durable(durable), now.mono);
+        self.push(self.driver.durability(), now.mono);
         Ok(Some(durable))
     }
 }

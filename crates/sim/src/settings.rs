@@ -67,6 +67,10 @@ pub struct Settings {
     /// Whether an input waits until the open frame has room for it, as in a server. Otherwise a short
     /// frame at the end of a segment may refuse it, which exercises the handling of such refusals.
     pub waits_for_room: bool,
+    /// Whether every sync is proved, also while all replicas keep up.
+    pub always_proves: bool,
+    /// Breaks a rule: writes are acknowledged by a majority that has not proved them.
+    pub acknowledges_unproved: bool,
     /// Whether there are two more keyspaces, for a scenario's own requests.
     pub scripted: bool,
     /// Their number of partitions, if not that of the clients' keyspaces.
@@ -212,7 +216,7 @@ impl Settings {
             _ => rng.between(240, 10_000),
         };
         let mut storage = Settings::storage(&mut rng);
-        storage.sync_durable_lsn = Rng::new(seed ^ 0x6c_736e).permille(500);
+        storage.sync_durable_lsn = Rng::new(seed ^ 0x6c_736e).permille(850);
         let changes = Changes::draw(seed, replicas, faults);
         Settings {
             changes,
@@ -249,6 +253,8 @@ impl Settings {
             index_on_disk: false,
             faults,
             waits_for_room: Rng::new(seed ^ 0x726f_6f6d).permille(500),
+            always_proves: Rng::new(seed ^ 0x7072_6f76).permille(150),
+            acknowledges_unproved: false,
             scripted: false,
             script_partitions: None,
         }
@@ -263,7 +269,12 @@ impl Settings {
             policy: self.policy,
             segment_bytes: self.storage.segment_bytes.into(),
             index_in_memory: true,
-            mutation: (!self.waits_for_room).then_some(kvorum_driver::Mutation::IgnoreShortFrames),
+            always_proves: self.always_proves,
+            mutation: if self.acknowledges_unproved {
+                Some(kvorum_driver::Mutation::AcknowledgeUnproved)
+            } else {
+                (!self.waits_for_room).then_some(kvorum_driver::Mutation::IgnoreShortFrames)
+            },
         }
     }
 

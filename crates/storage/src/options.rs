@@ -50,8 +50,8 @@ pub struct Options {
     pub compaction_turn_bytes: u32,
     /// How fast old segments are read again to verify them, in bytes per second; zero for never.
     pub scrub_bytes_per_second: u64,
-    /// Each sync of the log is followed by one of the durable-LSN file, so that a power cut cannot
-    /// make a damaged last frame pass for a torn one.
+    /// A sync of the log is [proved](crate::Store::proved) by one of the durable-LSN file, so that a power
+    /// cut cannot make a damaged last frame pass for a torn one. Otherwise every sync counts as proved.
     pub sync_durable_lsn: bool,
     /// With these the store is encrypted: the first one wraps its keyring, each one opens it.
     pub master_keys: Vec<MasterKey>,

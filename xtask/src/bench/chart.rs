@@ -15,11 +15,11 @@ const BAR_WIDTH: f64 = 210.0;
 const LINE_HEIGHT: usize = 20;
 
 /// Two panels side by side, each scaled to its longest bar.
-pub(super) fn render(resp: &Table, replicated: &Table, grpc: &Table) -> Result<String> {
-    let groups = [(resp, 4, ""), (replicated, 2, ", three replicas"), (grpc, 2, "")];
+pub(super) fn render(resp: &Table, grpc: &Table) -> Result<String> {
+    let groups = [(resp, 4), (grpc, 2)];
     let mut panels = String::new();
     let mut top = 2 * LINE_HEIGHT;
-    for (table, count, note) in groups {
+    for (table, count) in groups {
         for pair in table.rows.get(..count).unwrap_or_default().chunks(2) {
             for (column, row) in pair.iter().enumerate() {
                 writeln!(
@@ -27,7 +27,7 @@ pub(super) fn render(resp: &Table, replicated: &Table, grpc: &Table) -> Result<S
                     r#"<g transform="translate({} {top})">"#,
                     10 + column * PANEL_WIDTH
                 )?;
-                panel(table, row, note, &mut panels)?;
+                panel(table, row, &mut panels)?;
                 panels.push_str("</g>\n");
             }
             top += (table.systems.len() + 2) * LINE_HEIGHT;
@@ -43,10 +43,10 @@ pub(super) fn render(resp: &Table, replicated: &Table, grpc: &Table) -> Result<S
     ))
 }
 
-fn panel(table: &Table, row: &Row, note: &str, out: &mut String) -> Result<()> {
+fn panel(table: &Table, row: &Row, out: &mut String) -> Result<()> {
     let rate = |system| row.median(system, |it| it.per_second).unwrap_or(0.0);
     let most = (0..table.systems.len()).map(rate).fold(1.0, f64::max);
-    writeln!(out, r#"<text y="13" font-weight="bold">{}{note}</text>"#, row.work)?;
+    writeln!(out, r#"<text y="13" font-weight="bold">{}</text>"#, row.work)?;
     for (system, name) in table.systems.iter().enumerate() {
         let top = (system + 1) * LINE_HEIGHT;
         let width = rate(system) / most * BAR_WIDTH;

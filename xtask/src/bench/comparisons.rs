@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use kvorum_e2e::Cluster;
 
-use super::generator::{Generator, Protocol};
 use super::h2load::{self, Api};
 use super::load::{self, Case, KEYS};
 use super::table::{Run, Sample, Table};
@@ -23,7 +22,7 @@ pub(super) const CASES: [Case; 4] = [
     Case { command: "get", clients: 50, pipeline: 16, requests: 560_000 },
 ];
 
-const ONE_CLIENT: [Case; 2] = [
+pub(super) const ONE_CLIENT: [Case; 2] = [
     Case { command: "set", clients: 1, pipeline: 1, requests: 3000 },
     Case { command: "get", clients: 1, pipeline: 1, requests: 8000 },
 ];
@@ -116,17 +115,14 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     nodes.start_all();
     let leader = cluster::settled_leader(&nodes);
     let resp = resp(&nodes, leader, scratch, options)?;
-    let replicated = replicated(root, Target::Node(&nodes, leader), scratch, options)?;
     let grpc = grpc(&nodes, leader, scratch, options)?;
-    std::fs::write(scratch.join(chart::FILE), chart::render(&resp, &replicated, &grpc)?)?;
+    std::fs::write(scratch.join(chart::FILE), chart::render(&resp, &grpc)?)?;
     Ok(format!(
         "Clients connect to the leader, and caches are warm. Unpipelined GETs can saturate redis-benchmark. \
          The last row is one client's pipeline.\n\n{}\n\
-         With two replicas and `WAIT 1`, Redis also waits for two of three nodes. This load comes from `kvorum bench`.\n\n{}\n\
          ## gRPC and REST\n\n\
          h2load sends requests for one key to each system's leader. Reads are linearizable.\n\n{}",
         resp.render(Some(2)),
-        replicated.render(Some(1)),
         grpc.render(Some(2))
     ))
 }
@@ -157,29 +153,6 @@ fn resp(nodes: &Cluster, leader: u32, scratch: &Path, options: &Options) -> Resu
         targets.map(|target| move || target.sample(ALTERNATING * PIPELINES, alternate));
     let work = format!("{ALTERNATING} alternating SET and GET");
     table.measure(&work, options.rounds, &[&a, &b, &c, &d])?;
-    Ok(table)
-}
-
-fn replicated(root: &Path, leader: Target<'_>, scratch: &Path, options: &Options) -> Result<Table> {
-    let binary = server::binary(root)?;
-    let redis = Server::replicated_redis(&scratch.join("replicated"))?;
-    let mut table = Table::new(&["kvorum", "Redis with WAIT"]);
-    for case in CASES.iter().filter(|case| case.command == "set") {
-        let requests = options.scaled(case.requests / 2);
-        let run = |target: Target<'_>, protocol| {
-            target.sample(requests, |port| {
-                let generator = Generator::new(&binary, protocol, &[port]).single_command(true);
-                Ok(generator
-                    .with("pipeline", case.pipeline)
-                    .with("operations", requests)
-                    .run()?
-                    .per_second)
-            })
-        };
-        let ours = || run(leader, Protocol::Redis(0));
-        let theirs = || run(Target::Other(&redis), Protocol::ReplicatedRedis);
-        table.measure(&work(case), options.rounds, &[&ours, &theirs])?;
-    }
     Ok(table)
 }
 

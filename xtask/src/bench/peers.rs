@@ -43,7 +43,7 @@ pub(super) fn measure(root: &Path, scratch: &Path, options: &Options) -> Result<
     let binary = server::binary(root)?;
     let cluster = Server::cluster(root, &scratch.join("cluster"), &[])?;
     let etcd = Server::etcd(&scratch.join("etcd"))?;
-    let replicated = Server::replicated_redis(&scratch.join("replicated"))?;
+    let replicated = Server::replicated(&[], "redis-server", &scratch.join("replicated"))?;
     let always = Server::redis(&scratch.join("always"))?;
     let everysec = Server::redis_with(&scratch.join("everysec"), &["--appendonly", "yes"])?;
     let memory = Server::redis_with(&scratch.join("memory"), &[])?;

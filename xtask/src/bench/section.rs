@@ -11,12 +11,13 @@ use super::prerequisites::{CGROUP, ROOT};
 use super::{
     Options, backup, ceiling, chart, cold_reads, collections, comparisons, convergence, counts,
     digests, engines, eviction, failover, import, keyspaces, large_requests, moves, peers, regions,
-    scale, security, slow_syncs, stalls, store, watch,
+    replicated, scale, security, slow_syncs, stalls, store, watch,
 };
 use crate::server;
 
 /// The sections of the page, in its order. Other pages link to their headings.
 pub(super) const PAGE: &[Section] = &[
+    section("replicated", "Against a replicated Valkey", replicated::measure, &[VALKEY, "strace"]),
     section(
         "protocols",
         "Redis protocol",

@@ -12,7 +12,7 @@ use super::{Options, cluster};
 use crate::server::{self, DURABLE, NODES, Server};
 
 /// Adds 2 ms to every sync. A preloaded library would miss those of etcd.
-const STRACE: [&str; 8] = [
+pub(super) const STRACE: [&str; 8] = [
     "strace",
     "-D",
     "-f",

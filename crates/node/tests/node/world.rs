@@ -124,7 +124,7 @@ impl World {
             showcase: false,
             wal_sync: self.wal_sync,
             io_threads: None,
-            sync_durable_lsn: false,
+            sync_durable_lsn: kvorum_node::ProofSync::Never,
             max_value: 128 << 10,
             tiny_pages: false,
             segment_bytes: 1 << 20,

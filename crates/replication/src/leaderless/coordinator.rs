@@ -19,6 +19,8 @@ pub(super) struct Client {
 pub(super) enum Progress {
     /// More answers are needed.
     Wait,
+    /// A write has asked members for proofs.
+    AwaitProofs,
     /// The client has its answer.
     Done,
     /// A write has a new version or epoch and must be sent under a new operation id.

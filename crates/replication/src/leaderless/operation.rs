@@ -143,6 +143,7 @@ pub(super) enum Step {
     Scanned(NodeId, Option<ScannedPage>),
     Digested(NodeId, Option<u64>),
     Lost(NodeId),
+    Proved,
     Wake,
 }
 
@@ -178,6 +179,7 @@ impl Operation {
             (Operation::Write(write), Step::Held(from, found)) => write.on_held(at, from, &found),
             (Operation::Write(write), Step::Lost(node)) => write.on_lost(at, node),
             (Operation::Write(write), Step::Wake) => write.on_wake(at),
+            (Operation::Write(write), Step::Proved) => write.decide(at),
             (Operation::Read(read), Step::Held(from, found)) => read.on_held(at, from, found),
             (Operation::Read(read), Step::Written(from, status)) => {
                 read.on_repaired(at, from, status)
@@ -189,7 +191,7 @@ impl Operation {
                 scan.on_lost(at, node)
             }
             (Operation::Scan(scan), Step::Wake) => scan.on_wake(at),
-            (Operation::Compare(_), _) | (_, Step::Digested(..)) => Progress::Wait,
+            (Operation::Compare(_), _) | (_, Step::Digested(..) | Step::Proved) => Progress::Wait,
             // Only a faulty peer answers a question with the answer to another.
             (Operation::Write(_) | Operation::Read(_), Step::Scanned(..))
             | (Operation::Scan(_), Step::Written(..) | Step::Held(..)) => Progress::Wait,

@@ -1,7 +1,7 @@
 //! One replica of a leaderless partition, and the coordinator of the requests it is given.
 
 use super::quorum_count::{self, Comparison};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_core::layout::ReplicaProgress;
@@ -43,6 +43,8 @@ pub struct Replica {
     pending: Pending<Pinned>,
     /// The present id of each pending write that was sent again, by the ids of its earlier attempts.
     resent: BTreeMap<OpId, OpId>,
+    /// The pending writes that have asked for proofs.
+    awaiting_proofs: BTreeSet<OpId>,
     rebuild: Option<Rebuild>,
     /// Takes the place of `rebuild` during a move, and in a stale replica.
     catch_up: Option<CatchUp>,
@@ -73,6 +75,7 @@ impl Replica {
             ids: OpIds::default(),
             pending: Pending::default(),
             resent: BTreeMap::new(),
+            awaiting_proofs: BTreeSet::new(),
             rebuild: None,
             catch_up: None,
             horizon: Horizon::default(),
@@ -317,6 +320,10 @@ impl Replica {
         let wake = operation.wake();
         match progress {
             Progress::Wait => self.pending.wake_at(id, wake),
+            Progress::AwaitProofs => {
+                self.pending.wake_at(id, wake);
+                self.awaiting_proofs.insert(id);
+            }
             Progress::Done => self.finish(ctx, id),
             Progress::SendAgain => self.send_again(ctx, id),
             Progress::Count(client, keyspace) => {
@@ -337,6 +344,7 @@ impl Replica {
     /// Ends an operation, and remembers who has missed what it wrote.
     fn finish(&mut self, ctx: &mut Context<'_>, id: OpId) {
         let Some(operation) = self.pending.remove(id) else { return };
+        self.awaiting_proofs.remove(&id);
         for former in operation.former() {
             self.resent.remove(former);
         }
@@ -355,6 +363,7 @@ impl Replica {
     /// Sends a write under a new id, so that answers to the former attempt count no more.
     fn send_again(&mut self, ctx: &mut Context<'_>, former: OpId) {
         let Some(mut operation) = self.pending.remove(former) else { return };
+        self.awaiting_proofs.remove(&former);
         let id = self.ids.next(ctx.clock.writer());
         self.dead.bury(&self.options, former, id);
         let options = &self.options;
@@ -436,7 +445,7 @@ impl Replica {
     /// Whether an input may change more than the operations of clients and the records.
     fn concerns_upkeep(&self, input: &Input) -> bool {
         match input {
-            Input::Request { .. } => false,
+            Input::Request { .. } | Input::Proved => false,
             Input::Message { message, .. } => match message {
                 Message::Write { .. } | Message::Read { .. } => false,
                 Message::Held { op, .. } => self.repair.awaits(*op) || self.rebuild.is_some(),
@@ -549,6 +558,11 @@ impl Group for Replica {
             Input::Message { from, message } => self.message(ctx, from, message),
             Input::PeerLost(node) => self.peer_lost(ctx, node),
             Input::Deadline => self.wake(ctx),
+            Input::Proved => {
+                for id in std::mem::take(&mut self.awaiting_proofs) {
+                    self.step(ctx, id, Step::Proved);
+                }
+            }
             Input::Durable(number) => {
                 if self.horizon.became_durable(ctx, number) && !self.is_rebuilding() {
                     ctx.pace.overdraft.release(self.options.partition);

@@ -12,7 +12,8 @@ use super::pressure::may_drop_value;
 use super::quarantine::{self, Cause, Entry};
 use crate::leaderless::Mutation;
 use crate::{
-    Context, Event, Found, Input, Message, OpId, PageItem, Report, ScannedPage, Status, WriteKind,
+    Context, Durability, Event, Found, Input, Message, OpId, PageItem, Report, ScannedPage, Status,
+    WriteKind,
 };
 
 /// The most a page may hold, whatever a nearby peer asks for; the first item always fits.
@@ -56,7 +57,10 @@ impl Server<'_, '_> {
             self.ctx.out.count(Event::Superseded);
         }
         if op != OpId::NONE {
-            self.answer(from, Message::Written { op, status }, after);
+            // Only the coordinator of a client's write looks whether an acknowledgement is proved.
+            let is_counted = kind == WriteKind::Client;
+            let until = if is_counted { Durability::Synced } else { Durability::Proved };
+            self.answer_when(until, from, Message::Written { op, status }, after);
         }
     }
 
@@ -359,8 +363,12 @@ impl Server<'_, '_> {
     }
 
     fn answer(&mut self, to: NodeId, message: Message, after: Option<Lsn>) {
+        self.answer_when(Durability::Synced, to, message, after);
+    }
+
+    fn answer_when(&mut self, until: Durability, to: NodeId, message: Message, after: Option<Lsn>) {
         let after = after.filter(|_| !mutated!(self.options, Mutation::RevealBeforeDurable));
-        self.ctx.out.send_after(after, to, message);
+        self.ctx.out.send_when(until, after, to, message);
     }
 }
 

@@ -33,6 +33,7 @@ use kvorum_core::{
 use super::Options;
 use super::coordinator::{Client, Coordinator, Progress};
 use super::hint::Missed;
+use super::proofs::Proofs;
 use crate::leaderless::Mutation;
 use crate::pace::Lingering;
 use crate::quorum::{MemberSet, Quorum};
@@ -48,6 +49,7 @@ pub(super) struct Write {
     /// The votes are those of the read that precedes a delete. Nothing has been written.
     reading: bool,
     votes: Quorum,
+    proofs: Proofs,
     /// Members that have compared the version with theirs in this attempt.
     compared: MemberSet,
     /// Members that were sent this attempt and have not told that they did not store it.
@@ -96,6 +98,7 @@ impl Write {
             record,
             attempt: Attempt::First,
             votes: Quorum::new(size, rule),
+            proofs: Proofs::default(),
             compared: MemberSet::EMPTY,
             may_hold: MemberSet::EMPTY,
             former_may_be_held: false,
@@ -110,8 +113,8 @@ impl Write {
     }
 
     /// When the write wants to be woken.
-    pub(super) const fn wake(&self) -> Mono {
-        self.client.deadline
+    pub(super) fn wake(&self) -> Mono {
+        self.proofs.deadline().map_or(self.client.deadline, |at| at.min(self.client.deadline))
     }
 
     /// Sends the write to every member that can take it.
@@ -124,6 +127,7 @@ impl Write {
     /// Begins another attempt, under the coordinator's present assignment.
     pub(super) fn send_again(&mut self, at: &mut Coordinator<'_, '_>) {
         self.votes = Quorum::new(at.options.members.len(), at.options.quorum(self.consistency));
+        self.proofs = Proofs::default();
         self.former_may_be_held |= !self.may_hold.is_empty();
         [self.compared, self.may_hold, self.settled, self.not_sent, self.fenced] =
             [MemberSet::EMPTY; 5];
@@ -247,6 +251,7 @@ impl Write {
         }
         let members = &at.options.members;
         self.prior.on_answer(from, status);
+        self.proofs.note(at, from);
         match status {
             Status::Applied { .. } => self.votes.accept(members, from),
             Status::Superseded(version) => {
@@ -304,8 +309,11 @@ impl Write {
         self.decide(at)
     }
 
-    /// The client waits no longer.
-    pub(super) fn on_wake(&self, at: &mut Coordinator<'_, '_>) -> Progress {
+    /// A member is late, or the client waits no longer.
+    pub(super) fn on_wake(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
+        if at.ctx.now.mono < self.client.deadline {
+            return self.decide(at);
+        }
         if self.answered {
             return Progress::Done;
         }
@@ -353,9 +361,13 @@ impl Write {
             || mutated!(options, Mutation::CountSupersededInFirstAttempt)
     }
 
-    fn decide(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
+    /// Answers the client if the answers so far decide the write.
+    pub(super) fn decide(&mut self, at: &mut Coordinator<'_, '_>) -> Progress {
         if self.answered {
             return if self.votes.outstanding() > 0 { Progress::Wait } else { Progress::Done };
+        }
+        if let Some(waiting) = self.proofs.wait(&self.votes, at) {
+            return waiting;
         }
         if self.votes.reached() {
             let version = self.record.version;

@@ -3,7 +3,7 @@
 //! The library panics when its assumptions are violated, which a corrupt disk or a faulty peer can
 //! cause. [`Consensus::step`] checks them first, so that only the replica stops, not the process.
 
-use kvorum_core::{Change, NodeId};
+use kvorum_core::{Change, Mono, NodeId};
 use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, HardState, Message,
@@ -17,7 +17,9 @@ use crate::raft::id::ReplicaId;
 use crate::raft::log::{Log, Milestone, Position};
 use crate::raft::message::{RaftMessage, Suffix, encode_all};
 use crate::raft::options::Limits;
+use crate::raft::proofs::Proofs;
 use crate::raft::random::Random;
+use crate::{Context, Durability, Peers};
 
 /// Raft's number for "nobody".
 const NOBODY: u64 = 0;
@@ -38,7 +40,9 @@ pub(crate) struct Ready {
     pub(crate) messages: Vec<(NodeId, crate::Message)>,
     /// Entries and hard state to persist.
     pub(crate) changes: Vec<Change>,
-    /// Messages to send when that is durable.
+    /// Responses to appends, to send when that is synced.
+    pub(crate) acknowledgements: Vec<(NodeId, crate::Message)>,
+    /// Messages to send when it is also proved.
     pub(crate) durable_messages: Vec<(NodeId, crate::Message)>,
     /// Entries to apply.
     pub(crate) committed: Vec<Entry>,
@@ -71,6 +75,7 @@ pub(crate) struct Consensus {
     /// The index of the last configuration entry applied since the start.
     conf_index: u64,
     evidence: CommitEvidence,
+    proofs: Proofs,
     /// The members that have sent nothing since their node's connection was lost.
     disconnected: Vec<u64>,
 }
@@ -116,6 +121,7 @@ impl Consensus {
             resigned_ticks: 0,
             conf_index: 0,
             evidence: CommitEvidence::default(),
+            proofs: Proofs::default(),
             disconnected: Vec::new(),
         };
         consensus.draw_timeout();
@@ -133,7 +139,21 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Corrupted`] if it shows that this replica has lost acknowledged entries.
-    pub(crate) fn step(&mut self, message: Message) -> Result<(), Corrupted> {
+    pub(crate) fn receive(&mut self, message: Message, peers: &dyn Peers) -> Result<(), Corrupted> {
+        let raft = &mut self.node.raft;
+        if message.get_msg_type() == MessageType::MsgAppendResponse
+            && !message.reject
+            && message.term == raft.term
+            && message.index <= raft.raft_log.last_index()
+        {
+            self.proofs.note(raft, message.from, message.index, peers);
+        }
+        self.step(message)?;
+        self.commit_proved(peers);
+        Ok(())
+    }
+
+    fn step(&mut self, message: Message) -> Result<(), Corrupted> {
         if message.to != self.node.raft.id {
             // Addressed to another generation of this node's replica.
             return Ok(());
@@ -344,6 +364,7 @@ impl Consensus {
 
     /// Handles a lost connection. Returns whether that node was the leader.
     pub(crate) fn lost(&mut self, node: NodeId) -> bool {
+        self.proofs.forget(&mut self.node.raft, node);
         self.report_unreachable(node);
         self.disconnected.retain(|id| ReplicaId::node_of(*id) != Some(node));
         self.disconnected.extend(self.replicas_on(node));
@@ -517,6 +538,9 @@ impl Consensus {
             durable.extract_if(.., |m| m.get_msg_type() == MessageType::MsgHeartbeatResponse),
         );
         ready.messages = encode_all(messages, &mut behind);
+        let acknowledgements =
+            durable.extract_if(.., |m| m.get_msg_type() == MessageType::MsgAppendResponse);
+        ready.acknowledgements = encode_all(acknowledgements.collect(), &mut behind);
         ready.durable_messages = encode_all(durable, &mut behind);
         ready.behind = behind;
         ready.committed = found.take_committed_entries();
@@ -535,9 +559,36 @@ impl Consensus {
     }
 
     /// Reports that this `Ready` and all earlier ones are durable.
-    pub(crate) fn persisted(&mut self, number: u64) {
+    pub(crate) fn persisted(&mut self, number: u64, peers: &dyn Peers) {
+        let id = self.id();
+        let last = self.last().index;
+        self.proofs.note(&mut self.node.raft, id, last, peers);
         self.node.on_persist_ready(number);
+        self.commit_proved(peers);
         self.draw_timeout();
+    }
+
+    /// What a `Ready` must be before [`Consensus::persisted`]. A sole voter is all voters, and yet needs
+    /// its proof; a change of members may leave one.
+    pub(crate) fn required_durability(&self) -> Durability {
+        let conf = &self.log().state().conf;
+        let is_changing = self.node.raft.has_pending_conf() || !conf.voters_outgoing.is_empty();
+        if conf.voters.len() < 2 || is_changing { Durability::Proved } else { Durability::Synced }
+    }
+
+    /// Commits what a majority has proved by now.
+    pub(crate) fn commit_proved(&mut self, peers: &dyn Peers) {
+        self.proofs.commit(&mut self.node.raft, peers);
+    }
+
+    /// Asks for proofs if entries wait for a late voter.
+    pub(crate) fn ask_for_proofs(&mut self, ctx: &mut Context<'_>) {
+        self.proofs.ask_if_late(&self.node.raft, ctx);
+    }
+
+    /// When a voter will be late.
+    pub(crate) const fn proof_deadline(&self) -> Option<Mono> {
+        self.proofs.deadline()
     }
 
     /// Reports the log's applied index to the library.

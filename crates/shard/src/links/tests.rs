@@ -306,6 +306,8 @@ fn ack_of_unsent_frame_is_rejected() {
         seq: 0,
         acks: [0, 1],
         durable,
+        is_proved: true,
+        asks_for_proof: false,
         leader_preference: LeaderPreference::Willing,
     };
     let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER), &[]);
@@ -330,11 +332,37 @@ fn frames_carry_senders_durable_lsn() {
     let (mut a, mut b) = pair();
     let mut out = Vec::new();
     assert_eq!(b.durable(node(1)), Some(Lsn(0)));
-    a.set_durable(Lsn(7));
+    a.set_durable(Durability::Proved, Lsn(7));
     a.push(node(2), &envelope(1, 10), &mut out);
     a.flush(&mut out);
     deliver(1, &mut out, &mut b);
     assert_eq!(b.durable(node(1)), Some(Lsn(7)));
     b.down(node(1));
     assert_eq!(b.durable(node(1)), None, "the next process of the node may know less");
+}
+
+#[test]
+fn proof_is_asked_for_once_and_told_without_an_envelope() {
+    let (mut a, mut b) = pair();
+    let mut out = Vec::new();
+    a.set_durable(Durability::Synced, Lsn(7));
+    a.push(node(2), &envelope(1, 10), &mut out);
+    a.flush(&mut out);
+    deliver(1, &mut out, &mut b);
+    assert_eq!((b.unproved(node(1)), a.wanted_proof()), (Some(Lsn(7)), Lsn(0)));
+    for _ in 0..2 {
+        b.ask_for_proof(node(1));
+        b.flush(&mut out);
+    }
+    assert_eq!(out.len(), 1);
+    deliver(2, &mut out, &mut a);
+    a.set_durable(Durability::Synced, Lsn(9));
+    a.flush(&mut out);
+    assert_eq!((out.len(), a.wanted_proof()), (0, Lsn(9)));
+    a.set_durable(Durability::Proved, Lsn(9));
+    a.flush(&mut out);
+    deliver(1, &mut out, &mut b);
+    assert!(b.has_proved(node(1), Lsn(9)) && a.wanted_proof() == Lsn(0));
+    b.up(node(1));
+    assert!(!b.has_proved(node(1), Lsn(7)), "the next process of the node may have lost it");
 }

@@ -1,7 +1,7 @@
 //! Runs the [anti-entropy rounds](crate::rounds): takes the groups' roots, and tells them the results.
 
 use kvorum_core::{Mode, NodeId, PartitionId};
-use kvorum_replication::{Input, Peers, Root};
+use kvorum_replication::{Durability, Input, Peers, Root};
 
 use super::Shard;
 use crate::held::Effect;
@@ -31,6 +31,7 @@ impl Shard {
         let roots = self.roots_with(node, turn);
         for envelope in self.rounds.begin(node, &roots, layout, turn.now.mono) {
             self.when_durable(
+                Durability::Proved,
                 Some(after),
                 0,
                 Effect::Peer { to: node, incarnation, envelope },
@@ -86,13 +87,20 @@ impl Shard {
         let bits = equal.iter().map(|(_, fence)| fence.is_some()).collect();
         let result = self.rounds.result(turn.now.mono, equal);
         self.when_durable(
+            Durability::Proved,
             Some(after),
             0,
             Effect::Compared { with: from, incarnation, result },
             turn,
         );
         let envelope = Envelope::RootsCompared { round, equal: bits };
-        self.when_durable(Some(after), 0, Effect::Peer { to: from, incarnation, envelope }, turn);
+        self.when_durable(
+            Durability::Proved,
+            Some(after),
+            0,
+            Effect::Peer { to: from, incarnation, envelope },
+            turn,
+        );
     }
 
     /// Takes the answer to roots that were sent.

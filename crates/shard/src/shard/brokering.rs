@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_commands::Inquiry;
 use kvorum_core::limits::DEFAULT_BUSY_REPLY_THRESHOLD;
-use kvorum_core::{Frame, NodeId};
+use kvorum_core::{Frame, Lsn, NodeId};
 use kvorum_replication::{LeaderPreference, Peers};
 
 use super::Shard;
@@ -80,6 +80,14 @@ impl Peers for PeerView<'_> {
 
     fn leader_preference(&self, node: NodeId) -> LeaderPreference {
         self.links.leader_preference(node)
+    }
+
+    fn unproved(&self, node: NodeId) -> Option<Lsn> {
+        self.links.unproved(node)
+    }
+
+    fn has_proved(&self, node: NodeId, lsn: Lsn) -> bool {
+        self.links.has_proved(node, lsn)
     }
 
     fn has_new_formats(&self) -> bool {

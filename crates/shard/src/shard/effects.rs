@@ -1,7 +1,7 @@
 //! Executes group effects, immediately or once their LSN is durable.
 
 use kvorum_core::{Error, Lsn, NodeId, PartitionId, Reply};
-use kvorum_replication::{Context, Effect as Wanted, Event, Group, Input, Message};
+use kvorum_replication::{Context, Durability, Effect as Wanted, Event, Group, Input, Message};
 
 use super::Shard;
 use super::brokering::PeerView;
@@ -129,6 +129,10 @@ impl Shard {
         // The group has only listed its effects. Each names the LSN that must be durable before it
         // happens.
         while let Some(wanted) = self.outbox.pop() {
+            let until = match wanted {
+                Wanted::Send { until, .. } | Wanted::Notify { until, .. } => until,
+                _ => Durability::Proved,
+            };
             let (after, effect) = match wanted {
                 Wanted::Reply {
                     ticket,
@@ -146,11 +150,11 @@ impl Shard {
                     (after, Effect::Reply { ticket, outcome })
                 }
                 // A message to the local replica takes the same path as a peer's, without the wire.
-                Wanted::Send { to, message, after } if to == self.options.me => {
+                Wanted::Send { to, message, after, .. } if to == self.options.me => {
                     let input = Input::Message { from: to, message };
                     (after, Effect::Local { group, input })
                 }
-                Wanted::Send { to, message, after } => {
+                Wanted::Send { to, message, after, .. } => {
                     // The effect is tied to the present connection, since it may be held until
                     // after a reconnect.
                     let Some(incarnation) = self.links.incarnation(to) else { continue };
@@ -158,8 +162,12 @@ impl Shard {
                     let envelope = Envelope::Group { partition, message };
                     (after, Effect::Peer { to, incarnation, envelope })
                 }
-                Wanted::Notify { number, after } => {
+                Wanted::Notify { number, after, .. } => {
                     (after, Effect::Local { group, input: Input::Durable(number) })
+                }
+                Wanted::AskForProof(node) => {
+                    self.ask_for_proof(node, partition);
+                    continue;
                 }
                 Wanted::Park { read, input } => {
                     let since = turn.now.mono;
@@ -198,7 +206,7 @@ impl Shard {
                     continue;
                 }
             };
-            cause -= self.when_durable(after, cause, effect, turn);
+            cause -= self.when_durable(until, after, cause, effect, turn);
         }
     }
 
@@ -206,12 +214,13 @@ impl Shard {
     /// this node hold, was counted for it.
     pub(super) fn when_durable(
         &mut self,
+        until: Durability,
         after: Option<Lsn>,
         cause: usize,
         effect: Effect,
         turn: &mut Turn<'_>,
     ) -> usize {
-        let Some(after) = self.held.must_wait(after) else {
+        let Some(after) = after.filter(|after| self.held.must_wait(until, *after)) else {
             self.carry_out(effect, turn);
             return 0;
         };
@@ -219,7 +228,7 @@ impl Shard {
             Effect::Peer { envelope, .. } => (cause, cause + envelope.weight()),
             _ => (0, 0),
         };
-        self.held.hold(after, bytes, effect);
+        self.held.hold(until, after, bytes, effect);
         cause
     }
 
@@ -250,13 +259,16 @@ impl Shard {
         }
     }
 
-    pub(super) fn release(&mut self, durable: Lsn, turn: &mut Turn<'_>) {
-        self.links.set_durable(durable);
-        if let Some(control) = &mut self.control {
-            control.on_durable(durable);
+    pub(super) fn release(&mut self, reached: Durability, durable: Lsn, turn: &mut Turn<'_>) {
+        self.links.set_durable(reached, durable);
+        if reached == Durability::Proved {
+            self.proved(self.options.me);
+            if let Some(control) = &mut self.control {
+                control.on_durable(durable);
+            }
         }
         let mut released = std::mem::take(&mut self.released);
-        self.held.release(durable, &mut released);
+        self.held.release(reached, durable, &mut released);
         for effect in released.drain(..) {
             self.carry_out(effect, turn);
         }

@@ -57,7 +57,11 @@ impl Shard {
         let mut envelopes = std::mem::take(&mut self.decoded);
         let peer_version = crate::frame::layout_version(&frame);
         let missed = self.router.fences.missed(peer_version, turn.now.mono);
+        let proved = self.links.proved(from);
         let received = self.links.receive(from, frame, &mut envelopes);
+        if self.links.proved(from) > proved {
+            self.proved(from);
+        }
         if let Received::Bad(reason) = received {
             turn.out.push(Out::BadFrame { from, reason });
         }
@@ -225,6 +229,7 @@ impl Shard {
         let was_up = self.links.down(node);
         self.broker.on_link(node, false);
         self.rounds.down(node);
+        self.awaited_proofs.retain(|(asked, _)| *asked != node);
         self.notify_control(|control| control.on_link(node, false));
         self.pace.forget(node);
         self.deferred.forget(node);

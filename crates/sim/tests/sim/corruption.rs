@@ -1,8 +1,9 @@
 //! The corruption sweep. `KVORUM_TRIALS` and `KVORUM_FIRST_TRIAL` select the seeds.
 
+use kvorum_core::Mode;
 use kvorum_sim::corruption::{
-    BLOCK_COMBINATIONS, COMBINATIONS, TABLE_COMBINATIONS, TailLoss, block_trial, lost_tail,
-    lost_value, table_trial, trial,
+    Absence, BLOCK_COMBINATIONS, COMBINATIONS, TABLE_COMBINATIONS, TailLoss, block_trial,
+    lost_tail, lost_tail_in_power_cut, lost_value, table_trial, trial, unproved_writes,
 };
 use kvorum_sim::mutations::Mutation;
 
@@ -48,6 +49,35 @@ fn replica_with_lost_tail_elects_no_stale_leader() {
 fn lost_last_frame_waits_for_the_intact_replica() {
     for seed in 0..8 {
         lost_tail(seed, TailLoss::AfterProcessCrash, None).unwrap();
+    }
+}
+
+#[test]
+fn write_that_all_replicas_have_takes_one_sync() {
+    for mode in [Mode::Strong, Mode::Eventual] {
+        let counts = |healthy| {
+            let mut counts =
+                Vec::from_iter((0..8).map(|seed| unproved_writes(seed, mode, healthy).unwrap()));
+            counts.sort_unstable();
+            counts
+        };
+        // Each tick proves a frame.
+        let healthy = counts(true);
+        assert!(healthy[0] >= 90, "{mode:?}: {healthy:?}");
+        assert_eq!(counts(false), [0; 8], "{mode:?}");
+    }
+}
+
+#[test]
+fn write_that_a_replica_lacks_is_proved() {
+    for mode in [Mode::Strong, Mode::Eventual] {
+        for absence in [Absence::Down, Absence::Frozen] {
+            let run = |seed, mutated| lost_tail_in_power_cut(seed, mode, absence, mutated);
+            (0..3).try_for_each(|seed| run(seed, false)).unwrap();
+            // A power cut may also keep the file that was not synced.
+            let error = (0..20).find_map(|seed| run(seed, true).err()).unwrap().to_string();
+            assert!(error.contains("without the replica that has the write"), "{error}");
+        }
     }
 }
 

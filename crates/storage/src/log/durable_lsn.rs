@@ -2,8 +2,8 @@
 //!
 //! Within the log only a later frame can prove that, so a last frame that the disk has lost would
 //! pass for a torn one. This file is overwritten after every fsync of the log and before any
-//! acknowledgement. [`Options::sync_durable_lsn`](crate::Options) has it synced too. Otherwise it
-//! survives a crash of the process in the page cache, and after a power cut is a lower bound or missing.
+//! acknowledgement, so it survives a crash of the process in the page cache. After a power cut it is a
+//! lower bound or missing, unless it was synced too: the frame is then *proved*.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -101,14 +101,20 @@ impl DurableLsnFile {
     /// Those of the operating system. If the file is not synced it is only a hint, and a full disk is no
     /// error: a node must still be able to delete there.
     pub(crate) fn write(&self, durable: DurableLsn) -> io::Result<()> {
-        let written = self.file().and_then(|file| {
-            file.write_at(&durable.encode(), 0)?;
-            if self.syncs { file.sync() } else { Ok(()) }
-        });
-        match written {
+        match self.file().and_then(|file| file.write_at(&durable.encode(), 0)) {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && !self.syncs => Ok(()),
             written => written,
         }
+    }
+
+    /// Whether the file is ever synced.
+    pub(crate) const fn syncs(&self) -> bool {
+        self.syncs
+    }
+
+    /// Proves what was last written.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        if self.syncs { self.file()?.sync() } else { Ok(()) }
     }
 
     fn file(&self) -> io::Result<&Arc<dyn DiskFile>> {

@@ -20,19 +20,27 @@ use crate::options::{Mutation, Options};
 /// A frame's buffer up to this length is used again.
 const KEPT_BUFFER: usize = 1 << 20;
 
-/// The write and fsync of one frame. It may run on any thread; only durability waits for it.
+const RECORDING: &str = "record the durable LSN of";
+
+/// The write and fsync of one frame, its proof, or both. It may run on any thread; only durability
+/// waits for it.
 #[must_use = "the records of the frame become durable only when the job runs"]
 pub struct SyncJob {
+    frame: Option<FrameWrite>,
+    proves: bool,
+    durable_file: Arc<DurableLsnFile>,
+    /// Nobody else opens the directory while this job may still write to it.
+    lock: Arc<DirectoryLock>,
+}
+
+struct FrameWrite {
     target: Target,
     buffer: Arc<Vec<u8>>,
     offset: u32,
     /// With [`Mutation::SkipSync`], the file of the previous frame, which is synced in its place.
     previous: Option<BlockFile>,
-    /// What is durable once the frame is, and where to record that.
+    /// What is durable once the frame is.
     durable: DurableLsn,
-    durable_file: Arc<DurableLsnFile>,
-    /// Nobody else opens the directory while this job may still write to it.
-    lock: Arc<DirectoryLock>,
 }
 
 /// The destination of a frame.
@@ -66,15 +74,32 @@ pub(super) struct Initialized {
 
 /// The result of a [`SyncJob`]; pass it to [`Store::complete`].
 #[must_use = "pass the result to Store::complete"]
-pub struct SyncDone(Result<Option<Initialized>, Fatal>);
+pub struct SyncDone {
+    result: Result<Option<Initialized>, Fatal>,
+    is_proved: bool,
+}
 
 impl SyncJob {
-    /// Writes and syncs the frame.
-    pub fn run(self) -> SyncDone {
-        SyncDone(self.attempt())
+    /// Leaves out the second fsync, which would prove the frame.
+    pub fn without_proof(self) -> SyncJob {
+        SyncJob { proves: !self.durable_file.syncs(), ..self }
     }
 
-    fn attempt(self) -> Result<Option<Initialized>, Fatal> {
+    /// Writes and syncs the frame, and then its proof.
+    pub fn run(self) -> SyncDone {
+        let SyncJob { frame, proves, durable_file, lock } = self;
+        let mut result = frame.map_or(Ok(None), |frame| frame.run(&durable_file));
+        if proves && result.is_ok() {
+            let synced = durable_file.sync();
+            result = synced.map_err(|source| Fatal { doing: RECORDING, source }).and(result);
+        }
+        drop(lock);
+        SyncDone { result, is_proved: proves }
+    }
+}
+
+impl FrameWrite {
+    fn run(self, durable_file: &DurableLsnFile) -> Result<Option<Initialized>, Fatal> {
         let failed = |doing| move |source| Fatal { doing, source };
         let (file, initialized) = match self.target {
             Target::Segment(file) => (file, None),
@@ -89,9 +114,8 @@ impl SyncJob {
         file.write_at(&self.buffer, u64::from(self.offset)).map_err(failed("write"))?;
         if self.previous.is_none() {
             file.sync().map_err(failed("sync"))?;
-            self.durable_file.write(self.durable).map_err(failed("record the durable LSN of"))?;
+            durable_file.write(self.durable).map_err(failed(RECORDING))?;
         }
-        drop(self.lock);
         Ok(initialized)
     }
 }
@@ -168,16 +192,26 @@ impl Store {
             count: summary.count,
             opens: open.opens,
         });
-        let lock = Arc::clone(&self.lock);
+        Some(self.sync_job(Some(FrameWrite { target, buffer, offset, previous, durable })))
+    }
+
+    /// Proves what was synced [without a proof](SyncJob::without_proof). No frame may be sealed until
+    /// the job is complete.
+    pub fn prove(&self) -> Option<SyncJob> {
+        let is_idle = self.tail.in_flight.is_none() && !self.tail.failed;
+        (is_idle && self.tail.proved < self.tail.durable).then(|| self.sync_job(None))
+    }
+
+    fn sync_job(&self, frame: Option<FrameWrite>) -> SyncJob {
         let durable_file = Arc::clone(&self.durable_file);
-        Some(SyncJob { target, buffer, offset, previous, durable, durable_file, lock })
+        SyncJob { frame, proves: true, durable_file, lock: Arc::clone(&self.lock) }
     }
 
     /// When the log was idle for a while, and at a clean stop: closes an empty frame that proves
     /// the last one durable, so that no later corruption to it can pass for a torn tail. Nothing if
     /// that is proved already or other work is in flight.
     pub fn settle(&mut self) -> Option<SyncJob> {
-        if !self.tail.unproved || self.tail.open.is_some() || self.tail.in_flight.is_some() {
+        if !self.tail.unsettled || self.tail.open.is_some() || self.tail.in_flight.is_some() {
             return None;
         }
         let frame = match self.empty_frame() {
@@ -197,7 +231,7 @@ impl Store {
     /// [`Fatal`] if the frame could not be written or synced.
     pub fn close(mut self) -> Result<(), Fatal> {
         self.tail.closing = true;
-        self.tail.unproved = true;
+        self.tail.unsettled = true;
         match self.settle() {
             Some(job) => self.complete(job.run()).map(drop),
             None => Ok(()),
@@ -209,16 +243,18 @@ impl Store {
     /// # Errors
     /// [`Fatal`] if the frame could not be written or synced; the store takes nothing more.
     pub fn complete(&mut self, done: SyncDone) -> Result<Lsn, Fatal> {
-        let Some(in_flight) = self.tail.in_flight.take() else { return Ok(self.tail.durable) };
-        let initialized = match done.0 {
-            Ok(initialized) => initialized,
-            Err(fatal) => {
-                // A failed sync is never retried: the kernel may have dropped the dirty pages.
-                self.tail.failed = true;
-                self.tail.in_flight = Some(in_flight);
-                return Err(fatal);
-            }
-        };
+        // A failed sync is never retried: the kernel may have dropped the dirty pages.
+        let initialized = done.result.inspect_err(|_| self.tail.failed = true)?;
+        if let Some(in_flight) = self.tail.in_flight.take() {
+            self.complete_frame(in_flight, initialized);
+        }
+        if done.is_proved {
+            self.tail.proved = self.tail.durable;
+        }
+        Ok(self.tail.durable)
+    }
+
+    fn complete_frame(&mut self, in_flight: InFlight, initialized: Option<Initialized>) {
         self.syncs += 1;
         self.space.logged(in_flight.buffer.len() as u64);
         self.maintenance.logged(in_flight.buffer.len() as u64);
@@ -235,13 +271,18 @@ impl Store {
         }
         self.tail.durable = in_flight.last;
         self.tail.durable_end = Address { segment: in_flight.at.segment, offset: end };
-        // The frame is durable, but after a power cut only a later one proves that to recovery.
-        self.tail.unproved = in_flight.count > 0 || in_flight.opens;
+        // The frame is durable, but within the log only a later one shows that to recovery.
+        self.tail.unsettled = in_flight.count > 0 || in_flight.opens;
         let buffer = Arc::try_unwrap(in_flight.buffer).unwrap_or_default();
         if buffer.capacity() <= KEPT_BUFFER {
             self.tail.buffer = buffer;
         }
-        Ok(self.tail.durable)
+    }
+
+    /// If the disk loses anything up to here, the next start notices.
+    #[must_use]
+    pub const fn proved(&self) -> Lsn {
+        self.tail.proved
     }
 
     /// Everything up to here is durable.

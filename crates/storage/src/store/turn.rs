@@ -25,6 +25,8 @@ pub(super) struct Tail {
     pub(super) offset: u32,
     pub(super) next: Lsn,
     pub(super) durable: Lsn,
+    /// The durable LSN at the last sync of the durable-LSN file.
+    pub(super) proved: Lsn,
     /// The end of what is durable, as an address.
     pub(super) durable_end: Address,
     pub(super) open: Option<OpenFrame>,
@@ -32,7 +34,7 @@ pub(super) struct Tail {
     pub(super) expected: usize,
     pub(super) in_flight: Option<InFlight>,
     /// The last durable frame holds records that no later frame proves durable.
-    pub(super) unproved: bool,
+    pub(super) unsettled: bool,
     /// The next frame is the last of this process.
     pub(super) closing: bool,
     /// A write or sync has failed: nothing is written any more.

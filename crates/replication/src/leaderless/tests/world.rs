@@ -214,6 +214,7 @@ impl World {
                     | Effect::Notify { after, .. }
                     | Effect::Rebuilt { after } => *after,
                     Effect::Park { .. }
+                    | Effect::AskForProof(_)
                     | Effect::Progress(_)
                     | Effect::GaveUp(_)
                     | Effect::Report(_)
@@ -294,6 +295,7 @@ impl World {
                 self.node(node).rebuilding = false;
                 self.trace.push(format!("n{node}: rebuilt"));
             }
+            Effect::AskForProof(_) => panic!("every sync is proved here"),
             Effect::Progress(_) => panic!("nothing is suspended here"),
             Effect::Park { input, .. } => self.parked.as_mut().unwrap().push((node, *input)),
             Effect::Notify { number, .. } => return Some(Input::Durable(number)),

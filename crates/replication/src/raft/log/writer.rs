@@ -6,7 +6,7 @@ use kvorum_core::{Change, Lsn, NodeId, Refused, Store, mutated};
 
 use crate::raft::Mutation;
 use crate::raft::options::Options;
-use crate::{Context, Message};
+use crate::{Context, Durability, Message};
 
 /// Bytes of changes that are committed to the store at once.
 const COMMIT_BYTES: usize = 1 << 20;
@@ -22,8 +22,8 @@ pub(crate) struct LogWriter {
 
 enum Task {
     Write(Vec<Change>),
-    Send(Vec<(NodeId, Message)>),
-    Notify(u64),
+    Send(Durability, Vec<(NodeId, Message)>),
+    Notify(Durability, u64),
 }
 
 impl LogWriter {
@@ -76,13 +76,13 @@ impl LogWriter {
     }
 
     /// Sends messages once everything queued so far is durable.
-    pub(crate) fn send_when_durable(&mut self, messages: Vec<(NodeId, Message)>) {
-        self.queue.push_back(Task::Send(messages));
+    pub(crate) fn send_when(&mut self, until: Durability, messages: Vec<(NodeId, Message)>) {
+        self.queue.push_back(Task::Send(until, messages));
     }
 
     /// Requests an [`Input::Durable`](crate::Input::Durable) for the `Ready` with this number.
-    pub(crate) fn notify_when_durable(&mut self, number: u64) {
-        self.queue.push_back(Task::Notify(sync_token(self.incarnation, number)));
+    pub(crate) fn notify_when(&mut self, until: Durability, number: u64) {
+        self.queue.push_back(Task::Notify(until, sync_token(self.incarnation, number)));
     }
 
     /// The number of the `Ready` that a completed sync has made durable.
@@ -106,12 +106,12 @@ impl LogWriter {
                         return Err(refused);
                     }
                 },
-                Task::Send(messages) => {
+                Task::Send(until, messages) => {
                     for (to, message) in messages {
-                        ctx.out.send_after(after, to, message);
+                        ctx.out.send_when(until, after, to, message);
                     }
                 }
-                Task::Notify(number) => ctx.out.notify(after, number),
+                Task::Notify(until, number) => ctx.out.notify_when(until, after, number),
             }
         }
         Ok(())

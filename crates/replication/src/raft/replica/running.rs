@@ -34,7 +34,7 @@ use crate::raft::snapshot::{SnapshotReceiver, SnapshotSender};
 use crate::raft::space::{FollowerSpace, SpaceReporter};
 use crate::raft::stalled_moves::report_stalled_moves;
 use crate::raft::suspended::SuspendedReads;
-use crate::{Context, Event, Input, Message};
+use crate::{Context, Durability, Event, Input, Message};
 
 /// The most `Ready`s that one end of a turn handles. A few are normal; the rest waits for the next.
 const MAX_PASSES: usize = 64;
@@ -199,6 +199,7 @@ impl Running {
         let others = [
             self.retry,
             self.gathering,
+            self.consensus.proof_deadline(),
             self.proposals.deadline(),
             self.fetcher.wake(),
             self.feed.deadline(),
@@ -249,7 +250,7 @@ impl Running {
             }
             Input::Durable(token) => {
                 if let Some(number) = self.writer.synced(token) {
-                    self.consensus.persisted(number);
+                    self.consensus.persisted(number, ctx.peers);
                 }
             }
             Input::PeerLost(node) => {
@@ -259,8 +260,13 @@ impl Running {
                     self.balancer.leader_lost(&self.consensus, options, ctx);
                 }
             }
-            // Timers ran above, `Replica` handles rebuilds, and the rest is for leaderless groups.
-            Input::Deadline | Input::Message { .. } | Input::Compared { .. } | Input::Rebuild => {}
+            // Timers ran above, and proofs count at the end of the turn. `Replica` handles rebuilds, and the
+            // rest is for leaderless groups.
+            Input::Deadline
+            | Input::Proved
+            | Input::Message { .. }
+            | Input::Compared { .. }
+            | Input::Rebuild => {}
         }
         Ok(())
     }
@@ -335,6 +341,8 @@ impl Running {
                 self.update_clock(options, ctx);
                 self.reply(options, ctx);
             }
+            // Also after a change of members, which may have made a smaller majority enough.
+            self.consensus.commit_proved(ctx.peers);
             self.stuck |= refused == Some(Refused::TooLarge);
             self.proposals.propose(&mut self.consensus, &self.applier, options, ctx)?;
             for write in self.proposals.take_blocked() {
@@ -360,6 +368,7 @@ impl Running {
             idle_passes += usize::from(ready.committed.is_empty());
             self.handle_ready(ready, options, ctx);
         }
+        self.consensus.ask_for_proofs(ctx);
         self.was_turn_cut_short = idle_passes >= MAX_PASSES / 2;
         self.gathering = self.proposals.gathers_until(ctx.now.mono);
         let has_parts_to_apply = !self.applier.is_done() && !self.is_incomplete();
@@ -391,8 +400,9 @@ impl Running {
             ctx.out.send(to, message);
         }
         self.writer.write(ready.changes, ctx.store);
-        self.writer.send_when_durable(ready.durable_messages);
-        self.writer.notify_when_durable(ready.number);
+        self.writer.send_when(Durability::Proved, ready.durable_messages);
+        self.writer.send_when(Durability::Synced, ready.acknowledgements);
+        self.writer.notify_when(self.consensus.required_durability(), ready.number);
         self.applier.push(ready.committed);
         self.sender.enqueue(ready.behind);
         for (round, index) in ready.reads {

@@ -312,7 +312,10 @@ fn has_room_for(changes: &[Change], store: &dyn Store) -> bool {
 
 /// Acknowledges a chunk once it is durable.
 fn acknowledge(writer: &mut LogWriter, to: NodeId, ack: ChunkAck) {
-    writer.send_when_durable(vec![(to, crate::Message::Raft(RaftMessage::ChunkAck(ack).encode()))]);
+    writer.send_when(
+        crate::Durability::Proved,
+        vec![(to, crate::Message::Raft(RaftMessage::ChunkAck(ack).encode()))],
+    );
 }
 
 /// Whether a leader could have sent this chunk. Its records are stored as they are, and an invalid

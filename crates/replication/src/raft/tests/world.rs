@@ -421,6 +421,7 @@ impl World {
                     | Effect::Notify { after, .. }
                     | Effect::Rebuilt { after } => *after,
                     Effect::Park { .. }
+                    | Effect::AskForProof(_)
                     | Effect::Progress(_)
                     | Effect::GaveUp(_)
                     | Effect::Report(_)
@@ -428,6 +429,7 @@ impl World {
                 };
                 match (after.filter(|after| *after > store.durable()), effect) {
                     (Some(after), effect) => node.held.push((after, effect)),
+                    (None, Effect::AskForProof(_)) => panic!("every sync is proved here"),
                     (None, Effect::Notify { number, .. }) => inputs.push(Input::Durable(number)),
                     (None, Effect::Reply { ticket, outcome, .. }) => {
                         self.trace

@@ -229,6 +229,23 @@ fn write_is_not_durable_without_synced_durable_lsn() {
 }
 
 #[test]
+fn proof_can_follow_its_frame_later() {
+    let disk = SimDisk::new();
+    let mut store = rested(&disk, &Options { sync_durable_lsn: true, ..small() });
+    let before = store.proved();
+    let lsn = store.put(numbered(0, 10)).unwrap();
+    let calls = disk.calls();
+    let done = store.seal().unwrap().without_proof().run();
+    assert_eq!((store.complete(done).unwrap(), store.proved()), (lsn, before));
+    // The write and fsync of the log, and the write of the file.
+    assert_eq!(disk.calls() - calls, 3);
+    let done = store.prove().unwrap().run();
+    store.complete(done).unwrap();
+    assert_eq!((store.proved(), disk.calls() - calls), (lsn, 4));
+    assert!(store.prove().is_none());
+}
+
+#[test]
 fn synced_durable_lsn_is_reserved_at_start() {
     let disk = SimDisk::new();
     let _store = open(&disk, &Options { sync_durable_lsn: true, ..small() }, 1);

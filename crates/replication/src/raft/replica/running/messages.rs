@@ -54,7 +54,7 @@ impl Running {
                     self.reads.lease_mut().received(remaining, ctx.now.mono);
                 }
                 offer_suffix(&self.consensus, options, ctx, from, &message);
-                self.consensus.step(message)?;
+                self.consensus.receive(message, ctx.peers)?;
                 if self.consensus.concede_split_vote() {
                     self.balancer.leader_lost(&self.consensus, options, ctx);
                 }
