@@ -1,18 +1,22 @@
 //! How a reader ends the feeds of several partitions at one moment.
 //!
-//! It makes three passes over the partitions:
+//! It makes at least three passes over the partitions:
 //!
 //! 1. It reads each to its end. The latest time that it sees is the moment.
 //! 2. It reads each up to the moment, until that partition's clock has passed it.
-//! 3. It does so once more. A change of the moment or before was evaluated before the second pass ended,
-//!    so all that it depends on was committed by then, and this pass gets that.
+//! 3. It does so again until a pass finds nothing. All that a change depends on has no later time, and was
+//!    committed before that change was read, so a further pass would find it.
 //!
-//! Times compare only while no clock is set. The cut is void if one was, and the reader begins another.
+//! One further pass is not always enough: a clock that is set back by too little to be noticed gives new
+//! changes times before the moment. After a larger step the cut is void, and the reader begins another.
 
 use std::time::Duration;
 
 use crate::Hlc;
 use crate::limits::MAX_SKEW_MS;
+
+/// A cut that has not settled after so many passes is void.
+const MAX_PASSES: u8 = 8;
 
 /// One attempt to end all partitions at the same time.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,6 +24,8 @@ pub struct Cut {
     /// The passes that are complete.
     passes: u8,
     moment_ms: u64,
+    /// Whether this pass has added a change to the cut.
+    has_grown: bool,
     is_void: bool,
 }
 
@@ -76,6 +82,7 @@ impl Cut {
             return whole;
         }
         let changes = times.iter().take_while(|time_ms| **time_ms <= self.moment_ms).count();
+        self.has_grown |= changes > 0;
         let has_passed = changes < times.len() || complete_at_ms > self.moment_ms;
         Portion { changes, complete_ms: if has_passed { self.moment_ms } else { 0 } }
     }
@@ -88,10 +95,12 @@ impl Cut {
     /// Must be called when every partition is complete.
     pub const fn end_pass(&mut self) -> CutProgress {
         self.passes += 1;
+        let has_grown = std::mem::replace(&mut self.has_grown, false);
         match self.passes {
             _ if self.is_void => CutProgress::Void,
-            ..3 => CutProgress::Unfinished,
-            _ => CutProgress::Consistent,
+            3.. if !has_grown => CutProgress::Consistent,
+            ..MAX_PASSES => CutProgress::Unfinished,
+            _ => CutProgress::Void,
         }
     }
 }
@@ -124,6 +133,27 @@ mod tests {
         assert_eq!(passed, Portion { changes: 1, complete_ms: MOMENT_MS });
         assert_eq!(cut.end_pass(), CutProgress::Unfinished);
         assert_eq!(cut.end_pass(), CutProgress::Consistent);
+    }
+
+    #[test]
+    fn cut_ends_with_a_pass_that_finds_nothing() {
+        let cut = &mut second_pass();
+        assert_eq!(cut.end_pass(), CutProgress::Unfinished);
+        read(cut, &[MOMENT_MS - 100], 0, MOMENT_MS + 1);
+        assert_eq!(cut.end_pass(), CutProgress::Unfinished);
+        read(cut, &[MOMENT_MS + 1], 0, MOMENT_MS + 2);
+        assert_eq!(cut.end_pass(), CutProgress::Consistent);
+    }
+
+    #[test]
+    fn cut_that_keeps_growing_is_void() {
+        let cut = &mut second_pass();
+        let mut pass = || {
+            read(cut, &[MOMENT_MS - 100], 0, MOMENT_MS + 1);
+            cut.end_pass()
+        };
+        assert!((2..MAX_PASSES).all(|_| pass() == CutProgress::Unfinished));
+        assert_eq!(pass(), CutProgress::Void);
     }
 
     #[test]
