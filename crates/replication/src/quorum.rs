@@ -69,6 +69,11 @@ impl Quorum {
         self.rule.is_met(MemberSet(self.yes.0 & !members.0))
     }
 
+    /// How many members can help to reach it.
+    pub(crate) const fn eligible(&self) -> usize {
+        self.rule.members().len()
+    }
+
     /// How many members have not given an answer that counts.
     pub(crate) const fn missing(&self) -> usize {
         self.size.saturating_sub(self.yes.len())

@@ -519,17 +519,18 @@ impl Link {
     }
 
     /// What every frame to the peer tells, as the header of one without envelopes. Nothing is owed any more.
-    fn header(&mut self, stamp: SenderState) -> Header {
+    fn header(&mut self, class: Class, stamp: SenderState) -> Header {
         (self.owed_bytes, self.owed_frames) = (0, 0);
         Header {
-            class: Class::Data,
+            class,
             count: 0,
             layout: stamp.layout,
             seq: 0,
             acks: self.lanes.each_ref().map(|lane| lane.received),
             durable: stamp.durable,
             is_proved: stamp.is_proved(),
-            asks_for_proof: self.proofs.send(stamp.is_proved()),
+            // A write waits for this exchange, which must not queue behind bulk data.
+            asks_for_proof: class == Class::Data && self.proofs.send(stamp.is_proved()),
             leader_preference: stamp.leader_preference,
         }
     }
@@ -539,10 +540,10 @@ impl Link {
         if self.lane(class).count == 0 {
             return;
         }
-        let header = self.header(stamp);
+        let header = self.header(class, stamp);
         let to = self.node;
         let lane = self.lane_mut(class);
-        let header = Header { class, count: lane.count, seq: lane.next_seq, ..header };
+        let header = Header { count: lane.count, seq: lane.next_seq, ..header };
         let tail = std::mem::take(&mut lane.tail);
         let frame = frame::seal(&header, &mut lane.open, &tail);
         let len = frame.len() + tail.len();
@@ -555,7 +556,7 @@ impl Link {
 
     /// Sends a frame that only acknowledges.
     fn acknowledge(&mut self, stamp: SenderState, out: &mut Vec<Out>) {
-        let header = self.header(stamp);
+        let header = self.header(Class::Data, stamp);
         let frame = frame::seal(&header, &mut BytesMut::zeroed(HEADER), &[]);
         out.push(Out::Send { to: self.node, class: header.class, frame, tail: Bytes::new() });
     }

@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use kvorum_core::{Error, Expiry, KeyspaceId, Mode, Op, Outcome, Reply, Want};
+use kvorum_core::{
+    Consistency, Error, Expiry, KeyspaceId, Mode, Op, Outcome, Reply, Store as _, Want,
+};
 use kvorum_storage::{MasterKey, SimDisk};
 
 use crate::mutations::Mutation;
@@ -176,6 +178,34 @@ pub fn unproved_writes(seed: u64, mode: Mode, is_healthy: bool) -> anyhow::Resul
         unproved += usize::from(write >= 200 && store.proved() < store.durable());
     }
     Ok(unproved)
+}
+
+/// Whether each replica's log is proved after an eventual write that all have: at the level `ALL`, or at
+/// `QUORUM` and followed by a read at `ALL`.
+///
+/// # Errors
+/// A request fails.
+pub fn is_proved_when_one_replica_counts(seed: u64, reads: bool) -> anyhow::Result<bool> {
+    let mut settings = settings(seed, 3);
+    settings.storage.sync_durable_lsn = true;
+    settings.always_proves = false;
+    let world = &mut Trial::new(seed, settings)?.world;
+    let mut is_proved = true;
+    for number in 0..10 {
+        let key = Bytes::from(format!("key{number}"));
+        let put = Op::Put { key: key.clone(), value: "v".into(), expiry: Expiry::Never, tag: 0 };
+        let level = if reads { Consistency::Quorum } else { Consistency::All };
+        world.call_at(0, (EVENTUAL, level), put)??;
+        if reads {
+            let get = Op::Get { key: key.clone(), want: Want::Value };
+            world.call_at(0, (EVENTUAL, Consistency::All), get)??;
+        }
+        is_proved &= world.hosts.iter().filter_map(|host| host.node.as_ref()).all(|node| {
+            let stored = node.store().header(EVENTUAL, kvorum_core::Slot::of(&key), &key);
+            stored.is_some_and(|stored| stored.pending.is_none())
+        });
+    }
+    Ok(is_proved)
 }
 
 /// How the third replica misses a write.

@@ -35,7 +35,7 @@ All servers and clients share one machine: {cores} cores, {gib} GiB, one disk, L
 Unless a section says otherwise:
 
 - kvorum is three nodes with an unsharded strong keyspace, etcd is three members, and Redis and Valkey are one node.
-- Every system syncs a write before acknowledging it. kvorum adds a [second sync](../design/0047-one-sync.md) while a replica is late.
+- Every system syncs a write before acknowledging it. kvorum adds a [second sync](../design/0047-one-sync.md) unless all replicas have the write.
 - redis-benchmark runs 50 clients on {KEYS} keys with {VALUE_BYTES}-byte values. *Pipelined* clients send 16 requests at once.
 - A cell shows **requests per second (CPU microseconds per request)**, with the CPU time of all server processes.
 - Systems take turns, and figures are medians of {rounds} rounds. Memory is resident memory (RSS).

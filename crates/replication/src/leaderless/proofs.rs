@@ -4,7 +4,7 @@
 //! without the proof could lose the write unnoticed, and then answer a read together with one that never
 //! had it.
 
-use kvorum_core::{Lsn, Mono, NodeId};
+use kvorum_core::{Consistency, Lsn, Mono, NodeId};
 
 use super::coordinator::{Coordinator, Progress};
 use crate::quorum::{MemberSet, Quorum};
@@ -29,6 +29,10 @@ enum Wait {
 impl Proofs {
     /// A member has answered.
     pub(super) fn note(&mut self, at: &Coordinator<'_, '_>, from: NodeId) {
+        // The proof of an earlier refusal does not cover this answer.
+        if let Wait::Proofs(asked) = &mut self.wait {
+            asked.retain(|(member, _)| *member != from);
+        }
         if at.ctx.peers.unproved(from).is_some() {
             self.unproved.insert(&at.options.members, from);
         }
@@ -43,16 +47,19 @@ impl Proofs {
     pub(super) fn wait(
         &mut self,
         votes: &Quorum,
+        level: Consistency,
         at: &mut Coordinator<'_, '_>,
     ) -> Option<Progress> {
         let members = &at.options.members;
         let now = at.ctx.now.mono;
         let wait = std::mem::take(&mut self.wait);
-        let is_everywhere = votes.missing() == 0 && members.len() > 1;
+        // After a write at ALL, or with one replica in the region, a read may rest on a single member.
+        let is_all_enough = level != Consistency::All && votes.eligible() > 1;
+        let is_everywhere = votes.missing() == 0 && is_all_enough;
         if !votes.reached() || is_everywhere || votes.reached_without(self.unproved) {
             return None;
         }
-        let may_get_everywhere = votes.missing() == votes.outstanding() && members.len() > 1;
+        let may_get_everywhere = votes.missing() == votes.outstanding() && is_all_enough;
         let asked = match wait {
             Wait::None if may_get_everywhere => {
                 self.wait = Wait::Members(now + at.ctx.sync_patience());

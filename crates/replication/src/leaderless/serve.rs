@@ -363,7 +363,7 @@ impl Server<'_, '_> {
     }
 
     fn answer(&mut self, to: NodeId, message: Message, after: Option<Lsn>) {
-        self.answer_when(Durability::Synced, to, message, after);
+        self.answer_when(Durability::Proved, to, message, after);
     }
 
     fn answer_when(&mut self, until: Durability, to: NodeId, message: Message, after: Option<Lsn>) {

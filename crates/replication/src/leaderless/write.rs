@@ -366,7 +366,7 @@ impl Write {
         if self.answered {
             return if self.votes.outstanding() > 0 { Progress::Wait } else { Progress::Done };
         }
-        if let Some(waiting) = self.proofs.wait(&self.votes, at) {
+        if let Some(waiting) = self.proofs.wait(&self.votes, self.consistency, at) {
             return waiting;
         }
         if self.votes.reached() {

@@ -3,7 +3,8 @@
 use kvorum_core::Mode;
 use kvorum_sim::corruption::{
     Absence, BLOCK_COMBINATIONS, COMBINATIONS, TABLE_COMBINATIONS, TailLoss, block_trial,
-    lost_tail, lost_tail_in_power_cut, lost_value, table_trial, trial, unproved_writes,
+    is_proved_when_one_replica_counts, lost_tail, lost_tail_in_power_cut, lost_value, table_trial,
+    trial, unproved_writes,
 };
 use kvorum_sim::mutations::Mutation;
 
@@ -65,6 +66,14 @@ fn write_that_all_replicas_have_takes_one_sync() {
         let healthy = counts(true);
         assert!(healthy[0] >= 90, "{mode:?}: {healthy:?}");
         assert_eq!(counts(false), [0; 8], "{mode:?}");
+    }
+}
+
+#[test]
+fn eventual_reads_and_writes_at_all_wait_for_proofs() {
+    for seed in 0..4 {
+        assert!(is_proved_when_one_replica_counts(seed, true).unwrap(), "seed {seed}");
+        assert!(is_proved_when_one_replica_counts(seed, false).unwrap(), "seed {seed}");
     }
 }
 

@@ -199,6 +199,7 @@ impl Start {
             durable,
             proved: durable,
             durable_end: Address { segment: self.header.number, offset: end },
+            proved_end: Address { segment: self.header.number, offset: end },
             open: None,
             expected: 0,
             in_flight: None,

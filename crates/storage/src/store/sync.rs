@@ -250,6 +250,7 @@ impl Store {
         }
         if done.is_proved {
             self.tail.proved = self.tail.durable;
+            self.tail.proved_end = self.tail.durable_end;
         }
         Ok(self.tail.durable)
     }

@@ -29,6 +29,8 @@ pub(super) struct Tail {
     pub(super) proved: Lsn,
     /// The end of what is durable, as an address.
     pub(super) durable_end: Address,
+    /// The same of what is proved.
+    pub(super) proved_end: Address,
     pub(super) open: Option<OpenFrame>,
     /// How many bytes of records the next frame is to have room for.
     pub(super) expected: usize,
@@ -82,10 +84,10 @@ impl OpenFrame {
 }
 
 impl Tail {
-    /// The LSN that must be durable before the record at `address` is.
+    /// The LSN that must be durable and proved before the record at `address` is.
     pub(super) fn pending(&self, address: Address) -> Option<Lsn> {
         if address < self.durable_end {
-            return None;
+            return (address >= self.proved_end).then_some(self.durable);
         }
         match (&self.open, &self.in_flight) {
             (Some(open), _) if address >= open.at => Some(open.last()),

@@ -239,8 +239,12 @@ fn proof_can_follow_its_frame_later() {
     assert_eq!((store.complete(done).unwrap(), store.proved()), (lsn, before));
     // The write and fsync of the log, and the write of the file.
     assert_eq!(disk.calls() - calls, 3);
+    let Record { slot, key, .. } = numbered(0, 10);
+    let pending = |store: &Store| store.header(KEYSPACE, slot, &key).unwrap().pending;
+    assert_eq!(pending(&store), Some(lsn));
     let done = store.prove().unwrap().run();
     store.complete(done).unwrap();
+    assert_eq!(pending(&store), None);
     assert_eq!((store.proved(), disk.calls() - calls), (lsn, 4));
     assert!(store.prove().is_none());
 }
