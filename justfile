@@ -49,6 +49,10 @@ coverage:
 fuzz TARGET="all" SECONDS="600" JOBS="1":
     fuzz/run.sh "{{TARGET}}" {{SECONDS}} {{JOBS}}
 
+# Count the instructions, allocations and log bytes of commands (needs valgrind).
+costs *ARGS:
+    @cargo run --quiet --release --package kvorum-costs -- {{ARGS}}
+
 # Regenerate docs/reference/benchmarks.md (an hour, as root). With arguments it only prints: see `just bench --help`.
 bench *ARGS:
     cargo xtask bench {{ARGS}}
@@ -109,7 +113,7 @@ install-e2e:
 upgrade-e2e *ARGS:
     scripts/upgrade-e2e.sh {{ARGS}}
 
-# Run the admin UI in Firefox, and against a cluster with nodes of the last release (builds that release).
+# Test the admin UI's layout and tools, Firefox, and a cluster with nodes of the last release (builds that release).
 ui-slow:
     cargo build --release --locked
     cd ui && npm ci --silent --no-fund --no-audit

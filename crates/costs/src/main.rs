@@ -1,0 +1,91 @@
+//! Counts what commands cost on three nodes, and compares that with a baseline.
+//!
+//! Times differ by several percent from run to run, which hides most single optimisations. Counts of
+//! instructions do not. The program runs itself under callgrind, as one thread with a simulated clock.
+
+#![allow(clippy::print_stdout)] // Printing is what this program is for.
+
+mod callgrind;
+mod cases;
+mod clients;
+mod cluster;
+mod table;
+
+use std::path::PathBuf;
+use std::{fs, thread};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Parser;
+use kvorum_allocator as _;
+
+use self::callgrind::Run;
+use self::cases::{CASES, Case};
+use self::clients::Clients;
+use self::cluster::Cluster;
+use self::table::{Cost, Table};
+
+/// Prints the instructions, allocations and log bytes per command, summed over three nodes.
+#[derive(Debug, Parser)]
+#[command(after_help = "Example: kvorum-costs --baseline before.txt hset hget")]
+struct Arguments {
+    /// Runs only the cases whose names begin with one of these.
+    names: Vec<String>,
+    /// An earlier output of the same build profile. Fails if a count has risen by over 5 %.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// Runs one case in this process, and prints its log bytes. This is what a profiler should run.
+    #[arg(long, value_name = "NAME", exclusive = true)]
+    case: Option<String>,
+}
+
+fn main() -> Result<()> {
+    let Arguments { names, baseline, case } = Arguments::parse();
+    if let Some(name) = case {
+        let case = CASES.iter().find(|case| case.name == name).context("there is no such case")?;
+        println!("{}", run(case)?);
+        return Ok(());
+    }
+    let is_named = |case: &&Case| names.iter().any(|name| case.name.starts_with(name));
+    let cases = Vec::from_iter(CASES.iter().filter(|case| names.is_empty() || is_named(case)));
+    ensure!(!cases.is_empty(), "no case begins with {names:?}");
+    let read = |path: PathBuf| {
+        fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?.parse()
+    };
+    let before: Option<Table> = baseline.map(read).transpose()?;
+    let mut table = Table::default();
+    for group in cases.chunks(thread::available_parallelism()?.get()) {
+        let runs = group.iter().map(|case| Run::start(&["--case", case.name]));
+        for (case, run) in group.iter().zip(runs.collect::<Result<Vec<_>>>()?) {
+            let (logged, profile) = run.finish().with_context(|| format!("in {}", case.name))?;
+            let totals = [profile.instructions, profile.allocations, logged.trim().parse()?];
+            table.add(case.name, Cost::per_command(totals, cases::COMMANDS));
+        }
+    }
+    let Some(before) = before else {
+        print!("{table}");
+        return Ok(());
+    };
+    print!("{}", table.compared_with(&before));
+    let risen = table.risen_since(&before);
+    ensure!(risen.is_empty(), "these cases cost more than in the baseline: {risen:?}");
+    Ok(())
+}
+
+/// Runs a case on a new cluster, and returns the bytes that its commands have logged.
+fn run(case: &Case) -> Result<u64> {
+    let mut cluster = Cluster::start()?;
+    let mut clients = Clients::connect(&cluster, case)?;
+    clients.send(&case.setup(), cases::SETUP_DEPTH);
+    clients.finish(&mut cluster)?;
+    clients.check_replies()?;
+    // The first commands fill caches and grow buffers.
+    clients.send(&case.commands(cases::COMMANDS..cases::COMMANDS + cases::WARM_UP), case.depth);
+    clients.finish(&mut cluster)?;
+    clients.check_replies()?;
+    let before = cluster.logged_bytes();
+    clients.send(&case.commands(0..cases::COMMANDS), case.depth);
+    callgrind::instrument()?;
+    callgrind::counted(&mut || clients.finish(&mut cluster))?;
+    clients.check_replies()?;
+    Ok(cluster.logged_bytes() - before)
+}
