@@ -35,7 +35,7 @@ def write(add: Callable[[int], object], *errors: type[Exception]) -> None:
         try:
             add(number)
         except errors as error:
-            print(f"{KEY}: {error!r}", file=sys.stderr)
+            print(f"{KEY}: {type(error).__name__}: {error}", file=sys.stderr)
         else:
             now = time.monotonic()
             print(f"{number} {round((now - last) * 1000)}", flush=True)

@@ -35,17 +35,6 @@ fn text_of(answer: &Answer) -> &str {
     str::from_utf8(answer.value().unwrap()).unwrap()
 }
 
-/// [`contents`], with scores in one notation, since servers print them differently.
-fn normalized(resp: &mut Resp, key: &str) -> Vec<Vec<Answer>> {
-    let mut rows = contents(resp, key);
-    if key.starts_with("zset") {
-        for score in rows[0].iter_mut().skip(1).step_by(2) {
-            *score = Answer::Simple(format!("{:e}", text_of(score).parse::<f64>().unwrap()));
-        }
-    }
-    rows
-}
-
 #[test]
 #[ignore = "slow"]
 fn every_type_and_encoding_of_redis_is_imported() {
@@ -132,7 +121,7 @@ fn every_type_and_encoding_is_imported(program: &str) {
     let mut resp = cluster.node(1).resp();
     assert_eq!(resp.say(&["DBSIZE"]), Answer::Integer(keys.len() as i64));
     for key in keys {
-        assert!(normalized(&mut resp, key) == normalized(&mut redis.resp, key), "{key}");
+        assert!(contents(&mut resp, key) == contents(&mut redis.resp, key), "{key}");
     }
     assert!(pending(&mut resp) == pending(&mut redis.resp));
     let consumers = items(say(&mut resp, "XINFO CONSUMERS events idle"));
