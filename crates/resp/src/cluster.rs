@@ -80,6 +80,10 @@ pub(crate) fn get_keys(call: &mut Call<'_, '_>) -> Handled {
 /// `CLUSTER SLOTS`
 pub(crate) fn slots(call: &mut Call<'_, '_>) -> Handled {
     let topology = trusted_topology(call)?;
+    // Clients replace the addresses that they know with this list. A node without a majority may itself be
+    // the one that is cut off, so it leaves nobody out.
+    let lists_all =
+        2 * topology.members().filter(|member| member.live).count() <= topology.members().count();
     let out = &mut *call.reply;
     let mut ranges: Vec<_> = topology
         .masters()
@@ -88,7 +92,7 @@ pub(crate) fn slots(call: &mut Call<'_, '_>) -> Handled {
     ranges.sort_unstable_by_key(|(range, _)| *range.start());
     out.array(ranges.len());
     for (range, master) in ranges {
-        let replicas = || topology.replicas(master.id).filter(|replica| replica.live);
+        let replicas = || topology.replicas(master.id).filter(|replica| replica.live || lists_all);
         out.array(3 + replicas().count());
         out.integer((*range.start()).into());
         out.integer((*range.end()).into());

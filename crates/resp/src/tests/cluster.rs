@@ -68,6 +68,16 @@ fn single_command_redirects_only_to_live_leader() {
 }
 
 #[test]
+fn only_a_majority_leaves_a_node_out_of_the_slots() {
+    let world = World::new();
+    for (live, listed) in [(&[1, 3][..], 2), (&[1], 3)] {
+        publish(&world, live, [1; 4]);
+        let slots = at(1, &world).say("CLUSTER SLOTS", &world);
+        assert_eq!(slots.matches("host").count(), listed, "{slots}");
+    }
+}
+
+#[test]
 fn pipeline_is_forwarded_unless_overtaking_redirect() {
     let world = World::new();
     publish(&world, &[1, 2, 3], [2; 4]);
