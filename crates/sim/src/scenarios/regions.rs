@@ -233,7 +233,8 @@ fn check_latencies(world: &mut World) -> anyhow::Result<()> {
         for read in &reads {
             world.call_at(host, stale, read.clone())??;
         }
-        check_median(world, host, stale, reads.into_iter(), near)?;
+        // With fewer samples, two duplicated packets can decide the median.
+        check_median(world, host, stale, reads.into_iter().cycle().take(15), near)?;
     }
     Ok(())
 }
