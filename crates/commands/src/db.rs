@@ -155,11 +155,13 @@ impl<'a> Db<'_, 'a> {
 
     /// Counts computation towards the end of the slice, in units of about a nanosecond. Reads count
     /// by themselves.
+    #[inline]
     pub(crate) fn work(&mut self, units: usize) -> Result<()> {
         Ok(self.meter().work(units)?)
     }
 
     /// Counts memory that the command is about to allocate, such as a reply with repetitions.
+    #[inline]
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<()> {
         Ok(self.meter().read(bytes)?)
     }

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use kvorum_core::{
     Action, Answer, Compare, Condition, Done, Error, Header, Hlc, Intent, Item, KeyStats,
-    KeyspaceId, NotifyEvent, Op, Output, Refusal, Reply, Slot, Step, Store, Txn, ValueType,
-    Version, Want, Writer, limits,
+    KeyspaceId, NotifyEvent, Op, Output, PREFETCHED, Refusal, Reply, Slot, Step, Store, Txn,
+    ValueType, Version, Want, Writer, limits,
 };
 
 use crate::action::{ActionContext, Effect, Value, Write, builds_on_value};
@@ -16,6 +16,7 @@ use crate::deletions::Deletions;
 use crate::error::CommandError;
 use crate::meter::Meter;
 use crate::overlay::{FullKey, Overlay, Savepoint};
+use crate::prefetch::prefetch_steps;
 use crate::runtime::Environment;
 use crate::strings::allows_pages;
 use crate::strings::{selected, visible_len};
@@ -194,6 +195,7 @@ impl<'a> Evaluation<'a> {
             returned: 0,
             traced: 0,
             large_reply: false,
+            expects_small_changes: false,
             meter: None,
             scripts: Vec::new(),
             script_home: Cell::new(None),
@@ -234,6 +236,9 @@ impl<'a> Evaluation<'a> {
         let savepoint = self.overlay.savepoint();
         let mut answer = Answer { held, steps: Vec::with_capacity(steps.len()) };
         for (index, step) in steps.iter().enumerate() {
+            if index % PREFETCHED == 0 {
+                prefetch_steps(keyspace, steps.split_at(index).1, self.store);
+            }
             let done = self.step(
                 keyspace,
                 step,
@@ -537,6 +542,8 @@ pub(crate) struct Budget<'a> {
     pub(crate) traced: usize,
     /// See [`Txn::large_reply`].
     large_reply: bool,
+    /// The string that is being stored will change a few bytes at a time.
+    pub(crate) expects_small_changes: bool,
     /// Starts with a long transaction, or with the first command or copy of a collection.
     meter: Option<Meter<'a>>,
     /// The SHA-1 and source of the scripts that they have carried.

@@ -114,11 +114,14 @@ impl<'a> Meter<'a> {
     }
 
     /// Counts work, in units of about a nanosecond. A task may be suspended here.
+    #[inline]
     pub(crate) fn work(&mut self, units: usize) -> Result<(), CommandError> {
         self.unchecked = self.unchecked.saturating_add(units);
-        if self.unchecked < self.check_interval {
-            return Ok(());
-        }
+        if self.unchecked < self.check_interval { Ok(()) } else { self.check_time() }
+    }
+
+    #[cold]
+    fn check_time(&mut self) -> Result<(), CommandError> {
         self.unchecked = 0;
         let goes_on = match self.suspender {
             Some(suspender) => suspender.suspend_if_due(),
@@ -133,6 +136,7 @@ impl<'a> Meter<'a> {
         self.work(1000)
     }
 
+    #[inline]
     pub(crate) fn read(&mut self, bytes: usize) -> Result<(), CommandError> {
         self.read = self.read.saturating_add(bytes);
         if self.read > RequestLimits::SMALL.read {
@@ -153,6 +157,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Checks the limits of an operation that has passed a small one, and reserves its memory.
+    #[cold]
     fn reserve(&mut self) -> Result<(), CommandError> {
         let memory = self.memory.memory();
         let limits = memory.limits();

@@ -14,6 +14,7 @@ use kvorum_core::{
     NotifyEvent, ScanLimit, Slot, Store, Version, Want, WriteBatch,
 };
 
+pub(crate) use self::writes::KeyRef;
 use self::writes::Writes;
 use crate::action::Value;
 use crate::error::CommandError;
@@ -406,19 +407,20 @@ impl Overlay {
     }
 
     /// A key's value, expired or not. Corruption does not matter if it has expired at `time_ms`.
-    pub(crate) fn value(
+    pub(crate) fn value<'k>(
         &self,
         store: &mut dyn Store,
-        key: &FullKey,
+        key: impl Into<KeyRef<'k>>,
         time_ms: u64,
     ) -> Result<Option<Value>, CommandError> {
+        let key = key.into();
         if let Some(value) = self.find(key) {
             return Ok(value.cloned());
         }
-        match store.cached_value(key.0, key.1, &key.2) {
+        match store.cached_value(key.0, key.1, key.2) {
             Ok(found) => Ok(found.map(|(stored, bytes)| Value { header: stored.header, bytes })),
             Err(LookupError::Corrupt(header)) if header.live_at(time_ms) => {
-                Err(CorruptValue { key: key.clone(), version: header.version }.into())
+                Err(CorruptValue { key: key.into(), version: header.version }.into())
             }
             Err(LookupError::Cold) => Err(CommandError::Cold),
             Err(LookupError::Corrupt(header)) => Ok(Some(Value { header, bytes: Bytes::new() })),
@@ -428,7 +430,7 @@ impl Overlay {
     /// The version of a key's last value, even if that has expired or its removal is pending.
     pub(crate) fn last_version(&self, store: &dyn Store, key: &FullKey) -> Option<Version> {
         let stored = || store.header(key.0, key.1, &key.2).map(|stored| stored.header.version);
-        self.writes.get(key).map(|write| write.version).or_else(stored)
+        self.writes.get(key.into()).map(|write| write.version).or_else(stored)
     }
 
     pub(crate) fn put(&mut self, key: FullKey, value: Value, intent: Intent) {
@@ -552,7 +554,8 @@ impl Overlay {
     }
 
     /// `None` if the store decides; `Some(None)` if the key is deleted.
-    fn find(&self, key: &FullKey) -> Option<Option<&Value>> {
+    fn find<'k>(&self, key: impl Into<KeyRef<'k>>) -> Option<Option<&Value>> {
+        let key = key.into();
         let flushed = self.flushes.iter().rfind(|flush| flush.keyspace == key.0);
         match self.writes.get(key) {
             Some(write) if flushed.is_none_or(|flush| flush.sequence <= write.sequence) => {

@@ -3,13 +3,15 @@
 use std::vec;
 
 use bytes::Bytes;
-use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Store, Txn, Want, limits};
+use kvorum_core::{KeyspaceId, Lookups, Op, PREFETCHED, Slot, Step, Store, Txn, Want, limits};
 
 /// The most keys of a request that are looked at ahead of its evaluation. That is not sliced, but
 /// must cover a whole batch.
 const MAX_COLLECTED: usize = limits::MAX_BATCH_OPS;
 /// The most keys that one slice of a task reads ahead.
 const READ_AHEAD: usize = 512;
+/// Fewer lookups gain nothing from overlapping.
+const MIN_PREFETCHED_STEPS: usize = 4;
 
 /// The operations of a batch, with the slots of their keys.
 pub struct Prefetcher<'a> {
@@ -26,7 +28,7 @@ impl<'a> Prefetcher<'a> {
         Prefetcher { keyspace, ops, keys: [None; PREFETCHED], position: 0 }
     }
 
-    /// The next operation, and the slot of its key if it is a get, put or delete.
+    /// The next operation, and the slot of its first key.
     #[inline]
     pub fn next(&mut self, store: &dyn Store) -> Option<(&'a Op, Option<Slot>)> {
         let op = self.ops.get(self.position)?;
@@ -43,13 +45,25 @@ impl<'a> Prefetcher<'a> {
         let mut wanted = Want::Header;
         self.keys = std::array::from_fn(|_| {
             let op = ops.next()?;
-            if matches!(op, Op::Get { want: Want::Value, .. }) {
+            if matches!(op, Op::Get { want: Want::Value, .. } | Op::Txn(_)) {
                 wanted = Want::Value;
             }
-            op.key().map(|key| (Slot::of(key), &key[..]))
+            let key = match op {
+                Op::Txn(txn) => txn.then.first().map(|step| &step.key),
+                op => op.key(),
+            };
+            key.map(|key| (Slot::of(key), &key[..]))
         });
         store.prefetch(self.keyspace, &self.keys, wanted);
     }
+}
+
+/// Loads the keys of the next steps of a transaction into the CPU cache, unless these are too few.
+pub(crate) fn prefetch_steps(keyspace: KeyspaceId, steps: &[Step], store: &dyn Store) {
+    let Some(first) = steps.first().filter(|_| steps.len() >= MIN_PREFETCHED_STEPS) else { return };
+    let keys =
+        std::array::from_fn(|at| steps.get(at).map(|step| (Slot::of(&step.key), &step.key[..])));
+    store.prefetch(keyspace, &keys, if first.previous { Want::Value } else { Want::Header });
 }
 
 /// Defers the misses of a request. An on-disk index is first asked for the keys that the request
@@ -136,7 +150,7 @@ impl ReadAhead {
 #[cfg(test)]
 mod tests {
     use kvorum_core::memory_store::MemoryStore;
-    use kvorum_core::{LookupError, Record, Step, ValueType, Version};
+    use kvorum_core::{LookupError, Record, ValueType, Version};
 
     use super::*;
 

@@ -18,7 +18,6 @@ mod stream;
 mod string;
 pub mod transfer;
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -33,6 +32,7 @@ pub use self::string::{SetOptions, TimeUnit, time_to_live};
 use crate::args::is;
 use crate::error::ErrorReply;
 use crate::moves;
+use crate::names::Names;
 use crate::plan::Invocation;
 use crate::spec::{Run, Spec};
 
@@ -70,9 +70,8 @@ const INTERNAL: &[Spec] = &[
     script::trace::TRACED_FUNCTION,
 ];
 
-/// The commands by [`name_key`].
-static INDEX: LazyLock<BTreeMap<(u128, usize), &Spec>> =
-    LazyLock::new(|| specs().map(|spec| (name_key(spec.name.as_bytes()), spec)).collect());
+static INDEX: LazyLock<Names<&Spec>> =
+    LazyLock::new(|| specs().map(|spec| (spec.name, spec)).collect());
 
 /// All commands, without their subcommands.
 pub fn specs() -> impl Iterator<Item = &'static Spec> {
@@ -82,8 +81,7 @@ pub fn specs() -> impl Iterator<Item = &'static Spec> {
 /// The command or subcommand that these words name; the parent if the subcommand is unknown.
 #[must_use]
 pub fn find(args: &[Bytes]) -> Option<&'static Spec> {
-    let name = args.first()?;
-    let spec = *INDEX.get(&name_key(name)).filter(|spec| is(name, spec.name))?;
+    let spec = INDEX.get(args.first()?)?;
     let (Run::Subcommands(subcommands), Some(word)) = (spec.run, args.get(1)) else {
         return Some(spec);
     };
@@ -113,11 +111,4 @@ pub fn transaction(args: Vec<Bytes>) -> Result<Txn, ErrorReply> {
             reads_ranges: false,
         })?
         .txn)
-}
-
-/// The first 16 bytes of a name in lower case, and its length: cheaper to compare than text.
-fn name_key(name: &[u8]) -> (u128, usize) {
-    let start =
-        name.iter().take(16).fold(0, |key, byte| key << 8 | u128::from(byte.to_ascii_lowercase()));
-    (start, name.len())
 }

@@ -108,7 +108,10 @@ impl<'a> Evaluation<'a> {
         if !is_paged && !allows_pages(key.0) {
             return Ok(context.outcome(action, old));
         }
-        let sizes = self.environment.runtime.page_sizes;
+        let mut sizes = self.environment.runtime.page_sizes;
+        if budget.expects_small_changes && self.may_add_records(key.0) {
+            sizes = sizes.for_small_changes();
+        }
         let longest_plain = match action {
             Action::Put { .. } => sizes.whole_string,
             _ if self.may_add_records(key.0) => sizes.string_page,
@@ -137,7 +140,7 @@ impl<'a> Evaluation<'a> {
             && value.header.value_type == ValueType::STRING
             && value.bytes.len() > longest_plain
         {
-            let mut string = PagedString::new(key, self);
+            let mut string = PagedString::new(key, sizes.string_page, self);
             string.write(0, &value.bytes, self, budget)?;
             *value = self.save_paged(string, Some(&value.header), budget)?;
         }
@@ -197,7 +200,7 @@ impl<'a> Evaluation<'a> {
                 return Ok(Some(Ok(Effect { write: Write::Nothing, output })));
             }
             Some(old) => PagedString::decode(key, old.bytes.clone())?,
-            None => PagedString::new(key, self),
+            None => PagedString::new(key, self.environment.runtime.page_sizes.string_page, self),
         };
         if let Some(plain) = old.filter(|_| paged.is_none()) {
             string.write(0, &plain.bytes, self, budget)?;

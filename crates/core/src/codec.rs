@@ -220,6 +220,12 @@ pub fn put_varint(out: &mut BytesMut, mut number: u64) {
 /// [`DecodeError`] if it is truncated or overflows 64 bits.
 #[inline]
 pub fn get_varint(input: &mut Bytes) -> Result<u64, DecodeError> {
+    let Some(&byte @ ..0x80) = input.first() else { return get_long_varint(input) };
+    input.advance(1);
+    Ok(byte.into())
+}
+
+fn get_long_varint(input: &mut Bytes) -> Result<u64, DecodeError> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = input.try_get_u8()?;
@@ -295,7 +301,7 @@ pub fn get_optional<T>(
 #[inline]
 pub fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     put_size(out, bytes.len());
-    out.put_slice(bytes);
+    out.extend_from_slice(bytes);
 }
 
 /// Reads a byte string; it is a slice of the input.
@@ -315,6 +321,7 @@ pub fn get_bytes(input: &mut Bytes) -> Result<Bytes, DecodeError> {
 #[inline]
 pub fn get_slice(input: &mut Bytes, len: u64) -> Result<Bytes, DecodeError> {
     match usize::try_from(len) {
+        Ok(0) => Ok(Bytes::new()),
         Ok(len) if len <= input.len() => Ok(input.split_to(len)),
         _ => Err(TRUNCATED),
     }

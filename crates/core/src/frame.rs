@@ -86,21 +86,29 @@ impl Frame {
 
     /// Upper bound on its encoded size.
     #[must_use]
+    #[inline]
     pub fn weight(&self) -> usize {
-        Frame::OVERHEAD
-            + match self {
-                Frame::Null | Frame::NullArray | Frame::Integer(_) | Frame::Boolean(_) => 0,
-                Frame::Simple(bytes)
-                | Frame::Error(bytes)
-                | Frame::Bulk(bytes)
-                | Frame::Double(bytes)
-                | Frame::BigNumber(bytes)
-                | Frame::Verbatim(bytes) => bytes.len(),
-                Frame::Array(items) | Frame::Set(items) => items.iter().map(Frame::weight).sum(),
-                Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::Keyed(pairs) => {
-                    pairs.iter().map(|(key, value)| key.weight() + value.weight()).sum()
-                }
+        match self {
+            // Most items of a long reply are such, and need no call.
+            Frame::Bulk(bytes) => Frame::OVERHEAD + bytes.len(),
+            _ => Frame::OVERHEAD + self.content_weight(),
+        }
+    }
+
+    fn content_weight(&self) -> usize {
+        match self {
+            Frame::Null | Frame::NullArray | Frame::Integer(_) | Frame::Boolean(_) => 0,
+            Frame::Simple(bytes)
+            | Frame::Error(bytes)
+            | Frame::Bulk(bytes)
+            | Frame::Double(bytes)
+            | Frame::BigNumber(bytes)
+            | Frame::Verbatim(bytes) => bytes.len(),
+            Frame::Array(items) | Frame::Set(items) => items.iter().map(Frame::weight).sum(),
+            Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::Keyed(pairs) => {
+                pairs.iter().map(|(key, value)| key.weight() + value.weight()).sum()
             }
+        }
     }
 
     /// Appends its wire format: a kind byte and its fields.

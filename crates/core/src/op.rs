@@ -89,6 +89,14 @@ impl Op {
         }
     }
 
+    /// The same to change them. Those of a batch are copied if it is shared.
+    pub fn parts_mut(&mut self) -> &mut [Op] {
+        match self {
+            Op::Batch(ops) => Arc::make_mut(ops),
+            op => std::slice::from_mut(op),
+        }
+    }
+
     /// Whether it contains an FCALL.
     #[must_use]
     pub fn calls_function(&self) -> bool {

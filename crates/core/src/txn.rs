@@ -4,10 +4,13 @@
 //! one with a comparison, MULTI/EXEC one with many steps. The form is etcd's: if all comparisons
 //! hold, the steps of `then` run, else those of `otherwise`.
 
+mod keys;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::keys::Keys;
 use crate::limits::{MAX_TXN_ANSWER, MAX_TXN_OPS};
 use crate::{Command, CommandReply, Expiry, Hlc, Item, Version, WaiterId};
 
@@ -39,42 +42,26 @@ impl Txn {
     pub const MAX_DEPTH: usize = 2;
 
     /// The keys it names, in the order it names them.
-    #[must_use]
-    pub fn keys(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
-        self.keys_of(|_| true)
+    #[inline]
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        Keys::new(self, false)
     }
 
     /// The same without those that it only inspects, as `EXISTS`, `TYPE`, `TTL` and `OBJECT` do.
-    #[must_use]
-    pub fn used_keys(&self) -> Box<dyn Iterator<Item = &Bytes> + '_> {
-        self.keys_of(|step| !step.only_inspects())
-    }
-
-    fn keys_of(&self, counts: fn(&&Step) -> bool) -> Box<dyn Iterator<Item = &Bytes> + '_> {
-        let compared = self.compare.iter().map(|compare| &compare.key);
-        let steps = self.steps().filter(counts).flat_map(|step| {
-            let (from, inner, declared) = match &step.action {
-                Action::Copy { from } => (Some(from), None, &[][..]),
-                Action::Txn(inner) => (None, Some(inner.keys()), &[][..]),
-                Action::Command(command) => (None, None, &command.keys[..]),
-                _ => (None, None, &[][..]),
-            };
-            let declared = declared.iter().map(|(key, _)| key).filter(|key| **key != step.key);
-            let own = std::iter::once(&step.key).chain(from).chain(declared);
-            own.chain(inner.into_iter().flatten())
-        });
-        Box::new(compared.chain(steps))
+    #[inline]
+    pub fn used_keys(&self) -> impl Iterator<Item = &Bytes> {
+        Keys::new(self, true)
     }
 
     /// Whether it may change anything.
     #[must_use]
     pub fn is_write(&self) -> bool {
-        self.steps().any(|step| match &step.action {
+        self.any_step(|step| match &step.action {
             Action::Read | Action::ReadRange { .. } | Action::Recall { .. } | Action::Watch => {
                 false
             }
-            Action::Txn(inner) => inner.is_write(),
             Action::Command(command) => command.writes,
+            Action::Txn(inner) => inner.is_write(),
             _ => true,
         })
     }
@@ -136,8 +123,10 @@ impl Txn {
     /// Whether any of its steps is a [`Command`].
     #[must_use]
     pub fn has_commands(&self) -> bool {
-        self.steps().any(|step| matches!(step.action, Action::Command(_)))
-            || self.inner().any(Txn::has_commands)
+        self.any_step(|step| match &step.action {
+            Action::Txn(inner) => inner.has_commands(),
+            action => matches!(action, Action::Command(_)),
+        })
     }
 
     /// Whether any of its steps is an FCALL.
@@ -159,10 +148,23 @@ impl Txn {
     /// Whether its evaluation is timed, and may be suspended.
     #[must_use]
     pub fn may_be_slow(&self) -> bool {
-        let is_slow = |step: &Step| matches!(step.action, Action::Command(_) | Action::Copy { .. });
-        self.steps().any(is_slow)
-            || self.inner().any(Txn::may_be_slow)
-            || self.operations() > MAX_TXN_OPS
+        let is_slow = |step: &Step| match &step.action {
+            Action::Txn(inner) => inner.may_be_slow(),
+            action => matches!(action, Action::Command(_) | Action::Copy { .. }),
+        };
+        self.any_step(is_slow) || self.operations() > MAX_TXN_OPS
+    }
+
+    #[inline]
+    fn any_step(&self, holds: impl Fn(&Step) -> bool) -> bool {
+        for steps in [&self.then, &self.otherwise] {
+            for step in steps {
+                if holds(step) {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     fn steps(&self) -> impl Iterator<Item = &Step> {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use kvorum_core::{Frame, shortest_double};
-use mlua::{Error, Result, Scope, Table, Value};
+use mlua::{Error, Lua, LuaString, Result, Scope, Table, Value};
 
 use crate::meter::Meter;
 use crate::native::{Call, Library, c_string, number};
@@ -25,15 +25,26 @@ const CONSTANTS: [(&str, i32); 10] = [
     ("REDIS_VERSION_NUM", 0x07_04_00),
 ];
 
+/// The functions that use the host.
+const HOSTED: [(&str, HostedBody); 3] = [
+    ("call", |redis, call, host| redis.command(call, host, true)),
+    ("pcall", |redis, call, host| redis.command(call, host, false)),
+    ("acl_check_cmd", |_, call, host| acl_check_cmd(call, host)),
+];
+
+type HostedBody = fn(&Redis, &Call<'_>, &mut dyn Host) -> Result<Value>;
+
 /// The table, and the protocol version that the script has chosen.
 pub struct Redis {
     table: Table,
+    /// The names of [`HOSTED`], which every run needs.
+    names: Vec<LuaString>,
     resp3: Arc<AtomicBool>,
 }
 
 impl Redis {
     /// Adds all that needs no host.
-    pub fn install(library: &Library<'_>) -> Result<Redis> {
+    pub fn install(lua: &Lua, library: &Library<'_>) -> Result<Redis> {
         let table = library.table().clone();
         let resp3 = Arc::new(AtomicBool::new(false));
         CONSTANTS.into_iter().try_for_each(|(name, value)| table.raw_set(name, value))?;
@@ -48,7 +59,9 @@ impl Redis {
         library.add_multi("set_repl", set_repl)?;
         let chosen = Arc::clone(&resp3);
         library.add_multi("setresp", move |call| setresp(call, &chosen))?;
-        Ok(Redis { table, resp3 })
+        let names =
+            HOSTED.iter().map(|(name, _)| lua.create_string(name)).collect::<Result<_>>()?;
+        Ok(Redis { table, names, resp3 })
     }
 
     /// Begins a run: adds the functions that use the host, which work until the scope ends.
@@ -58,18 +71,12 @@ impl Redis {
         meter: &'scope Arc<Meter>,
         host: &'scope RefCell<&mut dyn Host>,
     ) -> Result<()> {
-        type Body = fn(&Redis, &Call<'_>, &mut dyn Host) -> Result<Value>;
-        let functions: [(_, Body); 3] = [
-            ("call", |redis, call, host| redis.command(call, host, true)),
-            ("pcall", |redis, call, host| redis.command(call, host, false)),
-            ("acl_check_cmd", |_, call, host| acl_check_cmd(call, host)),
-        ];
         self.resp3.store(false, Relaxed);
-        for (name, body) in functions {
+        for ((name, body), key) in HOSTED.into_iter().zip(&self.names) {
             let function = scope.create_function(move |lua, args| {
                 Call::new(lua, meter, name, args).run(|call| body(self, call, *host.borrow_mut()))
             })?;
-            self.table.raw_set(name, function)?;
+            self.table.raw_set(key, function)?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_core::{Frame, FunctionInfo};
-use mlua::{Function, Lua, LuaOptions, MultiValue, Result, StdLib, Table, Value};
+use mlua::{Function, Lua, LuaOptions, LuaString, MultiValue, Result, StdLib, Table, Value};
 
 use crate::compiler::{Compiled, Compiler};
 use crate::failure::{self, OUT_OF_MEMORY, PRELUDE, one_line};
@@ -24,6 +24,8 @@ pub struct Sandbox {
     cache: Table,
     /// The global variables, of which scripts have a read-only view.
     globals: Table,
+    /// The names `KEYS` and `ARGV`.
+    argument_names: [LuaString; 2],
     /// Like `xpcall`, with only the first result.
     xpcall: Function,
     uncaught: Function,
@@ -52,7 +54,7 @@ impl Sandbox {
         globals.child("os")?.add("clock", move |_| {
             Ok(Value::Number(clock.map_or(0.0, |read| read().as_secs_f64())))
         })?;
-        let redis = Redis::install(&globals.child("redis")?)?;
+        let redis = Redis::install(&lua, &globals.child("redis")?)?;
 
         let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);
         let (environment, xpcall, internals): (_, _, Table) =
@@ -71,6 +73,7 @@ impl Sandbox {
             compiler,
             cache,
             globals,
+            argument_names: [lua.create_string("KEYS")?, lua.create_string("ARGV")?],
             xpcall,
             uncaught,
             bind,
@@ -111,8 +114,7 @@ impl Sandbox {
     /// Frees what the last run has left, and tells whether the state is within a limit in bytes.
     pub fn clean_up(&self, limit: usize) -> Result<bool> {
         self.meter.relax(&self.lua)?;
-        self.globals.raw_set("KEYS", false)?;
-        self.globals.raw_set("ARGV", false)?;
+        self.argument_names.iter().try_for_each(|name| self.globals.raw_set(name, false))?;
         let heap = self.lua.used_memory();
         if heap <= 2 * limit && !self.meter.is_collection_due(heap) {
             return Ok(true);
@@ -147,8 +149,9 @@ impl Sandbox {
         let args = sequence(call, script.args)?;
         match script.entry {
             EntryPoint::Script => {
-                self.globals.raw_set("KEYS", keys)?;
-                self.globals.raw_set("ARGV", args)?;
+                for (name, table) in self.argument_names.iter().zip([keys, args]) {
+                    self.globals.raw_set(name, table)?;
+                }
                 Ok(chunk)
             }
             EntryPoint::Library => self.bind.call(chunk),
@@ -178,7 +181,7 @@ impl Sandbox {
         match result {
             _ if succeeded => reply::from_lua(&call, &self.fields, self.redis.resp3(), &result),
             Value::Table(parts) => {
-                let mut text = parts.raw_get::<mlua::LuaString>(1)?.as_bytes().to_vec();
+                let mut text = parts.raw_get::<LuaString>(1)?.as_bytes().to_vec();
                 let name = match script.entry {
                     EntryPoint::Script => script.sha,
                     EntryPoint::Function(name) => name,

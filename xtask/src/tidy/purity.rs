@@ -39,8 +39,16 @@ const PURE_CRATES: &[PureCrate] = &[
     PureCrate {
         package: "kvorum-commands",
         directory: "crates/commands",
-        // Of `foldhash` only the hasher with a given seed. Coroutines run only when they are resumed.
-        libraries: &["bytes", "corosensei", "foldhash", "thiserror", "xxhash-rust"],
+        // Of `foldhash` only the hasher with a given seed, and `hashbrown` without one of its own. Coroutines run only when they are resumed.
+        libraries: &[
+            "bytes",
+            "corosensei",
+            "foldhash",
+            "hashbrown",
+            "itoa",
+            "thiserror",
+            "xxhash-rust",
+        ],
     },
     PureCrate {
         package: "kvorum-script",

@@ -44,21 +44,38 @@ pub(super) struct Entry<'p> {
 }
 
 /// The entries of a page. Checksums rule out truncation, which would only end them early.
-pub(super) fn entries(page: &[u8]) -> impl Iterator<Item = Entry<'_>> + Clone {
-    let mut rest = page;
-    std::iter::from_fn(move || {
-        let start = page.len() - rest.len();
-        let key = Cell::take(&mut rest)?;
-        let value = Cell::take(&mut rest)?;
-        Some(Entry { key, value, span: start..page.len() - rest.len() })
-    })
+pub(super) const fn entries(page: &[u8]) -> Entries<'_> {
+    Entries { page, at: 0 }
+}
+
+/// Pages have no index, so most of a search is spent in here.
+#[derive(Clone)]
+pub(super) struct Entries<'p> {
+    page: &'p [u8],
+    at: usize,
+}
+
+impl<'p> Iterator for Entries<'p> {
+    type Item = Entry<'p>;
+
+    // Inlined, it computes only the fields that its caller reads.
+    #[inline(always)]
+    fn next(&mut self) -> Option<Entry<'p>> {
+        let (key, middle) = Cell::at(self.page, self.at)?;
+        let (value, end) = Cell::at(self.page, middle)?;
+        Some(Entry { key, value, span: std::mem::replace(&mut self.at, end)..end })
+    }
 }
 
 /// A copy of a page with a span replaced.
 pub(super) fn spliced(page: &[u8], span: Range<usize>, with: &[u8]) -> Bytes {
-    let before = page.get(..span.start);
-    let after = page.get(span.end..);
-    [before.unwrap_or_default(), with, after.unwrap_or_default()].concat().into()
+    let before = page.get(..span.start).unwrap_or_default();
+    let after = page.get(span.end..).unwrap_or_default();
+    let mut spliced = Vec::with_capacity(before.len() + with.len() + after.len());
+    for part in [before, with, after] {
+        spliced.extend_from_slice(part);
+    }
+    spliced.into()
 }
 
 /// The page field of an overflow cell whose pages have a size that is a power of two.
@@ -80,14 +97,23 @@ pub(super) fn overflow_pages(
 }
 
 impl<'p> Cell<'p> {
-    #[inline]
-    fn take(input: &mut &'p [u8]) -> Option<Cell<'p>> {
-        let head = take_varint(input)?;
-        let len = usize::try_from(head / 2).ok()?;
-        if head % 2 == 1 {
-            return Some(Cell::Overflow { page: take_varint(input)?, len });
+    /// The cell at an offset of a page, and its end.
+    #[inline(always)]
+    fn at(page: &'p [u8], offset: usize) -> Option<(Cell<'p>, usize)> {
+        let first = *page.get(offset)?;
+        if first & 0x81 == 0 {
+            // It is inline, and its length takes one byte.
+            let end = offset + 1 + usize::from(first / 2);
+            return Some((Cell::Inline(page.get(offset + 1..end)?), end));
         }
-        input.split_off(..len).map(Cell::Inline)
+        let mut rest = page.get(offset..)?;
+        let head = take_varint(&mut rest)?;
+        let len = usize::try_from(head / 2).ok()?;
+        let cell = match head % 2 {
+            0 => Cell::Inline(rest.split_off(..len)?),
+            _ => Cell::Overflow { page: take_varint(&mut rest)?, len },
+        };
+        Some((cell, page.len() - rest.len()))
     }
 
     /// The cell for new bytes, which is inline if they are at most `inline`.
@@ -123,14 +149,17 @@ impl<'p> Cell<'p> {
     }
 
     /// Its bytes, given the page that it lies in.
+    #[inline(always)]
     pub(super) fn load(self, within: &Bytes, pager: &mut Pager<'_, '_, '_>) -> Result<Bytes> {
         match self {
+            Cell::Inline([]) => Ok(Bytes::new()),
             Cell::Inline(bytes) => Ok(within.slice_ref(bytes)),
             Cell::Overflow { page, len } => pager.read_overflow(page, len),
         }
     }
 
     /// Applies a function to its bytes.
+    #[inline(always)]
     pub(super) fn with<T>(
         self,
         pager: &mut Pager<'_, '_, '_>,
@@ -150,6 +179,7 @@ impl<'p> Cell<'p> {
 }
 
 impl Entry<'_> {
+    #[inline(always)]
     pub(super) fn load(&self, within: &Bytes, pager: &mut Pager<'_, '_, '_>) -> Result<Element> {
         pager.db.reserve(size_of::<Element>())?;
         Ok(Element { key: self.key.load(within, pager)?, value: self.value.load(within, pager)? })
@@ -161,14 +191,24 @@ impl Entry<'_> {
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn take_varint(input: &mut &[u8]) -> Option<u64> {
+    let (number, rest) = match **input {
+        [low @ ..0x80, ref rest @ ..] => (low.into(), rest),
+        [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
+        _ => split_varint(input)?,
+    };
+    *input = rest;
+    Some(number)
+}
+
+fn split_varint(mut input: &[u8]) -> Option<(u64, &[u8])> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = *input.split_off_first()?;
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return Some(number);
+            return Some((number, input));
         }
     }
     None

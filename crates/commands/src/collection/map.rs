@@ -181,7 +181,8 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     fn scan_past_misses(&mut self, cursor: u64, count: u64) -> Result<(Vec<Element>, u64)> {
         let mark = if self.root.is_packed() { PACKED_CURSOR } else { 0 };
         let mut position = if cursor & PACKED_CURSOR == mark { cursor as u32 } else { 0 };
-        let mut elements = Vec::new();
+        let mut elements =
+            Vec::with_capacity(count.min(self.root.len).min(PACKED_ENTRIES) as usize);
         let mut found = 0;
         let mut bytes = 0;
         let size = |entry: &Entry<'_>| entry.key.len() + entry.value.len();
@@ -192,31 +193,43 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
                 found += (self.root.len / self.root.buckets.max(1)).max(1);
                 Bytes::new()
             });
-            let is_large = entries(&page).map(|entry| size(&entry)).sum::<usize>() > SCAN_BYTES;
-            let mut ranked = Vec::new();
-            for entry in entries(&page) {
-                let rank = match is_large {
-                    true => entry.key.with(&mut self.pager, |key| self.root.hash(key))?,
-                    false => position.reverse_bits(),
-                };
-                ranked.push((rank.reverse_bits(), entry));
-            }
-            ranked.retain(|(rank, _)| *rank >= position);
-            ranked.sort_by_key(|(rank, _)| *rank);
-            for (rank, entry) in ranked {
-                if rank > position && !elements.is_empty() && bytes + size(&entry) > SCAN_BYTES {
-                    return Ok((elements, mark | u64::from(rank)));
+            let page_bytes = entries(&page).map(|entry| size(&entry)).sum::<usize>();
+            if page_bytes <= SCAN_BYTES {
+                bytes += page_bytes;
+                for entry in entries(&page) {
+                    let element = entry.load(&page, &mut self.pager);
+                    elements.extend(self.pager.skip_cold(element)?);
+                    found += 1;
                 }
-                (position, bytes) = (rank, bytes + size(&entry));
-                let element = entry.load(&page, &mut self.pager);
-                elements.extend(self.pager.skip_cold(element)?);
-                found += 1;
+            } else {
+                for (rank, entry) in self.ranked(&page, position)? {
+                    if rank > position && !elements.is_empty() && bytes + size(&entry) > SCAN_BYTES
+                    {
+                        return Ok((elements, mark | u64::from(rank)));
+                    }
+                    (position, bytes) = (rank, bytes + size(&entry));
+                    let element = entry.load(&page, &mut self.pager);
+                    elements.extend(self.pager.skip_cold(element)?);
+                    found += 1;
+                }
             }
             position = (position | u32::MAX.unbounded_shr(bits)).wrapping_add(1);
             if position == 0 || found >= count || bytes >= SCAN_BYTES {
                 return Ok((elements, position.into()));
             }
         }
+    }
+
+    /// The entries of a bucket from a position of a scan on, in its order and each with its position.
+    fn ranked<'p>(&mut self, page: &'p [u8], from: u32) -> Result<Vec<(u32, Entry<'p>)>> {
+        let mut ranked = Vec::new();
+        for entry in entries(page) {
+            let hash = entry.key.with(&mut self.pager, |key| self.root.hash(key))?;
+            ranked.push((hash.reverse_bits(), entry));
+        }
+        ranked.retain(|(rank, _)| *rank >= from);
+        ranked.sort_by_key(|(rank, _)| *rank);
+        Ok(ranked)
     }
 
     pub(crate) fn all(&mut self) -> Result<Vec<Element>> {
@@ -286,8 +299,10 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     }
 
     fn find<'p>(&mut self, page: &'p [u8], key: &[u8]) -> Result<Option<Entry<'p>>> {
-        for entry in entries(page).filter(|entry| entry.key.len() == key.len()) {
-            if entry.key.with(&mut self.pager, |stored| stored == key)? {
+        // Keys mostly differ in their last byte, which saves the call that compares the rest.
+        let is_equal = |stored: &[u8]| stored.last() == key.last() && stored == key;
+        for entry in entries(page) {
+            if entry.key.len() == key.len() && entry.key.with(&mut self.pager, is_equal)? {
                 return Ok(Some(entry));
             }
         }

@@ -109,6 +109,7 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
 
     /// `None` for a miss, so that a bulk read can go on and all its misses are read together. It must
     /// end with [`Pager::check_misses`].
+    #[inline]
     pub(super) fn skip_cold<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(Fault::Abort(CommandError::Cold)) if self.skipped < MAX_SKIPPED => {

@@ -21,7 +21,7 @@ use super::unlinked::UnlinkedCells;
 use crate::action::Value;
 use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
-use crate::overlay::FullKey;
+use crate::overlay::{FullKey, KeyRef};
 
 /// The key prefix of all pages.
 pub const PAGE: &[u8] = &[1];
@@ -76,8 +76,17 @@ impl CollectionId {
 
     /// The keys of a page and of its delta.
     pub(super) fn page_keys(self, number: u64) -> (Bytes, Bytes) {
-        let delta = Bytes::from([PAGE, &self.0, &number.to_be_bytes(), &[0]].concat());
+        let delta = Bytes::copy_from_slice(&self.delta_key(number));
         (delta.slice(..KEY_BYTES), delta)
+    }
+
+    /// Without its last byte, it is the key of the page.
+    fn delta_key(self, number: u64) -> [u8; KEY_BYTES + 1] {
+        let mut key = [0; KEY_BYTES + 1];
+        key[..1].copy_from_slice(PAGE);
+        key[1..=ID_BYTES].copy_from_slice(&self.0);
+        key[1 + ID_BYTES..KEY_BYTES].copy_from_slice(&number.to_be_bytes());
+        key
     }
 }
 
@@ -254,11 +263,14 @@ impl Pages {
         if !self.is_stored {
             return Ok(StoredPage::default());
         }
-        let (base_key, delta_key) = self.id.page_keys(number);
-        let base = evaluation.stored(&(self.keyspace, self.slot, base_key), true);
+        let delta_key @ [base_key @ .., _] = &self.id.delta_key(number);
+        // Pages neither expire nor are locked.
+        let Evaluation { overlay, store, .. } = evaluation;
+        let mut read = |key| overlay.value(*store, KeyRef(self.keyspace, self.slot, key), 0);
+        let base = read(&base_key[..]);
         // After a miss the delta is looked up too, so that both are read at once.
         let delta = if is_mutable && self.flags & DELTAS != 0 && !matches!(base, Ok(None)) {
-            evaluation.stored(&(self.keyspace, self.slot, delta_key), true)?
+            read(delta_key)?
         } else {
             None
         };
@@ -326,7 +338,7 @@ impl Pages {
         old: &StoredPage,
         evaluation: &mut Evaluation<'_>,
     ) {
-        let (base_key, delta_key) = self.id.page_keys(number);
+        let delta_key @ [base_key @ .., _] = &self.id.delta_key(number);
         let may_have_delta = !old.bytes.is_empty()
             && !old.is_fresh
             && !bytes.is_empty()
@@ -346,20 +358,20 @@ impl Pages {
     /// Puts a record, or deletes it if `bytes` is empty.
     fn save_record(
         &mut self,
-        key: Bytes,
+        key: &[u8],
         bytes: Bytes,
         old_len: usize,
         evaluation: &mut Evaluation<'_>,
     ) {
         self.stored_bytes =
             (self.stored_bytes + weight(bytes.len())).saturating_sub(weight(old_len));
-        let key = (self.keyspace, self.slot, key);
+        let key = KeyRef(self.keyspace, self.slot, key);
         let value = Value::new(evaluation.version, ValueType::STRING, bytes);
         if !value.bytes.is_empty() {
             let intent = if old_len > 0 { Intent::Value } else { Intent::NewKey };
-            evaluation.overlay.put_deferred(key, value, intent, false);
+            evaluation.overlay.put_deferred(key.into(), value, intent, false);
         } else if old_len > 0 {
-            evaluation.overlay.delete(key, &value.header, evaluation.version);
+            evaluation.overlay.delete(key.into(), &value.header, evaluation.version);
         }
     }
 }

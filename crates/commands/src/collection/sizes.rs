@@ -57,6 +57,14 @@ impl PageSizes {
         PageSizes { string_page, whole_string, inline_map_cell, ..PageSizes::DEFAULT }
     }
 
+    /// Those for a short string that changes a few bytes at a time, and does not grow.
+    pub(crate) fn for_small_changes(self) -> PageSizes {
+        const PAGE: usize = 2 << 10;
+        let string_page = self.string_page.min(PAGE);
+        let whole_string = self.whole_string.min(PAGE);
+        PageSizes { string_page, whole_string, ..self }
+    }
+
     /// The average size at which a bucket is split, given that of an entry. At a quarter of it, two are
     /// merged. A bucket holds several long entries too, which share its index entry.
     pub(super) fn bucket_for(&self, entry: u64) -> u64 {

@@ -49,10 +49,13 @@ struct Buffer {
 }
 
 impl PagedString {
-    pub(crate) fn new(key: &FullKey, evaluation: &mut Evaluation<'_>) -> PagedString {
+    pub(crate) fn new(
+        key: &FullKey,
+        page_bytes: usize,
+        evaluation: &mut Evaluation<'_>,
+    ) -> PagedString {
         let mut pages = Pages::new(key, CollectionId::next(evaluation));
         pages.extend_format();
-        let page_bytes = evaluation.environment.runtime.page_sizes.string_page;
         PagedString { pages, len: 0, page_bytes, changes: 0, changed: Hlc(0), digest: 0 }
     }
 

@@ -15,7 +15,9 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 use kvorum_core::codec::{self, DecodeError, get_bytes, get_varint, put_bytes};
 
-use super::entry::{Cell, Element, Entry, MALFORMED, entries, put_varint, spliced, take_varint};
+use super::entry::{
+    Cell, Element, Entries, Entry, MALFORMED, entries, put_varint, spliced, take_varint,
+};
 use super::pager::Pager;
 use super::unlinked::Unlinked;
 use super::verify::{Defect, Walk, ensure};
@@ -23,6 +25,8 @@ use crate::error::Result;
 
 /// The elements that [`Tree::visit`] reads at a time.
 const VISIT_STEP: u64 = 64;
+/// The most elements of a range that get their memory before they are counted against the limits.
+const RESERVED_ELEMENTS: u64 = 1024;
 
 /// The part of a tree that is in the metadata.
 #[derive(Default)]
@@ -113,7 +117,8 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
 
     /// The elements at these positions, as far as they exist.
     pub(crate) fn range(&mut self, positions: Range<u64>) -> Result<Vec<Element>> {
-        let mut elements = Vec::new();
+        let count = positions.end.min(self.len()).saturating_sub(positions.start);
+        let mut elements = Vec::with_capacity(count.min(RESERVED_ELEMENTS) as usize);
         let root = self.root.page.clone();
         self.each_entry(&root, self.root.height, positions, &mut |pager, leaf, entry| {
             let element = entry.load(leaf, pager);
@@ -208,6 +213,21 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         self.rebalancing_splice(start..end, &[], 0)
     }
 
+    /// Removes and returns the elements at these positions, as far as they exist.
+    pub(crate) fn drain(&mut self, positions: Range<u64>) -> Result<Vec<Element>> {
+        if positions.end.min(self.len()).checked_sub(positions.start) != Some(1) {
+            let elements = self.range(positions.clone())?;
+            return self.splice(positions, &[]).map(|()| elements);
+        }
+        // One descent serves both the read and the change.
+        let path = self.seek_position(positions.start)?;
+        let element = path.entry().ok_or(MALFORMED)?.load(path.leaf(), &mut self.pager)?;
+        if !self.edit_leaf(&path, &[], -1) {
+            self.rebalancing_splice(positions.start..positions.start + 1, &[], 0)?;
+        }
+        Ok(vec![element])
+    }
+
     /// Replaces the elements at these positions; an empty range inserts before its start.
     pub(crate) fn splice(&mut self, positions: Range<u64>, elements: &[Element]) -> Result<()> {
         let end = positions.end.min(self.len());
@@ -286,9 +306,10 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
         visit: &mut impl FnMut(&mut Pager<'c, 'e, 'a>, &Bytes, Entry<'_>) -> Result<()>,
     ) -> Result<()> {
         if height == 0 {
-            for (_, entry) in
-                (0..wanted.end).zip(entries(page)).filter(|(at, _)| *at >= wanted.start)
-            {
+            let mut entries = entries(page);
+            (0..wanted.start).try_for_each(|_| entries.next().map(drop));
+            for _ in wanted {
+                let Some(entry) = entries.next() else { break };
                 visit(&mut self.pager, page, entry)?;
             }
             return Ok(());
@@ -408,19 +429,32 @@ impl Child<'_> {
     }
 }
 
-fn children(page: &[u8]) -> impl Iterator<Item = Child<'_>> {
-    let mut end = 0;
-    entries(page).map(move |entry| {
+fn children(page: &[u8]) -> Children<'_> {
+    Children { entries: entries(page), end: 0 }
+}
+
+struct Children<'p> {
+    entries: Entries<'p>,
+    end: u64,
+}
+
+impl<'p> Iterator for Children<'p> {
+    type Item = Child<'p>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Child<'p>> {
+        let entry = self.entries.next()?;
         let (count, page) = link(&entry);
-        end += count;
-        Child { entry, page, positions: end - count..end }
-    })
+        self.end += count;
+        Some(Child { entry, page, positions: self.end - count..self.end })
+    }
 }
 
 /// The count and page number in an inner entry. Page 0 does not exist.
+#[inline(always)]
 pub(super) fn link(entry: &Entry<'_>) -> (u64, u64) {
     let Cell::Inline(mut bytes) = entry.value else { return (0, 0) };
-    take_varint(&mut bytes).zip(take_varint(&mut bytes)).unwrap_or_default()
+    (take_varint(&mut bytes).unwrap_or(0), take_varint(&mut bytes).unwrap_or(0))
 }
 
 /// Appends the value cell of an inner entry.

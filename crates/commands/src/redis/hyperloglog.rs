@@ -3,10 +3,10 @@
 mod sketch;
 
 use bytes::Bytes;
-use kvorum_core::{Action, Frame, NotifyEvent};
+use kvorum_core::{Action, Frame, NotifyEvent, ValueType};
 
-use self::sketch::{REGISTERS, Sketch};
-use super::string::{load_existing, store};
+use self::sketch::{DENSE_HEADER, DENSE_LEN, REGISTERS, Register, Sketch};
+use super::string::{load_existing, load_range, store};
 use crate::args::{Args, is};
 use crate::db::Db;
 use crate::error::{Result, fail};
@@ -16,6 +16,8 @@ use crate::spec::{Spec, first, row};
 const GROUP: &str = "hyperloglog";
 /// The work of visiting every register.
 const SCAN_WORK: usize = 4 * REGISTERS;
+/// More elements are added to a whole copy of the sketch.
+const MAX_IN_PLACE: usize = 8;
 
 // Unlike in Redis, PFCOUNT only reads: it does not store the cardinality that it computes.
 pub(super) const SPECS: &[Spec] = &[
@@ -57,6 +59,9 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 fn pfadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
+    if args.rest(2).len() <= MAX_IN_PLACE && is_dense_in_pages(db, args.at(1))? {
+        return add_in_place(db, args.at(1), args.rest(2)).map(Frame::count);
+    }
     let stored = open(db, args.at(1))?;
     let mut is_changed = stored.is_none();
     let mut sketch = stored.unwrap_or_default();
@@ -68,6 +73,35 @@ fn pfadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         save(db, args.at(1), sketch)?;
     }
     Ok(Frame::count(is_changed))
+}
+
+/// Whether a key holds a sketch as [`save`] stores a dense one, and so has no cardinality to invalidate.
+fn is_dense_in_pages(db: &mut Db<'_, '_>, key: &Bytes) -> Result<bool> {
+    if db.header(key)?.is_none_or(|header| header.value_type != ValueType::PAGED_STRING) {
+        return Ok(false);
+    }
+    let (len, header) = load_range(db, key, 0, DENSE_HEADER.len() as i64 - 1)?;
+    Ok(len == DENSE_LEN && header == DENSE_HEADER[..])
+}
+
+/// Reads and writes only the registers of the elements. Returns whether one has changed.
+fn add_in_place(db: &mut Db<'_, '_>, key: &Bytes, elements: &[Bytes]) -> Result<bool> {
+    let mut is_changed = false;
+    for element in elements {
+        db.work(element.len())?;
+        let register = Register::of(element);
+        let offset = register.group_offset();
+        let (_, group) = load_range(db, key, offset as i64, offset as i64 + 2)?;
+        let Some(group) = group.first_chunk().and_then(|group| register.raised(group)) else {
+            continue;
+        };
+        store(db, key, Action::SetRange { offset: offset as u64, bytes: group.to_vec().into() })?;
+        match std::mem::replace(&mut is_changed, true) {
+            false => db.relabel(NotifyEvent::PfAdd)?,
+            true => db.evaluation.overlay.retract_notification(),
+        }
+    }
+    Ok(is_changed)
 }
 
 fn pfcount(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -151,6 +185,60 @@ fn open(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Option<Sketch>> {
 }
 
 fn save(db: &mut Db<'_, '_>, key: &Bytes, sketch: Sketch) -> Result<()> {
-    store(db, key, Action::Put { value: sketch.encode().into(), expiry: None, tag: 0 })?;
-    db.relabel(NotifyEvent::PfAdd)
+    let value = Bytes::from(sketch.encode());
+    db.budget.expects_small_changes = value.len() == DENSE_LEN;
+    let stored = store(db, key, Action::Put { value, expiry: None, tag: 0 });
+    db.budget.expects_small_changes = false;
+    stored.and_then(|()| db.relabel(NotifyEvent::PfAdd))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PageSizes;
+    use crate::testing::Client;
+
+    fn add(client: &mut Client, key: &str, elements: std::ops::Range<u32>) -> String {
+        let elements = Vec::from_iter(elements.map(|element| element.to_string()));
+        client.run(&format!("PFADD {key} {}", elements.join(" ")))
+    }
+
+    #[test]
+    fn adding_to_dense_sketch_logs_little_and_gives_the_same_bytes() {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        client.now_ms = 1_800_000_000_000;
+        add(&mut client, "whole", 0..6000);
+        add(&mut client, "k", 0..5000);
+        client.check(&[("EXPIRE k 100", "1")]);
+        client.gathers = true;
+        let mut logged = 0;
+        for first in (5000..6000).step_by(2) {
+            let reply = add(&mut client, "k", first..first + 2);
+            let bytes = client.apply();
+            assert_eq!(reply, if bytes > 0 { "1" } else { "0" });
+            logged += bytes;
+        }
+        assert!(logged / 500 < 1000, "{logged} bytes");
+        assert_eq!(client.call(["GET", "k"]), client.call(["GET", "whole"]));
+        client.check(&[("PFADD k 1 5999", "0"), ("TTL k", "100")]);
+    }
+
+    #[test]
+    fn adding_in_place_notifies_once() {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        add(&mut client, "k", 0..5000);
+        client.overlay.record_notifications(Some(kvorum_core::Slot::default()));
+        assert_eq!(add(&mut client, "k", 5000..5008), "1");
+        assert_eq!(client.notified, ["pfadd k"]);
+    }
+
+    #[test]
+    fn cardinality_that_redis_has_cached_is_invalidated() {
+        let mut client = Client::paging(PageSizes::TINY);
+        add(&mut client, "k", 0..5000);
+        client.call([&b"SETRANGE"[..], b"k", b"8", &5000_u64.to_le_bytes()]);
+        assert_eq!(add(&mut client, "k", 5000..5008), "1");
+        let header = Frame::Bulk(DENSE_HEADER.to_vec().into());
+        assert_eq!(client.call(["GETRANGE", "k", "0", "15"]), header);
+    }
 }

@@ -93,8 +93,7 @@ fn take(
 ) -> Result<Vec<Element>> {
     let len = list.len();
     let positions = if right { len.saturating_sub(count)..len } else { 0..count };
-    let mut elements = list.tree(db).range(positions.clone())?;
-    list.tree(db).splice(positions, &[])?;
+    let mut elements = list.tree(db).drain(positions)?;
     if right {
         elements.reverse();
     }

@@ -5,8 +5,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{Tree, children, link, put_link};
-use crate::collection::entry::{Cell, Entry, MALFORMED, entries, spliced};
+use crate::collection::entry::{Entry, MALFORMED, entries, spliced};
 use crate::error::Result;
+
+/// A search of a page compares every so many keys, and then goes on with the next stride.
+const STRIDES: [usize; 3] = [16, 4, 1];
 
 /// The pages from the root to a leaf, and a span of that leaf.
 pub(super) struct Path {
@@ -63,32 +66,39 @@ impl Tree<'_, '_, '_> {
         let mut page = self.root.page.clone();
         let mut position = 0;
         for _ in 0..self.root.height {
-            let last = self.last_before(&page, is_before, |entry| position += link(entry).0)?;
+            let (count, last) = self.last_before(&page, is_before, |entry| link(entry).0)?;
             let Some(step) = last.map(|entry| Step::new(&page, &entry)) else {
                 return Ok((position, None));
             };
-            position -= step.count;
+            position += count - step.count;
             page = self.read(step.child)?;
             steps.push(step);
         }
-        let span = self.last_before(&page, is_before, |_| position += 1)?.map(|last| last.span);
-        Ok((position, span.map(|span| Path { steps, leaf: page, span })))
+        let (count, last) = self.last_before(&page, is_before, |_| 1)?;
+        let span = last.map(|last| last.span);
+        Ok((position + count, span.map(|span| Path { steps, leaf: page, span })))
     }
 
     /// The path to the element at a position, or to the end of the last leaf.
     pub(super) fn seek_position(&mut self, mut position: u64) -> Result<Path> {
         let mut steps = Vec::with_capacity(4);
         let mut page = self.root.page.clone();
+        let mut len = self.root.len;
         for _ in 0..self.root.height {
-            let child = children(&page)
-                .find(|child| position < child.positions.end || child.entry.span.end == page.len())
-                .ok_or(MALFORMED)?;
-            position -= child.positions.start;
-            let step = Step::new(&page, &child.entry);
+            // At the end of a queue, the counts of the other children need not be read.
+            let (entry, start) = if position + 1 >= len {
+                entries(&page).last().map(|last| (last.clone(), len.saturating_sub(link(&last).0)))
+            } else {
+                let child = children(&page).find(|child| position < child.positions.end);
+                child.map(|child| (child.entry, child.positions.start))
+            }
+            .ok_or(MALFORMED)?;
+            let step = Step::new(&page, &entry);
+            (position, len) = (position.saturating_sub(start), step.count);
             page = self.read(step.child)?;
             steps.push(step);
         }
-        let entry = entries(&page).nth(position as usize);
+        let entry = (position < len).then(|| entries(&page).nth(position as usize)).flatten();
         let span = entry.map_or(page.len()..page.len(), |entry| entry.span);
         Ok(Path { steps, leaf: page, span })
     }
@@ -129,44 +139,39 @@ impl Tree<'_, '_, '_> {
         true
     }
 
-    /// Visits the leading entries of a page whose key `is_before`, and returns the last.
+    /// The number of elements under the leading entries of a page whose key `is_before`, and the last of
+    /// these entries. Passing an entry costs far less than comparing its key, which may even take a read.
     fn last_before<'p>(
         &mut self,
         page: &'p [u8],
         is_before: &impl Fn(&[u8]) -> bool,
-        mut visit: impl FnMut(&Entry<'p>),
-    ) -> Result<Option<Entry<'p>>> {
+        elements: impl Fn(&Entry<'p>) -> u64,
+    ) -> Result<(u64, Option<Entry<'p>>)> {
+        let mut count = 0;
         let mut last = None;
         let mut rest = entries(page);
-        while let Some(entry) = rest.next() {
-            let Cell::Inline(key) = entry.key else {
-                // Each such key costs a read, so the rest is searched by halves.
-                let mut rest: Vec<_> = std::iter::once(entry).chain(rest).collect();
-                rest.truncate(self.bisect(&rest, is_before)?);
-                rest.iter().for_each(visit);
-                return Ok(rest.pop().or(last));
-            };
-            if !is_before(key) {
-                break;
+        // At most so many further entries are before it.
+        let mut candidates = usize::MAX;
+        for stride in STRIDES {
+            while candidates > 0 {
+                let mut ahead = rest.clone();
+                let mut passed = 0;
+                let mut sum = 0;
+                let mut probe = ahead.clone();
+                while passed < stride.min(candidates) {
+                    let before = ahead.clone();
+                    let Some(entry) = ahead.next() else { break };
+                    (passed, sum, probe) = (passed + 1, sum + elements(&entry), before);
+                }
+                let Some(probe) = probe.next() else { return Ok((count, last)) };
+                if !probe.key.with(&mut self.pager, is_before)? {
+                    candidates = passed - 1;
+                    break;
+                }
+                (count, last, rest) = (count + sum, Some(probe), ahead);
+                candidates -= passed;
             }
-            visit(&entry);
-            last = Some(entry);
         }
-        Ok(last)
-    }
-
-    fn bisect(
-        &mut self,
-        entries: &[Entry<'_>],
-        is_before: &impl Fn(&[u8]) -> bool,
-    ) -> Result<usize> {
-        let mut failure = None;
-        let point = entries.partition_point(|entry| {
-            entry.key.with(&mut self.pager, is_before).unwrap_or_else(|fault| {
-                failure = Some(fault);
-                false
-            })
-        });
-        failure.map_or(Ok(point), Err)
+        Ok((count, last))
     }
 }

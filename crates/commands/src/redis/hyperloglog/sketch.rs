@@ -21,6 +21,37 @@ const MAX_SPARSE_BYTES: usize = 3000;
 const MAX_SPARSE_RANK: u8 = 32;
 /// A cached cardinality with the bit that marks it as outdated.
 const NO_CARDINALITY: u64 = 1 << 63;
+/// The header and the length of a dense sketch that was encoded here.
+pub(super) const DENSE_HEADER: [u8; HEADER_BYTES] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
+pub(super) const DENSE_LEN: usize = HEADER_BYTES + DENSE_BYTES;
+
+/// The rank that a register must have at least.
+#[derive(Clone, Copy)]
+pub(super) struct Register {
+    index: usize,
+    rank: u8,
+}
+
+impl Register {
+    pub(super) fn of(element: &[u8]) -> Register {
+        let hash = murmur_64a(element);
+        let rank = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() + 1;
+        Register { index: hash as usize % REGISTERS, rank: rank as u8 }
+    }
+
+    /// The offset of the three bytes that hold it in a dense sketch.
+    pub(super) const fn group_offset(self) -> usize {
+        HEADER_BYTES + self.index / 4 * 3
+    }
+
+    /// Those bytes with its rank, unless they have as high a one.
+    pub(super) fn raised(self, group: &[u8; 3]) -> Option<[u8; 3]> {
+        let mut ranks = unpack(group);
+        *ranks.get_mut(self.index % 4).filter(|old| **old < self.rank)? = self.rank;
+        let [a, b, c, d] = ranks;
+        Some([a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2])
+    }
+}
 
 pub(super) enum Sketch {
     /// The indexes and ranks of the registers that are not zero, in order.
@@ -66,9 +97,8 @@ impl Sketch {
 
     /// Returns whether a register has changed.
     pub(super) fn add(&mut self, element: &[u8]) -> bool {
-        let hash = murmur_64a(element);
-        let rank = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() + 1;
-        self.raise(hash as usize % REGISTERS, rank as u8)
+        let Register { index, rank } = Register::of(element);
+        self.raise(index, rank)
     }
 
     pub(super) fn merge(&mut self, other: &Sketch) {
@@ -151,13 +181,8 @@ impl Sketch {
             }
             Sketch::Dense(body) => {
                 let Some(group) = body.as_chunks_mut().0.get_mut(index / 4) else { return false };
-                let mut ranks = unpack(group);
-                let Some(old) = ranks.get_mut(index % 4).filter(|old| **old < rank) else {
-                    return false;
-                };
-                *old = rank;
-                let [a, b, c, d] = ranks;
-                *group = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+                let Some(raised) = (Register { index, rank }).raised(group) else { return false };
+                *group = raised;
             }
         }
         true

@@ -104,7 +104,9 @@ impl fmt::Display for Id {
 
 impl From<Id> for Frame {
     fn from(id: Id) -> Frame {
-        Frame::Bulk(id.to_string().into())
+        let mut ms = itoa::Buffer::new();
+        let mut sequence = itoa::Buffer::new();
+        Frame::Bulk([ms.format(id.ms()), "-", sequence.format(id.0 as u64)].concat().into())
     }
 }
 
