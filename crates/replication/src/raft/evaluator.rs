@@ -3,34 +3,34 @@
 //! **Invariant:** an [`Evaluator`] reflects exactly the leader's log. It starts when the whole log is
 //! applied, and is dropped when the term ends or an entry that it built is not appended.
 
+mod operation;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::moves::hand_down_intents;
 use kvorum_commands::{
-    CommandError, Deletions, Environment, Evaluation, FullKey, Overlay, Prefetcher, Savepoint,
-    Task, TaskPermit, TimeOffset, command_version, ends_batch, evict, expire, field_expiry_op,
-    find, is_timer,
+    CommandError, Deletions, FullKey, Overlay, Prefetcher, Savepoint, Task, TaskPermit, TimeOffset,
+    command_version, ends_batch, evict, expire, field_expiry_op, find, is_timer,
 };
 use kvorum_core::{
-    Answer, BatchOpKind, Change, CommandReply, Done, Error, Executed, Frame, Hlc, IdempotencyKey,
-    Intent, KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Queue, Reply, RequestId,
-    RequestLimits, Slot, Store, mutated,
+    Answer, BatchOpKind, Change, CommandReply, Done, Error, Frame, Hlc, IdempotencyKey, Intent,
+    KeyStats, KeyspaceId, Mono, Op, Outcome, Output, Reply, RequestId, RequestLimits, Store,
+    mutated,
 };
 
 use crate::raft::Mutation;
 use crate::raft::admission::{
-    InFlight, admit_effects, batch_bytes, check_entry_size, check_size, check_spanning_size,
-    draining_intent, entry_bytes, marker, max_write, part_bytes, reply_room, spans,
+    InFlight, batch_bytes, entry_bytes, marker, max_write, part_bytes, reply_room,
 };
 use crate::raft::dedup::{
     Clients, CommandPosition, DedupScan, Inherited, Sessions, client_reply_bytes, fingerprint, kind,
 };
 use crate::raft::error::Corrupted;
-use crate::raft::eviction::{SizeLimit, Victim};
+use crate::raft::eviction::Victim;
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
-use crate::raft::spanning::{Cause, Parts, feed_marker, reserve_stamps};
+use crate::raft::spanning::{Cause, Parts, feed_marker};
 use crate::raft::split::own_prefix;
 use crate::raft::waiters::{QueuedWrite, Waiters};
 use crate::wire::reply::{put_batch_reply, put_reply};
@@ -581,164 +581,6 @@ impl Evaluator {
             }
             let _ = self.run((keyspace, None), op, entry, ctx);
         }
-    }
-
-    /// Evaluates one operation, and keeps its effects if the store has room for them. The slot of
-    /// its key is given if that is known.
-    fn run(
-        &mut self,
-        (keyspace, slot): (KeyspaceId, Option<Slot>),
-        op: &Op,
-        entry: &mut EntryContext<'_>,
-        ctx: &mut Context<'_>,
-    ) -> Result<Reply, CommandError> {
-        if ctx.clock_suspect
-            && op.sets_expiry()
-            && !mutated!(entry.options, Mutation::GrantTtlWhileBehind)
-        {
-            // Log time may be far behind, and the value would expire when it catches up.
-            let error = match ctx.clock_synchronized {
-                // The confirmation is one round trip away, so the requesting node retries.
-                true => Error::NotLeader { leader: None },
-                false => Error::ClockSkew { executed: Executed::No },
-            };
-            return Err(error.into());
-        }
-        let runtime = &mut ctx.pace.runtime;
-        runtime.is_under_pressure = entry.in_flight.is_under_pressure;
-        runtime.has_new_formats = ctx.peers.has_new_formats();
-        runtime.moves.ignores_order = mutated!(entry.options, Mutation::IgnoreOrderOfMove);
-        check_size(op, entry.options)?;
-        // A function that runs as a task may change its library's variables. So it waits for eviction
-        // beforehand, instead of being rolled back and repeated.
-        let runs_once =
-            op.is_write() && op.calls_function() && !matches!(entry.task, TaskStage::Inline);
-        if runs_once
-            && matches!(entry.task, TaskStage::Permitted(_))
-            && entry.in_flight.size_limit.is_some_and(SizeLimit::awaits_eviction)
-        {
-            entry.task = TaskStage::Inline;
-            return Err(Error::Overloaded { what: Queue::Eviction, executed: Executed::No }.into());
-        }
-        // Only a task has an entry to itself.
-        let may_span = runtime.stopwatch.is_some()
-            && matches!(op, Op::Txn(_) | Op::Put { .. })
-            && !entry.options.is_metadata();
-        if may_span && matches!(entry.task, TaskStage::Permitted(_)) {
-            self.next.stamp = reserve_stamps(self.next.stamp);
-            self.extent = Extent::MaySpan;
-        }
-        if let Op::Load(load) = op {
-            if !entry.options.is_staging {
-                return Err(Error::invalid("only a staging keyspace can be loaded").into());
-            }
-            let floor = load.floor.next().with_mark(ctx.peers.stamp_epoch());
-            self.next.stamp = self.next.stamp.max(floor);
-        }
-        let mut savepoint = self.overlay.savepoint();
-        let peers = ctx.peers;
-        let mut evaluation = Evaluation {
-            store: ctx.store,
-            overlay: &mut self.overlay,
-            deletions: entry.deletions,
-            slots: &entry.options.slots,
-            version: command_version(self.next.stamp, self.next.ordinal),
-            max_bytes: entry.options.limits.max_write_bytes,
-            majority: entry.majority,
-            wall_ms: 0,
-            environment: Environment {
-                runtime: &mut ctx.pace.runtime,
-                now: ctx.now.mono,
-                offset: entry.offset,
-                inquire: &|inquiry| peers.inquire(inquiry),
-                woken: entry.attempt != Attempt::First,
-                signalled: entry.attempt.signalled(),
-                suspender: None,
-            },
-        };
-        let translated = entry.offset.translate_op(op);
-        let mut reply = match std::mem::take(&mut entry.task) {
-            TaskStage::Permitted(permit) => {
-                let op = translated.unwrap_or_else(|| op.clone());
-                entry.task =
-                    TaskStage::Started(Box::new(Task::new(&mut evaluation, keyspace, op, permit)));
-                return Err(CommandError::Slow);
-            }
-            TaskStage::Finished(before, result) => {
-                savepoint = before;
-                result?
-            }
-            TaskStage::Inline | TaskStage::Started(_) => {
-                evaluation.run_in(keyspace, slot, translated.as_ref().unwrap_or(op))?
-            }
-        };
-        entry.offset.translate_reply(&mut reply);
-        if op.is_write() {
-            let (intent, bytes) = self.overlay.cost_since(savepoint);
-            let has_values = intent != Intent::Delete;
-            if let Some(limit) = entry.in_flight.size_limit.filter(|_| has_values)
-                && let Some(what) = limit.refusal(bytes, reply.weight(), || {
-                    self.overlay.growth_since(savepoint, ctx.store)
-                })
-                && !(runs_once && what == Queue::Eviction)
-            {
-                self.overlay.roll_back(savepoint);
-                return Err(Error::Overloaded { what, executed: Executed::No }.into());
-            }
-            let intent = if matches!(op, Op::Load(_)) && bytes > 0 {
-                Intent::NewKey
-            } else if has_values && entry.in_flight.is_under_pressure {
-                let growth = self.overlay.growth_since(savepoint, ctx.store);
-                draining_intent(growth, reply.weight()).unwrap_or(intent)
-            } else {
-                intent
-            };
-            let reply_bytes = reply.weight();
-            let writes = self.overlay.count_since(savepoint);
-            let cause = spans(bytes, writes, &entry.options.limits, ctx.store);
-            let admitted = if let Some(cause) = cause.filter(|_| may_span) {
-                self.admit_parts(cause, intent, reply_bytes, entry, ctx.store)
-            } else {
-                // The reply is logged too, so that a retry can return what was popped. A large
-                // request may have one that is too long for that.
-                let has_reply = bytes > 0 && op.has_commands() && !may_span;
-                let weight = self.weight() + reply_bytes.min(max_write(ctx.store));
-                check_entry_size(bytes + if has_reply { reply_bytes } else { 0 }, ctx.store)
-                    .and_then(|()| {
-                        admit_effects(intent, weight, entry.in_flight, entry.options, ctx.store)
-                    })
-                    .map_err(CommandError::from)
-            };
-            admitted.inspect_err(|_| self.overlay.roll_back(savepoint))?;
-            if has_values || intent != Intent::Delete {
-                self.intent = Some(self.intent.map_or(intent, |lowest| lowest.min(intent)));
-            }
-            if !entry.waiters.is_empty() && blocked_args(&reply).is_none() {
-                entry.waiters.signal(self.overlay.signals_since(savepoint));
-            }
-        }
-        self.next.ordinal += 1;
-        Ok(reply)
-    }
-
-    /// Checks that there is room for the bytes of the open entry, and lets it span.
-    fn admit_parts(
-        &mut self,
-        cause: Cause,
-        intent: Intent,
-        reply_bytes: usize,
-        entry: &EntryContext<'_>,
-        store: &dyn Store,
-    ) -> Result<(), CommandError> {
-        if self.extent == Extent::One {
-            return Err(CommandError::Slow);
-        }
-        let EntryContext { options, in_flight, .. } = *entry;
-        check_spanning_size(self.weight(), self.overlay.heaviest(), store)?;
-        let weight = self.weight() + reply_bytes.min(max_write(store));
-        admit_effects(intent, weight, in_flight, options, store)?;
-        self.extent = Extent::Spans(cause);
-        Ok(())
     }
 }
 
