@@ -14,6 +14,7 @@ mod pending;
 mod progress;
 mod relay;
 mod reroute;
+mod scripts;
 mod shedding;
 mod single;
 
@@ -35,6 +36,7 @@ use self::orphans::Orphans;
 pub(crate) use self::pending::Origin;
 use self::pending::{Pending, Requests, Stage};
 use self::relay::Relays;
+use self::scripts::Sources;
 use self::shedding::Shedding;
 use crate::admission::{self, Route};
 use crate::groups::Groups;
@@ -53,6 +55,7 @@ pub(crate) struct Router {
     relays: Relays,
     orphans: Orphans,
     pub(crate) fences: Fences,
+    sources: Sources,
     /// Empty between steps.
     decisions: VecDeque<Decision>,
 }
@@ -85,6 +88,8 @@ pub(crate) struct Context<'a> {
     pub(crate) region: &'a str,
     /// Identifies this process in request ids.
     pub(crate) session: u64,
+    /// Every node has feature level 6.
+    pub(crate) has_new_formats: bool,
     pub(crate) time: &'a ClusterClock,
     pub(crate) contacts: &'a Contacts,
     pub(crate) groups: &'a Groups,
@@ -118,6 +123,7 @@ impl Router {
             leaders: Leaders::default(),
             relays: Relays::default(),
             fences: Fences::default(),
+            sources: Sources::default(),
             orphans: Orphans::default(),
             decisions: VecDeque::new(),
         }
@@ -179,6 +185,21 @@ impl Router {
         }
         if let Err(error) = self.admit(origin, request, attempt, ctx) {
             self.answer(origin, Err(error), ctx);
+        }
+    }
+
+    /// The same for a peer's request, which may lack the sources of its [`scripts`].
+    pub(crate) fn submit_forwarded(
+        &mut self,
+        origin: Origin,
+        mut request: Request,
+        attempt: Option<RequestId>,
+        ctx: &mut Context<'_>,
+    ) {
+        if self.sources.complete(&mut request.op) {
+            self.submit(origin, request, attempt, ctx);
+        } else {
+            self.answer(origin, Err(Error::NotLeader { leader: Some(ctx.options.me) }), ctx);
         }
     }
 

@@ -4,6 +4,7 @@ mod broker;
 mod bulk;
 mod control;
 mod corpora;
+mod forwarded_scripts;
 mod gateways;
 mod leaders;
 mod local_lease;

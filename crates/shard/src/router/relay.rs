@@ -11,6 +11,7 @@ use kvorum_core::{Error, Executed, Mono, NodeId, Op, Queue, Request, RequestId, 
 use kvorum_replication::{LeaderPreference, Peers, Ticket};
 
 use super::pending::{Origin, Pending, Stage};
+use super::scripts::without_sources;
 use super::{Context, Router};
 use crate::Mutation;
 use crate::admission;
@@ -62,7 +63,7 @@ impl Router {
         &mut self,
         path: Path,
         mut pending: Pending,
-        request: Request,
+        mut request: Request,
         ctx: &mut Context<'_>,
     ) {
         let Path { next_hop: to, relay_to } = path;
@@ -70,15 +71,21 @@ impl Router {
         let timeout = deadline.since(ctx.now);
         let id = self.requests.next_ticket();
         let attempt = pending.attempt;
+        let is_own = !matches!(pending.origin, Origin::Peer { .. });
+        // Only a direct first attempt does without the sources of its scripts.
+        let omits = is_own && pending.hops == 0 && relay_to.is_none() && ctx.has_new_formats;
+        let short = omits.then(|| without_sources(&request.op)).flatten();
+        let whole = short.map(|short| std::mem::replace(&mut request.op, short));
         let envelope = Envelope::Forward { id, timeout, attempt, relay_to, request };
         let Some(place) = ctx.links.push(to, &envelope, ctx.out) else {
             let error = pending.overall_error(Error::Unavailable { need: pending.need, live: 0 });
             return self.answer(pending.origin, Err(error), ctx);
         };
         if let Envelope::Forward { request, .. } = envelope
-            && !matches!(pending.origin, Origin::Peer { .. })
+            && is_own
         {
-            pending.request = Some(Box::new(request));
+            pending.request =
+                Some(Box::new(Request { op: whole.unwrap_or(request.op), ..request }));
         }
         pending.stage = Stage::Forwarded { to, relay_to, place, deadline };
         self.requests.insert(pending);

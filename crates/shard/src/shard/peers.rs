@@ -138,7 +138,7 @@ impl Shard {
                             });
                         }
                         Capacity::Enough => self.route(turn, |router, ctx| match relay_to {
-                            None => router.submit(origin, request, attempt, ctx),
+                            None => router.submit_forwarded(origin, request, attempt, ctx),
                             Some(to) => {
                                 if let Err(error) = router.relay(to, origin, request, attempt, ctx)
                                 {

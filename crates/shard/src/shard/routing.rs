@@ -7,6 +7,7 @@ use kvorum_replication::{Input, Ticket};
 use super::Shard;
 use crate::Out;
 use crate::control::CONTROL_TICKET;
+use crate::control::Control;
 use crate::router::{Context, Decision, Router};
 use crate::turn::Turn;
 
@@ -23,6 +24,7 @@ impl Shard {
             layout: &self.layout,
             region: &self.region,
             session: self.options.seed ^ u64::from(self.clock.writer().0),
+            has_new_formats: self.control.as_deref().is_none_or(Control::has_new_formats),
             time: &self.time,
             contacts: &self.contacts,
             groups: &self.groups,

@@ -28,6 +28,8 @@ pub(super) struct World {
     pub(super) nodes: Vec<Node>,
     /// Frames in flight, by sender, receiver and class, in order.
     pub(super) streams: BTreeMap<(NodeId, NodeId, Class), VecDeque<Bytes>>,
+    /// The bytes of all frames so far, by sender.
+    pub(super) sent_bytes: BTreeMap<NodeId, usize>,
     pub(super) replies: Vec<(Ticket, Outcome<Reply>)>,
     /// Everything else that came out.
     pub(super) others: Vec<(NodeId, Out)>,
@@ -122,6 +124,7 @@ impl World {
             now: Mono(1),
             nodes: (1..=count).map(node).collect(),
             streams: BTreeMap::new(),
+            sent_bytes: BTreeMap::new(),
             replies: Vec::new(),
             others: Vec::new(),
             skews_ms: skews_ms.to_vec(),
@@ -213,6 +216,7 @@ impl World {
             match out {
                 Out::Reply { ticket, outcome } => self.replies.push((ticket, outcome)),
                 Out::Send { to, class, frame, tail } => {
+                    *self.sent_bytes.entry(node).or_default() += frame.len() + tail.len();
                     let frame = [frame, tail].concat().into();
                     self.streams.entry((node, to, class)).or_default().push_back(frame);
                 }
