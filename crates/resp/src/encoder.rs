@@ -101,23 +101,29 @@ impl Encoder {
             Frame::Verbatim(text) => self.bulk(text.get("txt:".len()..).unwrap_or_default()),
             Frame::Array(items) | Frame::Set(items) => {
                 self.open(frame, items.len());
-                items.iter().for_each(|item| self.frame(item));
+                items.iter().for_each(|item| self.item(item));
             }
             Frame::Map(pairs) | Frame::Pairs(pairs) | Frame::Keyed(pairs) => {
                 self.open(frame, pairs.len());
                 for (key, value) in pairs {
                     self.open_pair(frame);
-                    self.frame(key);
-                    self.frame(value);
+                    self.item(key);
+                    self.item(value);
                 }
             }
         }
     }
 
+    /// As [`Encoder::frame`], without its cost for the bulk strings of which long replies consist.
+    #[inline]
+    fn item(&mut self, frame: &Frame) {
+        if let Frame::Bulk(bytes) = frame { self.bulk(bytes) } else { self.frame(frame) }
+    }
+
     /// A short text such as `OK`, without line ends.
     pub(crate) fn simple(&mut self, text: &str) {
-        self.buffer.put_u8(b'+');
-        self.buffer.put_slice(text.as_bytes());
+        self.buffer.extend_from_slice(b"+");
+        self.buffer.extend_from_slice(text.as_bytes());
         self.line_end();
     }
 
@@ -142,7 +148,7 @@ impl Encoder {
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         self.length(b'$', bytes.len());
         self.buffer.reserve(bytes.len() + 2);
-        self.buffer.put_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
         self.line_end();
     }
 
@@ -275,34 +281,27 @@ impl Encoder {
         self.line_end();
     }
 
+    #[inline]
     fn length(&mut self, kind: u8, len: usize) {
         self.header(kind, i64::try_from(len).unwrap_or(i64::MAX));
     }
 
-    /// A kind and a number in decimal.
+    /// A kind and a number in decimal. Unlike the `put_` methods, `extend_from_slice` is inlined.
+    #[inline]
     fn header(&mut self, kind: u8, number: i64) {
-        let mut digits = [0_u8; 20];
-        let mut rest = number.unsigned_abs();
-        let mut used = 0;
-        for place in digits.iter_mut().rev() {
-            *place = b'0' + (rest % 10) as u8;
-            rest /= 10;
-            used += 1;
-            if rest == 0 {
-                break;
+        match u8::try_from(number) {
+            Ok(digit @ ..10) => self.buffer.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),
+            _ => {
+                self.buffer.extend_from_slice(&[kind]);
+                self.buffer.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+                self.line_end();
             }
         }
-        self.buffer.reserve(used + 4);
-        self.buffer.put_u8(kind);
-        if number < 0 {
-            self.buffer.put_u8(b'-');
-        }
-        self.buffer.put_slice(digits.get(digits.len() - used..).unwrap_or_default());
-        self.line_end();
     }
 
+    #[inline]
     fn line_end(&mut self) {
-        self.buffer.put_slice(b"\r\n");
+        self.buffer.extend_from_slice(b"\r\n");
     }
 }
 

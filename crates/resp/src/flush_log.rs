@@ -4,12 +4,16 @@
 //! millisecond before the flush's own version, whichever clock stamped that, and the flush waits
 //! for a new millisecond, so that no write acknowledged before it shares its own.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
 use kvorum_auth::Erasure;
 use kvorum_core::{
     Action, Answer, Command, Executed, KeyspaceId, Outcome, Output, Reply, Txn, Verbs, Version,
 };
 
 use crate::call::Call;
+use crate::clients::lock;
 use crate::database::name_of;
 use crate::error::ErrorReply;
 use crate::queue::{Calls, Finish, Job};
@@ -21,6 +25,28 @@ const SCRIPT: &str = "script with FLUSHDB";
 /// The action of a script that does not name FLUSHDB, and whose answer is lost.
 const UNANSWERED_SCRIPT: &str = "script that may flush";
 const FLUSHDB: &[u8] = b"flushdb";
+/// When so many sources have been searched, the results are forgotten.
+const MAX_SEARCHED: usize = 4096;
+
+/// Whether the sources of recent scripts and libraries name FLUSHDB, by their SHA-1 in hex.
+#[derive(Default)]
+pub(crate) struct SearchedSources(Mutex<BTreeMap<[u8; 40], bool>>);
+
+impl SearchedSources {
+    fn names_flush(&self, Command { args, script, .. }: &Command) -> bool {
+        let sha = args.get(1).and_then(|id| id.first_chunk());
+        let Some((sha, source)) = sha.zip(script.as_ref()) else { return false };
+        let mut searched = lock(&self.0);
+        if searched.len() >= MAX_SEARCHED {
+            searched.clear();
+        }
+        *searched.entry(*sha).or_insert_with(|| source.windows(FLUSHDB.len()).any(is_flush))
+    }
+}
+
+fn is_flush(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(FLUSHDB)
+}
 
 /// How a transaction may flush the selected keyspace.
 #[derive(Clone, Copy)]
@@ -67,21 +93,18 @@ pub(crate) fn logged_if(
 /// How a transaction may flush the selected keyspace, if it may. A script's calls are known only to the
 /// leader, so it counts as named if its source or an argument says FLUSHDB and its user may flush.
 pub(crate) fn action_of(txn: &Txn, call: &Call<'_, '_>) -> Option<Suspicion> {
-    let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(FLUSHDB);
     let mut has_script = false;
     let named = txn.then.iter().find_map(|step| {
         let Action::Command(command) = &step.action else { return None };
-        let Command { args, script, .. } = &**command;
+        let is_script = command.writes && command.is_script();
         let names_flush = || {
-            args.iter().any(|arg| is_flush(arg))
-                || script.as_ref().is_some_and(|source| source.windows(FLUSHDB.len()).any(is_flush))
+            command.args.iter().any(|arg| is_flush(arg))
+                || call.server.searched_sources.names_flush(command)
         };
-        has_script |= command.writes && command.is_script();
-        match &**args.first()? {
+        has_script |= is_script;
+        match &**command.args.first()? {
             FLUSHDB => Some("FLUSHDB"),
-            _ if command.writes && command.is_script() && names_flush() && may_flush(call) => {
-                Some(SCRIPT)
-            }
+            _ if is_script && names_flush() && may_flush(call) => Some(SCRIPT),
             _ => None,
         }
     });

@@ -14,10 +14,10 @@ use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
 use crate::queue::{Calls, Finish, Job};
+use crate::table::Command;
 use crate::{blocking, eval, flush_log, functions};
 
-/// Plans and submits a command outside MULTI. The read of one value is a plain get, which every
-/// keyspace supports.
+/// Plans and submits a command outside MULTI.
 pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
     let Plan { txn, render } = plan(call)?;
     if let Some((spec, command)) = call.command.spec.zip(txn.command())
@@ -25,17 +25,31 @@ pub(crate) fn run(call: &mut Call<'_, '_>) -> Handled {
     {
         return blocking::start(call, (**command).clone(), timeout);
     }
-    let written = written(&txn);
     let flush = flush_log::action_of(&txn, call);
-    let op = match (&*txn.compare, &*txn.then) {
+    let op = operation(txn);
+    let job = job(render, &op);
+    call.calls.submit(call.client.aim(call.calls.node()), op, 0);
+    Ok(Step::Job(flush_log::logged_if(call, flush, job)))
+}
+
+/// The operation of a plan. The read of one value is a plain get, which every keyspace supports.
+pub(crate) fn operation(txn: Txn) -> Op {
+    match (&*txn.compare, &*txn.then) {
         ([], [TxnStep { key, action: Action::Read, previous: true }]) => {
             Op::Get { key: key.clone(), want: Want::Value }
         }
         _ => Op::Txn(txn),
-    };
-    call.calls.submit(call.client.aim(call.calls.node()), op, 0);
-    let job = Box::new(PlannedCommand { render, written, outcome: None });
-    Ok(Step::Job(flush_log::logged_if(call, flush, job)))
+    }
+}
+
+/// The job that waits for the reply to the [`operation`] of a plan.
+pub(crate) fn job(render: Render, op: &Op) -> Box<dyn Job> {
+    Box::new(PlannedCommand { render, written: written_by(op), outcome: None })
+}
+
+/// Whether the plan of a command reads only the bytes that it needs, if its keyspace is strong.
+pub(crate) fn reads_ranges(command: &Command) -> bool {
+    !command.is_interpreted() && command.spec.is_some_and(|spec| !spec.writes())
 }
 
 /// Takes the arguments of a command and plans it.
@@ -61,7 +75,7 @@ fn build(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
         remove_own_database(&mut args, call.client.entry.profile().database);
     }
     // A lone `Read` becomes a plain get, which an eventual keyspace can answer.
-    let reads_ranges = !spec.writes() && !call.command.is_interpreted() && call.is_strong();
+    let reads_ranges = reads_ranges(call.command) && call.is_strong();
     let now_ms = call.calls.now().wall_ms;
     spec.plan(Invocation { args, now_ms, max_value: call.max_value, reads_ranges })
 }
@@ -93,17 +107,28 @@ impl Job for PlannedCommand {
     }
 
     fn reply(self: Box<Self>, finish: &mut Finish<'_>) -> Result<(), ErrorReply> {
-        let answer = match self.outcome.ok_or_else(ErrorReply::incomplete)?? {
-            Reply::Txn(answer) => answer,
-            Reply::Found(item) => read(Some(item)),
-            Reply::Missing(_) => read(None),
-            other => return Err(unexpected(&other)),
-        };
+        let reply = self.outcome.ok_or_else(ErrorReply::incomplete)??;
         note_write(self.written, finish);
-        finish.principal.note_denials(&answer);
-        finish.frame((self.render)(answer, finish.node.now().wall_ms)?);
-        Ok(())
+        write_reply(self.render, reply, finish.node.now().wall_ms, finish)
     }
+}
+
+/// Renders and writes the reply to the [`operation`] of a plan.
+pub(crate) fn write_reply(
+    render: Render,
+    reply: Reply,
+    now_ms: u64,
+    finish: &mut Finish<'_>,
+) -> Result<(), ErrorReply> {
+    let answer = match reply {
+        Reply::Txn(answer) => answer,
+        Reply::Found(item) => read(Some(item)),
+        Reply::Missing(_) => read(None),
+        other => return Err(unexpected(&other)),
+    };
+    finish.principal.note_denials(&answer);
+    finish.frame(render(answer, now_ms)?);
+    Ok(())
 }
 
 /// The answer to a transaction that only reads one value.
@@ -119,6 +144,11 @@ pub(crate) fn written(txn: &Txn) -> Option<Slot> {
     key.map(|key| Slot::of(key))
 }
 
+/// The same for an operation, if that is a transaction.
+pub(crate) fn written_by(op: &Op) -> Option<Slot> {
+    if let Op::Txn(txn) = op { written(txn) } else { None }
+}
+
 /// Remembers for WAIT how many replicas have what was written: a majority.
 pub(crate) fn note_write(written: Option<Slot>, finish: &mut Finish<'_>) {
     note_write_in(finish.client.keyspace, written, finish);
@@ -126,7 +156,8 @@ pub(crate) fn note_write(written: Option<Slot>, finish: &mut Finish<'_>) {
 
 /// The same for any keyspace.
 pub(crate) fn note_write_in(keyspace: KeyspaceId, written: Option<Slot>, finish: &mut Finish<'_>) {
-    let replicas = finish.node.layout().zip(written).and_then(|(layout, slot)| {
+    let replicas = written.and_then(|slot| {
+        let layout = finish.node.layout()?;
         let partition = layout.partition_of(keyspace, slot)?;
         Some(layout.replicas(partition).len())
     });

@@ -298,12 +298,12 @@ impl Principal {
         Ok(())
     }
 
-    /// Whether all GETs and SETs of a packed batch may run. It records no denial and charges no rate
+    /// Whether all operations of a packed batch may run. It records no denial and charges no rate
     /// limit, so both are left to [`Principal::admit`].
     pub(crate) fn admits_packed(
         &mut self,
         keyspace: KeyspaceId,
-        ops: &[Op],
+        op: &mut Op,
         node: &dyn NodeView,
     ) -> bool {
         if self.is_unauthenticated() || self.pace.is_some() || self.login.rate_limit.is_some() {
@@ -313,9 +313,8 @@ impl Principal {
             return true;
         }
         self.look_up(keyspace, node);
-        let admits =
-            |op: &Op| self.identity().admit_command(&self.keyspace.1, &mut op.clone()).is_ok();
-        !self.filter.has_rules() && ops.iter().all(admits)
+        let admits = |op: &mut Op| self.identity().admit_command(&self.keyspace.1, op).is_ok();
+        !self.filter.has_rules() && op.parts_mut().iter_mut().all(admits)
     }
 
     /// Checks its permissions, which `check` gets with the name of the keyspace.

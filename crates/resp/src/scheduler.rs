@@ -152,6 +152,7 @@ impl Scheduler {
             match reply {
                 Reply::Found(item) => self.context.window.observe_value(item.value.len()),
                 Reply::Missing(_) => self.context.window.observe_value(0),
+                Reply::Txn(answer) => self.context.window.observe_value(answer.weight()),
                 _ => {}
             }
         }

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use crate::clients::Clients;
 use crate::cursors::Cursors;
+use crate::flush_log::SearchedSources;
 use crate::functions::Functions;
 use crate::isolation::Isolation;
 use crate::latency::LatencyMonitor;
@@ -62,6 +63,7 @@ pub(crate) struct Server {
     pub(crate) monitors: Monitors,
     pub(crate) tracker: Arc<Tracker>,
     pub(crate) functions: Functions,
+    pub(crate) searched_sources: SearchedSources,
     /// A client has used it as a Sentinel. Until then, pattern subscribers get no messages of one.
     pub(crate) is_sentinel: AtomicBool,
     /// The service names that they have asked for, each with the masters that they were told
@@ -92,6 +94,7 @@ impl Server {
             monitors: Monitors::default(),
             tracker: Arc::default(),
             functions: Functions::default(),
+            searched_sources: SearchedSources::default(),
             sentinel_services: Mutex::default(),
             is_sentinel: AtomicBool::new(mode == Mode::Sentinel),
         }

@@ -1,5 +1,6 @@
 //! One connection: bytes in, calls to the node, replies out in the order of the commands.
 
+mod command;
 mod delivery;
 mod fast_path;
 mod holding;
@@ -14,30 +15,27 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use kvorum_auth::{LOGIN_TIMEOUT, MAX_TOKEN_BYTES, UserCertificate};
-use kvorum_core::{Identity, Mono, Now, Outcome, Reply, RequestLimits, Reservation};
+use kvorum_core::{Identity, Mono, Outcome, Reply, RequestLimits, Reservation};
 use kvorum_node::{CallId, Flow, NodeView, Offload, Port};
 
+use self::command::Arrival;
 use self::fast_path::Packed;
 use self::layout::Swap;
 use self::replies::ReplyHandling;
 pub(crate) use self::statistics::Trace;
-use crate::arg::Arg;
 use crate::backlog::Backlog;
 use crate::blocking::Unblock;
-use crate::call::{Call, Step};
-use crate::client::{Client, Replies};
+use crate::client::Client;
 use crate::clients::{Interrupt, Interrupters};
-use crate::dispatch::{handle, is_browser, lookup, rejected};
 use crate::encoder::{Encoder, Version};
 use crate::error::ErrorReply;
+use crate::packed::PackedCommand;
 use crate::parser::{self, Parser};
-use crate::permission::{affects_later_commands, no_login};
+use crate::permission::no_login;
 use crate::principal::Principal;
 use crate::queue::Queue;
 use crate::reply_budget::ReplyBudget;
 use crate::server::Server;
-use crate::tracking::{self, Footprint};
-use crate::transactions;
 use crate::transactions::Transaction;
 use crate::words::Excerpts;
 
@@ -65,6 +63,8 @@ pub(crate) struct Session {
     queue: Queue,
     /// The queue is empty while there is one.
     packed: Option<Packed>,
+    /// Memory for the next packed batch.
+    spare_commands: Vec<PackedCommand>,
     out: Encoder,
     /// Where replies are written that must wait for others.
     aside: Encoder,
@@ -79,8 +79,8 @@ pub(crate) struct Session {
     backlog: Backlog,
     /// A command that starts once the earlier ones have replied.
     held: Option<parser::Command>,
-    /// The sleep that the time budget asks for.
-    pause: Option<Duration>,
+    /// How long it sleeps before it tries the held command again.
+    sleep: Option<Duration>,
     /// CLIENT PAUSE holds its next command.
     is_paused: bool,
     /// The offloaded task that the driver is running.
@@ -131,6 +131,7 @@ impl Session {
             parser: Parser::new(),
             queue,
             packed: None,
+            spare_commands: Vec::new(),
             out: Encoder::default(),
             aside: Encoder::default(),
             version: Version::default(),
@@ -139,7 +140,7 @@ impl Session {
             unwritten: 0,
             backlog: Backlog::default(),
             held: None,
-            pause: None,
+            sleep: None,
             offloaded_task: None,
             closing: false,
             drains_input: false,
@@ -412,163 +413,6 @@ impl Session {
             self.queue.scheduler.dispatch(unencoded >= MAX_UNENCODED, port);
         }
     }
-
-    fn run(&mut self, mut parsed: parser::Command, arrival: Arrival, port: &mut Port<'_>) {
-        if parsed.args.first().is_some_and(is_browser) {
-            self.closing = true;
-            return;
-        }
-        let Arrival { now, max_value, followed, confirmed } = arrival;
-        let found = lookup(&parsed.args);
-        // It may be too long only because its login is suspended, so the error must name that now.
-        let is_refused = parsed.rejected.is_some() && self.principal.suspension().is_some();
-        if !is_refused
-            && found
-                .command
-                .as_ref()
-                .is_ok_and(|command| self.must_hold(command, &parsed.args, port.node()))
-        {
-            self.held = Some(parsed);
-            return;
-        }
-        if !confirmed
-            && found
-                .command
-                .as_ref()
-                .is_ok_and(|command| self.needs_metadata(command, &parsed.args, port.node()))
-        {
-            return self.queue.control.confirm(parsed, port.node());
-        }
-        let weight = parsed.args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
-        let strong_limit = self.memory.memory().max_value();
-        let mut max_value = max_value;
-        // The parser knows neither the command nor the keyspace, and most commands are below any limit.
-        if weight > max_value.min(strong_limit) || parsed.rejected.is_some() {
-            let is_data = found.command.as_ref().is_ok_and(|command| command.takes_values());
-            if is_data && self.client.is_strong(port.node()) {
-                let has_payload = parsed.args.first().is_some_and(Arg::names_payload_command);
-                max_value = if has_payload { usize::MAX } else { strong_limit };
-            }
-            // What fits into an inline command is left to its handler.
-            let longest = max_value.max(parser::MAX_INLINE);
-            let too_long = parsed.args.iter().enumerate().find(|(_, arg)| arg.len() > longest);
-            let too_long =
-                too_long.map(|(index, arg)| parser::Rejection::Argument(index, arg.len()));
-            parsed.rejected = too_long.or(parsed.rejected);
-        }
-        let skipped = self.client.replies == Replies::SkipNext;
-        // A reply that is known at once is written at once if no other is waited for.
-        let direct = self.queue.is_empty() && self.client.replies == Replies::On;
-        if skipped {
-            self.client.replies = Replies::On;
-        }
-        self.server.meters.received(found.index, 1);
-        let command = found.command.as_ref().ok().copied();
-        self.client.last_command = command.map(|command| command.name);
-        let mut trace = command.map(|command| self.trace(command, &parsed.args, now.mono));
-        let footprint = command
-            .filter(|_| self.client.tracking.is_some())
-            .map(|command| Footprint::of(command, &parsed.args));
-        // The time of the turn stands still during a command that replies at once.
-        let stopwatch =
-            command.is_some_and(|command| command.keys.is_empty()).then(|| port.node().stopwatch());
-        let is_queued = self.client.transaction.is_some()
-            && command.is_some_and(|command| !transactions::passes(command));
-        let mut is_admitted = false;
-        let reply = if direct { &mut self.out } else { &mut self.aside };
-        reply.version = self.version;
-        let handled = match (found.command, parsed.rejected) {
-            (Err(error), _) => Err(self.client.spoil(error)),
-            (Ok(command), Some(rejection)) => {
-                let error = if self.principal.is_unauthenticated() {
-                    no_login(&self.principal)
-                } else {
-                    rejected(command, rejection, max_value, self.memory.memory())
-                };
-                Err(self.client.reject(command, error))
-            }
-            (Ok(command), None) => {
-                let calls = self.queue.calls(port, now, &mut self.principal);
-                let args = &mut *parsed.args;
-                let client = &mut self.client;
-                let server = &*self.server;
-                let pipelined = followed || !direct;
-                let mut call = Call {
-                    command,
-                    args,
-                    client,
-                    server,
-                    reply,
-                    calls,
-                    max_value,
-                    pipelined,
-                    is_admitted,
-                    slot: None,
-                };
-                let handled = handle(&mut call);
-                is_admitted = call.is_admitted;
-                let blocks = call.calls.blocked.is_running();
-                trace = trace.map(|trace| Trace { slot: call.slot, blocks, ..trace });
-                handled
-            }
-        };
-        if let Some(trace) = trace.take_if(|_| !handled.as_ref().is_ok_and(Step::replies_later)) {
-            if is_admitted && !is_queued {
-                let micros =
-                    stopwatch.map_or(0, |start| port.node().stopwatch().0.saturating_sub(start.0));
-                self.account(trace, micros, false, handled.is_err(), port.node());
-            } else {
-                self.dismiss(trace, handled.is_err());
-            }
-        }
-        // HELLO and RESET change the version for all replies behind them.
-        self.version = if direct { self.out.version } else { self.aside.version };
-        // CLIENT REPLY ON answers also where it would have been skipped.
-        let skipped =
-            skipped && (handled.is_err() || self.client.last_command != Some("client|reply"));
-        let mute = (skipped || self.client.replies == Replies::Off)
-            && !(handled.is_ok() && command.is_some_and(|command| command.changes_subscriptions));
-        let footprint = footprint.filter(|_| handled.is_ok());
-        // A suspended login may resume in the middle of a pipeline, whose rest would then run
-        // outside its transaction or in the wrong database.
-        let must_close = handled.is_err()
-            && command.is_some_and(affects_later_commands)
-            && self.principal.suspension().is_some();
-        self.step(
-            handled,
-            ReplyHandling { direct, mute, weight: weight + ENTRY_OVERHEAD, trace },
-            port,
-        );
-        if must_close {
-            self.refuse_pipeline();
-        }
-        if let Some(command) = command.filter(|_| self.client.tracking.is_some()) {
-            tracking::record(
-                command,
-                footprint.unwrap_or_default(),
-                self.queue.next(),
-                self.queue.blocked.is_running(),
-                &mut self.client,
-                &self.server,
-                port.node(),
-            );
-        }
-        self.parser.recycle(parsed.args);
-        if self.queue.hand_outcomes(port, &mut self.principal) {
-            self.write_replies(port.node());
-        }
-    }
-}
-
-/// The circumstances in which a command is executed.
-#[derive(Clone, Copy)]
-struct Arrival {
-    now: Now,
-    max_value: usize,
-    /// More input follows it.
-    followed: bool,
-    /// The metadata was read after it arrived.
-    confirmed: bool,
 }
 
 impl kvorum_node::Session for Session {
@@ -627,10 +471,10 @@ impl kvorum_node::Session for Session {
     }
 
     fn complete(&mut self, call: CallId, outcome: Outcome<Reply>, port: &mut Port<'_>) -> Flow {
-        if self.complete_packed(call, &outcome, port.node()) {
+        let Some(outcome) = self.complete_packed(call, outcome, port.node()) else {
             // The session advances once the replies are written.
             return Flow::Continue;
-        }
+        };
         self.unpack();
         self.follow_layout(port.node());
         self.queue.answer(call, outcome, port, &mut self.principal);
@@ -705,7 +549,7 @@ impl kvorum_node::Session for Session {
             return Some(Offload::Task(task));
         }
         let (kind, offloaded_task) = match (
-            self.pause.take().or(self.budget.poll_after()),
+            self.sleep.take().or(self.budget.poll_after()),
             self.queue.scheduler.backoff(),
         ) {
             (Some(pause), _) => (OffloadedTaskKind::Poll, Offload::Sleep(pause)),

@@ -47,6 +47,8 @@ pub(crate) struct Command {
     pub(crate) changes_subscriptions: bool,
     /// Whether its keys count as hits and misses.
     pub(crate) counts_lookups: bool,
+    /// Whether it may be part of a [packed batch](crate::packed), whatever its arguments are.
+    pub(crate) is_packed: bool,
     /// Its position among all commands and subcommands.
     pub(crate) id: usize,
 }
@@ -153,6 +155,7 @@ const fn row(
         uses_broker,
         changes_subscriptions,
         counts_lookups: false,
+        is_packed: false,
         id: 0,
     }
 }
@@ -203,8 +206,16 @@ fn register(command: Command, ids: &mut RangeFrom<usize>) -> Command {
 
 /// Computes the properties that dispatch asks of every command.
 fn classify(command: Command) -> Command {
-    let Command { name, group, flags, .. } = command;
+    let Command { name, group, flags, keys, run, .. } = command;
+    let has_one_key = matches!(
+        keys,
+        [KeySpec { begin: BeginSearch::Index(1), find: FindKeys::Range { last: 0, .. }, .. }]
+    );
+    // The patterns of SORT_RO name further keys, and a shard channel is no key.
+    let is_plain =
+        has_one_key && !flags.contains(&"blocking") && name != "sort_ro" && group != "pubsub";
     Command {
+        is_packed: is_plain && (matches!(run, Run::Read | Run::Strong) || name == "get"),
         waits: flags.contains(&"blocking")
             || matches!(
                 name,

@@ -1,6 +1,6 @@
 //! The words of commands as SLOWLOG and MONITOR show them: without secrets, and only to who may read them.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use kvorum_core::{CHANNELS, Identity, Verbs};
 
 use crate::table::Command;
@@ -96,9 +96,9 @@ impl Excerpts {
     /// Appends an excerpt, and returns its length.
     pub(crate) fn push(&mut self, words: &[impl AsRef<[u8]>]) -> usize {
         let before = self.bytes.len();
-        self.bytes.put_u32(words.len() as u32);
+        self.bytes.extend_from_slice(&(words.len() as u32).to_be_bytes());
         for word in words.iter().take(MAX_WORDS).map(AsRef::as_ref) {
-            self.bytes.put_u32(word.len() as u32);
+            self.bytes.extend_from_slice(&(word.len() as u32).to_be_bytes());
             self.bytes.extend_from_slice(word.get(..MAX_WORD_BYTES).unwrap_or(word));
         }
         self.peak = self.peak.max(self.bytes.len());

@@ -2,26 +2,27 @@
 //! and the lanes.
 //!
 //! **Invariant:** a packed batch stands for the queue entries and the lane that its commands would
-//! have. Anything but its complete success unpacks it, so errors and retries have only one path.
+//! have. Anything but its complete execution unpacks it, so refusals and retries have only one path.
 
-use std::mem::discriminant;
-use std::sync::LazyLock;
-
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use kvorum_core::{KeyspaceId, Mono, Op, Outcome, Reply, Request};
 use kvorum_node::{CallId, NodeView, Port};
 
-use super::{ENTRY_OVERHEAD, ReplyHandling, Session, Trace};
+use super::{ENTRY_OVERHEAD, ReplyHandling, Session};
 use crate::client::Replies;
 use crate::encoder::STREAMED_BYTES;
 use crate::meters::Lookups;
-use crate::queue::Work;
+use crate::packed::{Batch, PackedCommand};
+use crate::queue::{Finish, Work};
 use crate::scheduler::timeout;
-use crate::table::{COMMANDS, Command, index_of};
-use crate::{packed, strings};
+use crate::{packed, plan, strings};
 
 /// The most bytes that the reply to a GET or SET has besides a value.
 const REPLY_OVERHEAD: usize = 12;
+/// About what a planned command takes beside its arguments and its operation, in bytes.
+const PLAN_OVERHEAD: usize = 384;
+/// An idle connection keeps memory for this many packed commands.
+const SPARE_COMMANDS: usize = 16;
 
 /// A packed batch in flight.
 pub(super) struct Packed {
@@ -31,6 +32,8 @@ pub(super) struct Packed {
     /// The keyspace's number of partitions when the batch was sent.
     partitions: usize,
     op: Op,
+    input: Bytes,
+    commands: Vec<PackedCommand>,
     /// The memory that it takes, in bytes.
     pub(super) weight: usize,
     arrived: Mono,
@@ -55,15 +58,20 @@ impl Session {
         let keyspace = self.client.keyspace;
         let layout_version = self.client.layout_version;
         let partitions = self.queue.scheduler.partitions(keyspace, node)?;
-        let max_ops = if partitions == 1 { usize::MAX } else { 1 };
-        let max_value = node.max_value().min(self.memory.memory().max_value());
-        let op = packed::parse(input, max_value, max_ops)?;
-        if !self.principal.admits_packed(keyspace, op.parts(), node) {
+        let context = packed::Context {
+            now_ms: now.wall_ms,
+            max_value: node.max_value().min(self.memory.memory().max_value()),
+            max_commands: if partitions == 1 { usize::MAX } else { 1 },
+        };
+        let Batch { input: copy, commands, mut op } =
+            packed::parse(input, context, &mut self.spare_commands)?;
+        if !self.principal.admits_packed(keyspace, &mut op, node) {
             return None;
         }
-        let weight = input.len() + size_of_val(op.parts());
+        let plans = commands.iter().filter(|command| command.render.is_some()).count();
+        let weight = input.len() + size_of_val(op.parts()) + plans * PLAN_OVERHEAD;
         input.clear();
-        self.count_packed(op.parts());
+        self.count_packed(&commands);
         self.client.entry.active(now.wall_ms);
         let call = port.submit(Request {
             identity: self.principal.identity().clone(),
@@ -75,52 +83,106 @@ impl Session {
             deadline: now.mono + timeout(&op),
             layout_version,
         });
-        Some(Packed { call, keyspace, layout_version, partitions, op, weight, arrived: now.mono })
+        let arrived = now.mono;
+        Some(Packed {
+            call,
+            keyspace,
+            layout_version,
+            partitions,
+            op,
+            input: copy,
+            commands,
+            weight,
+            arrived,
+        })
     }
 
-    /// Writes the replies of the packed batch if this is its complete success, and returns whether it is.
+    /// Writes the replies of the packed batch if this says that all of it was executed. Returns any other outcome.
     pub(super) fn complete_packed(
         &mut self,
         call: CallId,
-        outcome: &Outcome<Reply>,
+        outcome: Outcome<Reply>,
         node: &dyn NodeView,
-    ) -> bool {
-        let Some(batch) = self.packed.as_ref().filter(|batch| batch.call == call) else {
-            return false;
-        };
-        let replies = match outcome {
+    ) -> Option<Outcome<Reply>> {
+        let replies = match &outcome {
             Ok(Reply::Batch(replies)) => replies,
             Ok(reply) => std::slice::from_ref(reply),
-            Err(_) => return false,
+            Err(_) => return Some(outcome),
         };
-        let fits = |bytes: &usize| *bytes <= STREAMED_BYTES && !node.client_buffers_are_full();
-        let Some(bytes) = packed::value_bytes(batch.op.parts(), replies).filter(fits) else {
-            return false;
-        };
+        let bytes = self.packed.as_ref().filter(|batch| batch.call == call).and_then(|batch| {
+            let fits = |bytes: &usize| *bytes <= STREAMED_BYTES && !node.client_buffers_are_full();
+            packed::value_bytes(batch.op.parts(), replies).filter(fits)
+        });
+        let Some(bytes) = bytes else { return Some(outcome) };
+        let mut batch = self.packed.take()?;
         self.out.version = self.version;
         self.out.buffer().reserve(bytes + replies.len() * REPLY_OVERHEAD);
-        packed::encode(replies, &mut self.out, &mut self.client.last_acked);
         self.queue.scheduler.observe_packed(replies);
-        if let Some(batch) = self.packed.take() {
-            self.account_packed(&batch, replies, node);
+        match outcome.ok()? {
+            Reply::Batch(replies) => self.write_packed(&mut batch, replies, node),
+            reply => self.write_packed(&mut batch, [reply], node),
         }
-        true
+        self.account_packed(&batch, node);
+        if batch.commands.capacity() <= SPARE_COMMANDS {
+            batch.commands.clear();
+            self.spare_commands = batch.commands;
+        }
+        None
+    }
+
+    fn write_packed(
+        &mut self,
+        batch: &mut Packed,
+        replies: impl IntoIterator<Item = Reply>,
+        node: &dyn NodeView,
+    ) {
+        let mut finish = Finish {
+            out: &mut self.out,
+            node,
+            server: &self.server,
+            client: &mut self.client,
+            principal: &mut self.principal,
+            is_large: false,
+            has_failed: false,
+            must_close: false,
+        };
+        let now_ms = node.now().wall_ms;
+        let mut lookups = Lookups::default();
+        for (command, reply) in batch.commands.iter_mut().zip(replies) {
+            if command.row.counts_lookups {
+                lookups.count(&reply);
+            }
+            let written = match command.render.take() {
+                Some(render) => plan::write_reply(render, reply, now_ms, &mut finish),
+                None if command.row.name == "get" => strings::render_get(&reply, &mut finish),
+                None => strings::render_set(&reply, &mut finish),
+            };
+            if let Err(error) = written {
+                finish.frame(error.into());
+            }
+            command.has_failed = std::mem::take(&mut finish.has_failed);
+        }
+        let last_write = batch.op.parts().iter().rfind(|op| op.is_write());
+        plan::note_write(last_write.and_then(plan::written_by), &mut finish);
+        self.server.meters.looked_up(lookups);
     }
 
     /// Gives the commands of the packed batch, if there is one, their queue entries and their lane.
     pub(super) fn unpack(&mut self) {
-        let Some(Packed { call, keyspace, layout_version, partitions, op, arrived, .. }) =
-            self.packed.take()
-        else {
-            return;
-        };
+        let Some(batch) = self.packed.take() else { return };
+        let Packed { call, keyspace, layout_version, partitions, op, arrived, .. } = batch;
         let first = self.queue.next();
-        for op in op.parts() {
-            let render = if op.is_write() { strings::render_set } else { strings::render_get };
+        let mut input = &batch.input[..];
+        for (command, op) in batch.commands.into_iter().zip(op.parts()) {
+            let work = match command.render {
+                Some(render) => Work::Job(plan::job(render, op), false),
+                None if op.is_write() => Work::One(strings::render_set, None),
+                None => Work::One(strings::render_get, None),
+            };
             let weight = op.weight() + ENTRY_OVERHEAD;
-            let trace = self.trace_packed(op, arrived);
-            let handling = ReplyHandling { direct: false, mute: false, weight, trace };
-            self.push(Work::One(render, None), false, handling);
+            let words = Vec::from_iter(packed::take_words(&mut input));
+            let trace = Some(self.trace(command.row, &words, arrived));
+            self.push(work, false, ReplyHandling { direct: false, mute: false, weight, trace });
         }
         self.queue.mark_arrival(first, arrived);
         let scope = (keyspace, layout_version, self.principal.identity().clone());
@@ -136,7 +198,7 @@ impl Session {
             && !self.is_full()
     }
 
-    /// Whether GET and SET need none of the checks and choices of dispatch, except permissions.
+    /// Whether its commands need none of the checks and choices of dispatch, except permissions.
     fn has_default_settings(&self) -> bool {
         let client = &self.client;
         self.server.mode == crate::server::Mode::Standalone
@@ -149,62 +211,39 @@ impl Session {
             && client.missing_keyspace().is_none()
     }
 
-    fn count_packed(&mut self, ops: &[Op]) {
-        for (op, count) in runs(ops) {
-            let Some((index, command)) = command_of(op) else { continue };
-            self.server.meters.received(Some(index), count);
-            self.client.last_command = Some(command.name);
+    fn count_packed(&mut self, commands: &[PackedCommand]) {
+        for (command, count) in runs(commands) {
+            self.server.meters.received(Some(command.index), count);
+            self.client.last_command = Some(command.row.name);
         }
     }
 
-    fn account_packed(&mut self, batch: &Packed, replies: &[Reply], node: &dyn NodeView) {
+    fn account_packed(&mut self, batch: &Packed, node: &dyn NodeView) {
         let took = node.now().mono.since(batch.arrived);
         let micros = took.as_micros() as u64;
-        let meters = &self.server.meters;
-        meters.pipeline(took);
-        self.client.totals.commands += replies.len() as u64;
-        let mut lookups = Lookups::default();
-        replies.iter().for_each(|reply| lookups.count(reply));
-        meters.looked_up(lookups);
-        for (op, count) in runs(batch.op.parts()) {
-            if let Some((_, command)) = command_of(op) {
-                meters.executed(command, count, micros, false);
-            }
+        self.server.meters.pipeline(took);
+        self.client.totals.commands += batch.commands.len() as u64;
+        for (command, count) in runs(&batch.commands) {
+            self.server.meters.executed(command.row, count, micros, command.has_failed);
         }
-        if self.is_slow(micros) {
+        if !self.is_slow(micros) {
+            return;
+        }
+        let mut input = &batch.input[..];
+        let mut last = None;
+        for command in &batch.commands {
+            let words = Vec::from_iter(packed::take_words(&mut input));
             // The first command of a run stands for the others, which took as long.
-            let logs_all = self.logs_all();
-            let runs =
-                batch.op.parts().chunk_by(|a, b| !logs_all && discriminant(a) == discriminant(b));
-            for op in runs.filter_map(<[Op]>::first) {
-                if let Some(trace) = self.trace_packed(op, batch.arrived) {
-                    self.log_if_slow(trace, micros, true, node);
-                }
+            if last.replace(command.index) != Some(command.index) || self.logs_all() {
+                let trace = self.trace(command.row, &words, batch.arrived);
+                self.log_if_slow(trace, micros, true, node);
             }
         }
     }
-
-    fn trace_packed(&mut self, op: &Op, arrived: Mono) -> Option<Trace> {
-        let (_, command) = command_of(op)?;
-        let name = command.name.as_bytes();
-        Some(match op {
-            Op::Put { key, value, .. } => self.trace(command, &[name, key, value], arrived),
-            _ => self.trace(command, &[name, op.key()?], arrived),
-        })
-    }
 }
 
-/// The first operation and the length of each run of GETs or SETs.
-fn runs(ops: &[Op]) -> impl Iterator<Item = (&Op, u64)> {
-    ops.chunk_by(|a, b| discriminant(a) == discriminant(b))
-        .filter_map(|run| Some((run.first()?, run.len() as u64)))
-}
-
-/// The row of GET or SET, with its index in the table.
-fn command_of(op: &Op) -> Option<(usize, &'static Command)> {
-    static INDEXES: LazyLock<[Option<usize>; 2]> =
-        LazyLock::new(|| [index_of(b"get"), index_of(b"set")]);
-    let [get, set] = *INDEXES;
-    let index = if matches!(op, Op::Put { .. }) { set? } else { get? };
-    Some((index, COMMANDS.get(index)?))
+/// The first command and the length of each run of equal commands. One that has failed stands alone.
+fn runs(commands: &[PackedCommand]) -> impl Iterator<Item = (&PackedCommand, u64)> {
+    let runs = commands.chunk_by(|a, b| a.index == b.index && !a.has_failed && !b.has_failed);
+    runs.filter_map(|run| Some((run.first()?, run.len() as u64)))
 }

@@ -14,8 +14,8 @@ use crate::{functions, parser, tracking, transfer};
 impl Session {
     /// Whether the time budget is spent; the session then continues after a sleep.
     pub(super) fn must_pause(&mut self, node: &dyn NodeView) -> bool {
-        self.pause = self.server.time_budget.pause(node.stopwatch());
-        self.pause.is_some()
+        self.sleep = self.server.time_budget.pause(node.stopwatch());
+        self.sleep.is_some()
     }
 
     /// Whether a command cannot start yet. The session then continues after a reply, a sleep or a wake-up.
@@ -28,14 +28,14 @@ impl Session {
         let delay = crate::pause::delay(command, args, &self.client, &self.server, node);
         self.is_paused = delay.is_some();
         if self.is_paused {
-            self.pause = delay;
+            self.sleep = delay;
             return true;
         }
         if !self.queue.is_empty() && must_wait(command, args, &self.client) {
             return true;
         }
         if crate::pubsub::awaits_delivery(command, &mut self.client, node) {
-            self.pause = Some(std::time::Duration::from_millis(1));
+            self.sleep = Some(std::time::Duration::from_millis(1));
             return true;
         }
         is_budgeted(command, &self.client) && self.must_pause(node)

@@ -7,13 +7,31 @@ use proptest::sample::select;
 
 use super::{World, connect};
 
-const PLAIN: &[&str] = &["GET a", "get b", "GET list", "SET a 1", "set a 22", "SET b 333"];
+const PLAIN: &[&str] = &[
+    "GET a",
+    "get b",
+    "GET list",
+    "SET a 1",
+    "set a 22",
+    "SET b 333",
+    "INCR a",
+    "INCR list",
+    "GETDEL b",
+    "GETRANGE a 0 0",
+    "RPUSH list x",
+    "lpop list",
+    "LRANGE list 0 -1",
+    "HSET h f 1",
+    "HGETALL h",
+    "HGET a f",
+];
 const OTHERS: &[&str] = &[
     "GET",
     "GET a b",
     "SET a 4 NX",
-    "INCR a",
-    "RPUSH list x",
+    "INCRBY a x",
+    "HGET h",
+    "LMOVE list other LEFT LEFT",
     "MULTI",
     "EXEC",
     "RESET",
@@ -72,6 +90,8 @@ fn play(events: &[Event], encode: fn(&str) -> String) -> (String, String) {
         }
     }
     replies += &connection.say("PING", &world);
+    // The times are all zero, since the clock stands still.
+    replies += &connection.say("INFO commandstats errorstats", &world);
     (replies, format!("{:?}", world.seen.borrow()))
 }
 
@@ -108,13 +128,28 @@ fn operations_point_into_one_copy_of_the_input() {
 
 #[test]
 fn invalid_or_incomplete_input_is_not_packed() {
-    let parse = |input: &str| crate::packed::parse(input.as_bytes(), 5000, 2);
+    let context = crate::packed::Context { now_ms: 0, max_value: 5000, max_commands: 2 };
+    let parse = |input: &str| crate::packed::parse(input.as_bytes(), context, &mut Vec::new());
     let set = array("SET a 1");
     assert!(parse(&set.repeat(2)).is_some());
     assert!(parse(&set.repeat(3)).is_none());
     assert!(parse("*2\r\n$3\r\nGET\r\n$0\r\n\r\n").is_some());
     assert!((0..set.len()).all(|len| parse(&set[..len]).is_none()));
-    for (start, len) in [("GET", 4097), ("SET a", 5001)] {
+    for (start, len) in [("GET", 4097), ("SET a", 5001), ("HGETALL", 4097), ("RPUSH a", 5001)] {
         assert!(parse(&array(&format!("{start} {}", "x".repeat(len)))).is_none());
     }
+}
+
+#[test]
+fn only_commands_on_one_key_that_never_wait_are_packed() {
+    let context = crate::packed::Context { now_ms: 0, max_value: 5000, max_commands: 1 };
+    let is_packed = |line: &&str| {
+        crate::packed::parse(array(line).as_bytes(), context, &mut Vec::new()).is_some()
+    };
+    assert!(PLAIN.iter().all(is_packed));
+    let others = ["BLPOP a 0", "EVAL return 1 a", "SORT_RO a BY *", "SPUBLISH a b", "FLUSHDB"];
+    assert_eq!(OTHERS.iter().copied().chain(others).find(is_packed), None);
+    assert!(
+        crate::table::COMMANDS.iter().all(|row| !(row.is_packed && (row.waits || row.uses_broker)))
+    );
 }
