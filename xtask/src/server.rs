@@ -50,8 +50,13 @@ impl Server {
             cluster.set(name, value);
         }
         cluster.start_all();
+        Ok(Server::of(cluster))
+    }
+
+    /// A cluster that runs already.
+    pub(crate) fn of(cluster: Cluster) -> Server {
         let port = cluster.node(1).ports().resp;
-        Ok(Server { port, ports: vec![port], cluster: Some(cluster), children: Vec::new() })
+        Server { port, ports: vec![port], cluster: Some(cluster), children: Vec::new() }
     }
 
     /// One redis-server that syncs every write before it answers.

@@ -9,9 +9,9 @@ use kvorum_auth::Authenticator;
 use kvorum_core::NodeId;
 use kvorum_node::{CallId, Flow, Offload, Port, Protocol as _, Session};
 use kvorum_replication::Ticket;
+use kvorum_workloads::{Case, Operation};
 
 use crate::callgrind::uncounted;
-use crate::cases::Case;
 use crate::cluster::Cluster;
 
 const CONNECTIONS: usize = 10;
@@ -52,13 +52,13 @@ impl Clients {
     }
 
     /// Deals out operations of one or more commands to the connections, `depth` to a pipeline.
-    pub(crate) fn send(&mut self, operations: &[Vec<redis::Cmd>], depth: usize) {
-        let mut pipelines = VecDeque::from_iter(operations.chunks(depth).map(<[_]>::concat));
+    pub(crate) fn send(&mut self, operations: &[Operation], depth: usize) {
+        let mut pipelines = VecDeque::from_iter(operations.chunks(depth));
         while !pipelines.is_empty() {
             for connection in &mut self.connections {
                 let Some(pipeline) = pipelines.pop_front() else { break };
-                connection.unchecked += pipeline.len();
-                let bytes = pipeline.iter().flat_map(redis::Cmd::get_packed_command).collect();
+                connection.unchecked += pipeline.iter().map(|one| one.commands).sum::<usize>();
+                let bytes = pipeline.iter().flat_map(|one| &one.bytes).collect();
                 connection.pipelines.push_back(bytes);
             }
         }

@@ -6,7 +6,6 @@
 #![allow(clippy::print_stdout)] // Printing is what this program is for.
 
 mod callgrind;
-mod cases;
 mod clients;
 mod cluster;
 mod table;
@@ -17,12 +16,18 @@ use std::{fs, thread};
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use kvorum_allocator as _;
+use kvorum_workloads::{CASES, Case, Size};
 
 use self::callgrind::Run;
-use self::cases::{CASES, Case};
 use self::clients::Clients;
 use self::cluster::Cluster;
 use self::table::{Cost, Table};
+
+/// The operations of a case that are counted, and those before them.
+const COUNTED: usize = 640;
+const WARM_UP: usize = 160;
+const SIZE: Size = Size { operations: COUNTED + WARM_UP, large: 20_000 };
+const SETUP_DEPTH: usize = 4;
 
 /// Prints the instructions, allocations and log bytes per command, summed over three nodes.
 #[derive(Debug, Parser)]
@@ -58,7 +63,7 @@ fn main() -> Result<()> {
         for (case, run) in group.iter().zip(runs.collect::<Result<Vec<_>>>()?) {
             let (logged, profile) = run.finish().with_context(|| format!("in {}", case.name))?;
             let totals = [profile.instructions, profile.allocations, logged.trim().parse()?];
-            table.add(case.name, Cost::per_command(totals, cases::COMMANDS));
+            table.add(case.name, Cost::per_command(totals, COUNTED));
         }
     }
     let Some(before) = before else {
@@ -75,15 +80,17 @@ fn main() -> Result<()> {
 fn run(case: &Case) -> Result<u64> {
     let mut cluster = Cluster::start()?;
     let mut clients = Clients::connect(&cluster, case)?;
-    clients.send(&case.setup(), cases::SETUP_DEPTH);
-    clients.finish(&mut cluster)?;
-    clients.check_replies()?;
+    for step in case.setup(SIZE) {
+        clients.send(&step, SETUP_DEPTH);
+        clients.finish(&mut cluster)?;
+        clients.check_replies()?;
+    }
     // The first commands fill caches and grow buffers.
-    clients.send(&case.commands(cases::COMMANDS..cases::COMMANDS + cases::WARM_UP), case.depth);
+    clients.send(&case.operations(COUNTED..SIZE.operations, SIZE), case.depth);
     clients.finish(&mut cluster)?;
     clients.check_replies()?;
     let before = cluster.logged_bytes();
-    clients.send(&case.commands(0..cases::COMMANDS), case.depth);
+    clients.send(&case.operations(0..COUNTED, SIZE), case.depth);
     callgrind::instrument()?;
     callgrind::counted(&mut || clients.finish(&mut cluster))?;
     clients.check_replies()?;

@@ -9,15 +9,16 @@ use anyhow::{Context, Result};
 
 use super::prerequisites::{CGROUP, ROOT};
 use super::{
-    Options, backup, ceiling, chart, cold_reads, collections, comparisons, convergence, counts,
-    digests, engines, eviction, failover, import, keyspaces, large_requests, moves, peers, regions,
-    replicated, scale, security, slow_syncs, stalls, store, watch,
+    Options, backup, ceiling, chart, cold_reads, comparisons, convergence, counts, digests,
+    engines, eviction, failover, families, import, keyspaces, large_requests, moves, peers,
+    regions, replicated, scale, security, slow_syncs, stalls, store, watch,
 };
 use crate::server;
 
 /// The sections of the page, in its order. Other pages link to their headings.
 pub(super) const PAGE: &[Section] = &[
     section("replicated", "Against a replicated Valkey", replicated::measure, &[VALKEY, "strace"]),
+    section("families", "Every family of commands", families::measure, &[VALKEY]),
     section(
         "protocols",
         "Redis protocol",
@@ -32,7 +33,6 @@ pub(super) const PAGE: &[Section] = &[
         &[LOAD, REDIS, "etcd", "h2load", "strace"],
     ),
     section("values", "Larger values", peers::measure, &[REDIS, "etcd"]),
-    section("collections", "Collections", collections::measure, &[REDIS]),
     section("security", "Security overhead", security::measure, &[LOAD]),
     section("ceiling", "The ceiling of one node", ceiling::measure, &[LOAD]),
     section("keys", "More keys", scale::measure, &[LOAD]),

@@ -134,8 +134,8 @@ const ALLOWED: &[Row] = &[
         "kvorum-costs",
         &[
             "kvorum-allocator",
+            "kvorum-workloads",
             "kvorum-core",
-            "kvorum-script",
             "kvorum-control",
             "kvorum-storage",
             "kvorum-replication",
@@ -149,7 +149,8 @@ const ALLOWED: &[Row] = &[
     ),
     ("kvorum-operator", &["kvorum-client", "kvorum-tls"]),
     ("kvorum-e2e", &["kvorum-core", "kvorum-proto", "kvorum-client"]),
-    ("xtask", &["kvorum-e2e"]),
+    ("kvorum-workloads", &[]),
+    ("xtask", &["kvorum-e2e", "kvorum-workloads"]),
     ("protobuf-build", &[]),
     (
         "kvorum-fuzz",
