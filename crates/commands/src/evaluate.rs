@@ -18,8 +18,7 @@ use crate::meter::Meter;
 use crate::overlay::{FullKey, Overlay, Savepoint};
 use crate::prefetch::prefetch_steps;
 use crate::runtime::Environment;
-use crate::strings::allows_pages;
-use crate::strings::{selected, visible_len};
+use crate::strings::{StringWrite, allows_pages, selected, visible_len};
 use crate::{bulk, collection, db, notify, reader};
 
 /// A transaction that has written this many bytes of values is metered from then on.
@@ -195,7 +194,7 @@ impl<'a> Evaluation<'a> {
             returned: 0,
             traced: 0,
             large_reply: false,
-            expects_small_changes: false,
+            string_write: StringWrite::Ordinary,
             meter: None,
             scripts: Vec::new(),
             script_home: Cell::new(None),
@@ -367,11 +366,12 @@ impl<'a> Evaluation<'a> {
                 if self.overlay.notifies() {
                     self.notify(&key, &step.action, next, before.as_ref(), &value);
                 }
-                self.overlay.put(
-                    key,
-                    value,
-                    if old.is_some() { Intent::Value } else { Intent::NewKey },
-                );
+                let intent = if old.is_some() { Intent::Value } else { Intent::NewKey };
+                if budget.string_write == StringWrite::Intermediate {
+                    self.overlay.put_deferred(key, value, intent, false);
+                } else {
+                    self.overlay.put(key, value, intent);
+                }
                 output
             }
         };
@@ -542,8 +542,8 @@ pub(crate) struct Budget<'a> {
     pub(crate) traced: usize,
     /// See [`Txn::large_reply`].
     large_reply: bool,
-    /// The string that is being stored will change a few bytes at a time.
-    pub(crate) expects_small_changes: bool,
+    /// What an interpreted command knows about the step that it is running.
+    pub(crate) string_write: StringWrite,
     /// Starts with a long transaction, or with the first command or copy of a collection.
     meter: Option<Meter<'a>>,
     /// The SHA-1 and source of the scripts that they have carried.

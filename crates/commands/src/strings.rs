@@ -21,6 +21,16 @@ const MAX_NUMBER: usize = 16 << 10;
 /// The result of a step, unless the whole operation fails.
 type Acted = Result<Result<Effect, Refusal>, CommandError>;
 
+/// How a step stores its string.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StringWrite {
+    Ordinary,
+    /// It will change a few bytes at a time.
+    InSmallPages,
+    /// The same command changes it again, and watchers must not see it before that.
+    Intermediate,
+}
+
 /// The length of a paged string, from its metadata.
 #[must_use]
 pub fn paged_len(metadata: &Bytes) -> Option<u32> {
@@ -109,7 +119,7 @@ impl<'a> Evaluation<'a> {
             return Ok(context.outcome(action, old));
         }
         let mut sizes = self.environment.runtime.page_sizes;
-        if budget.expects_small_changes && self.may_add_records(key.0) {
+        if budget.string_write == StringWrite::InSmallPages && self.may_add_records(key.0) {
             sizes = sizes.for_small_changes();
         }
         let longest_plain = match action {

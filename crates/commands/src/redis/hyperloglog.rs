@@ -2,22 +2,26 @@
 
 mod sketch;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use kvorum_core::{Action, Frame, NotifyEvent, ValueType};
 
 use self::sketch::{DENSE_HEADER, DENSE_LEN, REGISTERS, Register, Sketch};
-use super::string::{load_existing, load_range, store};
+use super::string::{load_existing, load_range, store_as, store_ranges};
 use crate::args::{Args, is};
 use crate::db::Db;
 use crate::error::{Result, fail};
 use crate::key_spec::KeySpec;
 use crate::spec::{Spec, first, row};
+use crate::strings::StringWrite;
 
 const GROUP: &str = "hyperloglog";
 /// The work of visiting every register.
 const SCAN_WORK: usize = 4 * REGISTERS;
-/// More elements are added to a whole copy of the sketch.
-const MAX_IN_PLACE: usize = 8;
+/// With more elements, or more changes, it is cheaper to read and write the whole sketch.
+const MAX_LOOKED_UP: usize = 64;
+const MAX_CHANGED: usize = 8;
 
 // Unlike in Redis, PFCOUNT only reads: it does not store the cardinality that it computes.
 pub(super) const SPECS: &[Spec] = &[
@@ -59,8 +63,14 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 fn pfadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
-    if args.rest(2).len() <= MAX_IN_PLACE && is_dense_in_pages(db, args.at(1))? {
-        return add_in_place(db, args.at(1), args.rest(2)).map(Frame::count);
+    if args.rest(2).len() <= MAX_LOOKED_UP
+        && is_dense_in_pages(db, args.at(1))?
+        && let Some(groups) = changed_groups(db, args.at(1), args.rest(2))?
+    {
+        let is_changed = !groups.is_empty();
+        let ranges = groups.into_iter().map(|(offset, group)| (offset, group.to_vec()));
+        store_ranges(db, args.at(1), ranges.collect(), NotifyEvent::PfAdd)?;
+        return Ok(Frame::count(is_changed));
     }
     let stored = open(db, args.at(1))?;
     let mut is_changed = stored.is_none();
@@ -84,24 +94,25 @@ fn is_dense_in_pages(db: &mut Db<'_, '_>, key: &Bytes) -> Result<bool> {
     Ok(len == DENSE_LEN && header == DENSE_HEADER[..])
 }
 
-/// Reads and writes only the registers of the elements. Returns whether one has changed.
-fn add_in_place(db: &mut Db<'_, '_>, key: &Bytes, elements: &[Bytes]) -> Result<bool> {
-    let mut is_changed = false;
+/// The new bytes of the groups of registers that elements raise, by offset; `None` if they are too many.
+fn changed_groups(
+    db: &mut Db<'_, '_>,
+    key: &Bytes,
+    elements: &[Bytes],
+) -> Result<Option<BTreeMap<usize, [u8; 3]>>> {
+    let mut groups = BTreeMap::new();
     for element in elements {
         db.work(element.len())?;
         let register = Register::of(element);
         let offset = register.group_offset();
-        let (_, group) = load_range(db, key, offset as i64, offset as i64 + 2)?;
-        let Some(group) = group.first_chunk().and_then(|group| register.raised(group)) else {
-            continue;
-        };
-        store(db, key, Action::SetRange { offset: offset as u64, bytes: group.to_vec().into() })?;
-        match std::mem::replace(&mut is_changed, true) {
-            false => db.relabel(NotifyEvent::PfAdd)?,
-            true => db.evaluation.overlay.retract_notification(),
+        let (_, stored) = load_range(db, key, offset as i64, offset as i64 + 2)?;
+        let group = groups.get(&offset).or(stored.first_chunk());
+        groups.extend(group.and_then(|group| register.raised(group)).map(|new| (offset, new)));
+        if groups.len() > MAX_CHANGED {
+            return Ok(None);
         }
     }
-    Ok(is_changed)
+    Ok(Some(groups))
 }
 
 fn pfcount(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
@@ -186,10 +197,10 @@ fn open(db: &mut Db<'_, '_>, key: &Bytes) -> Result<Option<Sketch>> {
 
 fn save(db: &mut Db<'_, '_>, key: &Bytes, sketch: Sketch) -> Result<()> {
     let value = Bytes::from(sketch.encode());
-    db.budget.expects_small_changes = value.len() == DENSE_LEN;
-    let stored = store(db, key, Action::Put { value, expiry: None, tag: 0 });
-    db.budget.expects_small_changes = false;
-    stored.and_then(|()| db.relabel(NotifyEvent::PfAdd))
+    let is_dense = value.len() == DENSE_LEN;
+    let write = if is_dense { StringWrite::InSmallPages } else { StringWrite::Ordinary };
+    store_as(db, key, Action::Put { value, expiry: None, tag: 0 }, write)?;
+    db.relabel(NotifyEvent::PfAdd)
 }
 
 #[cfg(test)]
@@ -224,12 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn adding_in_place_notifies_once() {
+    fn adding_in_place_is_one_notification_and_one_event() {
         let mut client = Client::paging(PageSizes::DEFAULT);
         add(&mut client, "k", 0..5000);
         client.overlay.record_notifications(Some(kvorum_core::Slot::default()));
+        client.events = Some(Vec::new());
         assert_eq!(add(&mut client, "k", 5000..5008), "1");
         assert_eq!(client.notified, ["pfadd k"]);
+        assert_eq!(client.events.unwrap().len(), 1);
     }
 
     #[test]

@@ -19,7 +19,7 @@ mod values;
 pub use self::expiry::time_to_live;
 pub use self::parse::{SetOptions, TimeUnit};
 use self::steps::Planned;
-pub(super) use self::stored::{load_existing, load_range, store};
+pub(super) use self::stored::{load_existing, load_range, store, store_as, store_ranges};
 use crate::key_spec::{FindKeys, KeySpec};
 use crate::plan::Invocation;
 use crate::spec::{Kind, Run, Spec, first, row};

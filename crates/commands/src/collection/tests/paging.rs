@@ -181,8 +181,7 @@ proptest! {
         let mut clients = [PageSizes::DEFAULT, PageSizes::TINY].map(Client::paging);
         let [plain, tiny] = clients.each_mut().map(|client| {
             client.events = Some(Vec::new());
-            // A BITFIELD of distant fields has an event for each.
-            for (line, ends) in lines.iter().filter(|(line, _)| !line.starts_with("BITFIELD")) {
+            for (line, ends) in &lines {
                 client.gathers = !ends;
                 client.run(line);
             }

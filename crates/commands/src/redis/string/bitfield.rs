@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use kvorum_core::{Action, Frame, NotifyEvent};
+use kvorum_core::{Frame, NotifyEvent};
 
 use super::bits::{bit, offset};
 use super::parse::{args, key};
 use super::steps::{NO_BYTES, Planned, read_range, too_long};
-use super::stored::{load_range, store};
+use super::stored::{load_range, store_ranges};
 use crate::args::{Args, integer, is, parse_integer};
 use crate::db::Db;
 use crate::error::{ErrorReply, Result};
@@ -44,13 +44,12 @@ pub(super) fn bitfield(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         );
     }
     let changed = windows.into_iter().filter(|(_, old, new)| old != new);
-    for (number, (start, _, new)) in changed.enumerate() {
-        store(db, key, Action::SetRange { offset: start as u64, bytes: new.into() })?;
-        match number {
-            0 => db.evaluation.overlay.relabel_notification(NotifyEvent::SetBit),
-            _ => db.evaluation.overlay.retract_notification(),
-        }
-    }
+    store_ranges(
+        db,
+        key,
+        changed.map(|(start, _, new)| (start, new)).collect(),
+        NotifyEvent::SetBit,
+    )?;
     Ok(Frame::Array(replies))
 }
 
