@@ -225,6 +225,11 @@ fn describe_traffic() {
     describe_counter!("kvorum_peer_received_bytes_total", "Bytes received from a peer");
     describe_gauge!("kvorum_pending_requests", "Client requests in flight");
     describe_gauge!("kvorum_pending_bytes", "Bytes of client requests in flight");
+    describe_gauge!(
+        "kvorum_client_buffer_bytes",
+        "Memory of unread replies and unexecuted commands"
+    );
+    describe_gauge!("kvorum_request_memory_bytes", "Memory of large and unfinished requests");
 }
 
 /// Counters of replication events.

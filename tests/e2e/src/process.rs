@@ -107,6 +107,12 @@ impl Process {
         self.status_bytes("VmRSS:")
     }
 
+    /// The part of [`Process::memory`] that is not the program's code or another file.
+    #[must_use]
+    pub fn allocated_memory(&self) -> u64 {
+        self.status_bytes("RssAnon:")
+    }
+
     /// The peak of [`Process::memory`] since the process started.
     #[must_use]
     pub fn peak_memory(&self) -> u64 {

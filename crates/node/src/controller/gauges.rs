@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_core::{Layout, NodeId, Now};
+use kvorum_core::{Layout, NodeId, Now, RequestMemory};
 use kvorum_shard::{GroupStats, Stats};
 use metrics::{Gauge, counter, describe_counter, describe_gauge, gauge};
 
+use crate::client_buffers::BufferShare;
 use crate::repair::Repair;
 use crate::status::{Serving, Status};
 
@@ -13,6 +14,8 @@ use crate::status::{Serving, Status};
 pub(super) struct Gauges {
     pending_requests: Gauge,
     pending_bytes: Gauge,
+    client_buffer_bytes: Gauge,
+    request_memory_bytes: Gauge,
     waiting_for_log: Gauge,
     rebuilding: Gauge,
     /// The corrections of the store that are already counted and logged.
@@ -52,6 +55,8 @@ impl Gauges {
         Gauges {
             pending_requests: gauge!("kvorum_pending_requests"),
             pending_bytes: gauge!("kvorum_pending_bytes"),
+            client_buffer_bytes: gauge!("kvorum_client_buffer_bytes"),
+            request_memory_bytes: gauge!("kvorum_request_memory_bytes"),
             waiting_for_log: gauge!("kvorum_waiting_for_log"),
             rebuilding: gauge!("kvorum_rebuilding_partitions"),
             corrected: 0,
@@ -88,6 +93,11 @@ impl Gauges {
         self.pending_bytes.set(shard.pending_bytes as f64);
         self.waiting_for_log.set(shard.waiting_for_log as f64);
         self.rebuilding.set(shard.rebuilding as f64);
+    }
+
+    pub(super) fn show_clients(&self, buffers: &BufferShare, requests: &RequestMemory) {
+        self.client_buffer_bytes.set(buffers.total() as f64);
+        self.request_memory_bytes.set((requests.used() + requests.unfinished().used()) as f64);
     }
 
     pub(super) fn show_store(&mut self, store: &kvorum_storage::Stats, keys: u64, disk_slow: bool) {

@@ -114,6 +114,7 @@ impl StatusPublisher {
         let key_counts = key_counts(driver);
         let keys: u64 = key_counts.iter().map(|count| count.keys).sum();
         self.gauges.show_shard(self.links.node().me, shard);
+        self.gauges.show_clients(&self.shared.client_buffers, &self.shared.request_memory);
         self.gauges.show_store(&store, keys, condition.disk_slow);
         self.store_warnings.log(&store, self.clock.mono());
         let rate = driver.shard().map_or(0, |shard| shard.background_rate(self.clock.mono()));

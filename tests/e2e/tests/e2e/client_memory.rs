@@ -1,4 +1,4 @@
-//! A thousand clients hold as much as they can, and a node in a container of 512 MiB lives.
+//! A thousand clients hold as much as they can, and a node in a container of 512 MiB counts it and lives.
 
 use std::convert::Infallible;
 use std::io::{Read, Write};
@@ -23,6 +23,12 @@ use tokio::time::timeout;
 
 const CLIENTS: usize = 1000;
 const CONTAINER_BYTES: u64 = 512 << 20;
+/// An eighth is the default of `client_buffer_limit`. The node closes stalled connections at twice that.
+const BUFFER_BYTES: u64 = 2 * (CONTAINER_BYTES / 8) + (16 << 20);
+/// Unfinished requests get a quarter of `request_memory`, which is a third.
+const UNFINISHED_BYTES: u64 = CONTAINER_BYTES / 3 / 4 + (1 << 20);
+/// For each connection's own state, its share of the tracking table, and freed memory that the allocator keeps.
+const UNCOUNTED_BYTES: u64 = CLIENTS as u64 * (192 << 10);
 const VALUE_BYTES: usize = 900_000;
 
 /// Runs clients against a node with the defaults of the container, and keeps what they return open.
@@ -41,16 +47,32 @@ fn survives<T>(clients: impl FnOnce(&Node) -> T) {
     node.await_whole();
     let mut bystander = node.resp();
     assert!(bystander.call(&[b"SET", b"page", &vec![b'x'; VALUE_BYTES]]).unwrap().is_ok());
+    let before = node.process().allocated_memory();
     let held = clients(node);
     // Sleep, because nothing tells when the node has read all that it is willing to.
     thread::sleep(Duration::from_secs(3));
     node.assert_running();
     until("a small write succeeds", || bystander.say(&["SET", "small", "v"]).is_ok().then_some(()));
-    eprintln!("peak: {} MiB", node.process().peak_memory() >> 20);
+    let grown = node.process().allocated_memory().saturating_sub(before);
+    let [buffers, requests] = counted(node);
+    let counts =
+        format!("grown by {grown} bytes, with {buffers} in buffers and {requests} in requests");
+    assert!(buffers <= BUFFER_BYTES && requests <= UNFINISHED_BYTES, "{counts}");
+    assert!(buffers + requests >= UNFINISHED_BYTES / 4, "the clients hold too little: {counts}");
+    assert!(grown <= buffers + requests + UNCOUNTED_BYTES, "{counts}");
     drop(held);
+    until("nothing is counted any more", || {
+        (counted(node).iter().sum::<u64>() < 1 << 20).then_some(())
+    });
     until("the memory is free again", || {
         bystander.call(&[b"SET", b"page", &vec![b'y'; VALUE_BYTES]]).unwrap().is_ok().then_some(())
     });
+}
+
+/// The bytes that count against `client_buffer_limit` and `request_memory`.
+fn counted(node: &Node) -> [u64; 2] {
+    ["kvorum_client_buffer_bytes", "kvorum_request_memory_bytes"]
+        .map(|name| node.metric(name) as u64)
 }
 
 fn command(words: &[&[u8]]) -> Vec<u8> {

@@ -40,6 +40,7 @@ mod health;
 mod hot_keys;
 mod idempotency;
 mod identity;
+mod idle_keyspaces;
 mod init;
 mod io_threads;
 mod job_queues;
