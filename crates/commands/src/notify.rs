@@ -1,7 +1,9 @@
 //! Which keyspace notifications a write causes, and their buffer for the open entry.
 
 use bytes::{Bytes, BytesMut};
-use kvorum_core::{Action, Expiry, Hlc, KeyspaceId, Notification, NotifyEvent, Slot};
+use kvorum_core::{
+    Action, Expiry, Hlc, KeyspaceId, NodeId, Notification, NotifyEvent, Slot, Version, Writer,
+};
 
 use crate::action::Value;
 use crate::overlay::FullKey;
@@ -9,8 +11,8 @@ use crate::overlay::FullKey;
 /// The notifications of the open entry.
 #[derive(Debug, Default)]
 pub(crate) struct Notifications {
-    /// The partition's first slot, while notifications are enabled.
-    slot: Option<Slot>,
+    /// The partition's first slot and its leader, while notifications are enabled.
+    source: Option<(Slot, NodeId)>,
     /// In the order of the writes, for each keyspace.
     lists: Vec<(KeyspaceId, Vec<Notification>)>,
     /// The list that each was added to, for rolling back.
@@ -18,12 +20,12 @@ pub(crate) struct Notifications {
 }
 
 impl Notifications {
-    pub(crate) const fn enable(&mut self, slot: Option<Slot>) {
-        self.slot = slot;
+    pub(crate) const fn enable(&mut self, source: Option<(Slot, NodeId)>) {
+        self.source = source;
     }
 
     pub(crate) const fn is_enabled(&self) -> bool {
-        self.slot.is_some()
+        self.source.is_some()
     }
 
     pub(crate) const fn len(&self) -> usize {
@@ -75,7 +77,8 @@ impl Notifications {
     pub(crate) fn take(&mut self, stamp: Hlc, record_bytes: usize, effects: &mut BytesMut) {
         self.added = Vec::new();
         for (keyspace, list) in self.lists.drain(..) {
-            let Some(slot) = self.slot else { continue };
+            let Some((slot, leader)) = self.source else { continue };
+            let version = Version { hlc: stamp, writer: Writer::new(leader, 0) };
             let mut bytes = 0;
             let ends_record = |one: &Notification| {
                 bytes += one.weight(None);
@@ -86,7 +89,7 @@ impl Notifications {
                 is_full
             };
             for record in list.split_inclusive(ends_record) {
-                Notification::encode_record(record, (keyspace, slot), stamp, effects);
+                Notification::encode_record(record, (keyspace, slot), version, effects);
             }
         }
     }
@@ -150,7 +153,7 @@ mod tests {
     /// Runs each line in an entry of its own, and compares that entry's notifications.
     #[track_caller]
     fn check(client: &mut Client, dialogue: &[(&str, &str)]) {
-        client.overlay.record_notifications(Some(Slot::default()));
+        client.overlay.record_notifications(Some((Slot::default(), NodeId::FIRST)));
         for (line, expected) in dialogue {
             client.run(line);
             assert_eq!(client.notified.join(", "), *expected, "{line}");

@@ -11,7 +11,7 @@ use std::ops::{Range, RangeInclusive};
 use bytes::{Bytes, BytesMut};
 use kvorum_core::{
     BatchOp, BatchOpKind, Change, Cursor, Header, Hlc, Intent, KeyStats, KeyspaceId, LookupError,
-    NotifyEvent, ScanLimit, Slot, Store, Version, Want, WriteBatch,
+    NodeId, NotifyEvent, ScanLimit, Slot, Store, Version, Want, WriteBatch,
 };
 
 pub(crate) use self::writes::KeyRef;
@@ -163,9 +163,9 @@ impl Overlay {
         self.weight += bytes;
     }
 
-    /// Has the next entries record keyspace notifications, in the partition's first slot, or not.
-    pub const fn record_notifications(&mut self, first_slot: Option<Slot>) {
-        self.notifications.enable(first_slot);
+    /// Has the next entries record keyspace notifications, given the partition's first slot and its leader, or not.
+    pub const fn record_notifications(&mut self, source: Option<(Slot, NodeId)>) {
+        self.notifications.enable(source);
     }
 
     /// Whether notifications are recorded.

@@ -8,7 +8,8 @@
 //! notification: event u8 | key length varint, zero for the key before | key
 //! ```
 //!
-//! From format 2 on, the top bit of the event marks the empty key.
+//! From format 2 on, the top bit of the event marks the empty key. The writer of the record's version is the
+//! leader that executed the writes. Release 0.2 left it zero.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +19,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::codec::{DecodeError, Reader, get_bytes, put_bytes};
 use crate::format::NOTIFICATIONS;
 use crate::{
-    BatchOp, BatchOpKind, Header, Hlc, KeyspaceId, Slot, ValueType, Version, WriteBatch, Writer,
+    BatchOp, BatchOpKind, Header, KeyspaceId, NodeId, Slot, ValueType, Version, WriteBatch,
 };
 
 /// The record's key in the keyspace's history.
@@ -48,7 +49,7 @@ impl Notification {
     pub fn encode_record(
         notifications: &[Notification],
         (keyspace, slot): (KeyspaceId, Slot),
-        stamp: Hlc,
+        version: Version,
         out: &mut BytesMut,
     ) {
         let mut value = BytesMut::new();
@@ -61,7 +62,7 @@ impl Notification {
             previous = Some(one);
         }
         let header = Header {
-            version: Version { hlc: stamp, writer: Writer(0) },
+            version,
             tombstone: false,
             value_type: ValueType::STRING,
             tag: 0,
@@ -77,18 +78,19 @@ impl Notification {
     /// # Errors
     /// [`DecodeError`] if the record is malformed or of an unknown format.
     pub fn of(keyspace: KeyspaceId, batch: &WriteBatch) -> Result<Vec<Notification>, DecodeError> {
-        let records = batch.ops().filter_map(|op| match op.kind {
-            BatchOpKind::Put { key: RECORD, value, .. } if op.keyspace == keyspace.history() => {
-                Some(batch.bytes().slice_ref(value))
-            }
-            _ => None,
-        });
         // Only a part of a write that spans entries may have several.
         let mut notifications = Vec::new();
-        for record in records {
-            notifications.append(&mut Notification::decode_record(record)?);
+        for (_, record) in records(keyspace, batch) {
+            notifications
+                .append(&mut Notification::decode_record(batch.bytes().slice_ref(record))?);
         }
         Ok(notifications)
+    }
+
+    /// The leader that executed the writes of an entry with notifications.
+    #[must_use]
+    pub fn leader(keyspace: KeyspaceId, batch: &WriteBatch) -> Option<NodeId> {
+        records(keyspace, batch).next()?.0.writer.node()
     }
 
     fn decode_record(record: Bytes) -> Result<Vec<Notification>, DecodeError> {
@@ -113,6 +115,15 @@ impl Notification {
     fn repeats_key(&self, previous: Option<&Notification>) -> bool {
         previous.is_some_and(|previous| previous.key == self.key)
     }
+}
+
+fn records(keyspace: KeyspaceId, batch: &WriteBatch) -> impl Iterator<Item = (Version, &[u8])> {
+    batch.ops().filter_map(move |op| match op.kind {
+        BatchOpKind::Put { key: RECORD, header, value } if op.keyspace == keyspace.history() => {
+            Some((header.version, value))
+        }
+        _ => None,
+    })
 }
 
 macro_rules! events {
@@ -250,6 +261,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::{Hlc, Writer};
 
     #[test]
     fn flags_are_shown_in_the_order_of_redis() {
@@ -278,8 +290,10 @@ mod tests {
             let all = drawn.into_iter().map(|(event, key)| Notification { event, key: key.into() });
             let all = Vec::from_iter(all);
             let mut out = BytesMut::new();
-            Notification::encode_record(&all, (KeyspaceId(7), Slot::default()), Hlc(1), &mut out);
+            let version = Version { hlc: Hlc(1), writer: Writer::new(NodeId::FIRST, 0) };
+            Notification::encode_record(&all, (KeyspaceId(7), Slot::default()), version, &mut out);
             let batch = WriteBatch::decode(out.freeze()).unwrap();
+            prop_assert_eq!(Notification::leader(KeyspaceId(7), &batch), Some(NodeId::FIRST));
             let weights = all.iter().enumerate().map(|(at, one)| one.weight(all[..at].last()));
             prop_assert!(batch.weight() <= Notification::RECORD_WEIGHT + weights.sum::<usize>());
             prop_assert_eq!(Notification::of(KeyspaceId(8), &batch), Ok(Vec::new()));

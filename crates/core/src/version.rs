@@ -88,6 +88,12 @@ impl Writer {
         Writer((node.get() << 12) | (start % Self::STARTS))
     }
 
+    /// Its node, unless it is the default.
+    #[must_use]
+    pub const fn node(self) -> Option<NodeId> {
+        NodeId::new(self.0 >> 12)
+    }
+
     /// The start number, below [`Writer::STARTS`].
     #[must_use]
     pub const fn start(self) -> u32 {

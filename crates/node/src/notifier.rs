@@ -316,6 +316,7 @@ impl Follower {
             Ok(notifications) => notifications,
             Err(error) => return self.disconnect(&error),
         };
+        let leader = Notification::leader(self.id, &entry.batch);
         let database = self.names.borrow().at(entry.time_ms);
         let flags = self.node.cluster().map(|cluster| NotifyFlags::of(&cluster.metadata.settings));
         for one in notifications.iter().filter(|one| slots.contains(&Slot::of(&one.key))) {
@@ -325,6 +326,7 @@ impl Follower {
                 // A slice would keep the page alive.
                 key: Bytes::copy_from_slice(&one.key),
                 time_ms: entry.time_ms,
+                leader,
             });
             for (channel, message) in flags.unwrap_or_default().messages(database.number, one) {
                 self.broker.notify(&Publication { channel, message, sharded: false }, &origin);

@@ -1,16 +1,18 @@
 //! FUNCTION and FCALL. The libraries are in the metadata, and a call carries its source to the leader.
 
+mod broadcasts;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use kvorum_commands::{Plan, parse_integer};
 use kvorum_control::{Fence, FunctionChange};
-use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Mono, Txn, glob};
+use kvorum_core::{Action, Error, Frame, FunctionInfo, FunctionLibrary, Txn, glob};
 use kvorum_node::{NodeView, PendingPlan, await_fences, propagate};
 
+use self::broadcasts::Broadcasts;
 use crate::arg::Arg;
 use crate::call::{Call, Handled};
 use crate::clients::lock;
@@ -18,12 +20,11 @@ use crate::cluster_settings::offload;
 use crate::error::{ErrorReply, layout_unknown};
 use crate::eval::check_key_count;
 use crate::introspection::map;
+use crate::queue::Finish;
 use crate::server::Server;
 use crate::table::Command;
 
 const SHA_DIGITS: usize = 40;
-/// Cluster clients send a deletion to every master, within this time.
-const BROADCAST_TIME: Duration = Duration::from_secs(10);
 
 /// Caches the decoded libraries.
 #[derive(Default)]
@@ -31,8 +32,8 @@ pub(crate) struct Functions {
     registry: Mutex<Arc<Registry>>,
     /// The version of the fence that a command on this port has last waited for.
     awaited_fence: Arc<AtomicU64>,
-    /// On the cluster port: when each library was last seen, unless it was deleted through this port.
-    undeleted: Mutex<BTreeMap<String, Mono>>,
+    /// Used on the cluster port only.
+    broadcasts: Mutex<Broadcasts>,
 }
 
 /// The libraries of one version of the metadata.
@@ -64,13 +65,13 @@ impl Functions {
         Ok(Arc::clone(&cached))
     }
 
-    /// Remembers the libraries for a while, so that [`delete`] knows one that another master has deleted.
+    /// Shows the libraries to [`Broadcasts`].
     pub(crate) fn note_libraries(&self, node: &dyn NodeView) {
-        let Ok(registry) = self.get(node) else { return };
-        let now = node.now().mono;
-        let mut undeleted = lock(&self.undeleted);
-        undeleted.retain(|_, seen| now.since(*seen) < BROADCAST_TIME);
-        undeleted.extend(registry.libraries.iter().map(|library| (library.name.clone(), now)));
+        let Some(registry) = self.get(node).ok().filter(|_| node.cluster().is_some()) else {
+            return;
+        };
+        let names = registry.libraries.iter().map(|library| &*library.name);
+        lock(&self.broadcasts).observe(registry.version, names, node.now().mono);
     }
 }
 
@@ -212,7 +213,7 @@ pub(crate) fn restore(call: &mut Call<'_, '_>) -> Handled {
 /// `FUNCTION DELETE library`
 pub(crate) fn delete(call: &mut Call<'_, '_>) -> Handled {
     let name = String::from_utf8_lossy(call.arg(2)).into_owned();
-    let may_repeat = lock(&call.server.functions.undeleted).contains_key(&name);
+    let may_repeat = lock(&call.server.functions.broadcasts).awaits_deletion(&name);
     let deleted = change(call, FunctionChange::Delete(name.clone()));
     let task = async move {
         match deleted.await {
@@ -223,7 +224,7 @@ pub(crate) fn delete(call: &mut Call<'_, '_>) -> Handled {
         }
     };
     Ok(offload(call, task, move |finish| {
-        lock(&finish.server.functions.undeleted).remove(&name);
+        accept([name], false, finish);
     }))
 }
 
@@ -316,7 +317,10 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         .find(|one| Some(one.name.as_bytes()) == name)
         .map(|one| format!("Library '{}' already exists", one.name));
     let awaited_fence = Arc::clone(&call.server.functions.awaited_fence);
-    let is_broadcast = call.server.is_cluster();
+    let is_broadcast = call.server.is_cluster() && !replace && !flush;
+    let known = lock(&call.server.functions.broadcasts).known();
+    let names = Arc::new(OnceLock::new());
+    let loaded_names = Arc::clone(&names);
     let task = async move {
         let load = || {
             let libraries: Vec<_> =
@@ -330,6 +334,9 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
             tokio::task::spawn_blocking(load).await.map_err(|_| ErrorReply::incomplete())?;
         let (libraries, with_variables) =
             loaded.map_err(|text| ErrorReply::err(taken.unwrap_or(text)))?;
+        let names =
+            names.get_or_init(|| Vec::from_iter(libraries.iter().map(|it| it.name.clone())));
+        let may_repeat = is_broadcast && !names.iter().any(|name| known.contains(name));
         let reply = libraries
             .first()
             .filter(|_| returns_name)
@@ -340,9 +347,7 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         match commit(plan, Some(Arc::clone(&node)), replace || flush, &awaited_fence).await {
             Ok(()) => {}
             // Cluster clients send it to every master, and fail if one refuses.
-            Err(_)
-                if is_broadcast && !replace && !flush && are_loaded(&*node, &libraries).await =>
-            {
+            Err(_) if may_repeat && are_loaded(&*node, &libraries).await => {
                 propagate(&*node).await;
             }
             Err(error) if returns_name => return Err(error),
@@ -353,7 +358,18 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         }
         Ok(reply)
     };
-    Ok(offload(call, task, |_| {}))
+    Ok(offload(call, task, move |finish| {
+        accept(loaded_names.get().into_iter().flatten().cloned(), true, finish);
+    }))
+}
+
+/// Notes that this port has accepted the loading or deletion of libraries.
+fn accept(names: impl IntoIterator<Item = String>, exists: bool, finish: &Finish<'_>) {
+    if finish.server.is_cluster() {
+        let functions = &finish.server.functions;
+        functions.note_libraries(finish.node);
+        names.into_iter().for_each(|name| lock(&functions.broadcasts).accept(name, exists));
+    }
 }
 
 fn change(

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kvorum_auth::Authenticator;
-use kvorum_core::{KeyspaceId, Slot};
+use kvorum_core::KeyspaceId;
 use kvorum_node::{Broker, NodeView, Origin};
 use tokio::sync::Semaphore;
 
@@ -118,13 +118,10 @@ impl Server {
         self.own_broker.as_ref().or(shared)
     }
 
-    /// Whether it announces a keyspace notification. Cluster clients subscribe on every master, so each
-    /// speaks for its own slots.
+    /// Whether it announces a keyspace notification.
     pub(crate) fn announces(&self, origin: &Origin, node: &dyn NodeView) -> bool {
         let topology = || self.topology(node.layout()?.keyspace_named(&origin.keyspace)?.id, node);
-        !self.is_cluster()
-            || topology()
-                .is_none_or(|topology| topology.own_slots().contains(Slot::of(&origin.key)))
+        !self.is_cluster() || topology().is_none_or(|topology| topology.announces(origin))
     }
 
     /// The topology of a keyspace; `None` before the node knows its cluster.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use kvorum_control::ClusterState;
 use kvorum_core::{KeyspaceId, Mode, NodeId, PartitionId, Slot};
-use kvorum_node::{NodeStatus, NodeView, Status};
+use kvorum_node::{NodeStatus, NodeView, Origin, Status};
 use sha2::{Digest, Sha256};
 
 use crate::slot_set::SlotSet;
@@ -123,6 +123,17 @@ impl Topology {
         }
         let master = self.members.get(&self.me).and_then(|me| me.replica_of).unwrap_or(self.me);
         self.members.get(&master).map_or_else(SlotSet::all, |master| master.slots.clone())
+    }
+
+    /// Whether this node announces a keyspace notification. Clients subscribe on every master, and nodes
+    /// learn of a new master at different times. So the node that executed a write announces it, whoever
+    /// has the slot now.
+    pub(crate) fn announces(&self, Origin { key, leader, .. }: &Origin) -> bool {
+        // With one partition every node is the master or its replica, which in Redis announces too.
+        let is_sharded = self.redirects.len() > 1;
+        *leader == Some(self.me)
+            || !(is_sharded && leader.is_some_and(|leader| self.members.contains_key(&leader)))
+                && self.own_slots().contains(Slot::of(key))
     }
 
     pub(crate) const fn me(&self) -> NodeId {

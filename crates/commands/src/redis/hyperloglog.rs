@@ -238,7 +238,9 @@ mod tests {
     fn adding_in_place_is_one_notification_and_one_event() {
         let mut client = Client::paging(PageSizes::DEFAULT);
         add(&mut client, "k", 0..5000);
-        client.overlay.record_notifications(Some(kvorum_core::Slot::default()));
+        client
+            .overlay
+            .record_notifications(Some((kvorum_core::Slot::default(), kvorum_core::NodeId::FIRST)));
         client.events = Some(Vec::new());
         assert_eq!(add(&mut client, "k", 5000..5008), "1");
         assert_eq!(client.notified, ["pfadd k"]);

@@ -237,7 +237,8 @@ impl Evaluator {
         if mutated!(options, Mutation::IgnoreOverlay) {
             self.overlay = Overlay::default();
         }
-        self.overlay.record_notifications(ctx.peers.notifies().then_some(*options.slots.start()));
+        let source = (*options.slots.start(), ctx.me);
+        self.overlay.record_notifications(ctx.peers.notifies().then_some(source));
         self.inherited.expire(time_ms);
         self.sessions.begin(index, stamp);
         self.sessions.collect(entry_bytes(&options.limits, ctx.store), options, &mut self.overlay);

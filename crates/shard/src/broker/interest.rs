@@ -107,8 +107,12 @@ mod tests {
         let broker = Broker::default();
         let channel = "__keyspace@0__:a";
         let [old, new] = [5_000, 9_000].map(|now_ms| subscribe(&broker, channel, now_ms));
-        let origin =
-            Arc::new(Origin { keyspace: "default".into(), key: "a".into(), time_ms: 6_000 });
+        let origin = Arc::new(Origin {
+            keyspace: "default".into(),
+            key: "a".into(),
+            time_ms: 6_000,
+            leader: None,
+        });
         let publication =
             Publication { channel: channel.into(), message: "set".into(), sharded: false };
         broker.notify(&publication, &origin);

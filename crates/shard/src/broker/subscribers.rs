@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-use kvorum_core::Publication;
 use kvorum_core::limits::MAX_SKEW_MS;
+use kvorum_core::{NodeId, Publication};
 
 use super::sources::Source;
 use super::topics::{Databases, MAX_SUBSCRIPTIONS, Table, Topic, TopicKind};
@@ -40,6 +40,8 @@ pub struct Origin {
     pub key: Bytes,
     /// Its cluster time, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The node that executed it, unless that ran release 0.2.
+    pub leader: Option<NodeId>,
 }
 
 impl Delivery {

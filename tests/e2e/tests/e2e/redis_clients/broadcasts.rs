@@ -35,14 +35,18 @@ fn every_master_accepts_a_change_of_functions_once() {
         broadcast(&cluster, words).iter().filter(|one| one.error().is_some()).count()
     };
     assert_eq!(errors(&["FUNCTION", "LOAD", library]), 0);
+    assert_eq!(errors(&["FUNCTION", "LOAD", library]), 3);
     assert_eq!(errors(&["FUNCTION", "LOAD", &library.replace('1', "2")]), 3);
     assert_eq!(errors(&["FUNCTION", "DELETE", "shop"]), 0);
+    assert_eq!(errors(&["FUNCTION", "DELETE", "shop"]), 3);
     assert_eq!(errors(&["FUNCTION", "DELETE", "other"]), 3);
+    assert_eq!(errors(&["FUNCTION", "LOAD", library]), 0);
 }
 
-#[test]
-fn subscribers_and_keyspace_events_are_counted_once() {
-    const CHANNEL: &str = "__keyevent@0__:set";
+const CHANNEL: &str = "__keyevent@0__:set";
+
+/// Three masters, and a subscriber of [`CHANNEL`] on each.
+fn subscribed() -> (Cluster, Vec<Resp>) {
     let cluster = start(Plan::nodes(3).with("default_partitions", "4"));
     cluster.cli(1, &["cluster", "wait"]);
     until("all nodes are masters, and agree on the slots", || {
@@ -51,29 +55,66 @@ fn subscribers_and_keyspace_events_are_counted_once() {
         (slots.iter().all(|one| *one == slots[0]) && BTreeSet::from_iter(masters).len() == 3)
             .then_some(())
     });
-    let writer = &mut cluster.node(1).resp();
-    assert!(writer.say(&["CONFIG", "SET", "notify-keyspace-events", "E$"]).is_ok());
+    assert!(cluster.node(1).resp().say(&["CONFIG", "SET", "notify-keyspace-events", "E$"]).is_ok());
     let mut subscribers: Vec<Resp> = cluster.nodes().iter().map(connect).collect();
     subscribers.iter_mut().for_each(|one| drop(one.say(&["SUBSCRIBE", CHANNEL])));
-    for counted in broadcast(&cluster, &["PUBSUB", "NUMSUB", CHANNEL]) {
-        assert_eq!(items(&counted)[1], Answer::Integer(1));
-    }
-    assert_eq!(items(&writer.say(&["PUBSUB", "NUMSUB", CHANNEL]))[1], Answer::Integer(3));
-    let keys = Vec::from_iter((100..200).map(|number| number.to_string()));
-    keys.iter().for_each(|key| assert!(writer.say(&["SET", key, "v"]).is_ok()));
+    (cluster, subscribers)
+}
+
+/// Asserts that the subscribers together get one event for each key.
+fn assert_announced_once(subscribers: &mut [Resp], keys: &[String]) {
     let mut announced = Vec::new();
     until("all keys are announced", || {
-        for subscriber in &mut subscribers {
+        for subscriber in &mut *subscribers {
             let mut message = subscriber.say(&["PING"]);
             while text(&items(&message)[0]) == "message" {
                 announced.push(text(&items(&message)[2]).to_owned());
                 message = subscriber.receive().unwrap();
             }
         }
-        keys.iter().all(|key| announced.contains(key)).then_some(())
+        (announced.len() >= keys.len()).then_some(())
     });
     announced.sort();
     assert_eq!(announced, keys);
+}
+
+#[test]
+fn subscribers_and_keyspace_events_are_counted_once() {
+    let (cluster, mut subscribers) = subscribed();
+    let writer = &mut cluster.node(1).resp();
+    for counted in broadcast(&cluster, &["PUBSUB", "NUMSUB", CHANNEL]) {
+        assert_eq!(items(&counted)[1], Answer::Integer(1));
+    }
+    assert_eq!(items(&writer.say(&["PUBSUB", "NUMSUB", CHANNEL]))[1], Answer::Integer(3));
+    let keys = Vec::from_iter((100..200).map(|number| number.to_string()));
+    keys.iter().for_each(|key| assert!(writer.say(&["SET", key, "v"]).is_ok()));
+    assert_announced_once(&mut subscribers, &keys);
+}
+
+#[test]
+fn keyspace_events_arrive_once_while_masters_change() {
+    let (cluster, mut subscribers) = subscribed();
+    let writer = &mut cluster.node(1).resp();
+    let mut keys = Vec::new();
+    let mut write = || {
+        let key = format!("{:06}", keys.len());
+        // NX makes the repetition harmless.
+        until("the key is set", || {
+            writer.say(&["SET", &key, "v", "NX"]).error().is_none().then_some(())
+        });
+        keys.push(key);
+    };
+    let probe = cluster.key_led_by(3, "probe");
+    // It wakes up as the master of slots that others have served meanwhile.
+    cluster.node(3).freeze();
+    (0..100).for_each(|_| write());
+    cluster.node(3).thaw();
+    until("node 3 leads again", || {
+        (0..20).for_each(|_| write());
+        (cluster.node(1).leader_of(&probe) == Some(3)).then_some(())
+    });
+    (0..100).for_each(|_| write());
+    assert_announced_once(&mut subscribers, &keys);
 }
 
 #[test]
