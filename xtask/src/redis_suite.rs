@@ -104,8 +104,8 @@ pub const VALKEY: Suite = Suite {
     listed: include_str!("redis_suite/valkey.txt"),
 };
 
-/// The cluster takes values of some megabytes, as some cases need.
-const SETTINGS: [(&str, &str); 1] = [("max_value", "8MiB")];
+/// Some cases need values of some megabytes, or a strong database 1.
+const SETTINGS: [(&str, &str); 2] = [("max_value", "8MiB"), ("showcase", "false")];
 
 /// Runs the units, or those that are named, and prints the outcome of their cases. Returns whether
 /// exactly the listed cases failed.

@@ -135,7 +135,15 @@ fn clients(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     write!(out, "connected_clients:{}\r\n", clients.len())?;
     write!(out, "maxclients:{}\r\n", facts.max_clients)?;
     write!(out, "cluster_connections:0\r\nblocked_clients:{blocked}\r\n")?;
-    write!(out, "tracking_clients:{}\r\n", facts.server.tracker.stats().clients)
+    write!(out, "tracking_clients:{}\r\n", facts.server.tracker.stats().clients)?;
+    let pause = facts.node.pause();
+    let (reason, actions, end_ms) = match facts.wall_ms {
+        now if now < pause.all_ms => ("client_pause", "all", pause.all_ms),
+        now if now < pause.writes_ms => ("client_pause", "write", pause.writes_ms),
+        now => ("none", "none", now),
+    };
+    write!(out, "paused_reason:{reason}\r\npaused_actions:{actions}\r\n")?;
+    write!(out, "paused_timeout_milliseconds:{}\r\n", end_ms - facts.wall_ms)
 }
 
 fn memory(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {

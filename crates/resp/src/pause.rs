@@ -103,7 +103,14 @@ pub(crate) fn pause(call: &mut Call<'_, '_>) -> Handled {
 
 /// `CLIENT UNPAUSE`
 pub(crate) fn unpause(call: &mut Call<'_, '_>) -> Handled {
-    Ok(administer(call, vec![Change::Pause(None)], |_| {}))
+    Ok(administer(call, vec![Change::Pause(None)], |finish| {
+        // The held commands of this port start before the caller's next one.
+        let clients = finish.server.clients.list();
+        clients
+            .iter()
+            .filter(|entry| entry.activity().paused)
+            .for_each(|entry| entry.waker().wake());
+    }))
 }
 
 /// A timeout argument in milliseconds.

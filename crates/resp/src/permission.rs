@@ -30,9 +30,11 @@ pub(crate) fn need(command: &Command) -> Privilege {
             _,
         )
         | (_, "sentinel") => Privilege::User,
-        ("client|list" | "config|get" | "slowlog|get" | "slowlog|len" | "acl|list", _) => {
-            Privilege::Insight
-        }
+        (
+            "client|list" | "config|get" | "slowlog|get" | "slowlog|len" | "commandlog|get"
+            | "commandlog|len" | "acl|list",
+            _,
+        ) => Privilege::Insight,
         ("time" | "acl|whoami" | "acl|cat", _) => Privilege::User,
         ("script|load" | "script|exists", _) | (_, "pubsub") => Privilege::User,
         ("client|kill" | "client|unblock" | "client|pause" | "client|unpause", _) => {

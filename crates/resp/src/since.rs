@@ -16,5 +16,9 @@ const ADDED_IN_0_2: &str = "\
 pub(crate) fn since(name: &str) -> &'static str {
     let parent = name.split_once('|').map_or(name, |(parent, _)| parent);
     let is_new = ADDED_IN_0_2.split(' ').any(|added| added == name || added == parent);
-    if is_new { "0.2.0" } else { "0.1.0" }
+    match parent {
+        "commandlog" => "0.3.0",
+        _ if is_new => "0.2.0",
+        _ => "0.1.0",
+    }
 }

@@ -1,5 +1,5 @@
-//! SLOWLOG: the commands of this port that took long from their arrival to their reply, and the
-//! slow gRPC and REST requests of its node.
+//! SLOWLOG and COMMANDLOG: the commands of this port that took long from their arrival to their reply, or
+//! were large. The slow log also has the slow gRPC and REST requests of its node.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -19,9 +19,49 @@ use crate::tunables::Tunable;
 use crate::words::Words;
 
 const DEFAULT_COUNT: i64 = 10;
-/// The most entries, whatever `slowlog-max-len` says. Each takes at most about 6 KiB.
+/// The most entries of a log, whatever its setting says. Each takes at most about 6 KiB.
 const MAX_LEN: u64 = 10_000;
 const MAX_NAME: usize = 128;
+
+/// One of the three logs.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    Slow,
+    LargeRequest,
+    LargeReply,
+}
+
+impl Kind {
+    fn named(word: Option<&Arg>) -> Result<Kind, ErrorReply> {
+        match word {
+            Some(word) if word.is("slow") => Ok(Kind::Slow),
+            Some(word) if word.is("large-request") => Ok(Kind::LargeRequest),
+            Some(word) if word.is("large-reply") => Ok(Kind::LargeReply),
+            _ => Err(ErrorReply::err(
+                "type should be one of the following: slow, large-request, large-reply",
+            )),
+        }
+    }
+
+    /// The log that a subcommand is about. COMMANDLOG names it last.
+    fn of(call: &Call<'_, '_>) -> Result<Kind, ErrorReply> {
+        if is_slowlog(call) { Ok(Kind::Slow) } else { Kind::named(call.args.last()) }
+    }
+
+    /// Whether a command of so many microseconds or bytes belongs in it.
+    pub(crate) fn takes(self, amount: u64, server: &Server) -> bool {
+        let threshold = match self {
+            Kind::Slow => Tunable::SlowLogMicros,
+            Kind::LargeRequest => Tunable::LargeRequestBytes,
+            Kind::LargeReply => Tunable::LargeReplyBytes,
+        };
+        server.tunables.get(threshold).is_some_and(|least| amount >= least)
+    }
+}
+
+fn is_slowlog(call: &Call<'_, '_>) -> bool {
+    call.command.name.starts_with("slowlog")
+}
 
 #[derive(Default)]
 pub(crate) struct SlowLog(Mutex<State>);
@@ -30,10 +70,10 @@ impl SlowLog {
     /// The `limit` newest commands, as `user` may see them.
     pub(crate) fn commands(&self, user: &Identity, limit: usize) -> Vec<SlowCommand> {
         let state = lock(&self.0);
-        let commands = state.entries.iter().filter_map(|entry| match &entry.subject {
+        let commands = state.slow.entries.iter().filter_map(|entry| match &entry.subject {
             Subject::Command { words, address, client_name } => Some(SlowCommand {
                 at_ms: entry.at_ms,
-                took_us: entry.micros,
+                took_us: entry.amount,
                 keyspace: words.keyspace().to_owned(),
                 words: words.logged_for(user),
                 client: *address,
@@ -47,19 +87,27 @@ impl SlowLog {
 
 #[derive(Default)]
 struct State {
-    /// The newest first.
-    entries: VecDeque<SlowEntry>,
-    next_id: u64,
+    slow: Log,
+    large_requests: Log,
+    large_replies: Log,
     /// The number of the node's newest slow request that has been seen.
     last_request: u64,
     /// The time of the last reset. The node lists a request up to a second after its answer.
     reset_ms: u64,
 }
 
+#[derive(Default)]
+struct Log {
+    /// The newest first.
+    entries: VecDeque<SlowEntry>,
+    next_id: u64,
+}
+
 struct SlowEntry {
     id: u64,
     at_ms: u64,
-    micros: u64,
+    /// Microseconds or bytes.
+    amount: u64,
     subject: Subject,
 }
 
@@ -69,53 +117,76 @@ enum Subject {
 }
 
 impl State {
-    fn push(&mut self, subject: Subject, at_ms: u64, micros: u64, server: &Server) {
-        let max_len = server.tunables.get(Tunable::SlowLogLen).unwrap_or(0);
-        self.entries.push_front(SlowEntry { id: self.next_id, at_ms, micros, subject });
-        self.entries.truncate(max_len.min(MAX_LEN) as usize);
-        self.next_id += 1;
+    const fn log(&mut self, kind: Kind) -> &mut Log {
+        match kind {
+            Kind::Slow => &mut self.slow,
+            Kind::LargeRequest => &mut self.large_requests,
+            Kind::LargeReply => &mut self.large_replies,
+        }
+    }
+
+    fn push(&mut self, (kind, amount): (Kind, u64), subject: Subject, at_ms: u64, server: &Server) {
+        let max_len = server.tunables.get(match kind {
+            Kind::Slow => Tunable::SlowLogLen,
+            Kind::LargeRequest => Tunable::LargeRequestLen,
+            Kind::LargeReply => Tunable::LargeReplyLen,
+        });
+        let Log { entries, next_id } = self.log(kind);
+        entries.push_front(SlowEntry { id: *next_id, at_ms, amount, subject });
+        entries.truncate(max_len.unwrap_or(0).min(MAX_LEN) as usize);
+        *next_id += 1;
     }
 }
 
 /// Locks the log, and adds the new slow requests of other protocols.
 fn updated<'a>(server: &'a Server, node: &dyn NodeView) -> MutexGuard<'a, State> {
     let status = node.status();
-    let threshold = server.tunables.get(Tunable::SlowLogMicros);
     let mut log = lock(&server.slow_log.0);
     let seen = log.last_request;
     for request in status.activity.slow.iter().rev().filter(|request| request.number > seen) {
         log.last_request = request.number;
         let micros = u64::try_from(request.took.as_micros()).unwrap_or(u64::MAX);
-        if !request.from_session
-            && request.at_ms > log.reset_ms
-            && threshold.is_some_and(|least| micros >= least)
+        if !request.from_session && request.at_ms > log.reset_ms && Kind::Slow.takes(micros, server)
         {
-            log.push(Subject::Request(request.clone()), request.at_ms, micros, server);
+            log.push(
+                (Kind::Slow, micros),
+                Subject::Request(request.clone()),
+                request.at_ms,
+                server,
+            );
         }
     }
     log
 }
 
-pub(crate) fn add(words: Words, client: &Entry, micros: u64, server: &Server, node: &dyn NodeView) {
+pub(crate) fn add(
+    measured: (Kind, u64),
+    words: Words,
+    client: &Entry,
+    server: &Server,
+    node: &dyn NodeView,
+) {
     let name = client.profile().name;
     let client_name = name.as_slice().get(..MAX_NAME).map(Arg::copy).unwrap_or(name);
     let subject = Subject::Command { words, address: client.address, client_name };
-    updated(server, node).push(subject, node.now().wall_ms, micros, server);
+    updated(server, node).push(measured, subject, node.now().wall_ms, server);
 }
 
-/// `SLOWLOG GET [count]`
+/// `SLOWLOG GET [count]` and `COMMANDLOG GET count type`
 pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
     let wanted = if call.args.len() > 2 { call.integer(2)? } else { DEFAULT_COUNT };
-    if call.args.len() > 3 {
+    if call.args.len() > 3 && is_slowlog(call) {
         return Err(ErrorReply::syntax());
     }
     if wanted < -1 {
         return Err(ErrorReply::err("count should be greater than or equal to -1"));
     }
-    let state = updated(call.server, call.calls.node());
+    let kind = Kind::of(call)?;
+    let mut state = updated(call.server, call.calls.node());
     let layout = call.calls.node().layout();
     let user = call.calls.principal.identity();
-    let entries = state.entries.iter().take(usize::try_from(wanted).unwrap_or(usize::MAX));
+    let entries =
+        state.log(kind).entries.iter().take(usize::try_from(wanted).unwrap_or(usize::MAX));
     call.reply.array(entries.len());
     for slow in entries {
         let (words, address, client_name) = match &slow.subject {
@@ -133,7 +204,7 @@ pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
         call.reply.array(6);
         call.reply.count(slow.id);
         call.reply.count(slow.at_ms / 1000);
-        call.reply.count(slow.micros);
+        call.reply.count(slow.amount);
         call.reply.array(words.len());
         words.iter().for_each(|word| call.reply.bulk(word));
         call.reply.bulk(address.as_bytes());
@@ -142,18 +213,21 @@ pub(crate) fn get(call: &mut Call<'_, '_>) -> Handled {
     Ok(Step::Replied)
 }
 
-/// `SLOWLOG LEN`
+/// `SLOWLOG LEN` and `COMMANDLOG LEN type`
 pub(crate) fn len(call: &mut Call<'_, '_>) -> Handled {
-    let len = updated(call.server, call.calls.node()).entries.len();
+    let len = updated(call.server, call.calls.node()).log(Kind::of(call)?).entries.len();
     call.reply.count(len as u64);
     Ok(Step::Replied)
 }
 
-/// `SLOWLOG RESET`
+/// `SLOWLOG RESET` and `COMMANDLOG RESET type`
 pub(crate) fn reset(call: &mut Call<'_, '_>) -> Handled {
-    let mut log = lock(&call.server.slow_log.0);
-    log.entries.clear();
-    log.reset_ms = call.calls.now().wall_ms;
-    drop(log);
+    let kind = Kind::of(call)?;
+    let mut state = lock(&call.server.slow_log.0);
+    state.log(kind).entries.clear();
+    if matches!(kind, Kind::Slow) {
+        state.reset_ms = call.calls.now().wall_ms;
+    }
+    drop(state);
     call.simple("OK")
 }

@@ -12,14 +12,22 @@ pub(crate) enum Tunable {
     SlowLogLen,
     LatencyMs,
     TrackedKeys,
+    LargeRequestBytes,
+    LargeRequestLen,
+    LargeReplyBytes,
+    LargeReplyLen,
 }
 
-/// The name, the former name and the default of each.
-const TUNABLES: [(&str, Option<&str>, i64); 17] = [
-    ("slowlog-log-slower-than", None, 10_000),
-    ("slowlog-max-len", None, 128),
+/// The name, another name and the default of each.
+const TUNABLES: [(&str, Option<&str>, i64); 21] = [
+    ("slowlog-log-slower-than", Some("commandlog-execution-slower-than"), 10_000),
+    ("slowlog-max-len", Some("commandlog-slow-execution-max-len"), 128),
     ("latency-monitor-threshold", None, 0),
     ("tracking-table-max-keys", None, 1_000_000),
+    ("commandlog-request-larger-than", None, 1 << 20),
+    ("commandlog-large-request-max-len", None, 128),
+    ("commandlog-reply-larger-than", None, 1 << 20),
+    ("commandlog-large-reply-max-len", None, 128),
     ("hll-sparse-max-bytes", None, 3000),
     ("busy-reply-threshold", Some("lua-time-limit"), 5000),
     ("hash-max-listpack-entries", Some("hash-max-ziplist-entries"), 512),
@@ -49,7 +57,7 @@ impl Tunables {
     /// The current name of a tunable.
     pub(crate) fn find(name: &str) -> Option<&'static str> {
         let name = name.to_ascii_lowercase();
-        let found = TUNABLES.iter().find(|(own, former, _)| *own == name || *former == Some(&name));
+        let found = TUNABLES.iter().find(|(own, alias, _)| *own == name || *alias == Some(&name));
         found.map(|(own, ..)| *own)
     }
 
@@ -74,10 +82,10 @@ impl Tunables {
         &self,
         shared: impl Fn(&str) -> Option<String>,
     ) -> impl Iterator<Item = (&'static str, String)> {
-        TUNABLES.into_iter().zip(&self.0).flat_map(move |((name, former, _), cell)| {
+        TUNABLES.into_iter().zip(&self.0).flat_map(move |((name, alias, _), cell)| {
             let own = || cell.load(Ordering::Relaxed).to_string();
             let value = shared(name).unwrap_or_else(own);
-            std::iter::once(name).chain(former).map(move |name| (name, value.clone()))
+            std::iter::once(name).chain(alias).map(move |name| (name, value.clone()))
         })
     }
 }

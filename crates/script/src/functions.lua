@@ -12,9 +12,9 @@ local function check(condition, message)
   if not condition then error({ err = "ERR " .. message }) end
 end
 
-local function parse_flags(names)
+local function parse_flags(caller, names)
   check(type(names) == "table",
-    "flags argument to redis.register_function must be a table representing function flags")
+    "flags argument to " .. caller .. " must be a table representing function flags")
   local flags = 0
   for _, name in ipairs(names) do
     local flag = type(name) == "string" and flag_bits[lower(name)]
@@ -26,47 +26,52 @@ end
 
 local ARGUMENT_TYPES = { function_name = "string", description = "string", callback = "function" }
 
-local function parse_named(arguments)
-  check(type(arguments) == "table", "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).")
+local function parse_named(caller, arguments)
+  check(type(arguments) == "table", "calling " .. caller .. " with a single argument is only applicable to Lua table (representing named arguments).")
   local entry = {}
   for key, value in pairs(arguments) do
-    check(type(key) == "string", "named argument key given to redis.register_function is not a string")
+    check(type(key) == "string", "named argument key given to " .. caller .. " is not a string")
     key = lower(key)
     local expected = ARGUMENT_TYPES[key]
     if key == "flags" then
-      value = parse_flags(value)
+      value = parse_flags(caller, value)
     elseif type(value) ~= expected then
-      check(expected, "unknown argument given to redis.register_function")
-      check(false, key .. " argument given to redis.register_function must be a " .. expected)
+      check(expected, "unknown argument given to " .. caller)
+      check(false, key .. " argument given to " .. caller .. " must be a " .. expected)
     end
     entry[key] = value
   end
-  check(entry.function_name, "redis.register_function must get a function name argument")
-  check(entry.callback, "redis.register_function must get a callback argument")
+  check(entry.function_name, caller .. " must get a function name argument")
+  check(entry.callback, caller .. " must get a callback argument")
   return entry
 end
 
-local function register_function(...)
-  check(registered, "redis.register_function can only be called on FUNCTION LOAD command")
+-- `caller` is the name under which the library has called it.
+local function register_function(caller, ...)
+  check(registered, caller .. " can only be called on FUNCTION LOAD command")
   local count = select("#", ...)
   local first, second = ...
   if count == 1 then
-    registered[#registered + 1] = parse_named(first)
+    registered[#registered + 1] = parse_named(caller, first)
     return
   end
-  check(count == 2, "wrong number of arguments to redis.register_function")
-  check(type(first) == "string", "first argument to redis.register_function must be a string")
-  check(type(second) == "function", "second argument to redis.register_function must be a function")
+  check(count == 2, "wrong number of arguments to " .. caller)
+  check(type(first) == "string", "first argument to " .. caller .. " must be a string")
+  check(type(second) == "function", "second argument to " .. caller .. " must be a function")
   registered[#registered + 1] = { function_name = first, callback = second }
 end
 
 -- The body of a library sees only this.
-local api = { register_function = register_function }
-for name, value in pairs(globals.redis) do
-  if name == "log" or name:sub(1, 4) == "LOG_" or name:sub(1, 6) == "REDIS_" then api[name] = value end
+local loading = {}
+for _, table_name in ipairs({ "redis", "server" }) do
+  local caller = table_name .. ".register_function"
+  local api = { register_function = function(...) register_function(caller, ...) end }
+  for name, value in pairs(globals.redis) do
+    if name == "log" or name:sub(1, 4) == "LOG_" or name:sub(1, 6) == "REDIS_" then api[name] = value end
+  end
+  loading[table_name] = freeze(setmetatable(api, strict))
 end
-api = freeze(setmetatable(api, strict))
-local loading = setmetatable({ redis = api, server = api }, strict)
+setmetatable(loading, strict)
 
 local scope = { __newindex = internals.refuse }
 local environment = setmetatable({}, scope)

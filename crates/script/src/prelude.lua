@@ -141,6 +141,8 @@ end
 
 -- The C function overflows an int when it computes the size of a huge range.
 local function is_small(index) return index > -2 ^ 30 and index < 2 ^ 30 end
+-- Lua's limit for the results of a C function.
+local MAX_RESULTS = 8000
 
 function globals.unpack(t, first, last)
   if first == nil and last == nil then return unpack(t) end
@@ -149,8 +151,11 @@ function globals.unpack(t, first, last)
   expect("number", first, 2, "unpack")
   expect("number", last, 3, "unpack")
   if first > last + 1 then return end
-  if not (is_small(first) and is_small(last)) then error("too many results to unpack", 0) end
-  return unpack(t, first, last)
+  if is_small(first) and is_small(last) then return unpack(t, first, last) end
+  if not (last - first < MAX_RESULTS) then error("too many results to unpack", 0) end
+  local values = {}
+  for offset = 0, last - first do values[offset + 1] = rawget(t, first + offset) end
+  return unpack(values, 1, last - first + 1)
 end
 
 local insert, remove, sort = table.insert, table.remove, table.sort

@@ -1,5 +1,5 @@
-# Loaded by the test runner of Redis or Valkey before a unit. It changes no assertion. It removes a
-# race, and keeps a failure from hiding or breaking the cases after it.
+# Loaded by the test runner of Redis or Valkey before a unit. It changes no assertion. It removes
+# races, and keeps a failure from hiding or breaking the cases after it.
 
 # The namespace of the runner's client, and the prefix of its procedures.
 set ::client_name [expr {[namespace exists ::valkey] ? "valkey" : "redis"}]
@@ -35,6 +35,10 @@ proc test {name code {okpattern undefined} {tags {}}} {
     # of the suite also wait here.
     if {[string match {Blocking XREAD: key *} $name]} {
         regsub -line {XREAD BLOCK 0 .*} $code {&; wait_for_blocked_clients_count 1} code
+    }
+    # This one reads the statistics of a command without waiting for its reply.
+    if {[string match {Blocking command accounted only once * after timeout} $name]} {
+        regsub -line {r client unblock .*} $code {&; $rd read} code
     }
     set failures $::num_failed
     set clients [array names ::${::client_name}::fd]

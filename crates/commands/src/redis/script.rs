@@ -45,7 +45,7 @@ pub(super) const SPECS: &[Spec] = &[
 const NOT_IN_SCRIPTS: &str = "acl asking auth client cluster command config debug discard exec \
     flushall function hello multi psubscribe pubsub punsubscribe quit readonly readwrite reset \
     script select slowlog ssubscribe subscribe sunsubscribe unsubscribe unwatch watch \
-    lastsave latency monitor move role sentinel swapdb";
+    commandlog lastsave latency monitor move role sentinel swapdb";
 
 fn eval(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     run(db, args, kvorum_script::sha1(args.at(1)).as_bytes(), Some(args.at(1)), EntryPoint::Script)

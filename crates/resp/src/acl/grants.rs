@@ -88,11 +88,10 @@ fn administers(rules: &Rules) -> Result<bool, Refusal> {
         return Ok(true);
     }
     let needs_admin = |command: &&Command| {
-        matches!(command.name, "flushall" | "flushdb" | "config" | "slowlog" | "debug")
-            || matches!(
-                need(command),
-                Privilege::Insight | Privilege::Admin | Privilege::Everything
-            )
+        matches!(
+            command.name,
+            "flushall" | "flushdb" | "config" | "slowlog" | "commandlog" | "debug"
+        ) || matches!(need(command), Privilege::Insight | Privilege::Admin | Privilege::Everything)
     };
     let asking = every_command().filter(needs_admin).find_map(|command| {
         let rule = rules.deciding(command)?;

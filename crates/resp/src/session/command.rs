@@ -3,6 +3,7 @@
 use kvorum_core::Now;
 use kvorum_node::{NodeView, Port};
 
+use super::statistics::Ending;
 use super::{ENTRY_OVERHEAD, ReplyHandling, Session, Trace};
 use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
@@ -150,6 +151,7 @@ impl Session {
         let is_queued = self.client.transaction.is_some() && !transactions::passes(command);
         let reply = if direct { &mut self.out } else { &mut self.aside };
         reply.version = self.version;
+        let start = reply.len();
         let mut call = Call {
             command,
             args: &mut parsed.args,
@@ -170,9 +172,11 @@ impl Session {
             return (handled, Some(trace));
         }
         if call.is_admitted && !is_queued {
+            let reply_bytes = call.reply.len().saturating_sub(start);
             let node = port.node();
             let micros = stopwatch.map_or(0, |start| node.stopwatch().0.saturating_sub(start.0));
-            self.account(trace, micros, false, handled.is_err(), node);
+            let ending = Ending { micros, reply_bytes, has_failed: handled.is_err() };
+            self.account(trace, ending, false, node);
         } else {
             self.dismiss(trace, handled.is_err());
         }

@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_core::{KeyspaceId, Mono, Op, Outcome, Reply, Request};
 use kvorum_node::{CallId, NodeView, Port};
 
+use super::statistics::Ending;
 use super::{ENTRY_OVERHEAD, ReplyHandling, Session};
 use crate::client::Replies;
 use crate::encoder::STREAMED_BYTES;
@@ -15,6 +16,7 @@ use crate::meters::Lookups;
 use crate::packed::{Batch, PackedCommand};
 use crate::queue::{Finish, Work};
 use crate::scheduler::timeout;
+use crate::slow_log::Kind;
 use crate::{packed, plan, strings};
 
 /// The most bytes that the reply to a GET or SET has besides a value.
@@ -52,6 +54,7 @@ impl Session {
             || !self.has_default_settings()
             || node.pause().writes_ms > now.wall_ms
             || node.client_buffers_are_full()
+            || Kind::LargeRequest.takes(input.len() as u64, &self.server)
         {
             return None;
         }
@@ -110,7 +113,11 @@ impl Session {
             Err(_) => return Some(outcome),
         };
         let bytes = self.packed.as_ref().filter(|batch| batch.call == call).and_then(|batch| {
-            let fits = |bytes: &usize| *bytes <= STREAMED_BYTES && !node.client_buffers_are_full();
+            let fits = |bytes: &usize| {
+                *bytes <= STREAMED_BYTES
+                    && !node.client_buffers_are_full()
+                    && !Kind::LargeReply.takes((bytes + REPLY_OVERHEAD) as u64, &self.server)
+            };
             packed::value_bytes(batch.op.parts(), replies).filter(fits)
         });
         let Some(bytes) = bytes else { return Some(outcome) };
@@ -236,7 +243,8 @@ impl Session {
             // The first command of a run stands for the others, which took as long.
             if last.replace(command.index) != Some(command.index) || self.logs_all() {
                 let trace = self.trace(command.row, &words, batch.arrived);
-                self.log_if_slow(trace, micros, true, node);
+                let ending = Ending { micros, reply_bytes: 0, has_failed: command.has_failed };
+                self.log(trace, ending, true, node);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use kvorum_node::{NodeView, Port};
 
+use super::statistics::Ending;
 use super::{ENTRY_OVERHEAD, Session, Trace};
 use crate::call::{Handled, Step};
 use crate::encoder::{Encoder, STREAMED_BYTES};
@@ -121,6 +122,7 @@ impl Session {
             out.buffer().reserve(entry.reply_bytes + entry.weight.min(entry.reply_bytes));
         }
         out.version = entry.version;
+        let start = out.len();
         let server = &*self.server;
         let client = &mut self.client;
         let principal = &mut self.principal;
@@ -162,6 +164,7 @@ impl Session {
             server.meters.error(error.code);
             out.error(error.code, &error.text);
         }
+        let reply_bytes = out.len().saturating_sub(start);
         if entry.barrier {
             // HELLO may have waited for its login; nothing behind it has run yet.
             self.version = out.version;
@@ -176,13 +179,8 @@ impl Session {
         }
         if let Some(trace) = entry.trace {
             self.server.meters.looked_up(entry.lookups);
-            self.account(
-                trace,
-                node.now().mono.0.saturating_sub(trace.started.0),
-                true,
-                has_failed,
-                node,
-            );
+            let micros = node.now().mono.0.saturating_sub(trace.started.0);
+            self.account(trace, Ending { micros, reply_bytes, has_failed }, true, node);
         }
         if let Some(tracking) = &mut self.client.tracking {
             tracking.note_reply(self.queue.replied(), entry.written);

@@ -5,7 +5,7 @@ use kvorum_node::NodeView;
 
 use super::Session;
 use crate::database::name_of;
-use crate::slow_log;
+use crate::slow_log::{self, Kind};
 use crate::table::Command;
 use crate::tunables::Tunable;
 use crate::words::{Excerpts, Words};
@@ -18,12 +18,22 @@ pub(crate) struct Trace {
     pub(super) started: Mono,
     /// The length of its [excerpt](Excerpts).
     pub(super) excerpt: u32,
+    /// The bytes of its arguments.
+    pub(super) request_bytes: u32,
     /// On the cluster port, the slot of its keys.
     pub(super) slot: Option<Slot>,
     /// This call may wait for a key.
     pub(super) blocks: bool,
     /// Its connection tracks keys, and so needs the version that it writes.
     pub(crate) is_tracked: bool,
+}
+
+/// How a command has ended.
+#[derive(Clone, Copy)]
+pub(super) struct Ending {
+    pub(super) micros: u64,
+    pub(super) reply_bytes: usize,
+    pub(super) has_failed: bool,
 }
 
 impl Session {
@@ -38,6 +48,7 @@ impl Session {
             keyspace: self.client.keyspace,
             started,
             excerpt: self.excerpts.push(words) as u32,
+            request_bytes: words.iter().map(|word| word.as_ref().len()).sum::<usize>() as u32,
             slot: None,
             blocks: false,
             is_tracked: self.client.tracking.is_some(),
@@ -61,28 +72,29 @@ impl Session {
     pub(super) fn account(
         &mut self,
         trace: Trace,
-        micros: u64,
+        mut ending: Ending,
         is_oldest: bool,
-        has_failed: bool,
         node: &dyn NodeView,
     ) {
         // Waiting for a push is no latency.
-        let micros = if trace.blocks { 0 } else { micros };
-        self.server.meters.executed(trace.command, 1, micros, has_failed);
+        if trace.blocks {
+            ending.micros = 0;
+        }
+        self.server.meters.executed(trace.command, 1, ending.micros, ending.has_failed);
         self.client.totals.commands += 1;
-        self.log_if_slow(trace, micros, is_oldest, node);
+        self.log(trace, ending, is_oldest, node);
     }
 
     /// Whether the slow log or the latency monitor records a command that has taken so long.
     pub(super) fn is_slow(&self, micros: u64) -> bool {
-        self.is_logged(micros) || self.is_spike(micros)
+        Kind::Slow.takes(micros, &self.server) || self.is_spike(micros)
     }
 
-    /// Also removes the command's excerpt.
-    pub(super) fn log_if_slow(
+    /// Logs a command if it is slow or large, and removes its excerpt.
+    pub(super) fn log(
         &mut self,
         trace: Trace,
-        micros: u64,
+        Ending { micros, reply_bytes, .. }: Ending,
         is_oldest: bool,
         node: &dyn NodeView,
     ) {
@@ -93,14 +105,23 @@ impl Session {
         // When a whole pipeline is slow, one entry says so, and more would make it slower.
         let logs_all = self.logs_all();
         let batch = (trace.started, micros);
-        let is_logged =
-            self.is_logged(micros) && (self.last_logged.replace(batch) != Some(batch) || logs_all);
+        let is_slow = Kind::Slow.takes(micros, server)
+            && (self.last_logged.replace(batch) != Some(batch) || logs_all);
         self.excerpts.remove(trace.excerpt as usize, is_oldest, |excerpt| {
-            if is_logged {
+            let add = |kind, amount| {
                 let keyspace =
                     name_of(trace.keyspace, node.layout().as_deref()).unwrap_or_default();
                 let words = Words::new(trace.command, keyspace, Excerpts::words(excerpt));
-                slow_log::add(words, &self.client.entry, micros, server, node);
+                slow_log::add((kind, amount), words, &self.client.entry, server, node);
+            };
+            if is_slow {
+                add(Kind::Slow, micros);
+            }
+            if Kind::LargeRequest.takes(trace.request_bytes.into(), server) {
+                add(Kind::LargeRequest, trace.request_bytes.into());
+            }
+            if Kind::LargeReply.takes(reply_bytes as u64, server) {
+                add(Kind::LargeReply, reply_bytes as u64);
             }
         });
     }
@@ -108,10 +129,6 @@ impl Session {
     /// Whether the slow log records every command.
     pub(super) fn logs_all(&self) -> bool {
         self.server.tunables.get(Tunable::SlowLogMicros) == Some(0)
-    }
-
-    fn is_logged(&self, micros: u64) -> bool {
-        self.server.tunables.get(Tunable::SlowLogMicros).is_some_and(|least| micros >= least)
     }
 
     fn is_spike(&self, micros: u64) -> bool {

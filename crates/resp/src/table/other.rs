@@ -176,6 +176,13 @@ pub(super) const OTHER: &[Command] = &[
         "Lists slow commands.",
     ),
     row(
+        ("commandlog", -2),
+        ADMIN,
+        &[],
+        Run::Subcommands(subcommands::OF_COMMANDLOG),
+        "Lists slow and large commands.",
+    ),
+    row(
         ("time", 1),
         ("server", &["loading", "stale", "fast"]),
         &[],

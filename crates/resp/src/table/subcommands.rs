@@ -176,6 +176,18 @@ pub(super) const OF_SLOWLOG: &[Command] = &[
     sub(("slowlog|reset", 2), ADMIN, slow_log::reset, "Forgets them."),
 ];
 
+/// Those of COMMANDLOG.
+pub(super) const OF_COMMANDLOG: &[Command] = &[
+    sub(
+        ("commandlog|get", 4),
+        ADMIN,
+        slow_log::get,
+        "Shows the slow or large commands of this port.",
+    ),
+    sub(("commandlog|len", 3), ADMIN, slow_log::len, "Counts them."),
+    sub(("commandlog|reset", 3), ADMIN, slow_log::reset, "Forgets them."),
+];
+
 /// Those of CLUSTER.
 pub(super) const OF_CLUSTER: &[Command] = &[
     sub(("cluster|info", 2), CLUSTER, cluster::info, "Summarizes the cluster."),

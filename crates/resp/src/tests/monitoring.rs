@@ -137,3 +137,21 @@ fn commands_about_one_node_ask_cluster_clients_to_visit_all() {
         assert!(told.contains("request_policy:all_"), "{told}");
     }
 }
+
+#[test]
+fn commandlog_lists_large_requests_and_replies() {
+    let world = World::new();
+    let mut connection = connect();
+    let mut say = |line: &str| connection.say(line, &world);
+    let long = "v".repeat(100);
+    say("CONFIG SET commandlog-request-larger-than 100 commandlog-reply-larger-than 100");
+    for line in ["SET short v", &format!("SET long {long}"), "GET short", "GET long"] {
+        say(line);
+    }
+    assert_eq!(say("COMMANDLOG LEN large-request\nCOMMANDLOG LEN large-reply"), ":1 :1");
+    assert!(say("COMMANDLOG GET 1 large-reply").contains(":108 *2 $3 GET $4 long"));
+    assert!(say("COMMANDLOG GET -1 large-request").contains(":107 *3 $3 SET $4 long"));
+    assert_eq!(say("COMMANDLOG RESET large-request\nCOMMANDLOG LEN large-request"), "+OK :0");
+    assert_eq!(say("COMMANDLOG LEN slow"), ":0");
+    assert!(say("COMMANDLOG LEN large").starts_with("-ERR type should be one of"));
+}

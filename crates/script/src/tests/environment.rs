@@ -63,6 +63,22 @@ fn any_number_of_results_passes_a_protected_call() {
 }
 
 #[test]
+fn unpack_limits_the_size_of_a_range_and_not_its_position() {
+    let eval = |source| Session::default().eval(source);
+    assert_eq!(eval("return select(2, unpack({[2^31 - 1] = 7}, 2^31 - 2, 2^31 - 1))"), "7");
+    assert!(eval("return unpack({}, -2, 2^31 - 1)").contains("too many results"));
+}
+
+#[test]
+fn registration_errors_name_the_function_as_it_was_called() {
+    for table in ["redis", "server"] {
+        let source = format!("#!lua name=lib\n{table}.register_function()");
+        let error = crate::load_library(source.into()).unwrap_err();
+        assert!(error.contains(&format!("arguments to {table}.register_function")), "{error}");
+    }
+}
+
+#[test]
 fn shebang_sets_flags_and_counts_as_line() {
     assert_eq!(flags(b"#!lua flags=allow-oom,no-writes\n"), Ok(Flags { no_writes: true }));
     assert_eq!(flags(b"#!lua flags=\n"), Ok(Flags::default()));
