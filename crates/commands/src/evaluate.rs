@@ -330,11 +330,22 @@ impl<'a> Evaluation<'a> {
             meter.check_effects(self.overlay.weight())?;
         }
         let old = stored.as_ref().map(|value| value.header);
-        let before = stored.filter(|value| value.header.live_at(self.time_ms()));
+        let mut before = stored.filter(|value| value.header.live_at(self.time_ms()));
         let existed = before.is_some();
         let mut version = before.as_ref().map(|value| value.header.version);
         if matches!(step.action, Action::Watch) {
             version.get_or_insert(self.version);
+        }
+        // A read takes its plain string along, because sharing the bytes would allocate.
+        if step.previous
+            && matches!(step.action, Action::Read)
+            && let Some(value) = before.take_if(|it| it.header.value_type == ValueType::STRING)
+        {
+            let (previous, output) = match budget.charge(value.bytes.len(), self)? {
+                Ok(()) => (Some(value.into_item(key.2)), Output::Done),
+                Err(refusal) => (None, Output::Refused(refusal)),
+            };
+            return Ok(Done { existed, previous, version, output });
         }
         let (previous, admitted) = self.previous(&key, step, before.as_ref(), atomic, budget)?;
         let after = match (admitted, &step.action) {

@@ -93,7 +93,10 @@ impl Spec {
     /// # Errors
     /// A key or another argument exceeds its limit.
     pub fn command(&self, args: Vec<Bytes>, max_value: usize) -> Result<Command, ErrorReply> {
-        let mut keys: Vec<_> = self.keys.iter().flat_map(|spec| spec.keys(&args)).collect();
+        let mut keys = Vec::with_capacity(self.keys.len());
+        for spec in self.keys {
+            spec.keys(&args).for_each(|key| keys.push(key));
+        }
         if reveals_scores(self.name, &args) {
             keys.iter_mut().for_each(|(_, verbs)| *verbs |= Verbs::READ);
         }

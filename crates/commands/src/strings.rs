@@ -119,7 +119,9 @@ impl<'a> Evaluation<'a> {
             return Ok(context.outcome(action, old));
         }
         let mut sizes = self.environment.runtime.page_sizes;
-        if budget.string_write == StringWrite::InSmallPages && self.may_add_records(key.0) {
+        let changes_little = budget.string_write == StringWrite::InSmallPages
+            || matches!(action, Action::SetBit { .. });
+        if changes_little && self.may_add_records(key.0) {
             sizes = sizes.for_small_changes();
         }
         let longest_plain = match action {
@@ -141,7 +143,9 @@ impl<'a> Evaluation<'a> {
                 _ => {}
             }
         }
-        if let Some(acted) = self.patch(key, action, old, (context, longest_plain), budget)? {
+        if let Some(acted) =
+            self.patch(key, action, old, (context, longest_plain, sizes.string_page), budget)?
+        {
             return Ok(acted);
         }
         let mut effect = context.outcome(action, number.as_ref().or(old));
@@ -163,25 +167,25 @@ impl<'a> Evaluation<'a> {
         key: &FullKey,
         action: &Action,
         old: Option<&Value>,
-        (context, longest_plain): (ActionContext, usize),
+        (context, longest_plain, page_bytes): (ActionContext, usize, usize),
         budget: &mut Budget<'a>,
     ) -> Result<Option<Result<Effect, Refusal>>, CommandError> {
         if !action.is_partial() {
             return Ok(None);
         }
         let paged = old.filter(|old| old.header.value_type == ValueType::PAGED_STRING);
-        let len = old.map_or(Ok(0), |old| visible_len(key, old))?;
+        let mut paged = paged.map(|old| PagedString::decode(key, old.bytes.clone())).transpose()?;
+        let plain = old.filter(|_| paged.is_none()).map(|old| &old.bytes);
+        let len = paged.as_ref().map_or(plain.map_or(0, Bytes::len), PagedString::len);
         let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         let (offset, bytes, was) = match action {
             Action::Append(bytes) => (len, bytes.clone(), None),
             Action::SetRange { offset, bytes } => (at(*offset), bytes.clone(), None),
             Action::SetBit { offset, on } => {
                 let index = at(offset / 8);
-                let byte = match old.filter(|_| index < len) {
-                    Some(old) => {
-                        self.window(key, old, index..index + 1, budget)?.bytes.first().copied()
-                    }
-                    None => None,
+                let byte = match &mut paged {
+                    Some(string) => string.byte(index, self)?,
+                    None => plain.and_then(|plain| plain.get(index).copied()),
                 };
                 let mask = 0x80_u8 >> (offset % 8);
                 let new = byte.unwrap_or(0) & !mask | if *on { mask } else { 0 };
@@ -209,11 +213,11 @@ impl<'a> Evaluation<'a> {
             Some(_) if bytes.is_empty() && matches!(action, Action::SetRange { .. }) => {
                 return Ok(Some(Ok(Effect { write: Write::Nothing, output })));
             }
-            Some(old) => PagedString::decode(key, old.bytes.clone())?,
-            None => PagedString::new(key, self.environment.runtime.page_sizes.string_page, self),
+            Some(string) => string,
+            None => PagedString::new(key, page_bytes, self),
         };
-        if let Some(plain) = old.filter(|_| paged.is_none()) {
-            string.write(0, &plain.bytes, self, budget)?;
+        if let Some(plain) = plain {
+            string.write(0, plain, self, budget)?;
         }
         if !bytes.is_empty() {
             string.write(offset, &bytes, self, budget)?;

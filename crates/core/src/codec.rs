@@ -227,8 +227,8 @@ pub fn get_varint(input: &mut Bytes) -> Result<u64, DecodeError> {
 
 fn get_long_varint(input: &mut Bytes) -> Result<u64, DecodeError> {
     let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = input.try_get_u8()?;
+    for (at, &byte) in input.iter().take(10).enumerate() {
+        let shift = 7 * at;
         let bits = u64::from(byte & 0x7f);
         // The tenth byte has room for one bit.
         if shift == 63 && bits > 1 {
@@ -236,10 +236,11 @@ fn get_long_varint(input: &mut Bytes) -> Result<u64, DecodeError> {
         }
         number |= bits << shift;
         if byte & 0x80 == 0 {
+            input.advance(at + 1);
             return Ok(number);
         }
     }
-    Err(TOO_LARGE)
+    Err(if input.len() < 10 { TRUNCATED } else { TOO_LARGE })
 }
 
 /// Appends a count or a size: a varint, whatever the width of the machine's words.

@@ -55,7 +55,15 @@ impl Txn {
 
     /// Whether it may change anything.
     #[must_use]
+    #[inline]
     pub fn is_write(&self) -> bool {
+        match (&*self.then, &*self.otherwise) {
+            ([Step { action: Action::Command(command), .. }], []) => command.writes,
+            _ => self.has_writing_step(),
+        }
+    }
+
+    fn has_writing_step(&self) -> bool {
         self.any_step(|step| match &step.action {
             Action::Read | Action::ReadRange { .. } | Action::Recall { .. } | Action::Watch => {
                 false

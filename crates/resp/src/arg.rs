@@ -18,6 +18,8 @@ pub(crate) enum Arg {
 }
 
 impl Arg {
+    const EMPTY: Arg = Arg::Short([0; SHORT], 0);
+
     /// A copy of `bytes`.
     pub(crate) fn copy(bytes: &[u8]) -> Arg {
         let mut short = [0; SHORT];
@@ -40,7 +42,7 @@ impl Arg {
 
     /// Takes the bytes for an operation to keep; the argument is empty afterwards.
     pub(crate) fn take(&mut self) -> Bytes {
-        match std::mem::replace(self, Arg::Short([0; SHORT], 0)) {
+        match std::mem::replace(self, Arg::EMPTY) {
             Arg::Long(bytes) => bytes,
             short @ Arg::Short(..) => Bytes::copy_from_slice(short.as_slice()),
         }
@@ -73,6 +75,22 @@ impl Arg {
     }
 }
 
+/// [Takes](Arg::take) arguments. The short ones share an allocation, which any of them keeps alive.
+pub(crate) fn take_all(args: &mut [Arg], taken: &mut Vec<Bytes>) {
+    const SHARING: usize = 64;
+    taken.reserve(args.len());
+    for group in args.chunks_mut(SHARING) {
+        let short = || group.iter().filter(|arg| matches!(arg, Arg::Short(..)));
+        let mut joined = Vec::with_capacity(short().map(Arg::len).sum());
+        short().for_each(|arg| joined.extend_from_slice(arg.as_slice()));
+        let mut joined = Bytes::from(joined);
+        taken.extend(group.iter_mut().map(|arg| match std::mem::replace(arg, Arg::EMPTY) {
+            Arg::Long(bytes) => bytes,
+            Arg::Short(_, len) => joined.split_to(len.into()),
+        }));
+    }
+}
+
 impl fmt::Debug for Arg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.as_slice().escape_ascii())
@@ -94,6 +112,14 @@ impl AsRef<[u8]> for Arg {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn arguments_that_are_taken_together_keep_their_bytes() {
+        let words = Vec::from_iter((0..200).map(|number| vec![number; usize::from(number % 50)]));
+        let mut taken = Vec::new();
+        take_all(&mut Vec::from_iter(words.iter().map(|word| Arg::copy(word))), &mut taken);
+        assert_eq!(taken, words);
+    }
 
     #[test]
     fn arguments_of_every_length_keep_their_bytes() {

@@ -11,7 +11,7 @@ use kvorum_core::{
     Step as TxnStep, Txn, Want, limits, mutated,
 };
 
-use crate::arg::Arg;
+use crate::arg::take_all;
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
 use crate::mutation::Mutation;
@@ -66,7 +66,8 @@ fn start(call: &mut Call<'_, '_>, kind: Kind, step: usize) -> Handled {
         limits::check_key_len(key.as_slice())?;
     }
     let atomic = can_be_atomic(call, step);
-    let args: Vec<Bytes> = call.args.iter_mut().skip(1).map(Arg::take).collect();
+    let mut args = Vec::new();
+    take_all(call.args.get_mut(1..).unwrap_or_default(), &mut args);
     let keys = args.len() / step;
     let mut many = MultiKey {
         kind,

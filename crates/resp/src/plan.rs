@@ -10,7 +10,7 @@ use kvorum_core::{
     Want,
 };
 
-use crate::arg::Arg;
+use crate::arg::take_all;
 use crate::call::{Call, Handled, Step};
 use crate::error::{ErrorReply, unexpected};
 use crate::queue::{Calls, Finish, Job};
@@ -62,8 +62,9 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
 fn build(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
     let spec = call.command.spec.ok_or_else(ErrorReply::incomplete)?;
     let name = spec.name.split_once('|').map_or(spec.name, |(parent, _)| parent);
-    let rest = call.args.iter_mut().skip(1).map(Arg::take);
-    let mut args: Vec<Bytes> = std::iter::once(name.into()).chain(rest).collect();
+    let mut args = Vec::with_capacity(call.args.len());
+    args.push(Bytes::from(name));
+    take_all(call.args.get_mut(1..).unwrap_or_default(), &mut args);
     if name.starts_with("fcall") {
         return functions::plan(args, call);
     }

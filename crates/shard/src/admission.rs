@@ -230,6 +230,7 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
     let invalid =
         || Error::invalid(format!("a batch has 1 to {} operations on keys", limits::MAX_BATCH_OPS));
     let mut common = None;
+    let is_sharded = layout.is_sharded(keyspace.id);
     for op in ops {
         let keyed = matches!(op, Op::Get { .. } | Op::Put { .. } | Op::Delete { .. } | Op::Txn(_));
         match op {
@@ -240,6 +241,7 @@ fn of_batch(layout: &Layout, keyspace: &Keyspace, ops: &[Op]) -> Result<Partitio
                 limits::check_value(value.len(), longest_value(keyspace))?;
                 limits::check_key_len(key)?;
             }
+            Op::Txn(txn) if common.is_some() => limits::check_key_len(check_txn(txn, is_sharded)?)?,
             _ => common = common.or(Some(of_op(layout, keyspace, op)?)),
         }
         if !keyed {
@@ -264,6 +266,11 @@ fn of_slot(layout: &Layout, keyspace: &Keyspace, slot: Slot) -> Result<Partition
 
 /// In a sharded keyspace all keys of a transaction lie in one slot, so that no split can part them.
 fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId, Error> {
+    of_key(layout, keyspace, check_txn(txn, layout.is_sharded(keyspace.id))?)
+}
+
+/// Checks all of a transaction but its first key, and returns that.
+fn check_txn(txn: &Txn, is_sharded: bool) -> Result<&[u8], Error> {
     let most = RequestLimits::LARGEST.arguments;
     if txn.operations() > most {
         return Err(Error::invalid(format!("a transaction has at most {most} operations")));
@@ -273,14 +280,14 @@ fn of_txn(layout: &Layout, keyspace: &Keyspace, txn: &Txn) -> Result<PartitionId
     }
     let mut keys = txn.keys();
     let first = keys.next().ok_or(Error::Invalid(Cow::Borrowed("the transaction is empty")))?;
-    let slot = layout.is_sharded(keyspace.id).then(|| Slot::of(first));
+    let slot = is_sharded.then(|| Slot::of(first));
     for key in keys {
         limits::check_key_len(key)?;
         if slot.is_some_and(|slot| Slot::of(key) != slot) {
             return Err(Error::CrossSlot);
         }
     }
-    of_key(layout, keyspace, first)
+    Ok(first)
 }
 
 fn named(

@@ -65,6 +65,76 @@ impl<'p> Iterator for Entries<'p> {
         let (value, end) = Cell::at(self.page, middle)?;
         Some(Entry { key, value, span: std::mem::replace(&mut self.at, end)..end })
     }
+
+    #[inline]
+    fn nth(&mut self, skipped: usize) -> Option<Entry<'p>> {
+        self.pass_many(skipped);
+        self.next()
+    }
+
+    #[inline]
+    fn last(mut self) -> Option<Entry<'p>> {
+        let mut last = self.clone();
+        let mut start = self.at;
+        while self.pass().is_some() {
+            last.at = std::mem::replace(&mut start, self.at);
+        }
+        last.next()
+    }
+}
+
+impl<'p> Entries<'p> {
+    /// Passes an entry without decoding it, and returns the page from its value cell on.
+    #[inline(always)]
+    pub(super) fn pass(&mut self) -> Option<&'p [u8]> {
+        let middle = cell_end(self.page, self.at)?;
+        self.at = cell_end(self.page, middle)?;
+        self.page.get(middle..)
+    }
+
+    #[inline]
+    pub(super) fn pass_many(&mut self, count: usize) {
+        for _ in 0..count {
+            if self.pass().is_none() {
+                break;
+            }
+        }
+    }
+
+    /// Passes the short keys whose length or last byte differs from that of `key`, which most do.
+    #[inline]
+    pub(super) fn pass_other_keys(&mut self, key: &[u8]) {
+        // The last byte of an empty cell is its length.
+        let last = key.last().unwrap_or(&0);
+        while let Some(&head) = self.page.get(self.at)
+            && is_short(head)
+            && let key_last = self.at + usize::from(head / 2)
+            && !(self.page.get(key_last) == Some(last) && usize::from(head / 2) == key.len())
+            && let Some(end) = cell_end(self.page, key_last + 1)
+        {
+            self.at = end;
+        }
+    }
+}
+
+/// Whether a cell with this first byte is inline, and its length takes only that byte.
+#[inline(always)]
+const fn is_short(head: u8) -> bool {
+    head & 0x81 == 0
+}
+
+#[inline(always)]
+fn cell_end(page: &[u8], offset: usize) -> Option<usize> {
+    match *page.get(offset)? {
+        head if is_short(head) => Some(offset + 1 + usize::from(head / 2)),
+        _ => long_cell_end(page, offset),
+    }
+}
+
+/// Inlined, it would slow down the loops over short cells.
+#[inline(never)]
+fn long_cell_end(page: &[u8], offset: usize) -> Option<usize> {
+    Cell::at(page, offset).map(|(_, end)| end)
 }
 
 /// A copy of a page with a span replaced.
@@ -101,8 +171,7 @@ impl<'p> Cell<'p> {
     #[inline(always)]
     fn at(page: &'p [u8], offset: usize) -> Option<(Cell<'p>, usize)> {
         let first = *page.get(offset)?;
-        if first & 0x81 == 0 {
-            // It is inline, and its length takes one byte.
+        if is_short(first) {
             let end = offset + 1 + usize::from(first / 2);
             return Some((Cell::Inline(page.get(offset + 1..end)?), end));
         }
@@ -202,6 +271,7 @@ pub(super) fn take_varint(input: &mut &[u8]) -> Option<u64> {
     Some(number)
 }
 
+#[cold]
 fn split_varint(mut input: &[u8]) -> Option<(u64, &[u8])> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {

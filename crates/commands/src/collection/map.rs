@@ -112,8 +112,12 @@ impl MapRoot {
         let Some(level) = self.buckets.checked_ilog2() else { return (0, 0) };
         let round = 1 << level;
         let hash = u64::from(hash);
-        let is_split = hash % round < self.buckets - round;
-        if is_split { (hash % (2 * round), level + 1) } else { (hash % round, level) }
+        let unsplit = hash & (round - 1);
+        if unsplit < self.buckets - round {
+            (hash & (2 * round - 1), level + 1)
+        } else {
+            (unsplit, level)
+        }
     }
 }
 
@@ -136,6 +140,16 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     pub(crate) fn contains(&mut self, key: &[u8]) -> Result<bool> {
         let (_, page) = self.bucket_of(key)?;
         Ok(self.find(&page, key)?.is_some())
+    }
+
+    /// Reads the buckets of keys that are about to be looked up. Their misses then overlap, in the CPU's
+    /// cache and on the disk.
+    pub(crate) fn read_ahead<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Result<()> {
+        if self.root.is_packed() {
+            return Ok(());
+        }
+        let pages = keys.map(|key| FIRST_BUCKET + self.root.bucket(self.root.hash(key)).0);
+        self.pager.read_ahead(pages.collect())
     }
 
     /// Sets the value of a key. Returns whether the key is new.
@@ -299,14 +313,14 @@ impl<'c, 'e, 'a> Map<'c, 'e, 'a> {
     }
 
     fn find<'p>(&mut self, page: &'p [u8], key: &[u8]) -> Result<Option<Entry<'p>>> {
-        // Keys mostly differ in their last byte, which saves the call that compares the rest.
-        let is_equal = |stored: &[u8]| stored.last() == key.last() && stored == key;
-        for entry in entries(page) {
-            if entry.key.len() == key.len() && entry.key.with(&mut self.pager, is_equal)? {
+        let mut rest = entries(page);
+        loop {
+            rest.pass_other_keys(key);
+            let Some(entry) = rest.next() else { return Ok(None) };
+            if entry.key.len() == key.len() && entry.key.with(&mut self.pager, |own| own == key)? {
                 return Ok(Some(entry));
             }
         }
-        Ok(None)
     }
 
     /// Replaces a span of a bucket, and resizes the table.

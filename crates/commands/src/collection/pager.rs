@@ -1,7 +1,7 @@
 //! A command's metered access to the pages of a collection.
 
 use bytes::Bytes;
-use kvorum_core::Change;
+use kvorum_core::{Change, PREFETCHED};
 
 use super::entry::{Cell, MALFORMED, chunked, overflow_pages};
 use super::pages::{KEY_BYTES, Pages, weight};
@@ -37,6 +37,19 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
     /// A page; empty if it does not exist.
     pub(super) fn read(&mut self, number: u64) -> Result<Bytes> {
         self.load(number, true)
+    }
+
+    /// Brings pages into the buffer.
+    pub(super) fn read_ahead(&mut self, mut numbers: Vec<u64>) -> Result<()> {
+        numbers.retain(|number| !self.pages.is_cached(*number));
+        for group in numbers.chunks(PREFETCHED) {
+            self.pages.prefetch(group, self.db.evaluation.store);
+            for number in group {
+                let page = self.read(*number);
+                self.skip_cold(page)?;
+            }
+        }
+        self.check_misses()
     }
 
     fn load(&mut self, number: u64, is_mutable: bool) -> Result<Bytes> {

@@ -8,12 +8,13 @@
 //!
 //! **Invariant:** a page is never left without its delta, because it may then name pages that others own.
 
+use std::array;
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvorum_core::codec::{DecodeError, get_varint, put_varint};
 use kvorum_core::format::COLLECTION;
-use kvorum_core::{Change, Hlc, Intent, KeyspaceId, Slot, ValueType};
+use kvorum_core::{Change, Hlc, Intent, KeyspaceId, PREFETCHED, Slot, Store, ValueType, Want};
 
 use super::delta;
 use super::entry::MALFORMED;
@@ -100,7 +101,8 @@ pub(super) struct Pages {
     flags: u8,
     /// It was decoded, and is not being created.
     is_stored: bool,
-    cache: BTreeMap<u64, Cached>,
+    /// Without the boxes, its first node would be too large for the allocator's fast path.
+    cache: BTreeMap<u64, Box<Cached>>,
     /// Roughly the effects of the pages written or freed since it was opened, if none gets a delta.
     pub(super) written_bytes: usize,
     /// A cell whose deletion would add more bytes to the entry is unlinked instead.
@@ -246,10 +248,22 @@ impl Pages {
         self.cache.get(&number).map(|cached| cached.bytes.clone())
     }
 
+    pub(super) fn is_cached(&self, number: u64) -> bool {
+        self.cache.contains_key(&number)
+    }
+
+    /// Loads the first pages into the CPU's cache.
+    pub(super) fn prefetch(&self, numbers: &[u64], store: &dyn Store) {
+        let keys: [_; PREFETCHED] = array::from_fn(|at| Some(self.id.delta_key(*numbers.get(at)?)));
+        let lookups = keys.each_ref().map(|key| Some((self.slot, key.as_ref()?.get(..KEY_BYTES)?)));
+        store.prefetch(self.keyspace, &lookups, Want::Value);
+    }
+
     /// Adds a page to the buffer, so that it can be replaced. Returns its bytes.
     pub(super) fn remember(&mut self, number: u64, stored: StoredPage) -> Bytes {
         let bytes = stored.bytes.clone();
-        self.cache.insert(number, Cached { bytes: bytes.clone(), stored, is_dirty: false });
+        self.cache
+            .insert(number, Box::new(Cached { bytes: bytes.clone(), stored, is_dirty: false }));
         bytes
     }
 
@@ -306,7 +320,9 @@ impl Pages {
     /// Deletes a page that was never modified, without reading it.
     pub(super) fn free(&mut self, number: u64, len: usize) {
         let stored = StoredPage { base_len: len, ..StoredPage::default() };
-        self.cache.entry(number).or_insert(Cached { stored, ..Cached::default() });
+        self.cache
+            .entry(number)
+            .or_insert_with(|| Box::new(Cached { stored, ..Cached::default() }));
         self.write(number, Bytes::new());
     }
 
@@ -316,9 +332,9 @@ impl Pages {
         evaluation: &mut Evaluation<'a>,
         budget: &mut Budget<'a>,
     ) -> Result<(), CommandError> {
-        for (number, Cached { bytes, stored, is_dirty }) in std::mem::take(&mut self.cache) {
-            let is_same = bytes == stored.bytes && bytes.is_empty() == (stored.base_len == 0);
-            if !is_dirty || is_same {
+        for (number, cached) in std::mem::take(&mut self.cache) {
+            let Cached { bytes, stored, is_dirty } = *cached;
+            if !is_dirty || bytes == stored.bytes && bytes.is_empty() == (stored.base_len == 0) {
                 continue;
             }
             let work = 500 + bytes.len() / 8;

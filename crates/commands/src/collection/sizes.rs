@@ -57,7 +57,7 @@ impl PageSizes {
         PageSizes { string_page, whole_string, inline_map_cell, ..PageSizes::DEFAULT }
     }
 
-    /// Those for a short string that changes a few bytes at a time, and does not grow.
+    /// Those for a bitmap or another string that changes a few bytes at a time.
     pub(crate) fn for_small_changes(self) -> PageSizes {
         const PAGE: usize = 2 << 10;
         let string_page = self.string_page.min(PAGE);

@@ -129,6 +129,32 @@ impl PagedString {
         if evaluation.store.has_missed() { Err(CommandError::Cold) } else { Ok((buffer, changed)) }
     }
 
+    /// A byte within its length. Its page stays in the buffer, for a change.
+    pub(crate) fn byte(
+        &mut self,
+        offset: usize,
+        evaluation: &mut Evaluation<'_>,
+    ) -> Result<Option<u8>, CommandError> {
+        if offset >= self.len {
+            return Ok(None);
+        }
+        let page = self.page((offset / self.page_bytes) as u64, evaluation)?;
+        Ok(Some(page.get(offset % self.page_bytes).copied().unwrap_or(0)))
+    }
+
+    /// Reads a page through the buffer.
+    fn page(
+        &mut self,
+        number: u64,
+        evaluation: &mut Evaluation<'_>,
+    ) -> Result<Bytes, CommandError> {
+        if let Some(page) = self.pages.cached(number) {
+            return Ok(page);
+        }
+        let stored = self.pages.fetch(number, true, evaluation)?;
+        Ok(self.pages.remember(number, stored))
+    }
+
     /// Overwrites or appends bytes, after zeros if it is shorter than `offset`.
     pub(crate) fn write<'a>(
         &mut self,
@@ -150,12 +176,9 @@ impl PagedString {
         for index in indexes {
             budget.meter(evaluation).work(self.page_bytes + 500)?;
             let number = index as u64;
-            let old = match self.pages.cached(number) {
-                Some(old) => old,
-                None => match self.pages.fetch(number, true, evaluation) {
-                    Err(CommandError::Cold) => continue,
-                    page => self.pages.remember(number, page?),
-                },
+            let old = match self.page(number, evaluation) {
+                Err(CommandError::Cold) => continue,
+                page => page?,
             };
             let start = index * self.page_bytes;
             let range = offset.max(start)..end.min(start + self.page_bytes);

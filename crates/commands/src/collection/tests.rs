@@ -345,6 +345,20 @@ fn cold_collections_need_few_restarts() {
 }
 
 #[test]
+fn set_algebra_reads_cold_buckets_together() {
+    let mut client = Client::default();
+    for (key, members) in [("many", 0..20_000), ("few", 19_950..20_050)] {
+        let members = Vec::from_iter(members.map(|number: u32| number.to_string()));
+        client.run(&format!("SADD {key} {}", members.join(" ")));
+    }
+    for command in ["SINTERCARD 2 many few", "SDIFFSTORE rest few many"] {
+        client.store.evict();
+        assert_eq!(client.run(command), "50");
+        assert!(client.restarts <= 5, "{command}: {}", client.restarts);
+    }
+}
+
+#[test]
 fn cold_random_member_is_drawn_once() {
     let members: Vec<String> = (0..4000).map(|number| number.to_string()).collect();
     let [warm, cold] = [false, true].map(|evicts| {

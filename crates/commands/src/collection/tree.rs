@@ -118,6 +118,9 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
     /// The elements at these positions, as far as they exist.
     pub(crate) fn range(&mut self, positions: Range<u64>) -> Result<Vec<Element>> {
         let count = positions.end.min(self.len()).saturating_sub(positions.start);
+        if count == 0 {
+            return Ok(Vec::new());
+        }
         let mut elements = Vec::with_capacity(count.min(RESERVED_ELEMENTS) as usize);
         let root = self.root.page.clone();
         self.each_entry(&root, self.root.height, positions, &mut |pager, leaf, entry| {
@@ -179,6 +182,22 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
     /// The number of leading elements whose key `is_before`, which must hold for a prefix of them.
     pub(crate) fn partition_point(&mut self, is_before: impl Fn(&[u8]) -> bool) -> Result<u64> {
         Ok(self.seek_key(&is_before)?.0)
+    }
+
+    /// The positions between two [partition points](Tree::partition_point).
+    pub(crate) fn between(
+        &mut self,
+        is_before_start: impl Fn(&[u8]) -> bool,
+        is_before_end: impl Fn(&[u8]) -> bool,
+    ) -> Result<Range<u64>> {
+        let (start, path) = self.seek_key(&is_before_start)?;
+        // A short range mostly ends in the same leaf.
+        let count = path.map(|path| self.count_behind(&path, &is_before_end)).transpose()?;
+        Ok(match count.flatten() {
+            Some(count) => start..start + count,
+            None if start == self.len() => start..start,
+            None => start..self.partition_point(is_before_end)?.max(start),
+        })
     }
 
     /// In a sorted tree, the position that a key has or would have, and its value.
@@ -307,18 +326,19 @@ impl<'c, 'e, 'a> Tree<'c, 'e, 'a> {
     ) -> Result<()> {
         if height == 0 {
             let mut entries = entries(page);
-            (0..wanted.start).try_for_each(|_| entries.next().map(drop));
+            entries.pass_many(wanted.start as usize);
             for _ in wanted {
                 let Some(entry) = entries.next() else { break };
                 visit(&mut self.pager, page, entry)?;
             }
             return Ok(());
         }
-        for child in children(page).take_while(|child| child.positions.start < wanted.end) {
-            if child.positions.end > wanted.start
-                && let page = self.read(child.page)
-                && let Some(page) = self.pager.skip_cold(page)?
-            {
+        for child in children_from(page, wanted.start) {
+            if child.positions.start >= wanted.end {
+                break;
+            }
+            let page = self.read(child.page);
+            if let Some(page) = self.pager.skip_cold(page)? {
                 self.each_entry(&page, height - 1, child.within(&wanted), visit)?;
             }
         }
@@ -431,6 +451,25 @@ impl Child<'_> {
 
 fn children(page: &[u8]) -> Children<'_> {
     Children { entries: entries(page), end: 0 }
+}
+
+/// The children from the one with this position on.
+#[inline]
+fn children_from(page: &[u8], position: u64) -> Children<'_> {
+    let mut rest = children(page);
+    let mut ahead = rest.entries.clone();
+    while let Some(end) = ahead.pass().map(|link| rest.end + count_in(link))
+        && end <= position
+    {
+        rest = Children { entries: ahead.clone(), end };
+    }
+    rest
+}
+
+/// The count in the value cell of an inner entry, with which these bytes begin.
+#[inline(always)]
+fn count_in(link: &[u8]) -> u64 {
+    link.get(1..).and_then(|mut rest| take_varint(&mut rest)).unwrap_or(0)
 }
 
 struct Children<'p> {

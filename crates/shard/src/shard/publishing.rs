@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_core::{Answer, Mono, Output, PartitionId, Publication, Reply, Version};
+use kvorum_core::{Answer, Done, Mono, Output, PartitionId, Publication, Reply, Version};
 use kvorum_replication::Ticket;
 
 use super::Shard;
@@ -95,11 +95,19 @@ impl Shard {
     }
 }
 
+/// Passes the answers that may have messages to `act`.
 fn for_each_answer(reply: &mut Reply, act: &mut impl FnMut(&mut Answer)) {
     match reply {
-        Reply::Txn(answer) => act(answer),
+        Reply::Txn(answer) if answer.steps.iter().any(may_have_messages) => act(answer),
         Reply::Batch(replies) => replies.iter_mut().for_each(|reply| for_each_answer(reply, act)),
         _ => {}
+    }
+}
+
+fn may_have_messages(done: &Done) -> bool {
+    match &done.output {
+        Output::Command(reply) => !reply.published.is_empty(),
+        output => matches!(output, Output::Txn(_)),
     }
 }
 

@@ -333,17 +333,15 @@ impl MemoryIndex {
         mut visit: impl FnMut(Slot, &[u8], &Entry) -> ControlFlow<()>,
     ) {
         let end = prefix_end(prefix);
-        for (slot, keys) in self.range(keyspace, from.slot, last) {
+        // A `for` loop would reenter the nested iterators at each slot and key.
+        let _ = self.range(keyspace, from.slot, last).try_for_each(|(slot, keys)| {
             if keys.is_empty() {
-                continue;
+                return ControlFlow::Continue(());
             }
             let from_key = if slot == from.slot { from.key.as_ref() } else { &[] };
-            for (key, entry) in keys.range(from_key.max(prefix), end.as_deref()) {
-                if visit(slot, key.as_slice(), entry).is_break() {
-                    return;
-                }
-            }
-        }
+            let mut keys = keys.range(from_key.max(prefix), end.as_deref());
+            keys.try_for_each(|(key, entry)| visit(slot, key.as_slice(), entry))
+        });
     }
 
     /// How many keys there are, tombstones included.

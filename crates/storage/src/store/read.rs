@@ -19,6 +19,8 @@ use crate::log::{Address, BLOCK};
 use crate::options::Mutation;
 
 const MAX_CACHED_PAGE: usize = 8 << 10;
+/// A page of a scan has room for so many items from the start.
+const RESERVED_ITEMS: usize = 32;
 
 impl kvorum_core::Store for Store {
     fn header(&self, keyspace: KeyspaceId, slot: Slot, key: &[u8]) -> Option<Stored> {
@@ -140,6 +142,7 @@ impl kvorum_core::Store for Store {
             return page;
         }
         let mut bytes = 0;
+        page.items.reserve(limit.items.min(RESERVED_ITEMS));
         let (values, index, misses) = self.values_with_misses();
         index.walk(keyspace, from, last, prefix, |slot, key, entry| {
             let value_len = if want == Want::Value { entry.header().value_len } else { 0 };

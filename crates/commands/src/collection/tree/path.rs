@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Tree, children, link, put_link};
+use super::{Tree, children_from, count_in, link, put_link};
 use crate::collection::entry::{Entry, MALFORMED, entries, spliced};
 use crate::error::Result;
 
@@ -66,7 +66,7 @@ impl Tree<'_, '_, '_> {
         let mut page = self.root.page.clone();
         let mut position = 0;
         for _ in 0..self.root.height {
-            let (count, last) = self.last_before(&page, is_before, |entry| link(entry).0)?;
+            let (count, last) = self.last_before(&page, is_before, count_in)?;
             let Some(step) = last.map(|entry| Step::new(&page, &entry)) else {
                 return Ok((position, None));
             };
@@ -79,6 +79,17 @@ impl Tree<'_, '_, '_> {
         Ok((position + count, span.map(|span| Path { steps, leaf: page, span })))
     }
 
+    /// The number of elements behind a path whose key `is_before`, unless they reach the end of its leaf.
+    pub(super) fn count_behind(
+        &mut self,
+        path: &Path,
+        is_before: &impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<u64>> {
+        let rest = path.leaf.get(path.span.end..).unwrap_or_default();
+        let (count, last) = self.last_before(rest, is_before, |_| 1)?;
+        Ok((last.map_or(0, |last| last.span.end) < rest.len()).then_some(count))
+    }
+
     /// The path to the element at a position, or to the end of the last leaf.
     pub(super) fn seek_position(&mut self, mut position: u64) -> Result<Path> {
         let mut steps = Vec::with_capacity(4);
@@ -89,7 +100,7 @@ impl Tree<'_, '_, '_> {
             let (entry, start) = if position + 1 >= len {
                 entries(&page).last().map(|last| (last.clone(), len.saturating_sub(link(&last).0)))
             } else {
-                let child = children(&page).find(|child| position < child.positions.end);
+                let child = children_from(&page, position).next();
                 child.map(|child| (child.entry, child.positions.start))
             }
             .ok_or(MALFORMED)?;
@@ -141,18 +152,19 @@ impl Tree<'_, '_, '_> {
 
     /// The number of elements under the leading entries of a page whose key `is_before`, and the last of
     /// these entries. Passing an entry costs far less than comparing its key, which may even take a read.
+    /// `elements` gets the bytes from an entry's value cell on.
     fn last_before<'p>(
         &mut self,
         page: &'p [u8],
         is_before: &impl Fn(&[u8]) -> bool,
-        elements: impl Fn(&Entry<'p>) -> u64,
+        elements: impl Fn(&[u8]) -> u64,
     ) -> Result<(u64, Option<Entry<'p>>)> {
         let mut count = 0;
         let mut last = None;
         let mut rest = entries(page);
         // At most so many further entries are before it.
         let mut candidates = usize::MAX;
-        for stride in STRIDES {
+        'search: for stride in STRIDES {
             while candidates > 0 {
                 let mut ahead = rest.clone();
                 let mut passed = 0;
@@ -160,11 +172,11 @@ impl Tree<'_, '_, '_> {
                 let mut probe = ahead.clone();
                 while passed < stride.min(candidates) {
                     let before = ahead.clone();
-                    let Some(entry) = ahead.next() else { break };
-                    (passed, sum, probe) = (passed + 1, sum + elements(&entry), before);
+                    let Some(value) = ahead.pass() else { break };
+                    (passed, sum, probe) = (passed + 1, sum + elements(value), before);
                 }
-                let Some(probe) = probe.next() else { return Ok((count, last)) };
-                if !probe.key.with(&mut self.pager, is_before)? {
+                let Some(entry) = probe.clone().next() else { break 'search };
+                if !entry.key.with(&mut self.pager, is_before)? {
                     candidates = passed - 1;
                     break;
                 }
@@ -172,6 +184,6 @@ impl Tree<'_, '_, '_> {
                 candidates -= passed;
             }
         }
-        Ok((count, last))
+        Ok((count, last.and_then(|mut last| last.next())))
     }
 }

@@ -36,7 +36,7 @@ impl Point {
     /// The center of the cell that a score stands for.
     pub(super) fn from_score(score: f64) -> Point {
         let center = |bits: u64, limit: f64| {
-            let index = (0..32).fold(0, |index, at| index | (bits >> (2 * at) & 1) << at);
+            let index = even_bits(bits);
             let edge = |index: u64| -limit + index as f64 / f64::from(1 << BITS) * (2.0 * limit);
             ((edge(index) + edge(index + 1)) / 2.0).clamp(-limit, limit)
         };
@@ -95,7 +95,29 @@ pub(super) fn cell(degrees: f64, limit: f64, bits: u32) -> i64 {
 
 /// The position of a cell on the Z-order curve.
 pub(super) fn interleave(column: i64, row: i64) -> u64 {
-    let spread =
-        |index: i64| (0..=BITS).fold(0, |bits, at| bits | (index as u64 >> at & 1) << (2 * at));
     spread(column) << 1 | spread(row)
+}
+
+/// Runs of 1, 2, 4, 8, 16 and 32 ones, with as many zeros between them.
+const RUNS: [u64; 6] = [
+    0x5555_5555_5555_5555,
+    0x3333_3333_3333_3333,
+    0x0f0f_0f0f_0f0f_0f0f,
+    0x00ff_00ff_00ff_00ff,
+    0x0000_ffff_0000_ffff,
+    0x0000_0000_ffff_ffff,
+];
+
+/// Moves the bits of an index to the even positions, by halving their runs.
+fn spread(index: i64) -> u64 {
+    let [masks @ .., _] = RUNS;
+    let steps = masks.into_iter().zip([1, 2, 4, 8, 16]).rev();
+    steps.fold(index as u64 % (2 << BITS), |bits, (mask, shift)| (bits | bits << shift) & mask)
+}
+
+/// The inverse of [`spread`].
+fn even_bits(bits: u64) -> u64 {
+    let [even, masks @ ..] = RUNS;
+    let steps = masks.into_iter().zip([1, 2, 4, 8, 16]);
+    steps.fold(bits & even, |bits, (mask, shift)| (bits | bits >> shift) & mask)
 }

@@ -1,5 +1,7 @@
 //! Finds the members in an area, and returns or stores them.
 
+use std::ops::Range;
+
 use kvorum_core::{Frame, NotifyEvent};
 
 use super::distance_reply;
@@ -54,14 +56,14 @@ fn find(
 ) -> Result<Vec<Match>> {
     let mut matches = Vec::new();
     for scores in shape.cover(query.center) {
-        let start = set.partition_point(db, |score, _| score < scores.start as f64)?;
-        let end = set.partition_point(db, |score, _| score < scores.end as f64)?;
+        let below = |bound: u64| move |score: f64, _: &[u8]| score < bound as f64;
+        let Range { start, end } = set.between(db, below(scores.start), below(scores.end))?;
         for first in (start..end).step_by(STEP as usize) {
             for member in set.range(db, first..end.min(first + STEP))? {
                 db.work(shape.cost())?;
                 let point = Point::from_score(member.score);
-                if shape.contains(query.center, point) {
-                    matches.push(Match { member, distance: query.center.distance(point) });
+                if let Some(distance) = shape.distance_within(query.center, point) {
+                    matches.push(Match { member, distance });
                 }
                 if query.any && query.count == Some(matches.len()) {
                     return Ok(matches);

@@ -24,9 +24,12 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    pub(super) fn contains(&self, center: Point, point: Point) -> bool {
-        match self {
-            Shape::Circle { radius } => center.distance(point) <= *radius,
+    /// The distance of a point from the center, if the area contains it.
+    pub(super) fn distance_within(&self, center: Point, point: Point) -> Option<f64> {
+        let is_inside = match self {
+            Shape::Circle { radius } => {
+                return Some(center.distance(point)).filter(|distance| distance <= radius);
+            }
             Shape::Box { width, height } => {
                 let foot = Point { longitude: center.longitude, latitude: point.latitude };
                 foot.distance(center) <= height / 2.0 && point.distance(foot) <= width / 2.0
@@ -42,10 +45,11 @@ impl Shape {
                 vertices.iter().zip(vertices.iter().cycle().skip(1)).filter(crosses).count() % 2
                     == 1
             }
-        }
+        };
+        is_inside.then(|| center.distance(point))
     }
 
-    /// The work of [`Shape::contains`].
+    /// The work of [`Shape::distance_within`].
     pub(super) fn cost(&self) -> usize {
         if let Shape::Polygon(vertices) = self { 300 + 5 * vertices.len() } else { 300 }
     }
@@ -190,10 +194,10 @@ mod tests {
             let point = Point::from_score(score as f64);
             let radius = center.distance(point) * 1.0001;
             let circle = Shape::Circle { radius };
-            prop_assert!(circle.contains(center, point));
+            prop_assert!(circle.distance_within(center, point).is_some());
             for shape in [circle, Shape::Box { width: 2.0 * radius, height: 2.0 * radius }] {
                 let ranges = shape.cover(center).into_iter().filter(|range| range.contains(&score));
-                prop_assert!(ranges.count() == 1 || !shape.contains(center, point));
+                prop_assert!(ranges.count() == 1 || shape.distance_within(center, point).is_none());
             }
         }
     }

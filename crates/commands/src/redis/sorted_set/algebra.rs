@@ -12,7 +12,7 @@ use crate::error::Result;
 
 /// The work of one access to the members gathered in memory, besides comparing the name.
 const ACCESS_WORK: usize = 200;
-/// The members that an intersection reads at a time, so that a limit ends it early.
+/// The members that are looked up together. A limit ends an intersection after such a step.
 const STEP: u64 = 64;
 
 /// How operands are combined.
@@ -124,16 +124,22 @@ fn intersection(
     let mut sets = smallest_first(operands);
     let Some(((smallest, weight), others)) = sets.split_first_mut() else { return Ok(members) };
     loop {
-        let candidates;
+        let mut candidates;
         (candidates, cursor) = members_of(db, smallest, cursor, STEP)?;
-        'members: for Member { name, score } in candidates {
-            let mut score = zero_if_nan(aggregate.weigh(score, *weight));
-            for (other, weight) in &mut *others {
-                let Some(value) = other.get(db, &name)? else { continue 'members };
-                score = aggregate.apply(score, aggregate.weigh(decode_score(&value), *weight));
-            }
-            members.push(Member { name, score });
+        for Member { score, .. } in &mut candidates {
+            *score = zero_if_nan(aggregate.weigh(*score, *weight));
         }
+        for (other, weight) in &mut *others {
+            other.map(db).read_ahead(candidates.iter().map(|member| &member.name))?;
+            let mut common = Vec::with_capacity(candidates.len());
+            for Member { name, score } in candidates {
+                let Some(value) = other.get(db, &name)? else { continue };
+                let score = aggregate.apply(score, aggregate.weigh(decode_score(&value), *weight));
+                common.push(Member { name, score });
+            }
+            candidates = common;
+        }
+        members.append(&mut candidates);
         if cursor == 0 || members.len() >= limit {
             members.truncate(limit);
             return Ok(members);
@@ -150,8 +156,11 @@ fn difference(db: &mut Db<'_, '_>, mut operands: Vec<Operand>) -> Result<BTreeMa
         if other.len() < scores.len() as u64 {
             common.extend(all_members(db, &mut other)?.into_iter().map(|member| member.name));
         } else {
-            for name in scores.keys() {
-                common.extend(other.get(db, name)?.map(|_| name.clone()));
+            for names in Vec::from_iter(scores.keys()).chunks(STEP as usize) {
+                other.map(db).read_ahead(names.iter().copied())?;
+                for &name in names {
+                    common.extend(other.get(db, name)?.map(|_| name.clone()));
+                }
             }
         }
         for name in common {

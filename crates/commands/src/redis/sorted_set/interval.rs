@@ -57,8 +57,14 @@ impl<'a> Interval<'a> {
         match *self {
             Interval::Ranks(start, end) => Ok(index_range(start, end, set.len())),
             Interval::Between(min, max) => {
-                let start = min.rank(db, set)?;
-                Ok(start..max.rank(db, set)?.max(start))
+                let is_before_min = |score, name: &[u8]| min.follows(score, name);
+                let is_before_max = |score, name: &[u8]| max.follows(score, name);
+                match (min.is_start(), max.is_end()) {
+                    (true, true) => Ok(0..set.len()),
+                    (true, false) => Ok(0..set.partition_point(db, is_before_max)?),
+                    (false, true) => Ok(set.partition_point(db, is_before_min)?..set.len()),
+                    (false, false) => set.between(db, is_before_min, is_before_max),
+                }
             }
         }
     }
@@ -86,17 +92,21 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// The number of members before it.
-    fn rank(self, db: &mut Db<'_, '_>, set: &mut SortedSet) -> Result<u64> {
+    fn is_start(self) -> bool {
+        matches!(self, Cut::Start | Cut::Score { score: f64::NEG_INFINITY, after: false })
+    }
+
+    fn is_end(self) -> bool {
+        matches!(self, Cut::End | Cut::Score { score: f64::INFINITY, after: true })
+    }
+
+    /// Whether a member lies before it.
+    fn follows(self, own_score: f64, own_name: &[u8]) -> bool {
         match self {
-            Cut::Start | Cut::Score { score: f64::NEG_INFINITY, after: false } => Ok(0),
-            Cut::End | Cut::Score { score: f64::INFINITY, after: true } => Ok(set.len()),
-            Cut::Score { score, after } => {
-                set.partition_point(db, |own, _| own < score || after && own == score)
-            }
-            Cut::Name { name, after } => {
-                set.partition_point(db, |_, own| own < name || after && own == name)
-            }
+            Cut::Start => false,
+            Cut::End => true,
+            Cut::Score { score, after } => own_score < score || after && own_score == score,
+            Cut::Name { name, after } => own_name < name || after && own_name == name,
         }
     }
 }

@@ -102,14 +102,22 @@ impl SortedSet {
     }
 
     /// The number of leading members whose score and name satisfy `is_before`.
-    pub(in crate::redis) fn partition_point(
+    pub(super) fn partition_point(
         &mut self,
         db: &mut Db<'_, '_>,
         is_before: impl Fn(f64, &[u8]) -> bool,
     ) -> Result<u64> {
-        self.0.tree(db).partition_point(|key| {
-            is_before(decode_score(key), key.get(SCORE_BYTES..).unwrap_or_default())
-        })
+        self.0.tree(db).partition_point(on_keys(is_before))
+    }
+
+    /// The ranks between two [partition points](SortedSet::partition_point).
+    pub(in crate::redis) fn between(
+        &mut self,
+        db: &mut Db<'_, '_>,
+        is_before_start: impl Fn(f64, &[u8]) -> bool,
+        is_before_end: impl Fn(f64, &[u8]) -> bool,
+    ) -> Result<Range<u64>> {
+        self.0.tree(db).between(on_keys(is_before_start), on_keys(is_before_end))
     }
 
     /// The members with these ranks, in ascending order.
@@ -312,6 +320,11 @@ pub(super) fn decode_score(bytes: &[u8]) -> f64 {
 fn encode_score(score: f64) -> [u8; SCORE_BYTES] {
     let bits = (score + 0.0).to_bits();
     (if bits & SIGN == 0 { bits ^ SIGN } else { !bits }).to_be_bytes()
+}
+
+/// Makes a test of a score and a name one of the keys of the tree.
+fn on_keys(test: impl Fn(f64, &[u8]) -> bool) -> impl Fn(&[u8]) -> bool {
+    move |key| test(decode_score(key), key.get(SCORE_BYTES..).unwrap_or_default())
 }
 
 fn tree_element(name: &[u8], score: f64) -> Element {

@@ -337,13 +337,11 @@ impl<'c, 'e, 'a> Groups<'c, 'e, 'a> {
     fn positions(&mut self, pel: &Pel<'_>, ids: RangeInclusive<Id>) -> Result<Range<u64>> {
         let from = pel.key(*ids.start());
         let to = pel.key(*ids.end());
-        let start = self.tree.partition_point(|key| *key < *from)?;
-        Ok(start..self.tree.partition_point(|key| *key <= *to)?.max(start))
+        self.tree.between(|key| *key < *from, |key| *key <= *to)
     }
 
     pub(super) fn with_prefix(&mut self, prefix: &[u8]) -> Result<Range<u64>> {
-        let start = self.tree.partition_point(|key| key < prefix)?;
-        Ok(start..self.tree.partition_point(|key| key < prefix || key.starts_with(prefix))?)
+        self.tree.between(|key| key < prefix, |key| key < prefix || key.starts_with(prefix))
     }
 
     /// Decodes the elements with a prefix from the rest of their key and their value.

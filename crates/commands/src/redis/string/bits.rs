@@ -151,6 +151,21 @@ fn count(bytes: &[u8], bits: Range<usize>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::PageSizes;
+    use crate::testing::Client;
+
+    #[test]
+    fn setting_a_bit_of_a_short_bitmap_logs_little() {
+        let mut client = Client::paging(PageSizes::DEFAULT);
+        client.call([&b"SET"[..], b"k", &[0x0f; 12_000]]);
+        client.check(&[("SETBIT k 0 1", "0")]);
+        client.gathers = true;
+        for byte in (1..12_000).step_by(500) {
+            client.check(&[(&format!("SETBIT k {} 1", 8 * byte), "0")]);
+            assert!(client.apply() < 500);
+        }
+        client.check(&[("BITCOUNT k", "48025"), ("STRLEN k", "12000")]);
+    }
 
     #[test]
     fn count_and_find_match_naive_scan() {
