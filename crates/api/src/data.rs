@@ -15,6 +15,7 @@ mod feed;
 mod guard;
 mod idempotency;
 mod inspect;
+mod joined_gets;
 mod json_chunks;
 mod load;
 mod parts;

@@ -142,7 +142,11 @@ fn same_read(earlier: &[Authorized], read: &Request) -> Option<usize> {
     for (index, other) in earlier.iter().map(Authorized::request).enumerate().rev() {
         match &other.op {
             Op::Put { key, .. } | Op::Delete { key } if key == wanted => return None,
-            op if *op == read.op && options(other) == options(read) => return Some(index),
+            op @ Op::Get { key, .. }
+                if key == wanted && *op == read.op && options(other) == options(read) =>
+            {
+                return Some(index);
+            }
             _ => {}
         }
     }

@@ -122,7 +122,7 @@ impl Guard {
     /// Runs authorized requests at once; the answers are in their order.
     pub async fn run_authorized(&self, requests: Vec<Authorized>) -> Vec<Outcome<Reply>> {
         let requests = requests.into_iter().map(|request| request.0).collect();
-        let replies = self.backend.run_all(requests).await;
+        let replies = super::joined_gets::run_all(&*self.backend, requests).await;
         let mut bytes = 0;
         let answer = |reply: Outcome<Reply>| {
             let reply = reply?;

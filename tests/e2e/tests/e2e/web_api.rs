@@ -263,3 +263,39 @@ fn outcome_of_a_command_does_not_depend_on_its_key() {
         assert!(response.json()["detail"].as_str().unwrap().contains(key), "{key}");
     }
 }
+
+#[test]
+fn each_get_of_a_batch_has_its_own_result() {
+    let cluster = Cluster::start();
+    let mut client = cluster.node(1).resp();
+    let long = "v".repeat(900_000);
+    let keys = Vec::from_iter((0..12).map(|number| format!("long{number}")));
+    keys.iter().for_each(|key| assert!(client.say(&["SET", key, &long]).is_ok()));
+    client.say(&["SADD", "set", "member"]);
+    client.say(&["SET", "short", "1"]);
+    // The long values exceed what one reply of the leader holds.
+    let keys = ["short", "absent", "set"]
+        .into_iter()
+        .chain(keys.iter().map(String::as_str))
+        .chain(["short"]);
+    let gets = Vec::from_iter(keys.map(|key| json!({"op": "get", "key": key})));
+    let body = json!({"operations": gets}).to_string();
+    for node in cluster.nodes() {
+        let path = &format!("{KEYSPACE}/batch");
+        let answer = http::request(node.ports().http, "POST", path, &[], body.as_bytes());
+        let answer = answer.unwrap().json();
+        let [first, absent, set, longs @ .., last] = &answer["results"].as_array().unwrap()[..]
+        else {
+            panic!()
+        };
+        assert_eq!(
+            [&first["value"], &last["value"], &set["error"]["code"]],
+            ["1", "1", "WRONGTYPE"]
+        );
+        assert_eq!(absent["found"], false);
+        assert_eq!(longs.len(), 12);
+        for (number, result) in longs.iter().enumerate() {
+            assert!(result["key"] == format!("long{number}") && result["value"] == long);
+        }
+    }
+}
