@@ -17,6 +17,7 @@ mod families;
 mod generator;
 mod h2load;
 mod import;
+mod jobs;
 mod keyspaces;
 mod large_requests;
 mod load;

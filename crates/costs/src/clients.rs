@@ -11,12 +11,13 @@ use kvorum_node::{CallId, Flow, Offload, Port, Protocol as _, Session};
 use kvorum_replication::Ticket;
 use kvorum_workloads::{Case, Operation};
 
+use crate::Load;
 use crate::callgrind::uncounted;
 use crate::cluster::Cluster;
 
-const CONNECTIONS: usize = 10;
+pub(crate) const CONNECTIONS: usize = 10;
 /// No case needs nearly as many rounds.
-const MAX_ROUNDS: usize = 100_000;
+pub(crate) const MAX_ROUNDS: usize = 100_000;
 
 pub(crate) struct Clients {
     node: NodeId,
@@ -51,47 +52,6 @@ impl Clients {
         Ok(Clients { node, connections, calls: BTreeMap::new(), tickets: 0 })
     }
 
-    /// Deals out operations of one or more commands to the connections, `depth` to a pipeline.
-    pub(crate) fn send(&mut self, operations: &[Operation], depth: usize) {
-        let mut pipelines = VecDeque::from_iter(operations.chunks(depth));
-        while !pipelines.is_empty() {
-            for connection in &mut self.connections {
-                let Some(pipeline) = pipelines.pop_front() else { break };
-                connection.unchecked += pipeline.iter().map(|one| one.commands).sum::<usize>();
-                let bytes = pipeline.iter().flat_map(|one| &one.bytes).collect();
-                connection.pipelines.push_back(bytes);
-            }
-        }
-    }
-
-    /// Runs the cluster until all commands are answered.
-    pub(crate) fn finish(&mut self, cluster: &mut Cluster) -> Result<()> {
-        for _ in 0..MAX_ROUNDS {
-            let mut is_done = true;
-            for at in 0..CONNECTIONS {
-                let connection = self.connections.get_mut(at).context("no such connection")?;
-                if let Some(offloaded) = connection.session.offloaded_task() {
-                    ensure!(matches!(offloaded, Offload::Sleep(_)), "a command needs a runtime");
-                    self.call(at, cluster, |session, port| session.offloaded_task_done(port))?;
-                } else if connection.session.pending_bytes() == 0 {
-                    let Some(mut input) = connection.pipelines.pop_front() else { continue };
-                    self.call(at, cluster, |session, port| session.receive(&mut input, port))?;
-                }
-                is_done = false;
-            }
-            if is_done {
-                return Ok(());
-            }
-            cluster.round()?;
-            for (ticket, outcome) in std::mem::take(&mut cluster.replies) {
-                let call = uncounted(|| self.calls.remove(&ticket));
-                let (at, call) = call.context("a reply answers no call")?;
-                self.call(at, cluster, |session, port| session.complete(call, outcome, port))?;
-            }
-        }
-        bail!("some commands got no reply")
-    }
-
     /// Calls a session, takes its output and submits its requests.
     fn call(
         &mut self,
@@ -118,9 +78,50 @@ impl Clients {
         }
         Ok(())
     }
+}
 
-    /// Fails unless each command has a reply that is no error, since an error costs less.
-    pub(crate) fn check_replies(&mut self) -> Result<()> {
+impl Load for Clients {
+    fn send(&mut self, operations: &[Operation], depth: usize) -> Result<()> {
+        let mut pipelines = VecDeque::from_iter(operations.chunks(depth));
+        while !pipelines.is_empty() {
+            for connection in &mut self.connections {
+                let Some(pipeline) = pipelines.pop_front() else { break };
+                connection.unchecked += pipeline.iter().map(|one| one.commands).sum::<usize>();
+                let bytes = pipeline.iter().flat_map(|one| &one.bytes).collect();
+                connection.pipelines.push_back(bytes);
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, cluster: &mut Cluster) -> Result<()> {
+        for _ in 0..MAX_ROUNDS {
+            let mut is_done = true;
+            for at in 0..CONNECTIONS {
+                let connection = self.connections.get_mut(at).context("no such connection")?;
+                if let Some(offloaded) = connection.session.offloaded_task() {
+                    ensure!(matches!(offloaded, Offload::Sleep(_)), "a command needs a runtime");
+                    self.call(at, cluster, |session, port| session.offloaded_task_done(port))?;
+                } else if connection.session.pending_bytes() == 0 {
+                    let Some(mut input) = connection.pipelines.pop_front() else { continue };
+                    self.call(at, cluster, |session, port| session.receive(&mut input, port))?;
+                }
+                is_done = false;
+            }
+            if is_done {
+                return Ok(());
+            }
+            cluster.round()?;
+            for (ticket, outcome) in std::mem::take(&mut cluster.replies) {
+                let call = uncounted(|| self.calls.remove(&ticket));
+                let (at, call) = call.context("a reply answers no call")?;
+                self.call(at, cluster, |session, port| session.complete(call, outcome, port))?;
+            }
+        }
+        bail!("some commands got no reply")
+    }
+
+    fn check_replies(&mut self) -> Result<()> {
         for connection in &mut self.connections {
             let output = std::mem::take(&mut connection.output);
             let mut rest = output.as_slice();

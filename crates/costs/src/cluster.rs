@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use kvorum_cluster::placement::{BootstrapOptions, initial_layout};
-use kvorum_control::{ClusterState, NodeInfo, Policy};
+use kvorum_control::{ClusterState, Command, FunctionChange, NodeInfo, Policy};
 use kvorum_core::format::FEATURE_LEVELS;
 use kvorum_core::{
     Hlc, KeyspaceId, Layout, Mono, NodeId, Now, Outcome, Reply, Request, RequestMemory, limits,
@@ -15,7 +15,7 @@ use kvorum_driver::{
 };
 use kvorum_node::{NodeView, Status};
 use kvorum_replication::Ticket;
-use kvorum_shard::{Broker, Out, Shard};
+use kvorum_shard::{Broker, In, Out, Shard};
 use kvorum_storage::{MemDisk, Seed, Store};
 
 use crate::callgrind::uncounted;
@@ -130,6 +130,21 @@ impl Cluster {
             self.node_mut(from)?.driver.recycle(outputs);
         }
         Ok(())
+    }
+
+    /// Loads a library of functions, as `FUNCTION LOAD` does on another thread.
+    pub(crate) fn load_library(&mut self, source: &str) -> Result<()> {
+        let library =
+            kvorum_script::load_library(source.to_owned().into()).map_err(|text| anyhow!(text))?;
+        let command = Command::Functions(FunctionChange::Load {
+            libraries: vec![library],
+            replace: false,
+            flush: false,
+            with_variables: Vec::new(),
+        });
+        let node = self.node_mut(NodeId::FIRST)?;
+        node.driver.step(node.now, In::Admin { ticket: Ticket(0), command, dry_run: false });
+        (0..200).try_for_each(|_| self.pass(Duration::from_millis(10)))
     }
 
     /// The leader of the default keyspace, or the node after it.

@@ -8,7 +8,9 @@
 mod callgrind;
 mod clients;
 mod cluster;
+mod relay;
 mod table;
+mod web;
 
 use std::path::PathBuf;
 use std::{fs, thread};
@@ -16,12 +18,13 @@ use std::{fs, thread};
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use kvorum_allocator as _;
-use kvorum_workloads::{CASES, Case, Size};
+use kvorum_workloads::{CASES, Case, Interface, Operation, Size};
 
 use self::callgrind::Run;
 use self::clients::Clients;
 use self::cluster::Cluster;
 use self::table::{Cost, Table};
+use self::web::WebClients;
 
 /// The operations of a case that are counted, and those before them.
 const COUNTED: usize = 640;
@@ -76,21 +79,41 @@ fn main() -> Result<()> {
     Ok(())
 }
 
+/// The clients of one interface.
+trait Load {
+    /// Prepares operations. With the Redis protocol, `depth` of them make a pipeline.
+    fn send(&mut self, operations: &[Operation], depth: usize) -> Result<()>;
+
+    /// Runs the cluster until all are answered.
+    fn finish(&mut self, cluster: &mut Cluster) -> Result<()>;
+
+    /// Fails unless each has a reply that is no error, since an error costs less.
+    fn check_replies(&mut self) -> Result<()>;
+
+    fn run(&mut self, operations: &[Operation], depth: usize, cluster: &mut Cluster) -> Result<()> {
+        self.send(operations, depth)?;
+        self.finish(cluster)?;
+        self.check_replies()
+    }
+}
+
 /// Runs a case on a new cluster, and returns the bytes that its commands have logged.
 fn run(case: &Case) -> Result<u64> {
     let mut cluster = Cluster::start()?;
-    let mut clients = Clients::connect(&cluster, case)?;
+    let mut clients: Box<dyn Load> = Box::new(Clients::connect(&cluster, case)?);
     for step in case.setup(SIZE) {
-        clients.send(&step, SETUP_DEPTH);
-        clients.finish(&mut cluster)?;
-        clients.check_replies()?;
+        match step.first().map(|operation| &operation.words[..]) {
+            Some([name, .., source]) if name == "FUNCTION" => cluster.load_library(source)?,
+            _ => clients.run(&step, SETUP_DEPTH, &mut cluster)?,
+        }
+    }
+    if case.interface != Interface::Resp {
+        clients = Box::new(WebClients::connect(&cluster, case)?);
     }
     // The first commands fill caches and grow buffers.
-    clients.send(&case.operations(COUNTED..SIZE.operations, SIZE), case.depth);
-    clients.finish(&mut cluster)?;
-    clients.check_replies()?;
+    clients.run(&case.operations(COUNTED..SIZE.operations, SIZE), case.depth, &mut cluster)?;
     let before = cluster.logged_bytes();
-    clients.send(&case.operations(0..COUNTED, SIZE), case.depth);
+    clients.send(&case.operations(0..COUNTED, SIZE), case.depth)?;
     callgrind::instrument()?;
     callgrind::counted(&mut || clients.finish(&mut cluster))?;
     clients.check_replies()?;

@@ -10,7 +10,7 @@ use sha1::{Digest, Sha1};
 
 const GROUP: usize = 20;
 
-/// A rate limiter, as the script of `EVAL` and `EVALSHA`.
+/// A rate limiter, as a script and as the body of a function.
 const SCRIPT: &str = "local n = redis.call('INCR', KEYS[1]) \
     if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end return n <= 10 and 1 or 0";
 
@@ -21,6 +21,8 @@ pub struct Case {
     pub name: &'static str,
     setup: Setup,
     command: &'static str,
+    /// How its operations arrive. Its setup always uses the Redis protocol.
+    pub interface: Interface,
     /// The length of its pipelines.
     pub depth: usize,
     /// Whether its clients are connected to the leader.
@@ -29,6 +31,17 @@ pub struct Case {
     pub is_read: bool,
     /// About how many plain commands take as long as one operation.
     pub weight: usize,
+}
+
+/// A front end of the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interface {
+    /// The Redis protocol.
+    Resp,
+    /// The calls of `kvorum.v1.Kv`.
+    Grpc,
+    /// The routes for keys and batches.
+    Rest,
 }
 
 /// How much data a case finds.
@@ -47,6 +60,8 @@ pub struct Operation {
     pub bytes: Vec<u8>,
     /// How many they are.
     pub commands: usize,
+    /// The words of the last.
+    pub words: Vec<String>,
 }
 
 /// Commands that run first.
@@ -60,6 +75,7 @@ enum Times {
     Fill,
 }
 
+use Interface::{Grpc, Resp, Rest};
 use Times::{Exactly, Fill, PerOperation};
 
 const STRINGS: Setup = &[(PerOperation(1), "SET k:{n} {v}")];
@@ -78,6 +94,7 @@ const PLACES: Setup = &[(Exactly(100), "GEOADD k [13.{i} 52.{n} p{n}]")];
 const VISITORS: Setup = &[(Exactly(250), "PFADD k [v{n}]")];
 const LIMITER: Setup = &[(Exactly(1), "EVAL {script} 1 k 60000")];
 const LONG_LIMITER: Setup = &[(Exactly(1), "EVAL {long-script} 1 k 60000")];
+const LIBRARY: Setup = &[(Exactly(1), "FUNCTION LOAD REPLACE {library}")];
 
 /// At least one case for each family of commands.
 pub const CASES: &[Case] = &[
@@ -123,11 +140,32 @@ pub const CASES: &[Case] = &[
     write("evalsha", LIMITER, "EVALSHA {sha} 1 k:{n} 60000").weighing(4),
     write("evalsha-follower", LIMITER, "EVALSHA {sha} 1 k:{n} 60000").on_follower(),
     write("evalsha-long-follower", LONG_LIMITER, "EVALSHA {long-sha} 1 k:{n} 60000").on_follower(),
+    write("fcall", LIBRARY, "FCALL limit 1 k:{n} 60000").weighing(4),
+    write("fcall-follower", LIBRARY, "FCALL limit 1 k:{n} 60000").on_follower(),
     read("publish-unheard", &[], "PUBLISH news {v}"),
+    write("grpc-put", &[], "SET k:{n} {v}").through(Grpc),
+    write("grpc-put-16k", &[], "SET k:{n} {V}").through(Grpc),
+    read("grpc-get", STRINGS, "GET k:{n}").through(Grpc),
+    write("grpc-batch-put", &[], "MSET [k:{n} {v}]").through(Grpc),
+    read("grpc-batch-get", MANY_STRINGS, "MGET [k:{n}]").through(Grpc),
+    write("rest-put", &[], "SET k:{n} {v}").through(Rest),
+    write("rest-put-16k", &[], "SET k:{n} {V}").through(Rest),
+    read("rest-get", STRINGS, "GET k:{n}").through(Rest),
+    write("rest-batch-put", &[], "MSET [k:{n} {v}]").through(Rest),
+    read("rest-batch-get", MANY_STRINGS, "MGET [k:{n}]").through(Rest),
 ];
 
 const fn write(name: &'static str, setup: Setup, command: &'static str) -> Case {
-    Case { name, setup, command, depth: 16, is_on_leader: true, is_read: false, weight: 1 }
+    Case {
+        name,
+        setup,
+        command,
+        interface: Resp,
+        depth: 16,
+        is_on_leader: true,
+        is_read: false,
+        weight: 1,
+    }
 }
 
 const fn read(name: &'static str, setup: Setup, command: &'static str) -> Case {
@@ -141,6 +179,10 @@ impl Case {
 
     const fn on_follower(self) -> Case {
         Case { is_on_leader: false, ..self }
+    }
+
+    const fn through(self, interface: Interface) -> Case {
+        Case { interface, ..self }
     }
 
     const fn weighing(self, weight: usize) -> Case {
@@ -177,10 +219,11 @@ fn expand(text: &str, number: usize, size: Size) -> Operation {
             words.split_whitespace().map(move |word| fill(word, number, size))
         }));
         operation.bytes.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-        for word in words {
+        for word in &words {
             operation.bytes.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
         }
         operation.commands += 1;
+        operation.words = words;
     }
     operation
 }
@@ -194,6 +237,9 @@ fn fill(word: &str, number: usize, size: Size) -> String {
         "{V}" => "v".repeat(16 << 10),
         "{script}" => SCRIPT.to_owned(),
         "{long-script}" => format!("{SCRIPT} --{}", "x".repeat(8 << 10)),
+        "{library}" => format!(
+            "#!lua name=limits\nredis.register_function('limit', function(KEYS, ARGV) {SCRIPT} end)"
+        ),
         "{sha}" => sha("{script}"),
         "{long-sha}" => sha("{long-script}"),
         _ if !word.contains('{') => word.to_owned(),
@@ -211,7 +257,7 @@ mod tests {
     #[test]
     fn placeholders_groups_and_joined_commands_are_expanded() {
         let size = Size { operations: 1, large: 1000 };
-        let Operation { bytes, commands } = expand("A {i} ; B [x{n}] y{n}", 2, size);
+        let Operation { bytes, commands, .. } = expand("A {i} ; B [x{n}] y{n}", 2, size);
         let text = String::from_utf8(bytes).unwrap().replace("\r\n", " ");
         assert_eq!(commands, 2);
         assert!(text.starts_with("*2 $1 A $3 838 *22 $1 B $3 x40 $3 x41 "), "{text}");

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use super::prerequisites::{CGROUP, ROOT};
 use super::{
     Options, backup, ceiling, chart, cold_reads, comparisons, convergence, counts, digests,
-    engines, eviction, failover, families, import, keyspaces, large_requests, moves, peers,
+    engines, eviction, failover, families, import, jobs, keyspaces, large_requests, moves, peers,
     regions, replicated, scale, security, slow_syncs, stalls, store, watch,
 };
 use crate::server;
@@ -19,6 +19,8 @@ use crate::server;
 pub(super) const PAGE: &[Section] = &[
     section("replicated", "Against a replicated Valkey", replicated::measure, &[VALKEY, "strace"]),
     section("families", "Every family of commands", families::measure, &[VALKEY]),
+    section("family-writes", "Writes of every family", families::writes, &[VALKEY, "strace"]),
+    section("jobs", "Job queues", jobs::measure, &[VALKEY, "strace", "npm", "python3", "setpriv"]),
     section(
         "protocols",
         "Redis protocol",
