@@ -7,6 +7,8 @@ use anyhow::{Context, Result, ensure};
 struct Difference {
     unit: String,
     case: String,
+    /// It passes in some runs.
+    is_race: bool,
 }
 
 /// The cases of a suite that are known to fail.
@@ -16,7 +18,8 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// Reads paragraphs that give a reason after `#`, and then one `unit: case` per line.
+    /// Reads paragraphs that give a reason after `#`, and then one `unit: case` per line. The cases
+    /// of a reason that begins with "races" may also pass.
     ///
     /// # Errors
     /// Names the line that is no case, or has no reason.
@@ -27,16 +30,19 @@ impl Listed {
                 ensure!(paragraph.starts_with("# "), "a listed case has no reason: {line}");
                 let (unit, case) =
                     line.split_once(": ").with_context(|| format!("no `unit: case`: {line}"))?;
-                differences.push(Difference { unit: unit.to_owned(), case: case.to_owned() });
+                let is_race = paragraph.starts_with("# races ");
+                differences.push(Difference {
+                    unit: unit.to_owned(),
+                    case: case.to_owned(),
+                    is_race,
+                });
             }
         }
         Ok(Listed { differences })
     }
 
-    /// The names of the listed cases of a unit.
-    fn names(&self, unit: &str) -> impl Iterator<Item = &str> {
-        let own = self.differences.iter().filter(move |own| own.unit == unit);
-        own.map(|own| own.case.as_str())
+    fn of(&self, unit: &str) -> impl Iterator<Item = &Difference> {
+        self.differences.iter().filter(move |own| own.unit == unit)
     }
 }
 
@@ -101,9 +107,10 @@ impl Report<'_> {
         let failures = self.cases.iter().filter(|(outcome, _)| *outcome == Outcome::Failed);
         let failures: Vec<&str> = failures.map(|(_, text)| text.as_str()).collect();
         let is_case = |text: &str, name: &str| text.starts_with(&format!("{name} in tests/"));
-        let names = || listed.names(self.unit);
+        let names = || listed.of(self.unit).map(|own| &own.case);
         let unlisted = failures.iter().filter(|text| !names().any(|name| is_case(text, name)));
-        let stale = names().filter(|name| !failures.iter().any(|text| is_case(text, name)));
+        let certain = listed.of(self.unit).filter(|own| !own.is_race).map(|own| &own.case);
+        let stale = certain.filter(|name| !failures.iter().any(|text| is_case(text, name)));
         let unlisted = unlisted.map(|text| format!("FAILED {text}"));
         let stale = stale.map(|name| format!("LISTED, but did not fail: {name}"));
         let cut = (!self.complete).then(|| "FAILED to reach the end of the unit".to_owned());
@@ -173,15 +180,15 @@ unknown command
     #[test]
     fn the_lists_of_the_suites_are_well_formed() {
         for suite in [super::super::REDIS, super::super::VALKEY] {
-            assert!(Listed::read(suite.listed).unwrap().names("unit/scripting").count() > 0);
+            assert!(Listed::read(suite.listed).unwrap().of("unit/scripting").count() > 0);
         }
     }
 
     #[test]
     fn list_has_cases_with_units_and_reasons() {
         let listed = Listed::read("# why\nunit/a: x: y\n\n# another\nunit/c: z\n").unwrap();
-        assert_eq!(listed.names("unit/a").collect::<Vec<_>>(), ["x: y"]);
-        assert_eq!(listed.names("unit/b").count(), 0);
+        assert_eq!(listed.of("unit/a").map(|own| &own.case).collect::<Vec<_>>(), ["x: y"]);
+        assert_eq!(listed.of("unit/b").count(), 0);
         assert!(Listed::read("# why\nunit/a: x\n\nunit/a: y").is_err());
         assert!(Listed::read("# why\nunit/a").is_err());
     }
