@@ -18,7 +18,7 @@ use bytes::Bytes;
 use kvorum_control::Metadata;
 use kvorum_core::limits::DEFAULT_DEADLINE;
 use kvorum_core::{
-    Error, FeedEntry, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Mode, Notification,
+    Error, FeedEntry, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Layout, Mode, Notification,
     NotifyFlags, Op, Outcome, Publication, Reply, Request, Slot,
 };
 use kvorum_shard::{Broker, Origin, Preparation};
@@ -75,7 +75,12 @@ pub(crate) async fn run(node: Node, broker: Broker) {
                     id: old.id,
                     names: Rc::clone(&names),
                 };
-                (tasks.spawn_local(follower.run(Position::Swapped(time_ms))), names)
+                (
+                    tasks.spawn_local(
+                        follower.run(Position::Swapped(time_ms), Arc::clone(&metadata.layout)),
+                    ),
+                    names,
+                )
             });
             names.borrow_mut().swap(database.clone(), time_ms);
             followed.insert(database.clone(), (task, names));
@@ -117,7 +122,7 @@ pub(crate) async fn run(node: Node, broker: Broker) {
                     id: database.id,
                     names: Rc::clone(&names),
                 };
-                (tasks.spawn_local(follower.run(start)), names)
+                (tasks.spawn_local(follower.run(start, Arc::clone(&metadata.layout))), names)
             });
         }
         was_enabled = is_enabled;
@@ -199,14 +204,13 @@ struct Follower {
 }
 
 impl Follower {
-    async fn run(self, start: Position) {
+    /// `layout` is that of the metadata that named the database. The node's own may not have it yet.
+    async fn run(self, start: Position, layout: Arc<Layout>) {
         let mut reads = JoinSet::new();
-        if let Some(layout) = self.node.layout() {
-            for slots in layout.partitions(self.id).filter_map(|one| layout.slots(one)) {
-                reads.spawn_local(self.read(Reader { slots, position: start.clone() }, None));
-            }
+        for slots in layout.partitions(self.id).filter_map(|one| layout.slots(one)) {
+            reads.spawn_local(self.read(Reader { slots, position: start.clone() }, None));
         }
-        drop(start);
+        drop((start, layout));
         let mut busy = Duration::ZERO;
         while let Some(Ok((Reader { slots, position }, outcome))) = reads.join_next().await {
             let page = match outcome {
