@@ -237,10 +237,11 @@ pub(crate) fn flush(call: &mut Call<'_, '_>) -> Handled {
         _ => return Err(too_many_arguments(call)),
     }
     if committed(call)?.libraries.is_empty() {
+        accept_flush(call.server, call.calls.node());
         call.simple("OK")
     } else {
         let task = change(call, FunctionChange::Flush);
-        Ok(offload(call, task, |_| {}))
+        Ok(offload(call, task, |finish| accept_flush(finish.server, finish.node)))
     }
 }
 
@@ -359,6 +360,9 @@ fn install(call: &mut Call<'_, '_>, sources: Vec<Bytes>, replace: bool, flush: b
         Ok(reply)
     };
     Ok(offload(call, task, move |finish| {
+        if flush {
+            accept_flush(finish.server, finish.node);
+        }
         accept(loaded_names.get().into_iter().flatten().cloned(), true, finish);
     }))
 }
@@ -369,6 +373,14 @@ fn accept(names: impl IntoIterator<Item = String>, exists: bool, finish: &Finish
         let functions = &finish.server.functions;
         functions.note_libraries(finish.node);
         names.into_iter().for_each(|name| lock(&functions.broadcasts).accept(name, exists));
+    }
+}
+
+/// Notes that this port has accepted the deletion of all libraries.
+fn accept_flush(server: &Server, node: &dyn NodeView) {
+    if server.is_cluster() {
+        server.functions.note_libraries(node);
+        lock(&server.functions.broadcasts).accept_flush();
     }
 }
 

@@ -174,7 +174,7 @@ pub(crate) fn categories(command: &Command) -> impl Iterator<Item = &'static str
         _ if command.changes_functions() => ("scripting", &["write"]),
         "wait" | "waitaof" => ("connection", &[]),
         "exec" => ("transactions", &[]),
-        _ if name.starts_with("command") => ("connection", &[]),
+        _ if command.top_name() == "command" => ("connection", &[]),
         _ if name.starts_with("cluster") => ("cluster", &[]),
         _ => (command.group, command.flags),
     };
@@ -304,13 +304,14 @@ fn tips(command: &Command) -> &'static [&'static str] {
         "info" | "function|stats" | "memory|doctor" | "memory|stats" => {
             &["request_policy:all_shards", "response_policy:special"]
         }
-        "client|setinfo" | "client|setname" | "config|resetstat" | "slowlog|reset" => {
-            &["request_policy:all_nodes", "response_policy:all_succeeded"]
-        }
+        "client|setinfo" | "client|setname" | "config|resetstat" | "slowlog|reset"
+        | "commandlog|reset" => &["request_policy:all_nodes", "response_policy:all_succeeded"],
         "latency|doctor" | "latency|graph" | "latency|histogram" | "latency|history"
         | "latency|latest" => &["request_policy:all_nodes", "response_policy:special"],
-        "latency|reset" | "slowlog|len" => &["request_policy:all_nodes", "response_policy:agg_sum"],
-        "slowlog|get" => &["request_policy:all_nodes"],
+        "latency|reset" | "slowlog|len" | "commandlog|len" => {
+            &["request_policy:all_nodes", "response_policy:agg_sum"]
+        }
+        "slowlog|get" | "commandlog|get" => &["request_policy:all_nodes"],
         "script|exists" => &["request_policy:all_shards", "response_policy:agg_logical_and"],
         "script|kill" | "function|kill" => {
             &["request_policy:all_shards", "response_policy:one_succeeded"]

@@ -40,7 +40,7 @@ pub(crate) fn need(command: &Command) -> Privilege {
         ("client|kill" | "client|unblock" | "client|pause" | "client|unpause", _) => {
             Privilege::Admin
         }
-        (name, _) if name.starts_with("command") => Privilege::User,
+        _ if command.top_name() == "command" => Privilege::User,
         (_, "connection" | "transactions" | "cluster") => Privilege::User,
         _ if command.touches_data() || matches!(command.run, Run::Subcommands(_)) => {
             Privilege::User

@@ -148,7 +148,7 @@ pub(crate) fn offers(command: &Command) -> bool {
         "info" | "role" | "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" => true,
         "select" | "wait" | "waitaof" | "kv.consistency" | "client|tracking" | "client|pause"
         | "client|unpause" => false,
-        name => matches!(command.group, "sentinel" | "connection") || name.starts_with("command"),
+        _ => matches!(command.group, "sentinel" | "connection") || command.top_name() == "command",
     }
 }
 

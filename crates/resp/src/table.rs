@@ -125,6 +125,11 @@ impl Command {
             || self.is_script()
     }
 
+    /// The name of its parent, or else its own.
+    pub(crate) fn top_name(&self) -> &'static str {
+        self.name.split_once('|').map_or(self.name, |(parent, _)| parent)
+    }
+
     /// The name without that of the parent.
     pub(crate) fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, name)| name)

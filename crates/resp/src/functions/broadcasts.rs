@@ -51,6 +51,12 @@ impl Broadcasts {
         }
     }
 
+    /// Notes that this port has answered a command that deleted all libraries.
+    pub(super) fn accept_flush(&mut self) {
+        self.present.clear();
+        self.awaited.clear();
+    }
+
     /// Whether a deletion that finds no library may be part of a broadcast.
     pub(super) fn awaits_deletion(&self, name: &str) -> bool {
         self.present.contains(name) || self.awaited.contains_key(name)

@@ -132,7 +132,7 @@ fn reply_on_is_not_skipped() {
 #[test]
 fn commands_about_one_node_ask_cluster_clients_to_visit_all() {
     let world = World::new();
-    for command in ["ping", "info", "wait", "slowlog|get", "client|setname"] {
+    for command in ["ping", "info", "wait", "slowlog|get", "commandlog|get", "client|setname"] {
         let told = connect().say(&format!("COMMAND INFO {command}"), &world);
         assert!(told.contains("request_policy:all_"), "{told}");
     }
@@ -154,4 +154,6 @@ fn commandlog_lists_large_requests_and_replies() {
     assert_eq!(say("COMMANDLOG RESET large-request\nCOMMANDLOG LEN large-request"), "+OK :0");
     assert_eq!(say("COMMANDLOG LEN slow"), ":0");
     assert!(say("COMMANDLOG LEN large").starts_with("-ERR type should be one of"));
+    assert!(say("ACL CAT admin").contains("commandlog|reset"));
+    assert!(!say("ACL CAT connection").contains("commandlog"));
 }

@@ -132,6 +132,7 @@ const TABLE: &[Rows] = &[
         "CONFIG RESETSTAT", "CONFIG REWRITE => without a config file",
         "DEBUG SET-ACTIVE-EXPIRE 1", "DEBUG PROTOCOL string",
         "SLOWLOG GET", "SLOWLOG LEN", "SLOWLOG RESET", "SCRIPT FLUSH", "SCRIPT KILL => NOTBUSY",
+        "COMMANDLOG GET 1 slow", "COMMANDLOG LEN large-reply", "COMMANDLOG RESET slow",
     ]),
     (EVERYTHING, &["ACL SETUSER eve on >password +@all ~*", "ACL DELUSER spare", "ACL GENPASS", "ACL LOG"]),
     ([NoLogin, Lacks("delete and admin"), Lacks("delete, scan and admin"), Lacks("delete, scan and admin")], &[

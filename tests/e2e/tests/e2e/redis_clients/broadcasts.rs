@@ -41,6 +41,8 @@ fn every_master_accepts_a_change_of_functions_once() {
     assert_eq!(errors(&["FUNCTION", "DELETE", "shop"]), 3);
     assert_eq!(errors(&["FUNCTION", "DELETE", "other"]), 3);
     assert_eq!(errors(&["FUNCTION", "LOAD", library]), 0);
+    assert_eq!(errors(&["FUNCTION", "FLUSH"]), 0);
+    assert_eq!(errors(&["FUNCTION", "DELETE", "shop"]), 3);
 }
 
 const CHANNEL: &str = "__keyevent@0__:set";
@@ -115,6 +117,24 @@ fn keyspace_events_arrive_once_while_masters_change() {
     });
     (0..100).for_each(|_| write());
     assert_announced_once(&mut subscribers, &keys);
+}
+
+#[test]
+fn subscriber_of_a_node_that_is_starting_gets_keyspace_events() {
+    let mut cluster = Plan::nodes(3).start();
+    let writer = &mut cluster.node(1).resp();
+    assert!(writer.say(&["CONFIG", "SET", "notify-keyspace-events", "E$"]).is_ok());
+    for key in ["a", "b", "c"] {
+        cluster.node_mut(3).stop();
+        cluster.node_mut(3).start();
+        // Without a pause, to arrive before the node serves.
+        let attempts = std::iter::repeat_with(|| Resp::connect(cluster.node(3).ports().resp));
+        let mut subscriber = attempts.take(10_000_000).find_map(Result::ok).unwrap();
+        assert_eq!(text(&items(&subscriber.say(&["SUBSCRIBE", CHANNEL]))[0]), "subscribe");
+        cluster.await_whole();
+        assert!(writer.say(&["SET", key, "v"]).is_ok());
+        while text(&items(&subscriber.receive().unwrap())[2]) != key {}
+    }
 }
 
 #[test]
