@@ -29,6 +29,13 @@ const LIST_PAGE: ScanLimit = ScanLimit { items: 256, bytes: 256 << 10 };
 /// A key with its keyspace and slot, ordered as the store scans them.
 pub type FullKey = (KeyspaceId, Slot, Bytes);
 
+/// Whether a read goes through the store's value cache.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Caching {
+    Cached,
+    Bypassed,
+}
+
 /// Unapplied writes, and the encoded effects of those that are in no entry yet.
 #[derive(Debug, Default)]
 pub struct Overlay {
@@ -413,11 +420,29 @@ impl Overlay {
         key: impl Into<KeyRef<'k>>,
         time_ms: u64,
     ) -> Result<Option<Value>, CommandError> {
-        let key = key.into();
+        self.read(store, key.into(), time_ms, Caching::Cached)
+    }
+
+    /// As [`Overlay::value`], with a choice about the value cache.
+    pub(crate) fn read(
+        &self,
+        store: &mut dyn Store,
+        key: KeyRef<'_>,
+        time_ms: u64,
+        caching: Caching,
+    ) -> Result<Option<Value>, CommandError> {
         if let Some(value) = self.find(key) {
             return Ok(value.cloned());
         }
-        match store.cached_value(key.0, key.1, key.2) {
+        let KeyRef(keyspace, slot, bytes) = key;
+        let found = match caching {
+            Caching::Cached => store.cached_value(keyspace, slot, bytes),
+            Caching::Bypassed if store.locate(keyspace, slot, bytes, Want::Value) => {
+                store.copied_value(keyspace, slot, bytes)
+            }
+            Caching::Bypassed => Err(LookupError::Cold),
+        };
+        match found {
             Ok(found) => Ok(found.map(|(stored, bytes)| Value { header: stored.header, bytes })),
             Err(LookupError::Corrupt(header)) if header.live_at(time_ms) => {
                 Err(CorruptValue { key: key.into(), version: header.version }.into())

@@ -24,12 +24,12 @@ impl ReadSet {
     pub(crate) fn record(&mut self, lookup: Lookup, found: &Found) {
         let key = match lookup {
             // Records of the history never change, and whoever reads them copes with their removal.
-            Lookup::Value((keyspace, ..)) | Lookup::Page { keyspace, .. }
+            Lookup::Value((keyspace, ..), _) | Lookup::Page { keyspace, .. }
                 if keyspace.holds_history() =>
             {
                 return;
             }
-            Lookup::Header(key) | Lookup::Value(key) => key,
+            Lookup::Header(key) | Lookup::Value(key, _) => key,
             Lookup::Page { .. } | Lookup::Live(..) => return self.is_unbounded = true,
         };
         // No page changes without the metadata of its collection, which was read before it.
@@ -59,6 +59,7 @@ mod tests {
     use kvorum_core::{KeyspaceId, Slot};
 
     use super::*;
+    use crate::overlay::Caching;
     use crate::testing::Client;
 
     #[test]
@@ -67,7 +68,7 @@ mod tests {
         let mut reads = ReadSet::default();
         for number in 0..2 * MAX_KEYS {
             let key = (KeyspaceId::DEFAULT.history(), Slot::default(), number.to_string().into());
-            let lookup = Lookup::Value(key);
+            let lookup = Lookup::Value(key, Caching::Cached);
             let found = lookup.ask(&mut client.store);
             reads.record(lookup, &found);
         }
@@ -80,7 +81,7 @@ mod tests {
         client.run("SET a 1 PX 1000");
         let key = (KeyspaceId::DEFAULT, Slot::of(b"a"), "a".into());
         let expire_ms = client.store.header(key.0, key.1, b"a").unwrap().header.expire_ms;
-        let lookup = Lookup::Value(key);
+        let lookup = Lookup::Value(key, Caching::Cached);
         let found = lookup.ask(&mut client.store);
         let mut reads = ReadSet::default();
         reads.record(lookup, &found);

@@ -283,7 +283,7 @@ impl Host<'_> {
     fn look_up(&self, lookup: Lookup, suspender: Suspender<'_>) -> Found {
         // A value may wait for the disk. The other lookups are not interrupted, because a count
         // combines several of them, and a delta must fit the base that was read before it.
-        if matches!(&lookup, Lookup::Value(key) if !is_delta(key)) {
+        if matches!(&lookup, Lookup::Value(key, _) if !is_delta(key)) {
             suspender.suspend_if_due();
         }
         match self.ask(Question::Lookup(lookup)) {

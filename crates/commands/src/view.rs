@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use kvorum_core::digest::Seed;
 use kvorum_core::{
-    Change, Cursor, Intent, KeyspaceId, Lsn, Page, ReadError, Record, Refused, ScanLimit, Slot,
-    Store, Stored, Want,
+    Change, Cursor, Intent, KeyspaceId, LookupError, Lsn, Page, ReadError, Record, Refused,
+    ScanLimit, Slot, Store, Stored, Want,
 };
 
-use crate::overlay::FullKey;
+use crate::overlay::{Caching, FullKey};
 
 /// One lookup, with the arguments of the [`Store`] method of that name.
 pub(crate) enum Lookup {
     Header(FullKey),
-    Value(FullKey),
+    Value(FullKey, Caching),
     Page {
         keyspace: KeyspaceId,
         from: Cursor,
@@ -41,7 +41,10 @@ impl Lookup {
             Lookup::Header((keyspace, slot, key)) => {
                 Found::Header(store.header(*keyspace, *slot, key))
             }
-            Lookup::Value((keyspace, slot, key)) => {
+            Lookup::Value((keyspace, slot, key), Caching::Bypassed) => {
+                Found::Value(store.value(*keyspace, *slot, key))
+            }
+            Lookup::Value((keyspace, slot, key), Caching::Cached) => {
                 let cached = store.cached_value(*keyspace, *slot, key);
                 Found::Value(cached.or_else(|_| store.value(*keyspace, *slot, key)))
             }
@@ -63,6 +66,13 @@ impl View<'_> {
     pub(crate) fn empty() -> View<'static> {
         View(&|_| Found::Nothing)
     }
+
+    fn read(&self, key: FullKey, caching: Caching) -> Result<Option<(Stored, Bytes)>, ReadError> {
+        match self.0(Lookup::Value(key, caching)) {
+            Found::Value(value) => value,
+            _ => Ok(None),
+        }
+    }
 }
 
 impl Store for View<'_> {
@@ -79,10 +89,16 @@ impl Store for View<'_> {
         slot: Slot,
         key: &[u8],
     ) -> Result<Option<(Stored, Bytes)>, ReadError> {
-        match self.0(Lookup::Value((keyspace, slot, Bytes::copy_from_slice(key)))) {
-            Found::Value(value) => value,
-            _ => Ok(None),
-        }
+        self.read((keyspace, slot, Bytes::copy_from_slice(key)), Caching::Cached)
+    }
+
+    fn copied_value(
+        &mut self,
+        keyspace: KeyspaceId,
+        slot: Slot,
+        key: &[u8],
+    ) -> Result<Option<(Stored, Bytes)>, LookupError> {
+        Ok(self.read((keyspace, slot, Bytes::copy_from_slice(key)), Caching::Bypassed)?)
     }
 
     fn page(

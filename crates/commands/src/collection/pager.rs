@@ -8,6 +8,7 @@ use super::pages::{KEY_BYTES, Pages, weight};
 use super::sizes::PageSizes;
 use crate::db::Db;
 use crate::error::{CommandError, Fault, Result};
+use crate::overlay::Caching;
 
 /// The cold pages that a bulk read passes over before it gives up and restarts.
 const MAX_SKIPPED: usize = 8192;
@@ -57,7 +58,7 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
             self.db.work(bytes.len().min(1024) + 64)?;
             return Ok(bytes);
         }
-        let page = self.pages.fetch(number, is_mutable, self.db.evaluation);
+        let page = self.pages.fetch(number, is_mutable, Caching::Cached, self.db.evaluation);
         // A miss counts too, because a bulk read goes on after it.
         self.db.reserve(page.as_ref().map_or(0, |page| page.bytes.len()) + 64)?;
         Ok(self.pages.remember(number, page?))
@@ -79,7 +80,10 @@ impl<'c, 'e, 'a> Pager<'c, 'e, 'a> {
         for (number, len) in overflow_pages(page, len) {
             let chunk = match self.pages.cached(number) {
                 Some(chunk) => Ok(chunk),
-                None => self.pages.fetch(number, false, self.db.evaluation).map(|it| it.bytes),
+                None => self
+                    .pages
+                    .fetch(number, false, Caching::Cached, self.db.evaluation)
+                    .map(|it| it.bytes),
             };
             bytes.extend_from_slice(
                 &self.skip_cold(chunk.map_err(Fault::from))?.unwrap_or_default(),

@@ -22,7 +22,7 @@ use super::unlinked::UnlinkedCells;
 use crate::action::Value;
 use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
-use crate::overlay::{FullKey, KeyRef};
+use crate::overlay::{Caching, FullKey, KeyRef};
 
 /// The key prefix of all pages.
 pub const PAGE: &[u8] = &[1];
@@ -272,6 +272,7 @@ impl Pages {
         &self,
         number: u64,
         is_mutable: bool,
+        caching: Caching,
         evaluation: &mut Evaluation<'_>,
     ) -> Result<StoredPage, CommandError> {
         if !self.is_stored {
@@ -280,7 +281,8 @@ impl Pages {
         let delta_key @ [base_key @ .., _] = &self.id.delta_key(number);
         // Pages neither expire nor are locked.
         let Evaluation { overlay, store, .. } = evaluation;
-        let mut read = |key| overlay.value(*store, KeyRef(self.keyspace, self.slot, key), 0);
+        let mut read =
+            |key| overlay.read(*store, KeyRef(self.keyspace, self.slot, key), 0, caching);
         let base = read(&base_key[..]);
         // After a miss the delta is looked up too, so that both are read at once.
         let delta = if is_mutable && self.flags & DELTAS != 0 && !matches!(base, Ok(None)) {

@@ -26,10 +26,12 @@ use super::pages::{CollectionId, Pages};
 use super::verify::{Defect, Walk, ensure};
 use crate::error::CommandError;
 use crate::evaluate::{Budget, Evaluation};
-use crate::overlay::FullKey;
+use crate::overlay::{Caching, FullKey};
 
 /// Upper bound on the log bytes of a page or an undo record beyond its content.
 const RECORD_OVERHEAD: usize = 256;
+/// The pages of a longer range would evict too much from the value cache.
+const MAX_CACHED_READ: usize = 1 << 20;
 
 /// An open string, which buffers its changes until [`PagedString::save`].
 pub(crate) struct PagedString {
@@ -109,10 +111,12 @@ impl PagedString {
         evaluation.check_inline_pages(indexes.len())?;
         let mut buffer = Buffer::with_capacity(range.len(), evaluation)?;
         let mut changed = Hlc(0);
+        let caching =
+            if range.len() > MAX_CACHED_READ { Caching::Bypassed } else { Caching::Cached };
         for index in indexes {
             // Zeroing the longest value at once would stall the node.
             buffer.bytes.resize(range.end.min((index + 1) * self.page_bytes) - range.start, 0);
-            match self.pages.fetch(index as u64, true, evaluation) {
+            match self.pages.fetch(index as u64, true, caching, evaluation) {
                 Ok(page) => {
                     let start = index * self.page_bytes;
                     let skipped = range.start.saturating_sub(start);
@@ -151,7 +155,7 @@ impl PagedString {
         if let Some(page) = self.pages.cached(number) {
             return Ok(page);
         }
-        let stored = self.pages.fetch(number, true, evaluation)?;
+        let stored = self.pages.fetch(number, true, Caching::Cached, evaluation)?;
         Ok(self.pages.remember(number, stored))
     }
 

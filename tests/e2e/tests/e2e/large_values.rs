@@ -419,3 +419,25 @@ fn flush_before_the_end_of_a_response_is_not_repeated() {
     }
     assert_eq!(lengths, [0, 10_000_000, 10_000_001]);
 }
+
+#[test]
+fn counting_a_long_bitmap_leaves_the_value_cache_alone() {
+    let mut cluster = Plan::nodes(1).start();
+    let mut client = connect(cluster.node(1));
+    client.say(&["SETBIT", "bits", "100000", "1"]);
+    for part in 0..16 {
+        let offset = (part << 18).to_string();
+        client.call(&[b"SETRANGE", b"bits", offset.as_bytes(), &vec![1; 1 << 18]]).unwrap();
+    }
+    // The writes have cached their pages.
+    cluster.stop_all();
+    cluster.start_all();
+    let node = cluster.node(1);
+    let mut client = connect(node);
+    let cached = || node.metric("kvorum_value_cache_bytes");
+    assert_eq!(client.say(&["BITCOUNT", "bits"]), Answer::Integer(4 << 20));
+    // A shorter read is cached, which shows when the gauge is current.
+    client.say(&["BITCOUNT", "bits", "0", "500000"]);
+    until("the short read is cached", || (cached() > 500_000.0).then_some(()));
+    assert!(cached() < 1_500_000.0, "{} bytes", cached());
+}
