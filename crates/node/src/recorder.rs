@@ -81,7 +81,7 @@ impl Recorder {
         if let Op::Batch(_) = request.op {
             let consistency = request.consistency;
             let spent = self.times.spent(taken);
-            let batch = Some(Box::new(Batch { op: request.op.clone(), consistency, spent }));
+            let batch = Some(Box::new(Batch { op: request.op.clone(), consistency, spent, span }));
             return RequestSummary { batch, ..RequestSummary::new(request, arrived, taken) };
         }
         let key = key_of(&request.op);
@@ -166,7 +166,8 @@ impl Recorder {
     ) {
         let covered = match outcome {
             Ok(Reply::Batch(replies)) => replies.len(),
-            Err(error) if error.is_specific_to_op() => 0,
+            // gRPC and REST send them again after any error.
+            Err(error) if error.is_specific_to_op() || !asked.from_session => 0,
             _ => usize::MAX,
         };
         let error = outcome.as_ref().err();
@@ -199,11 +200,21 @@ impl Recorder {
                 };
                 self.slow.add(&slow, took, error.map(Error::code), now.wall_ms);
             }
-            if let Some(context) = self.tracer.as_ref().and_then(Tracer::sample_session) {
+            if let Some(context) = self.span_in(asked, batch) {
                 let traced = Traced { context, consistency, spent: batch.spent };
                 self.finish_span(&summary(), &traced, took, error.map(Error::code), now.mono);
             }
         }
+    }
+
+    /// The span of an operation in a batch, if it is traced.
+    fn span_in(&self, asked: &RequestSummary, batch: &Batch) -> Option<SpanContext> {
+        let tracer = self.tracer.as_ref()?;
+        if asked.from_session {
+            return tracer.sample_session();
+        }
+        let SpanContext { trace, parent, front_end, .. } = batch.span?;
+        Some(tracer.within(trace, parent?, front_end))
     }
 
     fn count(&mut self, kind: Kind, is_write: bool, error: Option<&Error>, took: Option<Duration>) {
@@ -352,7 +363,8 @@ mod tests {
         let get = |key: &'static str| Op::Get { key: key.into(), want: Want::Value };
         let batch = request(Op::Batch([Op::Delete { key: "a".into() }, get("b"), get("c")].into()));
         for outcome in [Err(Error::CrossSlot), Ok(Reply::Batch(vec![Reply::Missing(None); 2]))] {
-            let asked = recorder.asked(&batch, Mono(0), Mono(0), None);
+            let mut asked = recorder.asked(&batch, Mono(0), Mono(0), None);
+            asked.from_session = true;
             recorder.answered(&asked, &outcome, Now { mono: Mono(12_000), wall_ms: 5 });
         }
         let rates = recorder.take(Duration::from_secs(1));
@@ -363,6 +375,27 @@ mod tests {
         let mut traced = Vec::new();
         spans.take_ready(&mut traced, 10);
         assert_eq!(traced.len(), 2);
+    }
+
+    #[test]
+    fn joined_gets_have_spans_in_their_callers_trace_and_count_once() {
+        let (tracer, mut spans) = Tracer::new(1.0, "resp").unwrap();
+        let span = tracer.within(7, 8, "grpc");
+        let mut recorder = Recorder::new(1, Some(tracer));
+        let get = |key: &'static str| Op::Get { key: key.into(), want: Want::Value };
+        let batch = request(Op::Batch([get("a"), get("b")].into()));
+        let found = Ok(Reply::Batch(vec![Reply::Missing(None); 2]));
+        let failed = Err(Error::NotLeader { leader: None });
+        for (span, outcome) in [(Some(span), &failed), (Some(span), &found), (None, &found)] {
+            let asked = recorder.asked(&batch, Mono(0), Mono(0), span);
+            recorder.answered(&asked, outcome, Now { mono: Mono(12), wall_ms: 5 });
+        }
+        let rates = recorder.take(Duration::from_secs(1));
+        assert_eq!((rates.reads, rates.failures), (4, 0));
+        let mut traced = Vec::new();
+        spans.take_ready(&mut traced, 10);
+        let parents = traced.iter().map(|span| (span.context.trace, span.context.parent));
+        assert_eq!(Vec::from_iter(parents), [(7, Some(8)); 2]);
     }
 
     #[test]

@@ -24,8 +24,9 @@ pub(super) async fn run_all(
     replies
 }
 
-/// One request for several gets with the same options, if one Raft group has all their keys. It gets half
-/// of their time.
+/// One request for several gets with the same options, if one Raft group has all their keys.
+///
+/// It leaves an eighth of their time, in which the others can succeed if `MOVE` has locked the first key.
 fn join(requests: &[Request], layout: &Layout, now: Mono) -> Option<Request> {
     let [first, _, ..] = requests else { return None };
     let is_alike = |other: &Request| {
@@ -41,7 +42,7 @@ fn join(requests: &[Request], layout: &Layout, now: Mono) -> Option<Request> {
     let deadline = requests.iter().map(|request| request.deadline).min()?;
     Some(Request {
         op: Op::Batch(requests.iter().map(|request| request.op.clone()).collect()),
-        deadline: now + deadline.since(now) / 2,
+        deadline: now + deadline.since(now) * 7 / 8,
         ..first.clone()
     })
 }

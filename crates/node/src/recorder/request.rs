@@ -144,6 +144,8 @@ pub(super) struct Traced {
 pub(super) struct Batch {
     pub(super) op: Op,
     pub(super) consistency: Option<Consistency>,
+    /// Its span if it is traced. Those of its operations take its place.
+    pub(super) span: Option<SpanContext>,
     /// How the time had gone when its turn began.
     pub(super) spent: Spent,
 }
