@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -22,12 +22,10 @@ use kvorum_api::telemetry::Metrics;
 use kvorum_api::watch::Watches;
 use kvorum_auth::Authenticator;
 use kvorum_core::NodeId;
+use kvorum_core::codec::put_size;
 use kvorum_node::NodeView as _;
-use kvorum_proto::kvorum::v1::operation::Kind;
-use kvorum_proto::kvorum::v1::{self, BatchRequest, GetRequest, PutRequest};
 use kvorum_replication::Ticket;
 use kvorum_workloads::{Case, Interface, Operation};
-use prost::Message as _;
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
 use tonic::service::Routes;
@@ -153,26 +151,31 @@ impl Load for WebClients {
 }
 
 fn grpc_request(words: &[String]) -> Result<Request> {
-    let get = |key: &String| GetRequest { key: key.clone().into(), ..GetRequest::default() };
-    let put = |[key, value]: &[String; 2]| PutRequest {
-        key: key.clone().into(),
-        value: value.clone().into(),
-        ..PutRequest::default()
-    };
-    let batch = |kinds: Vec<Kind>| {
-        let operations = kinds.into_iter().map(|kind| v1::Operation { kind: Some(kind) }).collect();
-        ("Batch", BatchRequest { operations }.encode_to_vec())
-    };
+    // The field numbers are those of `GetRequest`, `PutRequest`, `BatchRequest` and `Operation`.
+    let get = |key: &String| field(2, key.as_bytes());
+    let put = |[key, value]: &[String; 2]| [get(key), field(3, value.as_bytes())].concat();
+    let operation = |kind: u8, request: Vec<u8>| field(1, &field(kind, &request));
     let (name, args) = words.split_first().context("a command is empty")?;
     let (method, message) = match (name.as_str(), args, args.as_chunks().0) {
-        ("GET", [key], _) => ("Get", get(key).encode_to_vec()),
-        ("SET", _, [pair]) => ("Put", put(pair).encode_to_vec()),
-        ("MGET", keys, _) => batch(keys.iter().map(get).map(Kind::Get).collect()),
-        ("MSET", _, pairs) => batch(pairs.iter().map(put).map(Kind::Put).collect()),
+        ("GET", [key], _) => ("Get", get(key)),
+        ("SET", _, [pair]) => ("Put", put(pair)),
+        ("MGET", keys, _) => {
+            ("Batch", keys.iter().flat_map(|key| operation(1, get(key))).collect())
+        }
+        ("MSET", _, pairs) => {
+            ("Batch", pairs.iter().flat_map(|pair| operation(2, put(pair))).collect())
+        }
         _ => bail!("gRPC has no call for {name}"),
     };
     let body = [&[0], &u32::try_from(message.len())?.to_be_bytes()[..], &message].concat();
     request("POST", &format!("/kvorum.v1.Kv/{method}"), "application/grpc", body.into())
+}
+
+/// A length-delimited field of a protobuf message.
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    let mut head = BytesMut::from(&[number << 3 | 2][..]);
+    put_size(&mut head, content.len());
+    [&head, content].concat()
 }
 
 fn rest_request(words: &[String]) -> Result<Request> {

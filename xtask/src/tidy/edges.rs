@@ -146,7 +146,6 @@ const ALLOWED: &[Row] = &[
             "kvorum-auth",
             "kvorum-resp",
             "kvorum-api",
-            "kvorum-proto",
             "kvorum-script",
         ],
     ),
