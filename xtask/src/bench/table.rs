@@ -93,9 +93,10 @@ impl Row {
     }
 }
 
-/// A rate in thousands.
+/// A rate in thousands, with three digits.
 pub(super) fn thousands(rate: f64) -> String {
-    format!("{:.*}k", usize::from(rate < 100_000.0) + usize::from(rate < 10_000.0), rate / 1000.0)
+    let decimals = [100_000.0, 10_000.0, 1_000.0].iter().filter(|limit| rate < **limit).count();
+    format!("{:.decimals$}k", rate / 1000.0)
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ fn await_memory(node: &Node, limit: u64) {
 /// The lowest memory of the next seconds.
 fn calm_memory(node: &Node) -> u64 {
     let sample = |_| {
+        // Sleep, because the samples must lie apart.
         thread::sleep(Duration::from_millis(500));
         node.process().allocated_memory()
     };
@@ -70,6 +71,7 @@ fn idle_keyspaces_take_little_memory_and_share_their_heartbeats() {
     ];
     let [messages, frames] = until("the node logs nothing and has no elections", || {
         let before = counters.map(|name| node.metric(name));
+        // Sleep, because the idle time is what is measured.
         thread::sleep(Duration::from_secs(SECONDS.into()));
         let rate = |at: usize| (node.metric(counters[at]) - before[at]) / f64::from(SECONDS);
         (rate(0) + rate(1) <= 0.0).then(|| [rate(2), rate(3)])
