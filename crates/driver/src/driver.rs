@@ -274,6 +274,13 @@ impl<C: Caller, S: kvorum_core::Store + BorrowMut<Store>> Driver<C, S> {
         }
     }
 
+    /// See [`Shard::limit_replies`].
+    pub const fn limit_replies(&mut self, bytes: usize) {
+        if let Some(shard) = &mut self.shard {
+            shard.limit_replies(bytes);
+        }
+    }
+
     /// Fires the shard's expired timers, proposes the turn's writes and closes one frame per peer.
     ///
     /// `waited` is the queue delay, for load shedding: from the turn's first arrival until now. It

@@ -3,6 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+/// Each connection may always finish one reply, so very many can overdraw the limit: by as much again, and
+/// by at least this.
+const MIN_OVERDRAFT: usize = 32 << 20;
+
 /// A share of the node's client buffers, which is released on drop.
 #[derive(Debug)]
 pub struct BufferShare {
@@ -43,6 +47,21 @@ impl BufferShare {
     #[must_use]
     pub fn is_overdrawn(&self, percent: usize) -> bool {
         self.total() > self.limit.saturating_add(self.limit / 100 * percent)
+    }
+
+    /// The total above which stalled clients are disconnected without the usual patience.
+    pub(crate) fn overdraft_limit(&self) -> usize {
+        self.limit.saturating_add(self.limit.max(MIN_OVERDRAFT))
+    }
+
+    /// The bytes of replies that one turn may add. Disconnecting takes a moment, in which a burst of reads
+    /// would otherwise fill all memory. The room ends a little above the overdraft limit, so that stalled
+    /// clients are disconnected before others lack it for long.
+    pub(crate) fn reply_room(&self) -> usize {
+        let most = self.limit.max(MIN_OVERDRAFT) / 4;
+        let free = self.overdraft_limit().saturating_add(most / 4).saturating_sub(self.total());
+        // A value exists twice while it is encoded.
+        most.min(free / 2)
     }
 
     /// Sets the size of this share.

@@ -95,6 +95,7 @@ impl Connections {
             session,
             seal,
             share: Share::default(),
+            output_bytes: 0,
             next_call: 0,
             unanswered: 0,
             offloaded_task: None,

@@ -18,6 +18,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::{spawn_local, yield_now};
 
 use crate::call_queue::{CallQueue, CallSender};
+use crate::client_buffers::BufferShare;
 use crate::connections::{Budget, Connections};
 use crate::handle::Node;
 use crate::inbox::{Arrival, Inbox};
@@ -32,7 +33,8 @@ type Job = Box<dyn FnOnce(Rc<Connections>) + Send>;
 
 /// An input of a thread. The limits of connections and of their pending calls bound its queue.
 enum Message {
-    Replies(Replies),
+    /// They count as client buffers while they are on their way.
+    Replies(Replies, BufferShare),
     Run(Job),
     /// Close the connections, and confirm that with [`Arrival::SessionsClosed`].
     CloseAll,
@@ -46,6 +48,7 @@ pub(crate) struct IoThreads {
     handles: Vec<IoHandle>,
     /// For each handle, the replies of this turn.
     replies: Vec<Replies>,
+    buffers: BufferShare,
     threads: Vec<JoinHandle<()>>,
     /// The threads that have yet to confirm [`Message::CloseAll`].
     closing: usize,
@@ -79,6 +82,7 @@ impl IoThreads {
             inline: None,
             handles: Vec::new(),
             replies: Vec::new(),
+            buffers: node.buffer_share(),
             threads: Vec::new(),
             closing: 0,
         };
@@ -140,7 +144,10 @@ impl IoThreads {
         for (handle, replies) in self.handles.iter().zip(&mut self.replies) {
             if !replies.is_empty() {
                 let next = Vec::with_capacity(replies.len());
-                handle.send(Message::Replies(std::mem::replace(replies, next)));
+                let share = self.buffers.sibling();
+                let outcomes = replies.iter().filter_map(|(.., outcome)| outcome.as_ref().ok());
+                share.resize(outcomes.map(Reply::weight).sum());
+                handle.send(Message::Replies(std::mem::replace(replies, next), share));
             }
         }
     }
@@ -267,7 +274,8 @@ async fn serve(
 ) {
     while let Some(message) = messages.recv().await {
         match message {
-            Message::Replies(replies) => {
+            Message::Replies(replies, share) => {
+                drop(share);
                 connections.read_clock();
                 for (connection, call, outcome) in replies {
                     connections.complete(connection, call, outcome);

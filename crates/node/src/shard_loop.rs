@@ -250,6 +250,7 @@ impl ShardLoop {
     /// since `oldest`, the turn's first arrival. Nothing arrives during an inline sync, so that is excluded.
     fn submit_requests(&mut self, now: Now, oldest: Mono) -> Duration {
         let mut has_requests = false;
+        self.driver.limit_replies(self.shared.client_buffers.reply_room());
         while let Some(queued) = self.driver.next_request(now) {
             has_requests = true;
             self.submit(now, queued);

@@ -75,6 +75,21 @@ const SHORT_VALUE: usize = 2 * ITEM_OVERHEAD;
 /// About how many bytes a request makes this node hold until it is answered. What it will read
 /// counts as far as is known before, so that many reads together stay within the limit.
 pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &dyn Store) -> usize {
+    request_bytes(request) + reply_bytes(request, route, layout, store)
+}
+
+/// The part of the [`weight`] that does not depend on the data.
+pub(crate) fn request_bytes(request: &Request) -> usize {
+    REQUEST_OVERHEAD + request.op.weight()
+}
+
+/// The other part.
+pub(crate) fn reply_bytes(
+    request: &Request,
+    route: Route,
+    layout: &Layout,
+    store: &dyn Store,
+) -> usize {
     let longest = store.longest_value();
     let stored_len = |key: &[u8]| {
         // While all values are short, their bound is as good as a lookup.
@@ -96,7 +111,7 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
         }
         _ => 0,
     };
-    let answers = match &request.op {
+    match &request.op {
         Op::Batch(ops) => {
             let add =
                 |sum, op| if sum < limits::MAX_BATCH_REPLY { sum + value_len(op) } else { sum };
@@ -113,8 +128,7 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
             page(*limit, *want, usize::try_from(live).unwrap_or(usize::MAX)) * route.need
         }
         op => value_len(op),
-    };
-    REQUEST_OVERHEAD + request.op.weight() + answers
+    }
 }
 
 /// A node holds a large request in the router, in its group or on a link, and in the task.

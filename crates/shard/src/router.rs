@@ -45,6 +45,9 @@ use crate::local_lease::Contacts;
 use crate::time::ClusterClock;
 use crate::{Mutation, Options, Out};
 
+/// The bytes of replies that a turn may produce however full the clients' buffers are.
+const MIN_REPLY_ROOM: usize = 256 << 10;
+
 /// The pending requests of a node, and what it has learned about where to send them.
 #[derive(Debug)]
 pub(crate) struct Router {
@@ -58,6 +61,8 @@ pub(crate) struct Router {
     sources: Sources,
     /// Empty between steps.
     decisions: VecDeque<Decision>,
+    /// See [`Shard::limit_replies`](crate::Shard::limit_replies).
+    pub(crate) reply_room: usize,
 }
 
 /// What the shard must do for a request.
@@ -126,6 +131,7 @@ impl Router {
             sources: Sources::default(),
             orphans: Orphans::default(),
             decisions: VecDeque::new(),
+            reply_room: usize::MAX,
         }
     }
 
@@ -223,14 +229,20 @@ impl Router {
             ctx.out.push(Out::Count(Event::Refused));
             return Err(Error::Overloaded { what: Queue::Turn, executed: Executed::No });
         }
-        let mut weight = admission::weight(&request, route, ctx.layout, ctx.store);
+        let is_write = request.op.is_write();
+        let reply_bytes = admission::reply_bytes(&request, route, ctx.layout, ctx.store);
+        if !is_write && matches!(origin, Origin::Client(_)) {
+            self.check_reply_room(&request, reply_bytes)?;
+        }
+        let mut weight = admission::request_bytes(&request) + reply_bytes;
         let memory = admission::reserve(&request, &mut weight, &ctx.pace.runtime.memory)?;
-        let replied = if request.op.is_write() { 0 } else { self.requests.replied_bytes };
+        let replied = if is_write { 0 } else { self.requests.replied_bytes };
         self.check_pending_limits(replied + weight, ctx)?;
         // Whoever takes it says where it stands.
         let stage = Stage::Backoff { until: ctx.now };
         let pending = Pending {
-            is_write: request.op.is_write(),
+            is_write,
+            reply_bytes: if is_write { 0 } else { reply_bytes },
             is_feed: matches!(request.op, Op::Feed(_)),
             attempt,
             _memory: memory,
@@ -283,6 +295,19 @@ impl Router {
         let ticket = self.requests.insert(pending);
         self.decisions.push_back(Decision::Coordinate { group, ticket, request });
         Ok(())
+    }
+
+    /// Fails if the clients' buffers have no room for the reply of a read. Small replies still pass a few
+    /// at a time, so that clients that do not read cannot lock out the others.
+    fn check_reply_room(&self, read: &Request, bytes: usize) -> Result<(), Error> {
+        let promised = self.requests.replied_bytes + self.requests.expected_bytes;
+        let fits = promised < self.reply_room || promised + bytes < MIN_REPLY_ROOM;
+        // The node's own work must go on.
+        let is_internal = read.keyspace == KeyspaceId::METADATA || matches!(read.op, Op::Feed(_));
+        if fits || is_internal {
+            return Ok(());
+        }
+        Err(Error::Overloaded { what: Queue::Pending, executed: Executed::No })
     }
 
     /// Fails if one more pending request of `bytes` would exceed the node's limits.

@@ -335,6 +335,12 @@ impl Shard {
         self.has_group_cut_turn || !self.local.is_empty() || self.groups.gathering() > 0
     }
 
+    /// Sets how many more bytes of replies this node's clients can be given. Once as many are expected,
+    /// further reads are refused as overload.
+    pub const fn limit_replies(&mut self, bytes: usize) {
+        self.router.reply_room = bytes;
+    }
+
     /// Ends the turn: lets out what has gathered in groups, and closes the frames to all peers.
     pub fn end_of_turn(&mut self, now: Now, store: &mut dyn Store, out: &mut Vec<Out>) {
         let turn = &mut Turn { now: self.time.advance(now, &self.options), store, out };

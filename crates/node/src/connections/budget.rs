@@ -24,10 +24,8 @@ const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the node is still over budget after this long, the client is disconnected.
 pub(super) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Each connection may always finish one reply, so very many can overdraw the budget. Once they hold twice
-/// the limit, and at least this much beyond it, ...
-const MIN_OVERDRAFT: usize = 32 << 20;
-/// ... reading is paced, and a client with more than [`UNIT`] is disconnected when it has stalled for this long.
+/// Above the [overdraft limit](BufferShare::overdraft_limit) reading is paced, and a client with more than
+/// [`UNIT`] is disconnected when it has stalled for this long.
 const OVERDRAFT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Threads tell each other their bytes in this unit, so that a small reply changes no shared counter.
@@ -70,7 +68,7 @@ impl Budget {
 
     /// Whether the buffers are so far beyond the limit that the node is in danger.
     pub(super) fn is_overdrawn(&self) -> bool {
-        self.published.total() > self.limit.saturating_add(self.limit.max(MIN_OVERDRAFT))
+        self.published.total() > self.published.overdraft_limit()
     }
 
     /// Whether the node cannot afford to wait for a throttled client any longer.

@@ -55,6 +55,8 @@ pub(super) struct State {
     /// There is one if the connection is encrypted.
     pub(super) seal: Option<ClientTls>,
     pub(super) share: Share,
+    /// The memory of the session's output.
+    pub(super) output_bytes: usize,
     pub(super) transfer: Transfer,
     pub(super) next_call: u64,
     /// Calls submitted and not answered, and errands.
@@ -95,8 +97,10 @@ impl State {
 
     pub(super) fn account(&mut self, budget: &Budget) {
         let output = self.session.output();
-        let output = if output.is_empty() { 0 } else { output.capacity() };
-        let bytes = self.session.buffered_bytes() + output;
+        // The capacity shrinks with every write, but the memory is freed only after the last.
+        self.output_bytes =
+            if output.is_empty() { 0 } else { self.output_bytes.max(output.capacity()) };
+        let bytes = self.session.buffered_bytes() + self.output_bytes;
         budget.update(&mut self.share, bytes);
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct Pending {
     pub(crate) stage: Stage,
     /// Bytes it makes this node hold.
     pub(crate) weight: usize,
+    /// The part of them that its reply is expected to take, if it is a read.
+    pub(crate) reply_bytes: usize,
     /// The memory of a large request, which is not part of the weight.
     pub(crate) _memory: Option<Arc<Reservation>>,
     /// Whether it changes anything.
@@ -70,6 +72,7 @@ impl Pending {
             origin,
             stage,
             weight,
+            reply_bytes: 0,
             _memory: None,
             is_write,
             is_feed: false,
@@ -245,6 +248,8 @@ pub(crate) struct Requests {
     bytes: usize,
     /// Bytes of the values answered in this turn, which the driver has yet to hand on.
     pub(crate) replied_bytes: usize,
+    /// The sum of [`Pending::reply_bytes`].
+    pub(crate) expected_bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -266,6 +271,7 @@ impl Requests {
         let ticket = self.next_ticket();
         self.count += 1;
         self.bytes += pending.weight;
+        self.expected_bytes += pending.reply_bytes;
         if let Some(due) = pending.stage.due() {
             self.deadlines.insert((due, ticket));
         }
@@ -321,6 +327,7 @@ impl Requests {
         self.free.push(u32::try_from(index).unwrap_or(u32::MAX));
         self.count -= 1;
         self.bytes -= pending.weight;
+        self.expected_bytes -= pending.reply_bytes;
         if let Some(due) = pending.stage.due() {
             self.deadlines.remove(&(due, ticket));
         }

@@ -228,6 +228,32 @@ fn unread_replies() {
     survives(|node| senders(node.ports().resp, |_| b"GET page\r\n".repeat(20)));
 }
 
+/// A node that was not scheduled for a moment finds the requests of all clients at once.
+#[test]
+#[ignore = "slow"]
+fn unread_replies_that_are_requested_at_once() {
+    survives(|node| {
+        let mut clients = senders(node.ports().resp, |_| b"GET small\r\n".to_vec());
+        for client in &mut clients {
+            client.read_exact(&mut [0; 5]).unwrap();
+        }
+        let before = node.process().memory();
+        node.freeze();
+        for client in &mut clients {
+            client.write_all(&b"GET page\r\n".repeat(20)).unwrap();
+        }
+        node.thaw();
+        until("the buffers are overdrawn", || {
+            (counted(node)[0] > BUFFER_BYTES * 3 / 4).then_some(())
+        });
+        // Sleep, because the peak comes only after the first clients have stalled.
+        thread::sleep(Duration::from_secs(3));
+        let peak = node.process().peak_memory() - before;
+        assert!(peak <= BUFFER_BYTES * 3 / 2, "grown by {peak} bytes");
+        clients
+    });
+}
+
 #[test]
 #[ignore = "slow"]
 fn unread_messages() {
