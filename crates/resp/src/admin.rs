@@ -183,6 +183,13 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
             let value = parse_value(&value.text());
             let value =
                 value.ok_or_else(|| failed("argument couldn't be parsed into an integer"))?;
+            let least = Tunables::least(tunable);
+            if value < least {
+                let most = i64::MAX;
+                return Err(failed(&format!(
+                    "argument must be between {least} and {most} inclusive"
+                )));
+            }
             changes.push((tunable, value));
             continue;
         }
@@ -226,7 +233,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
         let Some((_, value)) = changes.iter().find(|(changed, _)| *changed == name) else {
             continue;
         };
-        let value = value.max(&0).to_string();
+        let value = value.to_string();
         let cluster = call.calls.node().cluster();
         let present = cluster.and_then(|cluster| cluster.metadata.settings.get(name).cloned());
         let is_same = present.or_else(|| Tunables::default_of(name)).as_ref() == Some(&value);

@@ -11,6 +11,7 @@ use crate::clients::{Activity, Entry, Totals};
 use crate::database::{Selection, unassigned_number};
 use crate::error::ErrorReply;
 use crate::monitor::Monitor;
+use crate::postponed::Rest;
 use crate::queue::Target;
 use crate::subscriptions::Subscriptions;
 use crate::table::Command;
@@ -50,6 +51,8 @@ pub(crate) struct Client {
     pub(crate) replies: Replies,
     /// The transaction it has begun (`MULTI`).
     pub(crate) transaction: Option<Transaction>,
+    /// What has yet to follow the beginning of the reply to its last EXEC.
+    pub(crate) rest_of_exec: Rest,
     /// The keys that the next transaction wants unchanged (`WATCH`).
     pub(crate) watched: Vec<Watched>,
     /// How many replicas had acknowledged its last write in the selected keyspace when that was answered.
@@ -84,6 +87,7 @@ impl Client {
             by_any_replica: false,
             replies: Replies::On,
             transaction: None,
+            rest_of_exec: Rest::new(),
             noted: Vec::new(),
             watched: Vec::new(),
             last_acked: 0,

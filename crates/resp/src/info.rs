@@ -112,6 +112,8 @@ pub(crate) fn describe(
 fn server(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
     let uptime_s = (facts.wall_ms / 1000).saturating_sub(facts.status.started_s);
     write!(out, "redis_version:{REDIS_VERSION}\r\n")?;
+    // What Redis says when it was built from a release archive.
+    write!(out, "redis_git_sha1:00000000\r\nredis_git_dirty:0\r\n")?;
     write!(out, "kvorum_version:{}\r\n", env!("CARGO_PKG_VERSION"))?;
     write!(out, "redis_mode:{}\r\n", facts.server.mode_name())?;
     write!(out, "os:{} {}\r\n", std::env::consts::OS, std::env::consts::ARCH)?;

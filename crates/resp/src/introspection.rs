@@ -333,7 +333,7 @@ fn document(command: &Command, parent: Option<&Command>, reply: &mut Encoder) {
     reply.bulk(b"summary");
     reply.bulk(command.summary.as_bytes());
     reply.bulk(b"since");
-    reply.bulk(since(command.name).as_bytes());
+    reply.bulk(since(command).as_bytes());
     reply.bulk(b"group");
     reply.bulk(group.as_bytes());
     if !subcommands.is_empty() {

@@ -84,6 +84,7 @@ mod packed;
 mod parser;
 mod permission;
 mod plan;
+mod postponed;
 mod principal;
 mod pubsub;
 mod queue;

@@ -85,7 +85,11 @@ pub(crate) fn monitor(call: &mut Call<'_, '_>) -> Handled {
 
 /// Shows an admitted command to the monitors. As in Redis, administrative ones are left out.
 pub(crate) fn observe(call: &Call<'_, '_>) {
-    if !call.server.monitors.any() || call.command.flags.contains(&"admin") {
+    // A postponed command was shown when it was queued.
+    if !call.server.monitors.any()
+        || call.command.flags.contains(&"admin")
+        || !call.client.rest_of_exec.is_empty()
+    {
         return;
     }
     let mut words = Vec::new();

@@ -34,7 +34,8 @@ pub(crate) fn delay(
     if pause.writes_ms <= wall_ms || matches!(command.name, "client|unpause" | "auth" | "hello") {
         return None;
     }
-    if !command.takes(args.len()) {
+    // A pause starts after the transaction that asks for it.
+    if !command.takes(args.len()) || !client.rest_of_exec.is_empty() {
         return None;
     }
     let writes = match command.name {

@@ -61,7 +61,7 @@ pub(crate) fn plan(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
 
 fn build(call: &mut Call<'_, '_>) -> Result<Plan, ErrorReply> {
     let spec = call.command.spec.ok_or_else(ErrorReply::incomplete)?;
-    let name = spec.name.split_once('|').map_or(spec.name, |(parent, _)| parent);
+    let name = call.command.top_name();
     let mut args = Vec::with_capacity(call.args.len());
     args.push(Bytes::from(name));
     take_all(call.args.get_mut(1..).unwrap_or_default(), &mut args);

@@ -32,6 +32,7 @@ use crate::error::ErrorReply;
 use crate::packed::PackedCommand;
 use crate::parser::{self, Parser};
 use crate::permission::no_login;
+use crate::postponed::Piece;
 use crate::principal::Principal;
 use crate::queue::Queue;
 use crate::reply_budget::ReplyBudget;
@@ -205,6 +206,7 @@ impl Session {
     fn is_full(&self) -> bool {
         self.queue.has_barrier()
             || self.held.is_some()
+            || !self.client.rest_of_exec.is_empty()
             || self.queue.control.is_waiting()
             || self.queue.scheduler.is_full()
             || self.queue.weight() >= MAX_PENDING
@@ -374,7 +376,8 @@ impl Session {
     /// The memory of the commands that have not replied.
     fn input_bytes(&self) -> usize {
         let packed = self.packed.as_ref().map_or(0, |batch| batch.weight);
-        self.backlog.len() + self.queue.weight() + packed
+        let postponed: usize = self.client.rest_of_exec.iter().map(Piece::weight).sum();
+        self.backlog.len() + self.queue.weight() + packed + postponed
     }
 
     /// Its shares of the budget for unfinished requests that only its client can free.
@@ -395,11 +398,13 @@ impl Session {
             self.follow_layout(port.node());
             self.resume(command, self.queue.control.is_confirmed(), port);
         }
+        self.continue_exec(port);
         self.limit_logged_out_backlog();
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
             self.refresh(port.node());
             self.execute(&mut input, port);
+            self.continue_exec(port);
         }
         self.backlog.put_back(input);
         if self.queue.blocked.is_ending() {

@@ -1,5 +1,7 @@
 //! The release that added each command, for `COMMAND DOCS`.
 
+use crate::table::Command;
+
 /// A command's name stands for its subcommands too.
 const ADDED_IN_0_2: &str = "\
     acl|deluser acl|genpass acl|log acl|setuser bgsave client|caching client|capa \
@@ -12,9 +14,8 @@ const ADDED_IN_0_2: &str = "\
     memory|stats module monitor move msetex pfadd pfcount pfdebug pfmerge pfselftest restore \
     role save script|show sentinel shutdown swapdb waitaof xackdel xcfgset xdelex xnack";
 
-/// Takes the name of a command, or `parent|name` of a subcommand.
-pub(crate) fn since(name: &str) -> &'static str {
-    let parent = name.split_once('|').map_or(name, |(parent, _)| parent);
+pub(crate) fn since(command: &Command) -> &'static str {
+    let (name, parent) = (command.name, command.top_name());
     let is_new = ADDED_IN_0_2.split(' ').any(|added| added == name || added == parent);
     match parent {
         "commandlog" => "0.3.0",

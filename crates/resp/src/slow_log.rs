@@ -60,7 +60,7 @@ impl Kind {
 }
 
 fn is_slowlog(call: &Call<'_, '_>) -> bool {
-    call.command.name.starts_with("slowlog")
+    call.command.top_name() == "slowlog"
 }
 
 #[derive(Default)]

@@ -16,12 +16,14 @@ use kvorum_core::{
     Outcome, Output, Reply, RequestLimits, Reservation, Slot, Step as TxnStep, Txn, limits,
 };
 
+use crate::arg::Arg;
 use crate::call::{Call, Handled, Step};
 use crate::database::unassigned_number;
 use crate::deferred::Deferred;
 use crate::error::{ErrorReply, layout_unknown, unexpected};
 use crate::meters::Lookups;
 use crate::plan::{self, note_write, written};
+use crate::postponed::{self, Diversion};
 use crate::queue::{Calls, Finish, Job};
 use crate::table::Command;
 use crate::{acl, dispatch, flush_log, pause, strong_only};
@@ -52,6 +54,7 @@ pub(crate) struct Transaction {
     /// The names of its commands, which EXEC checks again: the user's rules may have changed.
     names: BTreeSet<&'static str>,
     pub(crate) deferred: Deferred,
+    has_postponed: bool,
     /// A command could not be queued: nothing will be executed.
     aborted: bool,
     /// Empty while it is within the small limits.
@@ -66,6 +69,7 @@ enum Queued {
     Plan(Plan),
     /// It touches no data; its reply is encoded.
     Said(Bytes),
+    Postponed(Vec<Arg>),
     /// It is wrong in itself, which redis-server finds only when it executes it.
     Wrong(ErrorReply),
 }
@@ -156,6 +160,17 @@ fn understood(call: &mut Call<'_, '_>) -> Result<Queued, ErrorReply> {
     if !call.is_strong() {
         return Err(strong_only::in_transaction(call));
     }
+    let transaction = call.client.transaction.as_ref();
+    // It would run as the user before.
+    if transaction.is_some_and(|transaction| transaction.names.contains("auth")) {
+        return Err(ErrorReply::err("AUTH must be the last command of a transaction"));
+    }
+    let follows_postponed = transaction.is_some_and(|transaction| transaction.has_postponed);
+    if postponed::is_postponed(call.command)
+        || follows_postponed && postponed::observes(call.command)
+    {
+        return Ok(Queued::Postponed(call.args.to_vec()));
+    }
     if is_said_at_once(call.command) {
         let before = call.reply.take();
         let handled = dispatch::execute(call);
@@ -201,6 +216,10 @@ impl Transaction {
 
     fn add(&mut self, mut queued: Queued, sharded: bool) -> Result<(), ErrorReply> {
         let mut bytes = 64 + if let Queued::Said(reply) = &queued { reply.len() } else { 0 };
+        if let Queued::Postponed(args) = &queued {
+            self.has_postponed = true;
+            bytes += args.iter().map(|arg| arg.len() + size_of::<Arg>()).sum::<usize>();
+        }
         if let Queued::Plan(Plan { txn, .. }) = &mut queued {
             self.share_script(txn);
             let differs = |slot| *self.slot.get_or_insert(slot) != slot;
@@ -318,6 +337,7 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     for queued in transaction.queued {
         parts.push(match queued {
             Queued::Said(said) => Part::Said(said),
+            Queued::Postponed(args) => Part::Postponed(args),
             Queued::Wrong(error) => Part::Wrong(error),
             Queued::Plan(Plan { txn: own, render }) => {
                 let part = if is_one_step(&own) { Part::Step(render) } else { Part::Txn(render) };
@@ -334,7 +354,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     route_keyless(&mut txn);
     let Some(slot) = txn.keys().next().map(|key| Slot::of(key)) else {
         for (row, part) in transaction.rows.iter().zip(&parts) {
-            call.server.meters.executed(row, 1, 0, matches!(part, Part::Wrong(_)));
+            if !matches!(part, Part::Postponed(_)) {
+                call.server.meters.executed(row, 1, 0, matches!(part, Part::Wrong(_)));
+            }
         }
         transaction.deferred.apply(call.server, call.calls.node());
         return say_at_once(parts, call);
@@ -349,9 +371,9 @@ pub(crate) fn exec(call: &mut Call<'_, '_>) -> Handled {
     let written = written(&txn);
     let flush = flush_log::action_of(&txn, call);
     call.calls.submit(call.client.aim(call.calls.node()), Op::Txn(txn), 0);
-    let Transaction { rows, deferred, .. } = transaction;
+    let Transaction { rows, deferred, has_postponed, .. } = transaction;
     // Later commands must see the deferred effects, which are applied with the reply.
-    let step = if deferred.is_empty() { Step::Job } else { Step::Barrier };
+    let step = if deferred.is_empty() && !has_postponed { Step::Job } else { Step::Barrier };
     let job = Box::new(Exec { parts, rows, deferred, written, outcome: None });
     Ok(step(flush_log::logged_if(call, flush, job)))
 }
@@ -377,16 +399,19 @@ fn route_keyless(txn: &mut Txn) {
 /// Replies to a transaction that touches no data.
 fn say_at_once(parts: Vec<Part>, call: &mut Call<'_, '_>) -> Handled {
     call.reply.array(parts.len());
+    let mut diversion = Diversion::default();
     for part in parts {
         match part {
             Part::Said(said) => call.reply.encoded(&said),
+            Part::Postponed(args) => diversion.postpone(args, call.reply),
             Part::Wrong(error) => {
                 call.server.meters.error(error.code);
                 call.reply.error(error.code, &error.text);
             }
-            Part::Step(_) | Part::Txn(_) => return Err(ErrorReply::incomplete()),
+            Part::Step(_) | Part::Txn(_) => call.reply.frame(&ErrorReply::incomplete().into()),
         }
     }
+    call.client.rest_of_exec = diversion.end(call.reply);
     Ok(Step::Replied)
 }
 
@@ -397,6 +422,7 @@ enum Part {
     /// It is a transaction, which is the next step.
     Txn(Render),
     Said(Bytes),
+    Postponed(Vec<Arg>),
     Wrong(ErrorReply),
 }
 
@@ -433,6 +459,7 @@ impl Job for Exec {
         let now_ms = finish.node.now().wall_ms;
         finish.out.array(self.parts.len());
         let mut lookups = Lookups::default();
+        let mut diversion = Diversion::default();
         for (part, row) in self.parts.into_iter().zip(self.rows) {
             let mut render_with = |render: Render, answer: Answer| {
                 if row.counts_lookups {
@@ -445,6 +472,12 @@ impl Job for Exec {
                 Part::Said(said) => {
                     finish.out.encoded(&said);
                     finish.server.meters.executed(row, 1, 0, false);
+                    continue;
+                }
+                Part::Postponed(args) => {
+                    diversion.postpone(args, finish.out);
+                    // What is diverted cannot be streamed.
+                    finish.is_large = false;
                     continue;
                 }
                 Part::Step(render) => match steps.next() {
@@ -460,6 +493,7 @@ impl Job for Exec {
             // The time belongs to EXEC, and a failure to the command.
             finish.server.meters.executed(row, 1, 0, std::mem::take(&mut finish.has_failed));
         }
+        finish.client.rest_of_exec = diversion.end(finish.out);
         finish.server.meters.looked_up(lookups);
         Ok(())
     }

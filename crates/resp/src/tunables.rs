@@ -66,6 +66,16 @@ impl Tunables {
         TUNABLES.iter().find(|(own, ..)| *own == name).map(|(.., default)| default.to_string())
     }
 
+    /// The lowest value of a tunable.
+    pub(crate) fn least(name: &str) -> i64 {
+        match name {
+            "list-max-listpack-size" => i32::MIN.into(),
+            // It turns a log off.
+            _ if name.ends_with("-than") => -1,
+            _ => 0,
+        }
+    }
+
     pub(crate) fn set(&self, name: &str, value: i64) {
         if let Some((_, cell)) = TUNABLES.iter().zip(&self.0).find(|((own, ..), _)| *own == name) {
             cell.store(value, Ordering::Relaxed);

@@ -25,7 +25,8 @@ impl Session {
 
     /// Writes the messages that wait, as far as there is room.
     pub(super) fn deliver(&mut self, node: &dyn NodeView) {
-        if !self.needs_delivery() || self.closing {
+        // A message must not land inside the reply to EXEC.
+        if !self.needs_delivery() || self.closing || !self.client.rest_of_exec.is_empty() {
             return;
         }
         self.out.version = self.version;

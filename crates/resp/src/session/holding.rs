@@ -5,8 +5,10 @@ use kvorum_node::{NodeView, Port};
 
 use super::{Arrival, Session};
 use crate::arg::Arg;
+use crate::client::Replies;
 use crate::control_plane::Waiting;
 use crate::dispatch::{is_budgeted, must_wait};
+use crate::postponed::Piece;
 use crate::queue::Target;
 use crate::table::Command;
 use crate::{functions, parser, tracking, transfer};
@@ -77,6 +79,26 @@ impl Session {
                 self.queue.resubmit(writes, &aim, port, &mut self.principal);
             }
             _ => {}
+        }
+    }
+
+    /// Runs the [postponed](crate::postponed) commands of a transaction, each after the reply before it.
+    pub(super) fn continue_exec(&mut self, port: &mut Port<'_>) {
+        while !self.client.rest_of_exec.is_empty()
+            && self.queue.is_empty()
+            && self.held.is_none()
+            && !self.output_is_full()
+        {
+            match self.client.rest_of_exec.pop_front() {
+                Some(Piece::Command(args)) => {
+                    self.resume(parser::Command { args, rejected: None }, true, port);
+                    self.write_replies(port.node());
+                }
+                Some(Piece::Replies(replies)) if self.client.replies == Replies::On => {
+                    self.out.encoded(&replies);
+                }
+                _ => {}
+            }
         }
     }
 

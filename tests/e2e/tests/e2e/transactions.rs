@@ -100,3 +100,54 @@ fn cluster_setting_is_refused_in_a_transaction() {
         assert_eq!(say(client, &format!("CONFIG GET {name}")), setting(name, default));
     }
 }
+
+#[test]
+fn connection_commands_run_in_their_order_only_if_the_transaction_does() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let ok = || Answer::Simple("OK".into());
+    say(client, "WATCH k; SET k v; MULTI; CLIENT SETNAME lost; EXEC");
+    say(client, "MULTI; CLIENT SETNAME lost; DISCARD");
+    assert_eq!(say(client, "CLIENT GETNAME"), Answer::Null);
+    for (data, reply) in [("GET k", Answer::Bulk("v".into())), ("ECHO e", Answer::Bulk("e".into()))]
+    {
+        let lines = format!(
+            "MULTI; {data}; CLIENT SETNAME a; CLIENT GETNAME; {data}; CLIENT SETNAME b; EXEC; CLIENT GETNAME"
+        );
+        let words = |line| Vec::from_iter(str::split(line, ' ').map(str::as_bytes));
+        let answers = client.pipeline(&Vec::from_iter(lines.split("; ").map(words)));
+        let replies = vec![reply.clone(), ok(), Answer::Bulk("a".into()), reply, ok()];
+        assert_eq!(answers[6..], [Answer::Array(replies), Answer::Bulk("b".into())]);
+    }
+}
+
+#[test]
+fn pause_begins_after_its_transaction() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let lines = "MULTI; INCR n; CLIENT PAUSE 600000 ALL; INCR n; INFO clients; EXEC";
+    let Answer::Array(replies) = say(client, lines) else { panic!("no array") };
+    assert_eq!(replies[..3], [Answer::Integer(1), Answer::Simple("OK".into()), Answer::Integer(2)]);
+    assert!(String::from_utf8_lossy(replies[3].value().unwrap()).contains("paused_actions:all"));
+}
+
+#[test]
+fn login_must_end_its_transaction() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let Answer::Array(replies) = say(client, "MULTI; AUTH nobody secret; EXEC") else { panic!() };
+    assert!(replies[0].error().unwrap().starts_with("WRONGPASS"), "{replies:?}");
+    let refused = say(client, "MULTI; AUTH default secret; SET k v; EXEC");
+    assert!(refused.error().unwrap().starts_with("EXECABORT"), "{refused:?}");
+    assert_eq!(say(client, "GET k"), Answer::Null);
+}
+
+#[test]
+fn negative_lengths_are_refused() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let refused = say(client, "CONFIG SET slowlog-log-slower-than -1 slowlog-max-len -1");
+    assert!(refused.error().unwrap().contains("between 0 and"), "{refused:?}");
+    assert_eq!(say(client, "CONFIG GET slowlog-max-len"), setting("slowlog-max-len", "128"));
+    assert!(say(client, "CONFIG SET slowlog-log-slower-than -1").is_ok());
+}
