@@ -12,6 +12,7 @@
 //! **Invariant:** every change rewrites the metadata, so its version is that of the whole
 //! collection, and pages are reachable from exactly one metadata record or garbage marker.
 
+mod assembled;
 mod delta;
 mod entry;
 mod garbage;
@@ -32,6 +33,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kvorum_core::codec::DecodeError;
 use kvorum_core::{Cursor, Header, Intent, NotifyEvent, Slot, ValueType};
 
+pub(crate) use self::assembled::AssembledPages;
 pub(crate) use self::entry::Element;
 pub use self::garbage::{
     GARBAGE, audited_pages, evict, expire, is_retained, page_prefix, pages_of_collection,

@@ -17,6 +17,7 @@ use kvorum_core::{
 pub(crate) use self::writes::KeyRef;
 use self::writes::Writes;
 use crate::action::Value;
+use crate::collection::AssembledPages;
 use crate::error::CommandError;
 use crate::notify::Notifications;
 
@@ -40,6 +41,7 @@ pub(crate) enum Caching {
 #[derive(Debug, Default)]
 pub struct Overlay {
     writes: Writes,
+    pub(crate) assembled: AssembledPages,
     /// Flushes, oldest first. Each hides the store and all earlier writes.
     flushes: Vec<Flush>,
     /// The number of flushes so far.
@@ -219,12 +221,14 @@ impl Overlay {
         }
         self.notifications.take(self.newest, record_bytes, &mut self.effects);
         self.undo.clear();
+        self.assembled.clear();
         self.weight = 0;
         self.longest = 0;
     }
 
     /// Drops the writes of the entries stamped up to `applied`, which the store now has.
     pub fn release(&mut self, applied: Hlc) {
+        self.assembled.clear();
         if self.newest <= applied {
             self.writes.clear();
         } else {
@@ -259,6 +263,7 @@ impl Overlay {
 
     /// Undoes the writes since a savepoint.
     pub fn roll_back(&mut self, savepoint: Savepoint) {
+        self.assembled.clear();
         for Undo { key, replaced, .. } in self.undo.drain(savepoint.undo..).rev() {
             match replaced {
                 Some(write) => self.writes.insert(key, write),
@@ -555,6 +560,7 @@ impl Overlay {
     pub(crate) fn flush(&mut self, keyspace: KeyspaceId, slots: &RangeInclusive<Slot>, stamp: Hlc) {
         let kind = BatchOpKind::Clear { last: *slots.end() };
         self.emit(BatchOp { keyspace, slot: *slots.start(), kind });
+        self.assembled.clear();
         self.sequence += 1;
         self.flushes.push(Flush { keyspace, stamp, sequence: self.sequence });
     }
@@ -574,6 +580,7 @@ impl Overlay {
         let value_len = write.value.as_ref().map_or(0, |value| value.bytes.len());
         self.longest = self.longest.max(2 * key.2.len() + value_len);
         let wakes = wakes && !key.0.holds_pages();
+        self.assembled.remove((&key).into());
         let replaced = self.writes.insert(key.clone(), write);
         self.undo.push(Undo { key, replaced, intent, wakes });
     }

@@ -82,7 +82,7 @@ impl Reader<'_> {
                 let last = *self.slots.end();
                 Ok(Ok(Reply::Count(self.store.live(keyspace, first, last))))
             }
-            Op::Txn(txn) => self.txn(keyspace, txn),
+            Op::Txn(txn) => self.txn(keyspace, txn, &mut Overlay::default()),
             Op::Dump(dump) => {
                 let page = bulk::dump(self, keyspace, dump).map_err(ReadError::Corrupted)?;
                 Ok(Ok(Reply::Dump(Box::new(page))))
@@ -112,8 +112,14 @@ impl Reader<'_> {
         }
     }
 
-    fn txn(&mut self, keyspace: KeyspaceId, txn: &Txn) -> Result<Outcome<Reply>, ReadError> {
-        match self.evaluation(&mut Overlay::default()).txn(keyspace, txn) {
+    fn txn(
+        &mut self,
+        keyspace: KeyspaceId,
+        txn: &Txn,
+        overlay: &mut Overlay,
+    ) -> Result<Outcome<Reply>, ReadError> {
+        match self.evaluation(overlay).txn(keyspace, txn) {
+            _ if self.store.has_missed() => Err(ReadError::Cold),
             Ok(answer) => Ok(Ok(Reply::Txn(answer))),
             Err(error) => failure(error),
         }
@@ -129,9 +135,12 @@ impl Reader<'_> {
         let mut replies = Vec::with_capacity(ops.len());
         let mut bytes = 0;
         let mut prefetcher = Prefetcher::new(keyspace, ops);
+        // It only keeps the pages that the commands share.
+        let mut overlay = None;
         while let Some((op, slot)) = prefetcher.next(self.store) {
             let answer = match (op, slot) {
                 (Op::Get { key, want }, Some(slot)) => self.get(keyspace, slot, key, *want),
+                (Op::Txn(txn), _) => self.txn(keyspace, txn, overlay.get_or_insert_default()),
                 _ => self.answer(keyspace, op),
             };
             let reply = match answer {

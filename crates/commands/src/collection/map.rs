@@ -25,7 +25,7 @@ const SCAN_BYTES: usize = 4 << 20;
 /// Marks a cursor into a packed map, whose order changes when it is unpacked.
 const PACKED_CURSOR: u64 = 1 << 32;
 /// The page number of bucket 0.
-const FIRST_BUCKET: u64 = 1 << 63;
+pub(super) const FIRST_BUCKET: u64 = 1 << 63;
 
 /// The part of a map that is in the metadata.
 #[derive(Default)]

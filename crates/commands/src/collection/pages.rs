@@ -18,6 +18,7 @@ use kvorum_core::{Change, Hlc, Intent, KeyspaceId, PREFETCHED, Slot, Store, Valu
 
 use super::delta;
 use super::entry::MALFORMED;
+use super::map::FIRST_BUCKET;
 use super::unlinked::UnlinkedCells;
 use crate::action::Value;
 use crate::error::CommandError;
@@ -119,7 +120,7 @@ struct Cached {
 }
 
 /// A page as it exists outside the write buffer; the default if it does not.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct StoredPage {
     pub(super) bytes: Bytes,
     /// The timestamp of its last change.
@@ -279,6 +280,12 @@ impl Pages {
             return Ok(StoredPage::default());
         }
         let delta_key @ [base_key @ .., _] = &self.id.delta_key(number);
+        let key = KeyRef(self.keyspace, self.slot, base_key);
+        let is_shared =
+            is_mutable && matches!(caching, Caching::Cached) && is_shared(number, evaluation);
+        if is_shared && let Some(page) = evaluation.overlay.assembled.get(key) {
+            return Ok(page.clone());
+        }
         // Pages neither expire nor are locked.
         let Evaluation { overlay, store, .. } = evaluation;
         let mut read =
@@ -302,6 +309,9 @@ impl Pages {
             page.bytes = delta::apply(&page.bytes, &bytes).ok_or(MALFORMED)?;
             page.changed = page.changed.max(header.version.hlc);
             page.delta = bytes;
+        }
+        if is_shared && !evaluation.store.has_missed() {
+            evaluation.overlay.assembled.insert(key, page.clone());
         }
         Ok(page)
     }
@@ -364,12 +374,25 @@ impl Pages {
         let delta = may_have_delta
             .then(|| delta::compose(&old.delta, &old.bytes, &bytes))
             .filter(|delta| delta::is_worthwhile(delta.len(), old.delta.len(), bytes.len()));
-        if let Some(delta) = delta {
+        let changed = evaluation.version.hlc;
+        let new = if let Some(delta) = delta.map(Bytes::from) {
             self.flags |= DELTAS;
-            self.save_record(delta_key, delta.into(), old.delta.len(), evaluation);
+            self.save_record(delta_key, delta.clone(), old.delta.len(), evaluation);
+            StoredPage { bytes, changed, delta, ..*old }
         } else {
-            self.save_record(base_key, bytes, old.base_len, evaluation);
+            self.save_record(base_key, bytes.clone(), old.base_len, evaluation);
             self.save_record(delta_key, Bytes::new(), old.delta.len(), evaluation);
+            StoredPage {
+                base_len: bytes.len(),
+                bytes,
+                changed,
+                is_fresh: true,
+                delta: Bytes::new(),
+            }
+        };
+        // A page that was not read is new or gone, and most new ones are never changed.
+        if !old.bytes.is_empty() && !new.bytes.is_empty() && is_shared(number, evaluation) {
+            evaluation.overlay.assembled.insert(KeyRef(self.keyspace, self.slot, base_key), new);
         }
     }
 
@@ -392,6 +415,12 @@ impl Pages {
             evaluation.overlay.delete(key.into(), &value.header, evaluation.version);
         }
     }
+}
+
+/// Whether a page is kept for the next commands. These seldom meet in one bucket of a hash table, and a
+/// task must show each of its reads to the store.
+const fn is_shared(number: u64, evaluation: &Evaluation<'_>) -> bool {
+    number < FIRST_BUCKET && evaluation.environment.suspender.is_none()
 }
 
 /// Whether a record is the delta of a page.
