@@ -17,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use kvorum_client::Client;
 use kvorum_client::backup::{ChangesRequest, ChangesResponse};
 use kvorum_core::codec::DecodeError;
-use kvorum_core::{Cut, CutProgress, Hlc, Portion, SeenOffset, Slot, WriteBatch};
+use kvorum_core::{Cut, CutProgress, Hlc, Portion, SeenOffset, Slot, WriteBatch, divide_slots};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::block::{self, Block};
@@ -517,8 +517,8 @@ impl Feed {
         }
         self.newest = self.newest.max(response.through);
         self.latest_ms = self.latest_ms.max(response.complete_at_ms);
-        let next = Slot::new(slots.end().get() + 1).filter(|next| range.slots.contains(next));
-        let rest = next.map(|next| Range { slots: next..=*range.slots.end(), ..range.clone() });
+        let rest =
+            divide_slots(&range.slots, &slots).1.map(|slots| Range { slots, ..range.clone() });
         (range.slots, range.after) = (slots, Some(response.through));
         range.took = took;
         range.is_mid_write = is_mid_write;

@@ -10,7 +10,7 @@ mod event;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub use self::cursor::FeedCursor;
+pub use self::cursor::{FeedCursor, divide_slots};
 pub use self::cut::{Cut, CutProgress, Portion, SeenOffset};
 pub use self::event::{EventKind, KeyEvent};
 use crate::{BatchOpKind, Hlc, Slot, WriteBatch};

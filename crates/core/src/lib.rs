@@ -65,7 +65,7 @@ pub use cross_slot::{CrossSlotLog, CrossSlotTally};
 pub use error::{Error, Executed, Outcome};
 pub use feed::{
     Cut, CutProgress, EventKind, FeedCursor, FeedEntry, FeedPage, FeedRead, KeyEvent, Portion,
-    SeenOffset,
+    SeenOffset, divide_slots,
 };
 pub use frame::{Frame, Token, Tokens, format_double, shortest_double};
 pub use function::{FunctionInfo, FunctionLibrary};

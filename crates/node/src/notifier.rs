@@ -19,7 +19,7 @@ use kvorum_control::Metadata;
 use kvorum_core::limits::DEFAULT_DEADLINE;
 use kvorum_core::{
     Error, FeedEntry, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Layout, Mode, Notification,
-    NotifyFlags, Op, Outcome, Publication, Reply, Request, Slot,
+    NotifyFlags, Op, Outcome, Publication, Reply, Request, Slot, divide_slots,
 };
 use kvorum_shard::{Broker, Origin, Preparation};
 use tokio::task::{AbortHandle, JoinSet};
@@ -221,10 +221,9 @@ impl Follower {
                     continue;
                 }
             };
-            let own = *slots.start()..=*slots.end().min(page.slots.end());
-            let rest = Slot::new(own.end().get() + 1).filter(|next| next <= slots.end());
-            if let Some(next) = rest {
-                let split = Reader { slots: next..=*slots.end(), position: position.clone() };
+            let (own, rest) = divide_slots(&slots, &page.slots);
+            if let Some(slots) = rest {
+                let split = Reader { slots, position: position.clone() };
                 reads.spawn_local(self.read(split, None));
             }
             for entry in &page.entries {

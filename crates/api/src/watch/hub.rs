@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kvorum_auth::Authenticator;
-use kvorum_core::{Error, FeedRead, Hlc, Outcome, Slot};
+use kvorum_core::{Error, FeedRead, Hlc, Outcome, Slot, divide_slots};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use super::index::Target;
-use super::slots::{Slots, clip, divide};
+use super::slots::{Slots, clip};
 use super::source::{RETRY_INTERVAL, Source};
 use super::subscribers::{Delivery, Subscribers};
 
@@ -157,7 +157,7 @@ impl Poller {
             }
         };
         self.is_behind = page.weight() >= FULL_PAGE_BYTES;
-        let (slots, rest) = divide(&self.slots, &page.slots);
+        let (slots, rest) = divide_slots(&self.slots, &page.slots);
         let mut changes = Vec::new();
         for entry in &page.entries {
             let events = entry.events().into_iter().filter_map(|event| clip(event, &slots));

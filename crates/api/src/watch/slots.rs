@@ -13,13 +13,6 @@ pub fn overlap(one: &Slots, other: &Slots) -> Option<Slots> {
     (!both.is_empty()).then_some(both)
 }
 
-/// Divides a range into the part that the partition of its first slot has, and the rest.
-pub fn divide(slots: &Slots, partition: &Slots) -> (Slots, Option<Slots>) {
-    let last = *slots.end().min(partition.end());
-    let rest = Slot::new(last.get() + 1).map(|first| first..=*slots.end());
-    (*slots.start()..=last, rest.filter(|rest| !rest.is_empty()))
-}
-
 /// The event, if it concerns these slots. A flush is narrowed to them.
 pub fn clip(event: KeyEvent, slots: &Slots) -> Option<KeyEvent> {
     let EventKind::Flush { last } = event.kind else {

@@ -11,7 +11,7 @@ use kvorum_commands::{Rewind, ValueCache, paged_len, pages_of_collection};
 use kvorum_core::{
     Action, Consistency, Cursor, Error, EventKind, FeedCursor, FeedPage, FeedRead, Hlc, Identity,
     KeyEvent, Keyspace, KeyspaceId, Op, Outcome, RecallSource, Reply, RequestMemory, ValueType,
-    Version, Want,
+    Version, Want, divide_slots,
 };
 use kvorum_node::STOPPING;
 use tokio::sync::Semaphore;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cursor::Origin;
 use super::index::Target;
-use super::slots::{Slots, divide, overlap};
+use super::slots::{Slots, overlap};
 use crate::data::unsent::{SHORT_BYTES, check_buffers, check_room};
 use crate::data::{Call, Data, Scan, ScanPage};
 
@@ -164,7 +164,7 @@ impl Source {
                 .as_ref()
                 .and_then(|layout| layout.slots(layout.partition_of(self.id(), *slots.start())?));
             let part;
-            (part, rest) = divide(&slots, partition.as_ref().unwrap_or(&slots));
+            (part, rest) = divide_slots(&slots, partition.as_ref().unwrap_or(&slots));
             parts.push(part);
         }
         parts
@@ -229,7 +229,7 @@ impl Source {
             let asked = missing.split_off(missing.len().saturating_sub(HEADS_AT_ONCE));
             let reads = asked.iter().map(|slots| self.read(FeedRead::head(*slots.start())));
             for (slots, page) in asked.iter().zip(try_join_all(reads).await?) {
-                let (covered, rest) = divide(slots, &page.slots);
+                let (covered, rest) = divide_slots(slots, &page.slots);
                 heads.advance(&covered, page.through);
                 missing.extend(rest);
             }
@@ -272,7 +272,7 @@ impl Source {
             if page.entries.first().is_some_and(|entry| entry.stamp == version.hlc) {
                 return Ok(true);
             }
-            missing.extend(divide(&slots, &page.slots).1);
+            missing.extend(divide_slots(&slots, &page.slots).1);
         }
         Ok(false)
     }

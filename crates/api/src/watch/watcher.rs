@@ -7,7 +7,7 @@ use futures::Stream;
 use kvorum_commands::ValueCache;
 use kvorum_core::{
     Cursor, Error, EventKind, FeedCursor, Hlc, Item, KeyEvent, Outcome, Slot, ValueType, Version,
-    Want,
+    Want, divide_slots,
 };
 use kvorum_node::STOPPING;
 use metrics::Counter;
@@ -18,7 +18,7 @@ use super::cursor::{PartialEntry, WatchCursor};
 use super::expiring::Expiring;
 use super::hub::Subscription;
 use super::index::Target;
-use super::slots::{Slots, clip, divide};
+use super::slots::{Slots, clip};
 use super::source::{RETRY_INTERVAL, Source};
 use super::subscribers::{Change, Delivery};
 
@@ -287,7 +287,7 @@ impl Watcher {
 
     async fn catch_up(&mut self, slots: &Slots, position: Hlc) -> Outcome<Vec<KeyEvent>> {
         let page = self.source.read_after(slots, position).await?;
-        let (slots, rest) = divide(slots, &page.slots);
+        let (slots, rest) = divide_slots(slots, &page.slots);
         if page.through == position && rest.is_none() {
             // A deposed leader may be behind the goal.
             sleep(RETRY_INTERVAL).await;

@@ -10,6 +10,18 @@ use bytes::{Bytes, BytesMut};
 use crate::codec::{DecodeError, get_size, get_slot, get_varint, put_size, put_slot, put_varint};
 use crate::{Hlc, Slot};
 
+/// Divides a reader's range into the part that the partition of its first slot has, and the rest. After a
+/// split, the rest is read from the same position.
+#[must_use]
+pub fn divide_slots(
+    slots: &RangeInclusive<Slot>,
+    partition: &RangeInclusive<Slot>,
+) -> (RangeInclusive<Slot>, Option<RangeInclusive<Slot>>) {
+    let last = *slots.end().min(partition.end());
+    let rest = Slot::new(last.get() + 1).map(|first| first..=*slots.end());
+    (*slots.start()..=last, rest.filter(|rest| !rest.is_empty()))
+}
+
 /// Positions for a contiguous range of slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedCursor {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use kvorum_core::limits::DEFAULT_DEADLINE;
 use kvorum_core::{
     EventKind, FeedPage, FeedRead, Hlc, Identity, KeyspaceId, Layout, Mono, Op, Outcome, Reply,
-    Request, Slot, mutated,
+    Request, Slot, divide_slots, mutated,
 };
 use kvorum_node::{CallId, Port};
 
@@ -101,11 +101,9 @@ impl Follower {
         if page.redirect {
             return self.submit(*page.slots.start(), read, port);
         }
-        // After a split, the other children are read from the same position.
-        let slots = *read.slots.start()..=*read.slots.end().min(page.slots.end());
-        if let Some(next) = Slot::new(slots.end().get() + 1).filter(|next| next <= read.slots.end())
-        {
-            self.submit(next, Read { slots: next..=*read.slots.end(), ..read }, port);
+        let (slots, rest) = divide_slots(&read.slots, &page.slots);
+        if let Some(slots) = rest {
+            self.submit(*slots.start(), Read { slots, ..read }, port);
         }
         publish(keyspace, &page, &tracker);
         self.submit(*slots.start(), Read { keyspace, slots, after: Some(page.through) }, port);
