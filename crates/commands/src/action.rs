@@ -52,6 +52,8 @@ pub(crate) struct ActionContext {
     pub(crate) version: Version,
     /// When it happens, in milliseconds since 1970.
     pub(crate) time_ms: u64,
+    /// The time up to which values have expired.
+    pub(crate) expiry_ms: u64,
     /// Bytes of values that it may still write.
     pub(crate) budget: usize,
 }
@@ -191,7 +193,7 @@ impl ActionContext {
 
     /// A value; nothing is stored if it has expired already.
     fn put(self, bytes: Bytes, tag: u32, expire_ms: u64) -> Write {
-        if expire_ms != 0 && expire_ms <= self.time_ms {
+        if expire_ms != 0 && expire_ms <= self.expiry_ms {
             return Write::Remove;
         }
         Write::Put(self.value(bytes, tag, expire_ms))

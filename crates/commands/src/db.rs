@@ -148,6 +148,15 @@ impl<'a> Db<'_, 'a> {
         self.evaluation.cluster_ms()
     }
 
+    /// The cluster time up to which keys and fields have expired.
+    pub(crate) fn expiry_ms(&self) -> u64 {
+        self.evaluation.environment.runtime.import_mode.expiry_time(self.keyspace, self.now_ms())
+    }
+
+    pub(crate) fn is_in_import_mode(&self) -> bool {
+        self.evaluation.environment.runtime.import_mode.is_on(self.keyspace, self.now_ms())
+    }
+
     /// A uniformly random number below `bound`, or zero.
     pub(crate) fn random(&mut self, bound: u64) -> u64 {
         self.evaluation.environment.runtime.random().checked_rem(bound).unwrap_or(0)
@@ -340,7 +349,7 @@ impl<'a> Db<'_, 'a> {
         let mut live = Vec::with_capacity(keys.len());
         for (key, header) in keys {
             self.meter().read(key.2.len() + 128)?;
-            if self.evaluation.is_live(&header)? && self.may(&key.2, Verbs::SCAN) {
+            if self.evaluation.is_live(self.keyspace, &header)? && self.may(&key.2, Verbs::SCAN) {
                 live.push((key, header));
             }
         }
@@ -396,7 +405,7 @@ impl<'a> Db<'_, 'a> {
         let key = self.locate(key)?;
         let value = self.evaluation.stored(&key, bytes)?;
         self.meter().read(value.as_ref().map_or(0, |value| value.bytes.len()) + 64)?;
-        let time_ms = self.evaluation.time_ms();
+        let time_ms = self.evaluation.expiry_ms(self.keyspace);
         let value = value.filter(|value| value.header.live_at(time_ms));
         if !std::mem::replace(&mut self.has_looked_up, true) {
             self.first_version = value.as_ref().map(|value| value.header.version);

@@ -17,6 +17,7 @@ use crate::error::CommandError;
 use crate::meter::Meter;
 use crate::overlay::{FullKey, Overlay, Savepoint};
 use crate::prefetch::prefetch_steps;
+use crate::reader::is_live;
 use crate::runtime::Environment;
 use crate::strings::{StringWrite, allows_pages, selected, visible_len};
 use crate::{bulk, collection, db, notify, reader};
@@ -86,7 +87,9 @@ impl<'a> Evaluation<'a> {
             Op::Get { key, want } => {
                 let key = full(key);
                 let found = self.stored(&key, *want == Want::Value)?;
-                let item = match found.filter(|value| value.header.live_at(self.time_ms())) {
+                let item = match found
+                    .filter(|value| value.header.live_at(self.expiry_ms(keyspace)))
+                {
                     Some(value) if value.header.value_type == ValueType::PAGED_STRING => self
                         .metered(|it, budget| it.paged_item(&key, *want == Want::Value, budget))?,
                     found => found.map(|value| value.into_item(key.2)),
@@ -211,14 +214,22 @@ impl<'a> Evaluation<'a> {
         self.time_ms().max(self.wall_ms).saturating_sub(self.environment.offset.0)
     }
 
+    /// The log time up to which the keys of a keyspace have expired.
+    #[inline]
+    pub(crate) fn expiry_ms(&self, keyspace: KeyspaceId) -> u64 {
+        self.environment.runtime.import_mode.expiry_time(keyspace, self.time_ms())
+    }
+
     /// Whether a value has not expired.
-    pub(crate) const fn is_live(&self, header: &Header) -> Result<bool, CommandError> {
-        let live = header.live_at(self.time_ms());
-        if live && !header.live_at(self.wall_ms) {
-            Err(CommandError::LogTimeBehind)
-        } else {
-            Ok(live)
-        }
+    #[inline]
+    pub(crate) fn is_live(
+        &self,
+        keyspace: KeyspaceId,
+        header: &Header,
+    ) -> Result<bool, CommandError> {
+        let times = [self.time_ms(), self.wall_ms];
+        is_live(header, keyspace, times, self.environment.runtime)
+            .ok_or(CommandError::LogTimeBehind)
     }
 
     pub(crate) fn within(
@@ -330,7 +341,7 @@ impl<'a> Evaluation<'a> {
             meter.check_effects(self.overlay.weight())?;
         }
         let old = stored.as_ref().map(|value| value.header);
-        let mut before = stored.filter(|value| value.header.live_at(self.time_ms()));
+        let mut before = stored.filter(|value| value.header.live_at(self.expiry_ms(key.0)));
         let existed = before.is_some();
         let mut version = before.as_ref().map(|value| value.header.version);
         if matches!(step.action, Action::Watch) {
@@ -451,7 +462,8 @@ impl<'a> Evaluation<'a> {
         } else {
             self.max_bytes
         };
-        ActionContext { version: self.version, time_ms: self.time_ms(), budget: room }
+        let (time_ms, expiry_ms) = (self.time_ms(), self.expiry_ms(keyspace));
+        ActionContext { version: self.version, time_ms, expiry_ms, budget: room }
     }
 
     /// The value that a copy gives to `to`. The `next` step tells whether it is a move.
@@ -493,7 +505,7 @@ impl<'a> Evaluation<'a> {
         bytes: bool,
     ) -> Result<Option<Value>, CommandError> {
         let stored = self.stored(&full_key(keyspace, key), bytes)?;
-        Ok(stored.filter(|value| value.header.live_at(self.time_ms())))
+        Ok(stored.filter(|value| value.header.live_at(self.expiry_ms(keyspace))))
     }
 
     /// As [`Self::get`], but including an expired value.
@@ -503,7 +515,7 @@ impl<'a> Evaluation<'a> {
         bytes: bool,
     ) -> Result<Option<Value>, CommandError> {
         self.check_unlocked(key)?;
-        let time_ms = self.time_ms();
+        let time_ms = self.expiry_ms(key.0);
         let stored = match bytes {
             true => self.overlay.value(self.store, key, time_ms)?,
             false => self
@@ -512,7 +524,7 @@ impl<'a> Evaluation<'a> {
                 .map(|header| Value { header, bytes: Bytes::new() }),
         };
         if let Some(value) = &stored {
-            self.is_live(&value.header)?;
+            self.is_live(key.0, &value.header)?;
         }
         Ok(stored)
     }

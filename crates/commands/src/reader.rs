@@ -17,7 +17,7 @@ use crate::evaluate::{Evaluation, command_version};
 use crate::moves::{LOCKED, is_locked, may_have_intents};
 use crate::overlay::{CorruptValue, FullKey, Overlay};
 use crate::prefetch::Prefetcher;
-use crate::runtime::Environment;
+use crate::runtime::{Environment, Runtime};
 
 /// The most that one page of a scan may hold, whatever is asked.
 const PAGE: ScanLimit = ScanLimit { items: 4096, bytes: 1 << 20 };
@@ -171,9 +171,9 @@ impl Reader<'_> {
     }
 
     /// Whether a value has not expired.
-    fn visible(&self, header: &Header) -> Result<bool, ReadError> {
-        let live = header.live_at(self.clock.wall_ms());
-        if live && !header.live_at(self.wall_ms) { Err(ReadError::LogTimeBehind) } else { Ok(live) }
+    fn visible(&self, keyspace: KeyspaceId, header: &Header) -> Result<bool, ReadError> {
+        let times = [self.clock.wall_ms(), self.wall_ms];
+        is_live(header, keyspace, times, self.environment.runtime).ok_or(ReadError::LogTimeBehind)
     }
 
     fn get(
@@ -191,7 +191,7 @@ impl Reader<'_> {
             Want::Value => self.store.cached_value(keyspace, slot, key),
         };
         match found {
-            Ok(Some((Stored { header, .. }, bytes))) if self.visible(&header)? => {
+            Ok(Some((Stored { header, .. }, bytes))) if self.visible(keyspace, &header)? => {
                 if header.value_type != ValueType::PAGED_STRING {
                     return Ok(Ok(Reply::Found(Value { header, bytes }.into_item(key.clone()))));
                 }
@@ -201,7 +201,7 @@ impl Reader<'_> {
                 }
             }
             Err(LookupError::Cold) => Err(ReadError::Cold),
-            Err(LookupError::Corrupt(header)) if self.visible(&header)? => {
+            Err(LookupError::Corrupt(header)) if self.visible(keyspace, &header)? => {
                 let key = (keyspace, slot, key.clone());
                 Err(ReadError::Corrupted(CorruptValue { key, version: header.version }))
             }
@@ -232,7 +232,7 @@ impl Reader<'_> {
                     Ok(Reply::Page(items, Some(here)))
                 });
             }
-            if !self.visible(&stored.header)? {
+            if !self.visible(keyspace, &stored.header)? {
                 continue;
             }
             if stored.corrupt && want == Want::Value {
@@ -268,6 +268,22 @@ impl Reader<'_> {
         }
         Ok(Ok(Reply::Page(items, page.next)))
     }
+}
+
+/// Whether a value has not expired; `None` if it does so between log time and wall time.
+#[inline]
+pub(crate) fn is_live(
+    header: &Header,
+    keyspace: KeyspaceId,
+    [log_ms, wall_ms]: [u64; 2],
+    runtime: &Runtime,
+) -> Option<bool> {
+    if header.expire_ms == 0 {
+        return Some(true);
+    }
+    let is_live_at = |time_ms| header.live_at(runtime.import_mode.expiry_time(keyspace, time_ms));
+    let live = is_live_at(log_ms);
+    (!live || is_live_at(wall_ms)).then_some(live)
 }
 
 /// A scan as a task: it has begun at a string that is too long for one turn, and returns only that.

@@ -12,6 +12,7 @@ use kvorum_script::{Interpreter, Libraries, sha1};
 
 use crate::cache::Cache;
 use crate::collection::PageSizes;
+use crate::import_mode::ImportMode;
 use crate::meter::Suspender;
 use crate::moves::MoveRules;
 use crate::time_offset::TimeOffset;
@@ -49,6 +50,8 @@ pub struct Runtime {
     pub reads: BTreeMap<KeyspaceId, Cache>,
     /// The most entries of a stream that approximate trimming removes as one; `None` for the default.
     pub stream_block_entries: Option<u64>,
+    /// Where nothing expires.
+    pub import_mode: ImportMode,
     /// Absent while it runs a script.
     pub(crate) interpreter: Option<Interpreter>,
     /// The one that runs scripts while a task has the other.
@@ -134,6 +137,7 @@ impl Default for Runtime {
             stats: KeyStats::default(),
             caches: BTreeMap::new(),
             stream_block_entries: None,
+            import_mode: ImportMode::default(),
             interpreter: None,
             spare_interpreter: None,
             libraries: Libraries::default(),
@@ -156,6 +160,7 @@ impl Runtime {
     pub fn configure(&mut self, settings: &BTreeMap<String, String>) {
         self.stream_block_entries =
             settings.get(Self::STREAM_BLOCK_SETTING).and_then(|text| text.parse().ok());
+        self.import_mode = ImportMode::of(settings);
         let version = settings.get(Self::FUNCTIONS_SETTING).cloned();
         if std::mem::replace(&mut self.functions_version, version) != self.functions_version {
             let load = |library: FunctionLibrary| {
@@ -205,6 +210,7 @@ impl Runtime {
             libraries: self.libraries.clone(),
             page_sizes: self.page_sizes,
             stream_block_entries: self.stream_block_entries,
+            import_mode: self.import_mode.clone(),
             is_under_pressure: self.is_under_pressure,
             has_new_formats: self.has_new_formats,
             moves: self.moves,

@@ -117,6 +117,8 @@ pub struct Status {
     pub key_stats: KeyStats,
     /// Bytes of disk space used.
     pub disk_bytes: u64,
+    /// Those that it may still use.
+    pub disk_free_bytes: u64,
     /// The index engine.
     pub engine: EngineKind,
     /// Bytes of index memory used.
@@ -158,6 +160,7 @@ impl Status {
             key_counts: Vec::new(),
             key_stats: KeyStats::default(),
             disk_bytes: 0,
+            disk_free_bytes: 0,
             engine: EngineKind::Log,
             index_bytes: 0,
             index_limit_bytes: 0,

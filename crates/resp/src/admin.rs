@@ -15,7 +15,7 @@ use crate::database::{DATABASES, name_of, unassigned_number};
 use crate::error::{ErrorReply, layout_unknown};
 use crate::server::Server;
 use crate::tunables::{Tunables, parse_value};
-use crate::{cluster_settings, notifications, sentinel};
+use crate::{cluster_settings, import_mode, notifications, sentinel};
 
 /// `TIME`: the wall clock of this node, in milliseconds' precision.
 pub(crate) fn time(call: &mut Call<'_, '_>) -> Handled {
@@ -104,7 +104,7 @@ fn change_cache_policy(
 
 /// What `CONFIG GET` tells: the settings of redis-server that clients ask for, with the values
 /// that describe this server.
-fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 15] {
+fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 16] {
     let cache = cache_policy(call);
     let layout = call.calls.node().layout();
     let numbers = layout
@@ -118,6 +118,7 @@ fn parameters(call: &Call<'_, '_>) -> [(&'static str, String); 15] {
         ("appendonly", "yes".to_owned()),
         ("cluster-enabled", if call.server.is_cluster() { "yes" } else { "no" }.to_owned()),
         ("databases", databases.to_string()),
+        (import_mode::PARAMETER, if import_mode::is_on(call) { "yes" } else { "no" }.to_owned()),
         ("maxclients", call.calls.node().max_connections().unwrap_or_default().to_string()),
         ("maxmemory", cache.max_bytes.to_string()),
         ("maxmemory-policy", cache.eviction.name().to_owned()),
@@ -203,11 +204,18 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
                 Some(value.text().parse().map_err(|error: Error| failed(&error.to_string()))?);
             continue;
         }
+        if name.is(import_mode::PARAMETER) {
+            if !value.is("yes") && !value.is("no") {
+                return Err(failed("argument must be 'yes' or 'no'"));
+            }
+            shared.extend(import_mode::change(call, value.is("yes"))?);
+            continue;
+        }
         if name.is(sentinel::NAMES_SETTING) {
             if !value.as_slice().iter().all(|byte| (b' '..=b'~').contains(byte)) {
                 return Err(failed("names are printable ASCII, separated by spaces"));
             }
-            shared.push((sentinel::NAMES_SETTING, value.text()));
+            shared.push((sentinel::NAMES_SETTING.to_owned(), value.text()));
             continue;
         }
         if name.is(NotifyFlags::SETTING) {
@@ -226,7 +234,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
 
     if let Some(flags) = flags.filter(|new| *new != notifications::flags(call.calls.node())) {
         notifications::check_change(call, flags)?;
-        shared.push((NotifyFlags::SETTING, flags.to_string()));
+        shared.push((NotifyFlags::SETTING.to_owned(), flags.to_string()));
     }
     // Leaders enforce these two, so they are cluster state.
     for name in [BUSY_REPLY_THRESHOLD, Runtime::STREAM_BLOCK_SETTING] {
@@ -239,14 +247,16 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
         let is_same = present.or_else(|| Tunables::default_of(name)).as_ref() == Some(&value);
         // This node's copy may be outdated, so the control plane decides if it can.
         if !is_same || call.client.transaction.is_none() {
-            shared.push((name, value));
+            shared.push((name.to_owned(), value));
         }
     }
     let changes_cache = cache.cache_policy(cache_policy(call)) != cache_policy(call);
     if let Some(transaction) = &mut call.client.transaction {
         // A transaction cannot wait for the metadata group.
-        if let Some(name) =
-            shared.first().map(|(name, _)| *name).or(changes_cache.then_some("the cache policy"))
+        if let Some(name) = shared
+            .first()
+            .map(|(name, _)| name.as_str())
+            .or(changes_cache.then_some("the cache policy"))
         {
             return Err(ErrorReply::err(format!(
                 "{name} cannot be changed inside a transaction; nothing was executed"
@@ -261,7 +271,7 @@ pub(crate) fn config_set(call: &mut Call<'_, '_>) -> Handled {
     let mut commands = change_cache_policy(call, cache)?;
     for (name, value) in shared {
         call.calls.principal.note_administration(&format!("set {name} to '{value}'"));
-        commands.push(Command::Set { name: name.to_owned(), value });
+        commands.push(Command::Set { name, value });
     }
     if !commands.is_empty() {
         return Ok(cluster_settings::administer(call, commands, |finish| tune(finish.server)));

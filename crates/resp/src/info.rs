@@ -294,5 +294,6 @@ fn kvorum(facts: &Facts<'_>, out: &mut String) -> std::fmt::Result {
         write!(out, "leads_{}:{}\r\n", led.keyspace, led.partitions)?;
     }
     write!(out, "pending_requests:{}\r\n", status.pending_requests)?;
-    write!(out, "disk_bytes:{}\r\n", status.disk_bytes)
+    write!(out, "disk_bytes:{}\r\n", status.disk_bytes)?;
+    write!(out, "disk_free_bytes:{}\r\n", status.disk_free_bytes)
 }

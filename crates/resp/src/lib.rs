@@ -72,6 +72,7 @@ mod transfer;
 mod wait;
 mod words;
 
+mod import_mode;
 mod info;
 mod inline;
 mod introspection;

@@ -62,6 +62,7 @@ proc test {name code {okpattern undefined} {tags {}}} {
         catch {r_unguarded script kill}
         catch {r_unguarded function kill}
         catch {r_unguarded config set maxmemory 0}
+        catch {r_unguarded config set import-mode no}
     }
 }
 

@@ -12,6 +12,7 @@ fn context() -> ActionContext {
     ActionContext {
         version: Version { hlc: Hlc(7), writer: Writer(0) },
         time_ms: NOW_MS,
+        expiry_ms: NOW_MS,
         budget: 100,
     }
 }

@@ -99,7 +99,7 @@ pub(super) fn deserialize(
     let limit = runtime.memory.max_value();
     let decoded = metered(db, |progress| decode_value(payload, limit, progress))?;
     let (kind, elements) = decoded.or_else(|error| fail(error.to_string()))?;
-    if (1..=db.now_ms()).contains(&expire_ms) {
+    if (1..=db.expiry_ms()).contains(&expire_ms) {
         return store(db, key, Action::Delete);
     }
     db.announce(event);

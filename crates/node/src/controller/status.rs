@@ -158,6 +158,10 @@ impl StatusPublisher {
             key_counts,
             key_stats: shard.keys,
             disk_bytes: store.disk_bytes,
+            disk_free_bytes: match binding_limit(&store) {
+                0 => store.free_bytes,
+                limit => limit.saturating_sub(store.disk_bytes),
+            },
             engine: known.engine,
             index_bytes: store.index_bytes,
             index_limit_bytes: known.index_limit_bytes,

@@ -28,6 +28,7 @@ use crate::raft::dedup::{
 };
 use crate::raft::error::Corrupted;
 use crate::raft::eviction::Victim;
+use crate::raft::expiry::is_suspended;
 use crate::raft::log::{LogKeys, PAGE, Payload, State};
 use crate::raft::options::Options;
 use crate::raft::spanning::{Cause, Parts, feed_marker};
@@ -304,6 +305,9 @@ impl Evaluator {
         entry: &mut EntryContext<'_>,
         ctx: &mut Context<'_>,
     ) {
+        if is_suspended(key.0, &key.2, self.next.stamp.wall_ms(), &ctx.pace.runtime.import_mode) {
+            return;
+        }
         if !(key.0.holds_pages() && is_timer(&key.2)) {
             let version = command_version(self.next.stamp, self.next.ordinal);
             return expire(&mut self.overlay, ctx.store, key, version);

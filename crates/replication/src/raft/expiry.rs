@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_commands::{
-    FullKey, GARBAGE, is_retained, is_timer, is_unlink_marker, pages_of_garbage, unlinked_keys,
+    FullKey, GARBAGE, ImportMode, is_retained, is_timer, is_unlink_marker, pages_of_garbage,
+    unlinked_keys,
 };
 use kvorum_core::{
     BatchOpKind, Cursor, Intent, KeyspaceId, Mono, Page, ScanLimit, Slot, Store, Want, WriteBatch,
@@ -50,6 +51,16 @@ const MAX_UNCOMMITTED: u64 = 16;
 const RECHECK_MS: u64 = 2000;
 /// When a slot is scanned again after an audit has met unreadable metadata.
 const REAUDIT_MS: u64 = 30_000;
+
+/// Whether import mode keeps a record that is due. The pages of deleted collections go regardless.
+pub(crate) fn is_suspended(
+    keyspace: KeyspaceId,
+    key: &[u8],
+    time_ms: u64,
+    mode: &ImportMode,
+) -> bool {
+    mode.is_on(keyspace.owner(), time_ms) && (!keyspace.holds_pages() || is_timer(key))
+}
 
 /// A leader's schedule of the slots with expiring values.
 #[derive(Debug, Default)]
@@ -197,6 +208,9 @@ impl Sweep {
         let mut examined = 0;
         if expired.is_empty() {
             (expired, examined) = self.scan(limit, (floor_ms, time_ms), options, ctx.store);
+            // Their slots are scanned again soon, as after any deletion that was not proposed.
+            let mode = &ctx.pace.runtime.import_mode;
+            expired.retain(|(keyspace, _, key)| !is_suspended(*keyspace, key, time_ms, mode));
         }
         let has_missed = self.steps.end_step(ctx.store);
         let has_more = !self.due.is_empty() || !self.unlinked.is_empty();

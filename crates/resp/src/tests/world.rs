@@ -309,6 +309,7 @@ impl NodeView for World {
             keys: self.data.borrow().len() as u64,
             key_counts: Vec::new(),
             disk_bytes: 1 << 20,
+            disk_free_bytes: 1 << 30,
             index_bytes: 1536,
             engine: EngineKind::Log,
             index_limit_bytes: 1 << 30,

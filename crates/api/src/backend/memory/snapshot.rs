@@ -52,6 +52,7 @@ pub(super) fn status(ids: &[NodeId]) -> Status {
         keys: 5,
         key_counts: Vec::new(),
         disk_bytes: 4096,
+        disk_free_bytes: 1 << 30,
         index_bytes: 512,
         engine: EngineKind::Log,
         index_limit_bytes: 1 << 30,

@@ -117,7 +117,7 @@ fn hexpire(db: &mut Db<'_, '_>, args: Args<'_>, unit: TimeUnit) -> Result<Frame>
     let condition = Condition::parse(options)?;
     let fields = fields(list, 1, WRONG_COUNT)?;
     let at_ms = unit.deadline(args.at(2), args.at(0), db.now_ms())?;
-    let done = if at_ms <= db.now_ms() { DELETED } else { CHANGED };
+    let done = if at_ms <= db.expiry_ms() { DELETED } else { CHANGED };
     let mut hash = Hash::open(db, args.at(1))?;
     let mut replies = Vec::new();
     for field in fields {
@@ -255,7 +255,7 @@ fn hsetex(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
 }
 
 fn expiry_event(db: &Db<'_, '_>, at_ms: u64) -> NotifyEvent {
-    if at_ms <= db.now_ms() { NotifyEvent::HExpired } else { NotifyEvent::HExpire }
+    if at_ms <= db.expiry_ms() { NotifyEvent::HExpired } else { NotifyEvent::HExpire }
 }
 
 fn integers(numbers: Vec<i64>) -> Frame {

@@ -42,10 +42,10 @@ impl Hash {
             expired: 0,
             was_expired: false,
         };
-        hash.expired = hash.expired_at(db, db.now_ms())?;
+        hash.expired = hash.expired_at(db, db.expiry_ms())?;
         // A later leader may have a slower clock, so the log must have passed an expiry before a read shows it.
         let logged_ms = db.evaluation.time_ms().saturating_sub(db.evaluation.environment.offset.0);
-        if logged_ms < db.now_ms() && hash.expired_at(db, logged_ms)? < hash.expired {
+        if logged_ms < db.expiry_ms() && hash.expired_at(db, logged_ms)? < hash.expired {
             return Err(CommandError::LogTimeBehind.into());
         }
         hash.was_expired = hash.expired > 0 && hash.len() == 0;
@@ -81,7 +81,7 @@ impl Hash {
         value: &Bytes,
     ) -> Result<bool> {
         self.recreate_if_expired(db)?;
-        let was_expired = self.persist(db, field)?.is_some_and(|at_ms| at_ms <= db.now_ms());
+        let was_expired = self.persist(db, field)?.is_some_and(|at_ms| at_ms <= db.expiry_ms());
         Ok(self.collection.map(db).insert(field, value)? || was_expired)
     }
 
@@ -101,7 +101,7 @@ impl Hash {
 
     /// Returns whether the field was visible.
     pub(super) fn remove(&mut self, db: &mut Db<'_, '_>, field: &[u8]) -> Result<bool> {
-        let was_expired = self.persist(db, field)?.is_some_and(|at_ms| at_ms <= db.now_ms());
+        let was_expired = self.persist(db, field)?.is_some_and(|at_ms| at_ms <= db.expiry_ms());
         Ok(self.collection.map(db).remove(field)? && !was_expired)
     }
 
@@ -125,7 +125,7 @@ impl Hash {
         at_ms: u64,
     ) -> Result<()> {
         self.collection.enable_auxiliary();
-        if at_ms <= db.now_ms() {
+        if at_ms <= db.expiry_ms() {
             return self.remove(db, field).map(drop);
         }
         self.persist(db, field)?;
@@ -138,7 +138,7 @@ impl Hash {
     /// Removes and returns the expiry of a field.
     pub(super) fn persist(&mut self, db: &mut Db<'_, '_>, field: &[u8]) -> Result<Option<u64>> {
         let Some(at_ms) = self.expiry(db, field)? else { return Ok(None) };
-        self.expired -= u64::from(at_ms <= db.now_ms());
+        self.expired -= u64::from(at_ms <= db.expiry_ms());
         let mut tree = self.collection.second_tree(db);
         tree.remove_sorted(&field_key(field))?;
         tree.remove_sorted(&time_key(at_ms, field))?;
@@ -271,7 +271,7 @@ impl Hash {
     }
 
     fn is_expired(&mut self, db: &mut Db<'_, '_>, field: &[u8]) -> Result<bool> {
-        Ok(self.expired > 0 && self.expiry(db, field)?.is_some_and(|at_ms| at_ms <= db.now_ms()))
+        Ok(self.expired > 0 && self.expiry(db, field)?.is_some_and(|at_ms| at_ms <= db.expiry_ms()))
     }
 
     fn expired_at(&mut self, db: &mut Db<'_, '_>, time_ms: u64) -> Result<u64> {

@@ -34,7 +34,10 @@ pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
         (words, creates) = (rest, false);
     }
     let id = words.first().map(|word| NewId::parse(word)).transpose()?;
-    if idempotency.is_some() && id.is_some_and(|id| !matches!(id, NewId::Automatic)) {
+    // A followed Redis sends the option with the id that it has chosen, after it has found no duplicate.
+    let is_replicated =
+        idempotency.is_some() && id.is_some_and(|id| !matches!(id, NewId::Automatic));
+    if is_replicated && !db.is_in_import_mode() {
         return fail("syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
     }
     options.check(false)?;
@@ -55,6 +58,7 @@ pub(super) fn xadd(db: &mut Db<'_, '_>, args: Args<'_>) -> Result<Frame> {
     let id = id.resolve(stream.summary.last_id, stream.now_ms())?;
     if let Some(idempotency) = idempotency
         && let Some(earlier) = idempotency.deduplicate(&mut stream, fields, id)?
+        && !is_replicated
     {
         return Ok(earlier.into());
     }
