@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use crate::error::{Error, ErrorKind};
 use crate::input::Input;
 
-/// Up to Redis 8.10. Valkey 7 and 8 write version 11.
-const REDIS_VERSIONS: RangeInclusive<u16> = 1..=15;
+/// Up to Redis 8.12. Valkey 7 and 8 write version 11.
+const REDIS_VERSIONS: RangeInclusive<u16> = 1..=17;
 /// Valkey 9.0 to 9.2.
 const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 

@@ -4,6 +4,9 @@ use std::fmt;
 
 use bytes::Bytes;
 
+/// The name in the [`Kind::Unsupported`] of a set of Redis 8.12 in which members have an expiry.
+pub const EXPIRING_SET: &str = "set with expiring members";
+
 /// A record that holds a user's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {

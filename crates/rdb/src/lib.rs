@@ -1,4 +1,4 @@
-//! A streaming reader of the RDB files of Redis and Valkey, and the codec of their DUMP payloads.
+//! A streaming reader of the RDB files of Redis and Valkey, a writer, and the codec of their DUMP payloads.
 //!
 //! `reader` walks the records of a file, and `value` and `stream` decode the value of a key, one
 //! element at a time. Below them `input` reads lengths and strings, and `packed` reads the
@@ -27,11 +27,13 @@ mod stream_writer;
 #[cfg(test)]
 mod tests;
 mod value;
+mod writer;
 
 pub use error::{Error, ErrorKind};
 pub use header::is_rdb;
-pub use item::{Element, IdmpLimits, Item, Key, Kind, StreamId};
+pub use item::{EXPIRING_SET, Element, IdmpLimits, Item, Key, Kind, StreamId};
 pub use payload::{
     PayloadError, Progress, decode_libraries, decode_value, encode_libraries, encode_value,
 };
 pub use reader::Reader;
+pub use writer::{Converted, Loss, Target, Writer};

@@ -1,4 +1,4 @@
-//! Skipping what has no equivalent in kvorum: the data of modules, and arrays.
+//! Skipping what has no equivalent in kvorum: the data of modules, arrays, and sets whose members expire.
 
 use std::io::Read;
 
@@ -36,6 +36,18 @@ pub(crate) fn skip_array(input: &mut Input<impl Read>) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Skips a set of Redis 8.12: its earliest expiry, and a container or the members after their expiries.
+pub(crate) fn skip_expiring_set(
+    input: &mut Input<impl Read>,
+    is_packed: bool,
+) -> Result<(), Error> {
+    input.skip(8)?;
+    if is_packed {
+        return input.skip_string();
+    }
+    (0..input.number()?).try_for_each(|_| input.skip_numbers(1).and_then(|()| input.skip_string()))
 }
 
 /// A module saves each value after a tag, so that it can be skipped without the module.

@@ -18,7 +18,7 @@ use crate::stream_writer;
 use crate::value::{Encoding, Value};
 
 pub(crate) const REDIS_7_0: u16 = 10;
-const REDIS_7_4: u16 = 12;
+pub(crate) const REDIS_7_4: u16 = 12;
 pub(crate) const REDIS_8_6: u16 = 13;
 pub(crate) const REDIS_8_8: u16 = 14;
 
@@ -159,7 +159,7 @@ pub fn encode_libraries<'a>(sources: impl IntoIterator<Item = &'a Bytes>) -> Byt
 }
 
 /// Verifies and removes the footer.
-fn open(payload: &[u8]) -> Result<(&[u8], Dialect), PayloadError> {
+pub(crate) fn open(payload: &[u8]) -> Result<(&[u8], Dialect), PayloadError> {
     let (checked, stored) = payload.split_last_chunk().ok_or(PayloadError::Footer)?;
     let (body, version) = checked.split_last_chunk().ok_or(PayloadError::Footer)?;
     let dialect = Dialect::of(u16::from_le_bytes(*version)).ok_or(PayloadError::Footer)?;

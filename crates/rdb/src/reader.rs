@@ -12,6 +12,8 @@ use crate::value::{Encoding, HASH_TEMPLATE, Value};
 /// Redis Enterprise adds these two to a key.
 const ENTERPRISE_LRU: u8 = 107;
 const ENTERPRISE_SLOT: u8 = 121;
+/// Exempts the next key from eviction.
+const NO_EVICTION: u8 = 241;
 const TEMPLATE: u8 = 242;
 /// Redis's key metadata, and Valkey's record of a slot migration.
 const KEY_METADATA_OR_SLOT_IMPORT: u8 = 243;
@@ -23,10 +25,10 @@ const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
 const AUX: u8 = 250;
 const RESIZE_DB: u8 = 251;
-const EXPIRY_MS: u8 = 252;
+pub(crate) const EXPIRY_MS: u8 = 252;
 const EXPIRY_SECONDS: u8 = 253;
-const SELECT_DB: u8 = 254;
-const END: u8 = 255;
+pub(crate) const SELECT_DB: u8 = 254;
+pub(crate) const END: u8 = 255;
 
 /// Reads an RDB file in one pass.
 ///
@@ -108,6 +110,7 @@ impl<R: Read> Reader<R> {
                 Dialect::Valkey => return unsupported("a file saved during a slot migration"),
             },
             TEMPLATE if self.header.dialect == Dialect::Redis => return unsupported(HASH_TEMPLATE),
+            NO_EVICTION if self.header.dialect == Dialect::Redis => {}
             SLOT_INFO => input.skip_numbers(3)?,
             FUNCTION => {
                 let code = input.name()?;

@@ -5,7 +5,7 @@ use std::io::Read;
 use crate::error::{Error, ErrorKind};
 use crate::header::Dialect;
 use crate::input::{Input, Oversized};
-use crate::item::{Element, Kind};
+use crate::item::{EXPIRING_SET, Element, Kind};
 use crate::opaque;
 use crate::packed::{Format, Packed, Scalar};
 use crate::stream::Stream;
@@ -27,6 +27,11 @@ pub(crate) enum Encoding {
     Stream(u8),
     Module,
     Array,
+    Bitmap,
+    /// A set whose members expire, as one container or not.
+    ExpiringSet {
+        is_packed: bool,
+    },
 }
 
 /// What one element consists of.
@@ -92,6 +97,8 @@ impl Encoding {
             (27, Dialect::Redis) => Encoding::Stream(5),
             (28, Dialect::Redis) => Encoding::Array,
             (29..=32, Dialect::Redis) => return Err(ErrorKind::Unsupported(HASH_TEMPLATE)),
+            (33, Dialect::Redis) => Encoding::Bitmap,
+            (34 | 35, Dialect::Redis) => Encoding::ExpiringSet { is_packed: type_byte == 34 },
             (23, Dialect::Valkey) => {
                 return Err(ErrorKind::Unsupported("a path hash of Valkey 9.2"));
             }
@@ -145,6 +152,14 @@ impl Value {
             Encoding::Array => {
                 opaque::skip_array(input)?;
                 (Kind::Unsupported("array".to_owned()), Value::Finished)
+            }
+            Encoding::Bitmap => {
+                input.skip_numbers(1).and_then(|()| input.skip_string())?;
+                (Kind::Unsupported("bitmap".to_owned()), Value::Finished)
+            }
+            Encoding::ExpiringSet { is_packed } => {
+                opaque::skip_expiring_set(input, is_packed)?;
+                (Kind::Unsupported(EXPIRING_SET.to_owned()), Value::Finished)
             }
         })
     }

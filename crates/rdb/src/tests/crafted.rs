@@ -37,7 +37,7 @@ fn unknown_versions_and_types_are_refused_by_name() {
     assert!(is_rdb(b"REDIS0099") && !is_rdb(b"REDIS") && !is_rdb(b"{\"key\":\"REDIS0011\"}"));
     assert_refused(b"REDIS+011", "at byte 0: not an RDB file");
     assert_refused(b"REDIS0000", "at byte 0: Redis RDB version 0 is not supported");
-    assert_refused(b"REDIS0016", "at byte 0: Redis RDB version 16 is not supported");
+    assert_refused(b"REDIS0018", "at byte 0: Redis RDB version 18 is not supported");
     assert_refused(b"VALKEY082", "at byte 0: Valkey RDB version 82 is not supported");
     assert_refused(b"REDIS0014\x63", "at byte 9: unknown RDB type 99");
     assert_refused(b"VALKEY080\x18", "at byte 9: unknown RDB type 24");
@@ -169,4 +169,25 @@ fn an_inconsistent_stream_is_refused() {
         let expected = damaged("a pending entry is unknown or has two consumers");
         assert_eq!(stream(&[], &[1], &owned), expected);
     }
+}
+
+#[test]
+fn additions_of_redis_8_12_are_skipped_by_name() {
+    let earliest = &[7; 8][..];
+    let mut file = file(&[
+        b"\x21\x01b\x09\x02xx",
+        &[b"\x22\x01p", earliest, b"\x03xxx"].concat(),
+        &[b"\x23\x01s", earliest, b"\x02\x00\x01a\x01\x01b"].concat(),
+        b"\xf1\x00\x01k\x01v",
+    ]);
+    file.splice(..9, *b"REDIS0017");
+    file.splice(file.len() - 8.., [0; 8]);
+    let mut reader = Reader::new(file.as_slice(), LIMIT).unwrap();
+    let kinds = std::iter::from_fn(|| match reader.next_item().unwrap()? {
+        crate::Item::Key(key) => Some(key.kind),
+        other => panic!("{other:?}"),
+    });
+    let skipped = ["bitmap", crate::EXPIRING_SET, crate::EXPIRING_SET];
+    let skipped = skipped.map(|name| crate::Kind::Unsupported(name.to_owned()));
+    assert_eq!(Vec::from_iter(kinds), [&skipped[..], &[crate::Kind::String]].concat());
 }
