@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import tempfile
 from pathlib import Path
 
@@ -224,8 +225,12 @@ def test_application_and_prometheus_log_in(shell, application, prometheus):
     assert "# TYPE kvorum_" in shell.run(f'{scrape} --oauth2-bearer "$(cat prometheus.token)"')
 
 
-@runs(live="using/migration.md#From Redis", rdb="using/migration.md#Databases above 15")
-def test_import_copies_a_server_and_a_dump(shell, live, rdb):
+@runs(
+    live="using/migration.md#From Redis",
+    rdb="using/migration.md#Databases above 15",
+    export="using/migration.md#To Redis",
+)
+def test_import_copies_a_server_and_a_dump(shell, live, rdb, export):
     start_node(shell)
     port = shell.free_port()
     shell.start(f"redis-server --bind 127.0.0.1 --port {port} --databases 32")
@@ -238,6 +243,43 @@ def test_import_copies_a_server_and_a_dump(shell, live, rdb):
     shell.run(rdb)
     assert shell.run("kvorum get low") == "2"
     assert shell.run("kvorum get high --keyspace reports") == "3"
+
+    shell.run(export)
+    assert "3 keys read" in shell.run("redis-check-rdb dump.rdb")
+
+
+@runs(
+    check="using/cutover.md#Check",
+    follow="using/cutover.md#Follow",
+    verify="using/cutover.md#Cut over",
+    back="using/cutover.md#Keep a way back",
+    mirror="using/cutover.md#Where replication is forbidden",
+)
+def test_cutover_and_rollback(shell, check, follow, verify, back, mirror):
+    start_node(shell)
+    shell.run("kvorum del greeting")
+    port = shell.free_port()
+    shell.start(f"redis-server --bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0")
+    redis = f"redis-cli -p {port}"
+    shell.until(f"{redis} set visits 1")
+
+    def follow_during(script, write):
+        process = shell.start(script.replace("6379", str(port)))
+        shell.until(f"grep following: {shell.logs[process]}")
+        shell.run(write)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(60) == 0
+        assert "no longer written to" in shell.logs[process].read_text()
+
+    shell.run(check.replace("6379", str(port)))
+    follow_during(follow, f"{redis} incr visits")
+    assert shell.run(verify.replace("6379", str(port))) == "equal: 1 key, different: 0"
+    follow_during(back, "kvorum put visits 3")
+    assert shell.run(f"{redis} get visits") == "3"
+    shell.run(f"{redis} rename visits total")
+    shell.run(mirror.replace("6379", str(port)))
+    assert shell.run("kvorum get total") == "3"
+    assert shell.attempt("kvorum get visits")[0] != 0
 
 
 @needs("grpcurl")

@@ -37,6 +37,28 @@ impl Client {
         prefix: &Bytes,
         cursor: &str,
     ) -> Result<(Vec<(Record, ValueType)>, String), Error> {
+        self.scan_page(prefix, cursor, false).await
+    }
+
+    /// As [`Client::scan_records`], with only the keys.
+    ///
+    /// # Errors
+    /// [`Error`].
+    pub async fn scan_keys(
+        &self,
+        prefix: &Bytes,
+        cursor: &str,
+    ) -> Result<(Vec<Bytes>, String), Error> {
+        let (records, next) = self.scan_page(prefix, cursor, true).await?;
+        Ok((records.into_iter().map(|(record, _)| record.key).collect(), next))
+    }
+
+    async fn scan_page(
+        &self,
+        prefix: &Bytes,
+        cursor: &str,
+        header_only: bool,
+    ) -> Result<(Vec<(Record, ValueType)>, String), Error> {
         let (level, max_stale_ms) = convert::wire_consistency(self.level());
         let page = self.run(Effect::Reads, |attempt| async move {
             let request = v1::ScanRequest {
@@ -44,7 +66,7 @@ impl Client {
                 prefix: prefix.clone(),
                 cursor: cursor.to_owned(),
                 limit: PAGE_KEYS,
-                header_only: false,
+                header_only,
                 consistency: level.into(),
                 max_stale_ms,
                 timeout_ms: attempt.timeout_ms(),

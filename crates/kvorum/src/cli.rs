@@ -78,7 +78,7 @@ Example:
     Watch(watch::Options),
     /// Copy keys from a live Redis or Valkey, an RDB file or JSON Lines.
     Import(import::Options),
-    /// Write the keys of a keyspace as JSON Lines.
+    /// Copy keys to JSON Lines, an RDB file or a live Redis or Valkey.
     Export(export::Options),
     /// Show cluster health.
     Status(status::Options),

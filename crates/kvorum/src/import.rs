@@ -1,22 +1,24 @@
 //! `kvorum import`: copies keys from Redis, an RDB file or JSON Lines.
 
-mod interruption;
-
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use kvorum_client::ClientFiles;
-use kvorum_core::text;
-use kvorum_migrate::{Existing, Input, Source, import_lines, import_rdb, import_redis};
+use kvorum_migrate::{
+    Cluster, Existing, Extra, Finding, Input, Verdict, check_redis, follow_redis, import_lines,
+    import_rdb, import_redis,
+};
+use kvorum_server::escape;
+use serde_json::json;
+use tokio::runtime::Runtime;
 
 use crate::exit::{Exit, WrongUsage};
-use crate::import_export::{Connection, Report, classify};
-use crate::{login, output, tls};
+use crate::import_export::{Connection, RedisFlags, Report, Task, classify, interruption};
+use crate::output::{self, Format};
 
 /// Options of `kvorum import`.
 #[derive(Args, Debug)]
@@ -24,12 +26,15 @@ use crate::{login, output, tls};
 Examples:
   kvorum import redis://cache.internal:6379
   kvorum import rediss://ann@cache.internal/2 --source-password-file secret --keyspace sessions
+  kvorum import redis://cache.internal --check
+  kvorum import redis://cache.internal --follow
   kvorum import dump.rdb.gz
   kvorum import keys.jsonl --replace
   kvorum export | kvorum import - --keyspace copy
 
 Whatever is skipped is named with the reason, and makes the exit code 1. After an
-interruption, run the same command again: it continues with the keys that are missing.")]
+interruption, run the same command again: it continues with the keys that are missing.
+With --follow, stop the source's writers and press Ctrl-C to finish.")]
 pub struct Options {
     /// redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], an RDB file, a file of JSON Lines, or `-`
     /// for standard input. A file may be gzipped.
@@ -41,6 +46,21 @@ pub struct Options {
     /// Overwrite existing keys instead of skipping them.
     #[arg(long)]
     replace: bool,
+    /// Attach to the source as its replica, and apply its writes until Ctrl-C.
+    #[arg(long, conflicts_with_all = ["replace", "merge"])]
+    follow: bool,
+    /// Also delete the keys that the source lacks, so that kvorum ends in the source's state.
+    #[arg(long, conflicts_with = "merge")]
+    mirror: bool,
+    /// Do not report the keys that the source lacks, because the keyspace has other data too.
+    #[arg(long)]
+    merge: bool,
+    /// Only say whether the import will work.
+    #[arg(long, conflicts_with_all = ["replace", "merge", "mirror", "follow", "verify"])]
+    check: bool,
+    /// Only compare both sides, and name the keys that differ.
+    #[arg(long, conflicts_with_all = ["replace", "mirror", "follow"])]
+    verify: bool,
     /// Import only this database of an RDB file.
     #[arg(long, value_name = "NUMBER")]
     source_database: Option<u32>,
@@ -50,21 +70,28 @@ pub struct Options {
     connection: Connection,
 }
 
-/// The secrets of a Redis source.
-#[derive(Args, Debug, Default, PartialEq, Eq)]
-struct RedisFlags {
-    /// A file that holds the source's password, to keep it out of the URL.
-    #[arg(long, value_name = "FILE")]
-    source_password_file: Option<PathBuf>,
-    /// CA certificate of a rediss:// source [default: the system's CAs]
-    #[arg(long, value_name = "FILE")]
-    source_tls_ca: Option<PathBuf>,
-    /// Client certificate for the source.
-    #[arg(long, value_name = "FILE", requires_all = ["source_tls_ca", "source_tls_key"])]
-    source_tls_cert: Option<PathBuf>,
-    /// Private key of that certificate.
-    #[arg(long, value_name = "FILE", requires = "source_tls_cert")]
-    source_tls_key: Option<PathBuf>,
+impl Options {
+    const fn existing(&self) -> Existing {
+        match self {
+            Options { verify: true, .. } => Existing::Compare,
+            Options { replace: true, .. } | Options { mirror: true, .. } => Existing::Replace,
+            _ => Existing::Keep,
+        }
+    }
+
+    fn open(&self, keys: Option<u64>) -> anyhow::Result<(Cluster, Runtime, Report)> {
+        let (cluster, runtime) = self.connection.open(None)?;
+        let format = self.connection.target.output;
+        Ok(if self.verify {
+            (
+                cluster.without_new_keyspaces(),
+                runtime,
+                Report::new(Task::Verify, format, keys, false),
+            )
+        } else {
+            (cluster, runtime, Report::new(Task::Import, format, keys, false))
+        })
+    }
 }
 
 /// Runs `kvorum import`.
@@ -72,15 +99,17 @@ struct RedisFlags {
 /// # Errors
 /// The source or the cluster fails, or the file is invalid.
 pub fn run(options: &Options) -> anyhow::Result<Exit> {
-    let existing = if options.replace { Existing::Replace } else { Existing::Keep };
+    let existing = options.existing();
     let source = options.source.to_string_lossy();
     let needs_rdb = || WrongUsage("--source-database needs an RDB file".to_owned());
     if source.contains("://") {
         ensure!(options.source_database.is_none(), needs_rdb());
-        return from_redis(options, &source, existing);
+        return from_redis(options, &source);
     }
     let misplaced = "the source's password and TLS flags need a redis:// or rediss:// source";
     ensure!(options.redis == RedisFlags::default(), WrongUsage(misplaced.to_owned()));
+    let misplaced = "--follow, --mirror and --check need a redis:// or rediss:// source";
+    ensure!(!(options.follow || options.mirror || options.check), WrongUsage(misplaced.to_owned()));
     if source.parse::<std::net::SocketAddr>().is_ok() {
         return Err(WrongUsage(format!("a Redis server is named redis://{source}")).into());
     }
@@ -95,17 +124,19 @@ pub fn run(options: &Options) -> anyhow::Result<Exit> {
             Some(file.keys())
         }
     };
-    let (mut cluster, runtime) = options.connection.open(None)?;
+    let (cluster, runtime, report) = options.open(keys)?;
     let keyspace = options.keyspace.as_deref();
-    let report = Report::new("imported", options.connection.target.output, keys, false);
-    interruption::run(report.resumable(), &cluster.stop_flag(), |events| match input {
-        Input::Lines { text, .. } => {
-            let keyspace = keyspace.unwrap_or("default");
-            runtime.block_on(import_lines(text, &cluster, keyspace, existing, events))
+    interruption::run(report, &cluster, false, |events| {
+        match input {
+            Input::Lines { text, .. } => {
+                let keyspace = keyspace.unwrap_or("default");
+                runtime.block_on(import_lines(text, &cluster, keyspace, existing, events))
+            }
+            Input::Rdb(file) => {
+                runtime.block_on(import_rdb(file, &cluster, keyspace, existing, events))
+            }
         }
-        Input::Rdb(file) => {
-            runtime.block_on(import_rdb(file, &mut cluster, keyspace, existing, events))
-        }
+        .map(|()| None)
     })
 }
 
@@ -127,17 +158,40 @@ fn open(path: &Path) -> anyhow::Result<Input> {
     Ok(input)
 }
 
-fn from_redis(options: &Options, url: &str, existing: Existing) -> anyhow::Result<Exit> {
-    let flags = &options.redis;
-    let password = flags.source_password_file.as_deref().map(login::secret_in).transpose()?;
-    let password = password.map(|password| text::trim(&password).to_owned());
-    let own = flags.source_tls_cert.clone().zip(flags.source_tls_key.clone());
-    let tls = flags.source_tls_ca.clone().map(|ca| tls::open(&ClientFiles { ca, own }, &[]));
-    let source = Source::new(url, password, tls.transpose()?).map_err(classify)?;
-    let (mut cluster, runtime) = options.connection.open(None)?;
+fn from_redis(options: &Options, url: &str) -> anyhow::Result<Exit> {
+    let source = options.redis.open(url)?;
+    let (cluster, runtime, report) = options.open(None)?;
     let keyspace = options.keyspace.as_deref();
-    let report = Report::new("imported", options.connection.target.output, None, false);
-    interruption::run(report.resumable(), &cluster.stop_flag(), |events| {
-        runtime.block_on(import_redis(&source, &mut cluster, keyspace, existing, events))
+    if options.check {
+        let findings = runtime.block_on(check_redis(&source, &cluster, keyspace));
+        return print_findings(&findings.map_err(classify)?, options.connection.target.output);
+    }
+    let extra = match options {
+        Options { mirror: true, .. } => Extra::Delete,
+        Options { merge: true, .. } => Extra::Keep,
+        _ => Extra::Report,
+    };
+    interruption::run(report, &cluster, options.follow, |events| {
+        if options.follow {
+            return runtime
+                .block_on(follow_redis(&source, &cluster, keyspace, options.mirror, events))
+                .map(Some);
+        }
+        let policy = (options.existing(), extra);
+        runtime.block_on(import_redis(&source, &cluster, keyspace, policy, events)).map(|()| None)
     })
+}
+
+fn print_findings(findings: &[Finding], format: Format) -> anyhow::Result<Exit> {
+    for Finding { verdict, text } in findings {
+        let verdict = match verdict {
+            Verdict::Ok => "ok",
+            Verdict::Note => "note",
+            Verdict::Problem => "problem",
+        };
+        let line = format!("{verdict}: {}", escape::text(text.as_bytes()));
+        output::print(format, &line, &json!({ "verdict": verdict, "text": text }))?;
+    }
+    let has_problem = findings.iter().any(|finding| finding.verdict == Verdict::Problem);
+    Ok(if has_problem { Exit::Failed } else { Exit::Ok })
 }

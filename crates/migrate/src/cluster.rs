@@ -1,14 +1,16 @@
 //! The kvorum cluster of an import or export: its keyspaces, Redis ports and time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use kvorum_client::{Change, Client, ClientTls, KeyspaceInfo, KeyspaceSettings, Locality, Mode};
 
 use crate::error::{Error, Result};
 use crate::link::{Server, command};
+use crate::retry::retry;
 use crate::session::{Ports, Session};
 
 /// The least timeout of a batch or a page, which have up to a thousand keys.
@@ -16,7 +18,7 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the Redis ports may take to tell the time.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The highest database number that a keyspace can have.
-const MAX_DATABASE: u32 = 15;
+pub(crate) const MAX_DATABASE: u32 = 15;
 
 /// A cluster, reached over gRPC and, for collections, over RESP.
 #[derive(Debug)]
@@ -24,9 +26,11 @@ pub struct Cluster {
     client: Client,
     locality: Locality,
     ports: Ports,
-    keyspaces: Vec<KeyspaceInfo>,
+    keyspaces: Mutex<Vec<KeyspaceInfo>>,
+    creates_keyspaces: bool,
     clock: Clock,
     stop: Arc<AtomicBool>,
+    finish: Arc<AtomicBool>,
 }
 
 /// The connections to one keyspace.
@@ -36,6 +40,48 @@ pub(crate) struct Keyspace {
     pub session: Session,
     pub clock: Clock,
     pub stop: Arc<AtomicBool>,
+    /// Keys are written even if their time has passed, since the source may yet renew them.
+    keeps_expired: bool,
+}
+
+impl Keyspace {
+    pub(crate) fn in_import_mode(self) -> Keyspace {
+        Keyspace { keeps_expired: true, ..self }
+    }
+
+    /// The time up to which keys count as expired.
+    pub(crate) fn expiry_ms(&self) -> u64 {
+        if self.keeps_expired { 0 } else { self.clock.now_ms() }
+    }
+
+    pub(crate) fn is_strong(&self) -> bool {
+        self.info.mode == "strong"
+    }
+
+    pub(crate) const fn is_sharded(&self) -> bool {
+        self.info.partitions > 1
+    }
+
+    pub(crate) async fn is_in_import_mode(&mut self) -> Result<bool> {
+        let [setting] = self.session.call([command(&[b"CONFIG", b"GET", b"import-mode"])]).await?;
+        let [value] = setting.fields(["import-mode"])?;
+        Ok(value.bytes().is_ok_and(|value| value == "yes"))
+    }
+
+    pub(crate) async fn count(&mut self) -> Result<u64> {
+        let [count] = self.session.call([command(&[b"DBSIZE"])]).await?;
+        count.parse()
+    }
+
+    /// A page of the keys with a prefix, and the cursor of the next. The first cursor is empty.
+    pub(crate) async fn scan(
+        &self,
+        prefix: &Bytes,
+        cursor: &str,
+    ) -> Result<(Vec<Bytes>, Option<String>)> {
+        let (keys, next) = retry(async || Ok(self.client.scan_keys(prefix, cursor).await?)).await?;
+        Ok((keys, Some(next).filter(|next| !next.is_empty())))
+    }
 }
 
 impl Cluster {
@@ -61,7 +107,48 @@ impl Cluster {
             time.time_ms()
         });
         let clock = Clock::at(time.await.ok().and_then(Result::ok).unwrap_or_else(local_time_ms));
-        Ok(Cluster { client, locality, ports, keyspaces, clock, stop: Arc::default() })
+        let (keyspaces, stop, finish) = (Mutex::new(keyspaces), Arc::default(), Arc::default());
+        Ok(Cluster {
+            client,
+            locality,
+            ports,
+            keyspaces,
+            creates_keyspaces: true,
+            clock,
+            stop,
+            finish,
+        })
+    }
+
+    /// The same for a comparison, to which a database without a keyspace is an error.
+    #[must_use]
+    pub fn without_new_keyspaces(self) -> Cluster {
+        Cluster { creates_keyspaces: false, ..self }
+    }
+
+    /// Once this is set, following applies what the followed side has then, and ends.
+    #[must_use]
+    pub fn finish_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.finish)
+    }
+
+    pub(crate) const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// A connection for commands that concern no keyspace.
+    pub(crate) fn session(&self) -> Result<Session> {
+        let name = self.numbered().into_values().next();
+        Ok(self.keyspace(name.as_deref().unwrap_or("default"))?.session)
+    }
+
+    /// The names of the keyspaces that have a database number.
+    pub(crate) fn numbered(&self) -> BTreeMap<u32, String> {
+        self.keyspaces().iter().filter_map(|one| Some((one.database?, one.name.clone()))).collect()
+    }
+
+    fn keyspaces(&self) -> MutexGuard<'_, Vec<KeyspaceInfo>> {
+        self.keyspaces.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Once this is set, an import deletes its temporary key and ends with [`Error::Interrupted`].
@@ -71,19 +158,26 @@ impl Cluster {
     }
 
     pub(crate) fn keyspace(&self, name: &str) -> Result<Keyspace> {
-        let info = self.keyspaces.iter().find(|keyspace| keyspace.name == name).cloned();
+        let info = self.keyspaces().iter().find(|keyspace| keyspace.name == name).cloned();
         let info = info.ok_or_else(|| Error::Failed(format!("there is no keyspace {name}")))?;
         let mut options = self.client.options().clone();
         (options.keyspace, options.timeout) = (name.to_owned(), options.timeout.max(MIN_TIMEOUT));
         let client = Client::new(options)?.with_locality(self.locality).with_node_deadlines();
         let session = Session::new(self.ports.clone(), info.clone());
-        Ok(Keyspace { info, client, session, clock: self.clock, stop: self.stop_flag() })
+        Ok(Keyspace {
+            info,
+            client,
+            session,
+            clock: self.clock,
+            stop: self.stop_flag(),
+            keeps_expired: false,
+        })
     }
 
     /// The keyspace of each database: the one that is named, or that with its number. `advice` says
     /// how to choose one database.
     pub(crate) async fn destinations(
-        &mut self,
+        &self,
         databases: &BTreeSet<u32>,
         keyspace: Option<&str>,
         advice: &str,
@@ -114,9 +208,16 @@ impl Cluster {
 
     /// The name of the keyspace with a database number. One that is missing is created as a write
     /// over RESP would: strong and unsharded.
-    async fn database(&mut self, number: u32) -> Result<String> {
-        if let Some(found) = self.keyspaces.iter().find(|one| one.database == Some(number)) {
-            return Ok(found.name.clone());
+    async fn database(&self, number: u32) -> Result<String> {
+        if let Some(name) = self.numbered().remove(&number) {
+            return Ok(name);
+        }
+        // It may have been created since they were listed.
+        self.list_keyspaces().await?;
+        match self.numbered().remove(&number) {
+            Some(name) => return Ok(name),
+            None if self.creates_keyspaces => {}
+            None => return Err(Error::Failed(format!("kvorum has no database {number}"))),
         }
         let name = format!("db{number}");
         let mut settings = KeyspaceSettings::default();
@@ -128,8 +229,13 @@ impl Cluster {
                 "cannot create the keyspace {name} for database {number}: {error}"
             ))
         })?;
-        self.keyspaces = self.client.keyspaces().await?;
-        Ok(name)
+        self.list_keyspaces().await.map(|()| name)
+    }
+
+    pub(crate) async fn list_keyspaces(&self) -> Result<()> {
+        let listed = self.client.keyspaces().await?;
+        *self.keyspaces() = listed;
+        Ok(())
     }
 }
 

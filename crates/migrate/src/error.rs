@@ -45,6 +45,15 @@ pub enum Error {
     /// [`Cluster::stop_flag`](crate::Cluster::stop_flag) was set.
     #[error("interrupted")]
     Interrupted,
+    /// Changes were missed, so all keys must be copied again.
+    #[error("{0}")]
+    Gap(String),
+    /// A followed source has sent a command that cannot take effect here.
+    #[error("cannot apply a command of the source: {0}")]
+    Inapplicable(String),
+    /// A checkpoint is not the one that was read or written last.
+    #[error("another import follows this source, or a client has changed the keys kvorum:import*")]
+    Conflict,
     /// Anything else.
     #[error("{0}")]
     Failed(String),
@@ -85,6 +94,11 @@ impl Error {
         Error::Key("it exists already; --replace overwrites it".to_owned())
     }
 
+    /// What a comparison finds.
+    pub(crate) fn difference(exists: bool) -> Error {
+        Error::Key(if exists { "it differs" } else { "kvorum lacks it" }.to_owned())
+    }
+
     /// Whether the key that was being read has been deleted or replaced.
     pub(crate) fn is_change(&self) -> bool {
         match self {
@@ -104,4 +118,10 @@ impl Error {
             other => other.is_change(),
         }
     }
+}
+
+/// The failure to write a temporary file.
+pub(crate) fn no_room(error: impl std::error::Error) -> Error {
+    let directory = std::env::temp_dir();
+    Error::Failed(format!("cannot write a temporary file in {}: {error}", directory.display()))
 }

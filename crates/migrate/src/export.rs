@@ -1,4 +1,9 @@
-//! Writes the keys of a keyspace as JSON Lines.
+//! Writes the keys of a keyspace as JSON Lines. The modules below export to Redis's formats.
+
+mod changes;
+mod databases;
+mod redis;
+mod snapshot;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, Write};
@@ -13,6 +18,10 @@ use crate::jsonl;
 use crate::record::{Blob, Record, Value};
 use crate::retry::retry;
 use crate::sink::{Event, Events, Sink};
+
+pub use self::databases::Selection;
+pub use self::redis::{Copying, export_redis};
+pub use self::snapshot::export_rdb;
 
 /// A collection beyond this size continues on another line.
 const LINE_BYTES: usize = 4 << 20;
@@ -29,7 +38,13 @@ pub async fn export(
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<(), Error> {
     let Keyspace { client, session, clock, .. } = cluster.keyspace(keyspace)?;
-    let mut fetcher = Fetcher { server: session, clock, absolute_expiry: true, field_ttls: true };
+    let mut fetcher = Fetcher {
+        server: session,
+        clock,
+        absolute_expiry: true,
+        field_ttls: true,
+        member_ttls: false,
+    };
     let mut exporter = Exporter { keyspace, out, events, line: None, spool: None };
     let mut cursor = String::new();
     loop {

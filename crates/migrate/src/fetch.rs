@@ -8,6 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use bytes::Bytes;
 use kvorum_core::ValueType;
 use kvorum_core::limits::HARD_MAX_STRONG_VALUE;
+use kvorum_rdb::EXPIRING_SET;
 use redis::Cmd;
 
 use crate::cluster::Clock;
@@ -35,6 +36,8 @@ pub(crate) struct Fetcher<S> {
     pub absolute_expiry: bool,
     /// Its hashes may have fields with a TTL.
     pub field_ttls: bool,
+    /// Its sets may have members with a TTL.
+    pub member_ttls: bool,
 }
 
 impl<S: Server> Fetcher<S> {
@@ -215,8 +218,13 @@ impl<S: Server> Fetcher<S> {
         }
     }
 
-    /// The command that reads the TTLs of a hash's fields, if they can have any.
+    /// The command that reads the TTLs of a hash's fields or a set's members, if they can have any.
     fn field_check(&self, key: &[u8], value: &Value) -> Option<Cmd> {
+        if let (true, Value::Set(members)) = (self.member_ttls, value) {
+            let mut ttls = command(&[b"SPTTL", key, b"MEMBERS"]);
+            ttls.arg(members.len()).arg(Vec::from_iter(members.iter().map(|member| &*member.0)));
+            return Some(ttls);
+        }
         let (true, Value::Hash(hash)) = (self.field_ttls, value) else { return None };
         let fields = &hash.fields;
         let name: &[u8] = if self.absolute_expiry { b"HPEXPIRETIME" } else { b"HPTTL" };
@@ -230,8 +238,15 @@ impl<S: Server> Fetcher<S> {
 
     /// Takes the reply to that command.
     fn add_field_expiries(&mut self, value: &mut Value, reply: Reply, sent_ms: u64) -> Result<()> {
-        let Value::Hash(hash) = value else { return Ok(()) };
-        if reply.error().is_some_and(|error| error.to_string().contains("unknown command")) {
+        let is_known =
+            !reply.error().is_some_and(|error| error.to_string().contains("unknown command"));
+        let Value::Hash(hash) = value else {
+            self.member_ttls = is_known;
+            let ttls = if is_known { reply.list()? } else { Vec::new() };
+            let expires = ttls.into_iter().any(|ttl| ttl.parse::<i64>().is_ok_and(|ms| ms >= 0));
+            return if expires { Err(Error::unknown_type(EXPIRING_SET)) } else { Ok(()) };
+        };
+        if !is_known {
             self.field_ttls = false;
             return Ok(());
         }
@@ -264,7 +279,7 @@ impl ListDigest {
 }
 
 /// The commands that tell a key's type and estimate its size.
-fn probe(key: &[u8]) -> [Cmd; 2] {
+pub(crate) fn probe(key: &[u8]) -> [Cmd; 2] {
     [command(&[b"TYPE", key]), command(&[b"MEMORY", b"USAGE", key])]
 }
 

@@ -33,12 +33,13 @@ pub(crate) async fn load(
     if libraries.is_empty() {
         return Ok(());
     }
-    let mut session = cluster.keyspace("default")?.session;
+    let mut session = cluster.session()?;
     let loaded = list(&mut session).await?;
     for (name, code) in libraries {
         let refusal = match loaded.get(name) {
             Some(same) if same == code => None,
             Some(_) if existing == Existing::Keep => Some(Error::exists()),
+            found if existing == Existing::Compare => Some(Error::difference(found.is_some())),
             _ => match session.call([command(&[b"FUNCTION", b"LOAD", b"REPLACE", code])]).await {
                 Ok([reply]) => reply.error(),
                 Err(error) => Some(error),

@@ -5,7 +5,7 @@ mod comparison;
 mod small;
 mod staging;
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io::BufRead;
 use std::sync::atomic::Ordering;
 
@@ -23,7 +23,9 @@ use crate::sink::{Event, Events, Sink};
 use comparison::{Digest, are_stored};
 use staging::Staging;
 
-const BATCH_KEYS: usize = 1000;
+const BATCH_KEYS: usize = 8000;
+/// The most keys of one gRPC request.
+const REQUEST_KEYS: usize = 1000;
 /// A larger value is a batch of its own, so that only it fails if the message is too large.
 const BATCH_BYTES: usize = 1 << 20;
 /// A collection up to this size is written by one command.
@@ -36,6 +38,8 @@ pub enum Existing {
     Keep,
     /// Replaces it.
     Replace,
+    /// Writes nothing at all, and reports the keys that are missing or differ as skipped.
+    Compare,
 }
 
 /// Imports JSON Lines into a keyspace.
@@ -75,13 +79,16 @@ pub(crate) struct Importer<'a> {
     staging: Option<Staging>,
     /// Or the one that exists already, and is being compared.
     compared: Option<Digest>,
+    /// Whether any key existed already, and whether one of the last batch did.
+    has_met_keys: bool,
+    expects_keys: bool,
 }
 
 /// Whole records with distinct keys.
 #[derive(Default)]
 struct Batch {
     records: Vec<Record>,
-    keys: BTreeSet<Bytes>,
+    keys: HashSet<Bytes>,
     bytes: usize,
 }
 
@@ -105,7 +112,9 @@ impl Sink for Importer<'_> {
     }
 
     fn skip_idmp_state(&mut self, key: &[u8]) {
-        (self.events)(Event::SkippedIdmpState { keyspace: &self.keyspace.info.name, key });
+        if self.existing != Existing::Compare {
+            (self.events)(Event::SkippedIdmpState { keyspace: &self.keyspace.info.name, key });
+        }
     }
 
     fn expired(&mut self) {
@@ -122,19 +131,54 @@ impl<'a> Importer<'a> {
             batch: Batch::default(),
             staging: None,
             compared: None,
+            has_met_keys: false,
+            expects_keys: true,
         }
+    }
+
+    pub(crate) const fn has_met_keys(&self) -> bool {
+        self.has_met_keys
+    }
+
+    pub(crate) fn expiry_ms(&self) -> u64 {
+        self.keyspace.expiry_ms()
     }
 
     /// Writes the records that wait for their batch to fill.
     pub(crate) async fn flush(&mut self) -> Result<()> {
-        let records = std::mem::take(&mut self.batch).records;
-        let kept = self.are_kept(records.iter().map(|record| record.key.clone()).collect());
+        let mut records = std::mem::take(&mut self.batch).records;
+        while !records.is_empty() {
+            let rest = records.split_off(if self.is_direct() {
+                records.len()
+            } else {
+                records.len().min(REQUEST_KEYS)
+            });
+            self.write_batch(std::mem::replace(&mut records, rest)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether keys are written without asking for them first. The writes of a strong keyspace are
+    /// conditional, so asking only pays if keys exist.
+    fn is_direct(&self) -> bool {
+        self.existing == Existing::Keep && self.keyspace.is_strong() && !self.expects_keys
+    }
+
+    async fn write_batch(&mut self, records: Vec<Record>) -> Result<()> {
+        let kept = if self.is_direct() {
+            records.iter().map(|_| Ok(false)).collect()
+        } else {
+            self.are_kept(records.iter().map(|record| record.key.clone()).collect()).await?
+        };
         let mut absent = Vec::new();
         let mut existing = Vec::new();
-        for (is_kept, record) in kept.await?.into_iter().zip(records) {
+        for (is_kept, record) in kept.into_iter().zip(records) {
             match is_kept {
                 Err(error) => self.report(&record.key, Err(error))?,
                 Ok(true) => existing.push(Digest::of(&record)),
+                Ok(false) if self.existing == Existing::Compare => {
+                    self.report(&record.key, Err(Error::difference(false)))?;
+                }
                 Ok(false) => absent.push(record),
             }
         }
@@ -146,7 +190,11 @@ impl<'a> Importer<'a> {
                 outcome => self.report(&record.key, outcome.map(drop))?,
             }
         }
-        self.compare(&existing).await
+        self.expects_keys = !existing.is_empty();
+        for digests in existing.chunks(REQUEST_KEYS) {
+            self.compare(digests).await?;
+        }
+        Ok(())
     }
 
     async fn write(&mut self, mut record: Record) -> Result<()> {
@@ -154,7 +202,7 @@ impl<'a> Importer<'a> {
             return Err(Error::Interrupted);
         }
         self.check(&record)?;
-        let now_ms = self.keyspace.clock.now_ms();
+        let now_ms = self.expiry_ms();
         if let Value::Hash(hash) = &mut record.value {
             hash.remove_expired(now_ms);
         }
@@ -194,7 +242,7 @@ impl<'a> Importer<'a> {
             limits::check_key_len(&record.key).and(limits::check_value(len, HARD_MAX_STRONG_VALUE));
         sizes.map_err(|error| Error::Key(error.to_string()))?;
         let value_type = record.value.value_type();
-        if value_type.is_collection() && self.keyspace.info.mode != "strong" {
+        if value_type.is_collection() && !self.keyspace.is_strong() {
             return Err(Error::Key(format!("a {} needs a strong keyspace", value_type.name())));
         }
         Ok(())
@@ -226,10 +274,13 @@ impl<'a> Importer<'a> {
 
     /// Reports keys that are kept as unchanged or as skipped.
     async fn compare(&mut self, digests: &[Digest]) -> Result<()> {
+        self.has_met_keys |= !digests.is_empty();
         let stored = are_stored(&mut self.keyspace, digests).await.map_err(fatal)?;
         for (digest, is_stored) in digests.iter().zip(stored) {
             if is_stored {
                 (self.events)(Event::Unchanged);
+            } else if self.existing == Existing::Compare {
+                self.report(digest.key(), Err(Error::difference(true)))?;
             } else {
                 self.report(digest.key(), Err(Error::exists()))?;
             }
@@ -244,6 +295,8 @@ impl<'a> Importer<'a> {
             && self.are_kept(vec![record.key.clone()]).await?.pop().transpose()? == Some(true)
         {
             self.compared = Some(Digest::of(&record));
+        } else if self.existing == Existing::Compare {
+            return Err(Error::difference(false));
         }
         if self.compared.is_some() {
             let whole = self.compared.take_if(|_| !record.more);

@@ -11,6 +11,15 @@ use crate::rdb::{Contents, Rdb};
 
 /// The first bytes of a gzip member (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Those of the compressions that are not read, each with the remedy.
+const OTHER_COMPRESSIONS: [(&[u8], &str); 6] = [
+    (b"VCS", "by Valkey; run `CONFIG SET rdbcompression yes` there and save it again"),
+    (b"\x04\x22\x4d\x18", "with LZ4; decompress it first"),
+    (b"\x28\xb5\x2f\xfd", "with Zstandard; decompress it first"),
+    (b"\xfd7zXZ", "with xz; decompress it first"),
+    (b"BZh", "with bzip2; decompress it first"),
+    (b"PK\x03\x04", "as a ZIP archive; extract it first"),
+];
 /// Enough bytes to tell the formats apart.
 const HEAD_BYTES: u64 = 9;
 
@@ -38,6 +47,10 @@ impl Input {
         let (head, input) = peek(decompress(file.try_clone()?)?)?;
         if head.is_empty() {
             return Ok(Input::Lines { text: Box::new(io::empty()), keys: Some(0) });
+        }
+        if let Some((_, how)) = OTHER_COMPRESSIONS.iter().find(|(magic, _)| head.starts_with(magic))
+        {
+            return Err(Error::Failed(format!("it is compressed {how}")));
         }
         let again = |mut file: File, start: u64| {
             file.seek(SeekFrom::Start(start))?;

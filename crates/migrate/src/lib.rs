@@ -1,8 +1,9 @@
-//! Import from Redis and RDB files, and import and export of JSON Lines.
+//! Import and export of live Redis servers, RDB files and JSON Lines.
 //!
 //! Keys travel as records from a source (`source`, `rdb`, `jsonl`, `export`) to a sink
 //! (`import`, `export`), a large collection in several. kvorum's strings are read and written over gRPC, which
-//! has their tags, and its collections over RESP, which has their elements.
+//! has their tags, and its collections over RESP, which has their elements. `follow` applies the
+//! commands of a live Redis after such an import, and the exports to Redis's formats move `DUMP` payloads.
 //!
 //! **Invariant:** the source is only read.
 //!
@@ -11,10 +12,12 @@
 //! **Invariant:** every key that is found is copied, exists with the same contents, has expired, or
 //! is reported as skipped, unless the run ends with an error.
 
+mod check;
 mod cluster;
 mod error;
 mod export;
 mod fetch;
+mod follow;
 mod functions;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -29,11 +32,14 @@ mod session;
 mod sink;
 mod source;
 
+pub use check::{Finding, Verdict, check_redis};
 pub use cluster::Cluster;
 pub use error::Error;
-pub use export::export;
+pub use export::{Copying, Selection, export, export_rdb, export_redis};
+pub use follow::follow_redis;
 pub use import::{Existing, import_lines};
 pub use input::Input;
+pub use kvorum_rdb::Target;
 pub use rdb::{Rdb, import_rdb};
-pub use sink::Event;
-pub use source::{Source, import_redis};
+pub use sink::{Ending, Event};
+pub use source::{Extra, Source, import_redis};

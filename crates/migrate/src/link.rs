@@ -54,30 +54,38 @@ pub(crate) struct Link {
     progress: Arc<Notify>,
 }
 
+/// A byte stream to a server.
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+pub(crate) async fn dial(address: &str, tls: Option<&ClientTls>) -> Result<Box<dyn Transport>> {
+    let connect = async {
+        if let Some(tls) = tls {
+            return Ok(Box::new(tls.connect(address, CONNECT_TIMEOUT).await?) as Box<dyn Transport>);
+        }
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+        stream.set_nodelay(true)?;
+        Ok::<_, std::io::Error>(Box::new(stream))
+    };
+    connect.await.map_err(|error| cannot_connect(address, &error))
+}
+
+fn cannot_connect(address: &str, error: &dyn std::error::Error) -> Error {
+    Error::Unreachable(format!("cannot connect to {address}: {error}"))
+}
+
 impl Link {
-    /// Connects. A pipeline fails if the server is silent for `timeout`.
+    /// Begins to speak RESP. A pipeline fails if the server is silent for `timeout`.
     pub(crate) async fn open(
         address: &str,
-        tls: Option<&ClientTls>,
+        transport: Box<dyn Transport>,
         timeout: Duration,
     ) -> Result<Link> {
         let progress = Arc::new(Notify::new());
-        let connect = async {
-            if let Some(tls) = tls {
-                return start(tls.connect(address, CONNECT_TIMEOUT).await?, Arc::clone(&progress))
-                    .await;
-            }
-            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-            let stream = stream.map_err(std::io::Error::from)??;
-            stream.set_nodelay(true)?;
-            start(stream, Arc::clone(&progress)).await
-        };
-        match connect.await {
-            Ok(connection) => {
-                Ok(Link { address: address.to_owned(), connection, timeout, progress })
-            }
-            Err(error) => Err(Error::Unreachable(format!("cannot connect to {address}: {error}"))),
-        }
+        let connection = start(transport, Arc::clone(&progress)).await;
+        let connection = connection.map_err(|error| cannot_connect(address, &error))?;
+        Ok(Link { address: address.to_owned(), connection, timeout, progress })
     }
 
     /// Logs in. The error never contains the password, even if the server echoes it.
@@ -97,7 +105,7 @@ impl Link {
 }
 
 async fn start(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    stream: Box<dyn Transport>,
     progress: Arc<Notify>,
 ) -> redis::RedisResult<MultiplexedConnection> {
     let info = RedisConnectionInfo::default().set_skip_set_lib_name();

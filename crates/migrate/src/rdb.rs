@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::functions::{self, Libraries};
 use crate::import::{Existing, Importer};
-use crate::sink::{Event, Sink};
+use crate::sink::{Event, Events, Sink};
 
 /// The most bytes of a string, a listpack or a group's pending entries that are held in memory.
 const MAX_STRING_BYTES: usize = kvorum_core::limits::HARD_MAX_STRONG_VALUE;
@@ -56,41 +56,69 @@ impl Rdb {
 /// [`Error`]. The keys that were reported as copied stay.
 pub async fn import_rdb(
     file: Rdb,
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     keyspace: Option<&str>,
     existing: Existing,
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<(), Error> {
-    let Contents { keys, libraries, modules } = file.contents;
+    let databases = file.contents.keys.keys().copied().collect();
     let advice = "choose one with --source-database";
-    let destinations = cluster.destinations(&keys.into_keys().collect(), keyspace, advice).await?;
-    functions::load(&libraries, cluster, existing, events).await?;
-    for module in &modules {
-        events(Event::SkippedModuleData(module));
+    let destinations = cluster.destinations(&databases, keyspace, advice).await?;
+    file.contents.load_globals(cluster, existing, events).await?;
+    let mut keys = Keys::new(file.input)?;
+    while let Some(database) = keys.database()? {
+        match destinations.get(&database) {
+            Some(name) => {
+                keys.copy_database(&mut Importer::new(cluster.keyspace(name)?, existing, events))
+                    .await?;
+            }
+            None => keys.skip_database()?,
+        }
     }
-    let mut reader = Reader::new(file.input, MAX_STRING_BYTES)?;
-    let mut next = next_key(&mut reader)?;
-    while let Some(database) = next.as_ref().map(|key| key.db) {
-        let Some(name) = destinations.get(&number(database)?) else {
-            next = next_key(&mut reader)?;
-            continue;
-        };
-        let keyspace = cluster.keyspace(name)?;
-        let clock = keyspace.clock;
-        let mut importer = Importer::new(keyspace, existing, events);
-        while let Some(key) = next.take_if(|key| key.db == database) {
-            if let Err(error) = value::copy(&mut reader, &key, clock, &mut importer).await {
+    Ok(())
+}
+
+/// The second pass, which takes the consecutive keys of one database at a time.
+pub(crate) struct Keys<R> {
+    reader: Reader<R>,
+    next: Option<Key>,
+}
+
+impl<R: Read> Keys<R> {
+    pub(crate) fn new(input: R) -> Result<Keys<R>> {
+        let mut reader = Reader::new(input, MAX_STRING_BYTES)?;
+        Ok(Keys { next: next_key(&mut reader)?, reader })
+    }
+
+    /// The database of the next key.
+    pub(crate) fn database(&self) -> Result<Option<u32>> {
+        self.next.as_ref().map(|key| number(key.db)).transpose()
+    }
+
+    pub(crate) fn skip_database(&mut self) -> Result<()> {
+        let database = self.database()?;
+        while database.is_some() && self.database()? == database {
+            self.next = next_key(&mut self.reader)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn copy_database(&mut self, importer: &mut Importer<'_>) -> Result<()> {
+        let database = self.next.as_ref().map(|key| key.db);
+        while let Some(key) = self.next.take_if(|key| Some(key.db) == database) {
+            if let Err(error) =
+                value::copy(&mut self.reader, &key, importer.expiry_ms(), importer).await
+            {
                 importer.abandon().await;
                 match error {
                     Error::Key(reason) => importer.skip(&key.name, &reason),
                     error => return Err(error),
                 }
             }
-            next = next_key(&mut reader)?;
+            self.next = next_key(&mut self.reader)?;
         }
-        importer.flush().await?;
+        importer.flush().await
     }
-    Ok(())
 }
 
 /// What the first pass has found.
@@ -116,6 +144,18 @@ impl Contents {
             }
         }
         Ok(contents)
+    }
+
+    /// Loads the libraries, and reports the data of modules.
+    pub(crate) async fn load_globals(
+        &self,
+        cluster: &Cluster,
+        existing: Existing,
+        events: Events<'_>,
+    ) -> Result<()> {
+        functions::load(&self.libraries, cluster, existing, events).await?;
+        self.modules.iter().for_each(|module| events(Event::SkippedModuleData(module)));
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use kvorum_client::{ClientTls, Credentials, KeyspaceInfo};
 use redis::Cmd;
 
 use crate::error::{Error, Result};
-use crate::link::{Link, Reply, Server, command};
+use crate::link::{Link, Reply, Server, command, dial};
 use crate::retry::retry;
 
 /// Longer than the deadlines of a node, so that its own answer arrives.
@@ -40,8 +40,12 @@ impl Ports {
     }
 
     async fn connect_to(&self, address: &str, keyspace: Option<&KeyspaceInfo>) -> Result<Link> {
-        let mut link =
-            Link::open(address, self.tls.as_ref(), self.timeout.max(MIN_TIMEOUT)).await?;
+        let mut link = Link::open(
+            address,
+            dial(address, self.tls.as_ref()).await?,
+            self.timeout.max(MIN_TIMEOUT),
+        )
+        .await?;
         // Seen from here, an advertised address may be another server, even the source. Redis reports
         // an unknown command before it asks for a login.
         let [probe] = link.call([command(&[b"KV.CONSISTENCY"])]).await?;
@@ -134,6 +138,9 @@ impl Session {
 /// For idempotent pipelines only.
 impl Server for Session {
     async fn pipeline(&mut self, commands: &[Cmd]) -> Result<Vec<Reply>> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
         self.run(async |link| {
             let mut replies = link.pipeline(commands).await?;
             if replies.iter().filter_map(Reply::error).any(|error| error.is_generic()) {

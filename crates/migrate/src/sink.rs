@@ -1,5 +1,7 @@
 //! The receiver of records, and the events that it reports.
 
+use std::time::Duration;
+
 use crate::error::Result;
 use crate::record::Record;
 
@@ -28,6 +30,37 @@ pub enum Event<'a> {
         /// The key, which has an event of its own.
         key: &'a [u8],
     },
+    /// The fields of a hash were copied without their expiries.
+    SkippedFieldExpiries {
+        /// The keyspace that is exported.
+        keyspace: &'a str,
+        /// The key, which has an event of its own.
+        key: &'a [u8],
+    },
+    /// The source lacks a key of kvorum.
+    ExtraKey {
+        /// The keyspace that is imported into.
+        keyspace: &'a str,
+        /// The key.
+        key: &'a [u8],
+    },
+    /// A keyspace has keys, and the source's database with its number has none.
+    ExtraDatabase {
+        /// Its name.
+        keyspace: &'a str,
+        /// That number.
+        number: u32,
+        /// How many it has.
+        keys: u64,
+    },
+    /// A key was deleted because the other side lacks it.
+    Deleted,
+    /// So many changes were applied since the first copy.
+    Applied(u64),
+    /// The copy is this far behind. It comes once a second, from when the first copy is complete.
+    Lag(Duration),
+    /// A sentence for the operator.
+    Note(&'a str),
     /// A library of Redis functions was not copied.
     SkippedLibrary {
         /// Its name.
@@ -37,6 +70,17 @@ pub enum Event<'a> {
     },
     /// The data that a module with this name keeps beside the keys was not copied.
     SkippedModuleData(&'a str),
+}
+
+/// How following has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// Nobody wrote to the followed side any more, and the copy has all its changes.
+    Complete,
+    /// The copy has the changes up to the request to finish, and more have followed.
+    StillWritten,
+    /// The copy has the changes that had arrived.
+    SourceUnreachable,
 }
 
 pub(crate) type Events<'a> = &'a mut dyn FnMut(Event<'_>);

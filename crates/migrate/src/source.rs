@@ -1,10 +1,12 @@
 //! Copies the databases of a live Redis, Valkey or Redis Cluster.
 
 mod connection;
-mod topology;
+mod extra;
+mod servers;
+pub(crate) mod topology;
 mod url;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 
@@ -16,8 +18,9 @@ use crate::import::{Existing, Importer};
 use crate::link::{Server, command};
 use crate::sink::Event;
 
-use connection::Connection;
-use topology::required;
+pub(crate) use connection::Connection;
+pub use extra::Extra;
+pub(crate) use servers::Servers;
 pub use url::Source;
 
 /// Clocks that are this close count as equal.
@@ -32,37 +35,54 @@ const RECENT_BYTES: usize = 8 << 20;
 /// [`Error`]. The keys that were reported as copied stay.
 pub async fn import_redis(
     source: &Source,
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     keyspace: Option<&str>,
-    existing: Existing,
+    (existing, extra): (Existing, Extra),
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<(), Error> {
     let masters = topology::masters(source).await?;
-    let mut databases = BTreeSet::new();
+    let databases = topology::all_databases(source).await?;
     let mut libraries = Libraries::new();
     for master in masters.keys() {
-        let mut link = source.connect(master).await?;
-        if source.database.is_none() {
-            databases.extend(topology::databases(&mut link).await?);
-        }
-        libraries.extend(functions::list(&mut link).await?);
-    }
-    if let Some(database) = source.database {
-        select(&mut source.connect(&url::address(&source.host, source.port)).await?, database)
-            .await?;
-        databases = [database].into();
+        libraries.extend(functions::list(&mut source.connect(master).await?).await?);
     }
     let destinations =
         cluster.destinations(&databases, keyspace, "end the URL with /NUMBER").await?;
     functions::load(&libraries, cluster, existing, events).await?;
-    for (database, name) in destinations {
-        let keyspace = cluster.keyspace(&name)?;
+    let mut is_repeated = existing != Existing::Keep;
+    for (&database, name) in &destinations {
+        let keyspace = cluster.keyspace(name)?;
         let clock = keyspace.clock;
         let mut importer = Importer::new(keyspace, existing, events);
         for master in masters.keys() {
-            copy_database(source.connect(master).await?, database, clock, &mut importer).await?;
+            let link = source.connect_to_database(master, database).await?;
+            copy_database(link, clock, &mut importer).await?;
         }
         importer.flush().await?;
+        is_repeated |= importer.has_met_keys();
+    }
+    if extra == Extra::Delete || extra == Extra::Report && is_repeated {
+        let mut servers = Servers::open(source).await?;
+        for (&database, name) in &destinations {
+            let deletes = extra == Extra::Delete;
+            extra::prune(&mut servers, database, &mut cluster.keyspace(name)?, deletes, events)
+                .await?;
+        }
+        // The source may have lost the last key of a database, or never have used it. Which it was is for
+        // the operator to say, by naming it in the URL.
+        let mut others = cluster.numbered();
+        others.retain(|number, _| source.database.is_none() && !databases.contains(number));
+        if let Some(name) = keyspace {
+            others =
+                if databases.is_empty() { [(0, name.to_owned())].into() } else { BTreeMap::new() };
+        }
+        if extra == Extra::Delete || existing == Existing::Compare || databases.is_empty() {
+            for (number, name) in others {
+                if let keys @ 1.. = cluster.keyspace(&name)?.count().await? {
+                    events(Event::ExtraDatabase { keyspace: &name, number, keys });
+                }
+            }
+        }
     }
     if topology::masters(source).await? != masters {
         let text = "slots of the Redis Cluster have moved meanwhile, so keys may be missing";
@@ -73,23 +93,23 @@ pub async fn import_redis(
 
 async fn copy_database(
     mut link: Connection,
-    database: u32,
     clock: Clock,
     importer: &mut Importer<'_>,
 ) -> Result<()> {
-    select(&mut link, database).await?;
-    let [time, expiry, field_ttl] = link
+    let [time, expiry, field_ttl, member_ttl] = link
         .call([
             command(&[b"TIME"]),
             command(&[b"PEXPIRETIME", b"kvorum"]),
             command(&[b"HPTTL", b"kvorum", b"FIELDS", b"1", b"kvorum"]),
+            command(&[b"SPTTL", b"kvorum", b"MEMBERS", b"1", b"kvorum"]),
         ])
         .await?;
     let clocks_agree =
         time.time_ms().is_ok_and(|ms| ms.abs_diff(clock.now_ms()) <= CLOCK_TOLERANCE_MS);
     let absolute_expiry = clocks_agree && expiry.error().is_none();
-    let field_ttls = !matches!(field_ttl.error(), Some(Error::Reply { code, .. }) if code == "ERR");
-    let mut fetcher = Fetcher { server: link, clock, absolute_expiry, field_ttls };
+    let [field_ttls, member_ttls] = [field_ttl, member_ttl]
+        .map(|reply| !matches!(reply.error(), Some(Error::Reply { code, .. }) if code == "ERR"));
+    let mut fetcher = Fetcher { server: link, clock, absolute_expiry, field_ttls, member_ttls };
     let mut cursor = Bytes::from("0");
     let mut recent = RecentKeys::default();
     loop {
@@ -101,14 +121,6 @@ async fn copy_database(
             return Ok(());
         }
     }
-}
-
-async fn select(link: &mut Connection, database: u32) -> Result<()> {
-    if database != 0 {
-        let [reply] = link.call([command(&[b"SELECT", database.to_string().as_bytes()])]).await?;
-        required(&format!("SELECT {database}"), reply)?;
-    }
-    Ok(())
 }
 
 /// The keys that a scan returned last. It repeats keys when the server's table shrinks, from the

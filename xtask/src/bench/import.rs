@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{BufReader, Read};
+use std::io::{BufReader, BufWriter, Read, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -53,6 +53,10 @@ fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<Strin
         Shape::OneList => (&["LLEN", "list"], vec![vec![("RDB file with one list", &file)]]),
     };
     let mut text = String::new();
+    if shape == Shape::Strings {
+        let seconds = pipe(root, directory, count)?;
+        writeln!(text, "| `redis-cli --pipe` of as many keys | {seconds:.1} | |")?;
+    }
     for imports in clusters {
         let cluster = Server::cluster(root, &directory.join("cluster"), &SETTINGS)?;
         for (name, source) in imports {
@@ -64,6 +68,30 @@ fn rows(root: &Path, directory: &Path, shape: Shape, count: u32) -> Result<Strin
         fs::remove_dir_all(directory.join("cluster"))?;
     }
     Ok(text)
+}
+
+/// The seconds in which `redis-cli --pipe` fills an empty cluster.
+fn pipe(root: &Path, directory: &Path, count: u32) -> Result<f64> {
+    let path = directory.join("commands");
+    let mut file = BufWriter::new(fs::File::create(&path)?);
+    let mut random = BufReader::new(fs::File::open("/dev/urandom")?);
+    for number in 0..count {
+        let mut value = [0; VALUE_BYTES];
+        random.read_exact(&mut value)?;
+        let head = format!("*3\r\n$3\r\nSET\r\n$16\r\nkey:{number:012}\r\n${VALUE_BYTES}\r\n");
+        file.write_all(&[head.as_bytes(), &value, b"\r\n"].concat())?;
+    }
+    file.flush()?;
+    let cluster = Server::cluster(root, &directory.join("cluster"), &SETTINGS)?;
+    let began = Instant::now();
+    let mut command = Command::new("redis-cli");
+    command.args(["--pipe", "-p", &cluster.port.to_string()]);
+    let status = command.stdin(fs::File::open(&path)?).stdout(Stdio::null()).status()?;
+    let seconds = began.elapsed().as_secs_f64();
+    ensure!(status.success(), "redis-cli --pipe failed");
+    drop(cluster);
+    fs::remove_dir_all(directory.join("cluster"))?;
+    Ok(seconds)
 }
 
 /// Writes random values, and saves the RDB file.

@@ -31,8 +31,13 @@ pub(super) async fn are_stored(keyspace: &mut Keyspace, keys: &[Digest]) -> Resu
     let collections = names(true);
     if !collections.is_empty() {
         let Keyspace { session, clock, .. } = keyspace;
-        let mut fetcher =
-            Fetcher { server: session, clock: *clock, absolute_expiry: true, field_ttls: true };
+        let mut fetcher = Fetcher {
+            server: session,
+            clock: *clock,
+            absolute_expiry: true,
+            field_ttls: true,
+            member_ttls: false,
+        };
         fetcher.copy(&collections, &mut stored).await?;
     }
     let is_stored = |one: &Digest| stored.whole.get(&one.key).is_some_and(|its| its.matches(one));
@@ -108,6 +113,15 @@ impl Digest {
     pub(super) fn add(&mut self, record: &Record) {
         self.expires_at_ms = record.expires_at_ms;
         match &record.value {
+            // Redis caches the count of a HyperLogLog in its header when it is read.
+            Value::String(Blob(value)) if value.starts_with(b"HYLL") => {
+                self.mix((
+                    value.get(..8).unwrap_or(value),
+                    value.get(16..),
+                    value.len(),
+                    record.tag,
+                ));
+            }
             Value::String(value) => self.mix((value, record.tag)),
             Value::Hash(hash) => {
                 hash.fields.0.iter().for_each(|field| self.mix(field));

@@ -15,6 +15,8 @@ use crate::link::{Reply, Server, command};
 use crate::record::{Record, Value};
 use crate::retry::{per_key, retry};
 
+const GROUP_KEYS: usize = 250;
+
 /// Returns for each record whether it was written; false if its key exists and is kept.
 pub(super) async fn write(
     keyspace: &mut Keyspace,
@@ -22,11 +24,16 @@ pub(super) async fn write(
     existing: Existing,
 ) -> Result<Vec<Result<bool>>> {
     // An eventual keyspace has no conditional write.
-    let is_conditional = existing == Existing::Keep && keyspace.info.mode == "strong";
+    let is_conditional = existing == Existing::Keep && keyspace.is_strong();
     let mut results: Vec<Result<bool>> = records.iter().map(|_| Ok(true)).collect();
     let mut puts = (Vec::new(), Vec::new());
     let mut commands = (Vec::new(), Vec::new());
-    for (record, result) in records.iter().zip(&mut results) {
+    let is_done =
+        if is_conditional { create_together(keyspace, records).await? } else { Vec::new() };
+    let is_done = is_done.into_iter().chain(std::iter::repeat(false));
+    for ((record, result), _) in
+        records.iter().zip(&mut results).zip(is_done).filter(|(_, done)| !done)
+    {
         match as_string(record) {
             Some(string) if !is_conditional => puts.extend([(string, result)]),
             // Only gRPC stores a tag.
@@ -53,6 +60,35 @@ pub(super) async fn write(
         }
     }
     Ok(results)
+}
+
+/// Creates plain strings in groups, which costs the cluster far less than a condition for each. Returns for
+/// each record whether that has succeeded; a group fails whole if one of its keys exists.
+async fn create_together(keyspace: &mut Keyspace, records: &[Record]) -> Result<Vec<bool>> {
+    let mut is_done = vec![false; records.len()];
+    if keyspace.is_sharded() {
+        return Ok(is_done);
+    }
+    let plain = records.iter().zip(&mut is_done).filter_map(|(record, is_done)| match record {
+        Record { key, value: Value::String(value), expires_at_ms: None, tag: 0, .. } => {
+            Some(([key, &value.0], is_done))
+        }
+        _ => None,
+    });
+    let mut plain = Vec::from_iter(plain);
+    let commands = plain.chunks(GROUP_KEYS).map(|group| {
+        let mut create = command(&[b"MSETNX"]);
+        for word in group.iter().flat_map(|(pair, _)| pair) {
+            create.arg(word.as_ref());
+        }
+        create
+    });
+    let replies = keyspace.session.pipeline(&Vec::from_iter(commands)).await?;
+    for (group, reply) in plain.chunks_mut(GROUP_KEYS).zip(replies) {
+        let is_created = reply.parse::<u8>().is_ok_and(|created| created == 1);
+        group.iter_mut().for_each(|(_, is_done)| **is_done = is_created);
+    }
+    Ok(is_done)
 }
 
 /// The record as gRPC takes it. Only the Redis protocol has the empty key.

@@ -36,6 +36,9 @@ struct Line<V> {
     more: Option<bool>,
 }
 
+/// As milliseconds these lie before 1974, and as seconds from 2001 on.
+const SECONDS: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
+
 #[derive(Serialize, Deserialize)]
 struct FieldExpiry(#[serde(deserialize_with = "whole_number")] Option<u64>);
 
@@ -109,6 +112,9 @@ pub(super) fn parse(json: &str) -> Result<Record, String> {
     }
     let problem = match line.expires_at_ms {
         Some(0) => "`expires_at_ms` is 0; omit it for a key that does not expire",
+        Some(ms) if SECONDS.contains(&ms) => {
+            "`expires_at_ms` looks like seconds since 1970; multiply it by 1000"
+        }
         Some(_) if more => "`expires_at_ms` belongs on the last line of a key",
         _ if more && !value_type.is_collection() => "only a collection can have `more`",
         _ if tag != 0 && value_type.is_collection() => "only a string can have a `tag`",

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kvorum_rdb::{Element, StreamId};
 
 use super::value::{PART_BYTES, size_of_element, unexpected};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, no_room};
 use crate::jsonl;
 use crate::record::{Blob, Entry, Group, Id, Pairs, Pending, Record, Stream, Value};
 use crate::sink::Sink;
@@ -135,8 +135,7 @@ impl<'a> StreamParts<'a> {
         let record = Record::last(self.key, value_of(take(&mut self.last)), None);
         let spool = self.spool.take().map_or_else(tempfile::tempfile, Ok);
         let written = spool.and_then(|mut spool| jsonl::write(&mut spool, &record).map(|()| spool));
-        let failed = |error| Error::Failed(format!("cannot write a temporary file: {error}"));
-        self.spool = Some(written.map_err(failed)?);
+        self.spool = Some(written.map_err(no_room)?);
         Ok(())
     }
 }

@@ -7,7 +7,6 @@ use kvorum_rdb::{Element, Key, Kind, Reader};
 
 use super::MAX_STRING_BYTES;
 use super::stream::StreamParts;
-use crate::cluster::Clock;
 use crate::error::{Error, Result};
 use crate::record::{Blob, ELEMENT_OVERHEAD, Hash, Pairs, Record, Score, Value};
 use crate::sink::Sink;
@@ -24,10 +23,9 @@ const MAX_ELEMENT_BYTES: usize = HARD_MAX_STRONG_VALUE + (4 << 20);
 pub(super) async fn copy(
     reader: &mut Reader<impl Read>,
     key: &Key,
-    clock: Clock,
+    now_ms: u64,
     sink: &mut impl Sink,
 ) -> Result<()> {
-    let now_ms = clock.now_ms();
     let last = match &key.kind {
         _ if key.expires_at_ms.is_some_and(|ms| ms <= now_ms) => None,
         Kind::Unsupported(name) => return Err(Error::unknown_type(name)),

@@ -7,7 +7,7 @@ use crate::link::{Link, Reply, Server};
 use crate::retry::retry;
 
 /// It is not reopened: a cursor means nothing to a server that has restarted.
-pub(super) struct Connection(pub Link);
+pub(crate) struct Connection(pub Link);
 
 /// The source is only read, so a pipeline can be repeated.
 impl Server for Connection {

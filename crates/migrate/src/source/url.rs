@@ -1,23 +1,29 @@
 //! The address, login and database of a Redis server.
 
 use std::fmt;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use kvorum_client::ClientTls;
-use redis::{ConnectionAddr, IntoConnectionInfo};
+use redis::{Cmd, ConnectionAddr, IntoConnectionInfo};
 
 use super::connection::Connection;
+use super::topology::required;
 use crate::error::{Error, Result};
-use crate::link::Link;
+use crate::link::{Link, Server, Transport, command, dial};
 
 /// Long enough for a server that forks or runs a slow command.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A Redis or Valkey server, or any node of a Redis Cluster.
+/// A Redis or Valkey server, a Sentinel, or any node of a Redis Cluster.
 pub struct Source {
     pub(super) host: String,
     pub(super) port: u16,
-    pub(super) database: Option<u32>,
+    pub(crate) database: Option<u32>,
+    /// The master that a Sentinel is asked for.
+    pub(super) service: Option<String>,
+    /// The masters of a cluster as last seen, which are asked when the node of the URL is down.
+    pub(super) known_nodes: Mutex<Vec<String>>,
     user: Option<String>,
     password: Option<String>,
     tls: Option<ClientTls>,
@@ -61,27 +67,71 @@ impl Source {
             host,
             port,
             database: has_database.then_some(database),
+            service: None,
+            known_nodes: Mutex::default(),
             user: settings.username().map(str::to_owned),
             password: password.or_else(|| settings.password().map(str::to_owned)),
             tls,
         })
     }
 
-    /// Connects and logs in to this server, or to another node of its cluster.
-    pub(super) async fn connect(&self, node: &str) -> Result<Connection> {
-        let mut link = match (Link::open(node, self.tls.as_ref(), TIMEOUT).await, &self.tls) {
+    /// Names the master that a Sentinel is asked for, if it monitors several.
+    #[must_use]
+    pub fn with_service(self, service: Option<String>) -> Source {
+        Source { service, ..self }
+    }
+
+    /// What tells it from other sources.
+    pub(crate) fn name(&self) -> String {
+        let service = self.service.iter().map(|service| format!("/{service}"));
+        let database = self.database.map(|database| format!("/{database}"));
+        [address(&self.host, self.port)].into_iter().chain(service).chain(database).collect()
+    }
+
+    /// Opens a byte stream to this server, or to another node of its cluster.
+    pub(crate) async fn dial(&self, node: &str) -> Result<Box<dyn Transport>> {
+        match (dial(node, self.tls.as_ref()).await, &self.tls) {
             // A cluster may announce IP addresses, and have one certificate for the name in the URL.
             (Err(error), Some(tls)) if node != address(&self.host, self.port) => {
-                let tls = tls.clone().expecting(&self.host);
-                Link::open(node, Some(&tls), TIMEOUT).await.map_err(|_| error)?
+                dial(node, Some(&tls.clone().expecting(&self.host))).await.map_err(|_| error)
             }
-            (link, _) => link?,
-        };
+            (transport, _) => transport,
+        }
+    }
+
+    /// The command that logs in, if any. Its reply may quote the password.
+    pub(crate) fn login(&self) -> Option<Cmd> {
+        let mut auth = command(&[b"AUTH"]);
+        auth.arg(&self.user).arg(self.password.as_deref().unwrap_or_default());
+        (self.user.is_some() || self.password.is_some()).then_some(auth)
+    }
+
+    pub(super) async fn connect_anonymously(&self, node: &str) -> Result<Connection> {
+        Link::open(node, self.dial(node).await?, TIMEOUT).await.map(Connection)
+    }
+
+    /// Connects and logs in to a node.
+    pub(crate) async fn connect(&self, node: &str) -> Result<Connection> {
+        let mut connection = self.connect_anonymously(node).await?;
         match (self.user.as_deref(), self.password.as_deref()) {
             (None, None) => {}
-            (user, password) => link.log_in(user, password.unwrap_or_default()).await?,
+            (user, password) => connection.0.log_in(user, password.unwrap_or_default()).await?,
         }
-        Ok(Connection(link))
+        Ok(connection)
+    }
+
+    pub(crate) async fn connect_to_database(
+        &self,
+        node: &str,
+        database: u32,
+    ) -> Result<Connection> {
+        let mut connection = self.connect(node).await?;
+        if database != 0 {
+            let [reply] =
+                connection.call([command(&[b"SELECT", database.to_string().as_bytes()])]).await?;
+            required(&format!("SELECT {database}"), reply)?;
+        }
+        Ok(connection)
     }
 }
 

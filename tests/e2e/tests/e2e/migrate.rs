@@ -1,5 +1,8 @@
 //! `kvorum import` from a real redis-server and from JSON Lines, and `kvorum export`.
 
+mod back;
+mod follow;
+mod passes;
 mod rdb;
 mod rerun;
 mod sources;
