@@ -37,6 +37,8 @@ pub enum Queue {
     Keyspace,
     /// The same while eviction catches up.
     Eviction,
+    /// The replies that this node's own clients have not read yet.
+    Replies,
     /// A queue of another node that this release does not know.
     Unknown,
     /// A limit outside the data path, such as a quota. The text is only ever shown.
@@ -70,6 +72,7 @@ impl fmt::Display for Queue {
             Queue::Busy => "the queue behind a long-running script",
             Queue::Repair => "the queue of requests that wait for a repair",
             Queue::RequestMemory => "the memory for large requests (request_memory)",
+            Queue::Replies => "the memory for unread replies (client_buffer_limit)",
             Queue::Unknown => "a queue of the coordinating node",
             Queue::Other(name) => name,
         })

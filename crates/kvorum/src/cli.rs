@@ -151,7 +151,10 @@ pub fn run(command: Command) -> anyhow::Result<Exit> {
     }
     match command {
         Command::Dev(options) => dev::run(&options),
-        Command::Server(options) => server::run(options),
+        Command::Server(options) => {
+            server::fit_allocator(&options)?;
+            server::run(options)
+        }
         Command::Bootstrap(options) => crate::bootstrap::run(options),
         Command::Init(options) => init::run(&options),
         Command::Invite(options) => invite::run(&options),

@@ -1,7 +1,10 @@
 //! `kvorum server`: one node, until a signal stops it.
 
+use std::env;
 use std::io::BufReader;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
@@ -45,6 +48,26 @@ impl Options {
         let settings = SettingFlags::of_file(path);
         Options { die_with_parent: None, cuts_from_stdin: false, settings }
     }
+}
+
+/// In a small container, executes this command again with an allocator that returns freed memory at once.
+///
+/// By default it keeps that for a second, which comes to 140 MiB while large values are written. Only the
+/// environment at the start can change that without `unsafe`.
+///
+/// # Errors
+/// The program cannot be executed.
+pub fn fit_allocator(options: &Options) -> anyhow::Result<()> {
+    const DELAY_MS: &str = "MIMALLOC_PURGE_DELAY";
+    const SMALL_CONTAINER: u64 = 1 << 30;
+    let is_small =
+        options.settings.clone().given().memory_limit.is_some_and(|it| it <= SMALL_CONTAINER);
+    if !is_small || env::var_os(DELAY_MS).is_some() {
+        return Ok(());
+    }
+    let mut again = Command::new(env::current_exe()?);
+    let error = again.args(env::args_os().skip(1)).env(DELAY_MS, "10").exec();
+    Err(error).context("the node cannot execute itself")
 }
 
 /// Runs the node.

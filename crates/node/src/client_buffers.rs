@@ -58,10 +58,9 @@ impl BufferShare {
     /// would otherwise fill all memory. The room ends a little above the overdraft limit, so that stalled
     /// clients are disconnected before others lack it for long.
     pub(crate) fn reply_room(&self) -> usize {
-        let most = self.limit.max(MIN_OVERDRAFT) / 4;
-        let free = self.overdraft_limit().saturating_add(most / 4).saturating_sub(self.total());
+        let ceiling = self.overdraft_limit().saturating_add(self.overdraft_limit() / 32);
         // A value exists twice while it is encoded.
-        most.min(free / 2)
+        ceiling.saturating_sub(self.total()) / 2
     }
 
     /// Sets the size of this share.

@@ -11,7 +11,7 @@ mod input;
 mod transfer;
 mod view;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout};
 pub(crate) use self::budget::Budget;
 use self::budget::{DISCONNECT_TIMEOUT, Eviction, IDLE_RECHECK, RECHECK, Share};
 use self::connection::{Connection, Signal, State};
-use self::input::{IDLE_BYTES, Input, KEPT_BYTES, READ_BYTES, next_chunk};
+use self::input::{Input, KEPT_BYTES, ReadSize};
 use self::transfer::Transfer;
 use self::view::View;
 use crate::call_queue::CallSender;
@@ -50,6 +50,8 @@ pub(crate) struct Connections {
     dirty: RefCell<Vec<ConnectionId>>,
     /// Scratch space for the calls a session submits.
     calls: RefCell<Vec<(CallId, Request)>>,
+    /// See [`ReadSize`].
+    shared_read_bytes: Cell<usize>,
 }
 
 impl Connections {
@@ -67,6 +69,7 @@ impl Connections {
             open: RefCell::new(SlotMap::with_key()),
             dirty: RefCell::default(),
             calls: RefCell::default(),
+            shared_read_bytes: Cell::new(0),
         }
     }
 
@@ -134,7 +137,7 @@ impl Connections {
         let mut offloaded_task = None;
         let mut was_woken = false;
         let mut input = Input::default();
-        let mut chunk = *READ_BYTES.start();
+        let mut chunk = ReadSize::new(&self.shared_read_bytes);
         // It has more to send while the node is far over budget, and waits before its next read.
         let mut is_paced = false;
         if connection.is_sealed() {
@@ -153,7 +156,7 @@ impl Connections {
                 }
             }
             let may_miss_eof = !wait.read && !connection.state.borrow().disconnected;
-            let arrived = input.room(connection.is_sealed(), chunk);
+            let arrived = input.room(connection.is_sealed(), chunk.bytes());
             let rechecks = wait.write || connection.state.borrow().session.holds_unfinished();
             let time_limit = connection.state.borrow().session.timeout();
             let transfer_deadline = connection.state.borrow_mut().transfer_deadline();
@@ -180,8 +183,8 @@ impl Connections {
                         state.transfer.add(bytes);
                         state.share.received();
                         drop(state);
-                        is_paced = bytes >= chunk && self.view.budget.is_overdrawn();
-                        chunk = next_chunk(chunk, bytes);
+                        is_paced = bytes >= chunk.bytes() && self.view.budget.is_overdrawn();
+                        chunk.adapt(bytes);
                         self.take(connection, &mut input);
                     }
                     Err(_) => connection.state.borrow_mut().broken = true,
@@ -196,10 +199,10 @@ impl Connections {
                     self.write(connection);
                 }
                 () = hangup(&connection.writer), if may_miss_eof => self.disconnect(connection),
-                () = recheck(true), if is_paced || chunk > IDLE_BYTES => {
+                () = recheck(true), if is_paced || chunk.is_large() => {
                     self.read_clock();
                     is_paced = false;
-                    chunk = *READ_BYTES.start();
+                    chunk.reset();
                     input.shrink();
                 }
                 () = recheck(wait.throttled), if rechecks => self.resume_writing(connection),
@@ -418,6 +421,14 @@ impl Connections {
             state.broken = true;
         }
         state.blocked = state.has_output();
+        if state.blocked && !state.broken && self.view.budget.is_exhausted_by(&state.share) {
+            tracing::warn!(
+                "client_buffer_limit is far exceeded: disconnecting a client with unread replies"
+            );
+            state.broken = true;
+            // Its memory goes in a moment, so no other client needs to go for it.
+            self.view.budget.update(&mut state.share, 0);
+        }
         if state.blocked || state.paused || state.ended || state.closing || state.broken {
             connection.wake.task.notify_one();
         }

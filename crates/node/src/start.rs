@@ -217,6 +217,9 @@ fn driver_config(options: &Options, process: u64, bootstrap: &Discovery) -> Conf
     }
 }
 
+/// Room for two requests with the largest answer.
+const MIN_PENDING_BYTES: usize = kvorum_core::limits::MAX_TXN_ANSWER * 5 / 2;
+
 fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
     let mut options = kvorum_shard::Options { seed, ..kvorum_shard::Options::new(node.id) };
     let Convergence { hinted_handoff, anti_entropy_interval, gc_lag, gc_interval } =
@@ -231,6 +234,10 @@ fn shard_options(node: &Options, seed: u64) -> kvorum_shard::Options {
         false => kvorum_shard::PageSizes::within(node.max_value),
     };
     options.request_memory = node.request_memory.clone();
+    // A write is held several times on its way to the log, which a small container has no room for.
+    if let Some(bytes) = node.request_memory.bytes() {
+        options.max_pending_bytes = (bytes / 8).clamp(MIN_PENDING_BYTES, options.max_pending_bytes);
+    }
     options.raft.script_time_limit = node.script_time_limit;
     options.raft.history_bytes = usize::try_from(node.history_bytes).unwrap_or(usize::MAX);
     options.anti_entropy_interval = anti_entropy_interval;

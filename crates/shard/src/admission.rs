@@ -80,7 +80,8 @@ pub(crate) fn weight(request: &Request, route: Route, layout: &Layout, store: &d
 
 /// The part of the [`weight`] that does not depend on the data.
 pub(crate) fn request_bytes(request: &Request) -> usize {
-    REQUEST_OVERHEAD + request.op.weight()
+    let items = if let Op::Batch(ops) = &request.op { ops.len() } else { 0 };
+    REQUEST_OVERHEAD + request.op.weight() + items * ITEM_OVERHEAD
 }
 
 /// The other part.
@@ -115,7 +116,7 @@ pub(crate) fn reply_bytes(
         Op::Batch(ops) => {
             let add =
                 |sum, op| if sum < limits::MAX_BATCH_REPLY { sum + value_len(op) } else { sum };
-            ops.len() * ITEM_OVERHEAD + ops.iter().fold(0, add)
+            ops.iter().fold(0, add)
         }
         // Counting the keys would visit every slot, and an unsharded keyspace has them all.
         Op::Scan { limit, want, .. } if !layout.is_sharded(request.keyspace) => {

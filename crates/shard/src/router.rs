@@ -45,8 +45,10 @@ use crate::local_lease::Contacts;
 use crate::time::ClusterClock;
 use crate::{Mutation, Options, Out};
 
-/// The bytes of replies that a turn may produce however full the clients' buffers are.
-const MIN_REPLY_ROOM: usize = 256 << 10;
+/// A reply up to this size passes however full the clients' buffers are, so that those that do not read
+/// cannot lock out the others.
+const SMALL_REPLY: usize = 32 << 10;
+const NO_REPLY_ROOM: Error = Error::Overloaded { what: Queue::Replies, executed: Executed::No };
 
 /// The pending requests of a node, and what it has learned about where to send them.
 #[derive(Debug)]
@@ -231,8 +233,9 @@ impl Router {
         }
         let is_write = request.op.is_write();
         let reply_bytes = admission::reply_bytes(&request, route, ctx.layout, ctx.store);
-        if !is_write && matches!(origin, Origin::Client(_)) {
-            self.check_reply_room(&request, reply_bytes)?;
+        let promised = self.requests.replied_bytes + self.requests.expected_bytes;
+        if reply_bytes > SMALL_REPLY && self.lacks_reply_room(origin, promised) {
+            return Err(NO_REPLY_ROOM);
         }
         let mut weight = admission::request_bytes(&request) + reply_bytes;
         let memory = admission::reserve(&request, &mut weight, &ctx.pace.runtime.memory)?;
@@ -242,7 +245,7 @@ impl Router {
         let stage = Stage::Backoff { until: ctx.now };
         let pending = Pending {
             is_write,
-            reply_bytes: if is_write { 0 } else { reply_bytes },
+            reply_bytes,
             is_feed: matches!(request.op, Op::Feed(_)),
             attempt,
             _memory: memory,
@@ -297,17 +300,9 @@ impl Router {
         Ok(())
     }
 
-    /// Fails if the clients' buffers have no room for the reply of a read. Small replies still pass a few
-    /// at a time, so that clients that do not read cannot lock out the others.
-    fn check_reply_room(&self, read: &Request, bytes: usize) -> Result<(), Error> {
-        let promised = self.requests.replied_bytes + self.requests.expected_bytes;
-        let fits = promised < self.reply_room || promised + bytes < MIN_REPLY_ROOM;
-        // The node's own work must go on.
-        let is_internal = read.keyspace == KeyspaceId::METADATA || matches!(read.op, Op::Feed(_));
-        if fits || is_internal {
-            return Ok(());
-        }
-        Err(Error::Overloaded { what: Queue::Pending, executed: Executed::No })
+    /// Whether a client of this node must wait with a large reply, when so many bytes precede it.
+    const fn lacks_reply_room(&self, origin: Origin, bytes: usize) -> bool {
+        bytes >= self.reply_room && !matches!(origin, Origin::Peer { .. })
     }
 
     /// Fails if one more pending request of `bytes` would exceed the node's limits.
@@ -337,6 +332,14 @@ impl Router {
                     .is_some_and(|read| self.fences.is_outdated(read)) =>
             {
                 self.answer(pending.origin, Err(Fence::ERROR), ctx);
+            }
+            // The size of a collection, or of a value on another node, is known only now.
+            Ok(reply @ (Reply::Found(_) | Reply::Txn(_) | Reply::Batch(_)))
+                if !pending.is_write
+                    && self.lacks_reply_room(pending.origin, self.requests.replied_bytes)
+                    && reply.weight() > pending.reply_bytes + SMALL_REPLY =>
+            {
+                self.answer(pending.origin, Err(NO_REPLY_ROOM), ctx);
             }
             // A peer that misses a keyspace may only be behind; this node's layout decides.
             Err(Error::StaleLayout | Error::NoKeyspace(_)) => {

@@ -336,7 +336,7 @@ impl Shard {
     }
 
     /// Sets how many more bytes of replies this node's clients can be given. Once as many are expected,
-    /// further reads are refused as overload.
+    /// further requests with large replies are refused as overload.
     pub const fn limit_replies(&mut self, bytes: usize) {
         self.router.reply_room = bytes;
     }

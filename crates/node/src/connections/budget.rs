@@ -76,6 +76,12 @@ impl Budget {
         self.is_overdrawn() && share.bytes > UNIT && share.stall(now) >= OVERDRAFT_TIMEOUT
     }
 
+    /// Whether a client with unread replies must go at once. Only writes take the buffers this far, because
+    /// their replies cannot be refused.
+    pub(super) fn is_exhausted_by(&self, share: &Share) -> bool {
+        share.bytes > UNIT && self.published.total() > self.published.overdraft_limit() / 4 * 5
+    }
+
     /// Records how many bytes a connection buffers now.
     pub(super) fn update(&self, share: &mut Share, bytes: usize) {
         let before = self.used.replace(self.used.get() - share.bytes + bytes) / UNIT;

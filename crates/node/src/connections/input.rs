@@ -1,12 +1,16 @@
 //! The read buffer of a connection and its sizing.
 
+use std::cell::Cell;
+
 use bytes::BytesMut;
 
 /// How much is read at once: little while a client sends little, since every connection holds
 /// a buffer of this size.
-pub(super) const READ_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=256 << 10;
+const READ_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=256 << 10;
 /// A connection that reads more at once gives its buffer back when its client pauses.
-pub(super) const IDLE_BYTES: usize = 16 << 10;
+const IDLE_BYTES: usize = 16 << 10;
+/// What the connections of a thread may read at once beyond that, together. No other budget counts it.
+const SHARED_BYTES: usize = 8 << 20;
 /// A buffer that has grown beyond this is given back once it is empty.
 pub(super) const KEPT_BYTES: usize = 64 << 10;
 
@@ -40,13 +44,51 @@ impl Input {
     }
 }
 
-/// How much to read next after `bytes` came of a read of at least `chunk`.
-pub(super) fn next_chunk(chunk: usize, bytes: usize) -> usize {
-    if bytes >= chunk {
-        (chunk * 2).min(*READ_BYTES.end())
-    } else if bytes < chunk / 4 {
-        (chunk / 2).max(*READ_BYTES.start())
-    } else {
-        chunk
+/// How much a connection reads at once.
+pub(super) struct ReadSize<'a> {
+    bytes: usize,
+    /// How much of [`SHARED_BYTES`] is taken.
+    shared: &'a Cell<usize>,
+}
+
+impl<'a> ReadSize<'a> {
+    pub(super) const fn new(shared: &'a Cell<usize>) -> ReadSize<'a> {
+        ReadSize { bytes: *READ_BYTES.start(), shared }
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) const fn is_large(&self) -> bool {
+        self.bytes > IDLE_BYTES
+    }
+
+    /// Adapts to a read that brought so many bytes.
+    pub(super) fn adapt(&mut self, read: usize) {
+        if read >= self.bytes {
+            self.set((self.bytes * 2).min(*READ_BYTES.end()));
+        } else if read < self.bytes / 4 {
+            self.set((self.bytes / 2).max(*READ_BYTES.start()));
+        }
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.set(*READ_BYTES.start());
+    }
+
+    fn set(&mut self, bytes: usize) {
+        let others = self.shared.get() - self.bytes.saturating_sub(IDLE_BYTES);
+        let shared = others + bytes.saturating_sub(IDLE_BYTES);
+        if shared <= SHARED_BYTES {
+            self.shared.set(shared);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for ReadSize<'_> {
+    fn drop(&mut self) {
+        self.reset();
     }
 }

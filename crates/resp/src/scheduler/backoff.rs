@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kvorum_core::limits::{DEFAULT_DEADLINE, MAX_DEADLINE};
-use kvorum_core::{Action, Error, Executed, Op, Outcome, Reply, Step, Wait};
+use kvorum_core::{Action, Error, Executed, Op, Outcome, Queue, Reply, Step, Wait};
 
 /// The pause grows by this much with each round of retries in which nothing got through.
 const STEP: Duration = Duration::from_millis(10);
@@ -42,6 +42,10 @@ impl Backoff {
         {
             (self.pause, self.waited) = (Duration::ZERO, Duration::ZERO);
             return false;
+        }
+        // Like a client that waits in its socket, it has no deadline: slow readers make room, or are disconnected.
+        if matches!(outcome, Err(Error::Overloaded { what: Queue::Replies, .. })) {
+            self.waited = Duration::ZERO;
         }
         let retries = self.waited + self.pause <= timeout(op);
         self.paused |= retries;

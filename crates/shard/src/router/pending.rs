@@ -26,7 +26,7 @@ pub(crate) struct Pending {
     pub(crate) stage: Stage,
     /// Bytes it makes this node hold.
     pub(crate) weight: usize,
-    /// The part of them that its reply is expected to take, if it is a read.
+    /// The part of them that its reply is expected to take.
     pub(crate) reply_bytes: usize,
     /// The memory of a large request, which is not part of the weight.
     pub(crate) _memory: Option<Arc<Reservation>>,

@@ -33,6 +33,11 @@ const VALUE_BYTES: usize = 900_000;
 
 /// Runs clients against a node with the defaults of the container, and keeps what they return open.
 fn survives<T>(clients: impl FnOnce(&Node) -> T) {
+    survives_with(0, clients);
+}
+
+/// The same for clients whose writes make the node hold so many bytes more.
+fn survives_with<T>(written_bytes: u64, clients: impl FnOnce(&Node) -> T) {
     let Some(group) = MemoryGroup::new() else {
         eprintln!("skipped: this process may not make a memory cgroup");
         return;
@@ -59,7 +64,7 @@ fn survives<T>(clients: impl FnOnce(&Node) -> T) {
         format!("grown by {grown} bytes, with {buffers} in buffers and {requests} in requests");
     assert!(buffers <= BUFFER_BYTES && requests <= UNFINISHED_BYTES, "{counts}");
     assert!(buffers + requests >= UNFINISHED_BYTES / 4, "the clients hold too little: {counts}");
-    assert!(grown <= buffers + requests + UNCOUNTED_BYTES, "{counts}");
+    assert!(grown <= buffers + requests + UNCOUNTED_BYTES + written_bytes, "{counts}");
     drop(held);
     until("nothing is counted any more", || {
         (counted(node).iter().sum::<u64>() < 1 << 20).then_some(())
@@ -217,7 +222,10 @@ fn tracked_keys() {
     let tracking = b"HELLO 3\r\nCLIENT TRACKING ON\r\n";
     survives(|node| {
         senders(node.ports().resp, |client| {
-            [&tracking[..], &with_keys("MGET", client, 1000, 1000, &[])].concat()
+            // The sockets may take all invalidations, and the table is in neither gauge.
+            let unfinished = with_keys("MGET", client, 50, 1000, &[]);
+            let keys = with_keys("MGET", client, 1000, 1000, &[]);
+            [&tracking[..], &keys, &unfinished[..unfinished.len() - 1]].concat()
         })
     });
 }
@@ -229,10 +237,12 @@ fn unread_replies() {
 }
 
 /// A node that was not scheduled for a moment finds the requests of all clients at once.
-#[test]
-#[ignore = "slow"]
-fn unread_replies_that_are_requested_at_once() {
-    survives(|node| {
+fn burst_of_unread_replies(request: &str, written_bytes: u64) {
+    survives_with(written_bytes, |node| {
+        assert_eq!(
+            node.resp().call(&[b"RPUSH", b"list", &vec![b'x'; VALUE_BYTES]]).unwrap().error(),
+            None
+        );
         let mut clients = senders(node.ports().resp, |_| b"GET small\r\n".to_vec());
         for client in &mut clients {
             client.read_exact(&mut [0; 5]).unwrap();
@@ -240,7 +250,7 @@ fn unread_replies_that_are_requested_at_once() {
         let before = node.process().memory();
         node.freeze();
         for client in &mut clients {
-            client.write_all(&b"GET page\r\n".repeat(20)).unwrap();
+            client.write_all(format!("{request}\r\n").repeat(20).as_bytes()).unwrap();
         }
         node.thaw();
         until("the buffers are overdrawn", || {
@@ -249,8 +259,62 @@ fn unread_replies_that_are_requested_at_once() {
         // Sleep, because the peak comes only after the first clients have stalled.
         thread::sleep(Duration::from_secs(3));
         let peak = node.process().peak_memory() - before;
-        assert!(peak <= BUFFER_BYTES * 3 / 2, "grown by {peak} bytes");
+        eprintln!("{request}: the peak was {} MiB", peak >> 20);
+        let most = BUFFER_BYTES + UNCOUNTED_BYTES * 2 / 3 + written_bytes;
+        assert!(peak <= most, "grown by {peak} bytes");
         clients
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn burst_of_unread_strings() {
+    burst_of_unread_replies("GET page", 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn burst_of_unread_collections() {
+    burst_of_unread_replies("LRANGE list 0 -1", 0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn burst_of_unread_replies_to_writes() {
+    // The leader keeps replies for retries, and the pending ones are in the router and in the log.
+    let written_bytes = (64 << 20) + 2 * (CONTAINER_BYTES / 3 / 8);
+    let script = r#"EVAL "redis.call('INCR', 'n') return redis.call('GET', 'page')" 0"#;
+    for request in ["GETEX page PERSIST", script] {
+        burst_of_unread_replies(request, written_bytes);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_readers_of_large_values_wait_instead_of_failing() {
+    let cluster = Plan::nodes(1).with("client_buffer_limit", "16MiB").start();
+    let node = cluster.node(1);
+    assert!(node.resp().call(&[b"SET", b"page", &vec![b'x'; VALUE_BYTES]]).unwrap().is_ok());
+    let header = format!("${VALUE_BYTES}\r\n");
+    thread::scope(|scope| {
+        for mut client in some_senders(100, node.ports().resp, |_| b"GET page\r\n".repeat(12)) {
+            let header = header.as_bytes();
+            scope.spawn(move || {
+                let mut reply = vec![0; header.len() + VALUE_BYTES + 2];
+                for _ in 0..12 {
+                    for (number, part) in reply.chunks_mut(100_000).enumerate() {
+                        client.read_exact(part).unwrap();
+                        assert!(
+                            number > 0 || part.starts_with(header),
+                            "{}",
+                            part[..99].escape_ascii()
+                        );
+                        // Sleep, because these clients are slow.
+                        thread::sleep(Duration::from_millis(20));
+                    }
+                }
+            });
+        }
     });
 }
 
