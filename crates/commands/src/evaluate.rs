@@ -462,7 +462,8 @@ impl<'a> Evaluation<'a> {
         } else {
             self.max_bytes
         };
-        let (time_ms, expiry_ms) = (self.time_ms(), self.expiry_ms(keyspace));
+        let time_ms = self.time_ms();
+        let expiry_ms = self.expiry_ms(keyspace);
         ActionContext { version: self.version, time_ms, expiry_ms, budget: room }
     }
 

@@ -9,7 +9,7 @@ use crate::arg::Arg;
 use crate::encoder::Encoder;
 use crate::table::Command;
 
-/// Whether a command is postponed. None of these changes what the data commands behind it do.
+/// Whether a command is postponed. None of these changes which keys the commands behind it read or write.
 pub(crate) fn is_postponed(command: &Command) -> bool {
     matches!(
         command.name,

@@ -88,6 +88,8 @@ pub(crate) struct Session {
     offloaded_task: Option<OffloadedTaskKind>,
     /// No more commands are executed; the connection ends when the waiting ones are answered.
     closing: bool,
+    /// The error that follows all replies.
+    last_error: Option<ErrorReply>,
     /// It is closing in the middle of a pipeline that its client may still be sending.
     drains_input: bool,
     /// It ends at once, without its replies.
@@ -144,6 +146,7 @@ impl Session {
             sleep: None,
             offloaded_task: None,
             closing: false,
+            last_error: None,
             drains_input: false,
             aborted: false,
             interrupters: Vec::new(),
@@ -329,7 +332,7 @@ impl Session {
     fn discard_backlog(&mut self, error: &ErrorReply) {
         self.backlog = Backlog::default();
         if !self.closing {
-            self.fail(error);
+            self.last_error = Some(error.clone());
         }
         self.refuse_pipeline();
     }
@@ -356,11 +359,15 @@ impl Session {
         self.note_activity();
         if self.aborted {
             Flow::Abort
-        } else if self.closing && self.queue.is_empty() {
+        } else if self.closing && self.has_replied() {
             Flow::Close
         } else {
             Flow::Continue
         }
+    }
+
+    fn has_replied(&self) -> bool {
+        self.queue.is_empty() && self.client.rest_of_exec.is_empty()
     }
 
     fn note_activity(&self) {
@@ -400,6 +407,13 @@ impl Session {
         }
         self.continue_exec(port);
         self.limit_logged_out_backlog();
+        // In the queue it could come between the beginning of the reply to EXEC and the rest.
+        if self.last_error.is_some()
+            && self.has_replied()
+            && let Some(error) = self.last_error.take()
+        {
+            self.fail(&error);
+        }
         let mut input = BytesMut::new();
         while !self.is_full() && self.backlog.refill(&mut input) {
             self.refresh(port.node());

@@ -15,7 +15,8 @@ const ADDED_IN_0_2: &str = "\
     role save script|show sentinel shutdown swapdb waitaof xackdel xcfgset xdelex xnack";
 
 pub(crate) fn since(command: &Command) -> &'static str {
-    let (name, parent) = (command.name, command.top_name());
+    let name = command.name;
+    let parent = command.top_name();
     let is_new = ADDED_IN_0_2.split(' ').any(|added| added == name || added == parent);
     match parent {
         "commandlog" => "0.3.0",

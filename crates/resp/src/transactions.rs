@@ -493,7 +493,8 @@ impl Job for Exec {
             // The time belongs to EXEC, and a failure to the command.
             finish.server.meters.executed(row, 1, 0, std::mem::take(&mut finish.has_failed));
         }
-        finish.client.rest_of_exec = diversion.end(finish.out);
+        // A later transaction without data may have left its rest already, but only if this one has none.
+        finish.client.rest_of_exec.extend(diversion.end(finish.out));
         finish.server.meters.looked_up(lookups);
         Ok(())
     }

@@ -109,7 +109,8 @@ impl Session {
         confirmed: bool,
         port: &mut Port<'_>,
     ) {
-        if !self.closing {
+        // The transaction of a postponed command has committed.
+        if !self.closing || !self.client.rest_of_exec.is_empty() {
             let now = port.node().now();
             let max_value = port.node().max_value();
             self.run(command, Arrival { now, max_value, followed: true, confirmed }, port);

@@ -151,3 +151,16 @@ fn negative_lengths_are_refused() {
     assert_eq!(say(client, "CONFIG GET slowlog-max-len"), setting("slowlog-max-len", "128"));
     assert!(say(client, "CONFIG SET slowlog-log-slower-than -1").is_ok());
 }
+
+#[test]
+fn pipelined_transactions_keep_their_postponed_commands() {
+    let cluster = Plan::nodes(1).start();
+    let client = &mut cluster.node(1).resp();
+    let lines = "MULTI; SET a 1; EXEC; MULTI; CLIENT SETNAME x; EXEC; CLIENT GETNAME";
+    let words = |line| Vec::from_iter(str::split(line, ' ').map(str::as_bytes));
+    let answers = client.pipeline(&Vec::from_iter(lines.split("; ").map(words)));
+    assert_eq!(
+        answers[5..],
+        [Answer::Array(vec![Answer::Simple("OK".into())]), Answer::Bulk("x".into())]
+    );
+}
