@@ -46,8 +46,8 @@ pub struct Options {
     /// Overwrite existing keys instead of skipping them.
     #[arg(long)]
     replace: bool,
-    /// Attach to the source as its replica, and apply its writes until Ctrl-C.
-    #[arg(long, conflicts_with_all = ["replace", "merge"])]
+    /// Attach to the source as its replica, and apply its writes until Ctrl-C. The keyspaces must be empty.
+    #[arg(long, conflicts_with_all = ["replace", "merge", "mirror"])]
     follow: bool,
     /// Also delete the keys that the source lacks, so that kvorum ends in the source's state.
     #[arg(long, conflicts_with = "merge")]
@@ -173,9 +173,7 @@ fn from_redis(options: &Options, url: &str) -> anyhow::Result<Exit> {
     };
     interruption::run(report, &cluster, options.follow, |events| {
         if options.follow {
-            return runtime
-                .block_on(follow_redis(&source, &cluster, keyspace, options.mirror, events))
-                .map(Some);
+            return runtime.block_on(follow_redis(&source, &cluster, keyspace, events)).map(Some);
         }
         let policy = (options.existing(), extra);
         runtime.block_on(import_redis(&source, &cluster, keyspace, policy, events)).map(|()| None)

@@ -118,8 +118,16 @@ pub async fn check_redis(
                 format!("the keyspace {name} is eventual, so it takes only strings"),
             );
         }
+        if keyspace.is_sharded() {
+            let text =
+                "so scripts, transactions and commands such as RENAME need their keys in one slot";
+            add(Verdict::Note, format!("the keyspace {name} is sharded, {text}"));
+        }
         if let count @ 1.. = keyspace.count().await? {
-            add(Verdict::Note, format!("the keyspace {name} holds {count} keys already"));
+            add(
+                Verdict::Note,
+                format!("the keyspace {name} holds {count} keys, and --follow needs an empty one"),
+            );
         }
     }
     for (verdict, text) in survey.room(cluster, partitions).await? {
@@ -179,7 +187,24 @@ impl Survey {
                 names.join(", ")
             ));
         }
-        if let Some(error) = replication.error() {
+        let [probe, user] =
+            link.call([command(&[b"PSYNC"]), command(&[b"ACL", b"WHOAMI"])]).await?;
+        let user = user.bytes().unwrap_or_default();
+        let [dry_run] =
+            link.call([command(&[b"ACL", b"DRYRUN", &user, b"PSYNC", b"?", b"-1"])]).await?;
+        // Without its arguments, a server that has the command complains about those.
+        let errors =
+            [replication, probe].into_iter().filter_map(|reply| Some(reply.error()?.to_string()));
+        let mut refusals = errors
+            .chain(dry_run.parse().ok())
+            .filter(|text| text != "OK" && !text.contains("wrong number"));
+        if Info::read(link).await?.get("role") == Some("slave") {
+            self.notes.insert("the source is a replica, and --follow needs its master".into());
+        }
+        if self.commands.contains("swapdb") {
+            self.notes.insert("clients have sent SWAPDB, which stops --follow".into());
+        }
+        if let Some(error) = refusals.next() {
             self.notes.insert(format!(
                 "the source refuses replication ({error}); use --mirror instead of --follow"
             ));
@@ -204,7 +229,9 @@ impl Survey {
     async fn add_keys(&mut self, link: &mut Connection, database: u32) -> Result<()> {
         let [total] = link.call([command(&[b"DBSIZE"])]).await?;
         let total: u64 = topology::required("DBSIZE", total)?.parse()?;
-        let (mut sampled, mut index_bytes, mut data_bytes) = (0_u64, 0, 0);
+        let mut sampled = 0_u64;
+        let mut index_bytes = 0;
+        let mut data_bytes = 0;
         let mut cursor = Bytes::from("0");
         loop {
             let keys;

@@ -107,7 +107,9 @@ impl Cluster {
             time.time_ms()
         });
         let clock = Clock::at(time.await.ok().and_then(Result::ok).unwrap_or_else(local_time_ms));
-        let (keyspaces, stop, finish) = (Mutex::new(keyspaces), Arc::default(), Arc::default());
+        let keyspaces = Mutex::new(keyspaces);
+        let stop = Arc::default();
+        let finish = Arc::default();
         Ok(Cluster {
             client,
             locality,

@@ -51,6 +51,12 @@ pub enum Error {
     /// A followed source has sent a command that cannot take effect here.
     #[error("cannot apply a command of the source: {0}")]
     Inapplicable(String),
+    /// The followed server at this address does not continue what kvorum holds.
+    #[error(
+        "{0} has restarted or been replaced, and may have lost data, so kvorum keeps what it has. To use that, send \
+         `CONFIG SET import-mode no` to each database. To follow the server again, empty them with FLUSHDB"
+    )]
+    OtherHistory(String),
     /// A checkpoint is not the one that was read or written last.
     #[error("another import follows this source, or a client has changed the keys kvorum:import*")]
     Conflict,

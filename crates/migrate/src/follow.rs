@@ -11,6 +11,7 @@ mod applier;
 mod checkpoint;
 mod claims;
 mod commands;
+mod presence;
 mod replica;
 mod stream;
 
@@ -27,6 +28,7 @@ use tokio::time::{sleep, timeout};
 use self::applier::Applier;
 use self::claims::Claims;
 pub(crate) use self::claims::is_own_key;
+use self::presence::Presence;
 use self::replica::{Replica, Start};
 use self::stream::{Position, Stream};
 use crate::cluster::Cluster;
@@ -50,7 +52,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_CONFLICTS: usize = 3;
 
 /// Makes the cluster follow a source until [`Cluster::finish_flag`] is set. `keyspace` names another
-/// destination for the database in the URL. With `mirror`, keys that the destinations hold are deleted.
+/// destination for the database in the URL.
 ///
 /// # Errors
 /// [`Error`]. The same call continues after it, or starts again from a snapshot if it must.
@@ -58,10 +60,10 @@ pub async fn follow_redis(
     source: &Source,
     cluster: &Cluster,
     keyspace: Option<&str>,
-    mirror: bool,
     events: &mut dyn FnMut(Event<'_>),
 ) -> Result<Ending, Error> {
-    let claims = Mutex::new(Claims::open(source, cluster, keyspace, mirror).await?);
+    let mut presence = Presence::announce(source, cluster).await?;
+    let claims = Mutex::new(Claims::open(source, cluster, keyspace).await?);
     let follower = Follower {
         source,
         cluster,
@@ -69,6 +71,14 @@ pub async fn follow_redis(
         events: RefCell::new(events),
         has_begun: Cell::new(false),
     };
+    tokio::select! {
+        outcome = follow(&follower) => outcome,
+        never = presence.keep() => match never {},
+    }
+}
+
+/// Starts again after each failure that allows it.
+async fn follow(follower: &Follower<'_>) -> Result<Ending> {
     let mut conflicts = 0;
     loop {
         let outcome = tokio::select! {
@@ -124,7 +134,7 @@ impl Follower<'_> {
             Ok((replica, start))
         });
         let starts = try_join_all(starts).await?;
-        self.has_begun.set(true);
+        let is_first = !self.has_begun.replace(true);
         let snapshots = starts.iter().filter(|(_, start)| start.has_snapshot).count();
         if resumes && snapshots > 0 {
             let why = "the source no longer has the commands since the last run (see its repl-backlog-size)";
@@ -136,6 +146,8 @@ impl Follower<'_> {
         if snapshots > 0 {
             self.claims.lock().await.empty().await?;
             appliers.iter_mut().for_each(Applier::forget);
+        } else if is_first && self.claims.lock().await.has_skips() {
+            self.emit(Event::SkippedEarlier);
         }
         let streams = appliers
             .iter()
@@ -189,7 +201,11 @@ impl Follower<'_> {
             Ok::<_, Error>((contents, snapshot))
         });
         let (contents, snapshot) = checked.await.map_err(std::io::Error::other)??;
-        let events = &mut |event: Event<'_>| self.emit(event);
+        let mut has_skips = false;
+        let events = &mut |event: Event<'_>| {
+            has_skips |= !matches!(event, Event::Copied | Event::Unchanged | Event::Expired);
+            self.emit(event);
+        };
         contents.load_globals(self.cluster, Existing::Replace, events).await?;
         let mut keys = rdb::Keys::new(snapshot)?;
         while let Some(database) = keys.database()? {
@@ -200,7 +216,7 @@ impl Follower<'_> {
             let keyspace = self.cluster.keyspace(&name)?.in_import_mode();
             keys.copy_database(&mut Importer::new(keyspace, Existing::Keep, events)).await?;
         }
-        Ok(())
+        if has_skips { self.claims.lock().await.note_skips().await } else { Ok(()) }
     }
 
     /// Waits for the request to finish, and ends the streams once they have what the source had then.
@@ -220,8 +236,12 @@ impl Follower<'_> {
             }
             return Ok(Ending::SourceUnreachable);
         };
+        let mut is_reached = true;
         for (stream, head) in streams.iter().zip(&last) {
-            stream.end_at(head).await;
+            is_reached &= stream.end_at(head, SOURCE_TIMEOUT).await;
+        }
+        if !is_reached {
+            return Ok(Ending::SourceUnreachable);
         }
         let is_written = streams.iter().zip(&asked).any(|(it, head)| it.has_write_after(head));
         Ok(if is_written { Ending::StillWritten } else { Ending::Complete })

@@ -37,6 +37,8 @@ pub enum Event<'a> {
         /// The key, which has an event of its own.
         key: &'a [u8],
     },
+    /// The run that loaded the snapshot has skipped something.
+    SkippedEarlier,
     /// The source lacks a key of kvorum.
     ExtraKey {
         /// The keyspace that is imported into.

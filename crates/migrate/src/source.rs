@@ -48,6 +48,21 @@ pub async fn import_redis(
     }
     let destinations =
         cluster.destinations(&databases, keyspace, "end the URL with /NUMBER").await?;
+    let mut had_keys = false;
+    for name in destinations.values() {
+        let mut keyspace = cluster.keyspace(name)?;
+        // Neither question is needed for the import, so a user may lack the permission.
+        had_keys |= keyspace.count().await.is_ok_and(|keys| keys > 0);
+        if keyspace.is_in_import_mode().await.unwrap_or(false) {
+            let text = format!(
+                "{name} is in import mode, so its keys do not expire; finish that import, or send it `CONFIG SET import-mode no`"
+            );
+            if existing != Existing::Compare {
+                return Err(Error::Failed(text));
+            }
+            events(Event::Note(&text));
+        }
+    }
     functions::load(&libraries, cluster, existing, events).await?;
     let mut is_repeated = existing != Existing::Keep;
     for (&database, name) in &destinations {
@@ -61,7 +76,11 @@ pub async fn import_redis(
         importer.flush().await?;
         is_repeated |= importer.has_met_keys();
     }
-    if extra == Extra::Delete || extra == Extra::Report && is_repeated {
+    if extra == Extra::Report && had_keys && !is_repeated {
+        // They may be another application's, as well as the only keys of an earlier pass.
+        let text = "kvorum had keys before, none of which the source has; --mirror deletes them";
+        events(Event::Note(text));
+    } else if extra == Extra::Delete || extra == Extra::Report && is_repeated {
         let mut servers = Servers::open(source).await?;
         for (&database, name) in &destinations {
             let deletes = extra == Extra::Delete;
@@ -78,7 +97,9 @@ pub async fn import_redis(
         }
         if extra == Extra::Delete || existing == Existing::Compare || databases.is_empty() {
             for (number, name) in others {
-                if let keys @ 1.. = cluster.keyspace(&name)?.count().await? {
+                let mut other = cluster.keyspace(&name)?;
+                if extra::has_data(&other).await? {
+                    let keys = other.count().await?;
                     events(Event::ExtraDatabase { keyspace: &name, number, keys });
                 }
             }

@@ -111,7 +111,8 @@ fn with_owners(stream: Vec<Element>) -> Vec<Element> {
             Element::Pending { consumer: consumer @ None, delivered_at_ms, .. } => {
                 *consumer = Some(Bytes::new());
                 let at = *place.get_or_insert_with(|| {
-                    let (name, seen_at_ms) = (Bytes::new(), *delivered_at_ms);
+                    let name = Bytes::new();
+                    let seen_at_ms = *delivered_at_ms;
                     owned.push(Element::Consumer { name, seen_at_ms, active_at_ms: None });
                     owned.len()
                 });

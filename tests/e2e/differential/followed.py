@@ -1,4 +1,4 @@
-"""Sends random commands to a server that kvorum follows, and compares both after each episode.
+"""Sends random commands to a server, and compares its replica with kvorum, which follows it too.
 
 tests/e2e/tests/e2e/migrate/follow.rs starts them.
 """
@@ -26,13 +26,14 @@ def main() -> int:
         for reference, steps in episodes(f"followed/{seed}"):
             if reference != options.reference:
                 continue
-            commands = [command for step in steps for command in step]
+            # SWAPDB ends following, which has a test of its own.
+            commands = [it for step in steps for it in step if b"SWAPDB" not in it]
             for command in commands:
                 source.call(command)
             sent += len(commands)
             # WAIT covers the writes of this connection, so one must come last.
             source.call([b"SET", b"end", b"1"])
-            is_applied = source.call([b"WAIT", b"1", b"20000"]).data == b"1"
+            is_applied = source.call([b"WAIT", b"2", b"20000"]).data == b"2"
             if not is_applied or subprocess.run(options.verify, check=False).returncode != 0:
                 print(*map(show, commands[-30:]), f"seed {seed}, applied: {is_applied}", sep="\n")
                 return 1

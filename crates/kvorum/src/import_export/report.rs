@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use kvorum_migrate::{Ending, Event};
+use kvorum_migrate::{Ending, Error, Event};
 use kvorum_server::escape;
 use serde_json::{Value, json};
 
@@ -90,6 +90,13 @@ impl Report {
                 let reason = "they need Redis 7.4 or Valkey 9, and in a file --rdb-for";
                 self.skip(describe_key("the field expiries of hash", keyspace, key, reason));
             }
+            Event::SkippedEarlier => {
+                let reason = "an earlier run has named them, and --verify finds the keys";
+                self.skip((
+                    format!("parts of the snapshot: {reason}"),
+                    json!({ "reason": reason }),
+                ));
+            }
             Event::SkippedModuleData(module) => {
                 let reason = "kvorum has no Redis modules";
                 let document = json!({ "module": module, "reason": reason });
@@ -133,13 +140,19 @@ impl Report {
             }
             Err(error) => {
                 text.extend(remaining.map(|keys| format!("; {keys} remain")));
-                let advice = if self.task == Task::Import { "; a rerun continues" } else { "" };
+                let advice = match error.downcast_ref() {
+                    Some(Error::Inapplicable(_)) => "; a rerun starts from a new snapshot",
+                    Some(Error::OtherHistory(_)) => "",
+                    _ if self.task == Task::Import => "; a rerun continues",
+                    _ => "",
+                };
                 return Err(error.context(format!("incomplete ({text}{advice})")));
             }
             Ok(ending) => ending,
         };
         if let (Some(ending), Some(fields)) = (ending, document.as_object_mut()) {
-            fields.insert("complete".to_owned(), (ending == Ending::Complete).into());
+            fields
+                .insert("complete".to_owned(), (ending == Ending::Complete && skipped == 0).into());
         }
         self.print(&text, &document)?;
         match (ending, self.task) {
@@ -147,7 +160,7 @@ impl Report {
                 return Err(Unreachable(UNREACHABLE.to_owned()).into());
             }
             (Some(ending), task) if self.format == Format::Text => {
-                self.print(verdict(ending, task), &document)?;
+                self.print(verdict(ending, task, skipped), &document)?;
             }
             _ => {}
         }
@@ -229,8 +242,11 @@ const UNREACHABLE: &str = "the source does not answer, so its last writes may be
     To move the applications anyway, first send `CONFIG SET import-mode no` to each database, so that keys expire again";
 
 /// What the operator may do after following has ended.
-const fn verdict(ending: Ending, task: Task) -> &'static str {
+const fn verdict(ending: Ending, task: Task, skipped: u64) -> &'static str {
     match (ending, task) {
+        (Ending::Complete, _) if skipped > 0 => {
+            "all writes have arrived, but the copy lacks what was skipped"
+        }
         (Ending::Complete, Task::Import) => {
             "the source was no longer written to; point the applications at kvorum"
         }

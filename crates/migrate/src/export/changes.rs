@@ -15,6 +15,10 @@ use crate::error::{Error, Result};
 const MAX_BYTES: usize = 96 << 20;
 const KEY_OVERHEAD: usize = 64;
 
+/// What changes when a keyspace is replaced or may have lost writes: the ids of the cluster, of its last
+/// recovery and of the keyspace.
+pub(super) type Lineage = (Option<(String, Option<u64>)>, u32);
+
 pub(super) struct Changes {
     service: Backup,
     keyspace_id: u32,
@@ -55,13 +59,18 @@ impl Changes {
             let reads = due.iter().map(|(slots, after)| self.read(slots, Some(*after)));
             let responses = try_join_all(reads).await?;
             for ((slots, after), response) in std::mem::take(&mut due).into_iter().zip(responses) {
-                let (is_complete, through) = (response.complete_at_ms != 0, Hlc(response.through));
+                let is_complete = response.complete_at_ms != 0;
+                let through = Hlc(response.through);
                 let own = divide_slots(&slots, &partition(&response)?).0;
                 due.extend(self.consume(&slots, response)?.map(|rest| (rest, after)));
                 due.extend((!is_complete).then_some((own, through)));
             }
         }
         Ok(())
+    }
+
+    pub(super) fn lineage(&self) -> Lineage {
+        (self.history.clone(), self.keyspace_id)
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -50,7 +50,7 @@ pub(super) trait Destination {
 pub(super) struct Database {
     pub number: u32,
     pub keyspace: Keyspace,
-    changes: Changes,
+    pub changes: Changes,
 }
 
 pub(super) struct Databases {
@@ -197,8 +197,8 @@ async fn dump(
     let mut replies = keyspace.session.pipeline(&Vec::from_iter(reads)).await?.into_iter();
     let mut dumped = Vec::with_capacity(keys.len());
     for key in keys {
-        let (payload, expiry) =
-            (replies.next().unwrap_or_default(), replies.next().unwrap_or_default());
+        let payload = replies.next().unwrap_or_default();
+        let expiry = replies.next().unwrap_or_default();
         let read = || {
             let expiry: i64 = expiry.parse()?;
             // One that has expired in between has no later change.

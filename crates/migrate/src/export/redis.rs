@@ -1,13 +1,15 @@
 //! Copies keyspaces into a live Redis, and keeps it current by copying each key that changes again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
+use kvorum_core::ValueType;
 use kvorum_rdb::Target;
 use tokio::time::sleep;
 
+use super::changes::Lineage;
 use super::databases::{Database, Databases, Destination, Dumped, Selection, loss_event};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -47,12 +49,12 @@ pub async fn export_redis(
         redis,
         follow,
         may_replace: mirror,
-        has_begun: false,
+        known: BTreeMap::new(),
         reported: BTreeSet::new(),
     };
     loop {
         let may_retry = |exporter: &Exporter<'_>| {
-            follow && exporter.has_begun && !cluster.finish_flag().load(Ordering::Relaxed)
+            follow && !exporter.known.is_empty() && !cluster.finish_flag().load(Ordering::Relaxed)
         };
         match exporter.run(events).await {
             Err(Error::Gap(why)) if follow => {
@@ -73,8 +75,8 @@ struct Exporter<'a> {
     redis: &'a Source,
     follow: bool,
     may_replace: bool,
-    /// It has written to the Redis, whose keys are therefore its own.
-    has_begun: bool,
+    /// The databases that it writes to, each with whether all keys there are its own.
+    known: BTreeMap<u32, (Lineage, bool)>,
     reported: BTreeSet<(u32, Bytes)>,
 }
 
@@ -91,11 +93,12 @@ impl Exporter<'_> {
         let (target, mut history) = describe(&mut servers).await?;
         let mut databases =
             Databases::open(self.cluster, self.selection, self.redis.database, target).await?;
-        if !self.has_begun {
-            self.check(&mut databases).await?;
-        }
-        self.has_begun = true;
-        for index in 0..databases.all.len() {
+        self.check(&mut databases, events).await?;
+        let is_own = |database: &Database| {
+            self.known.get(&database.number).is_some_and(|(_, is_own)| *is_own)
+        };
+        let pruned = databases.all.iter().enumerate().filter(|(_, database)| is_own(database));
+        for index in Vec::from_iter(pruned.map(|(index, _)| index)) {
             for address in servers.addresses() {
                 self.prune(&mut servers, &address, (&mut databases, index), events).await?;
             }
@@ -151,15 +154,23 @@ impl Exporter<'_> {
             cursor = Some(next).filter(|next| next != "0");
             keys.retain(|key| key.starts_with(&self.selection.prefix));
             let probes = Vec::from_iter(keys.iter().map(|key| command(&[b"EXISTS", key])));
-            let mut deletions = Vec::new();
+            let mut missing = Vec::new();
             for (key, count) in keys.into_iter().zip(keyspace.session.pipeline(&probes).await?) {
                 // An error means a key that kvorum could not take, and so has not replaced.
                 if count.parse::<u8>().is_ok_and(|count| count == 0) {
-                    deletions.push((key.clone(), command(&[b"UNLINK", &key])));
+                    missing.push((key.clone(), command(&[b"TYPE", &key])));
+                }
+            }
+            let mut deletions = Vec::new();
+            for ((key, _), name) in missing.iter().zip(servers.by_key(*number, &missing).await?) {
+                let name = name.bytes().map_err(refused)?;
+                // The same holds for its type.
+                if ValueType::named(&name).is_some() {
+                    deletions.push((key.clone(), command(&[b"UNLINK", key])));
                 }
             }
             for reply in servers.by_key(*number, &deletions).await? {
-                topology::required("UNLINK", reply)?;
+                reply.ok().map_err(refused)?;
                 events(Event::Deleted);
             }
             databases.keep_up().await?;
@@ -167,24 +178,51 @@ impl Exporter<'_> {
         Ok(())
     }
 
-    async fn check(&self, databases: &mut Databases) -> Result<()> {
+    /// Decides for each new database what may be deleted there, and stops if a known one is no longer the same.
+    async fn check(&mut self, databases: &mut Databases, events: Events<'_>) -> Result<()> {
         let used = topology::databases_with_keys(self.redis).await?;
-        for Database { number, keyspace, .. } in &mut databases.all {
+        let mut known = self.known.clone();
+        for Database { number, keyspace, changes } in &mut databases.all {
+            let name = keyspace.info.name.clone();
+            if let Some((lineage, _)) = known.get(number) {
+                if *lineage == changes.lineage() {
+                    continue;
+                }
+                return Err(Error::Failed(format!(
+                    "the keyspace {name} was replaced or recovered, and may have lost data, so the Redis keeps what it has"
+                )));
+            }
             // Each side would send the other's writes back.
             if keyspace.is_in_import_mode().await? {
-                let name = &keyspace.info.name;
                 return Err(Error::Failed(format!(
                     "{name} still follows a Redis; finish that import first"
                 )));
             }
-            if !self.may_replace && used.contains(number) {
+            // Consent for the databases at the start is none for one that appears later.
+            let is_new = !self.known.is_empty();
+            if used.contains(number) && !self.may_replace {
                 return Err(Error::Failed(format!(
-                    "database {number} of the Redis holds keys; add --mirror to replace or delete them. Nothing was changed"
+                    "database {number} of the Redis holds keys, and was not changed; add --mirror to replace or delete them"
                 )));
             }
+            let is_foreign = used.contains(number)
+                && self.redis.database.is_none()
+                && (is_new || keyspace.count().await? == 0);
+            if is_foreign {
+                events(Event::Note(&format!(
+                    "database {number} of the Redis keeps the keys that {name} lacks, since they may be another \
+                     application's; end the URL with /{number} to delete them"
+                )));
+            }
+            known.insert(*number, (changes.lineage(), !is_foreign));
         }
+        self.known = known;
         Ok(())
     }
+}
+
+fn refused(error: impl std::error::Error) -> Error {
+    Error::Failed(format!("the Redis refuses a command: {error}"))
 }
 
 /// The format that all masters take, and the ids of their processes.
@@ -268,7 +306,7 @@ impl Destination for Masters<'_, '_> {
                     events(Event::SkippedKey { keyspace, key: &key, reason: &error.to_string() });
                 }
                 Some(error) => {
-                    return Err(Error::Failed(format!("the Redis refuses a write: {error}")));
+                    return Err(refused(error));
                 }
                 None if are_changes => events(Event::Applied(1)),
                 None => events(if value.is_some() { Event::Copied } else { Event::Expired }),

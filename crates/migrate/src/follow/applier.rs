@@ -12,7 +12,7 @@ use super::replica::Start;
 use super::stream::{Position, Stream};
 use crate::cluster::Keyspace;
 use crate::error::{Error, Result};
-use crate::link::{Reply, Server, command};
+use crate::link::{Server, command};
 use crate::sink::Event;
 
 /// A batch ends after so many bytes of the stream.
@@ -203,7 +203,10 @@ impl<'f, 'a> Applier<'f, 'a> {
             Kind::Flush { .. } | Kind::Function => {
                 self.execute_alone(&words, end, stream).await.map(|()| true)?
             }
-            Kind::Swap => return Err(refuse(&words, "a repetition after a crash would undo it")),
+            Kind::Swap(one, other) if !is_followed(one) && !is_followed(other) => false,
+            Kind::Swap(..) => {
+                return Err(refuse(&words, "a repetition after a crash would undo it"));
+            }
         };
         if is_write {
             stream.last_write.set(end);
@@ -222,6 +225,12 @@ impl<'f, 'a> Applier<'f, 'a> {
         let is_sharded = destination.keyspace.is_sharded();
         let mut is_new = false;
         for piece in commands::split(words, is_sharded) {
+            if piece.len() > commands::STACK_WORDS {
+                return Err(refuse(
+                    &piece,
+                    &format!("it has more than {} arguments", commands::STACK_WORDS),
+                ));
+            }
             let lane = Lane::of(commands::key(&piece), is_sharded);
             // A run that crashed within a batch has applied some of its lanes.
             if destination.checkpoints.get(&lane).is_none_or(|stored| stored.applied < end) {
@@ -264,6 +273,7 @@ impl<'f, 'a> Applier<'f, 'a> {
         for Destination { keyspace, checkpoints, batch } in self.destinations.values_mut().flatten()
         {
             let mut scripts = Vec::new();
+            let mut sent = Vec::new();
             let mut written = Vec::with_capacity(batch.len());
             // Each script of a lane runs only after the one before it, whose checkpoint it expects.
             for (lane, mut steps) in std::mem::take(batch) {
@@ -281,11 +291,21 @@ impl<'f, 'a> Applier<'f, 'a> {
                 );
                 scripts.push(new.step(&key, old.as_ref(), &last.commands));
                 written.push((lane, new, steps.len()));
+                sent.extend(steps.into_iter().chain([last]));
             }
             let replies = keyspace.session.pipeline(&scripts).await?;
-            // An error that a script cannot catch, such as that of a limit.
-            if let Some(error) = replies.iter().find_map(Reply::error) {
-                return Err(error);
+            // An error that a script cannot catch is that of a limit, which its largest command exceeds.
+            if let Some((error, step)) =
+                replies.iter().zip(&sent).find_map(|(reply, step)| reply.error().zip(Some(step)))
+            {
+                let largest = step
+                    .commands
+                    .iter()
+                    .max_by_key(|words| words.iter().map(Bytes::len).sum::<usize>());
+                return Err(match largest.filter(|_| error.is_generic()) {
+                    Some(words) => refuse(words, &error.to_string()),
+                    None => error,
+                });
             }
             let mut replies = replies.into_iter();
             for (lane, new, earlier) in written {
@@ -301,7 +321,8 @@ impl<'f, 'a> Applier<'f, 'a> {
 
     /// Executes a command that no script may call, between two checkpoints. Each of these can be repeated.
     async fn execute_alone(&mut self, words: &[Bytes], end: u64, stream: &Stream) -> Result<()> {
-        let (follower, database) = (self.follower, self.here.database);
+        let follower = self.follower;
+        let database = self.here.database;
         self.commit(stream).await?;
         self.write_everywhere(stream).await?;
         match commands::classify(words) {

@@ -17,10 +17,12 @@ use crate::link::{Reply, command};
 
 /// Takes the old checkpoint, the new one, and the commands, each after its number of words. It is harmless
 /// if it is repeated or late. A failure replaces the checkpoint, so it is noticed even if the reply is lost.
+/// That includes an error of the script itself between two commands.
 const SCRIPT: &str = "\
 local stored = redis.call('GET', KEYS[1]) or ''
 if stored ~= ARGV[1] then return stored end
 local at, new = 3, ARGV[2]
+if ARGV[3] and ARGV[4 + ARGV[3]] then redis.call('SET', KEYS[1], 'failed ' .. ARGV[4]:upper() .. ' or a later one: its script was cut short') end
 while ARGV[at] do
   local last = at + ARGV[at]
   local reply = redis.pcall(unpack(ARGV, at + 1, last))

@@ -4,7 +4,7 @@
 //! cutover, and import mode also an hour after the follower. So a follower that is started again by mistake
 //! does not take a keyspace that applications have moved into.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{Cluster, Keyspace};
 use crate::error::{Error, Result};
@@ -15,6 +15,9 @@ use crate::source::{Source, topology};
 pub(super) const MARKER: &str = "kvorum:import";
 /// The marker's second word while the keyspace needs a new snapshot.
 const STALE: &str = "stale";
+/// It ends that word if the snapshot was not copied whole.
+const SKIPS: &str = "+skips";
+const ADVICE: &str = "end the URL with /NUMBER";
 
 /// Whether a key is a follower's own.
 pub(crate) fn is_own_key(key: &[u8]) -> bool {
@@ -27,57 +30,61 @@ pub(super) struct Claims<'a> {
     cluster: &'a Cluster,
     /// The destination of the database in the URL.
     named: Option<&'a str>,
-    mirror: bool,
     /// By the source's database.
     claimed: BTreeMap<u32, String>,
-    /// Their checkpoints describe their contents.
+    /// The databases that a snapshot will need.
+    wanted: BTreeSet<u32>,
+    /// The checkpoints describe the contents of the keyspaces.
     is_valid: bool,
+    /// Something of the snapshot was skipped.
+    has_skips: bool,
 }
 
 impl<'a> Claims<'a> {
-    /// Finds the claims of an earlier run, and claims the destinations of the databases that have keys.
+    /// Finds the claims of an earlier run, and checks that the databases that have keys can be claimed.
     pub(super) async fn open(
         source: &'a Source,
         cluster: &'a Cluster,
         named: Option<&'a str>,
-        mirror: bool,
     ) -> Result<Claims<'a>> {
         if named.is_some() && source.database.is_none() {
             let text = "with --follow, --keyspace needs a URL that ends with /NUMBER";
             return Err(Error::Usage(text.to_owned()));
         }
-        let mut claims =
-            Claims { source, cluster, named, mirror, claimed: BTreeMap::new(), is_valid: true };
-        let mut databases = topology::all_databases(source).await?;
-        let advice = "end the URL with /NUMBER";
-        let mut wanted = cluster.destinations(&databases, named, advice).await?;
+        let wanted = topology::all_databases(source).await?;
+        let destinations = cluster.destinations(&wanted, named, ADVICE).await?;
+        let mut claims = Claims {
+            source,
+            cluster,
+            named,
+            claimed: BTreeMap::new(),
+            wanted,
+            is_valid: true,
+            has_skips: false,
+        };
         let candidates =
-            if source.database.is_some() { wanted.clone() } else { cluster.numbered() };
+            if source.database.is_some() { destinations.clone() } else { cluster.numbered() };
         for (database, name) in candidates {
             let mut keyspace = cluster.keyspace(&name)?;
-            if let Some(marker) = claims.own_marker(&mut keyspace).await? {
-                claims.is_valid &= marker == claims.marker(&keyspace);
+            if let Some(state) = claims.state(&mut keyspace).await? {
+                claims.has_skips |= state.ends_with(SKIPS);
+                claims.is_valid &= state.trim_end_matches(SKIPS) == lanes(&keyspace);
                 claims.claimed.insert(database, name);
+            } else if destinations.contains_key(&database) {
+                claims.check(&mut keyspace).await?;
             }
         }
-        // The position of the stream needs a place even while the source is empty.
-        if wanted.is_empty() && claims.claimed.is_empty() {
-            databases.insert(0);
-            wanted = cluster.destinations(&databases, named, advice).await?;
-        }
-        wanted.retain(|database, _| !claims.claimed.contains_key(database));
-        // Nothing is changed unless all can be claimed.
-        for name in wanted.values() {
-            claims.check(&mut cluster.keyspace(name)?).await?;
-        }
-        // A database that is new to the claims may have had one, and lost it with its keys.
-        if !wanted.is_empty() && claims.has_lost_keys(&wanted).await? {
-            claims.invalidate().await?;
-        }
-        for database in wanted.into_keys() {
-            claims.claim(database).await?;
-        }
         Ok(claims)
+    }
+
+    pub(super) const fn has_skips(&self) -> bool {
+        self.has_skips
+    }
+
+    /// Has later runs report that the copy is not whole.
+    pub(super) async fn note_skips(&mut self) -> Result<()> {
+        self.has_skips = true;
+        self.mark_all().await
     }
 
     pub(super) const fn is_valid(&self) -> bool {
@@ -94,7 +101,7 @@ impl<'a> Claims<'a> {
             let mut keyspace = self.cluster.keyspace(name)?;
             if !keyspace.is_in_import_mode().await? {
                 return Err(Error::Failed(format!(
-                    "the import mode of {name} has ended, so its keys may have expired or be in use; add --mirror to start again"
+                    "the import mode of {name} has ended, so its keys may have expired or be in use; to start again, empty it with FLUSHDB"
                 )));
             }
             set_import_mode(&mut keyspace, true).await?;
@@ -111,16 +118,12 @@ impl<'a> Claims<'a> {
             return Ok(Some(name.clone()));
         }
         let databases = [database].into();
-        let found = self.cluster.destinations(&databases, self.named, "end the URL with /NUMBER");
+        let found = self.cluster.destinations(&databases, self.named, ADVICE);
         let Some(name) = found.await?.remove(&database) else { return Ok(None) };
         let mut keyspace = self.cluster.keyspace(&name)?;
-        let has_keys = self.check(&mut keyspace).await?;
+        self.check(&mut keyspace).await?;
         set_import_mode(&mut keyspace, true).await?;
-        if has_keys {
-            self.flush(&mut keyspace).await?;
-        } else {
-            self.mark(&mut keyspace).await?;
-        }
+        self.mark(&mut keyspace).await?;
         self.claimed.insert(database, name.clone());
         Ok(Some(name))
     }
@@ -146,7 +149,12 @@ impl<'a> Claims<'a> {
         for name in self.claimed.values() {
             self.flush(&mut self.cluster.keyspace(name)?).await?;
         }
-        self.is_valid = true;
+        // The position of the stream needs a place even while the source is empty.
+        let home = (self.wanted.is_empty() && self.claimed.is_empty()).then_some(0);
+        for database in self.wanted.clone().into_iter().chain(home) {
+            self.claim(database).await?;
+        }
+        (self.is_valid, self.has_skips) = (true, false);
         self.mark_all().await
     }
 
@@ -161,51 +169,42 @@ impl<'a> Claims<'a> {
         Ok(())
     }
 
-    /// Refuses a keyspace that cannot be claimed, and else returns whether it has keys.
-    async fn check(&self, keyspace: &mut Keyspace) -> Result<bool> {
+    /// Refuses a keyspace that cannot be claimed. No flag overrides that, since a supervisor would repeat it.
+    async fn check(&self, keyspace: &mut Keyspace) -> Result<()> {
         let name = keyspace.info.name.clone();
         if !keyspace.is_strong() {
             return Err(Error::Failed(format!(
                 "--follow needs strong keyspaces, and {name} is eventual"
             )));
         }
-        let has_keys = keyspace.count().await? > 0;
         // An attempt that was cut short may have left its marker.
-        if has_keys && !self.mirror && self.own_marker(keyspace).await?.is_none() {
+        if keyspace.count().await? > 0 && self.state(keyspace).await?.is_none() {
             return Err(Error::Failed(format!(
-                "the keyspace {name} holds keys, and --follow makes it a copy of the source; add \
-                 --mirror to delete them. Nothing was deleted"
+                "the keyspace {name} holds keys, and --follow needs an empty one; nothing was deleted. \
+                 If no application uses them, delete them with FLUSHDB"
             )));
         }
-        Ok(has_keys)
+        Ok(())
     }
 
-    /// Whether claiming one of these would delete keys, which a continued stream would not bring back.
-    async fn has_lost_keys(&self, wanted: &BTreeMap<u32, String>) -> Result<bool> {
-        for name in wanted.values() {
-            if self.cluster.keyspace(name)?.count().await? > 0 {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// The marker of a keyspace that is claimed for this source.
-    async fn own_marker(&self, keyspace: &mut Keyspace) -> Result<Option<String>> {
+    /// The second word of the marker, if a keyspace is claimed for this source.
+    async fn state(&self, keyspace: &mut Keyspace) -> Result<Option<String>> {
         if !keyspace.is_strong() || !keyspace.is_in_import_mode().await? {
             return Ok(None);
         }
         let [marker] = keyspace.session.call([command(&[b"GET", MARKER.as_bytes()])]).await?;
-        let is_own = |marker: &String| {
-            marker.rsplit_once(' ').is_some_and(|(source, _)| source == self.source.name())
-        };
-        Ok(marker.parse().ok().filter(is_own))
+        // It has been flushed, with its marker.
+        if marker.is_nil() {
+            return Ok((keyspace.count().await? == 0).then(|| STALE.to_owned()));
+        }
+        let marker: String = marker.parse()?;
+        let own = marker.rsplit_once(' ').filter(|(source, _)| *source == self.source.name());
+        Ok(own.map(|(_, state)| state.to_owned()))
     }
 
-    /// A split changes the lanes, so the marker tells which they were.
     fn marker(&self, keyspace: &Keyspace) -> String {
-        let lanes = if keyspace.is_sharded() { "sharded" } else { "unsharded" };
-        format!("{} {}", self.source.name(), if self.is_valid { lanes } else { STALE })
+        let state = if self.is_valid { lanes(keyspace) } else { STALE };
+        format!("{} {state}{}", self.source.name(), if self.has_skips { SKIPS } else { "" })
     }
 
     async fn mark(&self, keyspace: &mut Keyspace) -> Result<()> {
@@ -220,6 +219,11 @@ impl<'a> Claims<'a> {
         }
         Ok(())
     }
+}
+
+/// A split changes the lanes, so the marker tells which they were.
+const fn lanes(keyspace: &Keyspace) -> &'static str {
+    if keyspace.is_sharded() { "sharded" } else { "unsharded" }
 }
 
 async fn set_import_mode(keyspace: &mut Keyspace, is_on: bool) -> Result<()> {

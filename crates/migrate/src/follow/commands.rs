@@ -4,7 +4,9 @@ use bytes::{Bytes, BytesMut};
 
 use crate::error::{Error, Result};
 
-/// A script passes a command's words on Lua's stack, which holds 8,000.
+/// A script passes a command's words on Lua's stack, which holds a little more.
+pub(super) const STACK_WORDS: usize = 7900;
+/// The words of one piece of a longer command.
 const MAX_WORDS: usize = 4000;
 /// `*` or `$`, twenty digits and the line end.
 const MAX_HEADER_BYTES: usize = 23;
@@ -35,7 +37,7 @@ pub(super) enum Kind {
         all: bool,
     },
     Function,
-    Swap,
+    Swap(u32, u32),
 }
 
 /// Takes the next command and its length from a buffer, if all of it is there.
@@ -95,7 +97,7 @@ pub(super) fn classify(words: &[Bytes]) -> Kind {
         b"flushdb" => Some(Kind::Flush { all: false }),
         b"flushall" => Some(Kind::Flush { all: true }),
         b"function" => Some(Kind::Function),
-        b"swapdb" => Some(Kind::Swap),
+        b"swapdb" => database(1).zip(database(2)).map(|(one, other)| Kind::Swap(one, other)),
         _ => None,
     };
     kind.unwrap_or(Kind::Write)
@@ -157,26 +159,28 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn commands_are_the_same_however_they_arrive(
-            sent in prop::collection::vec(prop::collection::vec(any::<Vec<u8>>(), 1..4), 1..5),
-            step in 1..40_usize,
-        ) {
-            let pack = |one: &Vec<Vec<u8>>| {
-                command(&Vec::from_iter(one.iter().map(Vec::as_slice))).get_packed_command()
-            };
-            let bytes = Vec::from_iter(sent.iter().flat_map(pack));
-            let (mut buffer, mut parsed, mut total) = (BytesMut::new(), Vec::new(), 0);
-            for chunk in bytes.chunks(step) {
-                buffer.extend_from_slice(chunk);
-                while let Some((words, len)) = parse(&mut buffer).unwrap() {
-                    parsed.push(Vec::from_iter(words.iter().map(|word| word.to_vec())));
-                    total += len;
+            #[test]
+            fn commands_are_the_same_however_they_arrive(
+                sent in prop::collection::vec(prop::collection::vec(any::<Vec<u8>>(), 1..4), 1..5),
+                step in 1..40_usize,
+            ) {
+                let pack = |one: &Vec<Vec<u8>>| {
+                    command(&Vec::from_iter(one.iter().map(Vec::as_slice))).get_packed_command()
+                };
+                let bytes = Vec::from_iter(sent.iter().flat_map(pack));
+    let mut buffer = BytesMut::new();
+    let mut parsed = Vec::new();
+    let mut total = 0;
+                for chunk in bytes.chunks(step) {
+                    buffer.extend_from_slice(chunk);
+                    while let Some((words, len)) = parse(&mut buffer).unwrap() {
+                        parsed.push(Vec::from_iter(words.iter().map(|word| word.to_vec())));
+                        total += len;
+                    }
                 }
+                assert_eq!((parsed, total), (sent, bytes.len()));
             }
-            assert_eq!((parsed, total), (sent, bytes.len()));
         }
-    }
 
     #[test]
     fn other_bytes_are_an_error() {

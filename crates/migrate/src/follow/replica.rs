@@ -46,10 +46,18 @@ impl Replica {
         from: Option<&Position>,
     ) -> Result<(Replica, Start)> {
         // A replica passes the stream on without saying which database is selected.
-        if Info::read(&mut source.connect(address).await?).await?.get("role") == Some("slave") {
+        let info = Info::read(&mut source.connect(address).await?).await?;
+        if info.get("role") == Some("slave") {
             return Err(Error::Failed(format!(
                 "{address} is a replica; --follow needs its master"
             )));
+        }
+        // Its snapshot would replace what may be the only copy of the data.
+        let is_own = |id: &str| {
+            ["master_replid", "master_replid2"].iter().any(|name| info.get(name) == Some(id))
+        };
+        if from.is_some_and(|from| !is_own(&from.id)) {
+            return Err(Error::OtherHistory(address.to_owned()));
         }
         let connection = BufReader::with_capacity(BUFFER_BYTES, source.dial(address).await?);
         let mut replica = Replica { address: address.to_owned(), connection };
@@ -130,7 +138,11 @@ impl Replica {
                     Replica::attach(source, &address, Some(&from)).await
                 };
                 // During a failover, any step may fail in any way.
-                match attached.await.map_err(|error| error.to_string()) {
+                let attached = match attached.await {
+                    Err(error @ Error::OtherHistory(_)) => return Err(error),
+                    attached => attached.map_err(|error| error.to_string()),
+                };
+                match attached {
                     Ok((replica, start)) => {
                         self = replica;
                         break start;

@@ -125,15 +125,24 @@ impl Stream {
         self.has_ended.get()
     }
 
-    /// Ends it once a position of the present master is applied.
-    pub(super) async fn end_at(&self, head: &Position) {
+    /// Ends it once a position of the present master is applied. Returns false if nothing has been left to
+    /// apply for a while instead.
+    pub(super) async fn end_at(&self, head: &Position, patience: Duration) -> bool {
         if self.received.borrow().id != head.id {
             self.replaced.notify_one();
         }
-        while self.received.borrow().id != head.id || *self.applied.borrow() < Some(head.offset) {
+        let is_reached =
+            || self.received.borrow().id == head.id && *self.applied.borrow() >= Some(head.offset);
+        let mut progress = (None, Instant::now());
+        while !is_reached() && progress.1.elapsed() < patience {
+            let applied = *self.applied.borrow();
+            if !self.is_drained.get() || applied != progress.0 {
+                progress = (applied, Instant::now());
+            }
             tokio::time::sleep(POLL).await;
         }
         self.end();
+        is_reached()
     }
 
     /// Ends it once all that has arrived is applied.

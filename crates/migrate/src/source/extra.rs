@@ -32,7 +32,7 @@ pub(super) async fn prune(
     let mut cursor = String::new();
     loop {
         let (mut keys, next) = keyspace.scan(&Bytes::new(), &cursor).await?;
-        keys.retain(|key| !is_own_key(key));
+        keys.retain(|key| deletes || !is_own_key(key));
         let probes =
             Vec::from_iter(keys.iter().map(|key| (key.clone(), command(&[b"EXISTS", key]))));
         let mut missing = Vec::new();
@@ -53,4 +53,17 @@ pub(super) async fn prune(
         let Some(next) = next else { return Ok(()) };
         cursor = next;
     }
+}
+
+/// Whether a keyspace has keys besides those in which a follower keeps its position.
+pub(super) async fn has_data(keyspace: &Keyspace) -> Result<bool> {
+    let mut cursor = Some(String::new());
+    while let Some(from) = cursor {
+        let keys;
+        (keys, cursor) = keyspace.scan(&Bytes::new(), &from).await?;
+        if !keys.iter().all(|key| is_own_key(key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -143,6 +143,34 @@ fn redis_is_kept_current_and_its_own_keys_go_only_with_mirror() {
 }
 
 #[test]
+fn databases_of_other_applications_and_the_copy_of_a_lost_cluster_stay() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let mut cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
+    let mut redis = Redis::start(ports.of(1).resp, &[]);
+    redis.run("SET foreign 1\nSELECT 3\nSET foreign 1");
+    let mut resp = cluster.node(1).resp();
+    run(&mut resp, "SELECT 2\nSET own 1");
+    let mut following = Following::live(&cluster, &["export", &redis.url, "--mirror"]);
+    run(&mut resp, "SELECT 3\nSET late 1");
+    following.await_text("database 3 of the Redis keeps");
+    until("the key arrives", || {
+        (say(&mut redis.resp, "EXISTS late") == Answer::Integer(1)).then_some(())
+    });
+    cluster.node_mut(1).kill();
+    fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
+    cluster.node_mut(1).start();
+    let (code, text) = following.wait();
+    assert_eq!(code, 1, "{text}");
+    for (database, keys) in [(0, 1), (2, 1), (3, 2)] {
+        redis.run(&format!("SELECT {database}"));
+        assert_eq!(say(&mut redis.resp, "DBSIZE"), Answer::Integer(keys), "{database}: {text}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn redis_is_kept_current_across_a_failover_and_a_split() {
     for (program, _) in SERVERS.into_iter().filter(|(program, _)| is_installed(program)) {

@@ -52,7 +52,7 @@ impl Following {
     }
 
     /// Its exit code and all that it has written.
-    fn wait(mut self) -> (i32, String) {
+    pub(super) fn wait(mut self) -> (i32, String) {
         let code = until("it ends", || self.process.ended()).code().unwrap();
         assert!(!self.text().contains(PASSWORD));
         (code, self.text())
@@ -120,7 +120,7 @@ fn snapshot_and_later_commands_arrive_and_cutover_leaves_nothing_behind() {
     }
     // The applications have moved, and somebody repeats the command.
     let (code, text) = Following::start(&cluster, &["import", &redis.url]).wait();
-    assert!(code == 1 && text.contains("add --mirror"), "{text}");
+    assert!(code == 1 && text.contains("needs an empty one"), "{text}");
     assert_eq!(say(&mut resp, "DBSIZE"), Answer::Integer(4));
 }
 
@@ -191,6 +191,89 @@ fn lost_backlog_means_a_new_snapshot() {
     let text = Following::live(&cluster, &["import", &redis.url]).complete();
     assert!(text.contains("repl-backlog-size"), "{text}");
     assert_equal(&cluster, &redis.url);
+}
+
+#[test]
+fn overlong_command_repeats_none_before_it() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
+    let mut redis = Redis::start(ports.of(1).resp, &PROMPT);
+    let following = Following::live(&cluster, &["import", &redis.url]);
+    redis.run(&format!("MULTI\nINCR n\nXADD s *{}\nEXEC", " f v".repeat(4100)));
+    let (code, text) = following.wait();
+    assert!(code == 1 && text.contains("XADD: it has more than"), "{text}");
+    assert_eq!(say(&mut cluster.node(1).resp(), "GET n"), Answer::Null);
+    Following::live(&cluster, &["import", &redis.url]).complete();
+    assert_equal(&cluster, &redis.url);
+}
+
+#[test]
+fn neither_a_second_import_nor_a_source_without_its_data_replaces_the_copy() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
+    let mut redis = Redis::start(ports.of(1).resp, &PROMPT);
+    redis.run("SET a 1");
+    let following = Following::live(&cluster, &["import", &redis.url]);
+    let (code, text) = kvorum(&cluster, &["import", &redis.url, "--follow"], "");
+    assert!(code == 1 && text.contains("another import follows"), "{text}");
+    drop(redis);
+    let redis = Redis::start(ports.of(1).resp, &PROMPT);
+    for (code, text) in
+        [following.wait(), kvorum(&cluster, &["import", &redis.url, "--follow"], "")]
+    {
+        assert!(code == 1 && text.contains("has restarted or been replaced"), "{text}");
+    }
+    let mut resp = cluster.node(1).resp();
+    assert_eq!(say(&mut resp, "GET a"), bulk("1"));
+    assert!(say(&mut resp, "FLUSHDB").is_ok());
+    Following::live(&cluster, &["import", &redis.url]).complete();
+}
+
+#[test]
+fn refused_replication_changes_nothing() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
+    let mut redis = Redis::start(ports.of(1).resp, &["--rename-command", "PSYNC", ""]);
+    redis.run("SET a 1");
+    assert!(
+        kvorum(&cluster, &["import", &redis.url, "--check"], "").1.contains("refuses replication")
+    );
+    let (code, text) = kvorum(&cluster, &["import", &redis.url, "--follow"], "");
+    assert!(code == 1 && text.contains("--mirror instead"), "{text}");
+    let mut resp = cluster.node(1).resp();
+    assert_eq!(items(say(&mut resp, "CONFIG GET import-mode"))[1], bulk("no"));
+    assert_eq!(say(&mut resp, "DBSIZE"), Answer::Integer(0));
+}
+
+#[test]
+fn rerun_notices_a_flushed_keyspace_and_remembers_skipped_keys() {
+    if !is_installed("redis-server") {
+        return;
+    }
+    let cluster = Plan::nodes(1).start();
+    let ports = PortBlock::take();
+    let mut redis = Redis::start(ports.of(1).resp, &PROMPT);
+    redis.run(&format!("SET {} 1\nSELECT 1\nSET a 1", "k".repeat(5000)));
+    let mut resp = cluster.node(1).resp();
+    Following::live(&cluster, &["import", &redis.url]).process.kill();
+    resp.select(1).unwrap();
+    assert!(say(&mut resp, "FLUSHDB").is_ok());
+    Following::live(&cluster, &["import", &redis.url]).process.kill();
+    let (code, text) = Following::live(&cluster, &["import", &redis.url]).interrupt();
+    assert!(
+        code == 1 && text.contains("imported 0 keys") && text.contains("lacks what was skipped"),
+        "{text}"
+    );
+    assert_eq!(say(&mut resp, "GET a"), bulk("1"));
 }
 
 /// Runs `during` while a client repeats commands, none of which may be applied twice.
@@ -301,6 +384,10 @@ fn random_commands_leave_both_sides_equal() {
         let cluster = Plan::nodes(1).start();
         let ports = PortBlock::take();
         let redis = Redis::start_program(program, ports.of(1).resp, &PROMPT);
+        // A master does not replicate everything, such as how often a consumer has reread an entry.
+        let master = redis.port.to_string();
+        let as_replica = ["--replicaof", "127.0.0.1", &master, "--masterauth", PASSWORD];
+        let replica = Redis::start_program(program, ports.of(2).resp, &as_replica);
         let following = Following::live(&cluster, &["import", &redis.url]);
         let mut run = Command::new("python3");
         run.args(["-B", SCRIPT, "--password", PASSWORD, "--reference", reference]);
@@ -308,7 +395,7 @@ fn random_commands_leave_both_sides_equal() {
             format!("--port={}", redis.port),
             format!("--seeds={}", size("KVORUM_E2E_SEEDS", 1)),
         ]);
-        run.arg("--").arg(kvorum_e2e::kvorum()).args(["import", &redis.url, "--verify"]);
+        run.arg("--").arg(kvorum_e2e::kvorum()).args(["import", &replica.url, "--verify"]);
         let output = run.args(["--endpoint", &cluster.node(1).endpoint()]).output().unwrap();
         let report = [output.stdout, output.stderr].concat();
         assert!(
@@ -375,7 +462,8 @@ fn follows_all_masters_of_a_cluster_over_tls_and_exports_back() {
     }
     let cluster = Plan::nodes(1).start();
     let file = |name| cluster.scratch().join(name).to_str().unwrap().to_owned();
-    let (certificate, key) = (file("redis.crt"), file("redis.key"));
+    let certificate = file("redis.crt");
+    let key = file("redis.key");
     succeed(
         Command::new("openssl")
             .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=redis"])

@@ -11,14 +11,14 @@ use super::*;
 fn interrupted_import_reports_counts_and_resumes() {
     let cluster = Plan::nodes(1).start();
     let mut resp = cluster.node(1).resp();
-    let strings = (0..1500).map(|n| format!("{}\n", json!({"key": n.to_string(), "value": "v"})));
+    let strings = (0..8500).map(|n| format!("{}\n", json!({"key": n.to_string(), "value": "v"})));
     let part =
         |more| format!("{}\n", json!({"key": "l", "type": "list", "value": ["a"], "more": more}));
     let beginning = strings.collect::<String>() + &part(true);
     let log = cluster.scratch().join("import.log");
     for (signal, is_stalled, counts) in [
-        (Signal::INT, false, "imported 1000 keys, skipped 0"),
-        (Signal::TERM, true, "imported 0 keys, skipped 0; 1000 had been imported before"),
+        (Signal::INT, false, "imported 8000 keys, skipped 0"),
+        (Signal::TERM, true, "imported 0 keys, skipped 0; 8000 had been imported before"),
     ] {
         let mut command = Command::new(kvorum_e2e::kvorum());
         command.args(["import", "-", "--endpoint", &cluster.node(1).endpoint()]).env_clear();
@@ -40,7 +40,7 @@ fn interrupted_import_reports_counts_and_resumes() {
         assert_eq!((status.code(), fs::read_to_string(&log).unwrap()), (Some(1), expected));
         assert!(is_stalled || !has_temporary_key());
     }
-    let done = "imported 501 keys, skipped 0; 1000 had been imported before\n";
+    let done = "imported 501 keys, skipped 0; 8000 had been imported before\n";
     assert_eq!(kvorum(&cluster, &["import", "-"], &(beginning + &part(false))), (0, done.into()));
 }
 
