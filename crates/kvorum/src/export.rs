@@ -26,7 +26,8 @@ Examples:
   kvorum export dump.rdb
   kvorum export redis://cache.internal --mirror --follow
 
-JSON Lines have the keys as they are read, one after another. An RDB file has one moment of the data.")]
+JSON Lines have the keys as they are read, one after another.
+An RDB file has one moment of the data.")]
 pub struct Options {
     /// A file, which appears only when it is complete; `-` for standard output; or
     /// redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]. A file named *.rdb gets Redis's format.
