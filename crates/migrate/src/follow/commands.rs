@@ -159,28 +159,28 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn commands_are_the_same_however_they_arrive(
-                sent in prop::collection::vec(prop::collection::vec(any::<Vec<u8>>(), 1..4), 1..5),
-                step in 1..40_usize,
-            ) {
-                let pack = |one: &Vec<Vec<u8>>| {
-                    command(&Vec::from_iter(one.iter().map(Vec::as_slice))).get_packed_command()
-                };
-                let bytes = Vec::from_iter(sent.iter().flat_map(pack));
-    let mut buffer = BytesMut::new();
-    let mut parsed = Vec::new();
-    let mut total = 0;
-                for chunk in bytes.chunks(step) {
-                    buffer.extend_from_slice(chunk);
-                    while let Some((words, len)) = parse(&mut buffer).unwrap() {
-                        parsed.push(Vec::from_iter(words.iter().map(|word| word.to_vec())));
-                        total += len;
-                    }
+        #[test]
+        fn commands_are_the_same_however_they_arrive(
+            sent in prop::collection::vec(prop::collection::vec(any::<Vec<u8>>(), 1..4), 1..5),
+            step in 1..40_usize,
+        ) {
+            let pack = |one: &Vec<Vec<u8>>| {
+                command(&Vec::from_iter(one.iter().map(Vec::as_slice))).get_packed_command()
+            };
+            let bytes = Vec::from_iter(sent.iter().flat_map(pack));
+            let mut buffer = BytesMut::new();
+            let mut parsed = Vec::new();
+            let mut total = 0;
+            for chunk in bytes.chunks(step) {
+                buffer.extend_from_slice(chunk);
+                while let Some((words, len)) = parse(&mut buffer).unwrap() {
+                    parsed.push(Vec::from_iter(words.iter().map(|word| word.to_vec())));
+                    total += len;
                 }
-                assert_eq!((parsed, total), (sent, bytes.len()));
             }
+            assert_eq!((parsed, total), (sent, bytes.len()));
         }
+    }
 
     #[test]
     fn other_bytes_are_an_error() {
